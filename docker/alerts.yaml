@@ -23,6 +23,10 @@ groups:
         expr: increase(waybill_connector_wrong_payloads_total[10m]) > 0
         annotations:
           summary: "Node {{ $labels.node }} serves other bytes than it has sent"
+      - alert: WaybillRewriteRefused
+        expr: waybill_cleaner_refused_batches_total > 0
+        annotations:
+          summary: "{{ $labels.sender }} has changed a batch in more than compaction allows; {{ $labels.instance }} keeps its earlier copy"
       - alert: WaybillCannotPull
         expr: increase(waybill_connector_pull_failures_total{kind!="behind"}[10m]) > 0
         for: 10m

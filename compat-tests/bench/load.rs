@@ -99,7 +99,7 @@ fn send(producer: &BaseProducer<Acknowledged>, topic: &str, value: &[u8]) {
 }
 
 /// Bytes that no codec and no file system makes smaller.
-fn incompressible(length: usize) -> Vec<u8> {
+pub fn incompressible(length: usize) -> Vec<u8> {
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;
     let next = || {
         state ^= state << 13;

@@ -10,11 +10,13 @@
 //!
 //! `--seconds N` is the length of each measurement (10), `--only WORD` keeps those whose names contain it, `--json FILE`
 //! writes the results too. `--starts 0:0,1:100000,5:1000000` measures something else instead: how long a node takes to start again with so many
-//! gigabytes and so many small batches. The environment's `WAYBILL_BIN` chooses another build of the binary.
+//! gigabytes and so many small batches. `--soak 5` sends so many gigabytes through a small topic ([`soak`]).
+//! The environment's `WAYBILL_BIN` chooses another build of the binary.
 
 mod load;
 mod report;
 mod scenarios;
+mod soak;
 mod starts;
 
 use std::env;
@@ -36,18 +38,29 @@ struct Options {
     only: String,
     json: Option<PathBuf>,
     starts: Vec<History>,
+    soak_gigabytes: usize,
 }
 
 fn main() {
     let options = match options() {
         Ok(options) => options,
         Err(reason) => {
-            eprintln!("{reason}\nusage: bench [--seconds N] [--only WORD] [--json FILE] [--starts GB:BATCHES,...]");
+            eprintln!(
+                "{reason}\nusage: bench [--seconds N] [--only WORD] [--json FILE] [--starts GB:BATCHES,...] [--soak GB]"
+            );
             std::process::exit(2);
         }
     };
     if !options.starts.is_empty() {
         println!("{}", starts::measure(&options.starts));
+        return;
+    }
+    if options.soak_gigabytes > 0 {
+        for (name, policy) in [("delete", soak::Policy::Delete), ("compact", soak::Policy::Compact)] {
+            if name.contains(&options.only) {
+                println!("{}", soak::run(policy, options.soak_gigabytes));
+            }
+        }
         return;
     }
     let report = measure(Duration::from_secs(options.seconds), &options.only);
@@ -61,7 +74,7 @@ fn main() {
 }
 
 fn options() -> Result<Options, String> {
-    let mut options = Options { seconds: 10, only: String::new(), json: None, starts: Vec::new() };
+    let mut options = Options { seconds: 10, only: String::new(), json: None, starts: Vec::new(), soak_gigabytes: 0 };
     let mut arguments = env::args().skip(1);
     while let Some(flag) = arguments.next() {
         let mut value = || arguments.next().ok_or_else(|| format!("{flag} needs a value"));
@@ -69,6 +82,7 @@ fn options() -> Result<Options, String> {
             "--seconds" => options.seconds = value()?.parse().map_err(|error| format!("--seconds: {error}"))?,
             "--only" => options.only = value()?,
             "--json" => options.json = Some(value()?.into()),
+            "--soak" => options.soak_gigabytes = value()?.parse().map_err(|error| format!("--soak: {error}"))?,
             "--starts" => options.starts = History::parse_all(&value()?)?,
             _ => return Err(format!("unknown option {flag}")),
         }

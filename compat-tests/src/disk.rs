@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{ErrorKind, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -59,4 +60,10 @@ impl Drop for Disk {
 fn mount(options: &str, at: &Path) {
     let mut mount = Command::new("mount");
     command::run(mount.args(["-t", "tmpfs", "-o", options, "tmpfs"]).arg(at), b"", LIMIT).expect_success("mount");
+}
+
+/// The room that a directory takes on its disk, in bytes. Files may come and go meanwhile.
+pub fn used_bytes(path: &Path) -> u64 {
+    let below = std::fs::read_dir(path).into_iter().flatten().flatten().map(|entry| used_bytes(&entry.path()));
+    path.metadata().map_or(0, |file| file.blocks() * 512) + below.sum::<u64>()
 }

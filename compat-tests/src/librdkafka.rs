@@ -135,6 +135,31 @@ pub fn produce(broker: &str, topic: &str, settings: &[(&str, &str)], records: &[
     assert_eq!(producer.context().acknowledged_count(), records.len());
 }
 
+/// Produces records of one partition as a single batch.
+#[track_caller]
+pub fn produce_together(broker: &str, topic: &str, settings: &[(&str, &str)], records: &[Record]) {
+    let count = records.len().to_string();
+    let producer = producer(broker, &[settings, &[("linger.ms", "60000"), ("batch.num.messages", &count)]].concat());
+    for (number, record) in records.iter().enumerate() {
+        send(&producer, topic, number, record);
+    }
+    // A flush would send whatever is there once the partition's leader is known.
+    eventually("the batch is acknowledged", LIMIT, || {
+        producer.poll(Duration::from_millis(10));
+        assert_eq!(producer.context().failures(), []);
+        (producer.context().acknowledged_count() == records.len()).then_some(())
+    });
+}
+
+/// The settings of a topic that is compacted without delay.
+pub const COMPACTED_AT_ONCE: [(&str, &str); 3] =
+    [("cleanup.policy", "compact"), ("max.compaction.lag.ms", "1"), ("delete.retention.ms", "0")];
+
+/// A record for partition 0; a tombstone if it has no value.
+pub fn keyed(key: &str, value: Option<&str>) -> Record {
+    Record { key: Some(key.into()), value: value.map(Into::into), timestamp_ms: 1_700_000_000_000, ..Record::default() }
+}
+
 /// A consumer in a group, from the beginning, committing only when told.
 pub fn group_consumer(broker: &str, group: &str, topic: &str) -> BaseConsumer {
     group_consumer_with(DefaultConsumerContext, broker, group, topic)
@@ -296,6 +321,12 @@ pub fn alter_topic(broker: &str, topic: &str, settings: &[(&str, &str)]) {
         runtime.block_on(admin.alter_configs([&change], &admin_options())).ok()
     });
     results.remove(0).expect("other settings");
+}
+
+/// Creates a topic that the default readers may read. One that is compacted from the start would be kept from them.
+pub fn create_shared_topic(broker: &str, topic: &str, partitions: i32, settings: &[(&str, &str)]) {
+    create_topic(broker, topic, partitions, &[]).expect("a new topic");
+    alter_topic(broker, topic, settings);
 }
 
 /// Deletes a topic through the admin API.

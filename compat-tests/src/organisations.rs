@@ -329,6 +329,12 @@ impl Organisations {
         self.path().join(organisation).join(name)
     }
 
+    /// Adds lines to a node's configuration, for its next start.
+    pub fn configure(&self, name: &str, lines: &str) {
+        let config = fs::read_to_string(self.config(name)).expect("its configuration");
+        fs::write(self.config(name), format!("{config}{lines}\n")).expect("a file of ours");
+    }
+
     /// Where an organisation's node keeps its ledgers and payloads.
     pub fn data(&self, organisation: &str) -> PathBuf {
         self.path().join(organisation).join("data")

@@ -1,6 +1,9 @@
 //! What the ledger says of one batch: enough to find its payload, to check it and to know whom to ask for it.
 
+use crate::evidence::BatchCopy;
+use crate::payload::{Mismatch, Payload, Verified};
 use waybill_ledger::contract::Grant;
+use waybill_ledger::versions::Version;
 use waybill_types::{Commitment, LedgerId, NodeId, Offset, OrgId};
 
 /// One batch as its ledger describes it.
@@ -20,6 +23,32 @@ pub(crate) struct Consignment {
     pub commitment: Commitment,
     /// The canonical batch's size in bytes.
     pub size_bytes: u32,
+    /// The payloads that its sender has replaced, oldest first. A connector that has not replaced its copy yet serves one of these.
+    pub former: Vec<Version>,
+}
+
+impl Consignment {
+    /// How often the batch was rewritten.
+    pub fn revision(&self) -> usize {
+        self.former.len()
+    }
+
+    /// Whether one of the batch's payloads has this size.
+    pub fn can_have(&self, size_bytes: u32) -> bool {
+        size_bytes == self.size_bytes || self.former.iter().any(|version| version.size_bytes == size_bytes)
+    }
+
+    /// Proves that this is one of the batch's payloads.
+    pub fn verify(&self, payload: Payload) -> Result<Verified, Mismatch> {
+        let former = self.former.iter().find(|version| payload.makes(&version.commitment));
+        payload.verify(&former.map_or(self.commitment, |version| version.commitment))
+    }
+
+    /// Describes a copy that was obtained for this batch.
+    pub fn copy(&self, payload: &Verified) -> BatchCopy {
+        let (ledger, first, last) = (self.ledger, self.first, self.last);
+        BatchCopy { ledger, first, last, revision: self.revision(), commitment: payload.commitment() }
+    }
 }
 
 impl From<&Grant> for Consignment {
@@ -33,6 +62,7 @@ impl From<&Grant> for Consignment {
             connector: entry.send.connector,
             commitment: entry.send.commitment,
             size_bytes: entry.send.size_bytes,
+            former: entry.former().to_vec(),
         }
     }
 }

@@ -9,6 +9,7 @@ use crate::options::Options;
 use crate::outbox::{Outbox, OutboxError};
 use crate::payload::Verified;
 use crate::pull::{PullError, Pulled, Puller};
+use crate::retention::Gone;
 use crate::shelf::read_groups;
 use crate::store::{Removed, StoreError};
 use crate::tasks::Tasks;
@@ -118,8 +119,45 @@ impl Delivery {
         Consignment { connector: self.puller.directory.holder(batch.connector, &batch.sender), ..batch }
     }
 
-    /// The payloads, in the order asked for, or why each is not there by the deadline.
+    /// The payloads, in the order asked for, or why each is not there by the deadline. Of a batch that another organisation has
+    /// rewritten, our earlier copy is served for as long as it is here: it is removed only after the rewrite was checked.
     pub async fn payloads(
+        self: &Arc<Self>,
+        batches: Vec<Consignment>,
+        deadline: Instant,
+    ) -> Vec<Result<Verified, DeliverError>> {
+        if batches.iter().all(|batch| batch.former.is_empty()) {
+            return self.current_payloads(batches, deadline).await;
+        }
+        let former = self.former_payloads(&batches, |batch| batch.sender != self.org).await;
+        let missing = batches.into_iter().zip(&former).filter(|(_, former)| matches!(former, Ok(None)));
+        let mut current = self.current_payloads(missing.map(|(batch, _)| batch).collect(), deadline).await.into_iter();
+        let mut next_current = || current.next().unwrap_or(Err(DeliverError::ShuttingDown));
+        former.into_iter().map(|former| former?.map_or_else(&mut next_current, Ok)).collect()
+    }
+
+    /// For each batch that is `wanted`, the oldest of its replaced payloads that is in the inbox.
+    pub(crate) async fn former_payloads(
+        &self,
+        batches: &[Consignment],
+        wanted: impl Fn(&Consignment) -> bool,
+    ) -> Vec<Result<Option<Verified>, DeliverError>> {
+        let (mut places, mut commitments) = (Vec::new(), Vec::new());
+        for (place, batch) in batches.iter().enumerate().filter(|(_, batch)| wanted(batch)) {
+            commitments.extend(batch.former.iter().map(|version| version.commitment));
+            places.resize(commitments.len(), place);
+        }
+        let mut oldest = vec![Ok(None); batches.len()];
+        for (place, copy) in places.into_iter().zip(self.inbox.read_committed(commitments).await) {
+            if matches!(oldest[place], Ok(None)) {
+                oldest[place] = copy.map_err(DeliverError::InboxUnavailable);
+            }
+        }
+        oldest
+    }
+
+    /// The payloads that the ledger names now, without regard to earlier copies.
+    pub(crate) async fn current_payloads(
         self: &Arc<Self>,
         batches: Vec<Consignment>,
         deadline: Instant,
@@ -252,10 +290,16 @@ impl Delivery {
     /// and only what is durable is acknowledged. The hold ends last: while reports wait, no more is pulled.
     async fn keep(self: Arc<Self>, batch: Consignment, pulled: Pulled, landing: Landing) {
         counter!("waybill_connector_pulled_payloads_total").increment(1);
+        // A sender must not get our earlier copy removed, unchecked, by delivering it again.
+        if !batch.former.is_empty() && self.inbox.has(pulled.payload.commitment()).await != Ok(false) {
+            return;
+        }
         let kept = self.inbox.keep(&pulled.payload).await;
         drop(landing);
-        self.remove_if_deleted(&batch).await;
+        let fate = self.remove_if_deleted(&batch, &pulled.payload).await;
         match kept {
+            // The current payload is pulled and acknowledged instead.
+            Ok(()) if fate == Fate::Rewritten => {}
             Ok(()) => self.acknowledge(&batch, &pulled.payload).await,
             // It is pulled again when somebody asks for it. A full disk or a store that is away has its own metrics and alerts, and
             // would fill the log here.
@@ -270,27 +314,35 @@ impl Delivery {
     }
 
     /// Payloads are removed some time after their ledger has deleted them. One that arrives later must not stay.
-    pub(crate) async fn remove_if_deleted(&self, batch: &Consignment) {
-        let removed = match self.ledgers.fate(batch.ledger, batch.first, batch.last) {
-            Fate::Kept => return,
-            Fate::Deleted => self.remove(vec![batch.commitment]).await,
-            Fate::Erased => self.destroy(vec![batch.commitment]).await,
+    pub(crate) async fn remove_if_deleted(&self, batch: &Consignment, payload: &Verified) -> Fate {
+        let gone = || vec![Gone { sender: batch.sender.clone(), commitment: payload.commitment() }];
+        let fate = self.ledgers.fate(batch.copy(payload));
+        let removed = match fate {
+            Fate::Kept => return fate,
+            Fate::Deleted | Fate::Rewritten => self.remove(gone()).await,
+            Fate::Erased => self.destroy(gone()).await,
         };
         if let Err(error) = removed {
             tracing::error!(%error, ledger = %batch.ledger, offset = batch.first, "a deleted payload cannot be removed");
         }
+        fate
     }
 
     /// Removes payloads from outbox and inbox.
-    pub(crate) async fn remove(&self, batches: Vec<Commitment>) -> Result<Removed, StoreError> {
-        let sent = self.outbox.remove(batches.clone()).await?;
-        Ok(sent + self.inbox.remove(batches).await?)
+    pub(crate) async fn remove(&self, payloads: Vec<Gone>) -> Result<Removed, StoreError> {
+        let sent = self.outbox.remove(self.sent_by_us(&payloads)).await?;
+        Ok(sent + self.inbox.remove(payloads.into_iter().map(|gone| gone.commitment).collect()).await?)
     }
 
     /// The same with their bytes, before it resolves.
-    pub(crate) async fn destroy(&self, batches: Vec<Commitment>) -> Result<Removed, StoreError> {
-        let sent = self.outbox.destroy(batches.clone()).await?;
-        Ok(sent + self.inbox.destroy(batches).await?)
+    pub(crate) async fn destroy(&self, payloads: Vec<Gone>) -> Result<Removed, StoreError> {
+        let sent = self.outbox.destroy(self.sent_by_us(&payloads)).await?;
+        Ok(sent + self.inbox.destroy(payloads.into_iter().map(|gone| gone.commitment).collect()).await?)
+    }
+
+    /// A partner can name our commitments in a batch of its own. Deleting that batch must not touch our outbox.
+    fn sent_by_us(&self, payloads: &[Gone]) -> Vec<Commitment> {
+        payloads.iter().filter(|gone| gone.sender == self.org).map(|gone| gone.commitment).collect()
     }
 
     /// Our own batches need no receipt.

@@ -24,14 +24,31 @@ mod refusals;
 use acknowledged::Acknowledged;
 use refusals::RecentRefusals;
 
-/// Whether a batch is still to be had.
+/// A copy of a batch that a connector has obtained.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BatchCopy {
+    /// The partition.
+    pub ledger: LedgerId,
+    /// The batch's first offset.
+    pub first: Offset,
+    /// Its last offset.
+    pub last: Offset,
+    /// How often the batch had been rewritten when the copy was asked for.
+    pub revision: usize,
+    /// Which of the batch's payloads it is.
+    pub commitment: Commitment,
+}
+
+/// Whether a copy is still to be kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
     /// It is.
     Kept,
-    /// It is deleted, or its topic is.
+    /// The batch or its topic is deleted.
     Deleted,
-    /// It is erased: its bytes must not stay anywhere.
+    /// The batch was rewritten while the copy was on its way.
+    Rewritten,
+    /// The batch is erased, or records in this copy are: its bytes must not stay anywhere.
     Erased,
 }
 
@@ -46,8 +63,8 @@ pub trait NodeLedgers: Send + Sync + 'static {
     /// Who says on the ledger that it has verified and stored the batch at this offset.
     fn received_by(&self, ledger: LedgerId, offset: Offset) -> Vec<OrgId>;
 
-    /// What the ledger says of the batch at these offsets.
-    fn fate(&self, ledger: LedgerId, first: Offset, last: Offset) -> Fate;
+    /// What the ledger says of a copy now.
+    fn fate(&self, copy: BatchCopy) -> Fate;
 }
 
 impl fmt::Debug for dyn NodeLedgers {

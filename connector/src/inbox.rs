@@ -49,6 +49,10 @@ impl Inbox {
         payloads
     }
 
+    pub(crate) async fn has(&self, commitment: Commitment) -> Result<bool, StoreError> {
+        self.shelf.has(commitment).await
+    }
+
     /// Removes those payloads that are here, for good.
     pub(crate) async fn remove(&self, commitments: Vec<Commitment>) -> Result<Removed, StoreError> {
         self.shelf.remove(commitments).await

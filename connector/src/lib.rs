@@ -25,6 +25,7 @@
 //! | [`deliver`], [`prefetch`] | from a grant to bytes, when asked or ahead of it |
 //! | `restore` | payloads that were lost here come back from their receivers |
 //! | [`retention`] | payloads that their ledgers keep no longer |
+//! | `rewrite` | new payloads for batches that lose records |
 //! | [`separate`] | the same for a gateway whose connector is another process |
 //! | [`evidence`] | what goes on the ledger about all this |
 //!
@@ -58,6 +59,7 @@ pub mod pull;
 pub mod request;
 mod restore;
 pub mod retention;
+mod rewrite;
 pub mod separate;
 mod serve;
 mod shelf;
@@ -67,10 +69,12 @@ mod wire;
 
 pub use connector::{Connector, Stores, Who};
 pub use deliver::DeliverError;
-pub use evidence::{Fate, NodeLedgers};
+pub use evidence::{BatchCopy, Fate, NodeLedgers};
 pub use options::Options;
 pub use outbox::{KeepError, Outbox, Stored};
 pub use payload::{Payload, Verified};
 pub use permissions::{Ordered, Permissions, Refusal, Submitted};
 pub use prefetch::Announced;
+pub use retention::Gone;
+pub use rewrite::Replacement;
 pub use separate::{OrderError, Ordering, SeparateConnector};

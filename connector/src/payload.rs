@@ -52,6 +52,11 @@ impl Payload {
         if made == *expected { Ok(self.0) } else { Err(Mismatch { expected: *expected, made }) }
     }
 
+    /// Whether the bytes make this commitment.
+    pub(crate) fn makes(&self, commitment: &Commitment) -> bool {
+        self.0.commitment == *commitment
+    }
+
     /// What these bytes make. For its maker, the outbox, it is the truth itself.
     pub(crate) fn into_own(self) -> Verified {
         self.0
@@ -138,6 +143,11 @@ impl Incoming {
         let size_bytes = size_bytes as usize;
         let committer = Committer::new(size_bytes as u64);
         Incoming { size_bytes, bytes: BytesMut::with_capacity(size_bytes), committer }
+    }
+
+    /// How many bytes there will be.
+    pub fn size_bytes(&self) -> usize {
+        self.size_bytes
     }
 
     /// How many bytes are there.

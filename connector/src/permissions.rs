@@ -4,7 +4,7 @@
 use crate::store::Pending;
 use waybill_ledger::contract::Grant;
 use waybill_types::transaction::Send as SendTransaction;
-use waybill_types::{LedgerId, Offset, OrgId, Outcome};
+use waybill_types::{Height, LedgerId, Offset, OrgId, Outcome};
 
 /// What became of a transaction, and its block's time in milliseconds since 1970. None if nobody knows yet.
 pub type Ordered = Option<(Outcome, u64)>;
@@ -18,6 +18,11 @@ pub trait Permissions: Send + Sync + 'static {
     /// Whether `org` may go on receiving a batch that it was allowed. Asked again before every write.
     fn still_allows(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> bool {
         self.authorise(org, ledger, offset).is_ok()
+    }
+
+    /// The block of a ledger's newest erasure. An answer that was begun before is cut: it may carry what is erased.
+    fn newest_erasure(&self, _ledger: LedgerId) -> Height {
+        0
     }
 
     /// Has batches that a gateway has handed over ordered on a ledger, one behind the other, in this node's name: the contract
@@ -53,6 +58,9 @@ pub enum Refusal {
     /// The offset lies before the log start.
     #[error("the offset lies before the log start")]
     Gone,
+    /// The caller asks for a payload that the sender has replaced since.
+    #[error("the batch was rewritten")]
+    Rewritten,
 }
 
 impl Refusal {
@@ -64,6 +72,7 @@ impl Refusal {
             Refusal::NotReached => "not-reached",
             Refusal::NoBatch => "no-batch",
             Refusal::Gone => "gone",
+            Refusal::Rewritten => "rewritten",
         }
     }
 }

@@ -10,10 +10,10 @@ use crate::payload::{Incoming, Verified};
 use crate::permissions::Refusal;
 use crate::request::{PULL_HEADER, SignedPullRequest};
 use crate::shelf::cut;
-use crate::wire::{ERROR_HEADER, ErrorCode, Route, etag};
+use crate::wire::{ERROR_HEADER, ErrorCode, REVISIONS_HEADER, Route, SALT_BYTES, etag};
 use bytes::{BufMut, BytesMut};
 use http_body_util::BodyExt;
-use hyper::header::{CONTENT_RANGE, CONTENT_TYPE, HOST, IF_RANGE, RANGE};
+use hyper::header::{CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, HOST, IF_RANGE, RANGE};
 use hyper::{Method, Request, Response, StatusCode};
 use metrics::counter;
 use std::sync::Arc;
@@ -84,12 +84,18 @@ pub enum PullError {
         /// What it did.
         reason: String,
     },
+    /// The batch was rewritten since our ledger was read.
+    #[error("node {node} has a newer payload of the batch")]
+    Rewritten {
+        /// The sender's node.
+        node: NodeId,
+    },
 }
 
 impl PullError {
     /// Whether the same pull may succeed later.
     pub fn is_retriable(&self) -> bool {
-        matches!(self, PullError::PeerUnavailable { .. } | PullError::PeerBehind { .. })
+        matches!(self, PullError::PeerUnavailable { .. } | PullError::PeerBehind { .. } | PullError::Rewritten { .. })
     }
 
     fn kind(&self) -> &'static str {
@@ -100,6 +106,7 @@ impl PullError {
             PullError::PeerRefused { .. } => "refused",
             PullError::PeerLost { .. } => "lost",
             PullError::PeerMisbehaved { .. } => "misbehaved",
+            PullError::Rewritten { .. } => "rewritten",
         }
     }
 }
@@ -254,7 +261,8 @@ impl Puller {
     ) -> Result<(), Setback> {
         let left = &wanted[progress.done..];
         let Some(next) = left.first() else { return Ok(()) };
-        let partial = progress.partial.take();
+        // Only the current payload can be resumed: its commitment is the `If-Range`.
+        let partial = progress.partial.take().filter(|partial| partial.size_bytes() == next.size_bytes as usize);
         let single = partial.is_some() || left.len() == 1;
         let request = if single { self.get_one(pool.node, next, &partial)? } else { self.get_many(pool.node, left)? };
         let (connection, mut response) = match self.send(pool, request, self.options.silence_timeout).await {
@@ -272,7 +280,8 @@ impl Puller {
             return Err(setback);
         }
         let mut unpacker = if single {
-            let begun = resumed(pool.node, &response, partial)?.unwrap_or_else(|| Incoming::new(next.size_bytes));
+            let begun = resumed(pool.node, &response, partial)?
+                .unwrap_or_else(|| Incoming::new(announced_size(&response, next)));
             Unpacker::single(next, begun)
         } else {
             Unpacker::multi(left)
@@ -318,7 +327,7 @@ impl Puller {
                 let misbehaved = |reason: String| PullError::PeerMisbehaved { node, reason };
                 let fed = unpacker.feed(&mut chunk).map_err(|error| Setback::All(misbehaved(error.to_string())))?;
                 let (Some(payload), Some(expected)) = (fed, wanted.get(*done)) else { continue };
-                let verified = payload.verify(&expected.commitment);
+                let verified = expected.verify(payload);
                 if let Err(mismatch) = &verified {
                     counter!("waybill_connector_wrong_payloads_total", "node" => node.to_string()).increment(1);
                     tracing::error!(%node, ledger = %expected.ledger, offset = expected.first, %mismatch, "a connector sent wrong bytes");
@@ -399,7 +408,11 @@ impl Puller {
             SignedPullRequest::sign(identity, self.network, node, ledger, first.first, last.first)
         });
         let signed = signed.ok_or_else(|| own_fault(node, "the system gives no random bytes"))?;
-        let builder = Request::builder().method(method).uri(route.path());
+        let mut builder = Request::builder().method(method).uri(route.path());
+        if batches.iter().any(|batch| batch.revision() > 0) {
+            let revisions: Vec<_> = batches.iter().map(|batch| batch.revision().to_string()).collect();
+            builder = builder.header(REVISIONS_HEADER, revisions.join(","));
+        }
         Ok(builder.header(HOST, format!("node-{node}")).header(PULL_HEADER, signed.to_header()))
     }
 }
@@ -428,12 +441,20 @@ fn setback_of<B>(node: NodeId, response: &Response<B>) -> Option<Setback> {
         }
         // It has waited already: whoever asks again does not keep others from asking for something else meanwhile.
         ErrorCode::Late => Setback::All(PullError::PeerUnavailable { node, reason: reason.into() }),
+        ErrorCode::Refused(Refusal::Rewritten) => Setback::Next(PullError::Rewritten { node }),
         ErrorCode::Refused(Refusal::NoBatch | Refusal::Gone)
         | ErrorCode::Elsewhere
         | ErrorCode::Corrupt
         | ErrorCode::Missing
         | ErrorCode::Range => Setback::Next(PullError::PeerLost { node, reason }),
     })
+}
+
+/// The size of the payload in this answer, if it is that of one of the batch's.
+fn announced_size<B>(response: &Response<B>, wanted: &Consignment) -> u32 {
+    let length = response.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse::<u32>().ok());
+    let size_bytes = length.and_then(|length| length.checked_sub(SALT_BYTES as u32));
+    size_bytes.filter(|size_bytes| wanted.can_have(*size_bytes)).unwrap_or(wanted.size_bytes)
 }
 
 /// What the answer goes on with: what was there before, if the range is honoured, or nothing.

@@ -99,17 +99,24 @@ impl Delivery {
             counter!("waybill_connector_restored_payloads_total").increment(1);
             tracing::info!(%node, ledger = %lost.batch.ledger, offset = lost.batch.first, "a payload of our own is restored");
             lost.landing.resolve(Ok(payload.clone()));
-            if let Err(error) = self.outbox.keep_committed(payload).await {
+            // A receiver may not have replaced its copy of a rewritten batch. Earlier payloads are looked for in the inbox.
+            let kept = if payload.commitment() == lost.batch.commitment {
+                self.outbox.keep_committed(payload.clone()).await
+            } else {
+                self.inbox.keep(&payload).await.map_err(Into::into)
+            };
+            if let Err(error) = kept {
                 tracing::error!(%error, ledger = %lost.batch.ledger, offset = lost.batch.first, "a restored payload is not kept");
             }
-            self.remove_if_deleted(&lost.batch).await;
+            self.remove_if_deleted(&lost.batch, &payload).await;
         }
         still_lost
     }
 
     /// Copies of batches that were lost where they were sent. Nobody else is asked for them.
     pub(crate) async fn copies(&self, batches: &[Consignment]) -> Vec<Option<Verified>> {
-        let copies = self.inbox.read_committed(batches.iter().map(|batch| batch.commitment).collect()).await;
-        copies.into_iter().map(|copy| copy.ok().flatten()).collect()
+        let now = self.inbox.read_committed(batches.iter().map(|batch| batch.commitment).collect()).await;
+        let former = self.former_payloads(batches, |_| true).await;
+        now.into_iter().zip(former).map(|(now, former)| now.ok().flatten().or(former.ok().flatten())).collect()
     }
 }

@@ -5,43 +5,74 @@
 
 use crate::connector::Connector;
 use crate::store::{Removed, StoreError};
+use bytes::Bytes;
 use std::path::Path;
 use waybill_ledger::derived;
+use waybill_ledger::partition::Entry;
+use waybill_ledger::versions::Version;
 use waybill_types::codec::Codec;
-use waybill_types::{Commitment, LedgerId, Offset};
+use waybill_types::{Commitment, LedgerId, Offset, OrgId};
 
-/// How far payloads of each ledger are gone. It does not grow with history.
+/// A few notes for each ledger, on how far its payloads are removed and rewritten. It does not grow with history.
 #[derive(Clone, Debug)]
-pub struct Progress(sled::Tree);
+pub struct Progress {
+    /// The first offset whose payload may still be here.
+    removed: Notes,
+    /// What the cleaner has noted.
+    pub(crate) cleaned: Notes,
+    /// The rewrite that is on its way to the ledger.
+    pub(crate) rewriting: Notes,
+}
+
+/// One value for each ledger.
+#[derive(Clone, Debug)]
+pub(crate) struct Notes(sled::Tree);
 
 impl Progress {
     /// Opens the notes in `dir`. Damaged ones are put aside: then the ledgers are walked again, which does no harm.
     pub fn open(dir: &Path) -> Result<Self, sled::Error> {
-        let open = || sled::Config::new().path(dir).cache_capacity(1 << 20).open()?.open_tree("removed");
-        let tree = match derived::open(open) {
+        let open = || Self::trees(&sled::Config::new().path(dir).cache_capacity(1 << 20).open()?);
+        match derived::open(open) {
             Err(error) if derived::is_damage(&error) => {
                 let aside = derived::put_aside(dir)?;
                 tracing::error!(%error, aside = %aside.display(), "notes of removed payloads put aside");
-                open()?
+                open()
             }
-            opened => opened?,
-        };
-        Ok(Progress(tree))
+            opened => opened,
+        }
     }
 
     /// Notes that go with the process: beside stores in memory.
     pub fn temporary() -> Result<Self, sled::Error> {
-        Ok(Progress(sled::Config::new().temporary(true).open()?.open_tree("removed")?))
+        Self::trees(&sled::Config::new().temporary(true).open()?)
     }
 
-    /// The first offset whose payload may still be here.
-    fn next(&self, ledger: LedgerId) -> Result<Offset, StoreError> {
+    fn trees(notes: &sled::Db) -> Result<Self, sled::Error> {
+        let open = |name| notes.open_tree(name).map(Notes);
+        Ok(Progress { removed: open("removed")?, cleaned: open("cleaned")?, rewriting: open("rewriting")? })
+    }
+}
+
+impl Notes {
+    /// A note that cannot be decoded counts as none: its work is done again.
+    pub fn read<T: Codec>(&self, ledger: LedgerId) -> Result<Option<T>, StoreError> {
         let noted = self.0.get(ledger.to_bytes()).map_err(unavailable)?;
-        Ok(noted.and_then(|offset| offset.as_ref().try_into().ok()).map_or(0, Offset::from_be_bytes))
+        Ok(noted.and_then(|noted| T::from_bytes(&Bytes::copy_from_slice(&noted)).ok()))
     }
 
-    fn note(&self, ledger: LedgerId, next: Offset) -> Result<(), StoreError> {
-        self.0.insert(ledger.to_bytes(), &next.to_be_bytes()).map(drop).map_err(unavailable)
+    pub fn write(&self, ledger: LedgerId, note: &impl Codec) -> Result<(), StoreError> {
+        self.0.insert(ledger.to_bytes(), note.to_bytes().to_vec()).map(drop).map_err(unavailable)
+    }
+
+    pub fn remove(&self, ledger: LedgerId) -> Result<(), StoreError> {
+        self.0.remove(ledger.to_bytes()).map(drop).map_err(unavailable)
+    }
+
+    /// Afterwards the notes survive the end of the process.
+    pub async fn flush(&self) -> Result<(), StoreError> {
+        let tree = self.0.clone();
+        let flushed = tokio::task::spawn_blocking(move || tree.flush()).await;
+        flushed.map_err(|error| StoreError::Unavailable(error.to_string()))?.map(drop).map_err(unavailable)
     }
 }
 
@@ -49,21 +80,44 @@ fn unavailable(error: sled::Error) -> StoreError {
     StoreError::Unavailable(error.to_string())
 }
 
+/// A payload that is to go.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Gone {
+    /// Who sent its batch.
+    pub sender: OrgId,
+    /// The ledger's commitment to it.
+    pub commitment: Commitment,
+}
+
+impl Gone {
+    /// Every payload that a batch has had.
+    pub fn all_of(entry: &Entry) -> impl Iterator<Item = Gone> {
+        Gone::former_of(entry).chain([Gone::of(entry, &entry.version())])
+    }
+
+    /// Those that were replaced.
+    pub fn former_of(entry: &Entry) -> impl Iterator<Item = Gone> {
+        // A dishonest sender can name an earlier payload as the current one.
+        let replaced = entry.former().iter().filter(|version| version.commitment != entry.send.commitment);
+        replaced.map(|version| Gone::of(entry, version))
+    }
+
+    /// One of them.
+    pub fn of(entry: &Entry, version: &Version) -> Gone {
+        Gone { sender: entry.sender.clone(), commitment: version.commitment }
+    }
+}
+
 impl Connector {
     /// The first offset of a ledger whose payload may still be here.
     pub fn removed_before(&self, ledger: LedgerId) -> Result<Offset, StoreError> {
-        self.progress.next(ledger)
+        Ok(self.progress.removed.read(ledger)?.unwrap_or(0))
     }
 
-    /// Removes these batches of a ledger, which are all up to offset `next`, from outbox and inbox.
-    pub async fn remove(
-        &self,
-        ledger: LedgerId,
-        batches: Vec<Commitment>,
-        next: Offset,
-    ) -> Result<Removed, StoreError> {
-        let removed = self.delivery.remove(batches).await?;
-        self.progress.note(ledger, next)?;
+    /// Removes these payloads of a ledger, which are all up to offset `next`, from outbox and inbox.
+    pub async fn remove(&self, ledger: LedgerId, payloads: Vec<Gone>, next: Offset) -> Result<Removed, StoreError> {
+        let removed = self.delivery.remove(payloads).await?;
+        self.progress.removed.write(ledger, &next)?;
         Ok(removed)
     }
 
@@ -72,9 +126,9 @@ impl Connector {
         self.outbox().remove(vec![batch]).await
     }
 
-    /// Destroys single batches in outbox and inbox: when it resolves, their bytes are gone.
-    pub async fn erase(&self, batches: Vec<Commitment>) -> Result<Removed, StoreError> {
-        self.delivery.destroy(batches).await
+    /// Destroys payloads in outbox and inbox: when it resolves, their bytes are gone.
+    pub async fn erase(&self, payloads: Vec<Gone>) -> Result<Removed, StoreError> {
+        self.delivery.destroy(payloads).await
     }
 }
 
@@ -88,9 +142,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let ledger = |partition| LedgerId::new(TopicId([1; 16]), partition);
         let progress = Progress::open(dir.path()).unwrap();
-        progress.note(ledger(1), 77).unwrap();
+        progress.removed.write(ledger(1), &77_i64).unwrap();
         drop(progress);
         let progress = Progress::open(dir.path()).unwrap();
-        assert_eq!([0, 1].map(|partition| progress.next(ledger(partition)).unwrap()), [0, 77]);
+        assert_eq!([0, 1].map(|partition| progress.removed.read(ledger(partition)).unwrap()), [None, Some(77_i64)]);
     }
 }

@@ -182,7 +182,7 @@ impl SeparateConnector {
             connector: self.connector,
             ..Consignment::from(grant)
         };
-        self.delivery.payloads(grants.iter().map(from_connector).collect(), deadline).await
+        self.delivery.current_payloads(grants.iter().map(from_connector).collect(), deadline).await
     }
 
     /// Gives up what is under way.

@@ -127,6 +127,14 @@ impl Shelf {
         }
     }
 
+    /// Whether the store has a payload, whole or damaged.
+    pub async fn has(&self, commitment: Commitment) -> Result<bool, StoreError> {
+        match self.store.salt(commitment).await {
+            Err(StoreError::Corrupt(_)) => Ok(true),
+            salt => Ok(salt?.is_some()),
+        }
+    }
+
     pub async fn close(&self) {
         self.store.close().await;
     }

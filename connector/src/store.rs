@@ -102,7 +102,8 @@ pub trait Store: Send + Sync + std::fmt::Debug + 'static {
     /// their bytes are destroyed as soon as that costs little.
     fn remove(&self, commitments: Vec<Commitment>) -> Pending<'_, Result<Removed, StoreError>>;
 
-    /// The same, and when it resolves the bytes are gone from the medium, too, as far as the medium lets us know. Costs more.
+    /// The same, and when it resolves the bytes are gone from the medium, too, as far as the medium lets us know: also those of
+    /// payloads that were removed before. Costs more.
     fn destroy(&self, commitments: Vec<Commitment>) -> Pending<'_, Result<Removed, StoreError>> {
         self.remove(commitments)
     }

@@ -21,6 +21,10 @@ use waybill_types::{Commitment, LedgerId, Offset, TopicId};
 /// The header with the code of an error.
 pub(crate) const ERROR_HEADER: &str = "waybill-error";
 
+/// The header that says, for each batch of a pull, how often the caller knows it to be rewritten: numbers with commas between them, all 0
+/// without the header. A caller that is behind could not verify a newer payload, and would take it for a wrong one.
+pub(crate) const REVISIONS_HEADER: &str = "waybill-revisions";
+
 /// The header that says how many transactions were submitted. It comes at once, what becomes of them when it is known.
 pub(crate) const SUBMITTED_HEADER: &str = "waybill-submitted";
 
@@ -111,7 +115,7 @@ pub(crate) enum ErrorCode {
 }
 
 impl ErrorCode {
-    const ALL: [ErrorCode; 14] = [
+    const ALL: [ErrorCode; 15] = [
         ErrorCode::BadRequest,
         ErrorCode::BadPullRequest,
         ErrorCode::Refused(Refusal::Denied),
@@ -119,6 +123,7 @@ impl ErrorCode {
         ErrorCode::Refused(Refusal::NotReached),
         ErrorCode::Refused(Refusal::NoBatch),
         ErrorCode::Refused(Refusal::Gone),
+        ErrorCode::Refused(Refusal::Rewritten),
         ErrorCode::Elsewhere,
         ErrorCode::Corrupt,
         ErrorCode::Missing,
@@ -154,7 +159,7 @@ impl ErrorCode {
             ErrorCode::Refused(Refusal::Denied) => StatusCode::FORBIDDEN,
             ErrorCode::Refused(Refusal::UnknownLedger | Refusal::NoBatch) => StatusCode::NOT_FOUND,
             ErrorCode::Refused(Refusal::NotReached) => StatusCode::TOO_EARLY,
-            ErrorCode::Refused(Refusal::Gone) | ErrorCode::Missing => StatusCode::GONE,
+            ErrorCode::Refused(Refusal::Gone | Refusal::Rewritten) | ErrorCode::Missing => StatusCode::GONE,
             ErrorCode::Elsewhere => StatusCode::MISDIRECTED_REQUEST,
             ErrorCode::Corrupt => StatusCode::INTERNAL_SERVER_ERROR,
             ErrorCode::Unavailable => StatusCode::SERVICE_UNAVAILABLE,

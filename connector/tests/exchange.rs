@@ -14,7 +14,9 @@ use waybill_connector::pull::PullError;
 use waybill_connector::store::disk::DiskOptions;
 use waybill_connector::{Announced, DeliverError, Options, Stores};
 use waybill_ledger::contract::RefuseReason;
-use waybill_types::transaction::{Receive, Refuse};
+use waybill_ledger::partition::Entry;
+use waybill_ledger::versions::Version;
+use waybill_types::transaction::{Receive, Refuse, Send};
 use waybill_types::{Digest, NodeId, Offset, Transaction};
 
 fn pull_error(outcome: Result<waybill_connector::Verified, DeliverError>) -> PullError {
@@ -51,6 +53,34 @@ async fn what_one_organisation_sends_another_receives_and_both_can_prove_it() {
     assert_eq!(receiver.connector.payload(&receiver.grant(0), soon()).await.unwrap().to_bytes(), batch);
     assert_eq!(sender.connector.payload(&sender.grant(0), soon()).await.unwrap().to_bytes(), batch);
     assert_eq!(sender.view.questions(), questions, "nothing was pulled twice, and nobody pulls from himself");
+}
+
+#[tokio::test]
+async fn a_rewritten_batch_is_served_to_those_who_know_of_it_and_a_copy_counts_until_it_is_removed() {
+    let [acme, globex, initech] = network(["acme", "globex", "initech"]);
+    let readers = ["globex", "initech"];
+    let sender = Site::serve(&acme, &readers, quick());
+    let [early, late] = [&globex, &initech].map(|member| Site::start(member, &readers, quick()));
+    let read = async |site: &Site| site.connector.payload(&site.grant(0), soon()).await;
+    let (whole, thinned) = (bytes(1, 3000), bytes(2, 1000));
+    let sent = sender.send(0, 10, whole.clone(), &[&early, &late]).await;
+    read(&early).await.unwrap();
+    early.reports.wait(|reports| !reports.is_empty()).await;
+
+    sender.connector.begin_rewrite(LEDGER, 0, vec![(sent.clone(), vec![thinned.clone().into()])]).await.unwrap();
+    let commitment = sender.connector.pending_rewrite(LEDGER).unwrap().unwrap().batches[0].after;
+    let versions = Some([sent.version(), Version { commitment, size_bytes: 1000, erased_through: 0 }].into());
+    let send = Send { commitment, size_bytes: 1000, ..sent.send.clone() };
+    let rewritten = Arc::new(Entry { send, versions, ..(*sent).clone() });
+    sender.view.append(rewritten.clone());
+    assert_eq!(pull_error(read(&late).await), PullError::Rewritten { node: acme.node() }, "nobody has misbehaved");
+
+    early.view.append(rewritten.clone());
+    let pair = early.connector.replacements(&[early.grant(0)], soon()).await.remove(0).unwrap().unwrap();
+    assert!(pair.former.to_bytes() == whole && pair.current.to_bytes() == thinned);
+    assert_eq!(read(&early).await.unwrap().to_bytes(), whole);
+    early.connector.remove_former(&[rewritten]).await.unwrap();
+    assert_eq!(read(&early).await.unwrap().to_bytes(), thinned);
 }
 
 #[tokio::test]

@@ -202,6 +202,11 @@ async fn complete(shared: &Shared, replica: &ReplicaHandle, copied: Height) -> R
     let (global, reader) = (shared.global.clone(), replica.reader.clone());
     let completed = tokio::task::spawn_blocking(move || {
         let ledger = reader.ledger();
+        if reader.skipped_height() > global.whole_height(ledger)
+            && let Some(cut) = reader.cut().map_err(|error| error.to_string())?
+        {
+            global.complete_from(ledger, cut).map_err(|error| error.to_string())?;
+        }
         let next = global.whole_height(ledger) + 1;
         let last = copied.min(reader.executed_height()).min(next + BLOCKS_PER_ANCHOR_MAX as Height - 1);
         let blocks = reader.blocks(next, last, ANCHOR_BYTES).map_err(|error| error.to_string())?;

@@ -1,21 +1,22 @@
 //! Certified blocks from peers: for a replica that votes cannot bring forward any more.
 //!
 //! The asker trusts nobody: blocks count only as a gapless chain from its own head to a certificate of its cluster, and a
-//! snapshot only if it is the state that a certificate names.
+//! snapshot only if it is the state that a certificate names. It takes a cut only if no peer has the blocks.
 
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
 
 use crate::peers::{CallError, Peers, Service};
-use crate::replica::{fetched_record, stream_of};
+use crate::replica::{fetched_record, stable_record, stream_of};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
+use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::journal::{Journal, Position};
-use waybill_ledger::partition::{Head, Reader, Tip, verify_range};
+use waybill_ledger::partition::{Cut, Head, Reader, Tip, VerifiedCut, verify_range};
 use waybill_types::membership::faults;
 use waybill_types::{Block, Certificate, Codec, Height, LedgerId, Membership, NodeId, codec_struct};
 
@@ -48,9 +49,17 @@ pub(crate) struct Wanted {
     pub(crate) candidates: Vec<NodeId>,
 }
 
+/// What a fetch has brought.
+#[derive(Debug)]
+pub(crate) enum Fetched {
+    Blocks(Box<Certified>),
+    /// Its certificate is durable in our journal.
+    Cut(Box<VerifiedCut>),
+}
+
 /// Verified blocks, with the places of their bodies in our journal.
 #[derive(Debug)]
-pub(crate) struct Fetched {
+pub(crate) struct Certified {
     pub(crate) blocks: Vec<(Block, Position)>,
     pub(crate) certificate: Certificate,
 }
@@ -91,9 +100,34 @@ pub(crate) fn serve(request: &Request, reader: &Reader) -> Option<Bytes> {
     Some(answer.to_bytes())
 }
 
-/// Fetches, verifies and journals blocks; none if no candidate could help.
-pub(crate) async fn fetch(peers: &Peers, journal: &Arc<Journal>, wanted: Wanted) -> Option<Fetched> {
-    let mut candidates = wanted.candidates.iter().map(|candidate| begin(peers, *candidate, &wanted));
+/// The answer to a request for blocks that are cut off here: it has none.
+pub(crate) fn cut_off() -> Bytes {
+    Answer { blocks: Vec::new(), certificate: None }.to_bytes()
+}
+
+/// The cut behind which we have all blocks: our own, or the one that the partition has skipped to.
+pub(crate) fn serve_cut(global: &GlobalLedger, reader: &Reader) -> Option<Bytes> {
+    let cuts = [global.cut_of(reader.ledger()).ok()?, reader.cut().ok()?];
+    cuts.into_iter().flatten().max_by_key(Cut::height).map(|cut| cut.to_bytes())
+}
+
+/// Fetches, verifies and journals blocks, or else a cut; none if no candidate could help.
+pub(crate) async fn fetch(peers: &Peers, journal: &Arc<Journal>, reader: &Reader, wanted: Wanted) -> Option<Fetched> {
+    let mut have_cut = Vec::new();
+    match fetch_blocks(peers, journal, &wanted, &mut have_cut).await {
+        Some(blocks) => Some(Fetched::Blocks(Box::new(blocks))),
+        None => fetch_cut(peers, journal, reader, wanted.tip.height + 1, have_cut).await,
+    }
+}
+
+/// Adds to `have_cut` the candidates that say they have cut the blocks off.
+async fn fetch_blocks(
+    peers: &Peers,
+    journal: &Arc<Journal>,
+    wanted: &Wanted,
+    have_cut: &mut Vec<NodeId>,
+) -> Option<Certified> {
+    let mut candidates = wanted.candidates.iter().map(|candidate| begin(peers, *candidate, wanted));
     let mut asked: FuturesUnordered<_> = candidates.next().into_iter().collect();
     let mut have_nothing = 0;
     loop {
@@ -105,38 +139,68 @@ pub(crate) async fn fetch(peers: &Peers, journal: &Arc<Journal>, wanted: Wanted)
             () = tokio::time::sleep(SILENCE), if all_are_asked && is_level => return None,
             () = tokio::time::sleep(SILENCE), if !all_are_asked => Begun::Nothing,
         };
-        if let Begun::Range(candidate, range) = begun {
-            let fetched = tokio::time::timeout(RANGE_TIMEOUT, go_on(peers, candidate, *range, &wanted)).await;
-            if let Ok(Some((blocks, certificate))) = fetched {
-                let positions = store(journal, wanted.ledger, &blocks).await?;
-                return Some(Fetched { blocks: blocks.into_iter().zip(positions).collect(), certificate });
+        match begun {
+            Begun::Range(candidate, range) => {
+                let fetched = tokio::time::timeout(RANGE_TIMEOUT, go_on(peers, candidate, *range, wanted)).await;
+                if let Ok(Some((blocks, certificate))) = fetched {
+                    let bodies = blocks.iter().map(|block| fetched_record(block.header.height, block.body.clone()));
+                    let positions = store(journal, wanted.ledger, bodies.collect()).await?;
+                    return Some(Certified { blocks: blocks.into_iter().zip(positions).collect(), certificate });
+                }
             }
-        } else if let Begun::Refused = begun {
-            have_nothing += 1;
+            Begun::CutOff(candidate) => have_cut.push(candidate),
+            Begun::Refused => have_nothing += 1,
+            Begun::Nothing => {}
         }
         asked.extend(candidates.next());
     }
+}
+
+/// The earliest of the candidates' cuts that stands for the block at `height`: it skips the fewest.
+async fn fetch_cut(
+    peers: &Peers,
+    journal: &Arc<Journal>,
+    reader: &Reader,
+    height: Height,
+    candidates: Vec<NodeId>,
+) -> Option<Fetched> {
+    let (ledger, mut cuts) = (reader.ledger(), Vec::new());
+    for candidate in candidates {
+        let Ok(cut) = peers.call(candidate, Service::Cut, ledger.to_bytes(), ANSWER_TIMEOUT).await else { continue };
+        let reader = reader.clone();
+        match tokio::task::spawn_blocking(move || reader.verify_cut(&cut)).await.ok()? {
+            Ok(cut) => cuts.push(cut),
+            Err(error) => tracing::warn!(%ledger, peer = %candidate, %error, "a peer's cut proves nothing"),
+        }
+    }
+    let height_of = |cut: &VerifiedCut| cut.certificate().checkpoint.height;
+    let cut = cuts.into_iter().filter(|cut| height_of(cut) >= height).min_by_key(height_of)?;
+    store(journal, ledger, vec![stable_record(cut.certificate())]).await?;
+    Some(Fetched::Cut(Box::new(cut)))
 }
 
 /// Fetches the certificate of an epoch's last height, for a node that has executed it and does not know whether others have: none
 /// if no candidate has it.
 pub(crate) async fn fetch_end(
     peers: &Peers,
-    ledger: LedgerId,
+    journal: &Arc<Journal>,
+    reader: &Reader,
     (membership, last): (Arc<Membership>, Height),
     candidates: Vec<NodeId>,
-) -> Option<Certificate> {
-    let request = Request { ledger, from: last, to: None }.to_bytes();
+) -> Option<Fetched> {
+    let request = Request { ledger: reader.ledger(), from: last, to: None }.to_bytes();
+    let mut have_cut = Vec::new();
     for candidate in candidates {
         let answer = peers.call(candidate, Service::Blocks, request.clone(), ANSWER_TIMEOUT).await;
+        have_cut.extend(answer.as_ref().is_ok_and(|answer| *answer == cut_off()).then_some(candidate));
         let Some(certificate) = answer.ok().and_then(|answer| Answer::from_bytes(&answer).ok()?.certificate) else {
             continue;
         };
         if certificate.checkpoint.height == last && certificate.verify(&membership).is_ok() {
-            return Some(certificate);
+            return Some(Fetched::Blocks(Box::new(Certified { blocks: Vec::new(), certificate })));
         }
     }
-    None
+    fetch_cut(peers, journal, reader, last, have_cut).await
 }
 
 /// Fetches and verifies the newest certified state; none if no candidate has one that is worth it: beyond `least`.
@@ -170,6 +234,8 @@ pub(crate) async fn fetch_snapshot(
 enum Begun {
     /// It has blocks.
     Range(NodeId, Box<Range>),
+    /// It has cut them off.
+    CutOff(NodeId),
     /// It says that it has none.
     Refused,
     /// It says nothing, or nothing of use.
@@ -179,7 +245,8 @@ enum Begun {
 async fn begin(peers: &Peers, peer: NodeId, wanted: &Wanted) -> Begun {
     let mut range = Range::new(&wanted.tip);
     match range.ask(peers, peer, wanted).await {
-        Ok(()) => Begun::Range(peer, Box::new(range)),
+        Ok(answer) if answer == cut_off() => Begun::CutOff(peer),
+        Ok(answer) => range.add(&answer, wanted).map_or(Begun::Nothing, |()| Begun::Range(peer, Box::new(range))),
         Err(CallError::Refused) => Begun::Refused,
         Err(_) => Begun::Nothing,
     }
@@ -190,7 +257,7 @@ async fn go_on(peers: &Peers, peer: NodeId, mut range: Range, wanted: &Wanted) -
     let (blocks, certificate) = loop {
         match range.take_whole() {
             Some(whole) => break whole,
-            None => range.ask(peers, peer, wanted).await.ok()?,
+            None => range.add(&range.ask(peers, peer, wanted).await.ok()?, wanted)?,
         }
     };
     if let Err(error) = verify_range(&wanted.tip, &blocks, &certificate, &wanted.membership) {
@@ -217,14 +284,14 @@ impl Range {
         Range { next: tip.height.saturating_add(1), certificate: None, blocks: Vec::new(), bytes: 0 }
     }
 
-    async fn ask(&mut self, peers: &Peers, peer: NodeId, wanted: &Wanted) -> Result<(), CallError> {
-        let request = self.missing(wanted.ledger).to_bytes();
-        let answer = peers.call(peer, Service::Blocks, request, ANSWER_TIMEOUT).await?;
-        let bytes = answer.len();
-        let answer = Answer::from_bytes(&answer).ok();
-        answer.and_then(|answer| self.take(answer, &wanted.tip, &wanted.membership)).ok_or(CallError::NoAnswer)?;
-        // Who has more sends as much as an answer holds: a little at a time would keep us from asking others.
-        if bytes < ANSWER_BYTES / 2 && !self.is_whole() { Err(CallError::NoAnswer) } else { Ok(()) }
+    async fn ask(&self, peers: &Peers, peer: NodeId, wanted: &Wanted) -> Result<Bytes, CallError> {
+        peers.call(peer, Service::Blocks, self.missing(wanted.ledger).to_bytes(), ANSWER_TIMEOUT).await
+    }
+
+    fn add(&mut self, answer: &Bytes, wanted: &Wanted) -> Option<()> {
+        self.take(Answer::from_bytes(answer).ok()?, &wanted.tip, &wanted.membership)?;
+        // A peer that has more must fill its answer: a little at a time would keep us from asking others.
+        (answer.len() >= ANSWER_BYTES / 2 || self.is_whole()).then_some(())
     }
 
     fn missing(&self, ledger: LedgerId) -> Request {
@@ -268,10 +335,9 @@ fn is_certified(certificate: &Certificate, tip: &Tip, membership: &Membership) -
         && certificate.verify(membership).is_ok()
 }
 
-/// Bodies are stored once, in the journal: the ledger refers to them there.
-async fn store(journal: &Arc<Journal>, ledger: LedgerId, blocks: &[Block]) -> Option<Vec<Position>> {
-    let records =
-        blocks.iter().map(|block| (stream_of(ledger), fetched_record(block.header.height, block.body.clone())));
+/// Resolves when the records are durable in the ledger's stream.
+async fn store(journal: &Arc<Journal>, ledger: LedgerId, records: Vec<Vec<Bytes>>) -> Option<Vec<Position>> {
+    let records = records.into_iter().map(|record| (stream_of(ledger), record));
     let (stored, positions) = oneshot::channel();
     let done = move |positions: &[Position]| {
         // The fetch may have been given up.
@@ -374,6 +440,7 @@ mod tests {
             batch_bytes_limit: 1,
             log_append_time: false,
             retention: None,
+            compacted: false,
             founding: None,
         };
         let first = Body { config: Some(config), ..Body::default() }.to_bytes();

@@ -26,7 +26,7 @@ use dashmap::DashMap;
 use network::{Followed, Generations};
 use parking_lot::Mutex;
 use recovery::applied_by_stream;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -34,6 +34,7 @@ use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use waybill_ledger::archive::Archive;
+use waybill_ledger::contract::{Erasure, Visibility};
 use waybill_ledger::derived;
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::global::{GlobalLedger, StoreError};
@@ -44,9 +45,7 @@ use waybill_ledger::partition::applied_heights;
 use waybill_ledger::roster::Roster;
 use waybill_ledger::table::TableError;
 use waybill_pbft as pbft;
-use waybill_types::{
-    Body, ClusterId, Codec, Height, LedgerId, Membership, NetworkId, NodeId, OrgId, Reconfiguration, Rules,
-};
+use waybill_types::{Body, ClusterId, Codec, LedgerId, Membership, NetworkId, NodeId, OrgId, Reconfiguration, Rules};
 
 /// A checkpoint falls at least at every so many blocks. The ledgers' certificates depend on it: another number needs newer
 /// [`Rules`].
@@ -165,8 +164,8 @@ pub(crate) struct Shared {
     left_out: Mutex<BTreeSet<NodeId>>,
     /// Since when the same ones have served clients.
     serving_since: Mutex<Instant>,
-    /// Up to which block of a ledger this node has destroyed what was erased.
-    erased: DashMap<LedgerId, Height>,
+    /// The erasures that this node has carried out.
+    erased: DashMap<LedgerId, HashSet<Erasure>>,
     stop: watch::Sender<bool>,
 }
 
@@ -653,8 +652,17 @@ impl Handler for Shared {
                     if !replica.may_copy(from.node, request.from) {
                         return None;
                     }
+                    let cut_height = replica.reader.skipped_height().max(self.global.cut_at(request.ledger).height);
+                    let is_cut_off = (1..=cut_height).contains(&request.from);
                     let serve = move || catch_up::serve(&request, &replica.reader);
-                    tokio::task::spawn_blocking(serve).await.ok().flatten()
+                    tokio::task::spawn_blocking(serve).await.ok()?.or_else(|| is_cut_off.then(catch_up::cut_off))
+                }
+                Service::Cut => {
+                    let ledger = LedgerId::from_bytes(&request).ok()?;
+                    let is_public = self.global.visibility(ledger) == Visibility::Network;
+                    let replica = self.replica(ledger).filter(|replica| is_public || replica.keeps_it(from.node))?;
+                    let global = self.global.clone();
+                    tokio::task::spawn_blocking(move || catch_up::serve_cut(&global, &replica.reader)).await.ok()?
                 }
                 Service::Height => {
                     let replica = self.replica(LedgerId::from_bytes(&request).ok()?)?;

@@ -1,7 +1,7 @@
 //! The fuzz target of this crate. Only with the feature `fuzzing`, and no part of the interface.
 
 use crate::batch::build::{Builder, Compress, every_codec};
-use crate::batch::{Canonical, first_at_or_after};
+use crate::batch::{Canonical, first_at_or_after, taken_out, without};
 use bytes::Bytes;
 use waybill_types::fuzzing::Target;
 
@@ -9,7 +9,8 @@ use waybill_types::fuzzing::Target;
 pub const TARGETS: [Target; 1] = [BATCHES];
 
 /// A time, and a batch of another organisation, of which only the form of its header is known to be right. A search of its records ends,
-/// and finds none from before that time or outside the batch. What decompression holds is bounded by the largest window that is taken.
+/// and finds none from before that time or outside the batch. A batch without some records passes for a rewrite of it.
+/// What decompression holds is bounded by the largest window that is taken.
 const BATCHES: Target =
     Target { name: "gateway_batches", run: run_batch, seeds: batch_seeds, memory_bytes: (64 << 20, 64) };
 
@@ -17,6 +18,9 @@ fn run_batch(input: &[u8]) -> bool {
     let Some((time, batch)) = input.split_first_chunk() else { return false };
     let time_ms = i64::from_le_bytes(*time);
     let Ok(batch) = Canonical::from_stored(Bytes::copy_from_slice(batch)) else { return false };
+    if let Ok(Some(thinned)) = without(&batch, |record| (time_ms >> (record.offset_delta & 63)) & 1 == 1) {
+        assert!(matches!(taken_out(&batch, &thinned), Ok(Some(removed)) if !removed.is_empty()));
+    }
     let Ok(found) = first_at_or_after(&batch, time_ms) else { return false };
     let places = 0..=batch.header().last_offset_delta;
     assert!(found.is_none_or(|found| found.timestamp_ms >= time_ms && places.contains(&found.offset_delta)));

@@ -26,6 +26,7 @@
 //! | [`api`] | one file per Kafka API |
 //! | [`batch`] | record batches: checks, canonical form, stamps |
 //! | [`exchange`] | the two walks, and the connector: in this process, or in one of its own |
+//! | [`cleaner`] | rewrites batches: compaction, and erased records |
 //! | [`topics`] | topics come, change and go by the system ledger |
 //! | [`groups`] | consumer groups, and which node runs them |
 //! | [`broker`] | one node, put together |
@@ -41,10 +42,13 @@
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 
+extern crate alloc;
+
 pub mod access;
 pub mod api;
 pub mod batch;
 pub mod broker;
+pub mod cleaner;
 pub mod config;
 pub mod credentials;
 pub mod dev;

@@ -21,7 +21,7 @@ const VARIABLE: &str = "WAYBILL_MISBEHAVE";
 const READ_EVERY: Duration = Duration::from_millis(50);
 
 /// What can be done wrong, by name.
-const MISDEEDS: [(&str, &AtomicBool); 7] = [
+const MISDEEDS: [(&str, &AtomicBool); 8] = [
     ("equivocate", &consensus::EQUIVOCATE),
     ("censor", &consensus::CENSOR),
     ("forge", &consensus::FORGE),
@@ -29,10 +29,18 @@ const MISDEEDS: [(&str, &AtomicBool); 7] = [
     ("serve-wrong-bytes", &connector::SERVE_WRONG_BYTES),
     ("refuse-pulls", &connector::REFUSE_PULLS),
     ("seize-topics", &SEIZE_TOPICS),
+    ("compact-too-much", &COMPACT_TOO_MUCH),
 ];
 
 /// Deletes others' topics, and gives itself the right to read them.
 static SEIZE_TOPICS: AtomicBool = AtomicBool::new(false);
+
+/// Compaction removes every record.
+static COMPACT_TOO_MUCH: AtomicBool = AtomicBool::new(false);
+
+pub(crate) fn compacts_too_much() -> bool {
+    COMPACT_TOO_MUCH.load(Ordering::Relaxed)
+}
 
 /// Does what the file says, until the node stops.
 pub async fn follow(node: Node, mut stop: watch::Receiver<bool>) {

@@ -320,6 +320,7 @@ fn config(nodes: u32) -> Config {
         batch_bytes_limit: 1 << 20,
         log_append_time: false,
         retention: None,
+        compacted: false,
         founding: None,
     }
 }

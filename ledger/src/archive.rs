@@ -2,12 +2,12 @@
 //!
 //! Rows are in memory first, and go to the disk together, about a second later: so after a crash the archive is as it was at one moment, and
 //! whoever writes to it writes again what came after, from the journal and from Raft's log. These keep only what the archive has not.
-//! If it is lost, the others' nodes have the blocks.
+//! If it is lost, the others' nodes have the blocks, as far as they have not cut them.
 
 use crate::table::{Change, Resources, Row, Table, TableError};
 use lsm_tree::Slice;
 use parking_lot::{Condvar, Mutex};
-use std::ops::RangeBounds;
+use std::ops::{Range, RangeBounds};
 use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -21,6 +21,8 @@ const GATHER: Duration = Duration::from_secs(1);
 const FULL_BYTES: u64 = 16 << 20;
 /// With so many, whoever writes waits for the disk.
 const MEMORY_BYTES_MAX: u64 = 64 << 20;
+/// Rows that are removed with one write.
+const REMOVED_AT_ONCE: usize = 1024;
 /// How soon a disk that took no rows is tried again.
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -116,6 +118,29 @@ impl Archive {
         }
     }
 
+    /// Removes a range of rows, not all together. What was written before is durable no later than the removal.
+    pub fn remove(&self, range: Range<Vec<u8>>) -> Result<(), TableError> {
+        if range.is_empty() {
+            return Ok(());
+        }
+        let mut bytes = 0;
+        let is_large = self.range(range.clone()).map_while(Result::ok).any(|(key, value)| {
+            bytes += (key.len() + value.len()) as u64;
+            bytes > FULL_BYTES
+        });
+        // Rows that are removed one by one take their room until their files are merged.
+        if is_large {
+            self.flush()?;
+            self.0.table.drop_files(range.clone())?;
+        }
+        let mut rows = self.range(range).peekable();
+        while rows.peek().is_some() {
+            let gone = rows.by_ref().take(REMOVED_AT_ONCE).map(|row| Ok((row?.0.to_vec(), None)));
+            self.write(gone.collect::<Result<Vec<_>, TableError>>()?);
+        }
+        Ok(())
+    }
+
     /// Makes durable what was written before.
     pub fn flush(&self) -> Result<(), TableError> {
         self.0.table.seal([]);
@@ -183,6 +208,24 @@ mod tests {
         }
         drop(archive);
         assert_eq!(Archive::open(dir.path()).unwrap().scan(&[]).count(), 10);
+    }
+
+    #[test]
+    fn a_large_range_gives_its_room_back_and_takes_nothing_else_along() {
+        let dir = tempfile::tempdir().unwrap();
+        let archive = Archive::open(dir.path()).unwrap();
+        let key = |number: u64| number.to_be_bytes().to_vec();
+        for numbers in [0..2, 2..30, 30..32] {
+            archive.write(numbers.map(|number| (key(number), Some(vec![7; 1 << 20]))));
+            archive.flush().unwrap();
+        }
+        archive.remove(key(1)..key(31)).unwrap();
+        archive.flush().unwrap();
+        drop(archive);
+        let archive = Archive::open(dir.path()).unwrap();
+        assert_eq!(archive.scan(&[]).map(|row| row.unwrap().0.to_vec()).collect::<Vec<_>>(), [key(0), key(31)]);
+        let files = std::fs::read_dir(dir.path().join("tables")).unwrap();
+        assert!(files.map(|file| file.unwrap().metadata().unwrap().len()).sum::<u64>() < 5 << 20);
     }
 
     #[test]

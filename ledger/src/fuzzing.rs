@@ -5,8 +5,10 @@
 //! | [`execute`] | transactions: executed, certified, verified, anchored, flushed, read |
 //! | [`global`] | commands and snapshots of the global ledger |
 //! | [`head`] | a snapshot of a partition's certified state |
+//! | [`cut`] | a ledger's cut |
 //! | [`text`] | receipts and genesis files |
 
+mod cut;
 mod execute;
 mod global;
 mod head;
@@ -19,8 +21,8 @@ use std::sync::LazyLock;
 use waybill_types::fuzzing::Target;
 
 /// All of them.
-pub const TARGETS: [Target; 6] =
-    [execute::EXECUTE, global::COMMANDS, global::SNAPSHOT, text::RECEIPT, text::GENESIS, head::HEAD];
+pub const TARGETS: [Target; 7] =
+    [execute::EXECUTE, global::COMMANDS, global::SNAPSHOT, text::RECEIPT, text::GENESIS, head::HEAD, cut::CUT];
 
 /// A database's own caches are not what is measured; what an input makes it hold is.
 const DATABASE_MEMORY_BYTES: (usize, usize) = (64 << 20, 4 << 10);

@@ -154,6 +154,7 @@ impl Genesis {
             batch_bytes_limit: 0,
             log_append_time: false,
             retention: None,
+            compacted: false,
             founding: Some(self.founding()),
         });
         Body { proposed_time_ms: self.created_ms, checkpoint: true, config, envelopes: Vec::new() }

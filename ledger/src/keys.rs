@@ -4,7 +4,8 @@
 //! order, so that the keys of one kind and ledger are one ascending range. It may be deleted as a whole while the node does not run:
 //! the other nodes have what the journal has not.
 //!
-//! Blocks are the partitions' and the global ledger's together: whichever has one first writes it, and both write the same.
+//! Blocks and rewritten batches are the partitions' and the global ledger's together: whichever has one first writes it, and both write
+//! the same.
 //!
 //! | first byte | whose |
 //! |---|---|
@@ -19,11 +20,13 @@ use waybill_types::{Codec, Height, LedgerId, Offset, OrgId};
 pub const GLOBAL: u8 = 0x40;
 /// The first byte of the blocks' keys, which are among the global ledger's.
 pub const BLOCK: u8 = GLOBAL + 4;
+/// The first byte of the keys of rewritten batches, which partitions and the global ledger write alike, too.
+pub const REWRITTEN: u8 = GLOBAL + 15;
 /// The first byte of the organisation ledger's keys, and those above.
 pub const ORGANISATION: u8 = 0x80;
 
-/// A key of a partition's ledger. Each is written by a flush, up to a stable checkpoint, and never above it; none is
-/// deleted but with its ledger. The values are in `partition::rows`.
+/// A key of a partition's ledger. Each is written by a flush, up to a stable checkpoint, and never above it; it is
+/// deleted with its ledger, or when the ledger is cut. The values are in `partition::rows`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Key<'a> {
     /// Where the chain ends in the archive. Overwritten by each flush; small, since a start reads those of all ledgers.
@@ -42,6 +45,10 @@ pub enum Key<'a> {
     Certificate(LedgerId, Height),
     /// What was delivered, see [`Delivered`]. Written once: the first evidence stays the one that is shown.
     Delivered(LedgerId, Delivered<'a>),
+    /// A rewrite, by its leaf; the value has the first offsets of its batches. Written once.
+    Rewrite(LedgerId, u64),
+    /// The [cut](crate::partition::Cut) that the partition has taken from another node, if it has.
+    Cut(LedgerId),
 }
 
 /// Evidence for a range of offsets, as `partition::deliveries` cuts and finds it; the value is the index of the leaf.
@@ -102,8 +109,10 @@ mod kind {
     pub const CERTIFICATE: u8 = 0x06;
     pub const DELIVERED: u8 = 0x07;
     pub const CONTRACT: u8 = 0x08;
+    pub const REWRITE: u8 = 0x09;
+    pub const CUT: u8 = 0x0a;
     /// The first is what makes the others count: it is deleted first.
-    pub const ALL: [u8; 7] = [APPLIED, ENTRIES, TILE, BLOCK_OF_LEAF, CERTIFICATE, DELIVERED, CONTRACT];
+    pub const ALL: [u8; 9] = [APPLIED, ENTRIES, TILE, BLOCK_OF_LEAF, CERTIFICATE, DELIVERED, CONTRACT, REWRITE, CUT];
 }
 
 impl Key<'_> {
@@ -113,6 +122,7 @@ impl Key<'_> {
             Key::Applied(ledger) => start(kind::APPLIED, *ledger),
             Key::Block(ledger, height) => numbered(BLOCK, *ledger, *height),
             Key::Contract(ledger) => start(kind::CONTRACT, *ledger),
+            Key::Cut(ledger) => start(kind::CUT, *ledger),
             Key::Entries(ledger, offset) => numbered(kind::ENTRIES, *ledger, *offset as u64),
             Key::Tile(ledger, level, index) => {
                 let mut key = start(kind::TILE, *ledger);
@@ -122,6 +132,7 @@ impl Key<'_> {
             }
             Key::BlockOfLeaf(ledger, leaf) => numbered(kind::BLOCK_OF_LEAF, *ledger, *leaf),
             Key::Certificate(ledger, height) => numbered(kind::CERTIFICATE, *ledger, *height),
+            Key::Rewrite(ledger, leaf) => numbered(kind::REWRITE, *ledger, *leaf),
             Key::Delivered(ledger, delivered) => {
                 let mut key = delivered.half_prefix(*ledger);
                 delivered.reach.encode(&mut key);
@@ -151,9 +162,14 @@ impl Track<'_> {
     }
 }
 
+/// What all evidence of a ledger starts with.
+pub fn delivered_prefix(ledger: LedgerId) -> Vec<u8> {
+    start(kind::DELIVERED, ledger)
+}
+
 /// What all evidence of one kind that `by` gives starts with; the receiver follows, see [`receiver_in`].
 pub fn tracks_prefix(ledger: LedgerId, kind: DeliveryKind, by: Option<&OrgId>) -> Vec<u8> {
-    let mut key = start(kind::DELIVERED, ledger);
+    let mut key = delivered_prefix(ledger);
     key.push(kind as u8);
     push_org(by, &mut key);
     key
@@ -180,6 +196,23 @@ pub fn applied_prefix() -> [u8; 1] {
 /// The ledger of a [`Key::Applied`].
 pub fn applied_ledger(key: &[u8]) -> Option<LedgerId> {
     LedgerId::from_bytes(&Bytes::copy_from_slice(key.strip_prefix(&applied_prefix())?)).ok()
+}
+
+/// The key of this leaf's [claim](crate::versions) about the batch that begins at an offset.
+pub fn rewritten(ledger: LedgerId, offset: Offset, leaf: u64) -> Vec<u8> {
+    let mut key = rewritten_batch(ledger, offset);
+    leaf.encode(&mut key);
+    key
+}
+
+/// What the keys of all claims about this batch start with; the leaf follows.
+pub fn rewritten_batch(ledger: LedgerId, offset: Offset) -> Vec<u8> {
+    numbered(REWRITTEN, ledger, offset as u64)
+}
+
+/// What the keys of all rewritten batches of a ledger start with.
+pub fn rewritten_prefix(ledger: LedgerId) -> Vec<u8> {
+    start(REWRITTEN, ledger)
 }
 
 /// The number at the end of a key that ends with one.
@@ -239,6 +272,8 @@ mod tests {
             Key::BlockOfLeaf(LEDGER, 1),
             Key::Certificate(LEDGER, 1),
             Key::Delivered(LEDGER, delivered),
+            Key::Rewrite(LEDGER, 1),
+            Key::Cut(LEDGER),
         ];
         for key in &keys {
             let bytes = key.encode();

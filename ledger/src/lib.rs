@@ -27,6 +27,7 @@
 //! | [`epochs`] | who orders a ledger, from which height on |
 //! | [`table`] | rows in files that are searched, for what grows with history |
 //! | [`tiles`] | the Merkle tree of a ledger, stored in tiles, and inclusion proofs from it |
+//! | [`versions`] | the payloads of a batch that its sender has rewritten |
 //! | [`global`] | the union of all ledgers: certified blocks, verified before they are applied |
 //! | [`organisation`] | what is one organisation's own business: groups, offsets, producer ids |
 //! | [`receipt`] | proofs of delivery: export and offline verification |
@@ -60,3 +61,4 @@ pub mod receipt;
 pub mod roster;
 pub mod table;
 pub mod tiles;
+pub mod versions;

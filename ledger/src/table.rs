@@ -144,6 +144,11 @@ impl Table {
         self.read(self.tree.compact(Arc::new(Leveled::default()), outdated))
     }
 
+    /// Deletes the files that have only rows of this range. Other rows of it stay, and some that were removed may be there again.
+    pub fn drop_files(&self, range: impl RangeBounds<Vec<u8>>) -> Result<(), TableError> {
+        self.read(self.tree.drop_range(range))
+    }
+
     /// Bytes that wait in memory to be sealed, about.
     pub fn memory_bytes(&self) -> u64 {
         self.tree.active_memtable().size()

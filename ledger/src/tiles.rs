@@ -6,7 +6,7 @@
 
 use std::ops::Range;
 use waybill_types::Digest;
-use waybill_types::merkle::{empty_root, node_hash, split_point};
+use waybill_types::merkle::{Frontier, empty_root, node_hash, split_point};
 
 /// How many hashes a full tile has.
 pub const TILE_WIDTH: u64 = 256;
@@ -45,6 +45,11 @@ pub fn growing_tiles(tree_size: u64) -> impl Iterator<Item = TileId> {
     levels.map(move |level| TileId { level, index: hashes_at(level, tree_size) / TILE_WIDTH })
 }
 
+/// The same for a tree that goes on from a [base](Tiles::base), with zeros in place of the hashes that it lacks.
+pub fn blank_tiles(tree_size: u64) -> impl Iterator<Item = (TileId, Vec<Digest>)> {
+    growing_tiles(tree_size).map(move |tile| (tile, vec![Digest::ZERO; tile.width(tree_size) as usize]))
+}
+
 /// How many hashes a level has when the tree has `tree_size` leaves.
 fn hashes_at(level: u8, tree_size: u64) -> u64 {
     tree_size.checked_shr(TILE_HEIGHT * u32::from(level)).unwrap_or(0)
@@ -56,12 +61,16 @@ pub trait Tiles {
     type Error;
     /// Appends to `out` the hashes at `places` of a tile. Never asked for places that the tree does not have.
     fn hashes(&self, tile: TileId, places: Range<usize>, out: &mut Vec<Digest>) -> Result<(), Self::Error>;
+    /// The tree at the [cut](crate::partition::Cut) from which these tiles were begun. They lack the hashes that were complete by then.
+    fn base(&self) -> Frontier {
+        Frontier::default()
+    }
 }
 
 /// The inclusion path of a leaf in the tree of `tree_size` leaves, the leaf's sibling first (RFC 6962, section 2.1.1);
-/// none if there is no such leaf.
+/// none if there is no such leaf, or it lies before the tiles' base.
 pub fn inclusion_path<T: Tiles>(tiles: &T, leaf_index: u64, tree_size: u64) -> Result<Option<Vec<Digest>>, T::Error> {
-    if leaf_index >= tree_size {
+    if !(tiles.base().size()..tree_size).contains(&leaf_index) {
         return Ok(None);
     }
     let (mut path, mut start, mut size) = (Vec::new(), 0, tree_size);
@@ -98,6 +107,15 @@ fn subtree_root<T: Tiles>(tiles: &T, start: u64, size: u64) -> Result<Digest, T:
 
 /// The root over 2^height leaves: folded from the hashes of the nearest level of tiles below.
 fn perfect_root<T: Tiles>(tiles: &T, start: u64, height: u32) -> Result<Digest, T::Error> {
+    let base = tiles.base();
+    if let Some(root) = base.subtree(start, height) {
+        return Ok(root);
+    }
+    // A subtree across the base's end: its parts to the left are the base's own subtrees.
+    if start < base.size() && !height.is_multiple_of(TILE_HEIGHT) {
+        let left = perfect_root(tiles, start, height - 1)?;
+        return Ok(node_hash(&left, &perfect_root(tiles, start + (1 << (height - 1)), height - 1)?));
+    }
     let level = (height / TILE_HEIGHT) as u8;
     let first = hashes_at(level, start);
     let place = (first % TILE_WIDTH) as usize;
@@ -177,7 +195,7 @@ mod tests {
     use proptest::prelude::*;
     use std::collections::BTreeMap;
     use std::convert::Infallible;
-    use waybill_types::merkle::{self, Frontier};
+    use waybill_types::merkle;
 
     fn leaves(count: usize) -> Vec<Digest> {
         (0..count).map(|index| merkle::leaf_hash(&index.to_be_bytes())).collect()
@@ -190,6 +208,7 @@ mod tests {
         flushed: BTreeMap<TileId, Vec<Digest>>,
         flushed_size: u64,
         frontier: Frontier,
+        base: Frontier,
     }
 
     impl Tiles for Store {
@@ -200,6 +219,9 @@ mod tests {
                 None => out.extend_from_slice(&self.flushed[&tile][places]),
             }
             Ok(())
+        }
+        fn base(&self) -> Frontier {
+            self.base.clone()
         }
     }
 
@@ -270,6 +292,22 @@ mod tests {
             assert_proves(&store, &leaves, index, size);
         }
         assert!(store.memory.bytes() < 1000 * 32, "what was flushed is not held");
+    }
+
+    #[test]
+    fn leaves_behind_a_base_are_proved_without_the_hashes_before_it() {
+        let leaves = leaves(1400);
+        for cut in [1, 255, 256, 257, 512, 777, 1023] {
+            let mut base = Frontier::default();
+            leaves[..cut].iter().for_each(|leaf| base.push(*leaf));
+            let memory = MemoryTiles::new(blank_tiles(base.size()));
+            let mut store = Store { memory, frontier: base.clone(), base, ..Store::default() };
+            leaves[cut..].iter().for_each(|leaf| store.push(*leaf));
+            for (index, size) in [(cut, cut + 1), (cut, 1400), (cut + 1, cut + 300), (1399, 1400)] {
+                assert_proves(&store, &leaves, index, size);
+            }
+            assert_eq!(inclusion_path(&store, cut as u64 - 1, 1400), Ok(None));
+        }
     }
 
     proptest! {

@@ -9,6 +9,7 @@ mod derived_state;
 mod earlier_versions;
 mod examples;
 mod exchange;
+mod forgetting;
 mod joining;
 mod killed;
 mod load;

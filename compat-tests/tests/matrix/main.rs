@@ -8,6 +8,7 @@ mod debian;
 mod docker;
 mod door;
 mod flights;
+mod gaps;
 mod group;
 mod kcat;
 mod large;
@@ -32,9 +33,10 @@ type Shared = Option<Arc<Network<'static>>>;
 type Story = fn(&Client, &Network<'_>);
 
 /// What every client with a program is asked to do.
-const STORIES: [(&str, Story); 5] = [
+const STORIES: [(&str, Story); 6] = [
     ("every_codec_crosses_byte_for_byte", round_trip::every_codec_crosses_byte_for_byte),
     ("records_of_10_mb_cross", large::records_of_10_mb_cross),
+    ("gaps_are_passed", gaps::gaps_are_passed),
     ("two_members_share_and_one_takes_over", group::two_members_share_and_one_takes_over),
     ("admin_calls_do_what_they_say", admin::admin_calls_do_what_they_say),
     ("log_in_and_tls_let_users_in_and_nobody_else", security::log_in_and_tls_let_users_in_and_nobody_else),

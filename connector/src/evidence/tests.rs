@@ -20,7 +20,7 @@ impl NodeLedgers for Ledgers {
         Vec::new()
     }
 
-    fn fate(&self, _: LedgerId, _: Offset, _: Offset) -> Fate {
+    fn fate(&self, _: BatchCopy) -> Fate {
         Fate::Kept
     }
 }

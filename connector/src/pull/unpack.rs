@@ -103,7 +103,7 @@ impl<'w> Unpacker<'w> {
         let sent = i64::from_be_bytes([o0, o1, o2, o3, o4, o5, o6, o7]);
         let sent_bytes = u32::from_be_bytes([l0, l1, l2, l3]);
         let Some(wanted) = self.wanted.first() else { return Err(Misframed::Surplus) };
-        if sent != wanted.first || sent_bytes != wanted.size_bytes {
+        if sent != wanted.first || !wanted.can_have(sent_bytes) {
             let (wanted, wanted_bytes) = (wanted.first, wanted.size_bytes);
             return Err(Misframed::OtherBatch { sent, sent_bytes, wanted, wanted_bytes });
         }
@@ -149,6 +149,7 @@ mod tests {
             connector: NodeId(1),
             commitment: Commitment::new(&[batch], salt),
             size_bytes: batch.len() as u32,
+            former: Vec::new(),
         }
     }
 

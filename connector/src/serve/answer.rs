@@ -8,13 +8,13 @@ use super::range::{self, Wanted};
 use super::{Server, handover};
 use crate::consignment::Consignment;
 use crate::deliver::DeliverError;
-use crate::evidence::Event;
+use crate::evidence::{Event, Fate};
 use crate::outbox::OutboxError;
 use crate::payload::Verified;
 use crate::permissions::Refusal;
 use crate::pull::PullError;
 use crate::request::{PULL_HEADER, RequestError, SignedPullRequest};
-use crate::wire::{ERROR_HEADER, ErrorCode, FRAME_HEAD_BYTES, Route, SALT_BYTES, etag};
+use crate::wire::{ERROR_HEADER, ErrorCode, FRAME_HEAD_BYTES, REVISIONS_HEADER, Route, SALT_BYTES, etag};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
@@ -23,13 +23,15 @@ use hyper::header::{
 };
 use hyper::{Method, Request, Response, StatusCode};
 use metrics::counter;
+use std::cmp::Ordering;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
 use waybill_ledger::contract::RefuseReason;
 use waybill_ledger::identity::Peer;
-use waybill_types::{LedgerId, Offset};
+use waybill_types::{Height, LedgerId, Offset};
 
 /// One connection's other end.
 #[derive(Clone)]
@@ -78,15 +80,35 @@ async fn try_answer(
     #[cfg(feature = "misbehave")]
     crate::misbehave::refuse()?;
     let turn = try_take(&caller.share.pulls).ok_or(ErrorCode::Busy)?;
-    let pull = Pull { server, caller, ledger, signed: Arc::new(signed), _turn: turn };
+    let newest_erasure = server.permissions.newest_erasure(ledger);
+    let mut pull = Pull {
+        server,
+        caller,
+        ledger,
+        signed: Arc::new(signed),
+        revisions: HashMap::new(),
+        newest_erasure,
+        _turn: turn,
+    };
     match (head.method, route) {
-        (Method::GET, Route::Batch(_, offset)) => pull.answer_one(offset, &head.headers).await,
+        (Method::GET, Route::Batch(_, offset)) => {
+            pull.revisions = revisions(&head.headers, &[offset]).ok_or(ErrorCode::BadRequest)?;
+            pull.answer_one(offset, &head.headers).await
+        }
         (Method::POST, Route::Batches(_)) => {
             let offsets = pull.read_offsets(body).await?;
+            pull.revisions = revisions(&head.headers, &offsets).ok_or(ErrorCode::BadRequest)?;
             pull.answer_many(offsets).await
         }
         _ => Err(ErrorCode::BadRequest),
     }
+}
+
+/// What [`REVISIONS_HEADER`] says of the batches at these offsets; none if it is malformed.
+fn revisions(headers: &HeaderMap, offsets: &[Offset]) -> Option<HashMap<Offset, usize>> {
+    let Some(listed) = headers.get(REVISIONS_HEADER) else { return Some(HashMap::new()) };
+    let listed = listed.to_str().ok()?.split(',');
+    offsets.iter().zip(listed).map(|(offset, revision)| Some((*offset, revision.parse().ok()?))).collect()
 }
 
 fn signed_request(server: &Server, peer: &Peer, headers: &HeaderMap) -> Result<SignedPullRequest, RequestError> {
@@ -104,6 +126,9 @@ struct Pull {
     caller: Caller,
     ledger: LedgerId,
     signed: Arc<SignedPullRequest>,
+    /// How often the caller knows batches to be rewritten.
+    revisions: HashMap<Offset, usize>,
+    newest_erasure: Height,
     _turn: OwnedSemaphorePermit,
 }
 
@@ -147,13 +172,21 @@ impl Pull {
         let payloads = self.payloads(&batches).await;
         let mut fetched = Vec::with_capacity(batches.len());
         for (batch, payload) in batches.into_iter().zip(payloads) {
-            match payload {
+            match payload.and_then(|payload| self.unless_erased(&batch, payload)) {
                 Ok(payload) => fetched.push(Fetched { batch, payload, _memory: memory.clone() }),
                 Err(error) if fetched.is_empty() => return Err(error),
                 Err(_) => break,
             }
         }
         Ok(fetched)
+    }
+
+    /// An earlier payload with erased records goes to our own gateways only, which leave these out.
+    fn unless_erased(&self, batch: &Consignment, payload: Verified) -> Result<Verified, ErrorCode> {
+        let is_erased = payload.commitment() != batch.commitment
+            && self.caller.peer.org != self.server.identity.org
+            && self.server.delivery.ledgers.fate(batch.copy(&payload)) == Fate::Erased;
+        if is_erased { Err(ErrorCode::Missing) } else { Ok(payload) }
     }
 
     /// Batches that were all sent by the caller, or none of them.
@@ -187,6 +220,11 @@ impl Pull {
         if grant.reader() != org || batch.ledger != self.ledger || batch.first != offset {
             return Err(ErrorCode::Refused(Refusal::NoBatch));
         }
+        match batch.revision().cmp(self.revisions.get(&offset).unwrap_or(&0)) {
+            Ordering::Less => return Err(ErrorCode::Refused(Refusal::NotReached)),
+            Ordering::Greater => return Err(ErrorCode::Refused(Refusal::Rewritten)),
+            Ordering::Equal => {}
+        }
         // For our own gateways we fetch what others hold.
         let ours = batch.connector == self.server.identity.node || *org == self.server.identity.org;
         if ours || self.was_sent_by_caller(&batch) { Ok(batch) } else { Err(ErrorCode::Elsewhere) }
@@ -200,7 +238,10 @@ impl Pull {
 
     fn not_delivered(&self, offset: Offset, error: DeliverError) -> ErrorCode {
         match error {
-            DeliverError::Outbox(error) => self.outbox_failed(offset, error),
+            // It may have been deleted or rewritten while it was read.
+            DeliverError::Outbox(error) => {
+                self.permitted(offset).err().unwrap_or_else(|| self.outbox_failed(offset, error))
+            }
             DeliverError::InboxUnavailable(_) | DeliverError::ShuttingDown => ErrorCode::Unavailable,
             DeliverError::Late { .. } => ErrorCode::Late,
             DeliverError::Pull(error) if error.is_retriable() => ErrorCode::Late,
@@ -232,7 +273,7 @@ impl Pull {
     async fn answer_one(self, offset: Offset, headers: &HeaderMap) -> Result<Response<AnswerBody>, ErrorCode> {
         let fetched = self.fetch(&[offset]).await?.pop().ok_or(ErrorCode::Missing)?;
         let length = fetched.payload.size_bytes() + SALT_BYTES;
-        let tag = etag(&fetched.batch.commitment);
+        let tag = etag(&fetched.payload.commitment());
         let unchanged = headers.get(IF_RANGE).is_none_or(|known| known.as_bytes() == tag.as_bytes());
         let asked = headers.get(RANGE).filter(|_| unchanged).map(HeaderValue::as_bytes);
         let (first, last, status) = match range::parse(asked, length) {
@@ -257,7 +298,7 @@ impl Pull {
 
     fn outgoing(&self, chunks: ChunkSender, offset: Offset) -> Outgoing {
         let (permissions, org) = (self.server.permissions.clone(), self.caller.peer.org.clone());
-        let question = Question { permissions, org, ledger: self.ledger, offset };
+        let question = Question { permissions, org, ledger: self.ledger, offset, newest_erasure: self.newest_erasure };
         Outgoing::new(chunks, self.server.options.chunk_bytes, question)
     }
 
@@ -335,7 +376,7 @@ impl Pull {
     async fn send_framed(&self, outgoing: &mut Outgoing, fetched: Fetched) -> Result<(), ReceiverGone> {
         let mut head = BytesMut::with_capacity(FRAME_HEAD_BYTES);
         head.put_i64(fetched.batch.first);
-        head.put_u32(fetched.batch.size_bytes);
+        head.put_u32(fetched.payload.size_bytes() as u32);
         let salt = Bytes::copy_from_slice(&fetched.payload.salt().0);
         for piece in [&head.freeze()].into_iter().chain(fetched.payload.parts()).chain([&salt]) {
             outgoing.push(piece.clone(), fetched.batch.first).await?;

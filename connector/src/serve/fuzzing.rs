@@ -179,6 +179,7 @@ async fn keep(outbox: &Outbox, owner: &Identity) -> Vec<Arc<Entry>> {
             sender: owner.org.clone(),
             origin: owner.node,
             send,
+            versions: None,
         }));
     }
     entries
@@ -205,6 +206,7 @@ impl Permissions for View {
             batch_bytes_limit: u32::MAX,
             log_append_time: false,
             retention: None,
+            compacted: false,
             founding: None,
         };
         authorise(&config, reader, entry).map_err(|_| Refusal::Denied)

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{Notify, watch};
-use waybill_types::{LedgerId, Offset, OrgId};
+use waybill_types::{Height, LedgerId, Offset, OrgId};
 
 /// What our own node is asked.
 #[derive(Clone)]
@@ -20,11 +20,14 @@ pub(super) struct Question {
     pub org: OrgId,
     pub ledger: LedgerId,
     pub offset: Offset,
+    /// [`Permissions::newest_erasure`] when the request came.
+    pub newest_erasure: Height,
 }
 
 impl Question {
     fn is_allowed(&self) -> bool {
         self.permissions.still_allows(&self.org, self.ledger, self.offset)
+            && self.permissions.newest_erasure(self.ledger) <= self.newest_erasure
     }
 }
 
@@ -64,7 +67,7 @@ impl Gate {
         let mut passing = self.passing.lock();
         let mut questions = passing.iter().filter_map(|answer| answer.question.as_ref());
         let Some(revoked) = questions.find(|question| !question.is_allowed()) else { return Ok(()) };
-        tracing::info!(org = %revoked.org, ledger = %revoked.ledger, "a pull is cut: permission was revoked");
+        tracing::info!(org = %revoked.org, ledger = %revoked.ledger, "a pull is cut: permission was revoked, or records were erased");
         // What is not written by now never will be.
         passing.clear();
         Err(io::ErrorKind::PermissionDenied.into())

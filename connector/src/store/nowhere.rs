@@ -1,7 +1,7 @@
 //! A store that keeps nothing: behind the cache of a gateway whose connector is a process of its own.
 
 use super::{Pending, Reading, Record, Removed, Store, StoreError};
-use crate::evidence::{Fate, NodeLedgers};
+use crate::evidence::{BatchCopy, Fate, NodeLedgers};
 use waybill_types::{Commitment, LedgerId, Offset, OrgId, Salt, Transaction};
 
 /// Takes everything and has nothing.
@@ -44,7 +44,7 @@ impl NodeLedgers for Nowhere {
         Vec::new()
     }
 
-    fn fate(&self, _: LedgerId, _: Offset, _: Offset) -> Fate {
+    fn fate(&self, _: BatchCopy) -> Fate {
         Fate::Kept
     }
 }

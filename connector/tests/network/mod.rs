@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout};
 use waybill_connector::retention::Progress;
 use waybill_connector::store::{Pending, memory::MemoryStore};
 use waybill_connector::{
-    Connector, Fate, NodeLedgers, Options, Ordered, Permissions, Refusal, Stored, Stores, Submitted, Who,
+    BatchCopy, Connector, Fate, NodeLedgers, Options, Ordered, Permissions, Refusal, Stored, Stores, Submitted, Who,
 };
 use waybill_ledger::contract::{Grant, authorise};
 use waybill_ledger::genesis::Genesis;
@@ -212,6 +212,7 @@ impl View {
             batch_bytes_limit: u32::MAX,
             log_append_time: false,
             retention: None,
+            compacted: false,
             founding: None,
         };
         authorise(&config, org, &entry).map_err(|_| Refusal::Denied)
@@ -301,8 +302,8 @@ impl NodeLedgers for Reports {
         self.receivers.read().clone()
     }
 
-    fn fate(&self, _: LedgerId, _: Offset, last: Offset) -> Fate {
-        if last < self.log_start.load(Ordering::Relaxed) { Fate::Deleted } else { Fate::Kept }
+    fn fate(&self, copy: BatchCopy) -> Fate {
+        if copy.last < self.log_start.load(Ordering::Relaxed) { Fate::Deleted } else { Fate::Kept }
     }
 }
 
@@ -382,6 +383,7 @@ pub fn entry(sender: &OrgId, base_offset: Offset, send: Send) -> Entry {
         sender: sender.clone(),
         origin: send.connector,
         send,
+        versions: None,
     }
 }
 

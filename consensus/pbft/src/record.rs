@@ -45,6 +45,11 @@ pub fn needed(record: &Bytes, stable: Sequence) -> bool {
     }
 }
 
+/// The epoch in which a record was written; none if it is no record.
+pub fn epoch(record: &Bytes) -> Option<Epoch> {
+    Record::parse(record).ok().map(|(epoch, _)| epoch)
+}
+
 /// Which earlier records a record makes useless, if it does that: how a view began, what was said about views before; the
 /// run of a machine, those before.
 pub fn outdates(record: &Bytes) -> Option<fn(&Bytes) -> bool> {

@@ -1,38 +1,42 @@
-//! How far our organisation's nodes have destroyed what a ledger says to be erased. One of them speaks for all, once it is so everywhere.
+//! Which erasures our organisation's nodes have carried out. One of them speaks for all, once it is so everywhere.
 
 use super::{Node, Shared};
 use crate::peers::Service;
 use bytes::Bytes;
 use futures_util::future::join_all;
+use std::collections::HashSet;
 use std::time::Duration;
-use waybill_types::{Codec, Height, LedgerId};
+use waybill_ledger::contract::Erasure;
+use waybill_types::{Codec, LedgerId};
 
 /// How long another node may take to answer.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 impl Node {
-    /// What a ledger had said to be erased up to this block is gone from this node's stores.
-    pub fn note_erased(&self, ledger: LedgerId, height: Height) {
-        self.shared.erased.insert(ledger, height);
+    /// Of a ledger's erasures, these are gone from this node's stores.
+    pub fn note_erased(&self, ledger: LedgerId, erasures: HashSet<Erasure>) {
+        self.shared.erased.insert(ledger, erasures);
     }
 
-    /// Up to which block that is so on all nodes of our organisation that have stores. None if one of them does not say.
-    pub async fn erased_everywhere(&self, ledger: LedgerId) -> Option<Height> {
-        let here = self.shared.erased.get(&ledger).map(|height| *height)?;
+    /// Those of which that is so on all nodes of our organisation that have stores. None if one of them does not say.
+    pub async fn erased_everywhere(&self, ledger: LedgerId) -> Option<HashSet<Erasure>> {
+        let mut everywhere = self.shared.erased.get(&ledger)?.clone();
         let (peers, roster) = (self.shared.peers.get()?, self.shared.roster());
         let others = roster.nodes_of(self.org()).iter().filter(|node| node.id != self.shared.me());
         let others = others.filter(|node| node.connector_address.is_some());
         let asked = others.map(|node| peers.call(node.id, Service::Erased, ledger.to_bytes(), PATIENCE));
-        let answers = join_all(asked).await.into_iter();
-        let heights = answers.map(|answer| Height::from_bytes(&answer.ok()?).ok());
-        heights.chain([Some(here)]).min()?
+        for answer in join_all(asked).await {
+            let there = Vec::<Erasure>::from_bytes(&answer.ok()?).ok()?;
+            everywhere = there.into_iter().filter(|erasure| everywhere.contains(erasure)).collect();
+        }
+        Some(everywhere)
     }
 }
 
 impl Shared {
     /// What another node of our organisation is answered.
     pub(super) fn erased_here(&self, ledger: &Bytes) -> Option<Bytes> {
-        let ledger = LedgerId::from_bytes(ledger).ok()?;
-        self.erased.get(&ledger).map(|height| height.to_bytes())
+        let erasures = self.erased.get(&LedgerId::from_bytes(ledger).ok()?)?;
+        Some(erasures.iter().cloned().collect::<Vec<_>>().to_bytes())
     }
 }

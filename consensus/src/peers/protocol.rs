@@ -56,12 +56,14 @@ pub enum Service {
     Height,
     /// Which release the node runs: an [`About`](super::About). Links answer it themselves.
     About,
-    /// Up to which block of a ledger the node has destroyed what was erased, for others of its organisation.
+    /// Which of a ledger's erasures the node has carried out, for others of its organisation.
     Erased,
+    /// A ledger's cut, to go on where nobody has the blocks before it.
+    Cut,
 }
 
 impl Service {
-    pub(super) const ALL: [Service; 8] = [
+    pub(super) const ALL: [Service; 9] = [
         Service::GlobalRaft,
         Service::OrganisationRaft,
         Service::Blocks,
@@ -70,6 +72,7 @@ impl Service {
         Service::Height,
         Service::About,
         Service::Erased,
+        Service::Cut,
     ];
 
     /// The oldest protocol whose nodes know the service: on older links it is not called.
@@ -81,7 +84,7 @@ impl Service {
             | Service::Snapshot
             | Service::Presence
             | Service::Height => Protocol::First,
-            Service::About | Service::Erased => Protocol::Second,
+            Service::About | Service::Erased | Service::Cut => Protocol::Second,
         }
     }
 
@@ -96,6 +99,7 @@ impl Service {
             Service::Height => 6,
             Service::About => 7,
             Service::Erased => 8,
+            Service::Cut => 9,
         }
     }
 

@@ -8,7 +8,7 @@ use super::Halt;
 use super::wake::{Wake, Waker};
 use bytes::Bytes;
 use std::sync::Arc;
-use waybill_ledger::partition::{Applied, Flushed, Partition, Reader};
+use waybill_ledger::partition::{Applied, Flushed, Partition, Reader, VerifiedCut};
 use waybill_pbft::Input;
 use waybill_types::{Certificate, Epoch, Height, Outcome, Rejection};
 
@@ -62,6 +62,11 @@ impl Execution {
         tracing::info!(ledger = %self.reader.ledger(), height = applied.header.height, %node, "a node wanted what its organisation may not");
         metrics::counter!("waybill_unauthorised_transactions_total", "node" => node.to_string())
             .increment(1 + origins.count() as u64);
+    }
+
+    /// See [`Partition::skip_to`].
+    pub(super) fn skip_to(&mut self, cut: VerifiedCut) -> Result<bool, Halt> {
+        self.partition.skip_to(cut).map_err(|error| Halt(error.to_string()))
     }
 
     /// Adds a certificate. The replica must stop if it contradicts the ledger.

@@ -68,21 +68,18 @@ impl Fetching {
     }
 
     /// Fetches certified blocks, and wakes the task with them.
-    pub(super) fn fetch_blocks(&self, wanted: Wanted, wake_with: fn(Option<Box<Fetched>>) -> Wake) {
+    pub(super) fn fetch_blocks(&self, wanted: Wanted, wake_with: fn(Option<Fetched>) -> Wake) {
         let (peers, journal, waker) = (self.peers.clone(), self.journal.clone(), self.waker.clone());
-        tokio::spawn(async move {
-            let fetched = catch_up::fetch(&peers, &journal, wanted).await;
-            waker.wake(wake_with(fetched.map(Box::new)));
-        });
+        let reader = self.reader.clone();
+        tokio::spawn(async move { waker.wake(wake_with(catch_up::fetch(&peers, &journal, &reader, wanted).await)) });
     }
 
     /// Fetches the certificate of an epoch's last block, given the epoch's replicas and the block's height.
     pub(super) fn fetch_end(&self, end: (Arc<Membership>, Height), candidates: Vec<NodeId>) {
-        let (peers, ledger, waker) = (self.peers.clone(), self.reader.ledger(), self.waker.clone());
+        let (peers, journal, waker) = (self.peers.clone(), self.journal.clone(), self.waker.clone());
+        let reader = self.reader.clone();
         tokio::spawn(async move {
-            let certificate = catch_up::fetch_end(&peers, ledger, end, candidates).await;
-            let fetched = certificate.map(|certificate| Box::new(Fetched { blocks: Vec::new(), certificate }));
-            waker.wake(Wake::Fetched(fetched));
+            waker.wake(Wake::Fetched(catch_up::fetch_end(&peers, &journal, &reader, end, candidates).await))
         });
     }
 

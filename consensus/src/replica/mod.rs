@@ -53,8 +53,8 @@ mod wake;
 
 pub use participants::Members;
 pub(crate) use participants::Placement;
-pub(crate) use records::fetched_record;
 pub use records::{Recovered, stream_of};
+pub(crate) use records::{fetched_record, stable_record};
 pub use start::StartError;
 pub(crate) use start::{ReplicaParts, start};
 
@@ -85,10 +85,12 @@ pub struct Executed {
     pub time_ms: u64,
 }
 
-/// The size of a transaction whose kind can be large. All that is about batches is small, and there are many of these.
+/// The size of a transaction whose kind can be large. The others are small, and there are many of them.
 fn bytes_if_large(transaction: &Transaction) -> usize {
     match transaction {
-        Transaction::Config(_) | Transaction::System(_) | Transaction::Reconfigure(_) => transaction.to_bytes().len(),
+        Transaction::Config(_) | Transaction::System(_) | Transaction::Reconfigure(_) | Transaction::Rewrite(_) => {
+            transaction.to_bytes().len()
+        }
         _ => 0,
     }
 }

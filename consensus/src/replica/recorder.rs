@@ -120,9 +120,19 @@ impl Recorder {
 
     /// The ledger has executed this body.
     pub(super) fn note_executed(&mut self, height: Height, body: Digest) -> Result<(), Halt> {
-        self.places = self.places.split_off(&(height + 1, Digest::ZERO));
-        self.decided.forget_bodies(height);
+        self.forget_bodies(height);
         self.note(records::executed_record(height, body))
+    }
+
+    /// The ledger has skipped to a cut at this height.
+    pub(super) fn on_skipped(&mut self, height: Height) {
+        self.forget_bodies(height);
+        self.on_ledger_certified(height);
+    }
+
+    fn forget_bodies(&mut self, last: Height) {
+        self.places = self.places.split_off(&(last + 1, Digest::ZERO));
+        self.decided.forget_bodies(last);
     }
 
     /// The replica votes ahead of the ledger, which has still to execute this body.

@@ -49,7 +49,7 @@ pub(crate) fn fetched_record(height: Height, body: Bytes) -> Vec<Bytes> {
     vec![bytes.freeze(), body]
 }
 
-pub(super) fn stable_record(certificate: &Certificate) -> Vec<Bytes> {
+pub(crate) fn stable_record(certificate: &Certificate) -> Vec<Bytes> {
     vec![Bytes::from_static(&[STABLE]), certificate.to_bytes()]
 }
 

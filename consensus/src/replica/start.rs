@@ -96,8 +96,8 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
     let recorder = Recorder::new(journal.clone(), ledger, waker.clone(), executed, &recovered);
     let term = Term::of(&partition);
     let config = pbft::Config { membership: term.membership.as_ref().clone(), ..config };
-    let mut voting = Voting::new(config, identity, peers.clone(), parts.boot);
-    let resumed = resume_voting(&mut voting, &term, &partition, recovered, now_ms);
+    let mut voting = Voting::new(config, identity, peers.clone(), parts.boot, recovered.into());
+    let resumed = resume_voting(&mut voting, &term, &partition, now_ms);
     // It stops as it would have in the middle of a run. The node's other ledgers are none the worse for it.
     let is_outdated = matches!(resumed, Err(pbft::StartError::Config(ConfigError::NewerRules(_))));
     let outputs = match resumed {
@@ -163,19 +163,15 @@ fn resume_voting(
     voting: &mut Voting,
     term: &Term,
     partition: &Partition,
-    recovered: Recovered,
     now_ms: u64,
 ) -> Result<Vec<Output>, pbft::StartError> {
     let mut outputs = Vec::new();
     if let Some(config) = voting.config_in(term, partition) {
-        let stable = recovered.certificates().next_back().cloned();
         let restored = Restored {
-            stable,
             executed: partition.executed_height(),
             ends_epoch: term.ended,
             origins: partition.tip().origins.clone(),
             checkpoints: partition.uncertified().cloned().collect(),
-            records: recovered.into_core_records(),
             ..Restored::default()
         };
         voting.start(config, restored, now_ms, &mut outputs)?;

@@ -87,6 +87,11 @@ impl Submitting {
         }
     }
 
+    /// Blocks were skipped, after which the ledger expects this incarnation and number from us. Earlier outcomes will never be known.
+    pub(super) fn on_skipped(&mut self, next: (u64, u64)) {
+        self.waiters.give_up_before(next);
+    }
+
     /// This node can no longer have anything executed: tells all submitters that no outcome will come.
     pub(super) fn give_up(&mut self) {
         self.waiters.give_up();

@@ -2,6 +2,7 @@
 //!
 //! There is a core only while this node is one of the epoch's replicas.
 
+use super::records::Recovered;
 use super::term::{Signer, Term};
 use super::wake::CoreNumber;
 use crate::peers::Peers;
@@ -11,7 +12,7 @@ use std::sync::Arc;
 use waybill_ledger::identity::Identity;
 use waybill_ledger::partition::Partition;
 use waybill_pbft::{self as pbft, Input, Output, PersistId, Replica, ReplicaIndex, Restored, StartError, To, View};
-use waybill_types::{Envelope, Epoch, Membership, NodeId};
+use waybill_types::{Certificate, Envelope, Epoch, Membership, NodeId};
 
 /// The PBFT core with its inputs. The task performs the outputs, in order.
 pub(super) struct Voting {
@@ -25,12 +26,39 @@ pub(super) struct Voting {
     /// Identifies the machine's boot.
     boot: [u8; 16],
     inputs: VecDeque<Input>,
+    /// For the first core that starts.
+    promises: Promises,
+}
+
+/// What the journal holds of earlier runs. If the archive was lost, it may be of a later epoch than the ledger.
+#[derive(Default)]
+pub(super) struct Promises {
+    /// The newest epoch that it tells of.
+    epoch: Epoch,
+    stable: Option<Certificate>,
+    records: Vec<Bytes>,
+}
+
+impl From<Recovered> for Promises {
+    fn from(recovered: Recovered) -> Self {
+        let stable = recovered.certificates().next_back().cloned();
+        let records = recovered.into_core_records();
+        let epochs =
+            records.last().and_then(pbft::record::epoch).max(stable.as_ref().map(|stable| stable.checkpoint.epoch));
+        Promises { epoch: epochs.unwrap_or_default(), stable, records }
+    }
 }
 
 impl Voting {
     /// Has no vote before [`Voting::start`].
-    pub(super) fn new(config: pbft::Config, identity: Arc<Identity>, peers: Peers, boot: [u8; 16]) -> Self {
-        Voting { core: None, core_number: 0, config, identity, peers, boot, inputs: VecDeque::new() }
+    pub(super) fn new(
+        config: pbft::Config,
+        identity: Arc<Identity>,
+        peers: Peers,
+        boot: [u8; 16],
+        promises: Promises,
+    ) -> Self {
+        Voting { core: None, core_number: 0, config, identity, peers, boot, inputs: VecDeque::new(), promises }
     }
 
     /// Starts a core, whose first requests are added to `outputs`.
@@ -43,7 +71,9 @@ impl Voting {
     ) -> Result<(), StartError> {
         self.config = config;
         let signer = Signer::new(self.identity.clone(), &self.config);
-        let restored = Restored { boot: self.boot, ..restored };
+        let Promises { stable, records, .. } = std::mem::take(&mut self.promises);
+        let stable = stable.into_iter().chain(restored.stable).max_by_key(|stable| stable.checkpoint.height);
+        let restored = Restored { boot: self.boot, stable, records, ..restored };
         self.core = Some(Replica::start(self.config.clone(), signer, restored, now_ms, outputs)?);
         Ok(())
     }
@@ -126,7 +156,12 @@ impl Voting {
 
     /// The configuration of a core for an epoch of this ledger, if we have a vote in it.
     pub(super) fn config_in(&self, term: &Term, ledger: &Partition) -> Option<pbft::Config> {
-        term.config(&self.config, ledger, &self.identity)
+        term.config(&self.config, ledger, &self.identity).filter(|_| term.membership.epoch >= self.promises.epoch)
+    }
+
+    /// Whether an earlier run had reached a later epoch. We have no vote until the ledger is there again.
+    pub(super) fn has_been_further(&self) -> bool {
+        self.promises.epoch > self.epoch()
     }
 
     /// The current epoch.

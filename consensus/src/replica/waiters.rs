@@ -40,6 +40,11 @@ impl Waiters {
         self.next_number = 0;
     }
 
+    /// Tells those who wait for envelopes before this incarnation and number that no outcome will come.
+    pub(super) fn give_up_before(&mut self, next: (u64, u64)) {
+        self.outstanding.retain(|envelope| (self.incarnation, envelope.number) >= next);
+    }
+
     /// Makes the next envelope of these submissions.
     pub(super) fn envelope(&mut self, submissions: Vec<Submission>, sign: impl FnOnce(&[u8]) -> Signature) -> Envelope {
         let (transactions, waiting) =

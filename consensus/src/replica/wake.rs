@@ -32,10 +32,10 @@ pub(super) enum Wake {
     /// The certificates that were known when this was asked for are durable.
     CertificatesDurable,
     Flushed(Result<Flushed, String>),
-    /// Certified blocks from a peer, or none if no peer had any.
-    Fetched(Option<Box<Fetched>>),
+    /// Certified blocks or a cut from a peer, or none if no peer had any.
+    Fetched(Option<Fetched>),
     /// The same, for a ledger that catches up while the replica votes ahead of it.
-    FetchedBehind(Option<Box<Fetched>>),
+    FetchedBehind(Option<Fetched>),
     FetchedSnapshot(Box<FetchedSnapshot>),
 }
 

@@ -3,10 +3,11 @@
 
 use crate::access::Session;
 use crate::access::names::NamedTopic;
-use crate::api::{Context, records};
+use crate::api::Context;
 use crate::batch::{self, Found};
 use crate::broker::Partition;
 use crate::error::Refusal;
+use crate::exchange::records;
 use crate::exchange::{Exchange, deliver};
 use crate::wire::versions::Api;
 use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
@@ -99,25 +100,22 @@ async fn find(
         return Err(Refusal::UnsupportedVersion);
     }
     partition.check_leader_epoch(wanted.current_leader_epoch)?;
-    let by_time = |timestamp| {
-        reader.entry_for_timestamp(timestamp).map_err(|error| {
-            tracing::error!(%error, "the ledger cannot be read");
-            Refusal::Internal
-        })
-    };
-    match wanted.timestamp {
-        LATEST => Ok((reader.high_watermark(), -1, epoch)),
-        EARLIEST | EARLIEST_LOCAL => Ok((reader.log_start_offset(), -1, epoch)),
+    let by_time = |timestamp| reader.entry_for_timestamp(timestamp).map_err(deliver::internal);
+    let found = match wanted.timestamp {
+        LATEST => Some((reader.high_watermark(), -1)),
+        EARLIEST | EARLIEST_LOCAL => Some((reader.log_start_offset(), -1)),
         MAX_TIMESTAMP => {
             let Some(timestamp) = reader.max_timestamp_ms() else { return Ok((-1, -1, -1)) };
             let Some(entry) = by_time(timestamp)? else { return Ok((-1, -1, -1)) };
-            locate(exchange, partition, &entry, timestamp, deadline).await
+            // The ledger knows the largest timestamp that was sent, also if its record is gone.
+            locate(exchange, partition, &entry, timestamp, deadline).await?.or(Some((entry.last_offset(), timestamp)))
         }
         timestamp => match by_time(timestamp)? {
-            Some(entry) => locate(exchange, partition, &entry, timestamp, deadline).await,
-            None => Ok((-1, -1, -1)),
+            Some(entry) => locate_from(exchange, partition, entry.base_offset, timestamp, deadline).await?,
+            None => None,
         },
-    }
+    };
+    Ok(found.map_or((-1, -1, -1), |(offset, timestamp)| (offset, timestamp, epoch)))
 }
 
 /// Negative timestamps have a meaning each, and came one after the other.
@@ -130,29 +128,56 @@ fn is_known(timestamp: i64, version: i16) -> bool {
     }
 }
 
-/// The first record of the batch at or after the time.
+/// The offset and timestamp of the first record at or after the time, from the batch at `next` on: that one may have lost its records.
+async fn locate_from(
+    exchange: &Exchange,
+    partition: &Partition,
+    mut next: i64,
+    timestamp_ms: i64,
+    deadline: Instant,
+) -> Result<Option<(i64, i64)>, Refusal> {
+    const ENTRIES_AT_ONCE: usize = 64;
+    loop {
+        let entries = partition.replica.reader.entries(next, ENTRIES_AT_ONCE).map_err(deliver::internal)?;
+        let Some(last) = entries.last() else { return Ok(None) };
+        next = last.last_offset() + 1;
+        for entry in entries.iter().filter(|entry| entry.max_timestamp_ms() >= timestamp_ms) {
+            if let Some(found) = locate(exchange, partition, entry, timestamp_ms, deadline).await? {
+                return Ok(Some(found));
+            }
+        }
+    }
+}
+
+/// The same within one batch; none if such records were removed from it.
 async fn locate(
     exchange: &Exchange,
     partition: &Partition,
     entry: &Arc<Entry>,
     timestamp_ms: i64,
     deadline: Instant,
-) -> Result<(i64, i64, i32), Refusal> {
-    let epoch = partition.leader_epoch();
-    let is_erased = partition.replica.reader.erasures().touch(entry.base_offset, entry.last_offset());
-    if entry.log_append_time || is_erased {
-        return Ok((entry.base_offset, entry.max_timestamp_ms(), epoch));
+) -> Result<Option<(i64, i64)>, Refusal> {
+    let erasures = partition.replica.reader.erasures();
+    if erasures.touch(entry.base_offset, entry.last_offset()) {
+        return Ok(None);
+    }
+    if entry.log_append_time {
+        return Ok(Some((entry.base_offset, entry.max_timestamp_ms())));
     }
     let batch = deliver::payload(exchange, partition, entry, deadline).await?;
-    match records::look_into(&batch, move |batch| batch::first_at_or_after(batch, timestamp_ms)).await? {
+    if batch.is_empty() {
+        return Ok(None);
+    }
+    Ok(match records::look_into(&batch, move |batch| batch::first_at_or_after(batch, timestamp_ms)).await? {
         Ok(Some(Found { offset_delta, timestamp_ms })) => {
-            Ok((entry.base_offset + i64::from(offset_delta), timestamp_ms, epoch))
+            Some((entry.base_offset + i64::from(offset_delta), timestamp_ms))
         }
+        Ok(None) if !entry.former().is_empty() || erasures.await_rewrite(entry) => None,
         // The header claims a later time than any record has: the batch's end is the closest truth.
-        Ok(None) => Ok((entry.last_offset(), entry.max_timestamp_ms(), epoch)),
+        Ok(None) => Some((entry.last_offset(), entry.max_timestamp_ms())),
         Err(error) => {
             tracing::warn!(ledger = %entry.ledger, offset = entry.base_offset, %error, "records cannot be read");
-            Ok((entry.base_offset, entry.max_timestamp_ms(), epoch))
+            Some((entry.base_offset, entry.max_timestamp_ms()))
         }
-    }
+    })
 }

@@ -31,7 +31,6 @@ mod offset_for_leader_epoch;
 mod offsets;
 mod operations;
 mod produce;
-mod records;
 pub(crate) mod sasl_authenticate;
 pub(crate) mod sasl_handshake;
 pub mod versions;

@@ -10,13 +10,14 @@
 
 use crate::access::names::NamedTopic;
 use crate::access::{Authorised, Session};
-use crate::api::{Context, records};
+use crate::api::Context;
 use crate::batch::{self, BatchError, Canonical, Codec, Fault, FaultKind};
 use crate::broker::Partition;
 use crate::broker::quotas::throttle_time_ms;
 use crate::error::{Failure, Refusal};
 use crate::exchange::Exchange;
 use crate::exchange::publish::{Publication, acknowledge};
+use crate::exchange::records;
 use crate::server::connection::ConnectionError;
 use crate::topics::Topics;
 use crate::topics::settings::record_rules;

@@ -2,9 +2,10 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use crc32c::crc32c;
-use std::io::Write;
 
+use super::compress;
 use super::header::{CHECKED_FROM, Codec, HEADER_BYTES, Header, LENGTH_END};
+use super::records::put_varlong;
 
 /// Makes compressed bytes of plain ones.
 pub type Compress = fn(&[u8]) -> Vec<u8>;
@@ -94,45 +95,22 @@ impl Builder {
     }
 }
 
-fn put_varlong(out: &mut BytesMut, value: i64) {
-    let mut rest = ((value << 1) ^ (value >> 63)).cast_unsigned();
-    while rest >= 0x80 {
-        out.put_u8(rest as u8 | 0x80);
-        rest >>= 7;
-    }
-    out.put_u8(rest as u8);
-}
-
 /// In gzip's format.
 pub fn gzip(plain: &[u8]) -> Vec<u8> {
-    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-    encoder.write_all(plain).and_then(|()| encoder.finish()).expect("compresses")
+    compress::gzip(plain).expect("compresses")
 }
 
 /// As an LZ4 frame.
 pub fn lz4(plain: &[u8]) -> Vec<u8> {
-    let mut encoder = lz4_flex::frame::FrameEncoder::new(Vec::new());
-    encoder.write_all(plain).expect("compresses");
-    encoder.finish().expect("compresses")
-}
-
-fn zstd(plain: &[u8]) -> Vec<u8> {
-    ruzstd::encoding::compress_to_vec(plain, ruzstd::encoding::CompressionLevel::Fastest)
+    compress::lz4(plain).expect("compresses")
 }
 
 fn snappy_raw(plain: &[u8]) -> Vec<u8> {
     snap::raw::Encoder::new().compress_vec(plain).expect("compresses")
 }
 
-/// The framing of snappy-java: a magic, two version numbers, then blocks behind their lengths.
 fn snappy_java(plain: &[u8]) -> Vec<u8> {
-    let mut framed = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01".to_vec();
-    for block in plain.chunks(4_096) {
-        let block = snappy_raw(block);
-        framed.extend((block.len() as u32).to_be_bytes());
-        framed.extend(block);
-    }
-    framed
+    compress::snappy_java(plain).expect("compresses")
 }
 
 /// Every codec with what compresses for it; Snappy has two framings.
@@ -143,6 +121,6 @@ pub fn every_codec() -> [(Codec, Compress); 6] {
         (Codec::Snappy, snappy_raw),
         (Codec::Snappy, snappy_java),
         (Codec::Lz4, lz4),
-        (Codec::Zstd, zstd),
+        (Codec::Zstd, compress::zstd),
     ]
 }

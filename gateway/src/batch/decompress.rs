@@ -12,7 +12,7 @@ use crate::wire::frame::ReadError;
 use crate::wire::frame::reader::Reader;
 
 /// What snappy-java writes in front of its blocks; eight bytes of version numbers follow.
-const SNAPPY_JAVA_MAGIC: &[u8] = b"\x82SNAPPY\0";
+pub(super) const SNAPPY_JAVA_MAGIC: &[u8] = b"\x82SNAPPY\0";
 const SNAPPY_JAVA_HEADER_BYTES: usize = 16;
 
 /// The largest part of its output that a zstd frame may refer back to. Up to level 19 that is at most 8 MiB, or all of

@@ -8,11 +8,12 @@
 //! The header is held apart from the records, which stay a slice of the frame, the file or the pull that brought
 //! them: hashing, storing and sending take [`Canonical::chunks`] and [`Stamped::chunks`] as they are.
 //!
-//! Records are read in three places only, all bounded: [`first_at_or_after`], for ListOffsets by timestamp,
-//! [`RecordRules`], to see that they can be read and are what the topic demands, and [`max_timestamp_ms`], for
-//! clients that leave this field of the header to the broker.
+//! Records are read in four places only, all bounded: [`first_at_or_after`], for ListOffsets by timestamp,
+//! [`RecordRules`], to see that they can be read and are what the topic demands, [`max_timestamp_ms`], for
+//! clients that leave this field of the header to the broker, and [`without`], for compaction.
 
 pub mod build;
+mod compress;
 mod dated;
 mod decompress;
 mod header;
@@ -20,6 +21,7 @@ mod records;
 mod rules;
 mod search;
 mod stamp;
+mod thin;
 
 use bytes::{Buf, Bytes, BytesMut};
 use crc32c::{crc32c, crc32c_append};
@@ -33,6 +35,7 @@ pub use records::{DECOMPRESSED_BYTES_LIMIT, RecordsError};
 pub use rules::{FAULTS_NAMED_MAX, Fault, FaultKind, RecordRules};
 pub use search::{Found, first_at_or_after};
 pub use stamp::Stamped;
+pub use thin::{WholeRecord, WholeRecords, taken_out, without};
 
 /// The least that a record takes: length, attributes, two deltas, key and value lengths, number of headers.
 const RECORD_BYTES_MIN: usize = 7;
@@ -93,7 +96,7 @@ pub enum BatchError {
 /// What the ledger and the contracts need to know of a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Facts {
-    /// How many records, and therefore how many offsets.
+    /// How many offsets it takes: one for each record that it was produced with.
     pub record_count: u32,
     /// What the records' timestamps are relative to, in milliseconds since 1970; usually the first record's.
     pub base_timestamp_ms: i64,
@@ -228,9 +231,19 @@ impl Canonical {
         Ok(Self { header, encoded: header.write(), records, facts })
     }
 
+    /// Whether all its records were removed.
+    pub fn is_empty(&self) -> bool {
+        self.header.record_count == 0
+    }
+
     /// What a broker may write and a client may not.
     fn check_client_rules(&self) -> Result<(), BatchError> {
-        let Header { producer_id: id, base_sequence: sequence, .. } = self.header;
+        let Header { producer_id: id, base_sequence: sequence, record_count: count, last_offset_delta, .. } =
+            self.header;
+        // Records that a producer numbered have no gaps.
+        if count < 1 || last_offset_delta != count - 1 {
+            return Err(BatchError::Count { count, last_offset_delta });
+        }
         if self.header.is_control() {
             return Err(BatchError::Control);
         }
@@ -265,15 +278,16 @@ impl Facts {
     fn of(header: &Header, records_bytes: usize) -> Result<Self, BatchError> {
         let codec = header.codec()?;
         let wrong = BatchError::Count { count: header.record_count, last_offset_delta: header.last_offset_delta };
-        let record_count = u32::try_from(header.record_count).ok().filter(|&count| count > 0).ok_or(wrong)?;
-        // Records that a producer numbered have no gaps. Compressed ones cannot be counted from here.
-        let too_many = codec == Codec::None && records_bytes / RECORD_BYTES_MIN < record_count as usize;
-        if header.last_offset_delta != header.record_count - 1 || too_many {
+        let records = u32::try_from(header.record_count).map_err(|_| wrong)?;
+        let last = u32::try_from(header.last_offset_delta).map_err(|_| wrong)?;
+        // Compressed records cannot be counted from here.
+        let too_many = codec == Codec::None && records_bytes / RECORD_BYTES_MIN < records as usize;
+        if records > last + 1 || too_many {
             return Err(wrong);
         }
         let size_bytes = u32::try_from(HEADER_BYTES + records_bytes).map_err(|_| BatchError::Truncated)?;
         Ok(Self {
-            record_count,
+            record_count: last + 1,
             base_timestamp_ms: header.base_timestamp_ms,
             max_timestamp_ms: header.max_timestamp_ms,
             producer: (header.producer_id >= 0).then_some(Producer {

@@ -2,6 +2,7 @@
 
 use std::io::{self, Read};
 
+use bytes::BufMut;
 use thiserror::Error;
 
 use super::decompress::{BeyondLimit, Limited, reader};
@@ -118,7 +119,16 @@ fn read_record(from: &mut impl Read, base_timestamp_ms: i64) -> io::Result<Recor
     })
 }
 
-fn read_varlong(from: &mut impl Read) -> io::Result<i64> {
+pub(super) fn put_varlong(out: &mut impl BufMut, value: i64) {
+    let mut rest = ((value << 1) ^ (value >> 63)).cast_unsigned();
+    while rest >= 0x80 {
+        out.put_u8(rest as u8 | 0x80);
+        rest >>= 7;
+    }
+    out.put_u8(rest as u8);
+}
+
+pub(super) fn read_varlong(from: &mut impl Read) -> io::Result<i64> {
     let mut value: u64 = 0;
     for shift in (0..64).step_by(7) {
         let mut byte = [0];

@@ -1,5 +1,6 @@
 //! One node's Kafka broker: its consensus, its connector, and what requests ask of them.
 
+mod cutting;
 mod disk;
 mod introduction;
 mod ledgers;
@@ -11,10 +12,11 @@ pub use producer_ids::ProducerIds;
 
 use crate::access::Permissions;
 use crate::access::names::PlainNames;
+use crate::cleaner;
 use crate::exchange::Exchange;
 use crate::exchange::evidence::{self, Ledgered, OwnLedgers};
-use crate::exchange::forgetting;
 use crate::exchange::payloads::Payloads;
+use crate::exchange::{erasing, forgetting};
 use crate::groups::commits::Commits;
 use crate::groups::coordinator::{self, Coordinator};
 use crate::groups::group;
@@ -56,6 +58,10 @@ pub struct Settings {
     pub default_readers: Vec<OrgId>,
     /// How often it is looked for what a topic's retention does not keep: Kafka's `log.retention.check.interval.ms`.
     pub retention_check_interval: Duration,
+    /// How often the cleaner looks for partitions to compact: Kafka's `log.cleaner.backoff.ms`.
+    pub cleaner_backoff: Duration,
+    /// How long the blocks of deleted batches stay on this node, from when they were ordered; for good if none.
+    pub ledger_retention: Option<Duration>,
     /// Whose topics clients know under their plain names.
     pub plain_names: PlainNames,
     /// What users may do beside the organisation's ACLs.
@@ -89,6 +95,8 @@ impl Settings {
             default_partitions: 1,
             default_readers: Vec::new(),
             retention_check_interval: Duration::from_secs(300),
+            cleaner_backoff: Duration::from_secs(15),
+            ledger_retention: None,
             plain_names: PlainNames::All,
             permissions: Permissions::default(),
             connections_max: 10_000,
@@ -200,9 +208,23 @@ impl Broker {
                 connector.serve(listener, Arc::new(OwnLedgers(consensus.clone())));
                 let announcing = evidence::announce_all(consensus.clone(), connector.clone(), stop.subscribe());
                 tasks.push(tokio::spawn(announcing));
-                let keeps = settings.keeps_erased.clone();
-                let forgetting = forgetting::follow(consensus.clone(), connector.clone(), keeps, stop.subscribe());
-                tasks.push(tokio::spawn(forgetting));
+                let (keeps, backoff) = (&settings.keeps_erased, settings.cleaner_backoff);
+                tasks.extend([
+                    tokio::spawn(forgetting::follow(consensus.clone(), connector.clone(), stop.subscribe())),
+                    tokio::spawn(erasing::follow(
+                        consensus.clone(),
+                        connector.clone(),
+                        keeps.clone(),
+                        stop.subscribe(),
+                    )),
+                    tokio::spawn(cleaner::follow(
+                        consensus.clone(),
+                        connector.clone(),
+                        backoff,
+                        keeps.is_some(),
+                        stop.subscribe(),
+                    )),
+                ]);
                 Some(Payloads::Embedded(connector))
             }
         };
@@ -211,6 +233,11 @@ impl Broker {
         tasks.push(tokio::spawn(policies::follow(consensus.clone(), stop.subscribe())));
         let checks = settings.retention_check_interval;
         tasks.push(tokio::spawn(retention::follow(consensus.clone(), checks, stop.subscribe())));
+        if let Some(retention) = settings.ledger_retention {
+            let embedded =
+                if let Some(Payloads::Embedded(connector)) = &connector { Some(connector.clone()) } else { None };
+            tasks.push(tokio::spawn(cutting::follow(consensus.clone(), embedded, retention, stop.subscribe())));
+        }
         tasks.push(tokio::spawn(disk::watch(dir.clone(), stop.subscribe())));
         tasks.push(tokio::spawn(coordinator::forget_deleted_topics(consensus.clone(), stop.subscribe())));
         let group_key = GroupKey::of(&dir);

@@ -10,7 +10,7 @@ const PATH: &str = "/v1/erasures";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum PayloadCommand {
-    /// Erase batches of a topic of this organisation everywhere. Consumers pass them from then on.
+    /// Erase records everywhere: those that this organisation has sent, or batches of a topic that it owns. Consumers pass them from then on.
     Erase(EraseArguments),
 }
 
@@ -22,7 +22,7 @@ pub(super) struct EraseArguments {
     /// The partition.
     #[arg(long, required_unless_present = "status")]
     partition: Option<i32>,
-    /// The offset of a record, or a range like 5-9. The whole batches go in which they are.
+    /// The offset of a record, or a range like 5-9. Of what others have sent, the whole batches go that have them.
     #[arg(long, required_unless_present = "status", value_parser = offsets)]
     offsets: Option<(i64, i64)>,
     /// Why. It stays on the ledger, where partners read it: name nobody.

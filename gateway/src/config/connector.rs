@@ -67,6 +67,8 @@ impl ConnectorConfig {
         let mut settings = Settings::new(Vec::new());
         settings.payloads.store = self.process.payload_store.clone();
         settings.keeps_erased = self.process.keeps_erased.clone();
+        settings.cleaner_backoff = self.process.cleaner_backoff;
+        settings.ledger_retention = self.process.ledger_retention;
         settings.payloads.cache_bytes_limit = self.cache_bytes;
         settings.payloads.serve.connections_limit = CONNECTIONS_MAX;
         settings.payloads.serve.handed_over_bytes_limit = self.gateways_bytes;
@@ -92,7 +94,7 @@ mod tests {
         all.process.lines.clear();
         assert_eq!(format!("{all:?}"), format!("{none:?}"));
         let values = Values::parse(Path::new("x"), &given, |_| None).unwrap();
-        assert_eq!(values.names().len(), 13, "{:?}", values.names());
+        assert_eq!(values.names().len(), 15, "{:?}", values.names());
         let (ours, mut defaults) = (none.settings().payloads, waybill_connector::Options::default());
         defaults.serve.connections_limit = CONNECTIONS_MAX;
         assert_eq!(format!("{ours:?}"), format!("{defaults:?}"));

@@ -182,6 +182,8 @@ impl NodeConfig {
         Settings {
             payloads,
             keeps_erased: self.process.keeps_erased.clone(),
+            cleaner_backoff: self.process.cleaner_backoff,
+            ledger_retention: self.process.ledger_retention,
             default_partitions: self.num_partitions,
             auto_create_topics: self.auto_create_topics,
             default_readers: self.default_readers.clone(),

@@ -1,13 +1,15 @@
 //! What every process of an organisation is told, a node as a connector: who it is, in which network, and where it listens.
 
+use super::WEEK_MS;
 use super::payload;
-use super::values::{Mistakes, Values, address, both};
+use super::values::{Mistakes, Values, address, both, duration_or_never, number};
 use crate::credentials::NodeKeys;
 use crate::security::Address;
 use crate::security::tls::Keystore;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 use waybill_connector::store::choice::Choice;
 use waybill_ledger::genesis::{Agreement, Genesis};
 use waybill_ledger::identity::{Directory, Identity};
@@ -32,6 +34,10 @@ pub struct ProcessConfig {
     pub(super) payload_store: Choice,
     /// Why copies of what is erased are kept, if they are.
     pub(super) keeps_erased: Option<String>,
+    /// How often the cleaner looks for partitions to compact.
+    pub(super) cleaner_backoff: Duration,
+    /// How long the blocks of deleted batches stay; for good if none.
+    pub(super) ledger_retention: Option<Duration>,
     /// Where each setting is in the file.
     pub(super) lines: BTreeMap<String, usize>,
 }
@@ -65,6 +71,8 @@ impl ProcessConfig {
         let http_listener = values.read("http.listener", "127.0.0.1:9096", address);
         let payload_store = payload::read(values);
         let keeps_erased = values.read("payload.keep.erased", "", payload::reason);
+        let backoff_ms = values.read("log.cleaner.backoff.ms", "15000", |text| number(text, 1..=WEEK_MS));
+        let ledger_retention = values.read("ledger.retention", "never", duration_or_never);
         Some(ProcessConfig {
             file: file.to_owned(),
             genesis: genesis?,
@@ -75,6 +83,8 @@ impl ProcessConfig {
             http_listener: http_listener?,
             payload_store: payload_store?,
             keeps_erased: keeps_erased?,
+            cleaner_backoff: Duration::from_millis(backoff_ms?.unsigned_abs()),
+            ledger_retention: ledger_retention?,
             lines: values.lines(),
         })
     }

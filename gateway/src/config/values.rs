@@ -6,6 +6,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::time::Duration;
 use toml_edit::{Document, Item, TableLike, Value};
 use waybill_ledger::genesis::split_address;
 
@@ -192,4 +193,35 @@ pub(super) fn number(text: &str, range: RangeInclusive<i64>) -> Result<i64, Stri
 
 pub(super) fn address(text: &str) -> Result<Address, String> {
     split_address(text).map(|(host, port)| Address { host: host.into(), port })
+}
+
+/// A whole number with its unit, like `90d`; none for `never`.
+pub(super) fn duration_or_never(text: &str) -> Result<Option<Duration>, String> {
+    let in_unit = |(unit, seconds): (char, u64)| {
+        Some(Duration::from_secs(u64::from(text.strip_suffix(unit)?.trim().parse::<u32>().ok()?) * seconds))
+    };
+    match [('s', 1), ('m', 60), ('h', 3600), ('d', 86_400)].into_iter().find_map(in_unit) {
+        None if text != "never" => {
+            Err("write `never`, or a number of seconds, minutes, hours or days, like `30s`, `10m`, `12h`, `90d`".into())
+        }
+        duration => Ok(duration),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_duration_needs_its_unit() {
+        let seconds = |text| duration_or_never(text).map(|duration| duration.map(|duration| duration.as_secs()));
+        for (text, expected) in
+            [("never", None), ("0s", Some(0)), ("10m", Some(600)), ("2 h", Some(7200)), ("90d", Some(7_776_000))]
+        {
+            assert_eq!(seconds(text), Ok(expected), "{text}");
+        }
+        for text in ["", "90", "d", "-1d", "1.5h", "5ms", "99999999999d"] {
+            assert!(seconds(text).is_err(), "{text}");
+        }
+    }
 }

@@ -45,8 +45,8 @@ const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(30);
 /// Kafka's default.
 const CONNECTION_IDLE_MAX: Duration = Duration::from_secs(600);
 
-/// Whoever tries out what a topic's retention does sees it at once.
-const RETENTION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Short, so that retention and compaction can be watched at work.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What `waybill dev` was asked for.
 #[derive(Clone, Debug)]
@@ -387,7 +387,8 @@ async fn start_node(
         authentication_timeout: manner.authentication_timeout,
         connection_idle_max: manner.connection_idle_max,
         default_partitions: manner.default_partitions,
-        retention_check_interval: RETENTION_CHECK_INTERVAL,
+        retention_check_interval: CHECK_INTERVAL,
+        cleaner_backoff: CHECK_INTERVAL,
         permissions: Permissions { anyone_shares: true, ..Permissions::default() },
         default_readers: traders.filter_map(|(name, _)| OrgId::new(name).ok()).collect(),
         groups: manner.groups,

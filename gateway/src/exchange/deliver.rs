@@ -1,15 +1,16 @@
 //! The second walk: entries of the ledger, permission, payload, and the batch as a consumer is to see it.
 
-use super::Exchange;
-use crate::batch::{BatchError, Canonical, HEADER_BYTES, Stamped};
+use super::{Exchange, records};
+use crate::batch::{BatchError, Canonical, HEADER_BYTES, Stamped, without};
 use crate::broker::Partition;
 use crate::error::Refusal;
 use crate::telemetry::Seldom;
 use std::sync::Arc;
 use tokio::time::Instant;
 use waybill_connector::outbox::OutboxError;
+use waybill_connector::pull::PullError;
 use waybill_connector::{DeliverError, Verified};
-use waybill_ledger::contract::authorise;
+use waybill_ledger::contract::{Erasures, authorise};
 use waybill_ledger::partition::Entry;
 use waybill_types::{Offset, OrgId};
 
@@ -18,60 +19,80 @@ const ENTRIES_AT_ONCE: usize = 256;
 /// How many bytes are asked of the connector at a time, unless the first batch alone is larger.
 const BYTES_AT_ONCE: usize = 16 << 20;
 
-/// Reads batches from the one that holds `offset` on, up to `bytes_max` in all; the first is whole whatever its size if
-/// `first_whole` says so. What was read before a batch that cannot be had is returned without it.
+/// Reads batches from the one that holds `offset` on, up to `bytes_max` in all; the first is always included. What was read before a
+/// batch that cannot be had is returned without it.
 pub async fn read(
     exchange: &Exchange,
     partition: &Partition,
     offset: Offset,
     bytes_max: usize,
-    first_whole: bool,
     deadline: Instant,
 ) -> Result<Vec<Stamped>, Refusal> {
+    let reader = &partition.replica.reader;
     let (mut batches, mut bytes, mut next): (Vec<Stamped>, usize, Offset) = (Vec::new(), 0, offset);
+    // Where the last batch begins, if it is an empty one.
+    let mut empty_from = None;
     loop {
-        let mut entries = partition.replica.reader.entries(next, ENTRIES_AT_ONCE).map_err(internal)?;
-        let mut asked_bytes = 0;
+        let mut entries = reader.entries(next, ENTRIES_AT_ONCE).map_err(internal)?;
+        let (terms, erasures) = (reader.terms(), reader.erasures());
+        let mut asked_bytes = bytes;
         let fitting = entries.iter().take_while(|entry| {
-            let size_bytes = entry.send.size_bytes as usize;
-            let fits = bytes + asked_bytes + size_bytes <= bytes_max && asked_bytes + size_bytes <= BYTES_AT_ONCE;
-            let first = batches.is_empty() && asked_bytes == 0 && first_whole;
-            let alone = asked_bytes == 0 && bytes + size_bytes <= bytes_max;
-            asked_bytes += size_bytes;
-            fits || first || alone
+            let is_first = asked_bytes == 0;
+            asked_bytes += served_bytes(entry, &erasures);
+            is_first || asked_bytes <= bytes_max
         });
-        let fitting = fitting.count();
-        entries.truncate(fitting);
+        entries.truncate(fitting.count().min(at_once(&entries)));
         let Some(last) = entries.last() else { return Ok(batches) };
         next = last.last_offset() + 1;
-        let (terms, erasures) = (partition.replica.reader.terms(), partition.replica.reader.erasures());
         let is_erased = |entry: &Entry| erasures.touch(entry.base_offset, entry.last_offset());
         let kept: Vec<_> = entries.iter().filter(|entry| !is_erased(entry)).cloned().collect();
         let mut payloads = payloads(exchange, partition, &kept, deadline).await?.into_iter();
         for entry in &entries {
-            let leader_epoch = terms.at(entry.height).membership.epoch as i32;
-            let batch = if is_erased(entry) {
-                let last_offset_delta = (entry.last_offset() - entry.base_offset) as i32;
-                Ok(Stamped::without_records(
-                    entry.base_offset,
-                    last_offset_delta,
-                    entry.max_timestamp_ms(),
-                    leader_epoch,
-                ))
-            } else {
-                let payload = payloads.next().unwrap_or(Err(Refusal::Internal));
-                payload.map(|batch| batch.stamp_for(entry, leader_epoch))
-            };
-            match batch {
-                Ok(batch) => {
-                    bytes += entry.send.size_bytes as usize;
-                    batches.push(batch);
-                }
+            let payload = (!is_erased(entry)).then(|| payloads.next().unwrap_or(Err(Refusal::Internal)));
+            let payload = match payload.transpose() {
+                Ok(payload) => payload.filter(|batch| !batch.is_empty()),
                 Err(refusal) if batches.is_empty() => return Err(refusal),
                 Err(_) => return Ok(batches),
+            };
+            // A copy that is not replaced yet is larger than the ledger says.
+            bytes += payload.as_ref().map_or(HEADER_BYTES, |batch| batch.facts().size_bytes as usize);
+            if bytes > bytes_max && batches.len() > usize::from(empty_from.is_some()) {
+                return Ok(batches);
             }
+            let leader_epoch = terms.at(entry.height).membership.epoch as i32;
+            if let Some(batch) = payload {
+                batches.push(batch.stamp_for(entry, leader_epoch));
+                empty_from = None;
+                continue;
+            }
+            // One empty batch stands for a whole range without records.
+            let joined = empty_from.filter(|first| entry.last_offset() - first < i32::MAX.into());
+            batches.truncate(batches.len() - usize::from(joined.is_some()));
+            let first = *empty_from.insert(joined.unwrap_or(entry.base_offset));
+            batches.push(Stamped::without_records(
+                first,
+                (entry.last_offset() - first) as i32,
+                entry.max_timestamp_ms(),
+                leader_epoch,
+            ));
         }
     }
+}
+
+/// How many bytes a batch takes in an answer, by the ledger.
+pub fn served_bytes(entry: &Entry, erasures: &Erasures) -> usize {
+    if erasures.touch(entry.base_offset, entry.last_offset()) { HEADER_BYTES } else { entry.send.size_bytes as usize }
+}
+
+/// How many of these batches are asked of the connector together: at least one, if there is one.
+pub fn at_once(entries: &[Arc<Entry>]) -> usize {
+    let mut bytes = 0;
+    let fitting = entries.iter().take_while(|entry| {
+        let is_first = bytes == 0;
+        bytes += entry.size_bytes_max() as usize;
+        is_first || bytes <= BYTES_AT_ONCE
+    });
+    fitting.count()
 }
 
 /// The batch of one entry, verified against the ledger, after the contract has allowed it.
@@ -117,11 +138,30 @@ async fn payloads(
             Err(refused(&"the number of records differs"))
         }
     };
-    Ok(entries.iter().zip(payloads).map(batch).collect())
+    let mut batches: Vec<_> = entries.iter().zip(payloads).map(batch).collect();
+    // Read after the payloads, which may have taken long.
+    let erasures = partition.replica.reader.erasures();
+    for (entry, batch) in entries.iter().zip(&mut batches) {
+        if let Ok(whole) = batch
+            && (erasures.newest_in(entry) > 0 || erasures.touch(entry.base_offset, entry.last_offset()))
+        {
+            *batch = without_erased(entry.clone(), whole, erasures.clone()).await;
+        }
+    }
+    Ok(batches)
+}
+
+/// Erased records are left out at once, also while our copy of the batch still has them.
+async fn without_erased(entry: Arc<Entry>, batch: &Canonical, erasures: Erasures) -> Result<Canonical, Refusal> {
+    let all = erasures.touch(entry.base_offset, entry.last_offset());
+    let thin =
+        move |batch: &Canonical| without(batch, |record| all || erasures.have_record(&entry, record.offset_delta));
+    let thinned = records::look_into(batch, thin).await?.map_err(|_| Refusal::PayloadDamaged)?;
+    Ok(thinned.unwrap_or_else(|| batch.clone()))
 }
 
 /// What was just kept is still in two pieces, header and records: they stay apart, and are not copied.
-fn canonical(verified: &Verified) -> Result<Canonical, BatchError> {
+pub fn canonical(verified: &Verified) -> Result<Canonical, BatchError> {
     match verified.parts() {
         [header, records] if header.len() == HEADER_BYTES => Canonical::from_parts(header, records.clone()),
         _ => Canonical::from_stored(verified.to_bytes()),
@@ -139,6 +179,12 @@ impl Canonical {
 }
 
 fn refusal(undelivered: &Undelivered, partition: &Partition, entry: &Entry, error: &DeliverError) -> Refusal {
+    let now = partition.replica.reader.entry_at(entry.base_offset).ok().flatten();
+    if matches!(error, DeliverError::Pull(PullError::Rewritten { .. })) || now.is_some_and(|now| now.send != entry.send)
+    {
+        // It was rewritten meanwhile. Nothing has failed, and the next fetch finds it.
+        return Refusal::PayloadUnreachable;
+    }
     let refusal = match error {
         DeliverError::Outbox(OutboxError::Corrupt { .. }) => Refusal::PayloadDamaged,
         DeliverError::Outbox(_) | DeliverError::InboxUnavailable(_) | DeliverError::ShuttingDown => {
@@ -160,7 +206,8 @@ fn refusal(undelivered: &Undelivered, partition: &Partition, entry: &Entry, erro
 /// that is away.
 pub type Undelivered = Seldom<(OrgId, Refusal)>;
 
-fn internal(error: impl std::fmt::Display) -> Refusal {
+/// Logs that the ledger cannot be read.
+pub fn internal(error: impl std::fmt::Display) -> Refusal {
     tracing::error!(%error, "the ledger cannot be read");
     Refusal::Internal
 }

@@ -6,14 +6,14 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use waybill_connector::store::Pending;
-use waybill_connector::{Connector, Fate, NodeLedgers, Permissions, Refusal, Submitted};
+use waybill_connector::{BatchCopy, Connector, Fate, NodeLedgers, Permissions, Refusal, Submitted};
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::{ReplicaHandle, SubmitError};
-use waybill_ledger::contract::{Denied, Erasures, Grant, authorise, may_read};
+use waybill_ledger::contract::{Denied, Erasures, Grant, authorise, authorise_sender, may_read};
 use waybill_ledger::partition::Reader;
 use waybill_types::access::PartnerOperation;
 use waybill_types::transaction::{Config, Send};
-use waybill_types::{LedgerId, Offset, OrgId, Transaction};
+use waybill_types::{Height, LedgerId, Offset, OrgId, Transaction};
 
 /// How soon a report is tried again that found its partition's queue full.
 const BUSY_PAUSE: Duration = Duration::from_millis(50);
@@ -44,7 +44,7 @@ impl Deleted {
 pub struct OwnLedgers(pub Node);
 
 impl OwnLedgers {
-    /// The replica of a ledger whose batches `org` may read, from this offset on.
+    /// The replica of a ledger whose batch at this offset `org` may have.
     fn readable(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> Result<(ReplicaHandle, Arc<Config>), Refusal> {
         let replica = self.0.replica(ledger).ok_or(Refusal::UnknownLedger)?;
         let config = replica.reader.config().ok_or(Refusal::NotReached)?;
@@ -52,19 +52,24 @@ impl OwnLedgers {
         let (system, now_ms) = (self.0.global().system(), self.0.clock().now_ms());
         let is_revoked =
             system.topic(ledger.topic).is_some_and(|topic| !topic.allows(org, PartnerOperation::Read, now_ms));
-        if is_revoked || !may_read(&config, org) {
-            return Err(Refusal::Denied);
+        let (is_reader, deleted) = (!is_revoked && may_read(&config, org), Deleted::of(&replica.reader));
+        // This is asked before every write, and mostly needs no look at the batch.
+        if is_reader && offset >= deleted.before && deleted.erasures.is_empty() {
+            return Ok((replica, config));
         }
-        let deleted = Deleted::of(&replica.reader);
-        let may_be_gone = offset < deleted.before || !deleted.erasures.is_empty();
-        let is_gone = may_be_gone
-            && replica
-                .reader
-                .entry_at(offset)
-                .ok()
-                .flatten()
-                .map_or(offset < deleted.before, |entry| deleted.has(entry.base_offset, entry.last_offset()));
-        if is_gone { Err(Refusal::Gone) } else { Ok((replica, config)) }
+        let entry = replica.reader.entry_at(offset).ok().flatten().filter(|entry| entry.base_offset <= offset);
+        // A sender gets its own batches back, also from a topic that it may not read.
+        let is_sender = entry.as_ref().is_some_and(|entry| entry.sender == *org);
+        match entry {
+            _ if !is_reader && !is_sender => Err(Refusal::Denied),
+            None if offset < deleted.before => Err(Refusal::Gone),
+            Some(entry) if deleted.has(entry.base_offset, entry.last_offset()) => Err(Refusal::Gone),
+            // Our own gateways leave erased records out, and their sender needs the batch to rewrite it. Partners wait for that.
+            Some(entry) if deleted.erasures.await_rewrite(&entry) && !is_sender && org != self.0.org() => {
+                Err(Refusal::NotReached)
+            }
+            _ => Ok((replica, config)),
+        }
     }
 }
 
@@ -79,7 +84,7 @@ impl Permissions for OwnLedgers {
         if entry.base_offset != offset {
             return Err(Refusal::NoBatch);
         }
-        authorise(&config, org, &entry).map_err(|denied| match denied {
+        authorise_sender(&config, org, &entry).map_err(|denied| match denied {
             Denied::NotAReader => Refusal::Denied,
             Denied::OtherLedger => Refusal::UnknownLedger,
         })
@@ -87,6 +92,10 @@ impl Permissions for OwnLedgers {
 
     fn still_allows(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> bool {
         self.readable(org, ledger, offset).is_ok()
+    }
+
+    fn newest_erasure(&self, ledger: LedgerId) -> Height {
+        self.0.replica(ledger).map_or(0, |replica| replica.reader.erasures().newest())
     }
 
     fn order(&self, ledger: LedgerId, sends: Vec<Send>) -> Result<Submitted, Refusal> {
@@ -132,17 +141,22 @@ impl NodeLedgers for Ledgered {
         receives.into_keys().collect()
     }
 
-    fn fate(&self, ledger: LedgerId, first: Offset, last: Offset) -> Fate {
-        let deleted = self.0.replica(ledger).map(|replica| Deleted::of(&replica.reader));
-        if deleted.as_ref().is_some_and(|deleted| deleted.erasures.touch(first, last)) {
-            Fate::Erased
-        } else if self.0.global().system().is_deleted(ledger.topic)
-            || deleted.is_some_and(|deleted| deleted.has(first, last))
-        {
-            Fate::Deleted
-        } else {
-            Fate::Kept
-        }
+    fn fate(&self, copy: BatchCopy) -> Fate {
+        let fate = self.0.replica(copy.ledger).map_or(Fate::Kept, |replica| fate_on(&replica.reader, copy));
+        if fate == Fate::Kept && self.0.global().system().is_deleted(copy.ledger.topic) { Fate::Deleted } else { fate }
+    }
+}
+
+fn fate_on(reader: &Reader, copy: BatchCopy) -> Fate {
+    let deleted = Deleted::of(reader);
+    if deleted.has(copy.first, copy.last) {
+        return if deleted.erasures.touch(copy.first, copy.last) { Fate::Erased } else { Fate::Deleted };
+    }
+    let Some(Ok(Some(entry))) = reader.is_rewritten().then(|| reader.entry_at(copy.first)) else { return Fate::Kept };
+    match entry.former().iter().find(|version| version.commitment == copy.commitment) {
+        Some(version) if version.erased_through < deleted.erasures.newest_in(&entry) => Fate::Erased,
+        Some(_) if entry.former().len() > copy.revision => Fate::Rewritten,
+        _ => Fate::Kept,
     }
 }
 
@@ -180,9 +194,10 @@ async fn announce(node: Node, connector: std::sync::Arc<Connector>, replica: Rep
             // The node that was it may have gone before it had everything.
             next = first_unacknowledged(&node, &replica);
         }
-        while let (Some(config), Ok(entries)) =
-            (replica.reader.config(), replica.reader.entries(next, ENTRIES_PER_LOOKUP))
-        {
+        while let (Some(config), Ok(entries)) = (
+            replica.reader.config(),
+            replica.reader.entries(next.max(replica.reader.log_start_offset()), ENTRIES_PER_LOOKUP),
+        ) {
             let Some(last) = entries.last() else { break };
             next = last.last_offset() + 1;
             // One node pulls what others send. Of what our own nodes have taken each keeps a copy. What is deleted must not come back.

@@ -2,10 +2,12 @@
 //! ([`publish`]); what is fetched is pulled from its sender and checked against the ledger ([`deliver`]).
 
 pub mod deliver;
+pub mod erasing;
 pub mod evidence;
 pub mod forgetting;
 pub mod payloads;
 pub mod publish;
+pub(crate) mod records;
 
 use crate::access::Authorised;
 use crate::access::names::NamedTopic;

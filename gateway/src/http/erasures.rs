@@ -49,12 +49,8 @@ pub(super) async fn order(topics: &Topics, wanted: Erasing) -> Result<String, St
     let Erasing { topic: name, partition: index, first, last, reason } = &wanted;
     let (ledgers, unknown) = (&topics.ledgers, || format!("there is no partition {index} of a topic {name}"));
     let found = topics.names().find(name).ok().filter(|found| !found.is_awaited()).ok_or_else(unknown)?;
-    let owner = &found.topic.owner;
-    if *owner != ledgers.org {
-        return Err(format!("{name} is {owner}'s, who alone can erase what is in it: ask there"));
-    }
     let partition = ledgers.partition(&found.topic, *index).map_err(|_| unknown())?;
-    let erased = erase::erase(&partition, *first..=*last, reason, Instant::now() + PATIENCE).await?;
+    let erased = erase::erase(&partition, &ledgers.org, *first..=*last, reason, Instant::now() + PATIENCE).await?;
     let (first, last) = erased.into_inner();
     Ok(format!("offsets {first} to {last} are erased: nodes serve them no longer, and remove their copies"))
 }
@@ -88,14 +84,19 @@ fn erased(ledgers: &Ledgers, topic: &str) -> Result<Vec<Erased>, String> {
     for ledger in known.topic.ledgers() {
         let Some(replica) = ledgers.consensus.replica(ledger) else { continue };
         for erasure in replica.reader.erasures().iter() {
-            let reason = replica.reader.reason_of(erasure);
-            let (time_ms, reason) = reason.map_err(|error| format!("the ledger cannot be read: {error}"))?;
             let (first, last) = (erasure.first, erasure.last);
+            if let Some(sender) = &erasure.sender
+                && !replica.reader.are_sent_by(sender, first..=last).map_err(erase::unreadable)?
+            {
+                continue;
+            }
+            let (time_ms, reason) = replica.reader.reason_of(erasure).map_err(erase::unreadable)?;
             let copies = answers(ledgers.consensus.global(), ledger, first..=last, time_ms);
             let copies = copies.map_err(|error| format!("the global ledger cannot be read: {error}"))?;
             all.push(Erased { partition: ledger.partition, first, last, ordered: utc(time_ms), reason, copies });
         }
     }
+    all.sort_by_key(|erased| (erased.partition, erased.first));
     Ok(all)
 }
 

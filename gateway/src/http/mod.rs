@@ -268,6 +268,7 @@ async fn receipt(ledgers: &Ledgers, topic: &str, partition: &str, offset: &str) 
         Ok(Err(error @ (ExportError::UnknownOffset(_) | ExportError::NotCertified(_)))) => {
             text(StatusCode::TOO_EARLY, error.to_string())
         }
+        Ok(Err(error @ ExportError::CutOff(_))) => text(StatusCode::GONE, error.to_string()),
         Ok(Err(error @ (ExportError::UnknownTopic(_) | ExportError::UnknownPartition { .. }))) => {
             text(StatusCode::NOT_FOUND, error.to_string())
         }

@@ -1,4 +1,4 @@
-//! Batches go before their time: the topic's owner has them erased, and no correct node serves them from then on.
+//! Records go before their time: the topic's owner erases whole batches, a sender also single records of its own.
 
 use crate::broker::Partition;
 use std::ops::RangeInclusive;
@@ -6,11 +6,13 @@ use tokio::time::{Instant, timeout_at};
 use waybill_ledger::contract::{ERASE_REASON_BYTES_MAX, ERASURES_MAX};
 use waybill_ledger::partition::ReadError;
 use waybill_types::transaction::Erase;
-use waybill_types::{Offset, Outcome, Rejection, Rules, Transaction};
+use waybill_types::{Offset, OrgId, Outcome, Rejection, Rules, Transaction};
 
-/// Has the batches erased in which these offsets are. Returns all offsets of those batches, or a sentence that says why not.
+/// Erases exactly these records if `org` has sent them all; else, if it owns the topic, the whole batches that have them. Returns the
+/// erased offsets, or a sentence that says why not.
 pub async fn erase(
     partition: &Partition,
+    org: &OrgId,
     offsets: RangeInclusive<Offset>,
     reason: &str,
     deadline: Instant,
@@ -24,18 +26,28 @@ pub async fn erase(
             "a reason of 1 to {ERASE_REASON_BYTES_MAX} bytes is needed: it stays on the ledger, so name nobody"
         ));
     }
-    let (first, last) = whole_batches(partition, &offsets)?;
-    let erasures = reader.erasures();
-    if let Some(known) = erasures.iter().find(|known| known.first <= last && known.last >= first) {
+    let (batches, owner) = (whole_batches(partition, &offsets)?, &partition.topic.owner);
+    let is_sender = reader.are_sent_by(org, offsets.clone()).map_err(unreadable)?;
+    if !is_sender && org != owner {
+        return Err(format!(
+            "{} is {owner}'s, and {org} has not sent all of these records: ask the owner or their sender",
+            partition.topic.name
+        ));
+    }
+    // Whole batches need no rewriting, so nobody waits for the connector that has them.
+    let records_only = is_sender && (org != owner || offsets != batches);
+    let (first, last) = if records_only { offsets } else { batches }.into_inner();
+    let (erasures, sender) = (reader.erasures(), records_only.then_some(org));
+    if let Some(known) = [None, sender].into_iter().find_map(|by| erasures.overlapping(by, first, last).first()) {
         return Err(format!("offsets {} to {} are erased already: leave them out", known.first, known.last));
     }
-    if erasures.iter().count() >= ERASURES_MAX {
+    if erasures.by(sender).len() >= ERASURES_MAX {
         return Err(format!(
             "the partition has {ERASURES_MAX} erasures, and cannot have more: delete its oldest records with kafka-delete-records"
         ));
     }
     let no_quorum = || "the partition's cluster does not answer: try again".to_owned();
-    let erase = Transaction::Erase(Erase { first, last, reason: reason.to_owned() });
+    let erase = Transaction::Erase(Erase { first, last, reason: reason.to_owned(), records_only });
     let executed = partition.replica.submit(erase).map_err(|_| no_quorum())?;
     let executed = timeout_at(deadline, executed).await.ok().and_then(Result::ok).ok_or_else(no_quorum)?;
     match executed.outcome {
@@ -45,8 +57,8 @@ pub async fn erase(
     }
 }
 
-/// The first and the last offset of the batches that have these.
-fn whole_batches(partition: &Partition, offsets: &RangeInclusive<Offset>) -> Result<(Offset, Offset), String> {
+/// All offsets of the batches that have these.
+fn whole_batches(partition: &Partition, offsets: &RangeInclusive<Offset>) -> Result<RangeInclusive<Offset>, String> {
     let reader = &partition.replica.reader;
     let (log_start, end) = (reader.log_start_offset(), reader.high_watermark());
     if offsets.is_empty() || *offsets.start() < log_start || *offsets.end() >= end {
@@ -54,7 +66,12 @@ fn whole_batches(partition: &Partition, offsets: &RangeInclusive<Offset>) -> Res
     }
     let entry_at = |offset| {
         let entry = reader.entry_at(offset).and_then(|entry| entry.ok_or(ReadError::Corrupt("a batch")));
-        entry.map_err(|error| format!("the ledger cannot be read: {error}"))
+        entry.map_err(unreadable)
     };
-    Ok((entry_at(*offsets.start())?.base_offset, entry_at(*offsets.end())?.last_offset()))
+    Ok(entry_at(*offsets.start())?.base_offset..=entry_at(*offsets.end())?.last_offset())
+}
+
+/// The sentence for a ledger that cannot be read.
+pub fn unreadable(error: ReadError) -> String {
+    format!("the ledger cannot be read: {error}")
 }

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, timeout_at};
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
+use waybill_ledger::contract::Settings;
 use waybill_types::transaction::Advance;
 use waybill_types::{Offset, Outcome, Rejection, Rules, Transaction};
 
@@ -46,8 +47,10 @@ fn all_due(node: &Node, check_every: Duration) -> Vec<(ReplicaHandle, Offset)> {
 fn due(node: &Node, replica: &ReplicaHandle, check_every: Duration) -> Option<Offset> {
     let (reader, now_ms) = (&replica.reader, node.clock().now_ms());
     let config = reader.config()?;
-    let retention = config.retention?;
     if config.owner == *node.org() && node.looks_after(replica.ledger) {
+        // The contract's configuration lacks `retention.bytes` of a compacted topic.
+        let topic = node.global().system().topic(replica.ledger.topic).cloned()?;
+        let retention = Settings::parse(&topic.policy.settings).ok()?.retention?;
         let log_start = reader.log_start_by(retention, now_ms).inspect_err(|error| {
             tracing::error!(ledger = %replica.ledger, %error, "what is due to be deleted cannot be found");
         });

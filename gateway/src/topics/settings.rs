@@ -8,6 +8,7 @@ use crate::batch::RecordRules;
 use std::time::Duration;
 use waybill_ledger::contract::TIMESTAMP_AFTER_MAX_MS;
 use waybill_ledger::contract::system::SETTING_BYTES_MAX;
+use waybill_types::transaction::Retention;
 
 /// What a value looks like, by the numbers of DescribeConfigs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -61,7 +62,8 @@ enum Allowed {
 const LONG_MAX: &str = "9223372036854775807";
 const OPAQUE: &str = "Without effect: batches are opaque here and stay as producers have compressed them.";
 const JOURNAL: &str = "Without effect: payloads are kept by the organisation's connector, not in log segments.";
-const COMPACTION: &str = "Best effort: nothing is compacted yet.";
+const NEWEST: &str =
+    "Compaction leaves the newest records alone, within segment.ms and segment.bytes. Partitions have no segments.";
 const REPLICATION: &str = "Without effect: replicas agree on metadata by PBFT and do not copy payloads.";
 const TIERED: &str = "Without effect: there is no tiered storage.";
 
@@ -72,8 +74,8 @@ pub const TOPIC_SETTINGS: [TopicSetting; 34] = [
         "log.cleanup.policy",
         "delete",
         &["delete", "compact"],
-        "With delete, retention.ms and retention.bytes say what is kept. With compact, records without a key are refused; \
-         nothing is compacted yet, and with compact alone all is kept.",
+        "With delete, retention.ms and retention.bytes say what is kept. With compact, of each key the last record is, and \
+         records without a key are refused.",
     )
     .obeyed(),
     number("compression.gzip.level", "compression.gzip.level", Kind::Int, "-1", -1, OPAQUE).allows(Allowed::GzipLevel),
@@ -88,7 +90,15 @@ pub const TOPIC_SETTINGS: [TopicSetting; 34] = [
     ),
     number("compression.zstd.level", "compression.zstd.level", Kind::Int, "3", -131_072, OPAQUE)
         .allows(Allowed::Within(-131_072, 22)),
-    number("delete.retention.ms", "log.cleaner.delete.retention.ms", Kind::Long, "86400000", 0, COMPACTION),
+    number(
+        "delete.retention.ms",
+        "log.cleaner.delete.retention.ms",
+        Kind::Long,
+        "86400000",
+        0,
+        "How long a record without a value stays after what it deletes was compacted.",
+    )
+    .obeyed(),
     number(
         "file.delete.delay.ms",
         "log.segment.delete.delay.ms",
@@ -112,7 +122,15 @@ pub const TOPIC_SETTINGS: [TopicSetting; 34] = [
     free_list("leader.replication.throttled.replicas", REPLICATION),
     number("local.retention.bytes", "log.local.retention.bytes", Kind::Long, "-2", -2, TIERED),
     number("local.retention.ms", "log.local.retention.ms", Kind::Long, "-2", -2, TIERED),
-    number("max.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms", Kind::Long, LONG_MAX, 1, COMPACTION),
+    number(
+        "max.compaction.lag.ms",
+        "log.cleaner.max.compaction.lag.ms",
+        Kind::Long,
+        LONG_MAX,
+        1,
+        "How long new records may wait to be compacted, however few they are.",
+    )
+    .obeyed(),
     number(
         "max.message.bytes",
         "message.max.bytes",
@@ -150,8 +168,22 @@ pub const TOPIC_SETTINGS: [TopicSetting; 34] = [
         "Whose time records carry: the producer's, or the block's in which the batch was ordered.",
     )
     .obeyed(),
-    fraction("min.cleanable.dirty.ratio", "log.cleaner.min.cleanable.ratio", "0.5", COMPACTION),
-    number("min.compaction.lag.ms", "log.cleaner.min.compaction.lag.ms", Kind::Long, "0", 0, COMPACTION),
+    fraction(
+        "min.cleanable.dirty.ratio",
+        "log.cleaner.min.cleanable.ratio",
+        "0.5",
+        "A partition is compacted when more than this part of its bytes is new.",
+    )
+    .obeyed(),
+    number(
+        "min.compaction.lag.ms",
+        "log.cleaner.min.compaction.lag.ms",
+        Kind::Long,
+        "0",
+        0,
+        "How long a record stays at least, whatever comes after it.",
+    )
+    .obeyed(),
     number(
         "min.insync.replicas",
         "min.insync.replicas",
@@ -182,10 +214,10 @@ pub const TOPIC_SETTINGS: [TopicSetting; 34] = [
         "How long a batch is kept, by its latest timestamp; -1 is for good, which is the default here.",
     )
     .obeyed(),
-    number("segment.bytes", "log.segment.bytes", Kind::Int, "1073741824", 14, JOURNAL),
+    number("segment.bytes", "log.segment.bytes", Kind::Int, "1073741824", 14, NEWEST).obeyed(),
     number("segment.index.bytes", "log.index.size.max.bytes", Kind::Int, "10485760", 4, JOURNAL),
     number("segment.jitter.ms", "log.roll.jitter.ms", Kind::Long, "0", 0, JOURNAL),
-    number("segment.ms", "log.roll.ms", Kind::Long, "604800000", 1, JOURNAL),
+    number("segment.ms", "log.roll.ms", Kind::Long, "604800000", 1, NEWEST).obeyed(),
     flag(
         "unclean.leader.election.enable",
         Some("unclean.leader.election.enable"),
@@ -247,6 +279,35 @@ fn given<'a>(settings: &'a [(String, String)], name: &str) -> Option<&'a str> {
 /// Whether records may be deleted from a topic that was given these settings; otherwise it is only compacted.
 pub fn is_deleted_from(settings: &[(String, String)]) -> bool {
     given(settings, "cleanup.policy").is_none_or(|policy| has_policy(policy, "delete"))
+}
+
+/// How a topic is compacted.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub struct Compaction {
+    /// The newest part, which is left alone: `segment.ms` and `segment.bytes`.
+    pub segment: Retention,
+    /// `min.compaction.lag.ms`.
+    pub min_lag_ms: u64,
+    /// `max.compaction.lag.ms`.
+    pub max_lag_ms: u64,
+    /// `min.cleanable.dirty.ratio`.
+    pub dirty_ratio: f64,
+    /// `delete.retention.ms`.
+    pub delete_retention_ms: u64,
+}
+
+/// How a topic with these settings is compacted; none if it is not.
+pub fn compaction(settings: &[(String, String)]) -> Option<Compaction> {
+    given(settings, "cleanup.policy").filter(|policy| has_policy(policy, "compact"))?;
+    let text = |name| given(settings, name).or(topic_setting(name).map(|setting| setting.default)).unwrap_or_default();
+    let number = |name| text(name).parse().unwrap_or(u64::MAX);
+    Some(Compaction {
+        segment: Retention { time_ms: Some(number("segment.ms")), bytes: Some(number("segment.bytes")) },
+        min_lag_ms: number("min.compaction.lag.ms"),
+        max_lag_ms: number("max.compaction.lag.ms"),
+        dirty_ratio: text("min.cleanable.dirty.ratio").parse().unwrap_or(1.0),
+        delete_retention_ms: number("delete.retention.ms"),
+    })
 }
 
 /// How long after their deletion payloads of a topic that was given these settings are removed.

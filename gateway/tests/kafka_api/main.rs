@@ -43,6 +43,7 @@
 //! | 21. sessions last; bare tokens after handshake 0, SaslAuthenticate after 1 | [`security`]`::login`, `table::security` |
 
 mod client;
+mod compaction;
 mod configs;
 mod connection;
 mod fetch;

@@ -53,7 +53,7 @@ pub fn found(client: &mut Client, name: &str) -> Vec<String> {
     resources.iter().flat_map(|resource| &resource.acls).map(|acl| acl.principal.to_string()).collect()
 }
 
-fn add(client: &mut Client, acl: AclCreation) {
+pub fn add(client: &mut Client, acl: AclCreation) {
     let answer = client.ask(3, &CreateAclsRequest::default().with_creations(vec![acl]));
     assert_eq!(answer.results[0].error_code, 0, "{:?}", answer.results[0].error_message);
 }

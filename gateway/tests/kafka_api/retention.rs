@@ -2,6 +2,7 @@
 //! else is in its stores.
 
 use crate::client::Client;
+use crate::compaction;
 use crate::idempotence::{numbered, producer_id};
 use crate::requests::*;
 use bytes::Bytes;
@@ -36,9 +37,9 @@ fn what_a_topic_does_not_keep_goes_everywhere() {
     only_what_is_ordered_is_kept(&mut clients);
     a_deleted_topic_keeps_nothing(&mut clients, &batch);
     // Behind each batch are its salt and its commitment.
-    let expected = KEPT * (batch.len() + 64);
+    let expected = (KEPT * (batch.len() + 64)) as u64 + compaction::of_each_key_the_last_record_is_kept(&mut clients);
     for store in ["acme/outbox", "globex/inbox"] {
-        eventually("nothing else is stored", || used_bytes(&dir.join(store)) == expected as u64);
+        eventually("nothing else is stored", || used_bytes(&dir.join(store)) == expected);
     }
     runtime.block_on(dev.shutdown());
     std::fs::remove_dir_all(&dir).expect("its files are ours");

@@ -1,4 +1,4 @@
-//! What became of what a topic's owner has erased: who has destroyed its copies, who keeps them and why, who has not said anything.
+//! What became of what was erased: who has destroyed its copies, who keeps them and why, who has not said anything.
 
 use crate::global::{GlobalLedger, SentBatch, StoreError};
 use crate::receipt::{LedgerSource, Level, SourceError, utc};
@@ -52,8 +52,10 @@ pub fn answers(
     let mut answers = Vec::new();
     for org in global.system().roster().organisations_ever() {
         let said = |level| -> Result<_, StoreError> {
-            let covered = global.covered(ledger, &all, level, org, 1)?.into_iter().next();
-            Ok(covered.filter(|said| (said.first, said.last) == (first, last)))
+            // Records that were erased earlier have their own answers, within this one's range.
+            let answers = global.covered(ledger, &all, level, org, usize::MAX)?;
+            let covered: Offset = answers.iter().map(|said| said.last.min(last) - said.first.max(first) + 1).sum();
+            Ok(answers.into_iter().max_by_key(|said| said.leaf_index).filter(|_| covered == last - first + 1))
         };
         // Who has kept them at first may have destroyed them since.
         let (copies, since_ms, reason) = if let Some(said) = said(Level::Destroyed)? {

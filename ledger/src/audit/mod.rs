@@ -138,7 +138,7 @@ pub struct Delivery {
     /// The sender refused it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refused: Option<Event>,
-    /// The organisation, whose topic it is, had it erased.
+    /// The organisation, as the topic's owner or as the sender, had it erased.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub erased: Option<Event>,
     /// The organisation has destroyed its copies.
@@ -147,6 +147,9 @@ pub struct Delivery {
     /// The organisation keeps its copies, although it was erased.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kept: Option<Event>,
+    /// The organisation, which sent it, has removed records from it: the first time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rewritten: Option<Event>,
 }
 
 /// When something happened to a batch.
@@ -210,6 +213,11 @@ impl Iterator for Rows<'_> {
 }
 
 impl Rows<'_> {
+    /// Whether some of the offsets that are asked for lie before a cut.
+    fn is_cut(&self) -> bool {
+        self.ledgers.iter().any(|ledger| self.global.cut_at(*ledger).next_offset > *self.asked.offsets.start())
+    }
+
     fn next_row(&mut self) -> Result<Option<Row>, AuditError> {
         while let Some(ledger) = self.ledgers.front().copied() {
             let batch = self.global.sent_from(ledger, self.next_offset)?;
@@ -254,6 +262,7 @@ impl Rows<'_> {
                 erased: event(Level::Erased)?,
                 destroyed: event(Level::Destroyed)?,
                 kept: event(Level::Kept)?,
+                rewritten: event(Level::Rewritten)?,
             };
             if delivery != Delivery::default() {
                 organisations.insert(org.to_string(), delivery);

@@ -1,13 +1,13 @@
 //! An audit's rows for people and for programs, written as they come.
 
-use super::{AuditError, Delivery, Event, Row};
+use super::{AuditError, Delivery, Event, Row, Rows};
 use serde::Serialize;
 use std::io::{self, Write};
 
 /// Writes rows as a table: a line per batch, under it a line per organisation that anything is told of. Returns how
 /// many batches there were.
-pub fn write_table(rows: impl Iterator<Item = Result<Row, AuditError>>, out: &mut dyn Write) -> Result<u64, io::Error> {
-    let mut count = 0;
+pub fn write_table(rows: Rows<'_>, out: &mut dyn Write) -> Result<u64, io::Error> {
+    let (mut count, is_cut) = (0, rows.is_cut());
     for row in rows {
         let row = row.map_err(io::Error::other)?;
         if count == 0 {
@@ -16,7 +16,9 @@ pub fn write_table(rows: impl Iterator<Item = Result<Row, AuditError>>, out: &mu
         count += 1;
         write_row(&row, out)?;
     }
-    if count == 0 {
+    if is_cut {
+        writeln!(out, "the ledger is cut at this node (ledger.retention): deleted batches may be missing")?;
+    } else if count == 0 {
         writeln!(out, "nothing was sent")?;
     }
     Ok(count)
@@ -74,6 +76,7 @@ fn told(delivery: &Delivery) -> impl Iterator<Item = (&'static str, &Event)> {
         ("erased by", &delivery.erased),
         ("destroyed by", &delivery.destroyed),
         ("kept by", &delivery.kept),
+        ("rewritten by", &delivery.rewritten),
     ];
     events.into_iter().filter_map(|(verb, event)| Some((verb, event.as_ref()?)))
 }

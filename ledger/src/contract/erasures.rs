@@ -1,15 +1,21 @@
-//! Which offsets of a partition are erased: no correct node serves their batches any more.
+//! Which offsets of a partition are erased: whole batches by the topic's owner, single records by their sender.
+//!
+//! The contract does not know who sent a batch. So each sender's erasures are kept apart, and affect only that sender's batches.
 
+use crate::partition::Entry;
 use std::sync::Arc;
 use waybill_types::codec::{Codec, DecodeError, Reader};
-use waybill_types::{Height, Offset, Rejection, codec_struct};
+use waybill_types::{Height, Offset, OrgId, Rejection, codec_struct};
 
-/// How many erasures a partition has at a time. Those that lie before its log's start are forgotten.
+/// How many erasures of batches a partition has at a time, and how many of records for each sender. Those before the log start are
+/// forgotten.
 pub const ERASURES_MAX: usize = 10_000;
 
 /// Offsets that were erased together.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Erasure {
+    /// Who has erased these records of its own; none if the owner has erased whole batches.
+    pub sender: Option<OrgId>,
     /// The first offset.
     pub first: Offset,
     /// The last offset.
@@ -17,69 +23,115 @@ pub struct Erasure {
     /// The block that says so, and why.
     pub height: Height,
 }
-codec_struct!(Erasure { first, last, height });
+codec_struct!(Erasure { sender, first, last, height });
 
 /// The erasures of one partition. A clone costs next to nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Erasures(
-    /// Ascending, and apart from each other.
-    Arc<Vec<Erasure>>,
-);
+pub struct Erasures {
+    /// By sender, then ascending and disjoint.
+    all: Arc<Vec<Erasure>>,
+    /// Derived from `all`.
+    newest: Height,
+}
 
 impl Erasures {
+    fn new(all: Vec<Erasure>) -> Self {
+        Erasures { newest: all.iter().map(|erasure| erasure.height).max().unwrap_or(0), all: Arc::new(all) }
+    }
+
     /// Whether nothing is erased.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.all.is_empty()
     }
 
-    /// The erasures, in the order of their offsets.
+    /// The erasures of batches in the order of their offsets, then each sender's.
     pub fn iter(&self) -> impl Iterator<Item = &Erasure> {
-        self.0.iter()
+        self.all.iter()
     }
 
-    /// Whether one of the offsets `first..=last` is erased. A batch goes as a whole.
+    /// The block of the newest erasure; 0 if there is none.
+    pub fn newest(&self) -> Height {
+        self.newest
+    }
+
+    /// One sender's erasures of records or, without a sender, the erasures of batches.
+    pub fn by(&self, sender: Option<&OrgId>) -> &[Erasure] {
+        let start = self.all.partition_point(|erasure| erasure.sender.as_ref() < sender);
+        let end = self.all.partition_point(|erasure| erasure.sender.as_ref() <= sender);
+        &self.all[start..end]
+    }
+
+    /// Those of them that have one of the offsets `first..=last`.
+    pub fn overlapping(&self, sender: Option<&OrgId>, first: Offset, last: Offset) -> &[Erasure] {
+        let all = self.by(sender);
+        let from_first = &all[all.partition_point(|erasure| erasure.last < first)..];
+        &from_first[..from_first.partition_point(|erasure| erasure.first <= last)]
+    }
+
+    /// Whether the batch with the offsets `first..=last` is erased as a whole.
     pub fn touch(&self, first: Offset, last: Offset) -> bool {
-        let up_to_last = self.0.partition_point(|erasure| erasure.first <= last);
-        up_to_last.checked_sub(1).is_some_and(|nearest| self.0[nearest].last >= first)
+        !self.overlapping(None, first, last).is_empty()
+    }
+
+    /// The newest block in which records of this batch were erased; 0 if none were. A payload
+    /// [from before](crate::versions::Version::erased_through) may still have them.
+    pub fn newest_in(&self, batch: &Entry) -> Height {
+        let erasures = self.overlapping(Some(&batch.sender), batch.base_offset, batch.last_offset());
+        erasures.iter().map(|erasure| erasure.height).max().unwrap_or(0)
+    }
+
+    /// Whether the sender has erased records of this batch, and has still to rewrite it.
+    pub fn await_rewrite(&self, batch: &Entry) -> bool {
+        self.newest_in(batch) > batch.version().erased_through
+    }
+
+    /// Whether the sender has erased this record of a batch.
+    pub fn have_record(&self, batch: &Entry, offset_delta: i32) -> bool {
+        let offset = batch.base_offset.saturating_add(offset_delta.into());
+        !self.overlapping(Some(&batch.sender), offset, offset).is_empty()
     }
 
     /// Whether exactly these offsets were erased together.
     pub(super) fn has(&self, first: Offset, last: Offset) -> bool {
-        self.0.binary_search_by_key(&first, |erasure| erasure.first).is_ok_and(|at| self.0[at].last == last)
+        self.iter().any(|erasure| (erasure.first, erasure.last) == (first, last))
     }
 
     pub(super) fn add(&mut self, erasure: Erasure) -> Result<(), Rejection> {
-        if self.touch(erasure.first, erasure.last) {
+        let sender = erasure.sender.as_ref();
+        if !self.overlapping(sender, erasure.first, erasure.last).is_empty() {
             return Err(Rejection::AlreadyRecorded);
         }
-        if self.0.len() >= ERASURES_MAX {
+        if self.by(sender).len() >= ERASURES_MAX {
             return Err(Rejection::Invalid);
         }
-        let place = self.0.partition_point(|other| other.first < erasure.first);
-        Arc::make_mut(&mut self.0).insert(place, erasure);
+        let place = self.all.partition_point(|other| precedes(other, &erasure));
+        self.newest = self.newest.max(erasure.height);
+        Arc::make_mut(&mut self.all).insert(place, erasure);
         Ok(())
     }
 
     /// The log begins at `offset` now.
     pub(super) fn cut(&mut self, offset: Offset) {
-        if self.0.first().is_some_and(|first| first.last < offset) {
-            Arc::make_mut(&mut self.0).retain(|erasure| erasure.last >= offset);
+        if self.iter().any(|erasure| erasure.last < offset) {
+            *self = Self::new(self.iter().filter(|erasure| erasure.last >= offset).cloned().collect());
         }
     }
 }
 
+fn precedes(before: &Erasure, after: &Erasure) -> bool {
+    (&before.sender, before.last) < (&after.sender, after.first)
+}
+
 impl Codec for Erasures {
     fn encode(&self, out: &mut Vec<u8>) {
-        (self.0.len() as u32).encode(out);
-        self.iter().for_each(|erasure| erasure.encode(out));
+        self.all.encode(out);
     }
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let erasures: Vec<Erasure> = Codec::decode(input)?;
-        let in_order = erasures.iter().all(|erasure| erasure.first <= erasure.last);
-        if !in_order || !erasures.is_sorted_by(|before, after| before.last < after.first) {
+        if !erasures.iter().all(|erasure| erasure.first <= erasure.last) || !erasures.is_sorted_by(precedes) {
             return Err(DecodeError::Invalid("erasures are not in ascending order"));
         }
-        Ok(Erasures(Arc::new(erasures)))
+        Ok(Self::new(erasures))
     }
 }
 
@@ -88,7 +140,7 @@ mod tests {
     use super::*;
 
     fn erasure(first: Offset, last: Offset) -> Erasure {
-        Erasure { first, last, height: 1 }
+        Erasure { sender: None, first, last, height: 1 }
     }
 
     #[test]
@@ -106,6 +158,23 @@ mod tests {
         assert_eq!(Erasures::from_bytes(&erasures.to_bytes()), Ok(erasures.clone()));
         erasures.cut(12);
         assert_eq!(erasures.iter().map(|erasure| erasure.first).collect::<Vec<_>>(), [10, 20]);
+    }
+
+    #[test]
+    fn a_senders_erasures_hinder_nobody_else() {
+        let senders = ["globex", "acme"].map(|name| OrgId::new(name).ok());
+        let mut erasures = Erasures::default();
+        for (sender, height) in senders.iter().cloned().zip(2..) {
+            erasures.add(Erasure { sender, height, ..erasure(4, 6) }).unwrap();
+        }
+        assert!(!erasures.touch(0, 100));
+        assert_eq!(erasures.add(erasure(0, 9)), Ok(()));
+        let heights = |sender: &Option<OrgId>| {
+            erasures.overlapping(sender.as_ref(), 6, 7).iter().map(|it| it.height).collect::<Vec<_>>()
+        };
+        assert_eq!([&senders[0], &senders[1], &None].map(heights), [[2], [3], [1]]);
+        assert_eq!(Erasures::from_bytes(&erasures.to_bytes()), Ok(erasures.clone()));
+        assert_eq!(erasures.newest(), 3);
     }
 
     #[test]

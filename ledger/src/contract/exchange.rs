@@ -10,7 +10,7 @@ use std::sync::Arc;
 use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::codec_struct;
 use waybill_types::digest::Hasher;
-use waybill_types::transaction::{Advance, Commit, Config, Destroy, Erase, Receive, Refuse, Retrieve, Send};
+use waybill_types::transaction::{Advance, Commit, Config, Destroy, Erase, Receive, Refuse, Retrieve, Rewrite, Send};
 use waybill_types::{Digest, Member, NodeId, Offset, OrgId, Outcome, Rejection, Rules, Transaction};
 
 /// How many offsets one batch can take: far more than any client puts into one, and so few that offsets cannot be used
@@ -22,6 +22,8 @@ pub const TIMESTAMP_AFTER_MAX_MS: u64 = 60 * 60 * 1000;
 
 /// The longest reason for an erasure, and for keeping what is erased.
 pub const ERASE_REASON_BYTES_MAX: usize = 1000;
+/// How many batches one transaction can rewrite. The receipt of each carries the whole transaction, 84 bytes for a batch.
+pub const BATCHES_PER_REWRITE_MAX: usize = 64;
 
 /// Kafka's batch attributes: the compression, of which there are five.
 const CODEC: i16 = 0x07;
@@ -132,6 +134,7 @@ impl Exchange {
             Transaction::Advance(advance) => recorded(self.advance(call, &rights, *advance)),
             Transaction::Erase(erase) => recorded(self.erase(call, &rights, erase)),
             Transaction::Destroy(destroy) => recorded(self.destroy(&rights, destroy)),
+            Transaction::Rewrite(rewrite) => recorded(self.rewrite(call, &rights, rewrite)),
             // Evidence and votes are looked at before, see `Contract`.
             Transaction::System(_) | Transaction::Equivocation(_) | Transaction::Reconfigure(_) => {
                 Outcome::Rejected(Rejection::Invalid)
@@ -311,10 +314,12 @@ impl Exchange {
         Ok(())
     }
 
-    /// The owner answers for what is in its topic, whoever has sent it.
+    /// The owner answers for what is in its topic, whoever has sent it. A sender answers for its own records.
     fn erase(&mut self, call: &Call, rights: &Rights, erase: &Erase) -> Result<(), Rejection> {
-        let Erase { first, last, reason } = erase;
-        if rights.org != self.config.owner {
+        let Erase { first, last, reason, records_only } = erase;
+        let is_allowed =
+            if *records_only { self.senders.contains(&rights.org) } else { rights.org == self.config.owner };
+        if !is_allowed {
             return Err(Rejection::NotAuthorised);
         }
         check_range(call, *first, *last)?;
@@ -324,7 +329,8 @@ impl Exchange {
         if *last < self.log_start {
             return Err(Rejection::AlreadyRecorded);
         }
-        self.erasures.add(Erasure { first: *first, last: *last, height: call.height })
+        let sender = records_only.then(|| rights.org.clone());
+        self.erasures.add(Erasure { sender, first: *first, last: *last, height: call.height })
     }
 
     /// An organisation that may have had copies can answer. Whether it had any, the evidence beside its answer shows.
@@ -337,6 +343,30 @@ impl Exchange {
         let is_too_long = destroy.kept.as_ref().is_some_and(|reason| reason.len() > ERASE_REASON_BYTES_MAX);
         if is_too_long || !self.erasures.has(destroy.first, destroy.last) {
             return Err(Rejection::Invalid);
+        }
+        Ok(())
+    }
+
+    /// A batch can be rewritten on a compacted topic, or after its sender has erased records of it. That it is the sender's own is checked
+    /// by readers of the ledger: see [`versions`](crate::versions).
+    fn rewrite(&self, call: &Call, rights: &Rights, rewrite: &Rewrite) -> Result<(), Rejection> {
+        let Rewrite { erased_through, batches } = rewrite;
+        if !self.senders.contains(&rights.org) {
+            return Err(Rejection::NotAuthorised);
+        }
+        let is_well_formed = (1..=BATCHES_PER_REWRITE_MAX).contains(&batches.len())
+            && batches.is_sorted_by(|before, after| before.last < after.first)
+            && batches.iter().all(|batch| batch.size_bytes > 0);
+        if !is_well_formed || *erased_through >= call.height {
+            return Err(Rejection::Invalid);
+        }
+        for batch in batches {
+            check_range(call, batch.first, batch.last)?;
+            if !self.config.compacted
+                && self.erasures.overlapping(Some(&rights.org), batch.first, batch.last).is_empty()
+            {
+                return Err(Rejection::NotAuthorised);
+            }
         }
         Ok(())
     }

@@ -85,3 +85,13 @@ pub fn authorise(config: &Config, org: &OrgId, entry: &Arc<Entry>) -> Result<Gra
     }
     Ok(Grant { reader: org.clone(), entry: entry.clone(), config_version: config.version })
 }
+
+/// Like [`authorise`], but also grants an organisation its own batches on a topic that it may not read: to rewrite or restore them.
+pub fn authorise_sender(config: &Config, org: &OrgId, entry: &Arc<Entry>) -> Result<Grant, Denied> {
+    match authorise(config, org, entry) {
+        Err(Denied::NotAReader) if entry.sender == *org => {
+            Ok(Grant { reader: org.clone(), entry: entry.clone(), config_version: config.version })
+        }
+        granted => granted,
+    }
+}

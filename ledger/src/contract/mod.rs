@@ -31,8 +31,10 @@ mod topics;
 
 pub use access::{EXPLANATION_BYTES_MAX, PARTNER_RULES_MAX, Request};
 pub use erasures::{ERASURES_MAX, Erasure, Erasures};
-pub use exchange::{ERASE_REASON_BYTES_MAX, Exchange, RECORDS_PER_BATCH_MAX, TIMESTAMP_AFTER_MAX_MS};
-pub use grant::{Denied, Grant, RefuseReason, authorise};
+pub use exchange::{
+    BATCHES_PER_REWRITE_MAX, ERASE_REASON_BYTES_MAX, Exchange, RECORDS_PER_BATCH_MAX, TIMESTAMP_AFTER_MAX_MS,
+};
+pub use grant::{Denied, Grant, RefuseReason, authorise, authorise_sender};
 pub use producers::{PRODUCER_BATCHES_REMEMBERED, PRODUCER_EXPIRATION_MS, PRODUCERS_PER_ORGANISATION_MAX};
 pub use retention::Marks;
 pub use rights::{may_read, may_write};
@@ -106,7 +108,7 @@ pub(crate) struct Contract {
 
 #[derive(Debug)]
 enum State {
-    Exchange(Exchange),
+    Exchange(Box<Exchange>),
     System(SystemState),
 }
 
@@ -136,7 +138,7 @@ impl Contract {
         let state = if ledger == LedgerId::SYSTEM {
             State::System(SystemState::new(config))
         } else {
-            State::Exchange(Exchange::new(config))
+            State::Exchange(Box::new(Exchange::new(config)))
         };
         let epochs = Epochs::new(cluster.membership.clone());
         Ok(Contract { cluster, state, evidence: Evidence::default(), epochs })
@@ -266,7 +268,7 @@ impl Contract {
     pub fn restore(cluster: Cluster, snapshot: Snapshot) -> Option<Self> {
         let epochs = Epochs::restore(cluster.membership.clone(), snapshot.epochs)?;
         let state = match snapshot.state {
-            StateSnapshot::Exchange(snapshot) => State::Exchange(Exchange::restore(snapshot)),
+            StateSnapshot::Exchange(snapshot) => State::Exchange(Box::new(Exchange::restore(snapshot))),
             StateSnapshot::System(system) => State::System(system),
         };
         let mut contract = Contract { cluster, state, evidence: snapshot.evidence, epochs };

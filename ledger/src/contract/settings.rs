@@ -24,6 +24,8 @@ pub struct Settings {
     pub log_append_time: bool,
     /// Kafka's `retention.ms` and `retention.bytes`, if `cleanup.policy` has `delete`.
     pub retention: Option<Retention>,
+    /// Whether `cleanup.policy` has `compact`.
+    pub compacted: bool,
     /// `waybill.visibility`.
     pub visibility: Visibility,
 }
@@ -34,6 +36,7 @@ impl Default for Settings {
             batch_bytes_limit: BATCH_BYTES_LIMIT_DEFAULT,
             log_append_time: false,
             retention: None,
+            compacted: false,
             visibility: Visibility::Network,
         }
     }
@@ -78,12 +81,22 @@ impl Settings {
                 // Programs of release 0.1 take whatever is said there, and all have to decide alike: gateways check it. -1 is no limit.
                 "retention.ms" => retention.time_ms = value.parse().ok(),
                 "retention.bytes" => retention.bytes = value.parse().ok(),
-                "cleanup.policy" => deletes = value.split(',').any(|policy| policy.trim() == "delete"),
+                "cleanup.policy" => {
+                    let has = |policy| value.split(',').any(|given| given.trim() == policy);
+                    (deletes, parsed.compacted) = (has("delete"), has("compact"));
+                }
                 _ => {}
             }
         }
         parsed.retention = Some(retention).filter(|kept| deletes && (kept.time_ms.is_some() || kept.bytes.is_some()));
         Ok(parsed)
+    }
+
+    /// The limits that any replica may enforce in the owner's place. The contract does not know the size of a compacted partition.
+    pub fn retention_by_all(&self) -> Option<Retention> {
+        let bytes = |kept: Retention| kept.bytes.filter(|_| !self.compacted);
+        let kept = self.retention.map(|kept| Retention { bytes: bytes(kept), ..kept });
+        kept.filter(|kept| kept.time_ms.is_some() || kept.bytes.is_some())
     }
 }
 
@@ -108,5 +121,12 @@ mod tests {
         {
             assert_eq!(retention(unlimited), None, "{unlimited:?}");
         }
+        let by_all = |policy, time_ms| {
+            let retention = Some(Retention { time_ms, bytes: Some(7) });
+            Settings { retention, compacted: policy, ..Settings::default() }.retention_by_all()
+        };
+        assert_eq!(by_all(false, Some(5)), Some(Retention { time_ms: Some(5), bytes: Some(7) }));
+        assert_eq!(by_all(true, Some(5)), Some(Retention { time_ms: Some(5), bytes: None }));
+        assert_eq!(by_all(true, None), None);
     }
 }

@@ -115,7 +115,8 @@ impl Topic {
             writers: still(&self.policy.writers, PartnerOperation::Write),
             batch_bytes_limit: settings.batch_bytes_limit,
             log_append_time: settings.log_append_time,
-            retention: settings.retention.filter(|_| rules.logs_can_be_cut()),
+            retention: settings.retention_by_all().filter(|_| rules.logs_can_be_cut()),
+            compacted: settings.compacted && rules.batches_can_be_rewritten(),
             ..in_force.clone()
         };
         (next != *in_force).then(|| Config { version: in_force.version + 1, ..next })
@@ -185,6 +186,7 @@ impl Topic {
                 batch_bytes_limit: settings.batch_bytes_limit,
                 log_append_time: settings.log_append_time,
                 retention: None,
+                compacted: false,
                 founding: None,
             }),
             envelopes: Vec::new(),

@@ -81,7 +81,7 @@ fn apply(global: &GlobalLedger, index: u64, command: &Bytes) -> Answer {
     Answer::from_bytes(&answer).unwrap_or_else(|error| unreachable!("{error}"))
 }
 
-fn anchor(chain: &Chain, from: usize, certificate: usize) -> Bytes {
+pub(super) fn anchor(chain: &Chain, from: usize, certificate: usize) -> Bytes {
     let certificate = chain.certificates[certificate].clone();
     let blocks = chain.blocks[from..certificate.checkpoint.height as usize].to_vec();
     Command::Anchor(Anchor { ledger: chain.ledger, blocks, certificate }).to_bytes()

@@ -15,14 +15,14 @@ use crate::partition::{BlockRow, ChainEnd, Tip, VerifiedBlock, VerifyError, veri
 use bytes::Bytes;
 use std::slice;
 use std::sync::Arc;
-use waybill_types::{Block, Header, Height, Leaf, LedgerId};
+use waybill_types::{Block, Header, Height, Leaf, LedgerId, Outcome, Transaction};
 
 /// What a command changes in memory.
 #[derive(Default)]
 pub(super) struct Change {
     pub ledger: Option<LedgerRow>,
     topics: Vec<Arc<KnownTopic>>,
-    pub epoch: Option<Arc<KnownEpoch>>,
+    pub epochs: Vec<Arc<KnownEpoch>>,
     system: Option<Arc<SystemState>>,
 }
 
@@ -63,9 +63,17 @@ impl GlobalLedger {
         })
     }
 
+    /// Writes and shows a change of one ledger that no command has brought. The caller holds the writer's lock.
+    pub(super) fn commit_locally(&self, row: LedgerRow, mut stage: Stage<'_>, mut change: Change) {
+        stage.put(&Key::Ledger(row.tip.ledger), &row);
+        stage.commit();
+        change.ledger = Some(row);
+        self.show(change, None, self.rejected_elsewhere());
+    }
+
     /// Makes a written change visible, and tells those who watch.
     pub(super) fn show(&self, change: Change, index: Option<Bytes>, rejected_elsewhere: u64) {
-        let reconfigured = change.epoch.is_some();
+        let reconfigured = !change.epochs.is_empty();
         let mut changed = change.system.clone();
         {
             let mut memory = self.memory.write();
@@ -73,7 +81,7 @@ impl GlobalLedger {
                 memory.ledgers.insert(row.tip.ledger, Arc::new(row));
             }
             change.topics.into_iter().for_each(|topic| memory.know(topic));
-            change.epoch.into_iter().for_each(|epoch| memory.know_epoch(epoch));
+            change.epochs.into_iter().for_each(|epoch| memory.know_epoch(epoch));
             if let Some(system) = change.system {
                 memory.system = system;
             }
@@ -133,7 +141,7 @@ impl GlobalLedger {
             let known = self.topic_by_id(ledger.topic)?;
             known.topic.cluster(self.network, ledger.partition, self.system().founders())
         };
-        Some((LedgerRow { tip: Tip::new(self.network, ledger, cluster), headers: None, rejected: 0 }, terms))
+        Some((LedgerRow::new(Tip::new(self.network, ledger, cluster)), terms))
     }
 
     /// Adds the blocks that follow the last one here.
@@ -162,7 +170,7 @@ impl GlobalLedger {
                 if let Some(VerifiedBlock { header, .. }) = newer {
                     return Ok(Err((Reason::Unproved, VerifyError::Undecodable(header.height).to_string())));
                 }
-                self.stage_range(stage, change, (&*row, terms), blocks, &verified)?;
+                self.stage_range(stage, change, (row, terms), blocks, &verified)?;
                 stage.put(&Key::Certificate(new.ledger, tip.height), &new.certificate);
                 row.tip = tip;
                 Ok(Ok(()))
@@ -197,7 +205,8 @@ impl GlobalLedger {
             } else {
                 self.header(ledger, height)?.map(|header| header.hash())
             };
-            if here != Some(last.hash()) {
+            // A header that was cut off here cannot be compared. Such a command brings nothing new either way.
+            if here.is_some_and(|here| here != last.hash()) {
                 return Ok(Err((Reason::Conflict, format!("another block of height {height} is here"))));
             }
         }
@@ -208,7 +217,7 @@ impl GlobalLedger {
         &self,
         stage: &mut Stage<'_>,
         change: &mut Change,
-        (row, terms): (&LedgerRow, &Terms),
+        (row, terms): (&mut LedgerRow, &Terms),
         blocks: &[Block],
         verified: &[VerifiedBlock],
     ) -> Result<(), StoreError> {
@@ -238,7 +247,10 @@ impl GlobalLedger {
                 if row.headers.is_none()
                     && let Some(epoch) = stage_epoch(stage, ledger, leaf_index, leaf)
                 {
-                    change.epoch = Some(epoch);
+                    change.epochs.push(epoch);
+                }
+                if let (Transaction::Advance(advance), Outcome::Recorded) = (&leaf.transaction, leaf.outcome) {
+                    row.log_start = Some((advance.log_start, leaf_index));
                 }
                 if ledger != LedgerId::SYSTEM {
                     indexer.leaf(stage, leaf_index, leaf)?;

@@ -4,15 +4,18 @@
 //! it. A report covers what no earlier one has, so an offset's evidence never changes, and finding it is one look-up.
 
 use super::keys::{Key, Track};
-use super::stage::Stage;
+use super::stage::{Stage, stored};
 use super::{GlobalLedger, StoreError};
 use crate::contract::SystemState;
 use crate::epochs::Terms;
 use crate::receipt::Level;
+use crate::versions::{Claims, Recorded};
 use std::ops::RangeInclusive;
 use waybill_types::codec::Reader;
 use waybill_types::transaction::Send;
-use waybill_types::{Codec, DecodeError, Leaf, LedgerId, NodeId, Offset, OrgId, Outcome, Transaction, codec_struct};
+use waybill_types::{
+    Codec, Commitment, DecodeError, Leaf, LedgerId, NodeId, Offset, OrgId, Outcome, Transaction, codec_struct,
+};
 
 /// How many earlier ranges one report can span. An organisation that cut its reports into more pieces and then
 /// reports over all of them is not indexed further; its reports stay on the ledger.
@@ -49,7 +52,7 @@ impl SentBatch {
 
 /// Batches that one command brought, in the order of their offsets: the row of [`Key::Sent`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct SentRun(Vec<SentBatch>);
+pub(super) struct SentRun(pub Vec<SentBatch>);
 
 impl Codec for SentRun {
     /// One after the other and no count, so that a row can grow while it is staged.
@@ -134,13 +137,22 @@ impl<'a> Indexer<'a> {
                 self.cover(stage, track, covered(offsets, refuse.reason))
             }
             (Transaction::Erase(erase), Outcome::Recorded) => {
-                let track = Track { level: Level::Erased, org: actor, by: None };
+                let track = Track { level: Level::Erased, org: actor, by: erase.records_only.then_some(actor) };
                 self.cover(stage, track, covered(erase.first..=erase.last, 0))
             }
             (Transaction::Destroy(destroy), Outcome::Recorded) => {
                 let level = if destroy.kept.is_some() { Level::Kept } else { Level::Destroyed };
                 let track = Track { level, org: actor, by: None };
                 self.cover(stage, track, covered(destroy.first..=destroy.last, 0))
+            }
+            (Transaction::Rewrite(rewrite), Outcome::Recorded) => {
+                let (org, node, rewrite) = (actor.clone(), header.origin, rewrite.clone());
+                let track = Track { level: Level::Rewritten, org: actor, by: Some(actor) };
+                for claim in (Recorded { height: leaf.height, leaf_index, org, node, rewrite }).claims() {
+                    stage.put(&Key::Rewritten(self.ledger, claim.batch.first, leaf_index), &claim);
+                    self.cover(stage, track, covered(claim.batch.first..=claim.batch.last, 0))?;
+                }
+                Ok(())
             }
             _ => Ok(()),
         }
@@ -247,8 +259,19 @@ impl GlobalLedger {
         row_from(&Stage::new(&self.archive), ledger, offset.max(0), batches_min)
     }
 
-    /// What an organisation's track has of a batch: at most `ranges_max` ranges, in order. What was retrieved or
-    /// refused counts by the sender's word alone.
+    /// Every payload that these consecutive batches have had, with its sender.
+    pub fn payloads_of(&self, ledger: LedgerId, batches: &[SentBatch]) -> Result<Vec<(OrgId, Commitment)>, StoreError> {
+        let (Some(first), Some(last)) = (batches.first(), batches.last()) else { return Ok(Vec::new()) };
+        let claims = Claims::stored(&self.archive, ledger, &(first.base_offset..=last.base_offset), u64::MAX)?;
+        let payloads = batches.iter().flat_map(|batch| {
+            let sent = batch.send.commitment;
+            let later = claims.of_batch(batch.offsets(), &batch.sender, sent).map(|claim| claim.batch.after);
+            [sent].into_iter().chain(later).map(|payload| (batch.sender.clone(), payload))
+        });
+        Ok(payloads.collect())
+    }
+
+    /// What an organisation's evidence of a level has of a batch: at most `ranges_max` ranges, in order.
     pub fn covered(
         &self,
         ledger: LedgerId,
@@ -257,22 +280,38 @@ impl GlobalLedger {
         org: &OrgId,
         ranges_max: usize,
     ) -> Result<Vec<Covered>, StoreError> {
-        let by = matches!(level, Level::Retrieved | Level::Refused).then_some(&batch.sender);
-        let key = |offset| Key::Delivered(ledger, Track { level, org, by }, offset);
-        let stage = Stage::new(&self.archive);
-        let (mut at, last) = batch.offsets().into_inner();
-        let mut ranges = Vec::new();
-        while at <= last && ranges.len() < ranges_max {
-            let before = stage.at_or_before::<Covered>(&key(at))?.filter(|(_, before)| before.last >= at);
-            let found = match before {
-                Some(found) => Some(found),
-                None => stage.at_or_after::<Covered>(&key(at))?.filter(|(_, after)| after.first <= last),
-            };
-            let Some((_, found)) = found else { break };
-            at = found.last.saturating_add(1);
-            ranges.push(found);
+        let said_by = |by| self.ranges(ledger, Track { level, org, by }, batch.offsets(), ranges_max);
+        let found = said_by(level.is_senders_word().then_some(&batch.sender))?;
+        // The owner erases whole batches, a sender its own records.
+        if found.is_empty() && level == Level::Erased && *org == batch.sender { said_by(Some(org)) } else { Ok(found) }
+    }
+
+    /// Whether an organisation has signed for any of these offsets.
+    pub fn has_received(
+        &self,
+        ledger: LedgerId,
+        org: &OrgId,
+        offsets: RangeInclusive<Offset>,
+    ) -> Result<bool, StoreError> {
+        Ok(!self.ranges(ledger, Track { level: Level::Received, org, by: None }, offsets, 1)?.is_empty())
+    }
+
+    /// At most `ranges_max` ranges of a track that have some of these offsets, in order.
+    pub(super) fn ranges(
+        &self,
+        ledger: LedgerId,
+        track: Track<'_>,
+        offsets: RangeInclusive<Offset>,
+        ranges_max: usize,
+    ) -> Result<Vec<Covered>, StoreError> {
+        if offsets.is_empty() {
+            return Ok(Vec::new());
         }
-        Ok(ranges)
+        let (first, last) = offsets.into_inner();
+        let key = |offset| Key::Delivered(ledger, track, offset);
+        let before = Stage::new(&self.archive).at_or_before::<Covered>(&key(first))?;
+        let start = before.filter(|(_, before)| before.last >= first).map_or(first, |(_, before)| before.first);
+        stored(&self.archive, &key(start), &key(last)).take(ranges_max).map(|row| Ok(row?.1)).collect()
     }
 }
 

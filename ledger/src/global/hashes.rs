@@ -43,6 +43,8 @@ pub(super) fn stage_hashes(
 pub(super) struct StoredTiles<'a> {
     pub(super) stage: &'a Stage<'a>,
     pub(super) ledger: LedgerId,
+    /// See [`Tiles::base`].
+    pub(super) base: Frontier,
 }
 
 impl Tiles for StoredTiles<'_> {
@@ -64,6 +66,10 @@ impl Tiles for StoredTiles<'_> {
             at += taken as u64;
         }
         Ok(())
+    }
+
+    fn base(&self) -> Frontier {
+        self.base.clone()
     }
 }
 
@@ -89,7 +95,7 @@ mod tests {
         }
         assert_eq!(at, leaves.len());
         let stage = Stage::new(&db);
-        let tiles = StoredTiles { stage: &stage, ledger: LedgerId::SYSTEM };
+        let tiles = StoredTiles { stage: &stage, ledger: LedgerId::SYSTEM, base: Frontier::default() };
         for (index, size) in [(0, 1), (0, 1000), (255, 256), (256, 257), (511, 1000), (999, 1000), (3, 700)] {
             let path = inclusion_path(&tiles, index, size).unwrap().unwrap();
             assert_eq!(path, merkle::path(&leaves[..size as usize], index as usize), "{index} of {size}");

@@ -1,6 +1,6 @@
 //! The global ledger's keys in the archive. Numbers are big-endian, so that a kind's keys of one ledger ascend with them.
 
-use crate::keys::{BLOCK, GLOBAL};
+use crate::keys::{self, BLOCK, GLOBAL};
 use crate::receipt::Level;
 use waybill_types::{Codec, Epoch, Height, LedgerId, Offset, OrgId, TopicId};
 
@@ -19,8 +19,12 @@ pub(super) const EQUIVOCATION: u8 = GLOBAL + 11;
 pub(super) const EPOCH: u8 = GLOBAL + 12;
 const HEADER: u8 = GLOBAL + 13;
 const SUCCESSION: u8 = GLOBAL + 14;
+const CUT: u8 = keys::REWRITTEN + 1;
+const GAP: u8 = GLOBAL + 17;
+const OWN: u8 = GLOBAL + 18;
+const EXCERPT: u8 = GLOBAL + 19;
 
-/// A key of the global ledger. But for the first four kinds each is written once and never deleted.
+/// A key of the global ledger. But for the first four kinds each is written once, and stays as it is until its ledger is cut.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Key<'a> {
     /// Which network this is.
@@ -53,6 +57,16 @@ pub(super) enum Key<'a> {
     Header(LedgerId, Height),
     /// What proves who orders such a ledger behind this height, where an epoch has ended.
     Succession(LedgerId, Height),
+    /// A leaf's [claim](crate::versions) about the batch that begins at an offset, as the ledger's partition has it, too.
+    Rewritten(LedgerId, Offset, u64),
+    /// A ledger's newest [cut](crate::partition::Cut).
+    Cut(LedgerId),
+    /// Leaves that this node has never had, by the first leaf behind them.
+    Gap(LedgerId, u64),
+    /// A range of offsets before the cut that our organisation has had to do with, by the first; the value is the last.
+    Own(LedgerId, Offset),
+    /// What is kept of a block before the cut, by its first leaf.
+    Excerpt(LedgerId, u64),
 }
 
 /// One organisation's evidence of one level on a ledger.
@@ -61,7 +75,7 @@ pub(super) struct Track<'a> {
     pub level: Level,
     /// Whom it is about.
     pub org: &'a OrgId,
-    /// Who says so, where it is somebody else. Nobody's report can hide another's.
+    /// Who says so, where that counts for its own batches only. Nobody's report can hide another's.
     pub by: Option<&'a OrgId>,
 }
 
@@ -69,15 +83,18 @@ impl Key<'_> {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut key = self.prefix();
         match self {
-            Key::Network | Key::Applied | Key::RejectedElsewhere | Key::Ledger(_) | Key::Topic(_) => {}
+            Key::Network | Key::Applied | Key::RejectedElsewhere | Key::Ledger(_) | Key::Topic(_) | Key::Cut(_) => {}
+            Key::Gap(_, leaf) | Key::Excerpt(_, leaf) => leaf.encode(&mut key),
             Key::Block(_, number) | Key::Certificate(_, number) => number.encode(&mut key),
-            Key::Header(_, number) | Key::Succession(_, number) => number.encode(&mut key),
+            Key::Header(_, number) | Key::Succession(_, number) | Key::Rewritten(_, _, number) => {
+                number.encode(&mut key)
+            }
             Key::Hashes(_, _, number) | Key::BlockOfLeaf(_, number) | Key::Equivocation(_, number) => {
                 number.encode(&mut key);
             }
             Key::Epoch(_, epoch) => u64::from(*epoch).encode(&mut key),
             // Offsets of batches are never negative.
-            Key::Sent(_, offset) | Key::Delivered(_, _, offset) => offset.encode(&mut key),
+            Key::Sent(_, offset) | Key::Delivered(_, _, offset) | Key::Own(_, offset) => offset.encode(&mut key),
         }
         key
     }
@@ -105,8 +122,18 @@ impl Key<'_> {
             Key::Epoch(ledger, _) => of(EPOCH, ledger),
             Key::Header(ledger, _) => of(HEADER, ledger),
             Key::Succession(ledger, _) => of(SUCCESSION, ledger),
+            Key::Rewritten(ledger, offset, _) => keys::rewritten_batch(*ledger, *offset),
+            Key::Cut(ledger) => of(CUT, ledger),
+            Key::Gap(ledger, _) => of(GAP, ledger),
+            Key::Own(ledger, _) => of(OWN, ledger),
+            Key::Excerpt(ledger, _) => of(EXCERPT, ledger),
         }
     }
+}
+
+/// What the keys of all tracks of a ledger start with.
+pub(super) fn tracks_prefix(ledger: LedgerId) -> Vec<u8> {
+    of(DELIVERED, &ledger)
 }
 
 fn of(kind: u8, rest: &impl Codec) -> Vec<u8> {
@@ -143,6 +170,11 @@ mod tests {
                 Key::Epoch(ledger, number as Epoch),
                 Key::Header(ledger, number),
                 Key::Succession(ledger, number),
+                Key::Rewritten(ledger, 7, number),
+                Key::Cut(ledger),
+                Key::Gap(ledger, number),
+                Key::Own(ledger, offset),
+                Key::Excerpt(ledger, number),
             ]
         };
         for (low, high) in keys(255).iter().zip(&keys(256)) {

@@ -12,9 +12,12 @@
 //! Blocks, certificates, each chain's tip, the Merkle trees' hashes, the topics that ever were, and indices of what
 //! was sent and delivered, of proved equivocations and of reconfigurations, for receipts and audits. Each command is one atomic batch
 //! together with Raft's log id: after a crash Raft goes on from what the archive really holds.
+//!
+//! Each node may [cut](GlobalLedger::cut) the blocks of deleted batches off its own copy.
 
 mod anchor;
 mod command;
+mod cut;
 mod deliveries;
 mod epochs;
 mod equivocations;
@@ -22,6 +25,7 @@ mod hashes;
 mod keys;
 mod parties;
 mod rows;
+mod sift;
 mod snapshot;
 mod stage;
 mod view;
@@ -29,6 +33,7 @@ mod view;
 pub use command::{
     ANCHOR_BYTES_MAX, Anchor, Answer, BLOCKS_PER_ANCHOR_MAX, Command, Headers, Reason, Rejected, Succession,
 };
+pub use cut::{CutError, CutLimits};
 pub use deliveries::{Covered, SentBatch};
 pub use epochs::KnownEpoch;
 pub use equivocations::RecordedEquivocation;
@@ -40,7 +45,7 @@ use crate::archive::Archive;
 use crate::contract::SystemState;
 use crate::epochs::wanted_rules;
 use crate::genesis::{Genesis, array_from_hex};
-use crate::partition::{BlockRow, Tip};
+use crate::partition::{BlockRow, ReadError, Tip};
 use crate::table::TableError;
 use bytes::Bytes;
 use keys::Key;
@@ -83,6 +88,15 @@ pub enum StoreError {
     EmptyGenesis,
 }
 
+impl From<ReadError> for StoreError {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::Archive(error) => StoreError::Archive(error),
+            ReadError::Corrupt(what) => StoreError::Corrupt { what: "a row".into(), error: DecodeError::Invalid(what) },
+        }
+    }
+}
+
 impl StoreError {
     /// A block or certificate that must be there is not.
     fn missing(ledger: LedgerId, height: Height) -> Self {
@@ -98,6 +112,8 @@ pub struct GlobalLedger {
     network: NetworkId,
     /// Held while a command is applied.
     writer: Mutex<()>,
+    /// Held while a snapshot is written, and to move a cut: a snapshot needs all blocks behind the cuts that it has.
+    cutting: Mutex<()>,
     memory: RwLock<Memory>,
     watchers: Mutex<Vec<Watcher>>,
 }
@@ -158,6 +174,7 @@ impl GlobalLedger {
             genesis,
             network,
             writer: Mutex::new(()),
+            cutting: Mutex::new(()),
             memory: RwLock::new(memory),
             watchers: Mutex::new(Vec::new()),
         };
@@ -284,12 +301,15 @@ impl GlobalLedger {
 
     /// A block.
     pub fn block(&self, ledger: LedgerId, height: Height) -> Result<Option<Block>, StoreError> {
+        Ok(self.block_row(ledger, height)?.map(|row| row.block))
+    }
+
+    fn block_row(&self, ledger: LedgerId, height: Height) -> Result<Option<BlockRow>, StoreError> {
         // A partition on this node may have more than was copied here.
         if height > self.whole_height(ledger) {
             return Ok(None);
         }
-        let row = Stage::new(&self.archive).get::<BlockRow>(&Key::Block(ledger, height))?;
-        Ok(row.map(|row| row.block))
+        Stage::new(&self.archive).get(&Key::Block(ledger, height))
     }
 
     /// The whole blocks from a height on, in order, read as the iterator advances.
@@ -316,8 +336,12 @@ impl GlobalLedger {
 
     /// The leaves of each block of the system ledger here, in order, read as the iterator advances.
     pub(crate) fn system_leaves(&self) -> impl Iterator<Item = Result<Vec<Leaf>, StoreError>> + '_ {
-        let view = self.view(LedgerId::SYSTEM);
-        self.blocks(LedgerId::SYSTEM, 1).map(move |block| view.leaves(&block?))
+        (1..=self.whole_height(LedgerId::SYSTEM)).map(|height| {
+            Ok(self
+                .block_row(LedgerId::SYSTEM, height)?
+                .ok_or_else(|| StoreError::missing(LedgerId::SYSTEM, height))?
+                .leaves()?)
+        })
     }
 
     /// Every change of the network so far, in order, with its signatures.

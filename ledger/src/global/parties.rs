@@ -11,10 +11,10 @@ use super::epochs::stage_epoch;
 use super::keys::Key;
 use super::rows::LedgerRow;
 use super::stage::Stage;
-use super::{GlobalLedger, StoreError, check_rules};
+use super::{CutError, GlobalLedger, StoreError, check_rules};
 use crate::contract::Visibility;
 use crate::epochs::{Terms, decided, may_follow};
-use crate::partition::{VerifyError, verify_headers, verify_known};
+use crate::partition::{Cut, VerifyError, verify_headers, verify_known};
 use crate::receipt::{LedgerSource, SourceError};
 use waybill_types::merkle::verify_inclusion;
 use waybill_types::{Block, Epoch, Header, Height, LedgerId};
@@ -55,14 +55,17 @@ impl GlobalLedger {
             Err(error) => return Ok(Err(error)),
         };
         let (mut stage, mut change) = (Stage::new(&self.archive), Change::default());
-        self.stage_range(&mut stage, &mut change, (&row, &terms), blocks, &verified)?;
+        self.stage_range(&mut stage, &mut change, (&mut row, &terms), blocks, &verified)?;
         let height = tip.height;
         row.tip = tip;
-        stage.put(&Key::Ledger(ledger), &row);
-        stage.commit();
-        change.ledger = Some(row);
-        self.show(change, None, self.rejected_elsewhere());
+        self.commit_locally(row, stage, change);
         Ok(Ok(height))
+    }
+
+    /// The same where the blocks before a cut are not to be had. Does nothing until the cut's header is here.
+    pub fn complete_from(&self, ledger: LedgerId, cut: Cut) -> Result<(), CutError> {
+        let _one_at_a_time = self.writer.lock();
+        if cut.height() <= self.height(ledger) { self.skip_to(ledger, cut) } else { Ok(()) }
     }
 
     pub(super) fn add_headers(
@@ -114,7 +117,7 @@ impl GlobalLedger {
             return unproved("the leaf is not proved to have ended the epoch here");
         }
         stage.put(&Key::Succession(new.ledger, end), new);
-        change.epoch = stage_epoch(stage, new.ledger, new.leaf_index, &new.leaf);
+        change.epochs.extend(stage_epoch(stage, new.ledger, new.leaf_index, &new.leaf));
         Ok(Ok(()))
     }
 }

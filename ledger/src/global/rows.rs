@@ -1,8 +1,9 @@
 //! The values behind the global ledger's keys.
 
 use crate::contract::Topic;
-use crate::partition::{ChainEnd, Tip};
-use waybill_types::codec_struct;
+use crate::partition::{Boundary, ChainEnd, Tip};
+use waybill_types::merkle::Frontier;
+use waybill_types::{Certificate, Height, Offset, codec_struct};
 
 /// A ledger as far as it is here.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -13,10 +14,24 @@ pub(super) struct LedgerRow {
     pub headers: Option<ChainEnd>,
     /// How many commands about it were rejected.
     pub rejected: u64,
+    /// The log start, and the leaf that moved it there.
+    pub log_start: Option<(Offset, u64)>,
+    /// Where its cut is.
+    pub cut: Boundary,
+    /// Up to where the evidence that stays is set apart. At most `cut`.
+    pub sifted: Boundary,
+    /// Up to where the blocks are removed. At most `sifted`.
+    pub removed: Height,
 }
-codec_struct!(LedgerRow { tip, headers, rejected });
+codec_struct!(LedgerRow { tip, headers, rejected, log_start, cut, sifted, removed });
 
 impl LedgerRow {
+    /// A ledger without blocks.
+    pub fn new(tip: Tip) -> Self {
+        let (cut, sifted) = Default::default();
+        LedgerRow { tip, headers: None, rejected: 0, log_start: None, cut, sifted, removed: 0 }
+    }
+
     /// How far the ledger is known to have come.
     pub fn end(&self) -> ChainEnd {
         self.headers.unwrap_or(self.tip.end())
@@ -32,3 +47,13 @@ pub struct KnownTopic {
     pub leaf_index: u64,
 }
 codec_struct!(KnownTopic { topic, leaf_index });
+
+/// Leaves that a node has never had, since it went on from another node's cut. No path leads across them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Gap {
+    /// The last certificate before them, which proves the earlier leaves.
+    pub before: Option<Certificate>,
+    /// The tree at their end.
+    pub tree: Frontier,
+}
+codec_struct!(Gap { before, tree });

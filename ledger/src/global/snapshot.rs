@@ -11,13 +11,15 @@
 //! one *begin*, then per ledger one *ledger*, *blocks* and *certificates* in the order of height, and one *end* with
 //! the SHA-256 of everything before it. The system ledger comes first, since the others' replicas are named there. Of a ledger
 //! that is for its parties there are *headers* instead of blocks, and a *succession* before the certificate that ends an epoch.
+//! A ledger that is not for its parties and is cut begins with its *cut*.
 
 use super::command::{ANCHOR_BYTES_MAX, Anchor, Answer, BLOCKS_PER_ANCHOR_MAX, Command, Headers, Rejected, Succession};
 use super::keys::Key;
 use super::rows::LedgerRow;
 use super::stage::Stage;
-use super::{GlobalLedger, StoreError};
+use super::{CutError, GlobalLedger, StoreError};
 use crate::contract::Visibility;
+use crate::partition::Cut;
 use bytes::Bytes;
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -66,6 +68,7 @@ mod kind {
     pub const END: u8 = 5;
     pub const HEADER: u8 = 6;
     pub const SUCCESSION: u8 = 7;
+    pub const CUT: u8 = 8;
 }
 
 /// Why a snapshot cannot be written or taken over.
@@ -86,6 +89,9 @@ pub enum SnapshotError {
     /// It is of another network.
     #[error("the snapshot is of another network")]
     OtherNetwork,
+    /// A cut in it is not taken.
+    #[error(transparent)]
+    Cut(#[from] CutError),
     /// Blocks that are not certified, or contradict those that are here.
     #[error("the snapshot's blocks of {ledger} are refused: {rejected}")]
     Refused {
@@ -99,6 +105,7 @@ pub enum SnapshotError {
 impl GlobalLedger {
     /// Writes everything up to now, while commands go on being applied. Returns Raft's log id that it is as of.
     pub fn write_snapshot(&self, out: &mut dyn Write) -> Result<Option<Bytes>, SnapshotError> {
+        let _no_cuts = self.cutting.lock();
         let (begin, parts) = self.outline();
         let applied = begin.applied.clone();
         let mut out = FrameWriter { out, hasher: snapshot_hasher() };
@@ -160,6 +167,13 @@ impl GlobalLedger {
         // Ours may have more of it than others may.
         let is_for_all = self.visibility(part.ledger) == Visibility::Network;
         let mut next = 1;
+        if is_for_all
+            && part.height > 0
+            && let Some(cut) = self.cut_of(part.ledger)?
+        {
+            out.frame(kind::CUT, &cut)?;
+            next = cut.height() + 1;
+        }
         while next <= part.height {
             let certificate = stage.at_or_after::<Certificate>(&Key::Certificate(part.ledger, next))?;
             let (height, certificate) = certificate.ok_or_else(|| StoreError::missing(part.ledger, next))?;
@@ -183,7 +197,14 @@ impl GlobalLedger {
     fn install_ledger(&self, part: &Part, frames: &mut FrameReader<'_>) -> Result<(), SnapshotError> {
         let mut height = 0;
         while height < part.height {
-            let range = self.read_range(part.ledger, frames)?;
+            let first = frames.take()?;
+            if first.0 == kind::CUT && height == 0 && self.visibility(part.ledger) == Visibility::Network {
+                let cut = Cut::from_bytes(&first.1)?;
+                height = cut.height();
+                self.skip_to(part.ledger, cut)?;
+                continue;
+            }
+            let range = self.read_range(part.ledger, first, frames)?;
             height = range.end;
             // Blocks that are here already are read past, for the digest's sake.
             let wanted = Some(range.command).filter(|_| height > self.height(part.ledger));
@@ -197,10 +218,15 @@ impl GlobalLedger {
     }
 
     /// What there is up to the next certificate: never more than one command has brought.
-    fn read_range(&self, ledger: LedgerId, frames: &mut FrameReader<'_>) -> Result<Range, SnapshotError> {
+    fn read_range(
+        &self,
+        ledger: LedgerId,
+        first: (u8, Bytes),
+        frames: &mut FrameReader<'_>,
+    ) -> Result<Range, SnapshotError> {
         let (mut blocks, mut headers, mut succession, mut bytes) = (Vec::new(), Vec::new(), None, 0);
+        let (mut kind, mut content) = first;
         loop {
-            let (kind, content) = frames.take()?;
             let has_room = blocks.len() + headers.len() < BLOCKS_PER_ANCHOR_MAX && bytes <= ANCHOR_BYTES_MAX;
             bytes += content.len();
             match kind {
@@ -219,6 +245,7 @@ impl GlobalLedger {
                 }
                 _ => return Err(SnapshotError::Damaged("a certificate is missing")),
             }
+            (kind, content) = frames.take()?;
         }
     }
 

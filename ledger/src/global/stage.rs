@@ -81,6 +81,18 @@ impl<'a> Stage<'a> {
     }
 }
 
+/// The stored rows from one key through another of the same prefix, with the numbers of their keys.
+pub(super) fn stored<'a, T: Codec>(
+    archive: &'a Archive,
+    first: &Key<'_>,
+    last: &Key<'_>,
+) -> impl Iterator<Item = Result<(u64, T), StoreError>> + use<'a, T> {
+    archive.range(first.encode()..=last.encode()).map(|row| {
+        let (key, row) = row?;
+        Ok((crate::keys::trailing_number(&key).unwrap_or(0), decode(&key, &row)?))
+    })
+}
+
 /// The number at a key's end, and its decoded row.
 fn numbered<T: Codec>(row: Option<(&[u8], &[u8])>) -> Result<Option<(u64, T)>, StoreError> {
     let Some((key, row)) = row else { return Ok(None) };

@@ -1,6 +1,7 @@
 //! Anchoring, every kind of rejection, snapshots, receipts from the global ledger, and the same chains through the
 //! partition that replicas run.
 
+mod cut;
 mod epochs;
 mod parties;
 mod rules;

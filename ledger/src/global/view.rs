@@ -3,14 +3,13 @@
 use super::deliveries::sent_at;
 use super::hashes::StoredTiles;
 use super::keys::Key;
+use super::rows::Gap;
 use super::stage::Stage;
 use super::{GlobalLedger, StoreError};
-use crate::partition::{SignedLeaf, decode_body};
+use crate::partition::{Excerpt, Proved, SignedLeaf};
 use crate::receipt::{Deliveries, LedgerSource, Level, SourceError, SystemSource};
-use crate::tiles::{TILE_WIDTH, TileId, Tiles, inclusion_path};
-use waybill_types::{
-    Block, Certificate, DecodeError, Digest, Epoch, Height, Leaf, LedgerId, Offset, OrgId, Outcome, Transaction,
-};
+use crate::tiles::inclusion_path;
+use waybill_types::{Certificate, Digest, Epoch, Height, LedgerId, Offset, OrgId};
 
 /// One ledger's certified blocks.
 #[derive(Clone, Copy, Debug)]
@@ -24,50 +23,20 @@ impl<'a> LedgerView<'a> {
         LedgerView { global, ledger }
     }
 
-    /// A block's leaves. Which envelopes of the body executed is not stored: the tree tells, since an envelope that
-    /// did not execute has no leaf in it.
-    pub(super) fn leaves(&self, block: &Block) -> Result<Vec<Leaf>, StoreError> {
-        let damaged = |error| StoreError::Corrupt { what: format!("a block of {}", self.ledger), error };
-        let body = decode_body(&block.body).map_err(damaged)?;
-        let (height, time_ms) = (block.header.height, block.header.time_ms);
-        let first = block.header.tree_size.saturating_sub(block.outcomes.len() as u64);
-        let mut leaves: Vec<Leaf> = Vec::with_capacity(block.outcomes.len());
-        let outcome = |place: usize| block.outcomes.get(place).copied();
-        if let (Some(config), 1, Some(outcome)) = (body.config, height, outcome(0)) {
-            leaves.push(Leaf { height, time_ms, origin: None, transaction: Transaction::Config(config), outcome });
-        }
-        let leaf = |header, place: usize, transaction: &Transaction, outcome: Outcome| Leaf {
-            height,
-            time_ms,
-            origin: Some((header, place as u32)),
-            transaction: transaction.clone(),
-            outcome,
-        };
-        for envelope in &body.envelopes {
-            let (Some(transaction), Some(next)) = (envelope.transactions.first(), outcome(leaves.len())) else { break };
-            let candidate = leaf(envelope.header, 0, transaction, next).hash();
-            if candidate != self.leaf_hash(first + leaves.len() as u64)? {
-                continue;
-            }
-            for (place, transaction) in envelope.transactions.iter().enumerate() {
-                let outcome =
-                    outcome(leaves.len()).ok_or_else(|| damaged(DecodeError::Invalid("outcomes are missing")))?;
-                leaves.push(leaf(envelope.header, place, transaction, outcome));
-            }
-        }
-        if leaves.len() != block.outcomes.len() {
-            return Err(damaged(DecodeError::Invalid("a body and its outcomes do not fit each other")));
-        }
-        Ok(leaves)
+    fn is_cut_off(&self, index: u64) -> bool {
+        index < self.global.cut_at(self.ledger).tree_size
     }
 
-    fn leaf_hash(&self, index: u64) -> Result<Digest, StoreError> {
-        let stage = Stage::new(&self.global.archive);
-        let place = (index % TILE_WIDTH) as usize;
-        let mut hash = Vec::with_capacity(1);
-        let tiles = StoredTiles { stage: &stage, ledger: self.ledger };
-        tiles.hashes(TileId { level: 0, index: index / TILE_WIDTH }, place..place + 1, &mut hash)?;
-        Ok(hash.first().copied().unwrap_or(Digest::ZERO))
+    /// The proof of a leaf before the cut that has ended an epoch.
+    fn epoch_end(&self, index: u64) -> Result<Option<Proved>, StoreError> {
+        let cut = if self.is_cut_off(index) { self.global.cut_of(self.ledger)? } else { None };
+        Ok(cut.and_then(|cut| cut.epoch_ends.into_iter().find(|end| end.index == index)))
+    }
+
+    /// The first gap that ends behind a leaf.
+    fn gap_after(&self, index: u64) -> Result<Option<Gap>, StoreError> {
+        let next = Key::Gap(self.ledger, index.saturating_add(1));
+        Ok(Stage::new(&self.global.archive).at_or_after(&next)?.map(|(_, gap)| gap))
     }
 
     /// The block that has a leaf, and the block's first leaf.
@@ -82,31 +51,40 @@ impl LedgerSource for LedgerView<'_> {
     }
 
     fn signed_leaf(&self, index: u64) -> Result<Option<SignedLeaf>, SourceError> {
-        let Some((first, height)) = self.block_of_leaf(index)? else { return Ok(None) };
-        let Some(block) = self.global.block(self.ledger, height)? else { return Ok(None) };
-        let mut leaves = self.leaves(&block)?;
-        let place = usize::try_from(index - first).unwrap_or(usize::MAX);
-        if place >= leaves.len() {
-            return Ok(None);
+        if let Some(end) = self.epoch_end(index)? {
+            return Ok(Some(end.signed));
         }
-        let leaf = leaves.swap_remove(place);
-        let body = decode_body(&block.body)?;
-        let signed = leaf.origin.and_then(|(header, place)| {
-            let envelope = body.envelopes.iter().find(|envelope| envelope.header == header)?;
-            Some((envelope.signature, envelope.path(place as usize)))
-        });
-        Ok(Some(SignedLeaf { leaf, signed }))
+        // The block first: an excerpt is written before its block is removed.
+        if let Some((_, height)) = self.block_of_leaf(index)?
+            && let Some(row) = self.global.block_row(self.ledger, height)?
+        {
+            return Ok(row.signed_leaf(index)?);
+        }
+        let excerpt = Stage::new(&self.global.archive).at_or_before::<Excerpt>(&Key::Excerpt(self.ledger, index))?;
+        Ok(excerpt.and_then(|(_, excerpt)| excerpt.signed_leaf(index)))
     }
 
     fn inclusion(&self, index: u64, tree_size: u64) -> Result<Option<Vec<Digest>>, SourceError> {
         if self.global.head(self.ledger).is_none_or(|tip| tree_size > tip.tree.size()) {
             return Ok(None);
         }
+        if let Some(end) = self.epoch_end(index)? {
+            return Ok((end.certificate.checkpoint.tree_size == tree_size).then_some(end.path));
+        }
         let stage = Stage::new(&self.global.archive);
-        Ok(inclusion_path(&StoredTiles { stage: &stage, ledger: self.ledger }, index, tree_size)?)
+        let base =
+            stage.at_or_before::<Gap>(&Key::Gap(self.ledger, index))?.map(|(_, gap)| gap.tree).unwrap_or_default();
+        Ok(inclusion_path(&StoredTiles { stage: &stage, ledger: self.ledger, base }, index, tree_size)?)
     }
 
     fn certificate_covering(&self, index: u64) -> Result<Option<Certificate>, SourceError> {
+        if self.is_cut_off(index) {
+            return Ok(match (self.epoch_end(index)?, self.gap_after(index)?) {
+                (Some(end), _) => Some(end.certificate),
+                (None, Some(gap)) => gap.before.filter(|before| before.checkpoint.tree_size > index),
+                (None, None) => self.global.cut_of(self.ledger)?.map(|cut| cut.certificate),
+            });
+        }
         let Some((_, height)) = self.block_of_leaf(index)? else { return Ok(None) };
         let stage = Stage::new(&self.global.archive);
         let found = stage.at_or_after::<Certificate>(&Key::Certificate(self.ledger, height))?;
@@ -143,6 +121,14 @@ impl Deliveries for LedgerView<'_> {
                 found.extend(covered.first().map(|covered| (level, org.clone(), covered.leaf_index)));
             }
         }
+        // One certificate has to prove all of it.
+        if let Some(gap) = self.gap_after(record.leaf_index)? {
+            found.retain(|(.., index)| *index < gap.tree.size());
+        }
         Ok(found)
+    }
+
+    fn cut_before(&self) -> Offset {
+        self.global.cut_at(self.ledger).next_offset
     }
 }

@@ -92,6 +92,21 @@ pub(super) fn new_rows(
     Ok(rows)
 }
 
+/// Removes the nodes that have only offsets before `end`.
+pub(super) fn remove_before(archive: &Archive, ledger: LedgerId, end: u64) -> Result<(), TableError> {
+    /// Index, half and reach.
+    const BYTES_BEHIND_LEVEL: usize = 17;
+    let all = keys::delivered_prefix(ledger);
+    let (mut from, behind_all) = (all.clone(), [&all[..], &[u8::MAX]].concat());
+    while let Some((key, _)) = archive.range(from..behind_all.clone()).next().transpose()? {
+        let of_level = &key[..key.len().saturating_sub(BYTES_BEHIND_LEVEL)];
+        let first_kept = of_level.last().and_then(|level| end.checked_shr((*level).into())).unwrap_or(0);
+        archive.remove(key.to_vec()..[of_level, &first_kept.to_be_bytes()].concat())?;
+        from = [of_level, &[u8::MAX]].concat();
+    }
+    Ok(())
+}
+
 /// How far the ranges at a half of a node reach.
 fn farthest(archive: &Archive, prefix: &[u8], half: Half) -> Result<Option<u64>, TableError> {
     let mut rows = archive.scan(prefix);

@@ -1,5 +1,7 @@
 //! One batch's place on a partition's ledger.
 
+use crate::versions::Version;
+use std::sync::Arc;
 use waybill_types::transaction::Send;
 use waybill_types::{Height, LedgerId, NodeId, Offset, OrgId};
 
@@ -22,11 +24,29 @@ pub struct Entry {
     pub sender: OrgId,
     /// That organisation's node, whose connector has the payload.
     pub origin: NodeId,
-    /// What was sent.
+    /// What was sent, with the commitment, size and connector of the current payload.
     pub send: Send,
+    /// Every payload that the batch has had, the current one last; none unless its sender has rewritten it.
+    pub versions: Option<Arc<[Version]>>,
 }
 
 impl Entry {
+    /// The current payload.
+    pub fn version(&self) -> Version {
+        let sent = Version { commitment: self.send.commitment, size_bytes: self.send.size_bytes, erased_through: 0 };
+        self.versions.as_deref().and_then(<[_]>::last).copied().unwrap_or(sent)
+    }
+
+    /// The payloads that were replaced, oldest first. A receiver serves such a copy until it has checked the current one.
+    pub fn former(&self) -> &[Version] {
+        self.versions.as_deref().and_then(<[_]>::split_last).map_or(&[], |(_, former)| former)
+    }
+
+    /// The size of the largest of its payloads: reading the batch may take that much.
+    pub fn size_bytes_max(&self) -> u32 {
+        self.former().iter().map(|version| version.size_bytes).fold(self.send.size_bytes, u32::max)
+    }
+
     /// The offset of the batch's last record.
     pub fn last_offset(&self) -> Offset {
         self.base_offset.saturating_add(i64::from(self.send.record_count)).saturating_sub(1)

@@ -6,6 +6,7 @@ use super::overlay::Delivery;
 use super::rows::{TimedEntry, Totals};
 use crate::contract::{Call, Contract, SystemEvent};
 use crate::keys::DeliveryKind;
+use crate::versions::Recorded;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::ops::Range;
@@ -77,6 +78,7 @@ pub(super) struct Executed {
     pub outcomes: Vec<Outcome>,
     pub entries: Vec<TimedEntry>,
     pub deliveries: Vec<Delivery>,
+    pub rewrites: Vec<Recorded>,
     pub tile_hashes: Vec<(u8, Digest)>,
     pub config_changed: bool,
     pub totals: Totals,
@@ -136,7 +138,7 @@ impl<'a> Executing<'a> {
         self.executed
     }
 
-    /// An entry or a delivery, if the transaction is one.
+    /// An entry, a delivery or a rewrite, if the transaction is one.
     fn note(&mut self, leaf_index: u64, leaf: Leaf, origin: &EnvelopeHeader) {
         let (height, outcome) = (leaf.height, leaf.outcome);
         let org = || self.contract.org_of(origin.origin).cloned();
@@ -153,10 +155,16 @@ impl<'a> Executing<'a> {
                     sender,
                     origin: origin.origin,
                     send,
+                    versions: None,
                 };
                 let so_far = self.executed.totals.with(&entry);
                 self.executed.totals = so_far;
                 self.executed.entries.push(TimedEntry { entry: Arc::new(entry), so_far });
+                return;
+            }
+            (Transaction::Rewrite(rewrite), Outcome::Recorded) => {
+                let Some(org) = org() else { return };
+                self.executed.rewrites.push(Recorded { height, leaf_index, org, node: origin.origin, rewrite });
                 return;
             }
             (Transaction::Retrieve(retrieve), Outcome::Recorded) => {

@@ -5,9 +5,10 @@ use super::deliveries::new_rows;
 use super::overlay::Delivery;
 use super::rows::{AppliedRow, BlockRow, ENTRIES_PER_ROW, TimedEntry, entries_row, tile_row};
 use crate::archive::Archive;
-use crate::keys::Key;
+use crate::keys::{self, Key};
 use crate::table::{Change, TableError};
 use crate::tiles::TileId;
+use crate::versions::Recorded;
 use bytes::Bytes;
 use std::sync::Arc;
 use waybill_types::{Certificate, Codec, Digest, Height, LedgerId};
@@ -23,8 +24,11 @@ pub struct Flush {
     pub(super) blocks: Vec<Arc<BlockRow>>,
     pub(super) entries: Vec<TimedEntry>,
     pub(super) deliveries: Vec<Delivery>,
+    pub(super) rewrites: Vec<Arc<Recorded>>,
     pub(super) tiles: Vec<(TileId, Vec<Digest>)>,
     pub(super) certificates: Vec<Arc<Certificate>>,
+    /// The encoded cut that the partition skips to.
+    pub(super) cut: Option<Bytes>,
     /// Shared with the partition, which sees by it that a flush is under way.
     pub(super) under_way: Arc<()>,
 }
@@ -80,8 +84,20 @@ impl Flush {
         for certificate in &self.certificates {
             put(Key::Certificate(self.ledger, certificate.checkpoint.height), certificate.to_bytes().into());
         }
+        for recorded in &self.rewrites {
+            put(Key::Rewrite(self.ledger, recorded.leaf_index), recorded.offsets().to_bytes().into());
+        }
+        if let Some(cut) = &self.cut {
+            put(Key::Cut(self.ledger), cut.to_vec());
+        }
         put(Key::Applied(self.ledger), self.applied.to_bytes().into());
         put(Key::Contract(self.ledger), contract.into());
+        for claim in self.rewrites.iter().flat_map(|recorded| recorded.claims()) {
+            rows.push((
+                keys::rewritten(self.ledger, claim.batch.first, claim.leaf_index),
+                Some(claim.to_bytes().into()),
+            ));
+        }
         for (key, leaf_index) in new_rows(&self.archive, self.ledger, &self.deliveries)? {
             rows.push((key, Some(leaf_index.to_be_bytes().into())));
         }

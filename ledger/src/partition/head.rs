@@ -8,22 +8,22 @@ use super::error::ApplyError;
 use super::execute::Executing;
 use super::reader::Reader;
 use super::rows::{AppliedRow, Totals};
-use crate::contract::{Cluster, Contract, Snapshot as ContractState};
+use crate::contract::{BeginError, Cluster, Contract, Snapshot as ContractState};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use waybill_types::checkpoint::CertificateError;
 use waybill_types::{
-    Body, Certificate, Checkpoint, Codec, Header, Height, Membership, NodeId, PublicKey, codec_struct,
+    Body, Certificate, Checkpoint, Codec, Header, Height, LedgerId, Membership, NodeId, PublicKey, codec_struct,
 };
 
 /// A ledger's state at a certified height, as one node gives it to another.
 #[derive(Clone, Debug)]
-struct Snapshot {
-    certificate: Certificate,
-    header: Header,
-    tip: Tip,
-    contract: ContractState,
+pub(super) struct Snapshot {
+    pub certificate: Certificate,
+    pub header: Header,
+    pub tip: Tip,
+    pub contract: ContractState,
 }
 codec_struct!(Snapshot { certificate, header, tip, contract });
 
@@ -50,6 +50,9 @@ pub enum SnapshotError {
     /// The checkpoint is about another state.
     #[error("its {0} is not what was certified")]
     Altered(&'static str),
+    /// A cut lacks one of its proofs, or that does not hold.
+    #[error("it does not prove {0}")]
+    Unproved(&'static str),
 }
 
 /// What one more block has led to.
@@ -66,8 +69,8 @@ pub struct Advanced {
 /// A chain that goes on from a snapshot.
 #[derive(Debug)]
 pub struct Head {
-    tip: Tip,
-    contract: Contract,
+    pub(super) tip: Tip,
+    pub(super) contract: Contract,
     checkpoint_interval: u64,
 }
 
@@ -92,17 +95,29 @@ impl Reader {
         membership: &Membership,
         checkpoint_interval: u64,
     ) -> Result<(Head, Certificate), SnapshotError> {
-        let Snapshot { certificate, header, tip, contract } =
-            Snapshot::from_bytes(snapshot).map_err(|_| SnapshotError::Garbled)?;
+        let snapshot = Snapshot::from_bytes(snapshot).map_err(|_| SnapshotError::Garbled)?;
+        snapshot.verify(self.ledger(), self.shared.ordered_by(), membership, checkpoint_interval)
+    }
+}
+
+impl Snapshot {
+    /// Checks that it is of this ledger, and the state that a quorum of `membership` has certified.
+    pub fn verify(
+        self,
+        ledger: LedgerId,
+        ordered_by: Cluster,
+        membership: &Membership,
+        checkpoint_interval: u64,
+    ) -> Result<(Head, Certificate), SnapshotError> {
+        let Snapshot { certificate, header, tip, contract } = self;
         let checkpoint = &certificate.checkpoint;
-        let here = (self.network(), self.ledger(), self.cluster());
+        let here = (ordered_by.network, ledger, ordered_by.id);
         if (checkpoint.network, checkpoint.ledger, checkpoint.cluster) != here
             || (tip.network, tip.ledger, tip.cluster) != here
         {
             return Err(SnapshotError::OtherLedger);
         }
         certificate.verify(membership)?;
-        let ordered_by = Cluster { network: here.0, id: here.2, membership: self.shared.membership.clone() };
         let mut contract = Contract::restore(ordered_by, contract).ok_or(SnapshotError::Garbled)?;
         let parts = [
             // The header names offset, time and tree; the tree's size alone would not bind its shape.
@@ -120,6 +135,13 @@ impl Reader {
 }
 
 impl Head {
+    /// A chain without blocks, to which this body is to be applied first.
+    pub(crate) fn before(first_body: &Bytes, ledger: LedgerId, ordered_by: Cluster) -> Result<Self, ApplyError> {
+        let config = decode_agreed(first_body)?.config.ok_or(BeginError::Missing)?;
+        let tip = Tip::new(ordered_by.network, ledger, ordered_by.id);
+        Ok(Head { tip, contract: Contract::begin(ordered_by, ledger, config)?, checkpoint_interval: u64::MAX })
+    }
+
     /// Executes the next body that a quorum has agreed on. After an error nothing has changed.
     pub fn apply(&mut self, sequence: Height, body: &Bytes) -> Result<Advanced, ApplyError> {
         if self.tip.height.checked_add(1) != Some(sequence) {

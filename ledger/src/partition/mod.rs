@@ -19,7 +19,8 @@
 //!
 //! # Far behind
 //! A replica that has missed very much takes a peer's [snapshot](Reader::snapshot) of a certified height, and a [`Head`]
-//! executes what follows, so that it votes again at once. The ledger itself copies every block all the same.
+//! executes what follows, so that it votes again at once. The ledger itself copies every block that a peer still has, and
+//! [skips](Partition::skip_to) to a [`Cut`] only where none has.
 //!
 //! # Recovery
 //! [`Partition::open`] takes the state of the last flush from the archive, or an empty one. The shell then applies the
@@ -27,45 +28,55 @@
 //! scans the journal ([`applied_heights`]). So the archive may be old, or deleted ([`forget`]): the same blocks come out.
 
 mod chain;
+mod cut;
 mod deliveries;
 mod entry;
 mod error;
+mod excerpt;
 mod execute;
 mod flush;
 mod head;
 mod overlay;
 mod reader;
+mod rewritten;
 mod rows;
+mod shortened;
 #[cfg(test)]
 mod tests;
 mod verify;
 
 pub use chain::{Tip, decode_body};
+pub(crate) use cut::Proved;
+pub use cut::{Boundary, Cut, VerifiedCut};
 pub use entry::Entry;
 pub use error::{ApplyError, CertifiedError, OpenError, ReadError, VerifyError};
+pub(crate) use excerpt::Excerpt;
 pub use execute::{Applied, ExecutedEnvelope};
 pub use flush::{Flush, Flushed};
 pub use head::{Advanced, Head, SnapshotError};
 pub use reader::{Reader, SignedLeaf};
+pub(crate) use shortened::remove_before;
 pub use verify::{ChainEnd, Verified, VerifiedBlock, verify_headers, verify_known, verify_range};
 
 use crate::archive::Archive;
-use crate::contract::{Cluster, Contract, Erasures, Exchange, Marks, Snapshot, SystemState};
+use crate::contract::{Cluster, Contract, Snapshot, SystemState};
 use crate::epochs::{Term, Terms};
 use crate::keys::{self, Key};
 use crate::table::TableError;
 use crate::tiles::{self, MemoryTiles};
+use crate::versions::Claims;
 use bytes::Bytes;
 use chain::decode_agreed;
 use execute::Executing;
 use head::{Certified, checkpoint};
 use overlay::Overlay;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use reader::Shared;
 pub(crate) use rows::BlockRow;
 use rows::{AppliedRow, Totals, applied_tip, tile_hashes};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use waybill_types::transaction::Config;
 use waybill_types::{
     Block, Body, Certificate, Checkpoint, ClusterId, Codec, Digest, Header, Height, LedgerId, Membership, NetworkId,
@@ -127,22 +138,16 @@ impl Partition {
             }
             None => (Tip::new(network, ledger, cluster), None, Totals::default()),
         };
-        let overlay = Overlay {
-            height: tip.height,
-            next_offset: tip.next_offset,
-            log_start: log_start(contract.as_ref()),
-            tree_size: tip.tree.size(),
-            totals,
-            marks: marks(contract.as_ref()),
-            erasures: erasures(contract.as_ref()),
-            config: contract.as_ref().map(|contract| contract.config().clone()),
-            tiles: load_tiles(&archive, ledger, tip.tree.size())?,
-            ..Overlay::default()
-        };
+        let base = shortened::stored_cut(&archive, ledger).map_err(open_error)?.map(|cut| cut.tip);
+        let mut overlay = Overlay::at(&tip, totals, contract.as_ref(), base.filter(|base| base.height <= tip.height));
+        overlay.tiles = load_tiles(&archive, ledger, tip.tree.size())?;
         let terms =
             contract.as_ref().map_or_else(|| Terms::new(membership.clone()), |contract| contract.terms().clone());
         let (overlay, shown) = (RwLock::new(overlay), RwLock::new(terms.clone()));
-        let shared = Arc::new(Shared { archive, network, ledger, cluster, membership, terms: shown, overlay });
+        let rewritten = AtomicU64::new(if Claims::exist(&archive, ledger)? { tip.tree.size() } else { 0 });
+        let saved = Mutex::default();
+        let shared =
+            Arc::new(Shared { archive, network, ledger, cluster, membership, terms: shown, overlay, rewritten, saved });
         let reader = Reader { shared: shared.clone() };
         check_tree(&reader, &tip)?;
         shared.overlay.write().latest_certificate = shared.stored_certificate().map_err(open_error)?;
@@ -249,28 +254,34 @@ impl Partition {
 
     /// Everything up to the stable height that is not in the archive; none if that is nothing, or a flush is under way.
     pub fn take_flush(&mut self) -> Option<Flush> {
-        if Arc::strong_count(&self.flush_under_way) > 1 {
-            return None;
-        }
-        let applied = self.stable.clone()?;
+        self.stable.clone().filter(|_| !self.is_flushing()).map(|applied| self.flush_of(applied))
+    }
+
+    fn is_flushing(&self) -> bool {
+        Arc::strong_count(&self.flush_under_way) > 1
+    }
+
+    fn flush_of(&self, applied: Arc<AppliedRow>) -> Flush {
         let (height, tree_size) = (applied.tip.height, applied.tip.tree.size());
         let overlay = self.shared.overlay.read();
         let new_entries = overlay.entries.partition_point(|timed| timed.entry.height <= self.flushed_height);
-        let tiles = tiles::tiles_between(self.flushed_tree_size, tree_size).filter_map(|tile| {
+        let tiles = tiles::tiles_between(self.flushed_tree_size, tree_size.min(overlay.tree_size)).filter_map(|tile| {
             let hashes = overlay.tiles.get(tile, 0..tile.width(tree_size) as usize)?;
             Some((tile, hashes.to_vec()))
         });
-        Some(Flush {
+        Flush {
             archive: self.shared.archive.clone(),
             ledger: self.shared.ledger,
             blocks: take_while(overlay.blocks.iter(), |row| row.block.header.height <= height),
             entries: take_while(overlay.entries.range(new_entries..), |timed| timed.entry.height <= height),
             deliveries: take_while(overlay.deliveries.iter(), |delivery| delivery.height <= height),
+            rewrites: take_while(overlay.rewrites.iter(), |recorded| recorded.height <= height),
             tiles: tiles.collect(),
             certificates: take_while(overlay.certificates.iter(), |found| found.checkpoint.height <= height),
             under_way: self.flush_under_way.clone(),
+            cut: None,
             applied,
-        })
+        }
     }
 
     /// Drops from memory what a flush has written.
@@ -376,9 +387,7 @@ impl Partition {
             return Err(ApplyError::OtherBeginning);
         }
         let config = config.ok_or(crate::contract::BeginError::Missing)?;
-        let Shared { network, cluster, ledger, membership, .. } = &*self.shared;
-        let ordered_by = Cluster { network: *network, id: *cluster, membership: membership.clone() };
-        Ok(Contract::begin(ordered_by, *ledger, config.clone())?)
+        Ok(Contract::begin(self.shared.ordered_by(), self.shared.ledger, config.clone())?)
     }
 
     fn make_checkpoint(&mut self, contract: &mut Contract, header: &Header) -> Checkpoint {
@@ -398,39 +407,26 @@ impl Partition {
     /// Lets the readers see the block.
     fn publish(&self, header: &Header, body: Bytes, executed: &execute::Executed, contract: &Contract) {
         let block = Block { header: header.clone(), body, outcomes: executed.outcomes.clone() };
-        let config = contract.config();
         let mut overlay = self.shared.overlay.write();
         overlay.push_block(BlockRow { block, skipped: executed.skipped_indices() });
         overlay.entries.extend(executed.entries.iter().cloned());
         overlay.deliveries.extend(executed.deliveries.iter().cloned());
+        overlay.rewrites.extend(executed.rewrites.iter().cloned().map(Arc::new));
+        if let Some(last) = executed.rewrites.last() {
+            self.shared.rewritten.store(last.leaf_index + 1, Ordering::Relaxed);
+        }
         for (level, hash) in &executed.tile_hashes {
             overlay.tiles.push(*level, *hash);
         }
         overlay.totals = self.totals;
-        overlay.marks = marks(Some(contract));
-        overlay.erasures = erasures(Some(contract));
-        overlay.log_start = log_start(Some(contract));
-        if executed.config_changed || overlay.config.is_none() {
-            overlay.config = Some(config.clone());
-        }
+        overlay.show(contract);
     }
 }
 
 /// Deletes everything that the archive has of a ledger, so that it is rebuilt from the journal and from other nodes. Nobody may have it open.
 pub fn forget(archive: &Archive, ledger: LedgerId) -> Result<(), TableError> {
-    const KEYS_AT_ONCE: usize = 1024;
     // The state goes first: without it the other rows mean nothing, whatever happens in the middle.
-    for prefix in keys::prefixes(ledger) {
-        loop {
-            let rows = archive.scan(&prefix).take(KEYS_AT_ONCE);
-            let gone = rows.map(|row| row.map(|(key, _)| (key.to_vec(), None))).collect::<Result<Vec<_>, _>>()?;
-            if gone.is_empty() {
-                break;
-            }
-            archive.write(gone);
-        }
-    }
-    Ok(())
+    keys::prefixes(ledger).try_for_each(|prefix| archive.remove(prefix.clone()..[&prefix[..], &[u8::MAX; 9]].concat()))
 }
 
 /// How far the archive has each ledger, in the order of ledgers: the journal's records of blocks up to there need not be
@@ -501,18 +497,6 @@ fn open_error(error: ReadError) -> OpenError {
         ReadError::Archive(error) => OpenError::Archive(error),
         ReadError::Corrupt(what) => OpenError::Corrupt(what),
     }
-}
-
-fn log_start(contract: Option<&Contract>) -> i64 {
-    contract.and_then(Contract::exchange).map_or(0, Exchange::log_start)
-}
-
-fn marks(contract: Option<&Contract>) -> Marks {
-    contract.and_then(Contract::exchange).map_or_else(Marks::default, |exchange| exchange.marks().clone())
-}
-
-fn erasures(contract: Option<&Contract>) -> Erasures {
-    contract.and_then(Contract::exchange).map_or_else(Erasures::default, |exchange| exchange.erasures().clone())
 }
 
 fn take_while<'a, T: Clone + 'a>(items: impl Iterator<Item = &'a T>, wanted: impl Fn(&T) -> bool) -> Vec<T> {

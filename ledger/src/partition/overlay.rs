@@ -5,9 +5,11 @@
 
 use super::head::Certified;
 use super::rows::{BlockRow, TimedEntry, Totals};
-use crate::contract::{Erasures, Marks};
+use super::{Boundary, Tip};
+use crate::contract::{Contract, Erasures, Marks};
 use crate::keys::{DeliveryKind, Track};
 use crate::tiles::MemoryTiles;
+use crate::versions::Recorded;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use waybill_types::transaction::Config;
@@ -39,6 +41,7 @@ pub(super) struct Overlay {
     /// Ascending, without gaps, up to `next_offset`.
     pub entries: VecDeque<TimedEntry>,
     pub deliveries: VecDeque<Delivery>,
+    pub rewrites: VecDeque<Arc<Recorded>>,
     pub tiles: MemoryTiles,
     /// Ascending; those not yet in the archive.
     pub certificates: VecDeque<Arc<Certificate>>,
@@ -46,6 +49,8 @@ pub(super) struct Overlay {
     /// For peers that are far behind.
     pub certified: Option<Arc<Certified>>,
     pub block_bytes: usize,
+    /// The chain's end at the cut that the partition has skipped to.
+    pub base: Option<Tip>,
 }
 
 /// Evidence that offsets `first..=last` reached an organisation.
@@ -68,6 +73,30 @@ impl Delivery {
 }
 
 impl Overlay {
+    /// Of a ledger that is in the archive up to its end.
+    pub fn at(tip: &Tip, totals: Totals, contract: Option<&Contract>, base: Option<Tip>) -> Self {
+        let Boundary { height, next_offset, tree_size } = tip.boundary();
+        let mut overlay = Overlay { height, next_offset, tree_size, totals, base, ..Overlay::default() };
+        contract.into_iter().for_each(|contract| overlay.show(contract));
+        overlay
+    }
+
+    /// Shows readers what they need of the contract's state.
+    pub fn show(&mut self, contract: &Contract) {
+        self.config = Some(contract.config().clone());
+        if let Some(exchange) = contract.exchange() {
+            self.marks = exchange.marks().clone();
+            self.erasures = exchange.erasures().clone();
+            // The block that deletes the batches before a cut may still be to come.
+            self.log_start = exchange.log_start().max(self.skipped().next_offset);
+        }
+    }
+
+    /// Up to where blocks were skipped.
+    pub fn skipped(&self) -> Boundary {
+        self.base.as_ref().map(Tip::boundary).unwrap_or_default()
+    }
+
     pub fn push_block(&mut self, block: BlockRow) {
         self.height = block.block.header.height;
         self.next_offset = block.block.header.next_offset;
@@ -89,6 +118,9 @@ impl Overlay {
         }
         while self.deliveries.front().is_some_and(|delivery| delivery.height <= height) {
             self.deliveries.pop_front();
+        }
+        while self.rewrites.front().is_some_and(|recorded| recorded.height <= height) {
+            self.rewrites.pop_front();
         }
         while self.certificates.front().is_some_and(|certificate| certificate.checkpoint.height <= height) {
             self.certificates.pop_front();

@@ -1,27 +1,28 @@
 //! Reads a partition's ledger: a cheap clone for gateways, connectors, the anchor and receipts.
 
 use super::Entry;
-use super::chain::decode_agreed;
 use super::deliveries;
 use super::error::ReadError;
 use super::overlay::Overlay;
+use super::rewritten::Saved;
 use super::rows::{BlockRow, TimedEntry, Totals, row_entries, tile_hashes};
-use super::verify::leaves_of;
 use crate::archive::Archive;
-use crate::contract::{Erasure, Erasures};
+use crate::contract::{Cluster, Erasure, Erasures};
 use crate::epochs::Terms;
 use crate::keys::{self, DeliveryKind, Key};
 use crate::tiles::{self, TileId, Tiles};
 use bytes::Bytes;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use waybill_types::merkle::Frontier;
 use waybill_types::transaction::{Config, Retention};
 use waybill_types::{
-    Block, Body, Certificate, ClusterId, Codec, Digest, Epoch, Header, Height, Leaf, LedgerId, Membership, NetworkId,
-    Offset, OrgId, Outcome, Rules, Signature, Transaction,
+    Block, Certificate, ClusterId, Codec, Digest, Epoch, Header, Height, Leaf, LedgerId, Membership, NetworkId, Offset,
+    OrgId, Outcome, Rules, Signature, Transaction, codec_struct,
 };
 
 /// Reads everything that has been executed. Each answer is of one moment; two answers may be of two.
@@ -41,6 +42,9 @@ pub(super) struct Shared {
     pub terms: RwLock<Terms>,
     /// Held for moments only: nothing reads the disk or hashes under it.
     pub overlay: RwLock<Overlay>,
+    /// No rewrite lies at this leaf or behind it; 0 if there is none at all.
+    pub rewritten: AtomicU64,
+    pub saved: Mutex<Saved>,
 }
 
 impl fmt::Debug for Shared {
@@ -58,6 +62,7 @@ pub struct SignedLeaf {
     /// configuration, which nobody signs: the cluster is named after it.
     pub signed: Option<(Signature, Vec<Digest>)>,
 }
+codec_struct!(SignedLeaf { leaf, signed });
 
 impl fmt::Debug for Reader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -120,9 +125,12 @@ impl Reader {
     /// When and why something was erased.
     pub fn reason_of(&self, erasure: &Erasure) -> Result<(u64, String), ReadError> {
         let row = self.row(erasure.height)?.ok_or(ReadError::Corrupt("the block of an erasure"))?;
-        let transactions = decoded_body(&row)?.envelopes.into_iter().flat_map(|envelope| envelope.transactions);
+        let transactions = row.body()?.envelopes.into_iter().flat_map(|envelope| envelope.transactions);
         let reason = transactions.into_iter().find_map(|transaction| match transaction {
-            Transaction::Erase(erase) if (erase.first, erase.last) == (erasure.first, erasure.last) => {
+            Transaction::Erase(erase)
+                if (erase.first, erase.last, erase.records_only)
+                    == (erasure.first, erasure.last, erasure.sender.is_some()) =>
+            {
                 Some(erase.reason)
             }
             _ => None,
@@ -160,11 +168,21 @@ impl Reader {
 impl Reader {
     /// The batch that contains `offset`, or the next one after it; none from the high watermark on.
     pub fn entry_at(&self, offset: Offset) -> Result<Option<Arc<Entry>>, ReadError> {
-        Ok(self.timed_entry_at(offset)?.map(|timed| timed.entry))
+        let sent = self.timed_entry_at(offset)?.map(|timed| timed.entry);
+        Ok(self.with_current_payloads(sent.into_iter().collect())?.pop())
     }
 
-    /// At most `max_entries` batches in order, beginning with the one that contains `from_offset`.
+    /// At most `max_entries` batches in order, beginning with the one that contains `from_offset`. Those that were cut off are left out.
     pub fn entries(&self, from_offset: Offset, max_entries: usize) -> Result<Vec<Arc<Entry>>, ReadError> {
+        self.with_current_payloads(self.entries_as_sent(from_offset, max_entries)?)
+    }
+
+    /// The same with the payloads as they were sent.
+    pub(super) fn entries_as_sent(
+        &self,
+        from_offset: Offset,
+        max_entries: usize,
+    ) -> Result<Vec<Arc<Entry>>, ReadError> {
         let mut entries: Vec<Arc<Entry>> = Vec::new();
         let mut at = from_offset.max(0);
         while entries.len() < max_entries {
@@ -179,8 +197,10 @@ impl Reader {
             // It was flushed, or it is beyond the end. Between the flushed ones and those in memory is no gap: what has
             // left the memory meanwhile is found in the next round.
             self.stored_entries(at, wanted, &mut entries)?;
+            let skipped_to = self.shared.overlay.read().skipped().next_offset;
             match entries.last() {
                 Some(last) if entries.len() > before => at = last.last_offset() + 1,
+                _ if at < skipped_to => at = skipped_to,
                 _ => break,
             }
         }
@@ -190,27 +210,34 @@ impl Reader {
     /// The first batch with a timestamp of at least `timestamp_ms`, as consumers see its timestamps; none if all are
     /// older.
     pub fn entry_for_timestamp(&self, timestamp_ms: i64) -> Result<Option<Arc<Entry>>, ReadError> {
-        self.first_entry(|so_far| so_far.max_timestamp_ms >= timestamp_ms)
+        let sent = self.first_entry(|so_far| so_far.max_timestamp_ms >= timestamp_ms)?;
+        Ok(self.with_current_payloads(sent.into_iter().collect())?.pop())
     }
 
     /// Bytes of the payloads that are not deleted.
     pub fn log_bytes(&self) -> Result<u64, ReadError> {
-        let (log_start, bytes) = {
-            let overlay = self.shared.overlay.read();
-            (overlay.log_start, overlay.totals.bytes)
-        };
-        let before = if log_start > 0 { self.timed_entry_at(log_start - 1)? } else { None };
-        // Of a batch that is deleted in part nothing is deleted.
-        let gone = before.map_or(0, |timed| match timed.entry.last_offset() < log_start {
-            true => timed.so_far.bytes,
-            false => timed.so_far.bytes - u64::from(timed.entry.send.size_bytes),
-        });
-        Ok(bytes.saturating_sub(gone))
+        Ok(self.bytes_sent_from(self.log_start_offset())?.saturating_sub(self.saved_bytes()?))
+    }
+
+    /// Bytes of the batches from an offset on as they were sent.
+    pub fn bytes_sent_from(&self, offset: Offset) -> Result<u64, ReadError> {
+        // A batch counts as a whole, also if the offset lies within it.
+        let Some(first) = self.timed_entry_at(offset)? else { return Ok(0) };
+        let before = first.so_far.bytes.saturating_sub(first.entry.send.size_bytes.into());
+        Ok(self.shared.overlay.read().totals.bytes.saturating_sub(before))
     }
 
     /// From where on a partition is to be kept that keeps so much: all before is older, or more than as many bytes. Kafka deletes
     /// by segments; this is as if each batch were one.
     pub fn log_start_by(&self, retention: Retention, now_ms: u64) -> Result<Offset, ReadError> {
+        let Some(kept) = retention.bytes.filter(|_| self.is_rewritten()) else {
+            return self.tail_start(retention, now_ms);
+        };
+        Ok(self.tail_start(Retention { bytes: None, ..retention }, now_ms)?.max(self.last_bytes(kept)?))
+    }
+
+    /// The same by the sizes of batches as they were sent.
+    pub fn tail_start(&self, retention: Retention, now_ms: u64) -> Result<Offset, ReadError> {
         let (log_start, end, bytes) = {
             let overlay = self.shared.overlay.read();
             (overlay.log_start, overlay.next_offset, overlay.totals.bytes)
@@ -290,7 +317,7 @@ impl Reader {
     }
 
     fn stored_entries(&self, from: Offset, wanted: usize, entries: &mut Vec<Arc<Entry>>) -> Result<(), ReadError> {
-        let Some(first) = self.stored_run(from)? else { return Ok(()) };
+        let first = self.stored_run(from)?.unwrap_or_default();
         let start = first.first().map_or(from, |timed| timed.entry.base_offset);
         let start = Key::Entries(self.shared.ledger, start).encode();
         let end = Key::Entries(self.shared.ledger, Offset::MAX).encode();
@@ -344,9 +371,7 @@ impl Reader {
 
     /// The leaves of a block, in order; the first has index `header.tree_size - leaves.len()`.
     pub fn leaves(&self, height: Height) -> Result<Option<Vec<Leaf>>, ReadError> {
-        let Some(row) = self.row(height)? else { return Ok(None) };
-        let leaves = leaves_of(&row.block.header, decoded_body(&row)?, &row.skipped, &row.block.outcomes);
-        Ok(Some(leaves.ok_or(ReadError::Corrupt("a block's outcomes"))?))
+        self.row(height)?.map(|row| row.leaves()).transpose()
     }
 
     /// A leaf of the Merkle tree.
@@ -357,18 +382,7 @@ impl Reader {
     /// A leaf with the signature of whoever put it on the ledger.
     pub fn signed_leaf(&self, index: u64) -> Result<Option<SignedLeaf>, ReadError> {
         let Some(row) = self.row_of_leaf(index)? else { return Ok(None) };
-        let body = decoded_body(&row)?;
-        let envelopes = body.envelopes.clone();
-        let leaves = leaves_of(&row.block.header, body, &row.skipped, &row.block.outcomes);
-        let place = index.checked_sub(row.first_leaf()).and_then(|place| usize::try_from(place).ok());
-        let leaf = leaves.zip(place).and_then(|(leaves, place)| leaves.into_iter().nth(place));
-        let leaf = leaf.ok_or(ReadError::Corrupt("a block's outcomes"))?;
-        let signed = leaf.origin.and_then(|(header, place)| {
-            // A repetition of the same envelope would do as well: it is skipped, and has the same content.
-            let envelope = envelopes.iter().find(|envelope| envelope.header == header)?;
-            Some((envelope.signature, envelope.path(place as usize)))
-        });
-        Ok(Some(SignedLeaf { leaf, signed }))
+        Ok(Some(row.signed_leaf(index)?.ok_or(ReadError::Corrupt("a block's outcomes"))?))
     }
 
     /// The block that has this leaf.
@@ -427,8 +441,8 @@ impl Reader {
     }
 
     fn row(&self, height: Height) -> Result<Option<Arc<BlockRow>>, ReadError> {
-        // What the global ledger has beyond what was executed here does not count.
-        if height > self.executed_height() {
+        // The global ledger may have blocks that were not executed here: they do not count.
+        if height > self.executed_height() || height <= self.skipped_height() {
             return Ok(None);
         }
         if let Some(row) = self.shared.overlay.read().block(height).cloned() {
@@ -523,9 +537,18 @@ impl Tiles for Reader {
         out.extend_from_slice(hashes.get(places).ok_or(ReadError::Corrupt("a tile"))?);
         Ok(())
     }
+
+    fn base(&self) -> Frontier {
+        self.shared.overlay.read().base.as_ref().map(|base| base.tree.clone()).unwrap_or_default()
+    }
 }
 
 impl Shared {
+    /// Who begins to order the ledger.
+    pub fn ordered_by(&self) -> Cluster {
+        Cluster { network: self.network, id: self.cluster, membership: self.membership.clone() }
+    }
+
     /// The newest certificate in the archive.
     pub fn stored_certificate(&self) -> Result<Option<Arc<Certificate>>, ReadError> {
         let first = Key::Certificate(self.ledger, 0).encode();
@@ -533,13 +556,6 @@ impl Shared {
         let row = self.archive.range(first..=last).next_back().transpose()?;
         row.map(|(_, row)| Ok(Arc::new(parse_certificate(&row)?))).transpose()
     }
-}
-
-fn decoded_body(BlockRow { block, .. }: &BlockRow) -> Result<Body, ReadError> {
-    if Body::digest(&block.body) != block.header.body {
-        return Err(ReadError::Corrupt("a block has another block's body"));
-    }
-    decode_agreed(&block.body).map_err(|_| ReadError::Corrupt("a block's body"))
 }
 
 fn parse_block(row: &[u8]) -> Result<BlockRow, ReadError> {

@@ -123,6 +123,7 @@ pub(super) fn row_entries(ledger: LedgerId, first: Offset, row: &Bytes) -> Resul
             sender: Codec::decode(&mut input)?,
             origin: Codec::decode(&mut input)?,
             send: Codec::decode(&mut input)?,
+            versions: None,
         };
         base_offset = entry.last_offset().saturating_add(1);
         entries.push(TimedEntry { entry: Arc::new(entry), so_far: Codec::decode(&mut input)? });

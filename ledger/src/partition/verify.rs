@@ -251,27 +251,3 @@ fn may_become(place: &Place, transaction: &Transaction, outcome: Outcome) -> boo
         (_, outcome) => matches!(outcome, Outcome::Recorded | Outcome::Rejected(_)),
     }
 }
-
-/// A block's leaves, from its body and its outcomes; `skipped` are the envelopes that did not execute, ascending. None if they do
-/// not fit each other.
-pub(super) fn leaves_of(header: &Header, body: Body, skipped: &[u32], outcomes: &[Outcome]) -> Option<Vec<Leaf>> {
-    let mut outcomes = outcomes.iter();
-    let mut leaves = Vec::with_capacity(outcomes.len());
-    let (height, time_ms): (Height, u64) = (header.height, header.time_ms);
-    let mut push = |origin, transaction| -> Option<()> {
-        leaves.push(Leaf { height, time_ms, origin, transaction, outcome: *outcomes.next()? });
-        Some(())
-    };
-    if let Some(config) = body.config.filter(|_| height == 1) {
-        push(None, Transaction::Config(config))?;
-    }
-    for (index, envelope) in body.envelopes.into_iter().enumerate() {
-        if skipped.binary_search(&(index as u32)).is_ok() {
-            continue;
-        }
-        for (place, transaction) in envelope.transactions.into_iter().enumerate() {
-            push(Some((envelope.header, place as u32)), transaction)?;
-        }
-    }
-    outcomes.next().is_none().then_some(leaves)
-}

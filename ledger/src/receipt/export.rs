@@ -37,6 +37,10 @@ pub trait Deliveries: LedgerSource {
     /// What happened to an offset: for each level and organisation the index of the first leaf that says it. Only the
     /// sender's word counts for what was retrieved and refused.
     fn deliveries(&self, offset: Offset) -> Result<Vec<(Level, OrgId, u64)>, SourceError>;
+    /// Before this offset the ledger is cut, and only some evidence is left.
+    fn cut_before(&self) -> Offset {
+        0
+    }
 }
 
 /// Why no receipt can be made.
@@ -56,6 +60,9 @@ pub enum ExportError {
     /// Nothing was sent at this offset.
     #[error("offset {0} is not on the ledger")]
     UnknownOffset(Offset),
+    /// The ledger is cut here, and this offset's evidence was not kept.
+    #[error("offset {0} lies before the cut of this node's ledger: ask a node of its sender or of a receiver")]
+    CutOff(Offset),
     /// It was sent, and no certificate is over it yet: ask again in a moment.
     #[error("offset {0} is not under a certificate yet")]
     NotCertified(Offset),
@@ -134,7 +141,9 @@ fn prove_created(
 fn prove_deliveries(partition: &dyn Deliveries, offset: Offset) -> Result<(Vec<Evidence>, Certificate), ExportError> {
     let mut deliveries = partition.deliveries(offset)?;
     deliveries.sort();
-    let sent = deliveries.iter().find(|(level, ..)| *level == Level::Sent).ok_or(ExportError::UnknownOffset(offset))?;
+    let unknown =
+        if (0..partition.cut_before()).contains(&offset) { ExportError::CutOff } else { ExportError::UnknownOffset };
+    let sent = deliveries.iter().find(|(level, ..)| *level == Level::Sent).ok_or(unknown(offset))?;
     let sent = sent.2;
     let mut newest_first: Vec<u64> = deliveries.iter().map(|(.., index)| *index).collect();
     newest_first.sort_unstable_by(|left, right| right.cmp(left));

@@ -10,7 +10,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use waybill_types::merkle::{self, Frontier};
 use waybill_types::network::{NodeEntry, OrgEntry};
-use waybill_types::transaction::{Commit, CreateTopic, Destroy, Erase, Receive, Refuse, Retrieve, Send, SystemChange};
+use waybill_types::transaction::{
+    Advance, Commit, CreateTopic, Destroy, Erase, Receive, Refuse, Retrieve, Send, SystemChange,
+};
 use waybill_types::vote::{Kind, preimage};
 use waybill_types::{
     Block, Body, Certificate, Checkpoint, ClusterId, Codec, Commitment, Digest, Envelope, Epoch, Equivocation, Header,
@@ -87,6 +89,11 @@ pub(crate) fn genesis(orgs: &[&str]) -> Genesis {
 /// acme and globex trade, initech and umbrella witness.
 pub(crate) fn four() -> Genesis {
     genesis(&["acme", "globex", "initech", "umbrella"])
+}
+
+/// The same four in a network that begins with the newest rules.
+pub(crate) fn four_upgraded() -> Genesis {
+    Genesis { rules: Rules::NEWEST, ..four() }
 }
 
 /// One ledger's blocks, executed by its real contract.
@@ -370,6 +377,10 @@ pub(crate) fn commit(offset: Offset) -> Transaction {
     Transaction::Commit(Commit { group: Digest([3; 32]), offset })
 }
 
+pub(crate) fn advance(log_start: Offset) -> Transaction {
+    Transaction::Advance(Advance { log_start })
+}
+
 pub(crate) fn refuse(to: &str, offset: Offset) -> Transaction {
     Transaction::Refuse(Refuse { to: org(to), offset, reason: 1 })
 }
@@ -378,7 +389,7 @@ pub(crate) fn refuse(to: &str, offset: Offset) -> Transaction {
 pub(crate) fn erased(genesis: &Genesis) -> (Chain, Chain) {
     let (system, mut orders) = story(genesis);
     let (first, last) = (0, 5);
-    let erase = Transaction::Erase(Erase { first, last, reason: "request 2041".into() });
+    let erase = Transaction::Erase(Erase { first, last, reason: "request 2041".into(), records_only: false });
     let destroy = |kept| Transaction::Destroy(Destroy { first, last, kept });
     orders.execute(START_MS + 5_000, vec![(1, vec![erase])]);
     let answers = vec![(1, vec![destroy(None)]), (2, vec![destroy(Some("a court wants them".into()))])];

@@ -19,7 +19,7 @@
 //!
 //! waybill/...                 the system ledger's checkpoint: a C2SP signed note under the genesis' replicas
 //!
-//! sent <organisation>         then retrieved, received, committed, refused, erased, destroyed, kept, each like `created`,
+//! sent <organisation>         then retrieved, received, committed, refused, erased, destroyed, kept, rewritten, each like `created`,
 //! ...                         by level, then by name of organisation
 //!
 //! waybill/...                 the partition's checkpoint, under the replicas that the topic's creation names
@@ -51,7 +51,8 @@
 //! # What can grow
 //! Asking twice gives the same bytes while the evidence is the same. When something further happens to the offset, a section is
 //! added; the checkpoint is then the first one that covers the newest section. An
-//! organisation's evidence at a level, once there, stays the earliest one.
+//! organisation's evidence at a level, once there, stays the earliest one. Where a node has cut its ledger behind
+//! the newest section, the checkpoint is that of the cut.
 
 mod export;
 mod note;
@@ -136,17 +137,19 @@ pub enum Level {
     Committed = 4,
     /// The organisation was refused it.
     Refused = 5,
-    /// The topic's owner had it erased.
+    /// The topic's owner or its sender had it erased.
     Erased = 6,
     /// After that the organisation has destroyed its copies, and signed that.
     Destroyed = 7,
     /// The organisation keeps its copies, and has signed why.
     Kept = 8,
+    /// The sender has replaced the batch's payload by one with fewer records.
+    Rewritten = 9,
 }
 
 impl Level {
     /// All levels, in the order in which receipts list them.
-    pub const ALL: [Level; 8] = [
+    pub const ALL: [Level; 9] = [
         Level::Sent,
         Level::Retrieved,
         Level::Received,
@@ -155,7 +158,13 @@ impl Level {
         Level::Erased,
         Level::Destroyed,
         Level::Kept,
+        Level::Rewritten,
     ];
+
+    /// Whether evidence of this level counts only if the batch's sender gives it.
+    pub(crate) const fn is_senders_word(self) -> bool {
+        matches!(self, Level::Retrieved | Level::Refused | Level::Rewritten)
+    }
 
     /// The word for it, in receipts and in audits.
     pub const fn word(self) -> &'static str {
@@ -168,6 +177,7 @@ impl Level {
             Level::Erased => "erased",
             Level::Destroyed => "destroyed",
             Level::Kept => "kept",
+            Level::Rewritten => "rewritten",
         }
     }
 }

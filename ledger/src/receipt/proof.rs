@@ -26,7 +26,7 @@ pub struct Proof {
 
 impl Proof {
     /// The leaf and who signed it, if both proofs and the signature hold.
-    pub(super) fn verify(&self, certificate: &Certificate, members: &[Member]) -> Result<(Leaf, Member), &'static str> {
+    pub(crate) fn verify(&self, certificate: &Certificate, members: &[Member]) -> Result<(Leaf, Member), &'static str> {
         let checkpoint = &certificate.checkpoint;
         let hash = leaf_hash(&self.leaf);
         if !verify_inclusion(&hash, self.index, checkpoint.tree_size, &self.path, &checkpoint.tree_root) {

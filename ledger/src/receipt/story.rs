@@ -177,10 +177,13 @@ impl Story {
             writeln!(f, "  - refused: a node signed that the organisation was denied this offset.")?;
         }
         if has(Level::Erased) {
-            writeln!(f, "  - erased: the topic's owner had it erased; no correct node serves it since.")?;
+            writeln!(f, "  - erased: the topic's owner or the sender had it erased; no correct node serves it since.")?;
         }
         if has(Level::Destroyed) || has(Level::Kept) {
             writeln!(f, "  - destroyed, kept: that organisation's node signed what became of its copies.")?;
+        }
+        if has(Level::Rewritten) {
+            writeln!(f, "  - rewritten: the sender's node signed a new commitment, to the batch with fewer records.")?;
         }
         writeln!(f, "  - when: the ledger's time, agreed on by the replicas; not the clock of one party alone.")?;
         writeln!(f, "Not proved:")?;
@@ -190,6 +193,9 @@ impl Story {
         }
         if has(Level::Destroyed) {
             writeln!(f, "  - that no copy is left: an organisation can only sign for what its own nodes had.")?;
+        }
+        if has(Level::Rewritten) {
+            writeln!(f, "  - that this record was in what was retrieved or received after the batch was rewritten.")?;
         }
         writeln!(f, "  - that anything did not happen: what is not listed here may have happened later or elsewhere.")
     }
@@ -247,6 +253,13 @@ impl fmt::Display for Event {
             Transaction::Destroy(destroy) => {
                 write!(f, "by {org} (node {}): offsets {} to {}", actor.node, destroy.first, destroy.last)?;
                 destroy.kept.iter().try_for_each(|reason| write!(f, ", {reason:?}"))
+            }
+            Transaction::Rewrite(rewrite) => {
+                write!(f, "by {org} (node {})", actor.node)?;
+                let mut ours = rewrite.batches.iter().filter(|batch| (batch.first..=batch.last) == self.offsets);
+                ours.try_for_each(|batch| {
+                    write!(f, ": {} bytes,\n{:39}commitment {}", batch.size_bytes, "", batch.after)
+                })
             }
             // `verify` makes no event of anything else.
             other => write!(f, "{org}: {other:?}"),

@@ -345,7 +345,10 @@ fn a_rejected_transaction_and_a_strangers_word_prove_nothing() {
 fn golden_words() {
     let mut words = String::new();
     Level::ALL.iter().for_each(|level| write!(words, "{level:10}|").unwrap());
-    assert_eq!(words, "sent      |retrieved |received  |committed |refused   |erased    |destroyed |kept      |");
+    assert_eq!(
+        words,
+        "sent      |retrieved |received  |committed |refused   |erased    |destroyed |kept      |rewritten |"
+    );
 }
 
 #[test]

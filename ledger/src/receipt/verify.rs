@@ -182,8 +182,13 @@ fn event(
         }
         (Level::Committed, Transaction::Commit(commit)) => (&actor.org, commit.offset > offset),
         (Level::Refused, Transaction::Refuse(refuse)) => (&refuse.to, by_sender && offsets.contains(&refuse.offset)),
-        // The contract has seen to it that the topic's owner said so.
-        (Level::Erased, Transaction::Erase(erase)) => (&actor.org, (erase.first..=erase.last).contains(&offset)),
+        // The contract lets only the topic's owner erase whole batches.
+        (Level::Erased, Transaction::Erase(erase)) => {
+            (&actor.org, (by_sender || !erase.records_only) && (erase.first..=erase.last).contains(&offset))
+        }
+        (Level::Rewritten, Transaction::Rewrite(rewrite)) => {
+            (&actor.org, by_sender && rewrite.batches.iter().any(|batch| (batch.first..=batch.last).contains(&offset)))
+        }
         (Level::Destroyed | Level::Kept, Transaction::Destroy(destroy)) => {
             let fits = destroy.kept.is_some() == (evidence.level == Level::Kept);
             (&actor.org, fits && (destroy.first..=destroy.last).contains(&offset))

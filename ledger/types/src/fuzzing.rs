@@ -13,7 +13,7 @@ use crate::merkle;
 use crate::network::{NetworkChange, NodeEntry, OrgEntry, Part};
 use crate::transaction::{
     AddPartitions, Advance, Beginning, Commit, Config, CreateTopic, Destroy, Erase, Founders, MovePartitions, Policy,
-    Producer, Receive, Refuse, Retention, Retrieve, Send, SystemChange, Transaction,
+    Producer, Receive, Refuse, Retention, Retrieve, Rewrite, Rewritten, Send, SystemChange, Transaction,
 };
 use crate::vote::Kind;
 use crate::{
@@ -323,9 +323,19 @@ pub fn sample_transactions() -> Vec<Transaction> {
             ..sample_config()
         }),
         Transaction::Advance(Advance { log_start: 2 }),
-        Transaction::Erase(Erase { first: 0, last: 1, reason: String::from("by mistake") }),
+        Transaction::Erase(Erase { first: 0, last: 1, reason: String::from("by mistake"), records_only: false }),
         Transaction::Destroy(Destroy { first: 0, last: 1, kept: None }),
         Transaction::Destroy(Destroy { first: 0, last: 1, kept: Some(String::from("a court wants it")) }),
+        Transaction::Rewrite(Rewrite {
+            erased_through: 1,
+            batches: vec![Rewritten {
+                first: 0,
+                last: 1,
+                before: Commitment(digest),
+                after: Commitment(Digest([8; 32])),
+                size_bytes: 70,
+            }],
+        }),
         Transaction::System(SystemChange::CreateTopic(newer)),
         Transaction::System(SystemChange::CreateTopic(topic.clone())),
         Transaction::System(SystemChange::DeleteTopic(topic.id)),
@@ -423,6 +433,7 @@ fn sample_config() -> Config {
         batch_bytes_limit: 1000,
         log_append_time: true,
         retention: None,
+        compacted: false,
         founding: None,
     }
 }

@@ -148,6 +148,13 @@ impl Frontier {
         self.size += 1;
     }
 
+    /// The root over 2^`height` leaves from `start` on, if that is one of the frontier's subtrees.
+    pub fn subtree(&self, start: u64, height: u32) -> Option<Digest> {
+        let through_it = self.size.checked_shr(height)?;
+        let is_one = through_it & 1 == 1 && (through_it - 1) << height == start;
+        is_one.then(|| self.subtrees.get(through_it.count_ones() as usize - 1).copied()).flatten()
+    }
+
     /// The tree's root.
     pub fn root(&self) -> Digest {
         let mut subtrees = self.subtrees.iter().rev();

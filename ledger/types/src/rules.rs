@@ -7,7 +7,7 @@
 //! | rules | add |
 //! |---|---|
 //! | 0.1 | what every program knows |
-//! | 0.2 | two organisations may own topics of the same name; who may use a topic, and its settings, can change, and who is shut out can still tell what it got before; partitions can delete what is older than their owner wants, and erase batches; origins whose transactions are rejected wait; a ledger's first block says by which rules it begins |
+//! | 0.2 | two organisations may own topics of the same name; who may use a topic, and its settings, can change, and who is shut out can still tell what it got before; partitions can delete what is older than their owner wants, erase batches, and be compacted; nodes can cut their ledgers; origins whose transactions are rejected wait; a ledger's first block says by which rules it begins |
 //!
 //! # How a ledger comes to newer rules
 //! Its replicas [vote](crate::Reconfiguration) for an epoch with newer rules, as they do for other members, and these begin with
@@ -72,8 +72,18 @@ impl Rules {
         self >= Rules::SECOND
     }
 
+    /// Nodes can start from a ledger's cut, so the others need not keep the blocks before it.
+    pub fn ledgers_can_be_cut(self) -> bool {
+        self >= Rules::SECOND
+    }
+
     /// Single batches can be erased.
     pub fn batches_can_be_erased(self) -> bool {
+        self >= Rules::SECOND
+    }
+
+    /// Senders can remove records from their batches.
+    pub fn batches_can_be_rewritten(self) -> bool {
         self >= Rules::SECOND
     }
 
@@ -89,8 +99,10 @@ impl Rules {
                 | SystemChange::AskAccess(_)
                 | SystemChange::DeclineAccess(_),
             ) => true,
-            Transaction::Config(config) => config.rules != Rules::FIRST || config.retention.is_some(),
-            Transaction::Advance(_) | Transaction::Erase(_) | Transaction::Destroy(_) => true,
+            Transaction::Config(config) => {
+                config.rules != Rules::FIRST || config.retention.is_some() || config.compacted
+            }
+            Transaction::Advance(_) | Transaction::Erase(_) | Transaction::Destroy(_) | Transaction::Rewrite(_) => true,
             _ => false,
         };
         if is_new { Rules::SECOND } else { Rules::FIRST }

@@ -40,6 +40,8 @@ pub enum Transaction {
     Erase(Erase),
     /// The origin's organisation says what it has done with its copies of erased batches.
     Destroy(Destroy),
+    /// Records are gone from batches that the origin's organisation has sent.
+    Rewrite(Rewrite),
 }
 codec_enum!(Transaction {
     1 => Send,
@@ -54,6 +56,7 @@ codec_enum!(Transaction {
     10 => Advance,
     11 => Erase,
     12 => Destroy,
+    13 => Rewrite,
 });
 
 /// The metadata of one Kafka record batch.
@@ -156,7 +159,7 @@ pub struct Advance {
 }
 codec_struct!(Advance { log_start });
 
-/// The batches that have offsets `first..=last` are erased.
+/// Offsets `first..=last` are erased.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Erase {
     /// The first offset.
@@ -165,8 +168,11 @@ pub struct Erase {
     pub last: Offset,
     /// Why. It stays on the ledger.
     pub reason: String,
+    /// Only these records go, and only from batches that the origin's organisation has sent; a [`Rewrite`] follows. Otherwise the topic's
+    /// owner erases every batch that has one of the offsets.
+    pub records_only: bool,
 }
-codec_struct!(Erase { first, last, reason });
+codec_struct!(Erase { first, last, reason, records_only });
 
 /// The origin's organisation has no copy any more of what one [`Erase`] named; or it keeps its copies.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -179,6 +185,32 @@ pub struct Destroy {
     pub kept: Option<String>,
 }
 codec_struct!(Destroy { first, last, kept });
+
+/// A sender replaces payloads of its batches by ones with fewer records, after compaction or an [`Erase`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rewrite {
+    /// The new payloads have no record that was erased up to this block.
+    pub erased_through: Height,
+    /// The batches, in the order of their offsets.
+    pub batches: Vec<Rewritten>,
+}
+codec_struct!(Rewrite { erased_through, batches });
+
+/// One batch of a [`Rewrite`]. The remaining records keep their offsets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rewritten {
+    /// The batch's first offset.
+    pub first: Offset,
+    /// Its last offset.
+    pub last: Offset,
+    /// The commitment to the payload that is replaced.
+    pub before: Commitment,
+    /// The commitment to the new payload, under a new salt.
+    pub after: Commitment,
+    /// The new payload's size in bytes.
+    pub size_bytes: u32,
+}
+codec_struct!(Rewritten { first, last, before, after, size_bytes });
 
 /// How much a partition keeps. At least one of the two is given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -216,6 +248,8 @@ pub struct Config {
     pub log_append_time: bool,
     /// When batches are deleted; none if they never are. The first configuration has none.
     pub retention: Option<Retention>,
+    /// Kafka's `cleanup.policy=compact`: senders may [`Rewrite`] their batches. False in the first configuration.
+    pub compacted: bool,
     /// On the system ledger alone: the network's beginning.
     pub founding: Option<Founding>,
 }
@@ -223,6 +257,9 @@ pub struct Config {
 impl Config {
     /// Set in the limit of batches where the retention follows. Kafka's limit has 31 bits: programs of release 0.1 refuse a larger one.
     const RETENTION_FOLLOWS: u32 = 0x8000_0000;
+    /// The flags share a byte, which release 0.1 reads as a boolean: it refuses all but this one.
+    const LOG_APPEND_TIME: u8 = 1;
+    const COMPACTED: u8 = 2;
 }
 
 impl Codec for Config {
@@ -239,7 +276,8 @@ impl Codec for Config {
         if let Some(retention) = &self.retention {
             retention.encode(out);
         }
-        self.log_append_time.encode(out);
+        let flag = |is_set, flag| if is_set { flag } else { 0 };
+        out.push(flag(self.log_append_time, Self::LOG_APPEND_TIME) | flag(self.compacted, Self::COMPACTED));
         self.founding.encode(out);
     }
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
@@ -252,6 +290,10 @@ impl Codec for Config {
         if retention.is_some_and(|retention| retention.time_ms.is_none() && retention.bytes.is_none()) {
             return Err(DecodeError::Invalid("a retention without a limit must be left out"));
         }
+        let flags = u8::decode(input)?;
+        if flags & !(Self::LOG_APPEND_TIME | Self::COMPACTED) != 0 {
+            return Err(DecodeError::Invalid("a configuration has unknown flags"));
+        }
         Ok(Config {
             version,
             ledger,
@@ -262,8 +304,9 @@ impl Codec for Config {
             origins,
             rules,
             batch_bytes_limit: limit & !Self::RETENTION_FOLLOWS,
-            log_append_time: Codec::decode(input)?,
+            log_append_time: flags & Self::LOG_APPEND_TIME != 0,
             retention,
+            compacted: flags & Self::COMPACTED != 0,
             founding: Codec::decode(input)?,
         })
     }

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use waybill_ledger::journal::{Position, StreamId};
+use waybill_ledger::keys::trailing_number;
 use waybill_ledger::table::{Change, Table, TableError};
 use waybill_types::Commitment;
 
@@ -88,6 +89,8 @@ const REBUILDING: &[u8] = b"rebuilding";
 const SEGMENT: &[u8] = b"segment";
 /// Followed by the number of a segment that has bytes which must not stay, see [`Index::condemn`].
 const CONDEMNED: &[u8] = b"condemned";
+/// Then the key of a removed payload, and the number of a segment that still has its bytes.
+const REMAINS: &[u8] = b"remains/";
 /// There when the index has been compared with the bucket that holds full segments.
 const COMPARED: &[u8] = b"compared";
 
@@ -219,7 +222,21 @@ impl Index {
                 state.changed.insert(place.position.segment);
             }
         }
-        self.table.write(removed.iter().map(|(key, _)| (key.to_bytes().to_vec(), None)));
+        let rows = removed.iter().flat_map(|(key, place)| {
+            [(key.to_bytes().to_vec(), None), (remains_key(*key, place.position.segment), Some(Vec::new()))]
+        });
+        self.table.write(rows);
+    }
+
+    /// The segments that still have the bytes of a payload that was removed.
+    pub fn remains(&self, key: Key) -> Result<Vec<u64>, TableError> {
+        let rows = self.table.range(remains_key(key, 0)..=remains_key(key, u64::MAX));
+        rows.map(|row| Ok(trailing_number(&row?.0).unwrap_or(0))).collect()
+    }
+
+    /// A segment is gone, and with it the bytes of these removed payloads.
+    pub fn forget_remains(&self, segment: u64, keys: impl Iterator<Item = Key>) {
+        self.table.write(keys.map(|key| (remains_key(key, segment), None)));
     }
 
     /// Where a payload is. Reads from the disk when it is not recent.
@@ -432,6 +449,10 @@ impl State {
 
 fn segment_key(number: u64) -> Vec<u8> {
     [SEGMENT, &number.to_be_bytes()].concat()
+}
+
+fn remains_key(key: Key, segment: u64) -> Vec<u8> {
+    [REMAINS, &key.to_bytes(), &segment.to_be_bytes()].concat()
 }
 
 fn condemned_key(number: u64) -> Vec<u8> {

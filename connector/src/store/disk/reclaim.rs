@@ -115,12 +115,17 @@ impl Medium {
         let unavailable = |error: &dyn ToString| StoreError::Unavailable(error.to_string());
         let _alone = self.changing.lock();
         let found = self.find(commitments)?;
-        let segments = found.iter().map(|(_, place)| place.position.segment).collect();
+        let mut segments: BTreeSet<_> = found.iter().map(|(_, place)| place.position.segment).collect();
+        for key in commitments.iter().map(Key::from) {
+            let remains = self.index.remains(key).map_err(|error| unavailable(&error))?;
+            segments.extend(remains.into_iter().filter(|segment| self.has_segment(*segment)));
+        }
+        let has_any = !segments.is_empty();
         self.index.condemn(segments).map_err(|error| unavailable(&error))?;
         let condemned = self.index.condemned();
         let newest = *self.journal.segment_numbers().end();
         // A bucket may have copies beside the newest segment: these go with it.
-        if condemned.contains(&newest) || !found.is_empty() && self.elsewhere.is_some() {
+        if condemned.contains(&newest) || has_any && self.elsewhere.is_some() {
             let (sealed, is_sealed) = mpsc::channel();
             let sealing = self.journal.seal(move || {
                 let _ = sealed.send(());
@@ -228,6 +233,7 @@ impl Medium {
                 self.journal.remove_segment(segment).map_err(|error| unavailable(&error))?;
             }
         }
+        self.index.forget_remains(segment, gone.iter().map(|record| Key::from(record.stream)));
         let usage = self.index.forget_segment(segment).unwrap_or_default();
         tracing::debug!(store = self.name, segment, copied_bytes, bytes = usage.bytes, "a segment was given back");
         metrics::counter!("waybill_connector_reclaimed_bytes_total", "store" => self.name.clone())

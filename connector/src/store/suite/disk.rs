@@ -232,6 +232,19 @@ async fn disk_destruction_that_a_crash_has_interrupted_goes_on() {
 }
 
 #[tokio::test]
+async fn disk_the_bytes_of_a_removed_payload_can_still_be_destroyed() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    let records = keep_all(&store, 0..60).await;
+    let is_on_disk =
+        || segments(dir.path()).iter().any(|file| contains(&fs::read(file).unwrap(), &records[3].parts.concat()));
+    store.remove(vec![records[3].commitment]).await.unwrap();
+    assert!(is_on_disk(), "its segment is mostly alive");
+    store.destroy(vec![records[3].commitment]).await.unwrap();
+    assert!(!is_on_disk() && is_kept(&store, &records[4]).await);
+}
+
+#[tokio::test]
 async fn disk_readers_find_what_is_copied_while_they_read() {
     let dir = tempfile::tempdir().unwrap();
     let store = Arc::new(open(dir.path()));

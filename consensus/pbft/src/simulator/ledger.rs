@@ -50,6 +50,7 @@ pub(crate) fn newer_transaction() -> Transaction {
         batch_bytes_limit: 0,
         log_append_time: false,
         retention: None,
+        compacted: false,
         founding: None,
     })
 }

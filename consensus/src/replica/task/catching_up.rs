@@ -1,12 +1,14 @@
 //! Blocks and snapshots from other nodes, where voting alone does not bring us forward.
 
 use super::Task;
-use crate::catch_up::{Fetched, Wanted};
+use crate::catch_up::{Certified, Fetched, Wanted};
 use crate::replica::ahead::Ahead;
 use crate::replica::fetching::FetchedSnapshot;
 use crate::replica::term::Term;
 use crate::replica::wake::Wake;
 use waybill_ledger::journal::Position;
+use waybill_ledger::partition::VerifiedCut;
+use waybill_pbft::Input;
 use waybill_types::{Block, Height, NodeId};
 
 /// A replica that lacks more blocks than this votes from a snapshot until it has them.
@@ -19,7 +21,10 @@ impl Task {
     pub(super) fn catch_up(&mut self) {
         self.fetching.set_retry(None);
         self.follow();
-        let is_needed = self.participants.are_to_vote() || !self.recorder.decided().is_empty() || self.is_learner();
+        let is_needed = self.participants.are_to_vote()
+            || !self.recorder.decided().is_empty()
+            || self.is_learner()
+            || self.voting.has_been_further();
         if self.voting.is_member() || !is_needed {
             return;
         }
@@ -81,15 +86,19 @@ impl Task {
     }
 
     /// A fetch has ended: with certified blocks, or nobody had any.
-    pub(super) fn on_fetched(&mut self, fetched: Option<Box<Fetched>>) {
+    pub(super) fn on_fetched(&mut self, fetched: Option<Fetched>) {
         self.fetching.end();
         self.note_progress();
         let progress = match fetched {
-            Some(fetched) if self.ahead.is_some() => {
+            Some(Fetched::Cut(cut)) => {
+                self.skip_to(*cut);
+                true
+            }
+            Some(Fetched::Blocks(fetched)) if self.ahead.is_some() => {
                 self.extend_ahead(*fetched);
                 true
             }
-            Some(fetched) => {
+            Some(Fetched::Blocks(fetched)) => {
                 self.apply_fetched(*fetched);
                 true
             }
@@ -100,10 +109,32 @@ impl Task {
         }
     }
 
+    /// The ledger goes on from a cut. If it cannot just now, the cut is fetched again.
+    pub(super) fn skip_to(&mut self, cut: VerifiedCut) {
+        let skipped = self.execution.skip_to(cut);
+        if self.or_halt(skipped) != Some(true) {
+            return;
+        }
+        let (ledger, height) = (self.execution.ledger(), self.execution.height());
+        tracing::info!(ledger = %self.voting.config().ledger, height, "goes on from a cut: no peer has the blocks before it");
+        self.recorder.on_skipped(height);
+        self.submitting.on_skipped(ledger.tip().origins.next_of(self.participants.me()));
+        self.announcing.tell_anchor();
+        self.ahead.take_if(|ahead| ahead.height() <= height);
+        if self.voting.is_member() && self.ahead.is_none() {
+            if self.execution.has_ended(self.voting.epoch()) {
+                return self.next_epoch();
+            }
+            self.voting.tell(Input::SetOrigins(ledger.origins()));
+            self.core_follows_ledger();
+        }
+        self.note_progress();
+    }
+
     /// Adds certified blocks to the state in which we vote ahead of the ledger.
-    fn extend_ahead(&mut self, fetched: Fetched) {
+    fn extend_ahead(&mut self, fetched: Certified) {
         let Some(ahead) = &mut self.ahead else { return };
-        let Fetched { blocks, certificate } = fetched;
+        let Certified { blocks, certificate } = fetched;
         let added = ahead.extend(blocks);
         let (Some(added), Some(ahead)) = (self.or_halt(added), &self.ahead) else { return };
         let noted = self.recorder.note_fetched(added, &certificate);
@@ -113,7 +144,7 @@ impl Task {
     }
 
     /// Adds certified blocks to the ledger.
-    fn apply_fetched(&mut self, fetched: Fetched) {
+    fn apply_fetched(&mut self, fetched: Certified) {
         let next = self.execution.height() + 1;
         if fetched.blocks.is_empty() {
             return self.on_stable(fetched.certificate);

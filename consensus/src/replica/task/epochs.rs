@@ -24,7 +24,7 @@ impl Task {
         self.enter(&term);
     }
 
-    /// Enters an epoch of which the journal has no records yet, and starts a core if we have a vote.
+    /// Enters an epoch, at its beginning or at a cut, and starts a core if we have a vote.
     pub(super) fn enter(&mut self, term: &Term) {
         self.voting.enter(term.membership.as_ref().clone());
         self.sign_as_known();
@@ -33,7 +33,8 @@ impl Task {
         let Some(config) = self.voting.config_in(term, ledger) else { return self.observe() };
         self.fetching.set_retry(None);
         let (executed, origins) = (ledger.executed_height(), ledger.tip().origins.clone());
-        let restored = Restored { executed, origins, ..Restored::default() };
+        let stable = self.execution.newest_certificate().as_deref().cloned();
+        let restored = Restored { stable, executed, origins, ..Restored::default() };
         let mut outputs = Vec::new();
         if let Err(error) = self.voting.start(config, restored, self.clock.now_ms(), &mut outputs) {
             return self.halt(&format!("the next epoch's replica cannot start: {error}"));

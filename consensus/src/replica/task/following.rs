@@ -28,11 +28,15 @@ impl Task {
     }
 
     /// The ledger's fetch has ended. If it brought nothing, the next blocks may be in our own journal.
-    pub(super) fn on_fetched_behind(&mut self, fetched: Option<Box<Fetched>>) {
+    pub(super) fn on_fetched_behind(&mut self, fetched: Option<Fetched>) {
         let Some(ahead) = &mut self.ahead else { return };
         ahead.end_ledger_fetch();
         let progress = match fetched {
-            Some(fetched) => {
+            Some(Fetched::Cut(cut)) => {
+                self.skip_to(*cut);
+                true
+            }
+            Some(Fetched::Blocks(fetched)) => {
                 self.apply_blocks(fetched.blocks)
                     && self.or_halt(self.recorder.note_certificate(&fetched.certificate)).is_some()
                     && self.certify(&fetched.certificate)

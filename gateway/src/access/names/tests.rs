@@ -43,6 +43,7 @@ impl Network {
             readers: Vec::new(),
             writers: Vec::new(),
             retention: None,
+            compacted: false,
             founding: Some(Founding { parts: parts.collect(), approval_percent: 50 }),
             origins: members.collect(),
             rules: Rules::NEWEST,

@@ -122,6 +122,12 @@ fn of_node(ledgers: &Ledgers, settings: &Settings) -> Vec<Setting> {
             &settings.retention_check_interval.as_millis(),
             "How often it is looked for what topics are not to keep.",
         ),
+        set(
+            "log.cleaner.backoff.ms",
+            Kind::Long,
+            &settings.cleaner_backoff.as_millis(),
+            "How often the cleaner looks for partitions to compact.",
+        ),
         fixed(
             "producer.id.expiration.ms",
             Kind::Int,

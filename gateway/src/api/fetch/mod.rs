@@ -152,7 +152,7 @@ async fn read_partition(
         batches: Vec::new(),
     };
     let Some(partition) = found.partition.filter(|_| found.bytes > 0) else { return fetched };
-    match deliver::read(exchange, &partition, planned.offset, found.bytes, false, deadline).await {
+    match deliver::read(exchange, &partition, planned.offset, found.bytes, deadline).await {
         Ok(batches) => fetched.batches = batches,
         // Nothing is wrong with the request: the consumer asks again, and meanwhile gets other partitions' data.
         Err(Refusal::PayloadUnreachable) => {}

@@ -6,6 +6,7 @@ use crate::access::names::NamedTopic;
 use crate::broker::Partition;
 use crate::error::Refusal;
 use crate::exchange::Exchange;
+use crate::exchange::deliver::served_bytes;
 use kafka_protocol::messages::fetch_request::FetchPartition;
 use kafka_protocol::messages::{FetchRequest, TopicName};
 use waybill_ledger::contract::may_read;
@@ -136,7 +137,7 @@ fn find(
     Ok(Found { partition: Some(partition), high_watermark, log_start_offset, bytes })
 }
 
-/// The bytes of the batches from an offset on that fit; the first one fits by decree if `first_whole` says so.
+/// The bytes of the batches from an offset on that fit; the first one is always included if `first_whole` says so.
 fn fitting(
     partition: &Partition,
     offsets: std::ops::Range<i64>,
@@ -144,6 +145,7 @@ fn fitting(
     first_whole: bool,
 ) -> Result<usize, Refusal> {
     let (mut bytes, mut next) = (0, offsets.start);
+    let erasures = partition.replica.reader.erasures();
     while next < offsets.end {
         let entries = partition.replica.reader.entries(next, ENTRIES_AT_ONCE).map_err(|error| {
             tracing::error!(%error, "the ledger cannot be read");
@@ -152,9 +154,9 @@ fn fitting(
         let Some(last) = entries.last() else { break };
         next = last.last_offset() + 1;
         for entry in entries.iter().take_while(|entry| entry.base_offset < offsets.end) {
-            let with_this = bytes + entry.send.size_bytes as usize;
-            let decreed = bytes == 0 && first_whole;
-            if with_this > bytes_max && !decreed {
+            let with_this = bytes + served_bytes(entry, &erasures);
+            let is_included = bytes == 0 && first_whole;
+            if with_this > bytes_max && !is_included {
                 return Ok(bytes);
             }
             bytes = with_this;

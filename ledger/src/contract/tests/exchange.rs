@@ -4,7 +4,7 @@ use super::super::{RECORDS_PER_BATCH_MAX, exchange::Exchange};
 use super::*;
 use Rejection::*;
 use waybill_types::transaction::{
-    Advance, Commit, Destroy, Erase, Producer, Receive, Refuse, Retention, Retrieve, SystemChange,
+    Advance, Commit, Destroy, Erase, Producer, Receive, Refuse, Retention, Retrieve, Rewrite, Rewritten, SystemChange,
 };
 
 fn outcome(origin: NodeId, transaction: Transaction) -> Option<Rejection> {
@@ -35,7 +35,7 @@ fn permissions() {
     let refuse = |_| Transaction::Refuse(Refuse { to: org("witness"), offset: 0, reason: 1 });
     let config = |_| Transaction::Config(Config { version: 2, ..config() });
     let advance = |_| Transaction::Advance(Advance { log_start: 10 });
-    let erase = |_| Transaction::Erase(Erase { first: 0, last: 1, reason: "by mistake".into() });
+    let erase = |_| Transaction::Erase(Erase { first: 0, last: 1, reason: "by mistake".into(), records_only: false });
     let system = |_| Transaction::System(SystemChange::DeleteTopic(LEDGER.topic));
     let (yes, no) = (None, Some(NotAuthorised));
     // By owner, reader, writer, witness, stranger.
@@ -307,9 +307,45 @@ fn the_owner_deletes_when_it_likes_and_others_what_has_been_due_for_an_hour() {
 }
 
 #[test]
+fn a_sender_rewrites_batches_after_an_erasure_or_on_a_compacted_topic() {
+    let mut exchange = exchange();
+    exchange.execute(&call(WRITER, 0), &Transaction::Send(batch(WRITER)));
+    let rewrite = |erased_through, batches: &[Offset], size_bytes| {
+        let payload = Commitment(Digest::ZERO);
+        let batch = |&first: &_| Rewritten { first, last: first + 1, before: payload, after: payload, size_bytes };
+        Transaction::Rewrite(Rewrite { erased_through, batches: batches.iter().map(batch).collect() })
+    };
+    let erase = |records_only| Transaction::Erase(Erase { first: 3, last: 3, reason: String::new(), records_only });
+    let compact = Transaction::Config(Config { version: 2, compacted: true, ..exchange.config().as_ref().clone() });
+    for (origin, transaction, expected) in [
+        (WRITER, rewrite(0, &[2], 1), Some(NotAuthorised)),
+        (WRITER, erase(false), Some(NotAuthorised)),
+        (READER, erase(true), Some(NotAuthorised)),
+        (WRITER, erase(true), None),
+        (WRITER, rewrite(6, &[2], 1), None),
+        (WRITER, rewrite(7, &[2], 1), Some(Invalid)),
+        (WRITER, rewrite(0, &[0, 2], 1), Some(NotAuthorised)),
+        (OWNER, compact, None),
+        (WRITER, rewrite(0, &[0, 2], 1), None),
+        (OWNER, rewrite(0, &[0], 1), Some(NotAuthorised)),
+        (WRITER, rewrite(0, &[9], 1), Some(OffsetOutOfRange)),
+        (WRITER, rewrite(0, &[-1], 1), Some(OffsetOutOfRange)),
+        (WRITER, rewrite(0, &[], 1), Some(Invalid)),
+        (WRITER, rewrite(0, &[2, 3], 1), Some(Invalid)),
+        (WRITER, rewrite(0, &[2], 0), Some(Invalid)),
+    ] {
+        let expected = expected.map_or(Outcome::Recorded, Outcome::Rejected);
+        let at = Call { height: 7, ..call(origin, 10) };
+        assert_eq!(exchange.execute(&at, &transaction), expected, "{origin}: {transaction:?}");
+    }
+}
+
+#[test]
 fn the_owner_erases_what_there_is_once() {
     let mut exchange = exchange();
-    let erase = |first, last, reason: &str| Transaction::Erase(Erase { first, last, reason: reason.into() });
+    let erase = |first, last, reason: &str| {
+        Transaction::Erase(Erase { first, last, reason: reason.into(), records_only: false })
+    };
     let at = Call { height: 7, ..call(OWNER, 10) };
     for (transaction, expected) in [
         (erase(8, 10, ""), Some(OffsetOutOfRange)),

@@ -61,6 +61,7 @@ pub(super) fn config() -> Config {
         batch_bytes_limit: 1000,
         log_append_time: false,
         retention: None,
+        compacted: false,
         founding: Some(founding(&origins)),
         origins,
     }

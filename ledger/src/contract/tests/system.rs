@@ -26,6 +26,7 @@ pub(super) fn state() -> SystemState {
         batch_bytes_limit: 0,
         log_append_time: false,
         retention: None,
+        compacted: false,
     }))
 }
 

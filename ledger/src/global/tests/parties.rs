@@ -4,7 +4,7 @@ use super::*;
 use crate::partition::VerifyError;
 use crate::receipt::fixture::{among_parties, member};
 
-fn headers(chain: &Chain, from: usize, certificate: &Certificate) -> Command {
+pub(super) fn headers(chain: &Chain, from: usize, certificate: &Certificate) -> Command {
     let blocks = &chain.blocks[from..certificate.checkpoint.height as usize];
     let headers = blocks.iter().map(|block| block.header.clone()).collect();
     Command::Headers(Headers { ledger: chain.ledger, headers, certificate: certificate.clone() })
@@ -15,12 +15,12 @@ fn succession(chain: &Chain) -> Succession {
     Succession::prove(chain, 2, chain.blocks[4].header.tree_size).unwrap().unwrap()
 }
 
-fn tell(global: &GlobalLedger, index: u64, command: Command) -> Answer {
+pub(super) fn tell(global: &GlobalLedger, index: u64, command: Command) -> Answer {
     Answer::from_bytes(&global.apply(&index.to_be_bytes(), &command.to_bytes()).unwrap()).unwrap()
 }
 
 /// A node that has heard all that is said of the story to everybody.
-fn told(genesis: &Genesis) -> (Archive, GlobalLedger, Chain) {
+pub(super) fn told(genesis: &Genesis) -> (Archive, GlobalLedger, Chain) {
     let (system, orders) = among_parties(genesis);
     let archive = Archive::temporary();
     let global = open(&archive, genesis);
@@ -46,7 +46,7 @@ fn complete(global: &GlobalLedger, orders: &Chain, end: usize) {
 }
 
 /// Whether anything is stored of what the story's batches are.
-fn tells_of_batches(archive: &Archive) -> bool {
+pub(super) fn tells_of_batches(archive: &Archive) -> bool {
     let Transaction::Send(batch) = send(1, 5) else { panic!("no batch") };
     let commitment = batch.commitment.to_bytes();
     archive.scan(&[]).any(|row| row.unwrap().1.windows(commitment.len()).any(|bytes| bytes == commitment))

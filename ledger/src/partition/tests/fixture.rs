@@ -55,6 +55,7 @@ pub fn config() -> Config {
         batch_bytes_limit: 1000,
         log_append_time: false,
         retention: None,
+        compacted: false,
         founding: None,
     }
 }

@@ -1,12 +1,12 @@
 //! What readers see: batches by offset and time, leaves and their proofs, deliveries.
 
-use super::super::BlockRow;
+use super::super::{BlockRow, Entry, Reader};
 use super::fixture::*;
 use crate::contract::{Denied, authorise};
 use crate::keys::Key;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
-use waybill_types::transaction::{Advance, Config, Retention};
+use waybill_types::transaction::{Advance, Config, Retention, Rewrite, Rewritten};
 use waybill_types::*;
 
 /// Many entries, most of them flushed and out of memory. Every seventh bears an old timestamp.
@@ -101,6 +101,62 @@ fn a_log_is_kept_from_the_first_batch_that_is_young_enough_and_fits() {
     assert_eq!(replica.execute(&mut bodies, OWNER, vec![advance]), [Outcome::Recorded]);
     assert_eq!((replica.reader.log_start_offset(), replica.reader.log_bytes().unwrap()), (within, 149_800));
     assert_eq!(replica.reader.log_start_by(Retention { time_ms: None, bytes: Some(180_000) }, 0).unwrap(), within);
+}
+
+/// One batch is rewritten twice. Claims by another sender, or about a payload that is not current, change nothing.
+#[test]
+fn a_batch_has_the_payload_that_its_sender_named_last() {
+    let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
+    let payload = |number| Commitment(digest_of(number));
+    let compact = Transaction::Config(Config { version: 2, compacted: true, ..config() });
+    let sends = vec![compact, send(OWNER, 3), send(OWNER, 2), send(OWNER, 1)];
+    replica.execute(&mut bodies, OWNER, sends);
+    replica.execute(&mut bodies, WRITER, vec![send(WRITER, 1)]);
+    let sent = replica.reader.entries(0, 9).unwrap();
+    assert!(!replica.reader.is_rewritten());
+    let rewrite = |batches: &[(Offset, Commitment, u64)]| {
+        let last = |first| sent.iter().find(|entry| entry.base_offset == first).unwrap().last_offset();
+        let batch = |&(first, before, after): &_| Rewritten {
+            first,
+            last: last(first),
+            before,
+            after: payload(after),
+            size_bytes: 40,
+        };
+        Transaction::Rewrite(Rewrite { erased_through: 0, batches: batches.iter().map(batch).collect() })
+    };
+    let first = rewrite(&[(0, sent[0].send.commitment, 901), (3, sent[1].send.commitment, 902)]);
+    assert_eq!(replica.execute(&mut bodies, OWNER, vec![first]), [Outcome::Recorded]);
+    let after_first = replica.reader.tree_size();
+    let others = rewrite(&[(5, sent[2].send.commitment, 903)]);
+    assert_eq!(replica.execute(&mut bodies, WRITER, vec![others]), [Outcome::Recorded]);
+    let again = [rewrite(&[(0, payload(901), 904)]), rewrite(&[(3, payload(999), 905)])];
+    assert_eq!(replica.execute(&mut bodies, OWNER, again.to_vec()), [Outcome::Recorded; 2]);
+
+    let check = |reader: &Reader, when: &str| {
+        let now = reader.entries(0, 9).unwrap();
+        let payloads: Vec<_> = now.iter().map(|entry| entry.send.commitment).collect();
+        assert_eq!(payloads, [payload(904), payload(902), sent[2].send.commitment, sent[3].send.commitment], "{when}");
+        let former =
+            |entry: &Entry| -> Vec<Commitment> { entry.former().iter().map(|version| version.commitment).collect() };
+        assert_eq!(former(&now[0]), [sent[0].send.commitment, payload(901)], "{when}");
+        assert_eq!((former(&now[2]), now[3].versions.as_ref()), (vec![], None), "{when}");
+        assert_eq!((now[0].base_offset, now[0].last_offset(), now[0].send.size_bytes), (0, 2, 40));
+        assert_eq!(reader.entry_at(1).unwrap().as_ref(), Some(&now[0]), "{when}");
+        assert_eq!(reader.log_bytes().unwrap(), 40 + 40 + 100 + 100, "{when}");
+        let kept = |bytes| reader.log_start_by(Retention { time_ms: None, bytes: Some(bytes) }, 0).unwrap();
+        assert_eq!([280, 279, 240, 239, 100, 0].map(kept), [0, 0, 3, 3, 6, 7], "{when}");
+        let (named, next) = reader.rewritten_since(0).unwrap();
+        assert_eq!(named, [0, 3, 5].into(), "{when}");
+        assert_eq!(reader.rewritten_since(after_first + 2).unwrap().0, [3].into(), "{when}");
+        assert!(reader.rewritten_since(next).unwrap().0.is_empty(), "{when}");
+    };
+    check(&replica.reader, "in memory");
+    let applied = replica.apply(bodies.body(true, vec![(OWNER, vec![commit(0)])]));
+    replica.partition.certified(&certificate(applied.checkpoint.unwrap())).unwrap();
+    assert!(replica.flush());
+    check(&replica.reader, "in the archive");
+    check(&Replica::open(replica.archive.clone(), replica.journal.clone()).reader, "after a restart");
 }
 
 #[test]

@@ -67,6 +67,7 @@ impl Stage {
             batch_bytes_limit: 1 << 20,
             log_append_time: false,
             retention: None,
+            compacted: false,
             founding: None,
         };
         let body =

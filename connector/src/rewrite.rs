@@ -1,0 +1,110 @@
+//! Stores the payloads of rewritten batches. Which records go, and whether a partner's rewrite is right, is the caller's business.
+//!
+//! A new payload is noted before it is stored, and the note stays until the ledger has decided. So a process that is killed in between
+//! leaves no copy of records that nobody knows of.
+
+use crate::connector::Connector;
+use crate::deliver::DeliverError;
+use crate::outbox::KeepError;
+use crate::payload::Verified;
+use crate::retention::Gone;
+use crate::store::{Removed, StoreError};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use std::sync::Arc;
+use tokio::time::Instant;
+use waybill_ledger::contract::Grant;
+use waybill_ledger::partition::Entry;
+use waybill_types::transaction::{Rewrite, Rewritten};
+use waybill_types::{Codec, Commitment, Height, LedgerId};
+
+/// Our copy of a partner's batch, and the payload that is to replace it.
+#[derive(Debug)]
+pub struct Replacement {
+    /// The copy.
+    pub former: Verified,
+    /// The payload that the ledger names now.
+    pub current: Verified,
+}
+
+impl Connector {
+    /// Whether our organisation has sent this batch, and this connector serves it.
+    pub fn holds(&self, entry: &Entry) -> bool {
+        let delivery = &self.delivery;
+        entry.sender == delivery.org
+            && delivery.puller.directory.holder(entry.send.connector, &entry.sender) == delivery.node
+    }
+
+    /// Whether a payload is durable in the outbox or the inbox.
+    pub async fn has(&self, payload: Commitment) -> Result<bool, StoreError> {
+        Ok(self.inbox().has(payload).await? || self.outbox().has(payload).await?)
+    }
+
+    /// Stores new payloads for batches of one ledger, as its [pending rewrite](Self::pending_rewrite). There must be no other.
+    pub async fn begin_rewrite(
+        &self,
+        ledger: LedgerId,
+        erased_through: Height,
+        batches: Vec<(Arc<Entry>, Vec<Bytes>)>,
+    ) -> Result<(), KeepError> {
+        let (mut rewrite, mut payloads) = (Rewrite { erased_through, batches: Vec::new() }, Vec::new());
+        for (entry, parts) in batches {
+            let (payload, stored) = self.outbox().commit(parts).await?;
+            payloads.push(payload);
+            rewrite.batches.push(Rewritten {
+                first: entry.base_offset,
+                last: entry.last_offset(),
+                before: entry.send.commitment,
+                after: stored.commitment(),
+                size_bytes: stored.size_bytes(),
+            });
+        }
+        self.progress.rewriting.write(ledger, &rewrite)?;
+        self.progress.rewriting.flush().await?;
+        // All at once: they share their syncs.
+        join_all(payloads.into_iter().map(|payload| self.outbox().keep_committed(payload))).await.into_iter().collect()
+    }
+
+    /// The rewrite that was begun and not ended. After a failure not all of its payloads are [stored](Self::has).
+    pub fn pending_rewrite(&self, ledger: LedgerId) -> Result<Option<Rewrite>, StoreError> {
+        self.progress.rewriting.read(ledger)
+    }
+
+    /// Ends the pending rewrite, and destroys those of its payloads that the ledger has no use for.
+    pub async fn end_rewrite(&self, ledger: LedgerId, unused: Vec<Commitment>) -> Result<(), StoreError> {
+        if !unused.is_empty() {
+            self.outbox().destroy(unused).await?;
+        }
+        self.progress.rewriting.remove(ledger)
+    }
+
+    /// For each rewritten batch of which the inbox has an earlier copy: that copy, and the current payload, which is pulled.
+    pub async fn replacements(
+        &self,
+        grants: &[Grant],
+        deadline: Instant,
+    ) -> Vec<Result<Option<Replacement>, DeliverError>> {
+        let batches: Vec<_> = grants.iter().map(|grant| self.delivery.consignment(grant)).collect();
+        let former = self.delivery.former_payloads(&batches, |_| true).await;
+        let outdated = batches.into_iter().zip(&former).filter(|(_, former)| matches!(former, Ok(Some(_))));
+        let mut current =
+            self.delivery.current_payloads(outdated.map(|(batch, _)| batch).collect(), deadline).await.into_iter();
+        let mut pair = |former| Ok(Replacement { former, current: current.next().ok_or(DeliverError::ShuttingDown)?? });
+        former.into_iter().map(|former| former?.map(&mut pair).transpose()).collect()
+    }
+
+    /// Removes all payloads of these batches but the current ones.
+    pub async fn remove_former(&self, batches: &[Arc<Entry>]) -> Result<Removed, StoreError> {
+        self.delivery.remove(batches.iter().flat_map(|entry| Gone::former_of(entry)).collect()).await
+    }
+
+    /// What was last [noted](Self::note_cleaned) for a ledger.
+    pub fn cleaned<T: Codec>(&self, ledger: LedgerId) -> Result<Option<T>, StoreError> {
+        self.progress.cleaned.read(ledger)
+    }
+
+    /// Notes how far a ledger's payloads are cleaned. The note may be lost.
+    pub fn note_cleaned(&self, ledger: LedgerId, progress: &impl Codec) -> Result<(), StoreError> {
+        self.progress.cleaned.write(ledger, progress)
+    }
+}

@@ -1,0 +1,87 @@
+//! Nodes go on from a cut where nobody has the blocks that they lack: after a time away, without their archive, and as new replicas.
+
+mod network;
+#[path = "network/story.rs"]
+mod story;
+#[path = "network/world.rs"]
+mod world;
+
+use std::fs;
+use story::{batch, eventually, in_time};
+use waybill_consensus::node::Experiment;
+use waybill_ledger::global::CutLimits;
+use waybill_types::transaction::{Advance, Send};
+use waybill_types::{NodeId, Offset, Outcome, Transaction};
+use world::{ORDERS, World};
+
+const SEGMENT_BYTES: u64 = 32 << 10;
+
+async fn order(world: &World, number: u32, transaction: Transaction) {
+    let executed = world.node(number).replica(ORDERS).unwrap().submit(transaction).unwrap();
+    let outcome = in_time("a transaction", executed).await.unwrap().outcome;
+    assert!(!matches!(outcome, Outcome::Rejected(_)), "{outcome:?}");
+}
+
+/// Sends more batches than votes can bring a replica, deletes them all, and has these nodes cut them off.
+async fn send_and_cut(world: &World, nodes: &[u32]) {
+    for _ in 0..150 {
+        order(world, 1, Transaction::Send(batch())).await;
+    }
+    let log_start = world.node(1).replica(ORDERS).unwrap().reader.high_watermark();
+    order(world, 1, Transaction::Advance(Advance { log_start })).await;
+    for node in nodes.iter().map(|number| world.node(*number)) {
+        let is_cut = || {
+            let is_done =
+                !node.global().cut(ORDERS, node.org(), CutLimits { time_ms: u64::MAX, offset: Offset::MAX }).unwrap();
+            (is_done && node.global().cut_at(ORDERS).next_offset == log_start).then_some(())
+        };
+        eventually("the cut", is_cut).await;
+    }
+    order(world, 1, Transaction::Send(batch())).await;
+}
+
+/// The node has skipped blocks, and without node 2 it is needed for a quorum.
+async fn has_skipped_and_votes(world: &mut World, number: u32) {
+    world.agree(&[1, number]).await;
+    assert!(world.node(number).replica(ORDERS).unwrap().reader.skipped_height() > 0);
+    world.node(2).shutdown().await;
+    order(world, 1, Transaction::Send(batch())).await;
+    world.restart(2).await.unwrap();
+    let height = world.node(1).replica(ORDERS).unwrap().reader.executed_height();
+    eventually("its global ledger goes on", || {
+        (world.node(number).global().whole_height(ORDERS) >= height).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_go_on_from_a_cut() {
+    let experiment = Experiment { journal_segment_bytes: SEGMENT_BYTES, ..Experiment::default() };
+    let mut world =
+        World::start_experiment(&["acme", "bolt", "cogs", "dyne", "edge", "flux"], 4, SEGMENT_BYTES, experiment).await;
+    world.create_orders(&[1, 2, 3, 4], &["flux"]).await;
+    order(&world, 1, Transaction::Send(batch())).await;
+
+    // A replica and a learner were away.
+    world.node(4).shutdown().await;
+    world.node(6).shutdown().await;
+    send_and_cut(&world, &[1, 2, 3, 5]).await;
+    world.restart(4).await.unwrap();
+    world.restart(6).await.unwrap();
+    has_skipped_and_votes(&mut world, 4).await;
+    world.agree(&[1, 6]).await;
+    order(&world, 6, Transaction::Send(Send { connector: NodeId(6), ..batch() })).await;
+
+    world.hand_over(&[1, 2, 4, 5]).await;
+    has_skipped_and_votes(&mut world, 5).await;
+
+    // Its journal has promises of the second epoch, and its ledger begins again in the first.
+    send_and_cut(&world, &[1, 2, 3, 4, 5]).await;
+    world.node(4).shutdown().await;
+    fs::remove_dir_all(world.dir(4).join("archive")).unwrap();
+    world.restart(4).await.unwrap();
+    has_skipped_and_votes(&mut world, 4).await;
+    for node in &world.nodes {
+        node.shutdown().await;
+    }
+}

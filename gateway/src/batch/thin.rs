@@ -1,0 +1,206 @@
+//! Removes records from a batch. The others keep their bytes, their offsets and their codec.
+
+use std::io::{self, Read};
+use std::ops::Range;
+
+use bytes::Bytes;
+use crc32c::{crc32c, crc32c_append};
+
+use super::compress::compress;
+use super::decompress::{Limited, reader};
+use super::header::{CHECKED_FROM, Codec, HEADER_BYTES, Header, LENGTH_END};
+use super::records::{DECOMPRESSED_BYTES_LIMIT, RecordsError, put_varlong, read_varlong};
+use super::{BatchError, Canonical};
+
+/// A record with all its bytes.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct WholeRecord {
+    /// Its offset less the batch's base offset.
+    pub offset_delta: i32,
+    /// Whether it has a value. One without deletes its key.
+    pub has_value: bool,
+    /// What follows its length.
+    bytes: Vec<u8>,
+    key: Option<Range<usize>>,
+}
+
+impl WholeRecord {
+    /// Its key, which may be empty.
+    pub fn key(&self) -> Option<&[u8]> {
+        self.bytes.get(self.key.clone()?)
+    }
+
+    fn parse(bytes: Vec<u8>) -> io::Result<Self> {
+        let mut rest = &bytes[..];
+        rest.read_exact(&mut [0])?;
+        read_varlong(&mut rest)?;
+        let offset_delta = i32::try_from(read_varlong(&mut rest)?).map_err(io::Error::other)?;
+        let key_bytes = read_varlong(&mut rest)?;
+        let key = match usize::try_from(key_bytes) {
+            Ok(length) => {
+                let start = bytes.len() - rest.len();
+                rest = rest.get(length..).ok_or(io::ErrorKind::UnexpectedEof)?;
+                Some(start..start + length)
+            }
+            Err(_) => None,
+        };
+        let has_value = read_varlong(&mut rest)? >= 0;
+        Ok(WholeRecord { offset_delta, has_value, key, bytes })
+    }
+}
+
+/// The records of a batch with all their bytes, one after the other. Ends after the first error.
+pub struct WholeRecords<'a> {
+    from: Limited<Box<dyn Read + 'a>>,
+    codec: Codec,
+    left: i32,
+}
+
+impl<'a> WholeRecords<'a> {
+    /// Decompresses as it goes.
+    pub fn of(batch: &'a Canonical) -> Result<Self, RecordsError> {
+        let header = batch.header();
+        let codec = header.codec()?;
+        let codec = if batch.records.is_empty() { Codec::None } else { codec };
+        let plain = reader(codec, &batch.records).map_err(|reason| RecordsError::Unreadable { codec, reason })?;
+        Ok(Self { from: Limited::new(plain, DECOMPRESSED_BYTES_LIMIT), codec, left: header.record_count })
+    }
+
+    fn read(&mut self) -> io::Result<WholeRecord> {
+        let length = read_varlong(&mut self.from)?;
+        let length = u64::try_from(length).map_err(io::Error::other)?;
+        let mut bytes = Vec::new();
+        (&mut self.from).take(length).read_to_end(&mut bytes)?;
+        if (bytes.len() as u64) < length {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        WholeRecord::parse(bytes)
+    }
+}
+
+impl Iterator for WholeRecords<'_> {
+    type Item = Result<WholeRecord, RecordsError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.left <= 0 {
+            return None;
+        }
+        self.left -= 1;
+        let record = self.read().map_err(|reason| RecordsError::Unreadable { codec: self.codec, reason });
+        if record.is_err() {
+            self.left = 0;
+        }
+        Some(record)
+    }
+}
+
+/// The batch without those records; none if it has none of them.
+pub fn without(
+    batch: &Canonical,
+    mut goes: impl FnMut(&WholeRecord) -> bool,
+) -> Result<Option<Canonical>, RecordsError> {
+    let (mut plain, mut count) = (Vec::new(), 0);
+    for record in WholeRecords::of(batch)? {
+        let record = record?;
+        if !goes(&record) {
+            put_varlong(&mut plain, record.bytes.len() as i64);
+            plain.extend_from_slice(&record.bytes);
+            count += 1;
+        }
+    }
+    let old = batch.header();
+    if count == old.record_count {
+        return Ok(None);
+    }
+    let codec = old.codec()?;
+    // An empty batch is its header alone.
+    let records = if count == 0 { Ok(Vec::new()) } else { compress(codec, &plain) };
+    let records = Bytes::from(records.map_err(|reason| RecordsError::Unreadable { codec, reason })?);
+    Ok(Some(sealed(Header { record_count: count, ..*old }, records)?))
+}
+
+/// A batch of these records, with its length and checksum.
+fn sealed(mut header: Header, records: Bytes) -> Result<Canonical, BatchError> {
+    let length = HEADER_BYTES - LENGTH_END + records.len();
+    header.batch_length = i32::try_from(length).map_err(|_| BatchError::Length(i32::MAX))?;
+    header.crc = crc32c_append(crc32c(&header.write()[CHECKED_FROM..]), &records);
+    Canonical::of(header, records)
+}
+
+/// The records that an older payload of a batch has and a newer one has not; none if the newer one differs in anything else.
+pub fn taken_out(older: &Canonical, newer: &Canonical) -> Result<Option<Vec<WholeRecord>>, RecordsError> {
+    let alike = |header: &Header| Header { batch_length: 0, crc: 0, record_count: 0, ..*header };
+    if alike(older.header()) != alike(newer.header()) || newer.check_crc().is_err() {
+        return Ok(None);
+    }
+    let (mut gone, mut left) = (Vec::new(), WholeRecords::of(newer)?);
+    let mut next = left.next().transpose()?;
+    for record in WholeRecords::of(older)? {
+        let record = record?;
+        if next.as_ref() == Some(&record) {
+            next = left.next().transpose()?;
+        } else {
+            gone.push(record);
+        }
+    }
+    // Some clients read on to the end of a batch, whatever its header counts.
+    let has_more = next.is_some() || !matches!(left.from.read(&mut [0]), Ok(0));
+    Ok((!has_more).then_some(gone))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::build::{Builder, every_codec};
+    use super::super::produced;
+    use super::*;
+    use proptest::prelude::*;
+
+    fn batch(records: &[(u8, bool)], codec: usize) -> Canonical {
+        let builder = records.iter().zip(0..).fold(Builder::new(1000), |builder, ((key, has_value), place)| {
+            let value = vec![b'v'; usize::from(*key) * 7];
+            builder.record(1000 + place, Some(&[*key]), has_value.then_some(&value[..]))
+        });
+        let (codec, compress) = every_codec()[codec];
+        produced(builder.producer(7, 1, 40).compress(codec, compress).build()).expect("a batch")
+    }
+
+    fn offsets(batch: &Canonical) -> Vec<i32> {
+        WholeRecords::of(batch).unwrap().map(|record| record.unwrap().offset_delta).collect()
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+        #[test]
+        fn what_is_left_is_as_it_was_and_what_is_gone_is_found(
+            records in prop::collection::vec((any::<u8>(), any::<bool>(), any::<bool>()), 1..40),
+            codec in 0..every_codec().len(),
+        ) {
+            let whole = batch(&records.iter().map(|(key, value, _)| (*key, *value)).collect::<Vec<_>>(), codec);
+            let goes = |record: &WholeRecord| records[record.offset_delta as usize].2;
+            let (gone, kept): (Vec<i32>, Vec<i32>) = (0..records.len() as i32).partition(|at| records[*at as usize].2);
+            let Some(thin) = without(&whole, goes).unwrap() else {
+                prop_assert!(gone.is_empty());
+                return Ok(());
+            };
+            prop_assert_eq!(offsets(&thin), kept);
+            prop_assert!(thin.check_crc().is_ok());
+            prop_assert_eq!(thin.facts().record_count, whole.facts().record_count);
+            let stored = Canonical::from_stored(thin.to_bytes()).unwrap();
+            let found = taken_out(&whole, &stored).unwrap().unwrap();
+            prop_assert_eq!(found.iter().map(|record| record.offset_delta).collect::<Vec<_>>(), gone);
+            prop_assert!(found.iter().all(|record| record.key() == Some(&[records[record.offset_delta as usize].0])));
+            prop_assert_eq!(taken_out(&stored, &whole).unwrap(), None, "nothing can be added");
+        }
+    }
+
+    #[test]
+    fn a_payload_that_differs_in_more_than_missing_records_is_not_taken_for_a_thinner_one() {
+        let (whole, other) = (batch(&[(1, true), (2, true)], 0), batch(&[(1, true), (3, true)], 0));
+        assert_eq!(taken_out(&whole, &other).unwrap(), None);
+        let later = without(&whole, |record| record.offset_delta == 0).unwrap().unwrap();
+        let header = Header { max_timestamp_ms: 5, ..*later.header() };
+        assert_eq!(taken_out(&whole, &sealed(header, later.records).unwrap()).unwrap(), None);
+        let uncounted = sealed(Header { record_count: 1, ..*other.header() }, other.records).unwrap();
+        assert_eq!(taken_out(&whole, &uncounted).unwrap(), None, "a record hides behind the counted one");
+    }
+}

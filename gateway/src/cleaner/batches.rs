@@ -1,0 +1,148 @@
+//! Reads a partition's batches with their records, in order and in bounded pieces.
+
+use super::{CleanError, Log};
+use crate::batch::{Canonical, HEADER_BYTES, WholeRecord, WholeRecords};
+use crate::exchange::deliver::{at_once, canonical};
+use ring::digest::{SHA256, digest};
+use std::collections::HashSet;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::spawn_blocking;
+use tokio::time::Instant;
+use waybill_connector::DeliverError;
+use waybill_ledger::contract::{Grant, authorise_sender};
+use waybill_ledger::partition::Entry;
+use waybill_types::{NodeId, Offset};
+
+/// Keys that the cleaner holds at a time, in 25 to 45 MB. Kafka's takes 128 MB.
+pub(super) const KEYS_MAX: usize = 800_000;
+/// Entries that are looked up at a time.
+pub(super) const ENTRIES_AT_ONCE: usize = 256;
+/// How long another connector is waited for, once in each walk.
+pub(super) const PATIENCE: Duration = Duration::from_secs(5);
+
+/// Stands for a record's key. Partners choose keys, too, so the hash is a cryptographic one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct KeyId([u8; 16]);
+
+impl KeyId {
+    /// None for a record without a key, from a time when the topic was not compacted: nothing replaces it.
+    pub fn of(record: &WholeRecord) -> Option<Self> {
+        digest(&SHA256, record.key()?).as_ref().first_chunk().copied().map(KeyId)
+    }
+}
+
+/// A batch as our consumers would get it.
+pub(super) struct Opened {
+    pub entry: Arc<Entry>,
+    /// None if it cannot be had now, or we may not read it.
+    pub batch: Option<Canonical>,
+}
+
+impl Opened {
+    /// The records that have keys, with their offsets, as far as they can be read.
+    pub fn keyed(&self) -> impl Iterator<Item = (KeyId, Offset, WholeRecord)> {
+        let records = self.batch.iter().flat_map(WholeRecords::of).flatten().map_while(Result::ok);
+        records.filter_map(|record| Some((KeyId::of(&record)?, offset_of(&self.entry, &record), record)))
+    }
+}
+
+/// A record's offset. A dishonest sender can name any, so it is held within the batch.
+pub(super) fn offset_of(batch: &Entry, record: &WholeRecord) -> Offset {
+    batch.base_offset.saturating_add(record.offset_delta.max(0).into()).min(batch.last_offset())
+}
+
+/// Whether a batch has records left, by the ledger.
+pub(super) fn has_records(entry: &Entry) -> bool {
+    entry.send.size_bytes as usize > HEADER_BYTES
+}
+
+/// A walk over some of the batches in a range of offsets.
+pub(super) struct Batches<'a, Wanted> {
+    log: Log<'a>,
+    left: Range<Offset>,
+    wanted: Wanted,
+    /// Connectors that did not answer in time: they are not asked again.
+    away: HashSet<NodeId>,
+}
+
+impl<'a> Log<'a> {
+    /// The batches that have some of these offsets, are [live](Self::is_live), and are wanted.
+    pub(super) fn batches<Wanted: Fn(&Entry) -> bool>(
+        self,
+        offsets: Range<Offset>,
+        wanted: Wanted,
+    ) -> Batches<'a, Wanted> {
+        Batches { log: self, left: offsets, wanted, away: HashSet::new() }
+    }
+
+    /// All in which our consumers may find records: of a partner's emptied batch we may still have an earlier copy.
+    pub(super) fn all_batches(self, offsets: Range<Offset>) -> Batches<'a, impl Fn(&Entry) -> bool> {
+        self.batches(offsets, move |entry| has_records(entry) || entry.sender != *self.node.org())
+    }
+
+    /// Whether a batch is neither deleted nor erased as a whole.
+    pub(super) fn is_live(self, entry: &Entry) -> bool {
+        let reader = &self.replica.reader;
+        entry.last_offset() >= reader.log_start_offset()
+            && !reader.erasures().touch(entry.base_offset, entry.last_offset())
+    }
+
+    /// None if our organisation may not have the batch.
+    pub(super) fn grant(self, entry: &Arc<Entry>) -> Option<Grant> {
+        authorise_sender(self.replica.reader.config()?.as_ref(), self.node.org(), entry).ok()
+    }
+}
+
+impl<Wanted: Fn(&Entry) -> bool> Batches<'_, Wanted> {
+    /// The next ones; none at the end.
+    pub async fn next(&mut self) -> Result<Option<Vec<Opened>>, CleanError> {
+        let reader = &self.log.replica.reader;
+        while !self.left.is_empty() {
+            let mut entries = reader.entries(self.left.start.max(reader.log_start_offset()), ENTRIES_AT_ONCE)?;
+            let Some(last) = entries.last() else { break };
+            self.left.start = last.last_offset() + 1;
+            entries
+                .retain(|entry| entry.base_offset < self.left.end && self.log.is_live(entry) && (self.wanted)(entry));
+            if let Some(next) = entries.split_off(at_once(&entries)).first() {
+                self.left.start = next.base_offset;
+            }
+            if !entries.is_empty() {
+                return Ok(Some(self.open(entries).await));
+            }
+            tokio::task::yield_now().await;
+        }
+        Ok(None)
+    }
+
+    /// Shows each batch to `visit`, on a thread that may block, until that returns false.
+    pub async fn fold<T: Send + 'static>(
+        mut self,
+        mut state: T,
+        visit: fn(&mut T, &Opened) -> bool,
+    ) -> Result<T, CleanError> {
+        let mut goes_on = true;
+        while goes_on && let Some(opened) = self.next().await? {
+            (goes_on, state) =
+                spawn_blocking(move || (opened.iter().all(|batch| visit(&mut state, batch)), state)).await?;
+        }
+        Ok(state)
+    }
+
+    async fn open(&mut self, entries: Vec<Arc<Entry>>) -> Vec<Opened> {
+        let reachable = entries.iter().enumerate().filter(|(_, entry)| !self.away.contains(&entry.send.connector));
+        let (places, grants): (Vec<_>, Vec<_>) =
+            reachable.filter_map(|(place, entry)| Some((place, self.log.grant(entry)?))).unzip();
+        let payloads = self.log.connector.payloads(&grants, Instant::now() + PATIENCE).await;
+        let mut opened: Vec<_> = entries.into_iter().map(|entry| Opened { entry, batch: None }).collect();
+        for (place, payload) in places.into_iter().zip(payloads) {
+            let Opened { entry, batch } = &mut opened[place];
+            if matches!(payload, Err(DeliverError::Late { .. })) && !self.log.connector.holds(entry) {
+                self.away.insert(entry.send.connector);
+            }
+            *batch = payload.ok().and_then(|payload| canonical(&payload).ok());
+        }
+        opened
+    }
+}

@@ -1,0 +1,118 @@
+//! One pass of compaction over our own batches.
+//!
+//! A record goes when its key has a later record that we can read, whoever sent that. A tombstone goes when it is old enough and nobody
+//! needs it any more: otherwise the value that it deletes would be the key's last one again.
+
+use super::batches::{KEYS_MAX, KeyId, Opened, has_records};
+use super::schedule::{Done, Pass};
+use super::{CleanError, Log};
+use std::collections::HashMap;
+use waybill_ledger::contract::Erasures;
+use waybill_ledger::partition::Entry;
+use waybill_types::Offset;
+
+/// The offset of one record for each key.
+type Offsets = HashMap<KeyId, Offset>;
+
+/// The last record of each key in the dirty part of the log.
+struct Latest {
+    offsets: Offsets,
+    erasures: Erasures,
+    done: Done,
+}
+
+impl Latest {
+    /// False if there is no room for more.
+    fn add(&mut self, opened: &Opened) -> bool {
+        let entry = &opened.entry;
+        if self.offsets.len() >= KEYS_MAX {
+            // Going back to an unreadable batch each time would never get beyond this one.
+            self.done = Done { end: entry.base_offset, redo_from: Some(entry.base_offset) };
+            return false;
+        }
+        if opened.batch.is_none() {
+            self.done.redo_from.get_or_insert(entry.base_offset);
+        }
+        let kept = opened.keyed().filter(|(.., record)| !self.erasures.have_record(entry, record.offset_delta));
+        self.offsets.extend(kept.map(|(key, offset, _)| (key, offset)));
+        true
+    }
+}
+
+impl Log<'_> {
+    pub(super) async fn compact(self, pass: Pass) -> Result<Done, CleanError> {
+        let is_ours = |entry: &Entry| self.connector.holds(entry) && has_records(entry);
+        let done = Done { end: pass.end, redo_from: None };
+        if self.batches(0..pass.end, is_ours).next().await?.is_none() {
+            return Ok(done);
+        }
+        let latest = Latest { offsets: Offsets::new(), erasures: self.replica.reader.erasures(), done };
+        let Latest { offsets, mut done, .. } = self.all_batches(pass.from..pass.end).fold(latest, Latest::add).await?;
+        let state = (offsets, Offsets::new());
+        let replaced = self.rewrite(
+            self.batches(0..done.end, is_ours),
+            state,
+            move |(latest, tombstones), key, offset, has_value| {
+                let is_replaced = latest.get(&key).is_some_and(|last| *last > offset);
+                if !is_replaced && !has_value && offset < pass.tombstones_before && tombstones.len() < KEYS_MAX {
+                    tombstones.insert(key, offset);
+                }
+                is_replaced
+            },
+        );
+        let ((_, expired), _) = replaced.await?;
+        let count = expired.len();
+        let unneeded = self.unneeded(expired).await?;
+        if unneeded.len() < count || count == KEYS_MAX {
+            done.redo_from.get_or_insert(done.end);
+        }
+        if let (Some(first), Some(last)) = (unneeded.values().min(), unneeded.values().max()) {
+            let batches = self.batches(*first..last + 1, is_ours);
+            self.rewrite(batches, unneeded, |unneeded, key, offset, _| unneeded.get(&key) == Some(&offset)).await?;
+        }
+        Ok(done)
+    }
+
+    /// Those of these tombstones that have nothing left to delete.
+    async fn unneeded(self, tombstones: Offsets) -> Result<Offsets, CleanError> {
+        let tombstones = self.received_by_all(tombstones).await?;
+        let end = tombstones.values().max().map_or(0, |last| last + 1);
+        let without_older_records = self.all_batches(0..end).fold(tombstones, |tombstones, opened| {
+            if opened.batch.is_none() {
+                // It may have any key.
+                tombstones.retain(|_, tombstone| *tombstone < opened.entry.base_offset);
+                return false;
+            }
+            for (key, offset, _) in opened.keyed() {
+                if tombstones.get(&key).is_some_and(|tombstone| *tombstone > offset) {
+                    tombstones.remove(&key);
+                }
+            }
+            true
+        });
+        without_older_records.await
+    }
+
+    /// Leaves out the tombstones that a reader with earlier batches has not received. It will need them to check the rewrites of these.
+    async fn received_by_all(self, tombstones: Offsets) -> Result<Offsets, CleanError> {
+        let (reader, ledger, global) = (&self.replica.reader, self.replica.ledger, self.node.global().clone());
+        let (config, log_start) = (reader.config(), reader.log_start_offset());
+        let readers = config.iter().flat_map(|config| config.readers.iter().chain([&config.owner]));
+        let readers: Vec<_> = readers.filter(|org| *org != self.node.org()).cloned().collect();
+        let received = tokio::task::spawn_blocking(move || {
+            let mut received = Offsets::new();
+            'tombstones: for (key, offset) in tombstones {
+                for org in &readers {
+                    if !global.has_received(ledger, org, offset..=offset)?
+                        && global.has_received(ledger, org, log_start..=offset)?
+                    {
+                        continue 'tombstones;
+                    }
+                }
+                received.insert(key, offset);
+            }
+            Ok(received)
+        });
+        received.await?
+    }
+}

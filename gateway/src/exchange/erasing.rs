@@ -1,0 +1,199 @@
+//! Destroys our copies of what is erased, and says so on the ledger; or says that the organisation keeps them, and why.
+//!
+//! Whole batches go at once. A batch that loses single records is first replaced by the [cleaner](crate::cleaner).
+
+use super::deliver::canonical;
+use super::records::look_into;
+use crate::batch::{Canonical, WholeRecords};
+use crate::server::stopped;
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+use waybill_connector::store::StoreError;
+use waybill_connector::{Connector, Gone};
+use waybill_consensus::node::Node;
+use waybill_consensus::replica::ReplicaHandle;
+use waybill_ledger::audit::{self, Copies};
+use waybill_ledger::contract::{Erasure, authorise_sender};
+use waybill_ledger::partition::{Entry, ReadError, Reader};
+use waybill_ledger::receipt::SourceError;
+use waybill_types::transaction::Destroy;
+use waybill_types::{LedgerId, Offset, Outcome, Transaction};
+
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Batches that are destroyed together.
+const AT_ONCE: Offset = 1024;
+/// How long a store or the ledger may take to answer.
+const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
+
+/// Why an erasure is not carried out or answered now.
+#[derive(Debug, thiserror::Error)]
+enum EraseError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Partition(#[from] ReadError),
+    #[error(transparent)]
+    Evidence(#[from] SourceError),
+}
+
+/// Carries out erasures until the node stops. If the organisation `keeps` what is erased, that says why.
+pub async fn follow(node: Node, connector: Arc<Connector>, keeps: Option<String>, mut stop: watch::Receiver<bool>) {
+    let erasing = Erasing { node, connector, keeps };
+    let erase = async {
+        // After a start every erasure is looked at again: it costs little, and needs no notes.
+        let mut stages: HashMap<LedgerId, Stages> = HashMap::new();
+        loop {
+            tokio::time::sleep(LOOK_EVERY).await;
+            for replica in erasing.node.replicas().iter().filter(|replica| !replica.reader.erasures().is_empty()) {
+                if let Err(error) = erasing.look(replica, stages.entry(replica.ledger).or_default()).await {
+                    tracing::error!(ledger = %replica.ledger, %error, "erasures cannot be carried out and confirmed now");
+                }
+            }
+        }
+    };
+    tokio::select! {
+        () = erase => {}
+        () = stopped(&mut stop) => {}
+    }
+}
+
+struct Erasing {
+    node: Node,
+    connector: Arc<Connector>,
+    keeps: Option<String>,
+}
+
+/// How far an erasure has come on this node, once it waits for nothing here.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// A sender has named records that are not its own. Confirming that would claim too much.
+    Void,
+    CarriedOut,
+    /// The ledger has our organisation's word.
+    Answered,
+}
+
+type Stages = HashMap<Erasure, Stage>;
+
+impl Erasing {
+    async fn look(&self, replica: &ReplicaHandle, stages: &mut Stages) -> Result<(), EraseError> {
+        let ReplicaHandle { ledger, reader, .. } = replica;
+        stages.retain(|erasure, _| erasure.last >= reader.log_start_offset());
+        for erasure in reader.erasures().iter() {
+            if !stages.contains_key(erasure)
+                && let Some(stage) = self.carry_out(reader, erasure).await?
+            {
+                stages.insert(erasure.clone(), stage);
+            }
+        }
+        if !stages.values().any(|stage| *stage == Stage::CarriedOut) {
+            return Ok(());
+        }
+        let here: HashSet<_> =
+            stages.iter().filter(|(_, stage)| **stage != Stage::Void).map(|(it, _)| it.clone()).collect();
+        if self.keeps.is_none() {
+            self.node.note_erased(*ledger, here.clone());
+        }
+        if !self.node.looks_after(*ledger) {
+            return Ok(());
+        }
+        let everywhere =
+            if self.keeps.is_some() { here } else { self.node.erased_everywhere(*ledger).await.unwrap_or_default() };
+        for (erasure, stage) in stages.iter_mut() {
+            if *stage == Stage::CarriedOut && everywhere.contains(erasure) {
+                if !self.has_answered(*ledger, erasure)? && !self.submit_answer(replica, erasure).await {
+                    break;
+                }
+                *stage = Stage::Answered;
+            }
+        }
+        Ok(())
+    }
+
+    /// None while the cleaner has still to do its part.
+    async fn carry_out(&self, reader: &Reader, erasure: &Erasure) -> Result<Option<Stage>, EraseError> {
+        if let Some(sender) = &erasure.sender
+            && !reader.are_sent_by(sender, erasure.first..=erasure.last)?
+        {
+            return Ok(Some(Stage::Void));
+        }
+        let mut rewriting =
+            self.connector.pending_rewrite(reader.ledger())?.into_iter().flat_map(|pending| pending.batches);
+        if rewriting.any(|batch| batch.first <= erasure.last && batch.last >= erasure.first) {
+            return Ok(None);
+        }
+        let mut next = erasure.first;
+        while self.keeps.is_none() && next <= erasure.last {
+            let entries = reader.entries(next, AT_ONCE.min(erasure.last - next + 1) as usize)?;
+            let Some(last) = entries.last() else { break };
+            next = last.last_offset() + 1;
+            let mut payloads = Vec::new();
+            for entry in entries.iter().take_while(|entry| entry.base_offset <= erasure.last) {
+                if reader.erasures().touch(entry.base_offset, entry.last_offset())
+                    || entry.last_offset() < reader.log_start_offset()
+                {
+                    payloads.extend(Gone::all_of(entry));
+                } else if self.is_replaced(reader, entry).await? {
+                    payloads.extend(Gone::former_of(entry));
+                } else {
+                    return Ok(None);
+                }
+            }
+            self.connector.erase(payloads).await?;
+            tracing::info!(ledger = %reader.ledger(), first = erasure.first, last = erasure.last, "erased payloads are destroyed");
+        }
+        Ok(Some(Stage::CarriedOut))
+    }
+
+    /// Whether the only copy of a batch that is left here, if any, has no erased record.
+    async fn is_replaced(&self, reader: &Reader, entry: &Arc<Entry>) -> Result<bool, EraseError> {
+        let erasures = reader.erasures();
+        if erasures.await_rewrite(entry) {
+            return Ok(false);
+        }
+        for former in entry.former() {
+            if self.connector.has(former.commitment).await? {
+                return Ok(false);
+            }
+        }
+        if !self.connector.has(entry.send.commitment).await? {
+            return Ok(true);
+        }
+        // We sign for it, so the sender's word is not enough.
+        let Some(Ok(grant)) = reader.config().map(|config| authorise_sender(&config, self.node.org(), entry)) else {
+            return Ok(false);
+        };
+        let payload = self.connector.payload(&grant, Instant::now() + ANSWERED_WITHIN).await;
+        let Ok(Ok(batch)) = payload.map(|payload| canonical(&payload)) else { return Ok(false) };
+        let is_clean = move |batch: &Canonical| {
+            let Ok(mut records) = WholeRecords::of(batch) else { return false };
+            records.all(|record| record.is_ok_and(|record| !erasures.have_record(grant.entry(), record.offset_delta)))
+        };
+        Ok(look_into(&batch, is_clean).await.unwrap_or(false))
+    }
+
+    fn has_answered(&self, ledger: LedgerId, erasure: &Erasure) -> Result<bool, EraseError> {
+        let said = audit::answers(self.node.global(), ledger, erasure.first..=erasure.last, 0)?;
+        let ours = if self.keeps.is_some() { Copies::Kept } else { Copies::Destroyed };
+        Ok(said.iter().any(|answer| answer.organisation == self.node.org().as_str() && answer.copies == ours))
+    }
+
+    /// False if it may have to be said again.
+    async fn submit_answer(&self, replica: &ReplicaHandle, erasure: &Erasure) -> bool {
+        let Erasure { first, last, .. } = *erasure;
+        let destroy = Transaction::Destroy(Destroy { first, last, kept: self.keeps.clone() });
+        let Ok(executed) = replica.submit(destroy) else { return false };
+        match timeout(ANSWERED_WITHIN, executed).await {
+            Ok(Ok(executed)) => {
+                if executed.outcome != Outcome::Recorded {
+                    tracing::debug!(ledger = %replica.ledger, first, outcome = ?executed.outcome, "nobody asks us about erased payloads");
+                }
+                true
+            }
+            _ => false,
+        }
+    }
+}

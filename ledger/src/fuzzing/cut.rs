@@ -1,0 +1,56 @@
+//! Fuzzing the cut from which a node goes on that lacks blocks: a peer may have written all of it.
+
+use super::global::anchor;
+use super::{DATABASE_MEMORY_BYTES, with_archive};
+use crate::global::{CutLimits, GlobalLedger};
+use crate::partition::Partition;
+use crate::receipt::SourceError;
+use crate::receipt::fixture::{Chain, START_MS, advance, four_upgraded, handed_over, org};
+use bytes::Bytes;
+use std::sync::{Arc, LazyLock};
+use waybill_types::fuzzing::Target;
+use waybill_types::{Codec, Offset};
+
+/// A cut of the story's partition, as it is.
+pub(super) const CUT: Target = Target { name: "ledger_cut", run, seeds, memory_bytes: DATABASE_MEMORY_BYTES };
+
+const LOG_START: Offset = 16;
+
+/// The system ledger, and a partition in its second epoch that has deleted its first batches.
+static STORY: LazyLock<(Chain, Chain)> = LazyLock::new(|| {
+    let (system, mut orders) = handed_over(&four_upgraded());
+    orders.execute(START_MS + 7_000, vec![(1, vec![advance(LOG_START)])]);
+    orders.certify(&[0, 1, 2]);
+    (system, orders)
+});
+
+/// A cut that is taken skips no live batch, and the story's later blocks follow from it.
+fn run(input: &[u8]) -> bool {
+    let Chain { genesis, ledger, cluster, membership, blocks, .. } = &STORY.1;
+    with_archive(|archive| {
+        let opened = Partition::open(archive, genesis.network_id(), *ledger, *cluster, membership.clone(), 1);
+        let (mut partition, reader) = opened.unwrap_or_else(|error| unreachable!("{error}"));
+        let Ok(cut) = reader.verify_cut(&Bytes::copy_from_slice(input)) else { return false };
+        assert!(matches!(partition.skip_to(cut), Ok(true)) && reader.high_watermark() <= LOG_START);
+        for block in &blocks[partition.executed_height() as usize..] {
+            let applied = partition.apply(block.header.height, block.body.clone());
+            assert!(applied.is_ok_and(|applied| applied.header == block.header));
+        }
+        true
+    })
+}
+
+fn seeds() -> Vec<Vec<u8>> {
+    let (system, orders) = &*STORY;
+    let cut = with_archive(|archive| -> Result<_, SourceError> {
+        let global = GlobalLedger::open(archive, Arc::new(system.genesis.clone()))?;
+        for chain in [system, orders] {
+            for certificate in 0..chain.certificates.len() {
+                global.apply(&[], &anchor(chain, 0, certificate))?;
+            }
+        }
+        while global.cut(orders.ledger, &org("acme"), CutLimits { time_ms: u64::MAX, offset: Offset::MAX })? {}
+        Ok(global.cut_of(orders.ledger)?.ok_or("nothing is cut")?)
+    });
+    vec![cut.unwrap_or_else(|error| unreachable!("{error}")).to_bytes().into()]
+}

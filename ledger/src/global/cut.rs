@@ -1,0 +1,223 @@
+//! Cuts the blocks of deleted batches off this node's copy of a ledger. No other node is asked, or hears of it.
+//!
+//! ```text
+//! cut     execute the blocks since the last cut again -> the state that a certificate names -> store it with its proofs
+//! sift    set apart the evidence about our own organisation, and drop the rest from the indices
+//! remove  the blocks, their certificates, and the partition's rows
+//! ```
+//!
+//! The ledger's row says how far each step has come, and each can be repeated: after a crash the next call goes on.
+
+use super::anchor::Change;
+use super::epochs::stage_epoch;
+use super::keys::Key;
+use super::rows::{Gap, LedgerRow};
+use super::sift::Sift;
+use super::stage::{Stage, stored};
+use super::{GlobalLedger, StoreError};
+use crate::contract::Cluster;
+use crate::epochs::Terms;
+use crate::partition::{self, ApplyError, Boundary, Cut, Head, Proved, SnapshotError, VerifiedCut};
+use crate::receipt::{LedgerSource, SourceError};
+use waybill_types::{Certificate, Header, LedgerId, Offset, OrgId};
+
+/// A cut moves by about so many leaves at a time, which takes a second or two.
+const LEAVES_PER_STEP: u64 = if cfg!(test) { 200 } else { 32_768 };
+
+/// How far a ledger may be cut. The log start is a further limit.
+#[derive(Clone, Copy, Debug)]
+pub struct CutLimits {
+    /// Blocks stay that were executed after this time, in milliseconds since 1970.
+    pub time_ms: u64,
+    /// So do those with batches from this offset on: without them their payloads could not be found and removed.
+    pub offset: Offset,
+}
+
+/// Why a cut is not made, or not taken.
+#[derive(Debug, thiserror::Error)]
+pub enum CutError {
+    /// This node's storage failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// A proof cannot be read from it.
+    #[error(transparent)]
+    Proof(#[from] SourceError),
+    /// A stored block does not execute.
+    #[error(transparent)]
+    Block(#[from] ApplyError),
+    /// The cut proves nothing.
+    #[error("a ledger's cut is refused: {0}")]
+    Refused(#[from] SnapshotError),
+}
+
+impl GlobalLedger {
+    /// The offset before which a ledger's batches are deleted: its log start or, if the topic is deleted, its end.
+    pub fn deleted_before(&self, ledger: LedgerId) -> Offset {
+        let memory = self.memory.read();
+        match memory.ledgers.get(&ledger) {
+            Some(row) if memory.system.is_deleted(ledger.topic) => row.tip.next_offset,
+            Some(row) => row.log_start.map_or(0, |(offset, _)| offset).max(row.cut.next_offset),
+            None => 0,
+        }
+    }
+
+    /// Where a ledger is cut here; its beginning if it is not.
+    pub fn cut_at(&self, ledger: LedgerId) -> Boundary {
+        self.memory.read().ledgers.get(&ledger).map(|row| row.cut).unwrap_or_default()
+    }
+
+    /// A ledger's cut.
+    pub fn cut_of(&self, ledger: LedgerId) -> Result<Option<Cut>, StoreError> {
+        Stage::new(&self.archive).get(&Key::Cut(ledger))
+    }
+
+    /// Does one step of cutting a ledger, and keeps the evidence about `org`. False if there was nothing to do. One call at a time.
+    pub fn cut(&self, ledger: LedgerId, org: &OrgId, limits: CutLimits) -> Result<bool, CutError> {
+        // The system ledger has no batches, and so never any that are deleted.
+        let deleted_before = self.deleted_before(ledger);
+        let may_be_cut = deleted_before > 0 && self.system().rules().ledgers_can_be_cut();
+        let Some((row, terms)) = may_be_cut.then(|| self.known(ledger)).flatten() else { return Ok(false) };
+        let limits = CutLimits { offset: limits.offset.min(deleted_before), ..limits };
+        let mut stage = Stage::new(&self.archive);
+        if row.sifted != row.cut {
+            // A cut that was taken from another node need not be within our limits.
+            if self.cut_of(ledger)?.is_none_or(|cut| !limits.allow(cut.tip.time_ms, cut.tip.next_offset)) {
+                return Ok(false);
+            }
+            Sift { global: self, ledger, org, from: row.sifted, to: row.cut }.run()?;
+            self.update(ledger, stage, |now| now.sifted = row.cut);
+        } else if let Some(VerifiedCut { cut, .. }) = self.next_cut(&row, &terms, limits)? {
+            let (_no_snapshots, _one_at_a_time) = (self.cutting.lock(), self.writer.lock());
+            // A snapshot may have brought a later one meanwhile.
+            if let Some((now, _)) = self.known(ledger).filter(|(now, _)| now.cut == row.cut) {
+                stage.put(&Key::Cut(ledger), &cut);
+                self.commit_locally(LedgerRow { cut: cut.tip.boundary(), ..now }, stage, Change::default());
+            }
+        } else if row.removed < row.cut.height {
+            self.remove_blocks(&row, &terms)?;
+            self.update(ledger, stage, |now| now.removed = row.cut.height);
+            metrics::counter!("waybill_ledger_cut_blocks_total").increment(row.cut.height - row.removed);
+        } else {
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    /// Goes on from another node's cut, if that lies behind our last block. What is here stays. The caller holds the writer's lock.
+    pub(super) fn skip_to(&self, ledger: LedgerId, cut: Cut) -> Result<(), CutError> {
+        let (row, terms) = self.known(ledger).ok_or(SnapshotError::OtherLedger)?;
+        if cut.height() <= row.tip.height {
+            return Ok(());
+        }
+        let VerifiedCut { cut, .. } = self.verify(cut, &row, &terms)?;
+        let (mut stage, mut change) = (Stage::new(&self.archive), Change::default());
+        let before = stage.at_or_before(&Key::Certificate(ledger, row.tip.height))?.map(|(_, certificate)| certificate);
+        stage.put(&Key::Gap(ledger, cut.tip.tree.size()), &Gap { before, tree: cut.tip.tree.clone() });
+        stage.put(&Key::Cut(ledger), &cut);
+        // Of a ledger that is for its parties, commands bring these to all nodes at once.
+        if row.headers.is_none() {
+            stage.put(&Key::Certificate(ledger, cut.height()), &cut.certificate);
+            change
+                .epochs
+                .extend(cut.ended().filter_map(|end| stage_epoch(&mut stage, ledger, end.index, &end.signed.leaf)));
+        }
+        tracing::info!(%ledger, first = row.tip.height + 1, last = cut.height(), "blocks are skipped: another node has cut them off");
+        self.commit_locally(LedgerRow { cut: cut.tip.boundary(), tip: cut.tip, ..row }, stage, change);
+        Ok(())
+    }
+
+    /// None if the limits allow no later one, or a proof for it is not here yet.
+    fn next_cut(&self, row: &LedgerRow, terms: &Terms, limits: CutLimits) -> Result<Option<VerifiedCut>, CutError> {
+        let ledger = row.tip.ledger;
+        let Some((header, certificate)) = self.last_to_cut(row, limits)? else { return Ok(None) };
+        let last = self.cut_of(ledger)?;
+        let reaches = |advance: &Proved| advance.log_start() >= Some(header.next_offset);
+        let mut advance = last.as_ref().and_then(|last| last.advance.clone()).filter(reaches);
+        if advance.is_none() && !self.system().is_deleted(ledger.topic) {
+            let newest = row.log_start.map(|(_, leaf)| self.prove(ledger, leaf)).transpose()?.flatten();
+            let Some(newest) = newest.filter(reaches) else { return Ok(None) };
+            advance = Some(newest);
+        }
+        let mut epoch_ends = last.as_ref().map(|last| last.epoch_ends.clone()).unwrap_or_default();
+        for epoch in self.epochs_of(ledger).iter().skip(epoch_ends.len()) {
+            let Some(end) = self.prove(ledger, epoch.leaf_index)? else { break };
+            epoch_ends.push(end);
+        }
+        let body = |height| {
+            Ok::<_, StoreError>(self.block(ledger, height)?.ok_or_else(|| StoreError::missing(ledger, height))?.body)
+        };
+        let mut head = match last {
+            Some(last) => self.verify(last, row, terms)?.head,
+            None => Head::before(&body(1)?, ledger, ordered_by(row, terms))?,
+        };
+        for height in head.tip().height + 1..=header.height {
+            head.apply(height, &body(height)?)?;
+        }
+        if head.tip().height != header.height || head.membership().epoch > terms.current().membership.epoch {
+            return Ok(None);
+        }
+        // Others will have nothing else to start from.
+        Ok(Some(self.verify(Cut::new(head, header, certificate, epoch_ends, advance), row, terms)?))
+    }
+
+    /// The last certified block that the next step can cut off.
+    fn last_to_cut(&self, row: &LedgerRow, limits: CutLimits) -> Result<Option<(Header, Certificate)>, StoreError> {
+        let (ledger, mut found) = (row.tip.ledger, None);
+        let key = |height| Key::Certificate(ledger, height);
+        for certified in stored(&self.archive, &key(row.cut.height + 1), &key(u64::MAX)) {
+            let (height, certificate) = certified?;
+            let header = self.block(ledger, height)?.map(|block| block.header);
+            let Some(header) = header.filter(|header| limits.allow(header.time_ms, header.next_offset)) else { break };
+            let is_enough = header.tree_size >= row.cut.tree_size + LEAVES_PER_STEP;
+            found = Some((header, certificate));
+            if is_enough {
+                break;
+            }
+        }
+        Ok(found)
+    }
+
+    fn prove(&self, ledger: LedgerId, index: u64) -> Result<Option<Proved>, SourceError> {
+        let view = self.view(ledger);
+        let (Some(signed), Some(certificate)) = (view.signed_leaf(index)?, view.certificate_covering(index)?) else {
+            return Ok(None);
+        };
+        let path = view.inclusion(index, certificate.checkpoint.tree_size)?;
+        Ok(path.map(|path| Proved { index, signed, path, certificate }))
+    }
+
+    fn verify(&self, cut: Cut, row: &LedgerRow, terms: &Terms) -> Result<VerifiedCut, SnapshotError> {
+        cut.verify(row.tip.ledger, ordered_by(row, terms), self.system().is_deleted(row.tip.ledger.topic))
+    }
+
+    fn remove_blocks(&self, row: &LedgerRow, terms: &Terms) -> Result<(), StoreError> {
+        let (ledger, cut) = (row.tip.ledger, row.cut);
+        let remove = |first: Key, end: Key| self.archive.remove(first.encode()..end.encode());
+        remove(Key::Block(ledger, 0), Key::Block(ledger, cut.height + 1))?;
+        remove(Key::BlockOfLeaf(ledger, 0), Key::BlockOfLeaf(ledger, cut.tree_size))?;
+        remove(Key::Rewritten(ledger, 0, 0), Key::Rewritten(ledger, cut.next_offset, 0))?;
+        // Outsiders must not see the cut of a ledger that is for its parties, so snapshots need all its headers and certificates.
+        if row.headers.is_none() {
+            remove(Key::Certificate(ledger, 0), Key::Certificate(ledger, cut.height))?;
+        }
+        Ok(partition::remove_before(&self.archive, ledger, cut, terms)?)
+    }
+
+    fn update(&self, ledger: LedgerId, stage: Stage<'_>, change: impl FnOnce(&mut LedgerRow)) {
+        let _one_at_a_time = self.writer.lock();
+        if let Some((mut row, _)) = self.known(ledger) {
+            change(&mut row);
+            self.commit_locally(row, stage, Change::default());
+        }
+    }
+}
+
+impl CutLimits {
+    fn allow(self, time_ms: u64, next_offset: Offset) -> bool {
+        time_ms <= self.time_ms && next_offset <= self.offset
+    }
+}
+
+fn ordered_by(row: &LedgerRow, terms: &Terms) -> Cluster {
+    Cluster { network: row.tip.network, id: row.tip.cluster, membership: terms.at(0).membership.clone() }
+}

@@ -1,0 +1,196 @@
+//! What stays of the blocks before a cut: all that the receipts of our own organisation's batches need.
+//!
+//! A batch is our own if we have sent it, or evidence about it names us. Its rows in the indices stay, the envelopes with its leaves become
+//! [`Excerpt`]s, and the lowest tiles of the Merkle tree stay where they have such leaves. The tree's upper levels stay whole.
+
+use super::deliveries::{Covered, SentBatch, SentRun};
+use super::keys::{Key, Track, tracks_prefix};
+use super::rows::Gap;
+use super::stage::{Stage, decode, stored};
+use super::{GlobalLedger, StoreError};
+use crate::partition::{BlockRow, Boundary, Excerpt};
+use crate::receipt::Level;
+use crate::tiles::TILE_WIDTH;
+use std::collections::{BTreeMap, BTreeSet};
+use waybill_types::{Codec, Digest, Leaf, LedgerId, Offset, OrgId, Outcome, Transaction};
+
+/// Rows of batches that are sifted together.
+const RUNS_AT_ONCE: usize = 1024;
+
+/// The part of a ledger between two cuts.
+pub(super) struct Sift<'a> {
+    pub global: &'a GlobalLedger,
+    pub ledger: LedgerId,
+    pub org: &'a OrgId,
+    pub from: Boundary,
+    pub to: Boundary,
+}
+
+impl Sift<'_> {
+    /// Each step builds on the rows that those before it have left.
+    pub fn run(&self) -> Result<(), StoreError> {
+        self.batches()?;
+        self.envelopes()?;
+        self.tracks()?;
+        self.tiles()
+    }
+
+    /// Notes the offsets of our own batches, and drops the others from the index.
+    fn batches(&self) -> Result<(), StoreError> {
+        let (archive, key) = (&self.global.archive, |offset| Key::Sent(self.ledger, offset));
+        let first = Stage::new(archive)
+            .at_or_before::<SentRun>(&key(self.from.next_offset))?
+            .map_or(0, |(first, _)| first as Offset);
+        let mut runs = stored::<SentRun>(archive, &key(first), &key(self.to.next_offset)).peekable();
+        while runs.peek().is_some() {
+            let runs = runs.by_ref().take(RUNS_AT_ONCE).collect::<Result<Vec<_>, _>>()?;
+            let is_sifted =
+                |batch: &SentBatch| (self.from.next_offset..self.to.next_offset).contains(&batch.base_offset);
+            let own =
+                self.own_among(runs.iter().flat_map(|(_, run)| &run.0).filter(|batch| is_sifted(batch)).collect())?;
+            let mut changes = Vec::new();
+            for (first, SentRun(mut batches)) in runs {
+                let count = batches.len();
+                batches.retain(|batch| !is_sifted(batch) || own.contains_key(&batch.base_offset));
+                if batches.len() < count {
+                    changes.push((
+                        key(first as Offset).encode(),
+                        (!batches.is_empty()).then(|| SentRun(batches).to_bytes().into()),
+                    ));
+                }
+            }
+            for joined in Vec::from_iter(own).chunk_by(|(_, last), (next, _)| last + 1 == *next) {
+                let range = joined.first().zip(joined.last());
+                changes.extend(range.map(|((first, _), (_, last))| {
+                    (Key::Own(self.ledger, *first).encode(), Some(last.to_bytes().into()))
+                }));
+            }
+            archive.write(changes);
+        }
+        Ok(())
+    }
+
+    /// The first and last offsets of our own among ascending batches.
+    fn own_among(&self, batches: Vec<&SentBatch>) -> Result<BTreeMap<Offset, Offset>, StoreError> {
+        let (Some(first), Some(last)) = (batches.first(), batches.last()) else { return Ok(BTreeMap::new()) };
+        let offsets = first.base_offset..=*last.offsets().end();
+        let mut own: Vec<_> = batches.iter().filter(|batch| batch.sender == *self.org).collect();
+        let senders: BTreeSet<_> =
+            batches.iter().map(|batch| &batch.sender).filter(|sender| *sender != self.org).collect();
+        for (sender, level) in senders.into_iter().flat_map(|sender| Level::ALL.map(|level| (sender, level))) {
+            let track = Track { level, org: self.org, by: level.is_senders_word().then_some(sender) };
+            for Covered { first, last, .. } in self.global.ranges(self.ledger, track, offsets.clone(), usize::MAX)? {
+                let from_first = &batches[batches.partition_point(|batch| *batch.offsets().end() < first)..];
+                own.extend(
+                    from_first
+                        .iter()
+                        .take_while(|batch| batch.base_offset <= last)
+                        .filter(|batch| batch.sender == *sender),
+                );
+            }
+        }
+        Ok(own.into_iter().map(|batch| batch.offsets().into_inner()).collect())
+    }
+
+    /// Whether one of our own batches has one of these offsets.
+    fn is_own(&self, first: Offset, last: Offset) -> Result<bool, StoreError> {
+        let nearest = Stage::new(&self.global.archive).at_or_before::<Offset>(&Key::Own(self.ledger, last.max(0)))?;
+        Ok(nearest.is_some_and(|(_, end)| end >= first))
+    }
+
+    /// Keeps the envelopes that have evidence about our own batches.
+    fn envelopes(&self) -> Result<(), StoreError> {
+        if !self.is_own(0, Offset::MAX)? {
+            return Ok(());
+        }
+        let (archive, key) = (&self.global.archive, |height| Key::Block(self.ledger, height));
+        for row in stored::<BlockRow>(archive, &key(self.from.height + 1), &key(self.to.height)) {
+            let mut stage = Stage::new(archive);
+            for excerpt in row?.1.parts()?.1 {
+                for (index, leaf) in excerpt.indices().zip(excerpt.leaves()) {
+                    if self.is_evidence(index, &leaf)? {
+                        stage.put(&Key::Excerpt(self.ledger, excerpt.indices().start), &excerpt);
+                        break;
+                    }
+                }
+            }
+            stage.commit();
+        }
+        Ok(())
+    }
+
+    fn is_evidence(&self, index: u64, leaf: &Leaf) -> Result<bool, StoreError> {
+        let (first, last) = match (&leaf.transaction, leaf.outcome) {
+            (_, Outcome::Appended { base_offset }) => (base_offset, base_offset),
+            (Transaction::Retrieve(retrieve), Outcome::Recorded) => (retrieve.first, retrieve.last),
+            (Transaction::Receive(receive), Outcome::Recorded) => (receive.first, receive.last),
+            (Transaction::Refuse(refuse), Outcome::Recorded) => (refuse.offset, refuse.offset),
+            (Transaction::Erase(erase), Outcome::Recorded) => (erase.first, erase.last),
+            (Transaction::Destroy(destroy), Outcome::Recorded) => (destroy.first, destroy.last),
+            (Transaction::Rewrite(rewrite), Outcome::Recorded) => {
+                let batches = rewrite.batches.first().zip(rewrite.batches.last());
+                batches.map_or((0, 0), |(first, last)| (first.first, last.last))
+            }
+            // Only an organisation's first commit of an offset is in its receipt.
+            (Transaction::Commit(commit), Outcome::Recorded) if commit.offset > 0 => {
+                let system = self.global.system();
+                let Some(org) = leaf.origin.and_then(|(header, _)| system.org_of(header.origin)) else {
+                    return Ok(true);
+                };
+                let (track, passed) = (Track { level: Level::Committed, org, by: None }, commit.offset - 1);
+                match self.global.ranges(self.ledger, track, passed..=passed, 1)?.first() {
+                    Some(covered) if covered.leaf_index == index => (covered.first, covered.last),
+                    _ => return Ok(false),
+                }
+            }
+            _ => return Ok(false),
+        };
+        self.is_own(first, last)
+    }
+
+    /// Drops from every track the ranges that have only others' batches.
+    fn tracks(&self) -> Result<(), StoreError> {
+        let (archive, all) = (&self.global.archive, tracks_prefix(self.ledger));
+        // Backwards: the rows that were dropped before lie at the front of each track, and are slow to pass.
+        let mut end = [&all[..], &[u8::MAX]].concat();
+        while let Some((last, _)) = archive.range(all.clone()..end).next_back().transpose()? {
+            let track = last[..last.len() - size_of::<Offset>()].to_vec();
+            for row in archive.range(track.clone()..[&track[..], &self.to.next_offset.to_be_bytes()].concat()).rev() {
+                let (key, row) = row?;
+                let Covered { first, last, .. } = decode(&key, &row)?;
+                if last < self.to.next_offset && !self.is_own(first, last)? {
+                    archive.write([(key.to_vec(), None)]);
+                }
+                if first <= self.from.next_offset {
+                    break;
+                }
+            }
+            end = track;
+        }
+        Ok(())
+    }
+
+    /// Drops the leaf hashes of the full tiles that no path leads through any more.
+    fn tiles(&self) -> Result<(), StoreError> {
+        let (archive, key) = (&self.global.archive, |leaf| Key::Hashes(self.ledger, 0, leaf));
+        let stage = Stage::new(archive);
+        let mut next = self.from.tree_size / TILE_WIDTH * TILE_WIDTH;
+        while let Some((leaf, _)) = stage.at_or_after::<Vec<Digest>>(&key(next))? {
+            let first = leaf / TILE_WIDTH * TILE_WIDTH;
+            next = first + TILE_WIDTH;
+            if next > self.to.tree_size {
+                break;
+            }
+            let excerpt = stage.at_or_before::<Excerpt>(&Key::Excerpt(self.ledger, next - 1))?;
+            let mut is_needed = excerpt.is_some_and(|(_, excerpt)| excerpt.indices().end > first);
+            // The leaves before a gap are proved by a tree that may end within this tile.
+            for gap in stored::<Gap>(archive, &Key::Gap(self.ledger, first), &Key::Gap(self.ledger, u64::MAX)) {
+                is_needed |= gap?.1.before.is_some_and(|before| (first..next).contains(&before.checkpoint.tree_size));
+            }
+            if !is_needed {
+                archive.remove(key(first).encode()..key(next).encode())?;
+            }
+        }
+        Ok(())
+    }
+}

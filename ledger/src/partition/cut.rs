@@ -1,0 +1,172 @@
+//! A cut stands for the blocks of a ledger up to a height, so that nodes can do without them.
+//!
+//! It certifies itself, from the ledger's first replicas on:
+//!
+//! ```text
+//! first replicas -> the vote that ended each epoch -> the replicas at the cut -> certificate -> contract state, end of chain and tree
+//!                                                  -> the replicas at an `Advance` -> all batches before the cut are deleted
+//! ```
+//!
+//! So a dishonest node cannot make another one skip a batch that is still in the log. The [global ledger](crate::global) makes cuts.
+
+use super::head::{Head, Snapshot, SnapshotError};
+use super::{SignedLeaf, Tip};
+use crate::contract::Cluster;
+use crate::epochs::{Term, Terms, decided, may_follow};
+use crate::receipt::Proof;
+use bytes::Bytes;
+use waybill_types::merkle::verify_inclusion;
+use waybill_types::{
+    Certificate, Codec, Digest, Header, Height, LedgerId, Membership, Offset, Outcome, Transaction, codec_struct,
+};
+
+/// A ledger's certified state at a height before which all batches are deleted. Nothing in it is proved before it is verified.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Cut {
+    pub(crate) certificate: Certificate,
+    header: Header,
+    pub(crate) tip: Tip,
+    /// Encoded, since most readers have no use for it.
+    contract: Bytes,
+    /// The votes that ended epochs, in order, each under the certificate of its block.
+    pub(crate) epoch_ends: Vec<Proved>,
+    /// Moved the log start to the cut, or beyond it. None if the whole topic is deleted.
+    pub(crate) advance: Option<Proved>,
+}
+codec_struct!(Cut { certificate, header, tip, contract, epoch_ends, advance });
+
+/// A leaf, and the path from it to the root that a certificate names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Proved {
+    pub index: u64,
+    pub signed: SignedLeaf,
+    pub path: Vec<Digest>,
+    pub certificate: Certificate,
+}
+codec_struct!(Proved { index, signed, path, certificate });
+
+/// A cut whose proofs hold.
+#[derive(Debug)]
+pub struct VerifiedCut {
+    pub(crate) cut: Cut,
+    pub(crate) head: Head,
+}
+
+/// The place behind a block, in each of the ways that a ledger counts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Boundary {
+    /// The block; 0 at the ledger's beginning.
+    pub height: Height,
+    /// The first offset behind it.
+    pub next_offset: Offset,
+    /// The first leaf behind it.
+    pub tree_size: u64,
+}
+codec_struct!(Boundary { height, next_offset, tree_size });
+
+impl Tip {
+    /// The place behind the last block.
+    pub fn boundary(&self) -> Boundary {
+        Boundary { height: self.height, next_offset: self.next_offset, tree_size: self.tree.size() }
+    }
+}
+
+impl Cut {
+    /// The cut behind the last block that `head` has executed.
+    pub(crate) fn new(
+        head: Head,
+        header: Header,
+        certificate: Certificate,
+        epoch_ends: Vec<Proved>,
+        advance: Option<Proved>,
+    ) -> Self {
+        Cut { certificate, header, contract: head.contract.snapshot().to_bytes(), tip: head.tip, epoch_ends, advance }
+    }
+
+    /// The last block that it stands for.
+    pub fn height(&self) -> Height {
+        self.tip.height
+    }
+
+    /// Checks it against what is known of a ledger without any of its blocks.
+    pub(crate) fn verify(
+        self,
+        ledger: LedgerId,
+        ordered_by: Cluster,
+        is_deleted: bool,
+    ) -> Result<VerifiedCut, SnapshotError> {
+        if ledger == LedgerId::SYSTEM {
+            return Err(SnapshotError::OtherLedger);
+        }
+        let mut terms = Terms::new(ordered_by.membership.clone());
+        for end in &self.epoch_ends {
+            let (leaf, current) = (&end.signed.leaf, terms.current());
+            let is_last = leaf.height == end.certificate.checkpoint.height && leaf.height > current.base;
+            let next = decided(leaf).filter(|next| may_follow(&current.membership, &next.membership));
+            let next = next
+                .filter(|_| is_last && end.is_signed_by(&current.membership) && end.holds(ledger, &ordered_by, &terms));
+            terms.push(Term::new(leaf.height, next.ok_or(SnapshotError::Unproved("the end of an epoch"))?));
+        }
+        let reaches = |advance: &Proved| {
+            advance.log_start() >= Some(self.tip.next_offset) && advance.holds(ledger, &ordered_by, &terms)
+        };
+        if !self.advance.as_ref().map_or(is_deleted, reaches) {
+            return Err(SnapshotError::Unproved("that its batches are deleted"));
+        }
+        let contract = Codec::from_bytes(&self.contract).map_err(|_| SnapshotError::Garbled)?;
+        let snapshot = Snapshot {
+            certificate: self.certificate.clone(),
+            header: self.header.clone(),
+            tip: self.tip.clone(),
+            contract,
+        };
+        let (head, _) = snapshot.verify(ledger, ordered_by, &terms.at(self.height()).membership, u64::MAX)?;
+        if !terms.later().starts_with(head.contract.terms().later()) {
+            return Err(SnapshotError::Unproved("the end of an epoch"));
+        }
+        Ok(VerifiedCut { cut: self, head })
+    }
+
+    /// The votes of the epochs that had ended by the cut. Later ones only lead to the `Advance`.
+    pub(crate) fn ended(&self) -> impl Iterator<Item = &Proved> {
+        self.epoch_ends.iter().take_while(|end| end.signed.leaf.height <= self.height())
+    }
+}
+
+impl VerifiedCut {
+    /// The certificate of the last block that it stands for.
+    pub fn certificate(&self) -> &Certificate {
+        &self.cut.certificate
+    }
+}
+
+impl Proved {
+    /// Where the log starts by this leaf, if it is an `Advance` that the contract has recorded.
+    pub fn log_start(&self) -> Option<Offset> {
+        match (&self.signed.leaf.transaction, self.signed.leaf.outcome) {
+            (Transaction::Advance(advance), Outcome::Recorded) => Some(advance.log_start),
+            _ => None,
+        }
+    }
+
+    /// Receipts show the origin's signature, which the leaf's hash does not cover.
+    fn is_signed_by(&self, replicas: &Membership) -> bool {
+        let Some((signature, branch)) = self.signed.signed.clone() else { return false };
+        let proof =
+            Proof { leaf: self.signed.leaf.to_bytes(), signature, branch, index: self.index, path: self.path.clone() };
+        proof.verify(&self.certificate, &replicas.members).is_ok()
+    }
+
+    fn holds(&self, ledger: LedgerId, ordered_by: &Cluster, terms: &Terms) -> bool {
+        let checkpoint = &self.certificate.checkpoint;
+        (checkpoint.network, checkpoint.ledger, checkpoint.cluster) == (ordered_by.network, ledger, ordered_by.id)
+            && verify_inclusion(
+                &self.signed.leaf.hash(),
+                self.index,
+                checkpoint.tree_size,
+                &self.path,
+                &checkpoint.tree_root,
+            )
+            && self.certificate.verify(&terms.at(checkpoint.height).membership).is_ok()
+    }
+}

@@ -1,0 +1,131 @@
+//! Reads batches with their current payloads, where senders have rewritten some: see [`versions`](crate::versions).
+
+use super::error::ReadError;
+use super::reader::Reader;
+use super::{Entry, Key};
+use crate::versions::Claims;
+use bytes::Bytes;
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use waybill_types::{Codec, Offset, OrgId};
+
+/// Batches that are read at a time in a walk over the log.
+const AT_ONCE: usize = 1024;
+
+/// Caches [`Reader::saved_bytes`] until the log start moves or another batch is rewritten.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Saved {
+    log_start: Offset,
+    rewritten: u64,
+    bytes: u64,
+}
+
+impl Reader {
+    /// Whether batches of this ledger were rewritten.
+    pub fn is_rewritten(&self) -> bool {
+        self.shared.rewritten.load(Ordering::Relaxed) > 0
+    }
+
+    /// The first offsets of the batches that rewrites from this leaf on have named, and the leaf to ask with next.
+    pub fn rewritten_since(&self, from_leaf: u64) -> Result<(BTreeSet<Offset>, u64), ReadError> {
+        let end = self.shared.rewritten.load(Ordering::Relaxed);
+        let mut offsets = BTreeSet::new();
+        if end <= from_leaf {
+            return Ok((offsets, from_leaf));
+        }
+        let recent = self.shared.overlay.read().rewrites.clone();
+        offsets.extend(
+            recent.iter().filter(|recorded| recorded.leaf_index >= from_leaf).flat_map(|recorded| recorded.offsets()),
+        );
+        let key = |leaf| Key::Rewrite(self.shared.ledger, leaf).encode();
+        for row in self.shared.archive.range(key(from_leaf)..key(end)) {
+            let stored = Vec::<Offset>::from_bytes(&Bytes::copy_from_slice(&row?.1));
+            offsets.extend(stored.map_err(|_| ReadError::Corrupt("a rewrite"))?);
+        }
+        Ok((offsets, end))
+    }
+
+    /// Whether an organisation has sent all of these offsets: only then can it erase them as its own records.
+    pub fn are_sent_by(&self, org: &OrgId, offsets: RangeInclusive<Offset>) -> Result<bool, ReadError> {
+        let (mut next, last) = offsets.into_inner();
+        while next <= last {
+            let entries = self.entries_as_sent(next, AT_ONCE.min((last - next + 1) as usize))?;
+            match entries.last() {
+                Some(end) if entries.iter().all(|entry| entry.sender == *org || entry.base_offset > last) => {
+                    next = end.last_offset() + 1
+                }
+                _ => return Ok(false),
+            }
+        }
+        Ok(true)
+    }
+
+    /// The same batches, each with its current payload.
+    pub(super) fn with_current_payloads(&self, sent: Vec<Arc<Entry>>) -> Result<Vec<Arc<Entry>>, ReadError> {
+        let (Some(first), Some(last), true) = (sent.first(), sent.last(), self.is_rewritten()) else { return Ok(sent) };
+        let offsets = first.base_offset..=last.base_offset;
+        // Memory first: what leaves it meanwhile is in the archive.
+        let (recent, tree_size) = {
+            let overlay = self.shared.overlay.read();
+            (overlay.rewrites.clone(), overlay.tree_size)
+        };
+        let mut claims = Claims::stored(&self.shared.archive, self.shared.ledger, &offsets, tree_size)?;
+        let recent = recent
+            .iter()
+            .filter(|recorded| recorded.rewrite.batches.iter().any(|batch| offsets.contains(&batch.first)));
+        recent.flat_map(|recorded| recorded.claims()).for_each(|claim| claims.add(claim));
+        Ok(sent.into_iter().map(|entry| claims.apply(entry)).collect())
+    }
+
+    /// By how many bytes rewrites have shortened the batches from the log start on.
+    pub(super) fn saved_bytes(&self) -> Result<u64, ReadError> {
+        let (log_start, rewritten) = (self.log_start_offset(), self.shared.rewritten.load(Ordering::Relaxed));
+        let known = *self.shared.saved.lock();
+        if rewritten == 0 || (known.log_start, known.rewritten) == (log_start, rewritten) {
+            return Ok(known.bytes);
+        }
+        let mut bytes: u64 = 0;
+        self.each_as_sent_and_now(log_start, |sent, now| {
+            bytes += u64::from(sent.send.size_bytes.saturating_sub(now.send.size_bytes));
+            true
+        })?;
+        *self.shared.saved.lock() = Saved { log_start, rewritten, bytes };
+        Ok(bytes)
+    }
+
+    /// Where the last `kept` bytes begin, by current sizes. Running totals are of the sizes as sent, so this walks the log.
+    pub(super) fn last_bytes(&self, kept: u64) -> Result<Offset, ReadError> {
+        let mut excess = self.log_bytes()?.saturating_sub(kept);
+        let mut begin = self.log_start_offset();
+        self.each_as_sent_and_now(begin, |_, now| {
+            let size_bytes = u64::from(now.send.size_bytes);
+            let goes = size_bytes <= excess;
+            if goes {
+                excess -= size_bytes;
+                begin = now.last_offset() + 1;
+            }
+            goes
+        })?;
+        Ok(begin)
+    }
+
+    /// Stops when `wanted` returns false.
+    fn each_as_sent_and_now(
+        &self,
+        from: Offset,
+        mut wanted: impl FnMut(&Entry, &Entry) -> bool,
+    ) -> Result<(), ReadError> {
+        let mut next = from;
+        loop {
+            let sent = self.entries_as_sent(next, AT_ONCE)?;
+            let Some(last) = sent.last() else { return Ok(()) };
+            next = last.last_offset() + 1;
+            let now = self.with_current_payloads(sent.clone())?;
+            if !sent.iter().zip(&now).all(|(sent, now)| wanted(sent, now)) {
+                return Ok(());
+            }
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! A partition without its first blocks: it has skipped to another node's [`Cut`], or this node has cut them off.
+
+use super::cut::{Boundary, Cut, VerifiedCut};
+use super::overlay::Overlay;
+use super::rows::{AppliedRow, applied_tip};
+use super::{Flush, Partition, ReadError, Reader, SnapshotError, deliveries};
+use crate::archive::Archive;
+use crate::epochs::Terms;
+use crate::keys::Key;
+use crate::table::TableError;
+use crate::tiles::{MemoryTiles, TILE_WIDTH, blank_tiles};
+use bytes::Bytes;
+use std::sync::Arc;
+use waybill_types::{Codec, Height, LedgerId};
+
+impl Reader {
+    /// Checks a peer's cut of this ledger.
+    pub fn verify_cut(&self, cut: &Bytes) -> Result<VerifiedCut, SnapshotError> {
+        Cut::from_bytes(cut).map_err(|_| SnapshotError::Garbled)?.verify(self.ledger(), self.shared.ordered_by(), false)
+    }
+
+    /// The cut that the partition has [skipped to](Partition::skip_to) last.
+    pub fn cut(&self) -> Result<Option<Cut>, ReadError> {
+        stored_cut(&self.shared.archive, self.ledger())
+    }
+
+    /// Its height; 0 if there is none.
+    pub fn skipped_height(&self) -> Height {
+        self.shared.overlay.read().skipped().height
+    }
+}
+
+pub(super) fn stored_cut(archive: &Archive, ledger: LedgerId) -> Result<Option<Cut>, ReadError> {
+    let row = archive.get(Key::Cut(ledger).encode())?;
+    row.map(|row| Cut::from_bytes(&Bytes::copy_from_slice(&row)).map_err(|_| ReadError::Corrupt("a cut"))).transpose()
+}
+
+impl Partition {
+    /// Goes on from a cut, since nobody has the blocks before it any more. False if that would not bring it forward, or a flush is under
+    /// way. The cut's certificate must be durable in the journal.
+    pub fn skip_to(&mut self, VerifiedCut { cut, head }: VerifiedCut) -> Result<bool, TableError> {
+        let Boundary { height, tree_size, .. } = cut.tip.boundary();
+        if height < self.tip.height || height <= self.stable_height || self.is_flushing() {
+            return Ok(false);
+        }
+        let mut overlay = Overlay::at(&head.tip, self.totals, Some(&head.contract), Some(head.tip.clone()));
+        overlay.tiles = MemoryTiles::new(blank_tiles(tree_size));
+        overlay.latest_certificate = Some(Arc::new(cut.certificate.clone()));
+        let certificates = cut.ended().map(|end| &end.certificate).chain([&cut.certificate]);
+        // The batches that were executed here go to the archive, too: their payloads have still to be found and removed.
+        let flush = Flush {
+            tiles: blank_tiles(tree_size).collect(),
+            certificates: certificates.cloned().map(Arc::new).collect(),
+            cut: Some(cut.to_bytes()),
+            ..self.flush_of(Arc::new(AppliedRow {
+                tip: head.tip.clone(),
+                totals: self.totals,
+                contract: head.contract.snapshot(),
+            }))
+        };
+        let flushed = flush.write()?;
+        self.terms = head.contract.terms().clone();
+        *self.shared.terms.write() = self.terms.clone();
+        *self.shared.overlay.write() = overlay;
+        (self.tip, self.contract, self.stable_height) = (head.tip, Some(head.contract), height);
+        self.pending.clear();
+        self.flushed(flushed);
+        Ok(true)
+    }
+}
+
+/// Removes a partition's own rows before a cut, as far as it has flushed. It may be running.
+pub(crate) fn remove_before(
+    archive: &Archive,
+    ledger: LedgerId,
+    cut: Boundary,
+    terms: &Terms,
+) -> Result<(), TableError> {
+    let applied = archive.get(Key::Applied(ledger).encode())?;
+    let Some(Ok((tip, _))) = applied.as_deref().and_then(applied_tip) else { return Ok(()) };
+    let Boundary { height, next_offset, tree_size } = if tip.height < cut.height { tip.boundary() } else { cut };
+    let remove = |first: Key, end: Key| archive.remove(first.encode()..end.encode());
+    remove(Key::BlockOfLeaf(ledger, 0), Key::BlockOfLeaf(ledger, tree_size))?;
+    remove(Key::Rewrite(ledger, 0), Key::Rewrite(ledger, tree_size))?;
+    remove(Key::Tile(ledger, 0, 0), Key::Tile(ledger, 0, tree_size / TILE_WIDTH))?;
+    // The certificate of an epoch's last block stays: it tells stragglers that the epoch is over.
+    for term in terms.iter() {
+        let end = terms.last_of(term.membership.epoch).map_or(height, |last| last.min(height));
+        remove(Key::Certificate(ledger, term.base + 1), Key::Certificate(ledger, end))?;
+    }
+    let runs = Key::Entries(ledger, 0).encode()..=Key::Entries(ledger, next_offset).encode();
+    if let Some((across, _)) = archive.range(runs.clone()).next_back().transpose()? {
+        archive.remove(runs.start().clone()..across.to_vec())?;
+    }
+    deliveries::remove_before(archive, ledger, next_offset as u64)
+}

@@ -1,0 +1,134 @@
+//! The payloads that a batch has had: the one that was sent, and those of its sender's [`Rewrite`]s.
+//!
+//! The contract records a rewrite without knowing every batch. So what it says of a batch is only a claim, which counts if it comes from
+//! the batch's sender, has the batch's offsets, and names the payload that was current until then.
+
+use crate::archive::Archive;
+use crate::keys;
+use crate::partition::{Entry, ReadError};
+use crate::table::TableError;
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use waybill_types::transaction::{Rewrite, Rewritten, Send};
+use waybill_types::{Codec, Commitment, Height, LedgerId, NodeId, Offset, OrgId, codec_struct};
+
+/// One payload of a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Version {
+    /// The salted commitment to it.
+    pub commitment: Commitment,
+    /// Its size in bytes.
+    pub size_bytes: u32,
+    /// It has no record that was erased up to this block; 0 for the payload that was sent.
+    pub erased_through: Height,
+}
+
+/// A recorded [`Rewrite`].
+#[derive(Clone, Debug)]
+pub(crate) struct Recorded {
+    pub height: Height,
+    pub leaf_index: u64,
+    pub org: OrgId,
+    /// The node that submitted it: its connector has the payloads.
+    pub node: NodeId,
+    pub rewrite: Rewrite,
+}
+
+/// What one rewrite says of one batch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Claim {
+    pub leaf_index: u64,
+    org: OrgId,
+    node: NodeId,
+    erased_through: Height,
+    pub batch: Rewritten,
+}
+codec_struct!(Claim { leaf_index, org, node, erased_through, batch });
+
+impl Recorded {
+    pub fn claims(&self) -> impl Iterator<Item = Claim> {
+        self.rewrite.batches.iter().map(|batch| Claim {
+            leaf_index: self.leaf_index,
+            org: self.org.clone(),
+            node: self.node,
+            erased_through: self.rewrite.erased_through,
+            batch: batch.clone(),
+        })
+    }
+
+    /// The first offsets of its batches.
+    pub fn offsets(&self) -> Vec<Offset> {
+        self.rewrite.batches.iter().map(|batch| batch.first).collect()
+    }
+}
+
+/// Claims about the batches of one ledger, by first offset and leaf.
+#[derive(Debug, Default)]
+pub(crate) struct Claims(BTreeMap<(Offset, u64), Claim>);
+
+impl Claims {
+    /// Whether the archive has any of a ledger.
+    pub fn exist(archive: &Archive, ledger: LedgerId) -> Result<bool, TableError> {
+        Ok(archive.scan(&keys::rewritten_prefix(ledger)).next_back().transpose()?.is_some())
+    }
+
+    /// Those in the archive about batches that begin at these offsets, among the first `tree_size` leaves. Partition and global ledger
+    /// share these rows, and either may be ahead.
+    pub fn stored(
+        archive: &Archive,
+        ledger: LedgerId,
+        offsets: &RangeInclusive<Offset>,
+        tree_size: u64,
+    ) -> Result<Self, ReadError> {
+        let mut claims = Claims::default();
+        for row in archive
+            .range(keys::rewritten(ledger, *offsets.start(), 0)..=keys::rewritten(ledger, *offsets.end(), u64::MAX))
+        {
+            let claim = Claim::from_bytes(&Bytes::copy_from_slice(&row?.1))
+                .map_err(|_| ReadError::Corrupt("a rewritten batch"))?;
+            if claim.leaf_index < tree_size {
+                claims.add(claim);
+            }
+        }
+        Ok(claims)
+    }
+
+    pub fn add(&mut self, claim: Claim) {
+        self.0.insert((claim.batch.first, claim.leaf_index), claim);
+    }
+
+    /// The claims that count for a batch, in order.
+    pub fn of_batch<'c>(
+        &'c self,
+        offsets: RangeInclusive<Offset>,
+        sender: &'c OrgId,
+        sent: Commitment,
+    ) -> impl Iterator<Item = &'c Claim> {
+        let ((first, last), mut current) = (offsets.into_inner(), sent);
+        self.0.range((first, 0)..=(first, u64::MAX)).map(|(_, claim)| claim).filter(move |claim| {
+            let counts = claim.org == *sender && claim.batch.last == last && claim.batch.before == current;
+            if counts {
+                current = claim.batch.after;
+            }
+            counts
+        })
+    }
+
+    /// Gives a batch as it was sent its current payload.
+    pub fn apply(&self, entry: Arc<Entry>) -> Arc<Entry> {
+        let offsets = entry.base_offset..=entry.last_offset();
+        let claims: Vec<_> = self.of_batch(offsets, &entry.sender, entry.send.commitment).collect();
+        let Some(Claim { node, batch, .. }) = claims.last() else { return entry };
+        let send =
+            Send { connector: *node, commitment: batch.after, size_bytes: batch.size_bytes, ..entry.send.clone() };
+        let later = claims.iter().map(|Claim { batch, erased_through, .. }| Version {
+            commitment: batch.after,
+            size_bytes: batch.size_bytes,
+            erased_through: *erased_through,
+        });
+        let versions = Some([entry.version()].into_iter().chain(later).collect());
+        Arc::new(Entry { send, versions, ..(*entry).clone() })
+    }
+}
