@@ -79,6 +79,9 @@ async fn a_rewritten_batch_is_served_to_those_who_know_of_it_and_a_copy_counts_u
     let pair = early.connector.replacements(&[early.grant(0)], soon()).await.remove(0).unwrap().unwrap();
     assert!(pair.former.to_bytes() == whole && pair.current.to_bytes() == thinned);
     assert_eq!(read(&early).await.unwrap().to_bytes(), whole);
+    let versions = Some([sent.version(), sent.version()].into());
+    let unchanged = Arc::new(Entry { versions, ..(*sent).clone() });
+    assert_eq!(early.connector.remove_former(&[unchanged]).await.unwrap().payloads, 0, "it replaces itself");
     early.connector.remove_former(&[rewritten]).await.unwrap();
     assert_eq!(read(&early).await.unwrap().to_bytes(), thinned);
 }

@@ -3,9 +3,10 @@
 use std::sync::OnceLock;
 
 use waybill_compat_tests::client::Client;
-use waybill_compat_tests::librdkafka::{COMPACTED_AT_ONCE, create_shared_topic, keyed, produce_together, read_all};
+use waybill_compat_tests::kcat::{kcat, read_all};
+use waybill_compat_tests::librdkafka::{COMPACTED_AT_ONCE, alter_topic, create_topic};
 use waybill_compat_tests::network::Network;
-use waybill_compat_tests::records::{Read, Record};
+use waybill_compat_tests::records::Read;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
 use crate::door::Door;
@@ -15,9 +16,18 @@ use crate::round_trip::{CODECS, consume};
 const TOPIC: &str = "gaps";
 
 pub fn gaps_are_passed(client: &Client, network: &Network<'_>) {
+    what_is_left_is_read(network, |count| consume(client, &Door::plain(network, "globex"), TOPIC, count));
+}
+
+pub fn kcat_passes_gaps(network: &Network<'_>) {
+    what_is_left_is_read(network, |_| read_all(network.kafka("globex"), TOPIC).expect("the topic"));
+}
+
+/// `read` is told how many records there are.
+fn what_is_left_is_read(network: &Network<'_>, read: impl FnOnce(usize) -> Vec<Read>) {
     static LEFT: OnceLock<Vec<Read>> = OnceLock::new();
     let left = LEFT.get_or_init(|| make_gaps(network));
-    let mut read = consume(client, &Door::plain(network, "globex"), TOPIC, left.len());
+    let mut read = read(left.len());
     read.sort_by_key(|read| read.record.partition);
     assert_eq!(places(&read), places(left));
     assert!(read == *left, "the records are not as they were sent");
@@ -30,12 +40,12 @@ fn places(read: &[Read]) -> Vec<(i32, i64)> {
 /// Returns the records that are left.
 fn make_gaps(network: &Network<'_>) -> Vec<Read> {
     let acme = network.kafka("acme");
-    create_shared_topic(acme, TOPIC, 3, &COMPACTED_AT_ONCE);
-    let mut sent: [Vec<Record>; 3] = Default::default();
-    let mut send = |partition: i32, codec, keys: &[&str]| {
-        let batch: Vec<_> = keys.iter().map(|key| Record { partition, ..keyed(key, Some(&key.repeat(200))) }).collect();
-        produce_together(acme, TOPIC, &[("compression.codec", codec)], &batch);
-        sent[partition as usize].extend(batch);
+    create_topic(acme, TOPIC, 3, &[]).expect("a new topic");
+    // The librdkafka that these tests link has no zstd.
+    let send = |partition: i32, codec, keys: &[&str]| {
+        let lines: String = keys.iter().map(|key| format!("{key}:{}\n", key.repeat(200))).collect();
+        let call = format!("-b {acme} -P -t {TOPIC} -p {partition} -K: -z {codec} -X linger.ms=100");
+        kcat(&call.split(' ').collect::<Vec<_>>(), lines.as_bytes());
     };
     // With each codec an empty batch, and one that lacks its first, a middle and its last record.
     for codec in CODECS {
@@ -49,32 +59,22 @@ fn make_gaps(network: &Network<'_>) -> Vec<Read> {
     }
     send(2, "gzip", &["a", "erased-1", "b", "erased-2"]);
     send(2, "none", &["erased-3", "c"]);
-    for (partition, offsets) in [("1", "0-1"), ("1", "3-4"), ("1", "6"), ("2", "1"), ("2", "3-4")] {
-        let erase = [
-            "payload",
-            "erase",
-            "--topic",
-            TOPIC,
-            "--partition",
-            partition,
-            "--offsets",
-            offsets,
-            "--reason",
-            "a test",
-        ];
-        network.ask(&erase).expect_success("payload erase");
+    let sent = read_all(acme, TOPIC).expect("the topic");
+    alter_topic(acme, TOPIC, &COMPACTED_AT_ONCE);
+    for (partition, offsets) in [(1, "0-1"), (1, "3-4"), (1, "6"), (2, "1"), (2, "3-4")] {
+        let call = format!("payload erase --topic {TOPIC} --partition {partition} --offsets {offsets} --reason test");
+        network.ask(&call.split(' ').collect::<Vec<_>>()).expect_success("payload erase");
     }
-    let last_old = sent[0].len() as i64 - 1;
-    let all = sent.into_iter().flat_map(|records| (0..).zip(records).map(|(offset, record)| Read { offset, record }));
+    let last_old = sent.iter().rfind(|read| read.record.partition == 0).expect("records").offset;
     let is_left = |read: &Read| {
         read.record
             .key
             .as_ref()
             .is_some_and(|key| !key.starts_with(b"erased") && (key != b"old" || read.offset == last_old))
     };
-    let left: Vec<_> = all.filter(is_left).collect();
+    let left: Vec<_> = sent.into_iter().filter(is_left).collect();
     eventually("the partner has replaced its copies", LIMIT, || {
-        (read_all(network.kafka("globex"), TOPIC, &[0, 1, 2], left.len()).len() == left.len()).then_some(())
+        (read_all(network.kafka("globex"), TOPIC)?.len() == left.len()).then_some(())
     });
     left
 }

@@ -3,6 +3,7 @@
 //!
 //! What it cannot express: timestamps of its own, keys and headers with bytes that no argument can hold.
 
+use crate::gaps::kcat_passes_gaps;
 use std::fs;
 use std::path::Path;
 
@@ -22,9 +23,10 @@ pub const NAME: &str = "kcat";
 type Story = fn(&Network<'_>);
 
 /// What kcat is asked to do.
-pub const STORIES: [(&str, Story); 5] = [
+pub const STORIES: [(&str, Story); 6] = [
     ("every_codec_crosses_byte_for_byte", every_codec_crosses_byte_for_byte),
     ("records_of_10_mb_cross", records_of_10_mb_cross),
+    ("gaps_are_passed", kcat_passes_gaps),
     ("two_members_share_and_one_takes_over", two_members_share_and_one_takes_over),
     ("metadata_and_offsets_are_told", metadata_and_offsets_are_told),
     ("log_in_and_tls_let_users_in_and_nobody_else", log_in_and_tls_let_users_in_and_nobody_else),
