@@ -39,6 +39,9 @@ fn with_archive<T>(run: impl FnOnce(Archive) -> T) -> T {
     let archive = ARCHIVES.with(|archives| archives.borrow_mut().pop()).unwrap_or_else(Archive::temporary);
     let result = run(archive.clone());
     archive.clear();
-    ARCHIVES.with(|archives| archives.borrow_mut().push(archive));
+    // Rows that have reached the disk are not cleared.
+    if archive.range(..).next().is_none() {
+        ARCHIVES.with(|archives| archives.borrow_mut().push(archive));
+    }
     result
 }
