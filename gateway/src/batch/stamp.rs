@@ -59,6 +59,11 @@ impl Stamped {
         (self.header, self.records)
     }
 
+    /// Whether there is more than a header.
+    pub fn has_records(&self) -> bool {
+        !self.records.is_empty()
+    }
+
     /// How many bytes the two pieces have.
     pub fn size_bytes(&self) -> usize {
         HEADER_BYTES + self.records.len()

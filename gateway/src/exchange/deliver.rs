@@ -21,11 +21,13 @@ const BYTES_AT_ONCE: usize = 16 << 20;
 
 /// Reads batches from the one that holds `offset` on, up to `bytes_max` in all; the first is always included. What was read before a
 /// batch that cannot be had is returned without it.
+///
+/// With `first_whole`, batches without records at the beginning do not count, and are passed until the deadline.
 pub async fn read(
     exchange: &Exchange,
     partition: &Partition,
     offset: Offset,
-    bytes_max: usize,
+    (bytes_max, first_whole): (usize, bool),
     deadline: Instant,
 ) -> Result<Vec<Stamped>, Refusal> {
     let reader = &partition.replica.reader;
@@ -33,6 +35,10 @@ pub async fn read(
     // Where the last batch begins, if it is an empty one.
     let mut empty_from = None;
     loop {
+        if first_whole && !batches.iter().any(Stamped::has_records) && Instant::now() < deadline {
+            bytes = 0;
+            tokio::task::coop::consume_budget().await;
+        }
         let mut entries = reader.entries(next, ENTRIES_AT_ONCE).map_err(internal)?;
         let (terms, erasures) = (reader.terms(), reader.erasures());
         let mut asked_bytes = bytes;

@@ -65,6 +65,10 @@ pub fn of_each_key_the_last_record_is_kept([owner, partner]: &mut [Client; 2]) -
     let expected = [(2, "c"), (5, "d"), (7, "e"), (8, "a")].map(|(offset, key)| (offset, key.to_owned()));
     for client in [owner, partner] {
         eventually("the last record of each key is left", || consumed(client) == (expected.to_vec(), 9));
+        // However little is asked for, an empty batch does not come alone.
+        let at_the_gap = fetch_request(NAME, vec![fetch_partition(0, 3).with_partition_max_bytes(1)]);
+        let batches = batch::split(fetched(client, 12, &at_the_gap).records.expect("batches"));
+        assert_eq!(batches.map(|batch| batch.expect("a batch").is_empty()).collect::<Vec<_>>(), [true, false]);
     }
     let kept = |batch: Bytes, offsets: &[i32]| {
         let whole = batch::produced(batch).expect("a batch");

@@ -1,6 +1,8 @@
 //! Fetch, versions 4 to 12: waits for `min_bytes` up to `max_wait_ms`, then answers with what is there.
 //!
 //! - The first batch of the answer is whole, whatever the limits (KIP-74); an offset inside a batch returns the batch.
+//! - Batches without records do not count towards `min_bytes`. kafka-go goes back to offset 1 after an answer that has nothing else, unless
+//!   it comes after `max_wait_ms`.
 //! - Sessions (KIP-227) are not kept: the answer's session id is 0, and clients go on without.
 //! - A node that is behind never says that an offset is out of range; see [`Refusal::GatewayBehind`].
 //! - Permission is checked for every batch at every fetch: a revocation takes effect at once.
@@ -59,7 +61,8 @@ pub async fn handle(
     }
     let started = Instant::now();
     let wait = Duration::from_millis(request.max_wait_ms.max(0) as u64).min(WAIT_MAX);
-    let deadline = started + wait;
+    // Clients round their own deadline down to milliseconds.
+    let deadline = started + wait + wait.min(Duration::from_millis(1));
     // Nobody waits for more than the answer may carry, as in Kafka.
     let min_bytes = usize::try_from(request.min_bytes).unwrap_or(0).min(plan::bytes_max(&request));
     let named: Vec<_> =
@@ -72,7 +75,10 @@ pub async fn handle(
         let plan = Plan::make(session, exchange, &request);
         let at_once = plan.is_empty() || plan.refused || *stop.borrow();
         if at_once || plan.bytes >= min_bytes || Instant::now() >= deadline {
-            let answer = read(exchange, context.version, plan, deadline.max(started + PULL_WAIT_MIN)).await;
+            let mut answer = read(exchange, context.version, plan, deadline.max(started + PULL_WAIT_MIN)).await;
+            if answer.bytes == 0 && *stop.borrow() {
+                answer.topics.iter_mut().flat_map(|topic| &mut topic.partitions).for_each(|partition| partition.batches.clear());
+            }
             if at_once || answer.bytes >= min_bytes || answer.refused || Instant::now() >= deadline {
                 let pause = quotas.charge(context, QuotaKey::ConsumerByteRate, answer.bytes);
                 return Ok(encode::response(context, answer.topics, pause));
@@ -91,6 +97,7 @@ pub async fn handle(
 
 struct Answer {
     topics: Vec<FetchedTopic>,
+    /// Of the batches that have records.
     bytes: usize,
     refused: bool,
 }
@@ -122,7 +129,7 @@ async fn read(exchange: &Exchange, version: i16, plan: Plan, deadline: Instant) 
         let mut topic = FetchedTopic { name, partitions: Vec::with_capacity(count) };
         while topic.partitions.len() < count {
             let Some(partition) = fetched.next().await else { break };
-            answer.bytes += partition.batches.iter().map(Stamped::size_bytes).sum::<usize>();
+            answer.bytes += partition.batches.iter().filter(|batch| batch.has_records()).map(Stamped::size_bytes).sum::<usize>();
             answer.refused |= partition.refusal.is_some_and(|refusal| !plan::may_pass(refusal));
             topic.partitions.push(partition);
         }
@@ -152,7 +159,7 @@ async fn read_partition(
         batches: Vec::new(),
     };
     let Some(partition) = found.partition.filter(|_| found.bytes > 0) else { return fetched };
-    match deliver::read(exchange, &partition, planned.offset, found.bytes, deadline).await {
+    match deliver::read(exchange, &partition, planned.offset, (found.bytes, found.first_whole), deadline).await {
         Ok(batches) => fetched.batches = batches,
         // Nothing is wrong with the request: the consumer asks again, and meanwhile gets other partitions' data.
         Err(Refusal::PayloadUnreachable) => {}

@@ -45,6 +45,8 @@ pub(super) struct Found {
     pub(super) log_start_offset: i64,
     /// The batches from the offset on that fit: all of them whole.
     pub(super) bytes: usize,
+    /// Whether they come first in the answer, so that one batch may exceed the client's limits.
+    pub(super) first_whole: bool,
 }
 
 /// The most that the answer may carry, but for a first batch that is larger.
@@ -100,7 +102,7 @@ fn limit(bytes: i32) -> usize {
 fn nothing_yet(topic: &NamedTopic, wanted: &FetchPartition) -> Result<Found, Refusal> {
     match wanted.fetch_offset {
         _ if !topic.has(wanted.partition) => Err(Refusal::UnknownTopicOrPartition),
-        0 => Ok(Found { partition: None, high_watermark: 0, log_start_offset: 0, bytes: 0 }),
+        0 => Ok(Found { partition: None, high_watermark: 0, log_start_offset: 0, bytes: 0, first_whole: false }),
         _ => Err(Refusal::OffsetOutOfRange),
     }
 }
@@ -134,7 +136,7 @@ fn find(
         return Err(Refusal::StoreUnavailable);
     }
     let bytes = fitting(&partition, wanted.fetch_offset..high_watermark, bytes_max, first_whole)?;
-    Ok(Found { partition: Some(partition), high_watermark, log_start_offset, bytes })
+    Ok(Found { partition: Some(partition), high_watermark, log_start_offset, bytes, first_whole })
 }
 
 /// The bytes of the batches from an offset on that fit; the first one is always included if `first_whole` says so.
