@@ -62,7 +62,7 @@ guards *options:
 seed number n="4":
     cargo run --release --bin pbft-sim -- --seed {{number}} --n {{n}}
 
-# Throughput and latency on this machine: `just bench --seconds 10 --json results.json`.
+# Throughput and latency on this machine: `just bench --seconds 10 --json results.json`; beside Apache Kafka: `just bench --against kafka --short`.
 bench *options:
     cargo run --release -p waybill-compat-tests --bin bench -- {{options}}
 

@@ -1,26 +1,61 @@
 //! The load: producers and consumers of librdkafka, and the times they saw.
 
-use std::collections::VecDeque;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use rdkafka::ClientContext;
-use rdkafka::consumer::BaseConsumer;
+use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::Message;
-use rdkafka::producer::{BaseProducer, BaseRecord, DeliveryResult, Producer, ProducerContext};
-use waybill_compat_tests::librdkafka::{config, reader};
-use waybill_compat_tests::wait::LIMIT;
+use rdkafka::producer::{
+    BaseProducer, BaseRecord, DeliveryResult, Producer, ProducerContext, PurgeConfig, ThreadedProducer,
+};
+use waybill_compat_tests::librdkafka::{config, reader, reader_with};
+use waybill_compat_tests::wait::{LIMIT, eventually};
 
 use crate::report::{Rate, Window};
 use crate::scenarios::Production;
 
-/// Counts acknowledged bytes; fails the benchmark when a record does.
+/// Where a load goes.
+#[derive(Clone, Copy)]
+pub struct Target<'a> {
+    /// `host:port`.
+    pub broker: &'a str,
+    /// The processes whose processor time is counted.
+    pub pids: &'a [u32],
+    /// A topic that exists.
+    pub topic: &'a str,
+    /// How many partitions it has.
+    pub partitions: i32,
+}
+
+/// How long a load lasts.
+#[derive(Clone, Copy)]
+pub struct Timing {
+    /// The beginning, which is not counted.
+    pub warm_up: Duration,
+    /// What is measured after it.
+    pub length: Duration,
+}
+
+/// Counts acknowledged records, and keeps the first failure. A panic in a report would abort the process and leave the brokers
+/// running, since a producer reports again while it is dropped.
 #[derive(Default)]
 struct Acknowledged {
     records: AtomicU64,
+    failure: OnceLock<KafkaError>,
+}
+
+impl Acknowledged {
+    /// Fails the measurement if a record has failed.
+    fn count(&self) -> u64 {
+        if let Some(error) = self.failure.get() {
+            panic!("a record was not delivered: {error}");
+        }
+        self.records.load(Ordering::Relaxed)
+    }
 }
 
 impl ClientContext for Acknowledged {}
@@ -29,34 +64,46 @@ impl ProducerContext for Acknowledged {
     type DeliveryOpaque = ();
 
     fn delivery(&self, result: &DeliveryResult<'_>, (): ()) {
-        if let Err((error, _)) = result {
-            panic!("a record was not delivered: {error}");
+        match result {
+            Ok(_) => _ = self.records.fetch_add(1, Ordering::Relaxed),
+            Err((error, _)) => _ = self.failure.set(error.clone()),
         }
-        self.records.fetch_add(1, Ordering::Relaxed);
     }
 }
 
-/// Produces as fast as acknowledgements come, and counts those between the end of the warm-up and the end.
-pub fn produce_bulk(broker: &str, pid: u32, production: &Production, warm_up: Duration, length: Duration) -> Rate {
-    let mut config = config(broker, &[]);
+/// Produces as fast as acknowledgements come, and counts those between the end of the warm-up and the end. The partitions get a
+/// full batch each in turn, so that batches are as large with many as with one.
+pub fn produce_bulk(target: Target, production: &Production, timing: Timing) -> Rate {
+    let mut config = config(target.broker, &[("message.timeout.ms", &LIMIT.as_millis().to_string())]);
     config.extend(production.settings().map(|(key, value)| (key.to_owned(), value)));
     // Enough for every request in flight; more would only wait longer at the end.
     config.set("acks", "all").set("queue.buffering.max.messages", "100000").set("queue.buffering.max.kbytes", "65536");
     let producer: BaseProducer<Acknowledged> =
         config.create_with_context(Acknowledged::default()).expect("a producer's configuration");
     let value = incompressible(production.record_bytes);
-    let stop = AtomicBool::new(false);
-    let acknowledged = || producer.context().records.load(Ordering::Relaxed);
-    let rate = thread::scope(|scope| {
-        scope.spawn(|| keep_sending(&producer, production.name, &value, &stop));
-        thread::sleep(warm_up);
-        let (before, window) = (acknowledged(), Window::open(pid));
-        thread::sleep(length);
-        let records = acknowledged() - before;
-        let rate = window.close(records, records * value.len() as u64);
-        stop.store(true, Ordering::Relaxed);
-        rate
-    });
+    let acknowledged = || producer.context().count();
+    let mut partition = 0;
+    let mut send_batch = || {
+        (0..production.records_per_batch()).for_each(|_| send(&producer, target.topic, partition, &value));
+        partition = (partition + 1) % target.partitions;
+        producer.poll(Duration::ZERO);
+    };
+    // The warm-up begins when the client has its connection and its producer id.
+    while acknowledged() == 0 {
+        send_batch();
+    }
+    let mut send_for = |time| {
+        let started = Instant::now();
+        while started.elapsed() < time {
+            send_batch();
+        }
+        take_reports(&producer);
+        acknowledged()
+    };
+    let (before, window) = (send_for(timing.warm_up), Window::open(target.pids));
+    let records = send_for(timing.length) - before;
+    let rate = window.close(records, records * value.len() as u64);
+    producer.purge(PurgeConfig::default().queue());
     producer.flush(LIMIT).expect("the rest delivered");
     rate
 }
@@ -69,29 +116,34 @@ pub fn fill(broker: &str, topic: &str, records: usize, value_bytes: usize, setti
         config.create_with_context(Acknowledged::default()).expect("a producer's configuration");
     let value = incompressible(value_bytes);
     for _ in 0..records {
-        send(&producer, topic, &value);
+        send(&producer, topic, 0, &value);
     }
     producer.flush(LIMIT * 4).expect("all delivered");
+    assert_eq!(producer.context().count(), records as u64);
 }
 
 /// At most one report of a delivery comes by each poll, and more than one come in a millisecond.
 const REPORTS_AT_ONCE: usize = 32;
 
-fn keep_sending(producer: &BaseProducer<Acknowledged>, topic: &str, value: &[u8], stop: &AtomicBool) {
-    while !stop.load(Ordering::Relaxed) {
-        send(producer, topic, value);
+fn take_reports(producer: &BaseProducer<Acknowledged>) {
+    for _ in 0..REPORTS_AT_ONCE {
+        let before = producer.context().count();
+        producer.poll(Duration::ZERO);
+        if producer.context().count() == before {
+            return;
+        }
     }
 }
 
 /// Waits for room in the client's queue.
-fn send(producer: &BaseProducer<Acknowledged>, topic: &str, value: &[u8]) {
+fn send(producer: &BaseProducer<Acknowledged>, topic: &str, partition: i32, value: &[u8]) {
     loop {
-        match producer.send(BaseRecord::<(), [u8]>::to(topic).payload(value)) {
+        match producer.send(BaseRecord::<(), [u8]>::to(topic).partition(partition).payload(value)) {
             Ok(()) => return,
             Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), _)) => {
                 // The client would wait for so short a time without a pause, and take a processor from the network.
                 thread::sleep(Duration::from_millis(1));
-                (0..REPORTS_AT_ONCE).for_each(|_| producer.poll(Duration::ZERO));
+                take_reports(producer);
             }
             Err((error, _)) => panic!("{error}"),
         }
@@ -111,8 +163,12 @@ pub fn incompressible(length: usize) -> Vec<u8> {
 }
 
 /// Reads a topic's partition 0 from its beginning to its end, timed from the first record to the last.
-pub fn consume(pid: u32, broker: &str, topic: &str) -> Rate {
-    let consumer = reader(broker, topic, &[0]);
+pub fn consume(Target { broker, pids, topic, .. }: Target) -> Rate {
+    // Asked beforehand: a fetch that finds the end waits for more first.
+    let asking: BaseConsumer = config(broker, &[]).create().expect("a consumer's configuration");
+    let (_, end) = eventually("the end of the partition", LIMIT, || asking.fetch_watermarks(topic, 0, LIMIT).ok());
+    // By default the client stops fetching for a second whenever its own queue is full.
+    let consumer = reader_with(broker, topic, &[0], &[("fetch.queue.backoff.ms", "1")]);
     let (mut records, mut bytes, mut window) = (0, 0, None);
     let mut last = Instant::now();
     loop {
@@ -120,78 +176,94 @@ pub fn consume(pid: u32, broker: &str, topic: &str) -> Rate {
             Some(Ok(message)) => {
                 last = Instant::now();
                 if window.is_none() {
-                    window = Some(Window::open(pid));
+                    window = Some(Window::open(pids));
                     continue;
                 }
                 records += 1;
                 bytes += message.payload_len() as u64;
+                if message.offset() + 1 >= end {
+                    break;
+                }
             }
-            Some(Err(KafkaError::PartitionEOF(_))) if window.is_some() => break,
             Some(Err(_)) | None => assert!(last.elapsed() < LIMIT, "{topic} does not go on at {broker}"),
         }
     }
     window.expect("the first record opened it").close(records, bytes)
 }
 
-/// Remembers when each record was sent, and how long its acknowledgement took.
+/// Remembers how long each acknowledgement took.
 #[derive(Default)]
 struct Timed {
-    sent: Mutex<VecDeque<Instant>>,
+    acknowledged: Acknowledged,
     took: Mutex<Vec<Duration>>,
 }
 
 impl ClientContext for Timed {}
 
 impl ProducerContext for Timed {
-    type DeliveryOpaque = ();
+    type DeliveryOpaque = Box<Instant>;
 
-    fn delivery(&self, result: &DeliveryResult<'_>, (): ()) {
-        // One partition: records are acknowledged in the order in which they were sent.
-        let sent = self.sent.lock().expect("a lock").pop_front().expect("sent before it is acknowledged");
-        if let Err((error, _)) = result {
-            panic!("a record was not delivered: {error}");
-        }
+    fn delivery(&self, result: &DeliveryResult<'_>, sent: Box<Instant>) {
         self.took.lock().expect("a lock").push(sent.elapsed());
+        self.acknowledged.delivery(result, ());
     }
 }
 
-/// Times of a thousand records a second: until acknowledged at `from`, and until read at `to`.
-pub fn latency(
-    from: &str,
-    to: &str,
-    topic: &str,
-    warm_up: Duration,
-    length: Duration,
-) -> (Vec<Duration>, Vec<Duration>) {
-    let settings = [("linger.ms", "0"), ("acks", "all"), ("enable.idempotence", "false")];
-    let producer: BaseProducer<Timed> =
-        config(from, &settings).create_with_context(Timed::default()).expect("a producer's configuration");
-    let clock = Instant::now();
-    let (total, skipped) = ((warm_up + length).as_millis() as usize, warm_up.as_millis() as usize);
-    let consumer = reader(to, topic, &[0]);
-    let done = AtomicBool::new(false);
-    let mut end_to_end = thread::scope(|scope| {
-        let reading = scope.spawn(|| read_times(&consumer, &clock, total));
-        // The thread that sends must not be the one that waits for acknowledgements: its pace would follow them.
-        scope.spawn(|| {
-            while !done.load(Ordering::Relaxed) {
-                producer.poll(Duration::from_millis(100));
-            }
-        });
-        for number in 0..total {
-            let due = Duration::from_millis(number as u64);
-            thread::sleep(due.saturating_sub(clock.elapsed()));
-            let mut value = incompressible(1_024);
+/// Records of 1 KiB at even intervals, whenever they are acknowledged.
+#[derive(Clone, Copy)]
+pub struct Pace {
+    /// So many in a second.
+    pub per_second: u32,
+    /// Whether each is a batch of its own even when several wait in the client.
+    pub unbatched: bool,
+}
+
+impl Pace {
+    fn records_in(self, time: Duration) -> usize {
+        (time.as_secs_f64() * f64::from(self.per_second)).ceil() as usize
+    }
+}
+
+/// Produces at this pace: how long each acknowledgement took, and the cost of all. Each record carries its time by `clock`.
+pub fn produce_paced(target: Target, pace: Pace, timing: Timing, clock: Instant) -> (Vec<Duration>, Rate) {
+    let mut config = config(target.broker, &[("linger.ms", "0"), ("acks", "all"), ("enable.idempotence", "false")]);
+    if pace.unbatched {
+        config.set("batch.num.messages", "1");
+    }
+    // The thread that sends must not be the one that waits for acknowledgements: its pace would follow them.
+    let producer: ThreadedProducer<Timed> =
+        config.create_with_context(Timed::default()).expect("a producer's configuration");
+    let (timed, mut value) = (producer.context(), incompressible(1_024));
+    let mut send_for = |time| {
+        let (started, records) = (Instant::now(), pace.records_in(time));
+        let all = timed.acknowledged.count() + records as u64;
+        for number in 0..records {
+            let due = Duration::from_secs(number as u64) / pace.per_second;
+            thread::sleep(due.saturating_sub(started.elapsed()));
             value[..8].copy_from_slice(&(clock.elapsed().as_nanos() as u64).to_le_bytes());
-            producer.context().sent.lock().expect("a lock").push_back(Instant::now());
-            producer.send(BaseRecord::<(), [u8]>::to(topic).payload(&value)).map_err(|(error, _)| error).expect("sent");
+            let record = BaseRecord::<(), [u8], _>::with_opaque_to(target.topic, Box::new(Instant::now()));
+            producer.send(record.payload(&value)).map_err(|(error, _)| error).expect("sent");
         }
-        producer.flush(LIMIT).expect("all delivered");
-        done.store(true, Ordering::Relaxed);
-        reading.join().expect("the reader")
-    });
-    let mut produced = std::mem::take(&mut *producer.context().took.lock().expect("a lock"));
-    (produced.split_off(skipped), end_to_end.split_off(skipped))
+        eventually("all records are acknowledged", LIMIT, || (timed.acknowledged.count() == all).then_some(()));
+        std::mem::take(&mut *timed.took.lock().expect("a lock"))
+    };
+    send_for(timing.warm_up);
+    let window = Window::open(target.pids);
+    let times = send_for(timing.length);
+    let rate = window.close(times.len() as u64, (times.len() * value.len()) as u64);
+    (times, rate)
+}
+
+/// Times of a thousand records a second: until acknowledged at `from`, and until read at the broker `to`.
+pub fn latency(from: Target, to: &str, timing: Timing) -> (Vec<Duration>, Vec<Duration>) {
+    let (pace, clock) = (Pace { per_second: 1_000, unbatched: false }, Instant::now());
+    let skipped = pace.records_in(timing.warm_up);
+    let consumer = reader(to, from.topic, &[0]);
+    thread::scope(|scope| {
+        let reading = scope.spawn(|| read_times(&consumer, &clock, skipped + pace.records_in(timing.length)));
+        let (produced, _) = produce_paced(from, pace, timing, clock);
+        (produced, reading.join().expect("the reader").split_off(skipped))
+    })
 }
 
 /// How old each record is when it is read; each carries the time of its making.

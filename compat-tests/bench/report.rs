@@ -8,17 +8,17 @@ use waybill_compat_tests::process::{processor_time, resident_bytes};
 
 /// A measurement under way.
 pub struct Window {
-    pid: u32,
+    pids: Vec<u32>,
     started: Instant,
     network: Duration,
     load: Duration,
 }
 
 impl Window {
-    /// Begins to count time, and the processor time of the network's process and of this one.
-    pub fn open(pid: u32) -> Self {
-        let (network, load) = (processor_time(pid), processor_time(std::process::id()));
-        Self { pid, started: Instant::now(), network, load }
+    /// Begins to count time, and the processor time of the network's processes and of this one.
+    pub fn open(pids: &[u32]) -> Self {
+        let (network, load) = (processor_time_of(pids), processor_time(std::process::id()));
+        Self { pids: pids.to_vec(), started: Instant::now(), network, load }
     }
 
     /// Ends the measurement of so many records, with so many bytes in their values.
@@ -27,7 +27,7 @@ impl Window {
             records,
             bytes,
             seconds: self.started.elapsed().as_secs_f64(),
-            network_cpu_seconds: (processor_time(self.pid) - self.network).as_secs_f64(),
+            network_cpu_seconds: (processor_time_of(&self.pids) - self.network).as_secs_f64(),
             load_cpu_seconds: (processor_time(std::process::id()) - self.load).as_secs_f64(),
         }
     }
@@ -47,7 +47,13 @@ impl Rate {
         self.bytes as f64 / 1e9
     }
 
-    fn mb_per_second(&self) -> f64 {
+    /// The network's processor time for each record, in milliseconds.
+    pub fn cpu_ms_per_record(&self) -> f64 {
+        self.network_cpu_seconds * 1e3 / self.records as f64
+    }
+
+    /// Millions of bytes of values in a second.
+    pub fn mb_per_second(&self) -> f64 {
         self.bytes as f64 / 1e6 / self.seconds
     }
 
@@ -95,11 +101,7 @@ impl Report {
 
     /// Keeps the percentiles of these times.
     pub fn latency(&mut self, name: &'static str, mut times: Vec<Duration>) {
-        times.sort_unstable();
-        let at = |share: f64| {
-            let index = ((times.len() - 1) as f64 * share).round() as usize;
-            times[index].as_secs_f64() * 1e3
-        };
+        let mut at = |share| percentile_ms(&mut times, share);
         let row = LatencyRow { name, p50_ms: at(0.5), p99_ms: at(0.99), p999_ms: at(0.999), max_ms: at(1.0) };
         self.latencies.push(row);
     }
@@ -133,7 +135,19 @@ impl Report {
     }
 }
 
-fn megabytes(bytes: u64) -> f64 {
+/// The processor time that these processes have used together.
+pub fn processor_time_of(pids: &[u32]) -> Duration {
+    pids.iter().copied().map(processor_time).sum()
+}
+
+/// The time that this share of the times does not exceed, in milliseconds.
+pub fn percentile_ms(times: &mut [Duration], share: f64) -> f64 {
+    let index = ((times.len() - 1) as f64 * share).round() as usize;
+    times.select_nth_unstable(index).1.as_secs_f64() * 1e3
+}
+
+/// Millions of bytes.
+pub fn megabytes(bytes: u64) -> f64 {
     bytes as f64 / 1e6
 }
 

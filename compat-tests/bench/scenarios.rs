@@ -33,6 +33,18 @@ pub const PRODUCTIONS: [Production; 11] = [
 pub const CONSUMED: &str = PRODUCTIONS[0].name;
 
 impl Production {
+    /// The one of [`PRODUCTIONS`] with this name.
+    pub fn named(name: &str) -> &'static Self {
+        PRODUCTIONS.iter().find(|production| production.name == name).expect("a name of the table")
+    }
+
+    /// How many records fill a batch.
+    pub fn records_per_batch(&self) -> usize {
+        const BATCH_HEADER_BYTES: usize = 61;
+        const RECORD_FRAME_BYTES: usize = 10;
+        (self.batch_bytes as usize - BATCH_HEADER_BYTES) / (self.record_bytes + RECORD_FRAME_BYTES)
+    }
+
     /// What librdkafka is told.
     pub fn settings(&self) -> [(&'static str, String); 3] {
         [

@@ -184,22 +184,24 @@ pub fn group_consumer_with<C: ConsumerContext>(context: C, broker: &str, group: 
 
 /// A consumer outside any group, at the first offset of these partitions.
 pub fn reader(broker: &str, topic: &str, partitions: &[i32]) -> BaseConsumer {
-    let consumer: BaseConsumer = config(
-        broker,
-        &[
-            // librdkafka wants a name here even where no group is joined.
-            ("group.id", "reader"),
-            ("enable.auto.commit", "false"),
-            ("auto.offset.reset", "earliest"),
-            ("enable.partition.eof", "true"),
-            // The end of a partition is told when a fetch comes back empty.
-            ("fetch.wait.max.ms", "50"),
-            ("message.max.bytes", "20000000"),
-            ("fetch.message.max.bytes", "8000000"),
-        ],
-    )
-    .create()
-    .expect("a consumer's configuration");
+    reader_with(broker, topic, partitions, &[])
+}
+
+/// The same, with further settings.
+pub fn reader_with(broker: &str, topic: &str, partitions: &[i32], settings: &[(&str, &str)]) -> BaseConsumer {
+    let usual = [
+        // librdkafka wants a name here even where no group is joined.
+        ("group.id", "reader"),
+        ("enable.auto.commit", "false"),
+        ("auto.offset.reset", "earliest"),
+        ("enable.partition.eof", "true"),
+        // The end of a partition is told when a fetch comes back empty.
+        ("fetch.wait.max.ms", "50"),
+        ("message.max.bytes", "20000000"),
+        ("fetch.message.max.bytes", "8000000"),
+    ];
+    let consumer: BaseConsumer =
+        config(broker, &[&usual, settings].concat()).create().expect("a consumer's configuration");
     let mut assignment = TopicPartitionList::new();
     for &partition in partitions {
         assignment.add_partition_offset(topic, partition, Offset::Beginning).expect("an offset");
@@ -304,6 +306,22 @@ fn create(broker: &str, wanted: NewTopic, settings: &[(&str, &str)]) -> TopicRes
     results.expect("an answer to CreateTopics").remove(0)
 }
 
+/// Creates topics in one request, with the broker's default number of replicas. Also tells how long the answer took.
+pub fn create_topics(
+    broker: &str,
+    topics: &[&str],
+    partitions: i32,
+    settings: &[(&str, &str)],
+) -> (Vec<TopicResult>, Duration) {
+    let new =
+        |&name| NewTopic { config: settings.to_vec(), ..NewTopic::new(name, partitions, TopicReplication::Fixed(-1)) };
+    let wanted: Vec<_> = topics.iter().map(new).collect();
+    let (admin, runtime) = admin(broker);
+    let started = Instant::now();
+    let results = runtime.block_on(admin.create_topics(&wanted, &admin_options()));
+    (results.expect("an answer to CreateTopics"), started.elapsed())
+}
+
 /// Gives a topic more partitions through the admin API: so many in all.
 pub fn create_partitions(broker: &str, topic: &str, count: usize) -> TopicResult {
     let (admin, runtime) = admin(broker);
@@ -331,9 +349,13 @@ pub fn create_shared_topic(broker: &str, topic: &str, partitions: i32, settings:
 
 /// Deletes a topic through the admin API.
 pub fn delete_topic(broker: &str, topic: &str) -> TopicResult {
+    delete_topics(broker, &[topic]).remove(0)
+}
+
+/// Deletes topics in one request.
+pub fn delete_topics(broker: &str, topics: &[&str]) -> Vec<TopicResult> {
     let (admin, runtime) = admin(broker);
-    let results = runtime.block_on(admin.delete_topics(&[topic], &admin_options()));
-    results.expect("an answer to DeleteTopics").remove(0)
+    runtime.block_on(admin.delete_topics(topics, &admin_options())).expect("an answer to DeleteTopics")
 }
 
 fn admin(broker: &str) -> (AdminClient<DefaultClientContext>, tokio::runtime::Runtime) {

@@ -26,6 +26,8 @@ pub struct Data {
     starts: AtomicUsize,
     /// What puts the clock of the processes wrong, see [`clock`].
     clock: Option<PathBuf>,
+    /// The build that runs here, if it is not the one under test.
+    binary: Option<PathBuf>,
 }
 
 impl Default for Data {
@@ -38,7 +40,17 @@ impl Data {
     /// An empty directory, deleted in the end.
     pub fn new() -> Self {
         let directory = tempfile::Builder::new().prefix("waybill-test-").tempdir().expect("a temporary directory");
-        Self { directory, starts: AtomicUsize::new(0), clock: None }
+        Self { directory, starts: AtomicUsize::new(0), clock: None, binary: None }
+    }
+
+    /// An empty directory whose nodes are run by this build of `waybill`.
+    pub fn run_by(binary: &Path) -> Self {
+        Self { binary: Some(binary.to_owned()), ..Self::new() }
+    }
+
+    /// The build of `waybill` that runs the nodes.
+    pub fn binary(&self) -> &Path {
+        self.binary.as_deref().unwrap_or_else(|| binary::waybill())
     }
 
     /// From now on this is the time for the processes on this directory, and goes on from there.
@@ -159,7 +171,8 @@ impl Data {
         let number = self.starts.fetch_add(1, Ordering::Relaxed) + 1;
         let log_file = self.beside(&format!("log-{number}.txt"));
         let log = File::create(&log_file).expect("a log file");
-        let mut command = binary::command(&["dev", "--port", "0", "--data-dir"]);
+        let mut command = Command::new(self.binary());
+        command.args(["dev", "--port", "0", "--data-dir"]);
         command.arg(self.path()).args(options).envs(self.clock.iter().map(|library| ("LD_PRELOAD", library)));
         let child = command
             .stdin(Stdio::null())

@@ -450,7 +450,7 @@ fn free_ports(nodes: &[(&'static str, &'static str)], connectors: &[&str]) -> Ve
 
 /// The port of a socket that is to be closed. Who closes a connection first keeps its port for a minute: the system gives it to
 /// nobody who does not ask for it by number, as other tests' connections would get it.
-fn reserved(socket: &TcpListener) -> u16 {
+pub fn reserved(socket: &TcpListener) -> u16 {
     let address = socket.local_addr().expect("bound");
     let mut client = TcpStream::connect(address).expect("a connection");
     drop(socket.accept().expect("a connection"));

@@ -1,0 +1,62 @@
+//! What the comparison needs of Waybill and of Kafka alike.
+
+use std::path::Path;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crate::report::processor_time_of;
+
+/// A system is quiet if it takes at most [`QUIET_TIME`] of a processor in so long. Idle Kafka brokers keep polling each other.
+const QUIET_WINDOW: Duration = Duration::from_millis(200);
+const QUIET_TIME: Duration = Duration::from_millis(30);
+
+/// Brokers on this machine. They are killed when it is dropped.
+pub trait System {
+    /// Its name in the results.
+    fn name(&self) -> String;
+
+    /// Starts it without any data, and waits until it is ready.
+    fn start(&mut self);
+
+    /// Kills its processes.
+    fn stop(&mut self);
+
+    /// Its processes; none unless it is started.
+    fn pids(&self) -> Vec<u32>;
+
+    /// Where producers connect.
+    fn sender(&self) -> &str;
+
+    /// Where another organisation's consumers connect.
+    fn partner(&self) -> &str {
+        self.sender()
+    }
+
+    /// Whether its code is compiled while it runs.
+    fn needs_warm_up(&self) -> bool {
+        false
+    }
+
+    /// The view changes so far, summed over all nodes, if it has views.
+    fn view_changes(&self) -> Option<f64> {
+        None
+    }
+
+    /// Its build of `waybill`, if it is one.
+    fn binary(&self) -> Option<&Path> {
+        None
+    }
+
+    /// Waits until it is quiet. False if it is not at the limit.
+    fn settle(&self, limit: Duration) -> bool {
+        let (pids, started) = (self.pids(), Instant::now());
+        while started.elapsed() < limit {
+            let before = processor_time_of(&pids);
+            thread::sleep(QUIET_WINDOW);
+            if processor_time_of(&pids) - before <= QUIET_TIME {
+                return true;
+            }
+        }
+        false
+    }
+}

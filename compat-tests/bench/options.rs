@@ -1,0 +1,93 @@
+//! The command line.
+
+use std::fmt::Display;
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::time::Duration;
+
+use crate::against::Other;
+use crate::load::Timing;
+use crate::starts::History;
+
+/// What is printed after a mistake.
+pub const USAGE: &str = "usage: bench [--seconds N] [--short] [--only WORD,...] [--json FILE]
+             [--against kafka|PATH [--rounds N] [--plot FILE]] [--starts GB:BATCHES,...] [--soak GB]";
+
+const WARM_UP_MAX: Duration = Duration::from_secs(3);
+
+/// What the user has asked for.
+#[derive(Default)]
+pub struct Options {
+    /// What Waybill is compared with.
+    pub against: Option<Other>,
+    /// Fewer and shorter measurements.
+    pub short: bool,
+    /// Words of the names that are wanted; all are if it is empty.
+    pub only: Vec<String>,
+    /// Where the results go as JSON.
+    pub json: Option<PathBuf>,
+    /// Where the ratios go as SVG.
+    pub plot: Option<PathBuf>,
+    /// The histories with which starts are measured.
+    pub starts: Vec<History>,
+    /// How much a soak sends.
+    pub soak_gigabytes: usize,
+    length: Option<Duration>,
+    rounds: Option<NonZeroUsize>,
+}
+
+impl Options {
+    /// Reads the arguments after the program's name.
+    pub fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Self, String> {
+        let mut options = Options::default();
+        while let Some(flag) = arguments.next() {
+            let mut value = || arguments.next().ok_or_else(|| format!("{flag} needs a value"));
+            match flag.as_str() {
+                "--against" => options.against = Some(parsed(&flag, &value()?)?),
+                "--short" => options.short = true,
+                "--seconds" => {
+                    let length = Duration::try_from_secs_f64(parsed(&flag, &value()?)?).ok();
+                    options.length =
+                        Some(length.filter(|length| !length.is_zero()).ok_or("--seconds must be above 0")?);
+                }
+                "--rounds" => options.rounds = Some(parsed(&flag, &value()?)?),
+                "--only" => options.only = value()?.split_terminator(',').map(String::from).collect(),
+                "--json" => options.json = Some(value()?.into()),
+                "--plot" => options.plot = Some(value()?.into()),
+                "--soak" => options.soak_gigabytes = parsed(&flag, &value()?)?,
+                "--starts" => options.starts = History::parse_all(&value()?)?,
+                _ => return Err(format!("unknown option {flag}")),
+            }
+        }
+        if options.against.is_none() && (options.plot.is_some() || options.rounds.is_some()) {
+            return Err("--plot and --rounds need --against".into());
+        }
+        Ok(options)
+    }
+
+    /// Whether `--only` keeps this name.
+    pub fn wants(&self, name: &str) -> bool {
+        self.only.is_empty() || self.only.iter().any(|word| name.contains(word))
+    }
+
+    /// How long each load lasts.
+    pub fn timing(&self) -> Timing {
+        let seconds = match self.against {
+            _ if self.short => 1,
+            Some(_) => 5,
+            None => 10,
+        };
+        let length = self.length.unwrap_or(Duration::from_secs(seconds));
+        Timing { warm_up: WARM_UP_MAX.min(length / 3), length }
+    }
+
+    /// How often each system does each workload.
+    pub fn rounds(&self) -> usize {
+        self.rounds.map_or(if self.short { 2 } else { 3 }, NonZeroUsize::get)
+    }
+}
+
+fn parsed<T: FromStr<Err: Display>>(flag: &str, value: &str) -> Result<T, String> {
+    value.parse().map_err(|error| format!("{flag}: {error}"))
+}
