@@ -17,7 +17,7 @@
 //! | 4.2 normal case | `normal`, `proposal` (when a backup agrees), `log` |
 //! | 4.3 garbage collection | `checkpoint`: what is signed is the ledger's tree head, so that the proof of stability is the ledger's certificate too |
 //! | 4.4 view changes | `view_change` (with state), `new_view` (what follows from what, without) |
-//! | 4.5.2 liveness | `timer`, and `wish` in `view_change` |
+//! | 4.5.2 liveness | `timer`, and `wish` in `view_change`; [`patience`] fits time-outs to the load of a whole node |
 //! | 4.6 non-determinism | `proposal`: the primary proposes the time, and backups look whether it can be |
 //! | the proofs' assumption that a correct replica remembers | `journal`, `record`, `recover`; `silence`, for one whose machine has stopped; `memory`, for one that has forgotten more |
 //! | not in the paper | `sync`: status messages bring again what was lost, bodies come by digest, state by certified blocks, which is the shell's part; `epoch`: who the replicas are changes by what they order |
@@ -90,6 +90,7 @@ mod memory;
 pub mod message;
 mod new_view;
 mod normal;
+pub mod patience;
 mod pauses;
 mod proposal;
 pub mod record;

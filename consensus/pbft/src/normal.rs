@@ -72,7 +72,7 @@ impl<S: Signatures> Replica<S> {
         let has_replica = |origin| self.config.membership.index_of(origin).is_some();
         let all_have = body.envelopes.iter().all(|envelope| has_replica(envelope.header.origin));
         let idle_ms = self.config.timing.checkpoint_idle_ms;
-        let idle_ms = if all_have { idle_ms } else { idle_ms.min(LEARNERS_WAIT_MS) };
+        let idle_ms = if all_have { idle_ms.max(self.lazy_ms()) } else { idle_ms.min(LEARNERS_WAIT_MS) };
         let flagged_long_ago = self.timers.flagged_at.is_none_or(|at| self.now >= at + idle_ms);
         (runs_empty && flagged_long_ago) || self.covering_is_late()
     }
@@ -383,10 +383,16 @@ impl<S: Signatures> Replica<S> {
                 self.submissions.on_executed(header.origin, &self.delivered.origins);
             }
             self.on_progress();
-            if self.is_voting() && view == self.view {
+            if self.is_voting() && view == self.view && !self.has_backlog() {
                 self.failed_views = 0;
             }
         }
+    }
+
+    /// Whether something that waited when this view began is still to be executed.
+    fn has_backlog(&self) -> bool {
+        let brought_back = self.opening.as_ref().and_then(|opening| opening.proposals.last());
+        brought_back.is_some_and(|last| last.sequence > self.delivered.sequence) || self.submissions.has_backlog()
     }
 
     /// Writes a body down that was decided without our vote.

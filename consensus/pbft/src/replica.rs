@@ -28,6 +28,8 @@ pub struct Replica<S> {
     pub(crate) now: u64,
     /// The view in which we vote, or for which we have asked.
     pub(crate) view: View,
+    /// The primary of view 0: finding it takes a hash.
+    pub(crate) first_primary: ReplicaIndex,
     /// From our VIEW-CHANGE for `view` until its NEW-VIEW: we vote in no view, and learn from others' commits.
     pub(crate) changing: bool,
     /// The view that we would rather be in: `view`, or a later one.
@@ -42,7 +44,7 @@ pub struct Replica<S> {
     pub(crate) view_changes: BTreeMap<ReplicaIndex, ReceivedViewChange>,
     /// Who is reported for two contents in votes about a view.
     pub(crate) reported: BTreeSet<ReplicaIndex>,
-    /// How many views we have asked for since the last progress.
+    /// How many views we have asked for since one has executed all that waited at its start.
     pub(crate) failed_views: u32,
     pub(crate) log: Log,
     /// What the shell was told to execute.
@@ -128,7 +130,8 @@ impl<S: Signatures> Replica<S> {
 
     /// The primary of the current view.
     pub fn primary(&self) -> ReplicaIndex {
-        self.config.primary(self.view)
+        let n = self.config.n() as u64;
+        ((self.view % n + u64::from(self.first_primary)) % n) as ReplicaIndex
     }
 
     /// The last stable checkpoint's sequence.

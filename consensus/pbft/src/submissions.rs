@@ -31,6 +31,8 @@ pub(crate) struct Queue {
     pub complain_at: Option<u64>,
     /// When to ask for another view because the primary leaves the next envelope waiting.
     pub expire_at: Option<u64>,
+    /// The last envelope that the primary owed when its view began.
+    backlog: Option<u64>,
 }
 
 /// One envelope.
@@ -176,6 +178,19 @@ impl Submissions {
         let after = NodeId(turn.0.saturating_add(1));
         self.turn = self.queues.range(after..).next().map(|(origin, _)| *origin);
         batch
+    }
+
+    /// A view begins. Envelopes that only we may know of do not count: its primary cannot execute them.
+    pub(crate) fn note_backlog(&mut self) {
+        for queue in self.queues.values_mut() {
+            let owed = queue.waiting.iter().rfind(|(_, waiting)| waiting.ours || waiting.complained);
+            queue.backlog = owed.map(|(number, _)| *number);
+        }
+    }
+
+    /// Whether an envelope still waits that did when the view began.
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.queues.values().any(|queue| queue.backlog.is_some_and(|last| queue.waiting.contains_key(&last)))
     }
 
     /// Each origin's queue, to run its timers.

@@ -3,13 +3,21 @@
 //! Idle costs nothing: each timer runs only while its condition holds. Progress stops it, and it starts anew if its
 //! condition still holds then.
 
+use crate::config::Timing;
 use crate::io::{Output, Reason, Signatures};
 use crate::replica::Replica;
 use alloc::vec::Vec;
 
+/// The interval of lazy checkpoints. A block waits for its checkpoint at most twice as long.
+const LAZY_CHECKPOINT_MS: u64 = 500;
+
 /// Deadlines, in milliseconds.
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
+    /// The view time-out in force, before failed views double it.
+    pub view_timeout_ms: u64,
+    /// Whether nobody waits for this ledger's certificates.
+    pub lazy_checkpoints: bool,
     /// A proposal of this view must be executed by then.
     pub execution: Option<u64>,
     /// What we have executed must be under a stable checkpoint by then.
@@ -24,6 +32,8 @@ pub(crate) struct Timers {
     pub sync: Option<u64>,
     /// As primary we cover what was executed by a checkpoint.
     pub idle: Option<u64>,
+    /// We begin to wait for a lazy checkpoint.
+    pub lazy: Option<u64>,
     /// When we last proposed.
     pub proposed_at: u64,
     /// When we last asked for a checkpoint in a body.
@@ -37,8 +47,13 @@ pub(crate) struct Timers {
 }
 
 impl Timers {
+    pub(crate) fn new(timing: &Timing) -> Self {
+        Timers { view_timeout_ms: timing.view_timeout_ms, ..Timers::default() }
+    }
+
     pub(crate) fn next(&self) -> Option<u64> {
-        let all = [self.execution, self.coverage, self.new_view, self.status, self.fetch, self.sync, self.idle];
+        let all =
+            [self.execution, self.coverage, self.new_view, self.status, self.fetch, self.sync, self.idle, self.lazy];
         all.into_iter().flatten().min()
     }
 }
@@ -52,16 +67,66 @@ fn arm(timer: &mut Option<u64>, condition: bool, at: u64) {
     }
 }
 
+/// Gives a running timer another length, from the same start.
+fn stretch(timer: &mut Option<u64>, before_ms: u64, after_ms: u64) {
+    *timer = timer.map(|at| at.saturating_add(after_ms).saturating_sub(before_ms));
+}
+
 /// Whether a timer has run out; it is stopped then.
 fn expired(timer: &mut Option<u64>, now: u64) -> bool {
     timer.take_if(|at| *at <= now).is_some()
 }
 
 impl<S: Signatures> Replica<S> {
+    /// Replaces [`Timing::view_timeout_ms`], also for what is awaited already. Complaints and status messages wait in proportion.
+    pub(crate) fn set_view_timeout(&mut self, timeout_ms: u64) {
+        let lengths = |replica: &Self| (replica.view_timeout(), replica.complaint_timeout(), replica.status_interval());
+        let (view_before, complaint_before, status_before) = lengths(self);
+        self.timers.view_timeout_ms = timeout_ms.clamp(1, u32::MAX.into());
+        let (view, complaint, status) = lengths(self);
+        stretch(&mut self.timers.execution, view_before, view);
+        stretch(&mut self.timers.coverage, 2 * view_before, 2 * view);
+        stretch(&mut self.timers.new_view, view_before, view);
+        stretch(&mut self.timers.status, status_before, status);
+        for (_, queue) in self.submissions.queues_mut() {
+            stretch(&mut queue.expire_at, view_before, view);
+            stretch(&mut queue.complain_at, complaint_before, complaint);
+        }
+    }
+
+    /// Lets a block wait up to a second for its checkpoint, if the rules allow that. For ledgers that nobody follows by their certificates.
+    pub fn set_lazy_checkpoints(&mut self, lazy: bool) {
+        self.timers.lazy_checkpoints = lazy && self.config.rules.let_checkpoints_wait();
+    }
+
+    /// For how long a proposal of this view has been waiting for execution, if one is.
+    pub(crate) fn waited_ms(&self, now_ms: u64) -> Option<u64> {
+        self.timers.execution.map(|at| (now_ms + self.view_timeout()).saturating_sub(at))
+    }
+
+    fn in_proportion(&self, configured_ms: u64) -> u64 {
+        (configured_ms * self.timers.view_timeout_ms).div_ceil(self.config.timing.view_timeout_ms)
+    }
+
+    fn complaint_timeout(&self) -> u64 {
+        self.in_proportion(self.config.timing.complaint_timeout_ms)
+    }
+
+    /// Never shorter than configured: peers answer only so often.
+    fn status_interval(&self) -> u64 {
+        let configured_ms = self.config.timing.status_interval_ms;
+        self.in_proportion(configured_ms).max(configured_ms) << self.timers.statuses.min(4)
+    }
+
+    /// The least time between checkpoints if they are lazy, and else 0.
+    pub(crate) fn lazy_ms(&self) -> u64 {
+        if self.timers.lazy_checkpoints { LAZY_CHECKPOINT_MS } else { 0 }
+    }
+
     /// How long a view may take without progress. Doubles with each failed view and saturates.
     pub(crate) fn view_timeout(&self) -> u64 {
         let doublings = self.failed_views.saturating_sub(1).min(self.config.timing.view_timeout_doublings_max).min(32);
-        self.config.timing.view_timeout_ms.saturating_mul(1 << doublings)
+        self.timers.view_timeout_ms.saturating_mul(1 << doublings)
     }
 
     /// Something was executed or has become stable.
@@ -79,7 +144,7 @@ impl<S: Signatures> Replica<S> {
         self.timers.new_view = None;
         self.timers.status = None;
         self.timers.statuses = 0;
-        let complain_at = self.now + self.config.timing.complaint_timeout_ms;
+        let complain_at = self.now + self.complaint_timeout();
         for (_, queue) in self.submissions.queues_mut() {
             queue.expire_at = None;
             queue.complain_at = queue.complain_at.map(|_| complain_at);
@@ -100,6 +165,9 @@ impl<S: Signatures> Replica<S> {
         } else if self.timers.uncovered_since.is_none() {
             self.timers.uncovered_since = Some(now);
         }
+        let covered_by = self.timers.uncovered_since.map(|since| since + 2 * self.lazy_ms());
+        self.timers.lazy = covered_by.filter(|at| now < *at);
+        let uncovered = uncovered && self.timers.lazy.is_none();
         let awaits_others = awaits_execution
             || uncovered
             || self.changing
@@ -108,7 +176,7 @@ impl<S: Signatures> Replica<S> {
             || self.timers.behind
             || self.is_left_out();
         let idle_at = self.idle_checkpoint_at();
-        let status_at = now + (timing.status_interval_ms << self.timers.statuses.min(4));
+        let status_at = now + self.status_interval();
         let has_ahead = self.checkpoints.ahead.is_some();
         let wants = !self.wanted.is_empty();
         let timers = &mut self.timers;
@@ -123,7 +191,7 @@ impl<S: Signatures> Replica<S> {
     }
 
     fn rearm_submissions(&mut self, timeout: u64, votes: bool) {
-        let complain_at = self.now + self.config.timing.complaint_timeout_ms;
+        let complain_at = self.now + self.complaint_timeout();
         let expire_at = self.now + timeout;
         let done = &self.delivered.origins;
         let several = self.config.n() > 1;
@@ -198,7 +266,8 @@ impl<S: Signatures> Replica<S> {
         let timing = &self.config.timing;
         let covered = tip.checkpoint == tip.sequence;
         // One that should be under way and does not come can have died with its voters: ask for another.
-        let wait = if covered { timing.view_timeout_ms / 2 } else { timing.checkpoint_idle_ms };
+        let wait =
+            if covered { self.timers.view_timeout_ms / 2 } else { timing.checkpoint_idle_ms.max(self.lazy_ms()) };
         Some(self.timers.proposed_at + wait)
     }
 
@@ -208,7 +277,7 @@ impl<S: Signatures> Replica<S> {
 
     /// Whether the backups begin to wait for a checkpoint, so that it comes even if the queue never runs empty.
     pub(crate) fn covering_is_late(&self) -> bool {
-        let limit = self.config.timing.view_timeout_ms / 4;
+        let limit = (self.config.timing.view_timeout_ms / 4).max(self.lazy_ms());
         let long = |since: u64| self.now >= since + limit;
         let flagged_long_ago = self.timers.flagged_at.is_none_or(long);
         self.timers.uncovered_since.is_some_and(long) && flagged_long_ago

@@ -258,6 +258,7 @@ impl<S: Signatures> Replica<S> {
         self.forget_proposals();
         self.restart_view_timers();
         let primary = self.primary();
+        self.submissions.note_backlog();
         let wire = Message::NewView(message.clone()).to_wire(self.config.membership.epoch);
         self.journal.record(&Record::NewView(message.clone()), true, out);
         if primary == self.config.me {

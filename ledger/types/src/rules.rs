@@ -7,7 +7,7 @@
 //! | rules | add |
 //! |---|---|
 //! | 0.1 | what every program knows |
-//! | 0.2 | two organisations may own topics of the same name; who may use a topic, and its settings, can change, and who is shut out can still tell what it got before; partitions can delete what is older than their owner wants, erase batches, and be compacted; nodes can cut their ledgers; origins whose transactions are rejected wait; a ledger's first block says by which rules it begins |
+//! | 0.2 | two organisations may own topics of the same name; who may use a topic, and its settings, can change, and who is shut out can still tell what it got before; partitions can delete what is older than their owner wants, erase batches, and be compacted; nodes can cut their ledgers; origins whose transactions are rejected wait; checkpoints may wait; a ledger's first block says by which rules it begins |
 //!
 //! # How a ledger comes to newer rules
 //! Its replicas [vote](crate::Reconfiguration) for an epoch with newer rules, as they do for other members, and these begin with
@@ -53,6 +53,11 @@ impl Rules {
 
     /// A primary may let an origin wait that has too much rejected. Backups of earlier programs would replace it for that.
     pub fn let_origins_wait(self) -> bool {
+        self >= Rules::SECOND
+    }
+
+    /// A primary may let a block wait a second for its checkpoint. Backups of earlier programs would ask for it all the while.
+    pub fn let_checkpoints_wait(self) -> bool {
         self >= Rules::SECOND
     }
 

@@ -1,0 +1,161 @@
+//! How long a node waits for each leader, judged over all of its partitions.
+//!
+//! One partition cannot tell a faulty leader from a busy machine. The node can: if its own work is late, or other leaders are as slow, a
+//! view change would only add to the load. A leader has no say in its own time-out, so it cannot raise it by slowing down step by step,
+//! nor hide one starved partition behind many fast ones.
+//!
+//! | the leader | time-out |
+//! |---|---|
+//! | has been silent for the base time-out plus our own delay | [`SILENT_MS`] |
+//! | otherwise | the base time-out plus our own delay, or four times the median time to execution under the other leaders; at most [`TIMEOUT_MS_MAX`] |
+//!
+//! Time-outs decide only when a view ends, never what is executed.
+
+use crate::{Input, Output, Replica, Signatures};
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+use core::ops::DerefMut;
+use waybill_types::NodeId;
+
+/// How often a node pings its peers and probes its own delay.
+pub const PING_INTERVAL_MS: u64 = 250;
+/// The time-out for a silent leader. Failed views double it like any other, so that a slow network still comes to a view.
+pub const SILENT_MS: u64 = 100;
+/// The longest time-out, before failed views double it.
+pub const TIMEOUT_MS_MAX: u64 = 10_000;
+/// How many times slower than the others a leader may be.
+const SLOWER_MAX: u64 = 4;
+/// A block passes the queues of its machines this often: submit, pre-prepare, prepare, sync, commit, and some to spare.
+const HOPS: u64 = 8;
+/// Measurements kept of each kind.
+const SAMPLES_MAX: usize = 16;
+
+/// What a node has seen of itself and of its peers. Times are milliseconds of one clock.
+#[derive(Debug)]
+pub struct Patience {
+    base_ms: u64,
+    /// How late the last probes were.
+    delays: Samples,
+    /// When the next probe should be back.
+    probe_due: Option<u64>,
+    /// When each peer was last heard of whose silence counts.
+    heard: BTreeMap<NodeId, u64>,
+    /// Times to execution, by leader.
+    executions: BTreeMap<NodeId, Samples>,
+}
+
+impl Patience {
+    /// `base_ms` is the time-out on a quiet machine.
+    pub fn new(base_ms: u64) -> Self {
+        let (heard, executions) = Default::default();
+        Patience { base_ms, delays: Samples::default(), probe_due: None, heard, executions }
+    }
+
+    /// A probe has passed this node's queues for processor and disk. The next one is due [`PING_INTERVAL_MS`] later.
+    pub fn on_probe(&mut self, now: u64) {
+        if let Some(due) = self.probe_due.replace(now + PING_INTERVAL_MS) {
+            self.delays.add(now, now.saturating_sub(due));
+        }
+    }
+
+    /// A peer's silence counts from now on: it sends pings, or cannot be reached.
+    pub fn expect(&mut self, peer: NodeId, now: u64) {
+        self.heard.entry(peer).or_insert(now);
+    }
+
+    /// A peer's silence means nothing: it may run a release without pings.
+    pub fn excuse(&mut self, peer: NodeId) {
+        self.heard.remove(&peer);
+    }
+
+    /// Something has come from a peer.
+    pub fn on_heard(&mut self, peer: NodeId, now: u64) {
+        self.heard.entry(peer).and_modify(|at| *at = now);
+    }
+
+    /// A block of this leader was executed after we had waited so long for it.
+    pub(crate) fn on_executed(&mut self, leader: NodeId, waited_ms: u64, now: u64) {
+        self.executions.entry(leader).or_default().add(now, waited_ms);
+    }
+
+    /// Whether a peer has stopped, as far as this node can tell.
+    pub fn is_silent(&self, peer: NodeId, now: u64) -> bool {
+        self.heard.get(&peer).is_some_and(|at| now >= at + self.base_ms + self.own_delay_ms(now))
+    }
+
+    /// The view time-out of the partitions that a node leads.
+    pub(crate) fn timeout_ms(&self, leader: NodeId, now: u64) -> u64 {
+        if self.is_silent(leader, now) {
+            return SILENT_MS;
+        }
+        // One value for each leader: a faulty one counts once, however many blocks it makes.
+        let others = self.executions.iter().filter(|(other, _)| **other != leader);
+        let usual_ms = median(others.filter_map(|(_, samples)| median(samples.recent(now)))).unwrap_or(0);
+        let timeout_ms = (self.base_ms + HOPS * self.own_delay_ms(now)).max(SLOWER_MAX * usual_ms);
+        timeout_ms.min(TIMEOUT_MS_MAX).max(self.base_ms)
+    }
+
+    /// How long work has lately waited in this node. A probe that is still out counts, so a stall does at once.
+    pub fn own_delay_ms(&self, now: u64) -> u64 {
+        let overdue = self.probe_due.map_or(0, |due| now.saturating_sub(due));
+        // A delay fades over as many hops as it may hold up.
+        let faded = self.delays.0.iter().map(|(at, delay)| delay.saturating_sub(now.saturating_sub(*at) / HOPS));
+        faded.fold(overdue, u64::max).min(TIMEOUT_MS_MAX)
+    }
+}
+
+impl<S: Signatures> Replica<S> {
+    /// [`Replica::handle`] with the time-outs of a node. `patience` may take a lock: it is asked seldom, and not held while the input is handled.
+    pub fn handle_patiently<P: DerefMut<Target = Patience>>(
+        &mut self,
+        patience: impl Fn() -> P,
+        now_ms: u64,
+        input: Input,
+        out: &mut Vec<Output>,
+    ) {
+        // Before a timer starts, and before one runs out.
+        if self.next_timeout().is_none_or(|at| at <= now_ms) {
+            self.fit_timeout(&patience(), now_ms);
+        }
+        let (view, delivered, waited_ms) = (self.view, self.delivered.sequence, self.waited_ms(now_ms));
+        self.handle(now_ms, input, out);
+        if self.view != view {
+            self.fit_timeout(&patience(), now_ms);
+        } else if let Some(waited_ms) = waited_ms.filter(|_| self.delivered.sequence > delivered) {
+            patience().on_executed(self.leader(), waited_ms, now_ms);
+        }
+    }
+
+    /// Takes the time-out that the node has for our leader now. To be called when a peer has fallen silent.
+    pub fn fit_timeout(&mut self, patience: &Patience, now_ms: u64) {
+        self.set_view_timeout(patience.timeout_ms(self.leader(), now_ms));
+    }
+
+    fn leader(&self) -> NodeId {
+        self.config.membership.members[usize::from(self.primary())].node
+    }
+}
+
+/// The last measurements, each with its time.
+#[derive(Debug, Default)]
+struct Samples(VecDeque<(u64, u64)>);
+
+impl Samples {
+    fn add(&mut self, now: u64, value: u64) {
+        if self.0.len() == SAMPLES_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back((now, value));
+    }
+
+    fn recent(&self, now: u64) -> impl Iterator<Item = u64> {
+        self.0.iter().filter(move |(at, _)| now < at + TIMEOUT_MS_MAX).map(|(_, value)| *value)
+    }
+}
+
+/// The lower one of two in the middle.
+fn median(values: impl Iterator<Item = u64>) -> Option<u64> {
+    let mut values: Vec<u64> = values.collect();
+    let middle = values.len().checked_sub(1)? / 2;
+    Some(*values.select_nth_unstable(middle).1)
+}
