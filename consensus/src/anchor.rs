@@ -22,7 +22,7 @@ use waybill_ledger::global::{Anchor, Answer, BLOCKS_PER_ANCHOR_MAX, Command, Glo
 use waybill_ledger::partition::Reader;
 use waybill_types::{Codec, Height, LedgerId};
 
-/// After a pass, stable checkpoints gather for so long before the next: at most 20 passes a second.
+/// After a pass, stable checkpoints gather for so long before the next, unless one is of the system ledger.
 const PASS_INTERVAL: Duration = Duration::from_millis(50);
 /// If no more has been copied for so long, other nodes than the primary's do it.
 const STEP_IN_AFTER: Duration = Duration::from_secs(2);
@@ -75,7 +75,14 @@ pub(crate) async fn drive(shared: Arc<Shared>, mut stable: mpsc::UnboundedReceiv
             more = pass(&shared, &mut lagging) => next_look = if more { Duration::ZERO } else { STEP_IN_AFTER / 4 },
             _ = stop.wait_for(|stop| *stop) => return,
         }
-        tokio::time::sleep(PASS_INTERVAL).await;
+        let next_pass = Instant::now() + PASS_INTERVAL;
+        while let Ok(Some(ledger)) = tokio::time::timeout_at(next_pass, stable.recv()).await {
+            note(&mut lagging, ledger);
+            next_look = Duration::ZERO;
+            if ledger == LedgerId::SYSTEM {
+                break;
+            }
+        }
     }
 }
 

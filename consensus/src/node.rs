@@ -2,14 +2,18 @@
 //! messages find their replica.
 
 mod erased;
+mod events;
 mod experiment;
 mod gateways;
 mod network;
+mod pings;
 mod placement;
 mod recovery;
 mod rules;
 mod succession;
 
+pub(crate) use events::EventSender;
+pub use events::{Changed, Selection, TopicEvents};
 pub use experiment::Experiment;
 pub use gateways::Siblings;
 pub use rules::{LeaveOutError, NodeStatus, RulesStatus};
@@ -20,7 +24,7 @@ use crate::clock::Clock;
 use crate::peers::{BoxFuture, Handler, Limits, Peers, Room, Service};
 use crate::raft::machines::{GlobalMachine, OrganisationMachine};
 use crate::raft::{self, Group, GroupId, LogRecovery, Transport, Unreachable};
-use crate::replica::{self, Recovered, ReplicaHandle, ReplicaParts, stream_of};
+use crate::replica::{self, Recovered, ReplicaHandle, ReplicaParts, Turns, stream_of};
 use bytes::Bytes;
 use dashmap::DashMap;
 use network::{Followed, Generations};
@@ -45,6 +49,7 @@ use waybill_ledger::partition::applied_heights;
 use waybill_ledger::roster::Roster;
 use waybill_ledger::table::TableError;
 use waybill_pbft as pbft;
+use waybill_pbft::patience::Patience;
 use waybill_types::{Body, ClusterId, Codec, LedgerId, Membership, NetworkId, NodeId, OrgId, Reconfiguration, Rules};
 
 /// A checkpoint falls at least at every so many blocks. The ledgers' certificates depend on it: another number needs newer
@@ -52,6 +57,8 @@ use waybill_types::{Body, ClusterId, Codec, LedgerId, Membership, NetworkId, Nod
 pub const CHECKPOINT_INTERVAL: u64 = 128;
 /// Proposals under way at a time: fewer are larger, and each costs every replica its signatures and syncs.
 const WINDOW: u64 = 8;
+/// A client waits for each change of the system ledger, which shows when it is certified.
+const SYSTEM_CHECKPOINT_IDLE_MS: u64 = 5;
 
 /// What a node's consensus starts from.
 pub struct NodeParts {
@@ -147,6 +154,9 @@ pub(crate) struct Shared {
     archive: Archive,
     clock: Clock,
     timing: pbft::Timing,
+    patience: Arc<Mutex<Patience>>,
+    events: EventSender,
+    turns: Turns,
     experiment: Experiment,
     recovered: Mutex<HashMap<StreamId, Recovered>>,
     replicas: DashMap<LedgerId, Running>,
@@ -219,6 +229,9 @@ impl Node {
             archive,
             clock: Clock::start(),
             timing,
+            patience: Arc::new(Mutex::new(Patience::new(timing.view_timeout_ms))),
+            events: EventSender::default(),
+            turns: Turns::default(),
             experiment,
             recovered: Mutex::new(recovery.ledgers),
             replicas: DashMap::new(),
@@ -242,8 +255,13 @@ impl Node {
         let logs = (recovery.global, recovery.organisation);
         let groups = start_groups(&shared, &dir, journal, logs, metadata_log_bytes, peers).await?;
         let _ = shared.groups.set(groups);
-        let changed = shared.system_changed.clone();
-        shared.global.subscribe(Box::new(move |_| changed.send_modify(|version| *version += 1)));
+        let (events, changed) = (shared.events.clone(), shared.system_changed.clone());
+        shared.global.subscribe(Box::new(move |_| {
+            // In this order: a task that the second wakes may ask a `Selection`.
+            events.system_changed();
+            changed.send_modify(|version| *version += 1);
+        }));
+        tokio::spawn(pings::drive(shared.clone()));
         placement::start_placed(shared.clone()).await?;
         tokio::spawn(placement::follow_topics(shared.clone()));
         tokio::spawn(gateways::follow_presence(shared.clone()));
@@ -315,6 +333,11 @@ impl Node {
         self.shared.groups.get().map(|groups| groups.organisation.watch())
     }
 
+    /// The same for the global ledger's group.
+    pub fn global_status(&self) -> Option<raft::StatusWatch> {
+        self.shared.groups.get().map(|groups| groups.global.watch())
+    }
+
     /// The global ledger, as far as this node has it.
     pub fn global(&self) -> &Arc<GlobalLedger> {
         &self.shared.global
@@ -370,6 +393,11 @@ impl Node {
     /// Changes with each change of organisations, nodes or topics that reaches this node.
     pub fn system_changed(&self) -> watch::Receiver<u64> {
         self.shared.system_changed.subscribe()
+    }
+
+    /// Tells of changes to topics and to this node's replicas.
+    pub fn topic_events(&self) -> TopicEvents {
+        self.shared.events.subscribe()
     }
 
     /// Links that stand now.
@@ -573,7 +601,10 @@ impl Shared {
                 body_envelopes: self.experiment.block_envelopes_max,
                 ..pbft::Limits::default()
             },
-            timing: self.timing,
+            timing: match ledger {
+                LedgerId::SYSTEM => pbft::Timing { checkpoint_idle_ms: SYSTEM_CHECKPOINT_IDLE_MS, ..self.timing },
+                _ => self.timing,
+            },
         };
         let handle = replica::start(ReplicaParts {
             config,
@@ -585,6 +616,10 @@ impl Shared {
             archive: self.archive.clone(),
             peers: peers.clone(),
             clock: self.clock,
+            patience: self.patience.clone(),
+            events: self.events.clone(),
+            // The system ledger does not queue behind partitions.
+            turns: if ledger == LedgerId::SYSTEM { Turns::default() } else { self.turns.clone() },
             boot: self.journal.memory(),
             stable: self.stable.clone(),
             stop: stop.subscribe(),
@@ -600,6 +635,7 @@ impl Shared {
                 deleted: OnceLock::new(),
             },
         );
+        self.events.replica_changed(ledger);
         // What is stable from before the restart may not be in the global ledger yet.
         let _ = self.stable.send(ledger);
         Ok(Some(handle))
@@ -628,6 +664,7 @@ async fn watch_group(shared: Arc<Shared>, mut status: raft::StatusWatch) {
 
 impl Handler for Shared {
     fn on_message(&self, from: NodeId, cluster: ClusterId, message: Bytes, room: Room) {
+        self.on_heard(from, cluster);
         // A cluster that is not here yet, or no more: summaries repeat what matters once it is.
         let Some(replica) = self.by_cluster.get(&cluster) else { return };
         if replica.concerns(from) {
@@ -679,6 +716,7 @@ impl Handler for Shared {
     }
 
     fn on_connected(&self, peer: NodeId) {
+        self.patience.lock().excuse(peer);
         self.count_again(peer);
         for running in &self.replicas {
             if running.handle.concerns(peer) {

@@ -83,7 +83,7 @@ impl Shared {
 
     /// Stops the replicas whose topic is gone, once their last blocks are certified. True if some are not yet.
     fn stop_deleted(&self, system: &SystemState) -> bool {
-        let mut ends_some = false;
+        let (mut ends_some, mut ended) = (false, Vec::new());
         self.replicas.retain(|ledger, running| {
             if *ledger == LedgerId::SYSTEM || system.topic(ledger.topic).is_some() {
                 return true;
@@ -95,10 +95,12 @@ impl Shared {
             if !goes_on {
                 running.stop.send_replace(true);
                 self.by_cluster.remove(&running.handle.cluster);
+                ended.push(*ledger);
             }
             ends_some |= goes_on;
             goes_on
         });
+        ended.into_iter().for_each(|ledger| self.events.replica_changed(ledger));
         ends_some
     }
 

@@ -1,14 +1,17 @@
-//! Announces certificates: to the anchor, to learners, and to nodes that have missed the end of an epoch.
+//! Announces certificates: to the anchor, to learners, and to nodes that have missed the end of an epoch. Announces other changes to our own node.
 
+use super::Progress;
+use crate::node::EventSender;
 use crate::peers::Peers;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use waybill_ledger::partition::Reader;
 use waybill_pbft::answer_straggler;
 use waybill_pbft::message::Message;
-use waybill_types::{Certificate, Epoch, LedgerId, NodeId};
+use waybill_types::{Certificate, Epoch, Height, LedgerId, NodeId, Offset};
 
 /// Nodes that are still in an earlier epoch get at most one answer in this time.
 const STRAGGLER_INTERVAL: Duration = Duration::from_millis(20);
@@ -19,11 +22,44 @@ pub(super) struct Announcing {
     peers: Peers,
     reader: Reader,
     straggler_answered_at: Instant,
+    events: EventSender,
+    announced: Mutex<Outline>,
+}
+
+/// What [`Changed::Replicas`](crate::node::Changed::Replicas) is about.
+#[derive(Clone, Copy, Default, PartialEq)]
+struct Outline {
+    role: [bool; 3],
+    epoch: Epoch,
+    config_version: Option<u32>,
+    log_start: Offset,
+    newest_erasure: Height,
+    is_rewritten: bool,
 }
 
 impl Announcing {
-    pub(super) fn new(anchor: mpsc::UnboundedSender<LedgerId>, peers: Peers, reader: Reader) -> Self {
-        Announcing { anchor, peers, reader, straggler_answered_at: Instant::now() }
+    pub(super) fn new(
+        anchor: mpsc::UnboundedSender<LedgerId>,
+        events: EventSender,
+        peers: Peers,
+        reader: Reader,
+    ) -> Self {
+        Announcing { anchor, peers, reader, straggler_answered_at: Instant::now(), events, announced: Mutex::default() }
+    }
+
+    /// Tells our node if the replica has changed by more than new entries.
+    pub(super) fn tell_node(&self, progress: Progress, epoch: Epoch) {
+        let outline = Outline {
+            role: [progress.member, progress.learner, progress.halted],
+            epoch,
+            config_version: self.reader.config().map(|config| config.version),
+            log_start: self.reader.log_start_offset(),
+            newest_erasure: self.reader.erasures().newest(),
+            is_rewritten: self.reader.is_rewritten(),
+        };
+        if std::mem::replace(&mut *self.announced.lock(), outline) != outline {
+            self.events.replica_changed(self.reader.ledger());
+        }
     }
 
     /// Tells the anchor that there are more certified blocks for the global ledger.

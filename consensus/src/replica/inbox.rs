@@ -30,6 +30,8 @@ pub(super) enum Arrived {
     Placed(Placement),
     /// The journal's segments before this one are to be removed.
     LeaveSegmentsBefore(u64),
+    /// A peer has stopped: if it leads, its time-out is shorter now.
+    PeerFellSilent,
 }
 
 /// The side of those who bring messages.
@@ -50,6 +52,7 @@ struct Queues {
     last: Option<NodeId>,
     placed: Option<Placement>,
     leave_segments_before: Option<u64>,
+    peer_fell_silent: bool,
     closed: bool,
 }
 
@@ -86,6 +89,11 @@ impl Inbox {
         self.change(|queues| queues.leave_segments_before = Some(segment));
     }
 
+    /// A peer has stopped.
+    pub(crate) fn peer_fell_silent(&self) {
+        self.change(|queues| queues.peer_fell_silent = true);
+    }
+
     fn change(&self, change: impl FnOnce(&mut Queues)) {
         let mut queues = self.queues.lock();
         if queues.closed {
@@ -120,6 +128,9 @@ impl InboxReader {
         if let Some(segment) = queues.leave_segments_before.take() {
             return Some(Arrived::LeaveSegmentsBefore(segment));
         }
+        if std::mem::take(&mut queues.peer_fell_silent) {
+            return Some(Arrived::PeerFellSilent);
+        }
         let Queues { peers, last, .. } = &mut *queues;
         let before = last.unwrap_or(NodeId(u32::MAX));
         let after = (Bound::Excluded(before), Bound::Unbounded);
@@ -137,6 +148,7 @@ impl InboxReader {
         let has_some = || {
             let queues = self.0.queues.lock();
             queues.placed.is_some()
+                || queues.peer_fell_silent
                 || queues.leave_segments_before.is_some()
                 || queues.peers.values().any(|queue| queue.connected || !queue.messages.is_empty())
         };

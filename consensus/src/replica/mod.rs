@@ -28,6 +28,7 @@
 //! | `task` | the loop, and the routes between roles |
 //! | `start` | recovers a replica from the journal and the archive |
 //! | `inbox`, `wake` | how other nodes and background work reach the task |
+//! | `turns` | how the partitions of a node take turns to submit |
 //! | `records` | the format of the journal's records, and how they are read back |
 //! | `term`, `events` | what a core needs for an epoch, and what it reports |
 
@@ -47,6 +48,7 @@ mod start;
 mod submitting;
 mod task;
 mod term;
+mod turns;
 mod voting;
 mod waiters;
 mod wake;
@@ -57,6 +59,7 @@ pub use records::{Recovered, stream_of};
 pub(crate) use records::{fetched_record, stable_record};
 pub use start::StartError;
 pub(crate) use start::{ReplicaParts, start};
+pub(crate) use turns::Turns;
 
 use inbox::Inbox;
 use std::sync::Arc;

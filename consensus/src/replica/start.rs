@@ -12,13 +12,16 @@ use super::relaying::Relaying;
 use super::submitting::Submitting;
 use super::task::{Channels, Task};
 use super::term::Term;
+use super::turns::{TurnQueue, Turns};
 use super::voting::Voting;
 use super::waiters::Waiters;
 use super::wake::Waker;
 use super::{Members, Progress, ReplicaHandle};
 use crate::clock::Clock;
+use crate::node::EventSender;
 use crate::peers::Peers;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
@@ -26,6 +29,7 @@ use waybill_ledger::archive::Archive;
 use waybill_ledger::identity::Identity;
 use waybill_ledger::journal::Journal;
 use waybill_ledger::partition::{self, OpenError, Partition, Reader};
+use waybill_pbft::patience::Patience;
 use waybill_pbft::{self as pbft, ConfigError, Output, Restored};
 use waybill_types::{Body, Codec, LedgerId, NodeId, PublicKey};
 
@@ -46,6 +50,9 @@ pub(crate) struct ReplicaParts {
     pub(crate) archive: Archive,
     pub(crate) peers: Peers,
     pub(crate) clock: Clock,
+    pub(crate) patience: Arc<Mutex<Patience>>,
+    pub(crate) events: EventSender,
+    pub(crate) turns: Turns,
     /// Which run of the machine this is.
     pub(crate) boot: [u8; 16],
     /// Told after each stable checkpoint.
@@ -96,7 +103,7 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
     let recorder = Recorder::new(journal.clone(), ledger, waker.clone(), executed, &recovered);
     let term = Term::of(&partition);
     let config = pbft::Config { membership: term.membership.as_ref().clone(), ..config };
-    let mut voting = Voting::new(config, identity, peers.clone(), parts.boot, recovered.into());
+    let mut voting = Voting::new(config, identity, peers.clone(), parts.patience, parts.boot, recovered.into());
     let resumed = resume_voting(&mut voting, &term, &partition, now_ms);
     // It stops as it would have in the middle of a run. The node's other ledgers are none the worse for it.
     let is_outdated = matches!(resumed, Err(pbft::StartError::Config(ConfigError::NewerRules(_))));
@@ -124,13 +131,19 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
         submitting,
         relaying: Relaying::new(me, cluster, peers.clone()),
         fetching: Fetching::new(peers.clone(), journal, reader.clone(), waker),
-        announcing: Announcing::new(parts.stable, peers, reader.clone()),
+        announcing: Announcing::new(parts.stable, parts.events, peers, reader.clone()),
         accusations: Accusations::new(ledger, submissions.clone()),
         clock,
         progress,
         outputs,
     };
-    let channels = Channels { inbox: inbox_in, submissions: submissions_in, wake, stop: parts.stop };
+    let channels = Channels {
+        inbox: inbox_in,
+        submissions: submissions_in,
+        wake,
+        turns: TurnQueue::new(parts.turns),
+        stop: parts.stop,
+    };
     let handle = ReplicaHandle { ledger, cluster, members, reader, inbox, submissions, progress: progress_out };
     Ok((task, channels, handle))
 }

@@ -1,7 +1,9 @@
 //! Our node's own transactions: groups them into signed envelopes, paces these, and answers the submitters.
 
+use super::turns::Turn;
 use super::waiters::Waiters;
 use super::{Executed, Submission, bytes_if_large};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -10,11 +12,20 @@ use waybill_ledger::identity::Identity;
 use waybill_ledger::partition::Applied;
 use waybill_types::{Envelope, PublicKey, Rules};
 
-/// While fewer envelopes than this are outstanding, the next one leaves without waiting to fill up. Each costs every replica
-/// signatures and syncs, so envelopes must grow with the load.
-const ENVELOPES_AT_ONCE: usize = 2;
-/// Beyond that, an envelope leaves when it is full, or this long after the one before.
-const ENVELOPE_INTERVAL: Duration = Duration::from_millis(3);
+/// A turn ends when our envelopes are executed, and until then the next one gathers. It ends after this time anyway: where rounds take long,
+/// as between continents, envelopes overlap, and a partition without a quorum holds up no other.
+const TURN: Duration = Duration::from_millis(10);
+/// On a busy machine more blocks would only make each slower: a turn may take so many times the node's own delay, …
+const TURN_DELAYS: u32 = 8;
+/// … up to this.
+const TURN_MAX: Duration = Duration::from_millis(40);
+/// A producer with a backlog and a few requests in flight sends the next ones when it is answered. An envelope waits so long for them, or
+/// they would alternate with those that wait already, in twice as many blocks.
+const REFILL_WITHIN: Duration = Duration::from_millis(3);
+/// Batches of such a producer. Senders of smaller ones want low latency, and larger ones are worth a block each.
+const REFILL_BATCH_BYTES: RangeInclusive<u32> = 8 << 10..=128 << 10;
+/// An envelope with so many transactions is worth its block.
+const REFILL_MAX: usize = 16;
 /// An envelope takes nothing more when its large transactions have so many bytes: with another one of the largest, and as many small ones
 /// as there can be, it still fits into a block.
 const LARGE_BYTES_MAX: usize = 64 << 10;
@@ -27,7 +38,13 @@ pub(super) struct Submitting {
     /// The key with which the ledger verifies our envelopes.
     known_as: PublicKey,
     envelope_transactions_max: usize,
-    last_envelope: Instant,
+    /// For the next envelope.
+    gathered: Vec<Submission>,
+    large_bytes: usize,
+    /// With the time when it ends at the latest.
+    turn: Option<(Turn, Instant)>,
+    /// How many transactions the next envelope waits for if none is outstanding, and until when.
+    refill: (usize, Instant),
     waiters: Waiters,
 }
 
@@ -38,52 +55,85 @@ impl Submitting {
         envelope_transactions_max: usize,
         waiters: Waiters,
     ) -> Self {
-        Submitting { identity, known_as, envelope_transactions_max, last_envelope: Instant::now(), waiters }
-    }
-
-    /// Whether the next envelope may leave, given how many transactions wait.
-    pub(super) fn is_due(&self, waiting: usize) -> bool {
-        let outstanding = self.waiters.outstanding();
-        let is_full = waiting >= self.envelope_transactions_max;
-        let due = outstanding < ENVELOPES_AT_ONCE || is_full || self.last_envelope.elapsed() >= ENVELOPE_INTERVAL;
-        due && outstanding < ENVELOPES_OUTSTANDING_MAX
-    }
-
-    /// When the next envelope may leave, if it only has to wait for the interval to pass.
-    pub(super) fn due_at(&self) -> Option<Instant> {
-        let held_back = ENVELOPES_AT_ONCE..ENVELOPES_OUTSTANDING_MAX;
-        let due = self.last_envelope + ENVELOPE_INTERVAL;
-        (held_back.contains(&self.waiters.outstanding()) && Instant::now() < due).then_some(due)
-    }
-
-    /// Makes an envelope of the transactions that wait, up to its limit. Those that the ledger's rules do not know yet are dropped, which
-    /// tells their submitters: once an envelope has its number, all later ones wait for it.
-    pub(super) fn envelope(
-        &mut self,
-        first: Submission,
-        more: &mut mpsc::Receiver<Submission>,
-        rules: Rules,
-    ) -> Option<Envelope> {
-        let mut bytes = bytes_if_large(&first.transaction);
-        let mut submissions = vec![first];
-        while submissions.len() < self.envelope_transactions_max && bytes < LARGE_BYTES_MAX {
-            let Ok(submission) = more.try_recv() else { break };
-            bytes += bytes_if_large(&submission.transaction);
-            submissions.push(submission);
+        Submitting {
+            identity,
+            known_as,
+            envelope_transactions_max,
+            gathered: Vec::new(),
+            large_bytes: 0,
+            turn: None,
+            refill: (0, Instant::now()),
+            waiters,
         }
+    }
+
+    /// Whether the next envelope takes no more.
+    pub(super) fn is_full(&self) -> bool {
+        self.gathered.len() >= self.envelope_transactions_max || self.large_bytes >= LARGE_BYTES_MAX
+    }
+
+    /// Adds the transactions that wait to the next envelope, up to its limit.
+    pub(super) fn gather(&mut self, first: Submission, more: &mut mpsc::Receiver<Submission>) {
+        for submission in std::iter::once(first).chain(std::iter::from_fn(|| more.try_recv().ok())) {
+            self.large_bytes += bytes_if_large(&submission.transaction);
+            self.gathered.push(submission);
+            if self.is_full() {
+                break;
+            }
+        }
+    }
+
+    /// When the next envelope is to ask for its turn, unless something happens before.
+    pub(super) fn due_at(&self, now: Instant) -> Option<Instant> {
+        let (expected, expected_by) = self.refill;
+        match self.waiters.outstanding() {
+            _ if self.gathered.is_empty() => None,
+            ENVELOPES_OUTSTANDING_MAX.. => None,
+            _ if self.is_full() => Some(now),
+            0 if self.gathered.len() < expected => Some(expected_by),
+            _ => self.turn_ends_at().or(Some(now)),
+        }
+    }
+
+    /// The next envelope may leave. `own_delay` is how long work waits in this node.
+    pub(super) fn begin_turn(&mut self, turn: Turn, own_delay: Duration) {
+        self.turn = Some((turn, Instant::now() + (own_delay * TURN_DELAYS).clamp(TURN, TURN_MAX)));
+    }
+
+    pub(super) fn turn_ends_at(&self) -> Option<Instant> {
+        self.turn.as_ref().map(|(_, ends_at)| *ends_at)
+    }
+
+    pub(super) fn end_turn_if_over(&mut self, now: Instant) {
+        self.turn.take_if(|(_, ends_at)| *ends_at <= now || self.waiters.outstanding() == 0);
+    }
+
+    /// Empties the next envelope.
+    pub(super) fn take_gathered(&mut self) -> Vec<Submission> {
+        self.large_bytes = 0;
+        std::mem::take(&mut self.gathered)
+    }
+
+    /// Makes an envelope of what has gathered. Transactions that the ledger's rules do not know yet are dropped, which tells their
+    /// submitters: once an envelope has its number, all later ones wait for it.
+    pub(super) fn envelope(&mut self, rules: Rules) -> Option<Envelope> {
+        let mut submissions = self.take_gathered();
         submissions.retain(|submission| rules.allow(&submission.transaction));
         if submissions.is_empty() {
             return None;
         }
-        let envelope = self.waiters.envelope(submissions, |preimage| self.identity.sign_as(&self.known_as, preimage));
-        self.last_envelope = Instant::now();
-        Some(envelope)
+        Some(self.waiters.envelope(submissions, |preimage| self.identity.sign_as(&self.known_as, preimage)))
     }
 
     /// Tells submitters the outcomes of their transactions in a block.
     pub(super) fn on_applied(&mut self, applied: &Applied) {
         for (header, index, outcome) in applied.answers() {
             self.waiters.resolve(header, index, Executed { outcome, time_ms: applied.header.time_ms });
+        }
+        let ours = applied.entries.iter().filter(|entry| entry.origin == self.identity.node);
+        let answered = ours.filter(|entry| REFILL_BATCH_BYTES.contains(&entry.send.size_bytes)).count();
+        if answered > 0 {
+            self.refill = ((answered + self.gathered.len()).min(REFILL_MAX), Instant::now() + REFILL_WITHIN);
         }
     }
 

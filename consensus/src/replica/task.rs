@@ -27,15 +27,17 @@ use super::participants::Participants;
 use super::recorder::Recorder;
 use super::relaying::Relaying;
 use super::submitting::Submitting;
+use super::turns::TurnQueue;
 use super::voting::Voting;
 use super::wake::Wake;
 use super::{Halt, Progress, Submission};
 use crate::clock::Clock;
+use std::pin::pin;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use waybill_pbft::{Input, Output};
-use waybill_types::Rules;
+use waybill_types::{LedgerId, Rules};
 
 /// How many messages, or results of background work, are taken before the core handles them.
 const INPUTS_PER_TURN: usize = 64;
@@ -45,6 +47,7 @@ pub(super) struct Channels {
     pub(super) inbox: InboxReader,
     pub(super) submissions: mpsc::Receiver<Submission>,
     pub(super) wake: mpsc::UnboundedReceiver<Wake>,
+    pub(super) turns: TurnQueue,
     pub(super) stop: watch::Receiver<bool>,
 }
 
@@ -70,21 +73,33 @@ pub(super) struct Task {
 impl Task {
     pub(super) async fn drive(mut self, mut channels: Channels) {
         self.begin();
+        let mut stopped = pin!(async move { drop(channels.stop.wait_for(|stop| *stop).await) });
+        let (mut alarm, mut is_set) = (pin!(tokio::time::sleep(Duration::ZERO)), false);
         while !self.has_halted() {
-            let submits = self.takes_submissions(channels.submissions.len());
-            let next_envelope = self.submitting.due_at().filter(|_| self.has_room());
-            let retry_at = self.fetching.retry_at();
-            let timeout = self.voting.next_timeout().map(|at_ms| self.clock.instant(at_ms));
+            let now = Instant::now();
+            self.submitting.end_turn_if_over(now);
+            let envelope_at = self.submitting.due_at(now).filter(|_| self.may_submit());
+            let deadline = self.next_deadline().into_iter().chain(envelope_at.filter(|at| *at > now)).min();
+            // Most deadlines move on before they are reached: waking once for nothing costs less than moving the alarm each time.
+            if let Some(deadline) = deadline.filter(|at| !is_set || *at < alarm.deadline()) {
+                alarm.as_mut().reset(deadline);
+                is_set = true;
+            }
             tokio::select! {
                 Some(wake) = channels.wake.recv() => self.on_wakes(wake, &mut channels.wake),
                 () = channels.inbox.filled() => self.on_arrivals(&channels.inbox),
-                Some(first) = channels.submissions.recv(), if submits => {
-                    self.on_submissions(first, &mut channels.submissions);
+                Some(first) = channels.submissions.recv(), if !self.submitting.is_full() => {
+                    self.submitting.gather(first, &mut channels.submissions);
                 }
-                () = sleep_until(next_envelope), if next_envelope.is_some() => {}
-                () = sleep_until(retry_at), if retry_at.is_some() => self.catch_up(),
-                () = sleep_until(timeout) => self.voting.tell(Input::Tick),
-                _ = channels.stop.wait_for(|stop| *stop) => break,
+                Some(turn) = channels.turns.next(envelope_at.is_some_and(|at| at <= now)) => {
+                    self.submitting.begin_turn(turn, Duration::from_millis(self.voting.own_delay_ms(self.clock.now_ms())));
+                    self.submit_gathered();
+                }
+                () = &mut alarm, if is_set => {
+                    is_set = false;
+                    self.on_alarm();
+                }
+                () = &mut stopped => break,
             }
             self.turn();
         }
@@ -109,8 +124,24 @@ impl Task {
         self.turn();
     }
 
+    fn next_deadline(&self) -> Option<Instant> {
+        let timeout = self.voting.next_timeout().map(|at_ms| self.clock.instant(at_ms));
+        [timeout, self.fetching.retry_at(), self.submitting.turn_ends_at()].into_iter().flatten().min()
+    }
+
+    fn on_alarm(&mut self) {
+        if self.fetching.retry_at().is_some_and(|at| at <= Instant::now()) {
+            self.catch_up();
+        }
+        self.voting.tell(Input::Tick);
+    }
+
     /// Lets the core handle all inputs, and performs its outputs in order.
     fn turn(&mut self) {
+        // Learners get blocks by their certificates, and so do all nodes those of the system ledger.
+        let is_awaited =
+            self.voting.config().ledger == LedgerId::SYSTEM || !self.participants.learners_only().is_empty();
+        self.voting.set_lazy_checkpoints(!is_awaited);
         let mut outputs = std::mem::take(&mut self.outputs);
         while self.voting.handle_next(self.clock.now_ms(), &mut outputs) {
             outputs.drain(..).for_each(|output| self.perform(output));
@@ -151,26 +182,20 @@ impl Task {
         !self.voting.is_member() && self.participants.is_learner(self.participants.me())
     }
 
-    /// Whether to take submissions now, given how many wait. A node that cannot have them executed takes all, to refuse them.
-    fn takes_submissions(&self, waiting: usize) -> bool {
-        let submits = self.voting.is_member() || self.is_learner();
-        !submits || self.has_room() && self.submitting.is_due(waiting)
+    /// Whether the core, if there is one, accepts another envelope of ours.
+    fn may_submit(&self) -> bool {
+        self.voting.room() != Some(0)
     }
 
-    /// Whether another envelope of ours would be accepted now.
-    fn has_room(&self) -> bool {
-        self.voting.room().map_or_else(|| self.is_learner(), |room| room > 0)
-    }
-
-    fn on_submissions(&mut self, first: Submission, more: &mut mpsc::Receiver<Submission>) {
+    fn submit_gathered(&mut self) {
         let is_member = self.voting.is_member();
         if !is_member && !self.is_learner() {
-            // Nobody would order it: dropping it tells the submitter.
-            return drop(first);
+            // Nobody would order them: dropping them tells the submitters.
+            return drop(self.submitting.take_gathered());
         }
         // Of a member that is behind the system ledger the rules may still be older than those by which a submitter goes.
         let rules = if is_member { Some(self.voting.config().rules) } else { self.execution.ledger().rules() };
-        let Some(envelope) = self.submitting.envelope(first, more, rules.unwrap_or(Rules::FIRST)) else { return };
+        let Some(envelope) = self.submitting.envelope(rules.unwrap_or(Rules::FIRST)) else { return };
         if is_member {
             self.voting.tell(Input::Submit(envelope));
         } else {
@@ -193,6 +218,7 @@ impl Task {
             halted: self.has_halted(),
         };
         self.progress.send_if_modified(|progress| std::mem::replace(progress, now) != now);
+        self.announcing.tell_node(now, ledger.membership().epoch);
     }
 
     fn has_halted(&self) -> bool {
@@ -204,19 +230,12 @@ impl Task {
         tracing::error!(ledger = %self.voting.config().ledger, reason, "the replica stops");
         metrics::counter!("waybill_replicas_halted_total").increment(1);
         self.progress.send_modify(|progress| progress.halted = true);
+        self.note_progress();
     }
 
     /// Unwraps a role's answer, or stops the replica and returns none.
     fn or_halt<T>(&self, answer: Result<T, Halt>) -> Option<T> {
         answer.map_err(|Halt(reason)| self.halt(&reason)).ok()
-    }
-}
-
-async fn sleep_until(deadline: Option<Instant>) {
-    match deadline {
-        Some(deadline) => tokio::time::sleep_until(deadline).await,
-        // Nothing to wait for: the other branches wake the task.
-        None => tokio::time::sleep(Duration::from_secs(3600)).await,
     }
 }
 

@@ -7,10 +7,12 @@ use super::term::{Signer, Term};
 use super::wake::CoreNumber;
 use crate::peers::Peers;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use waybill_ledger::identity::Identity;
 use waybill_ledger::partition::Partition;
+use waybill_pbft::patience::Patience;
 use waybill_pbft::{self as pbft, Input, Output, PersistId, Replica, ReplicaIndex, Restored, StartError, To, View};
 use waybill_types::{Certificate, Envelope, Epoch, Membership, NodeId};
 
@@ -23,6 +25,8 @@ pub(super) struct Voting {
     config: pbft::Config,
     identity: Arc<Identity>,
     peers: Peers,
+    /// Shared by all replicas of the node.
+    patience: Arc<Mutex<Patience>>,
     /// Identifies the machine's boot.
     boot: [u8; 16],
     inputs: VecDeque<Input>,
@@ -55,10 +59,21 @@ impl Voting {
         config: pbft::Config,
         identity: Arc<Identity>,
         peers: Peers,
+        patience: Arc<Mutex<Patience>>,
         boot: [u8; 16],
         promises: Promises,
     ) -> Self {
-        Voting { core: None, core_number: 0, config, identity, peers, boot, inputs: VecDeque::new(), promises }
+        Voting {
+            core: None,
+            core_number: 0,
+            config,
+            identity,
+            peers,
+            patience,
+            boot,
+            inputs: VecDeque::new(),
+            promises,
+        }
     }
 
     /// Starts a core, whose first requests are added to `outputs`.
@@ -107,8 +122,27 @@ impl Voting {
             return false;
         };
         let Some(input) = self.inputs.pop_front() else { return false };
-        core.handle(now_ms, input, outputs);
+        core.handle_patiently(|| self.patience.lock(), now_ms, input, outputs);
         true
+    }
+
+    /// Gives the core the time-out that the node has for its leader now.
+    pub(super) fn fit_timeout(&mut self, now_ms: u64) {
+        if let Some(core) = &mut self.core {
+            core.fit_timeout(&self.patience.lock(), now_ms);
+        }
+    }
+
+    /// How long work waits in this node.
+    pub(super) fn own_delay_ms(&self, now_ms: u64) -> u64 {
+        self.patience.lock().own_delay_ms(now_ms)
+    }
+
+    /// See [`Replica::set_lazy_checkpoints`].
+    pub(super) fn set_lazy_checkpoints(&mut self, lazy: bool) {
+        if let Some(core) = &mut self.core {
+            core.set_lazy_checkpoints(lazy);
+        }
     }
 
     /// Queues an input for the core.
@@ -176,7 +210,7 @@ impl Voting {
 
     /// Whether we are the view's primary.
     pub(super) fn is_primary(&self) -> bool {
-        self.core.is_some() && self.config.primary(self.view()) == self.config.me
+        self.core.as_ref().is_some_and(|core| core.primary() == self.config.me)
     }
 
     /// When the core wants its next [`Input::Tick`], in milliseconds since 1970.

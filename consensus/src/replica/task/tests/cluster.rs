@@ -19,7 +19,9 @@ use tokio::sync::oneshot;
 use waybill_ledger::archive::Archive;
 use waybill_ledger::identity::Identity;
 use waybill_ledger::journal::{Journal, Options};
+use waybill_pbft::Timing;
 use waybill_pbft::message::{Message, Status};
+use waybill_pbft::patience::Patience;
 use waybill_pbft::{self as pbft, ReplicaIndex};
 use waybill_types::transaction::{Config, Send};
 use waybill_types::{
@@ -100,7 +102,7 @@ impl Stage {
             first_body,
             checkpoint_interval: 8,
             limits: pbft::Limits::default(),
-            timing: pbft::Timing::default(),
+            timing: Timing::default(),
         }
     }
 }
@@ -226,6 +228,9 @@ impl<'a> Cluster<'a> {
             peers: links.peers(),
             clock: Clock::start_at(self.now_ms),
             boot: [site.boots; 16],
+            patience: Arc::new(Patience::new(Timing::default().view_timeout_ms).into()),
+            events: Default::default(),
+            turns: Default::default(),
             stable: mpsc::unbounded_channel().0,
             stop: watch::Sender::new(false).subscribe(),
         };
@@ -274,7 +279,8 @@ impl<'a> Cluster<'a> {
         let _runtime = self.runtime.enter();
         let running = self.sites[site].running.as_mut().unwrap();
         let first = running.channels.submissions.try_recv().unwrap();
-        running.task.on_submissions(first, &mut running.channels.submissions);
+        running.task.submitting.gather(first, &mut running.channels.submissions);
+        running.task.submit_gathered();
         running.task.turn();
         assert!(running.handle.progress().borrow().halted, "it goes on without a journal");
         let sent = running.links.take_sent().into_iter();
@@ -513,10 +519,11 @@ impl<'a> Cluster<'a> {
                     wait_until_synced(&running.journal);
                 }
             }
-            if task.takes_submissions(0)
+            if task.may_submit()
                 && let Ok(first) = channels.submissions.try_recv()
             {
-                task.on_submissions(first, &mut channels.submissions);
+                task.submitting.gather(first, &mut channels.submissions);
+                task.submit_gathered();
             }
             let mut outputs = Vec::new();
             if !task.voting.handle_next(now_ms, &mut outputs) {

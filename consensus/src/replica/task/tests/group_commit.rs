@@ -12,6 +12,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::oneshot;
 use waybill_ledger::archive::Archive;
 use waybill_ledger::journal::{Journal, Options, Probe, Step, Tail};
+use waybill_pbft::Timing;
+use waybill_pbft::patience::Patience;
 use waybill_types::{Commitment, Digest, Height, LedgerId, Outcome, TopicId};
 
 const PARTITIONS: u32 = 50;
@@ -65,6 +67,9 @@ impl Partition {
             peers: links.peers(),
             clock: Clock::start(),
             boot: [1; 16],
+            patience: Arc::new(Patience::new(Timing::default().view_timeout_ms).into()),
+            events: Default::default(),
+            turns: Default::default(),
             stable: mpsc::unbounded_channel().0,
             stop: watch::Sender::new(false).subscribe(),
         };
@@ -79,7 +84,8 @@ impl Partition {
     fn submit(&mut self) -> oneshot::Receiver<Executed> {
         let executed = self.handle.submit(batch(self.task.participants.me(), Commitment(Digest([1; 32])))).unwrap();
         let first = self.channels.submissions.try_recv().unwrap();
-        self.task.on_submissions(first, &mut self.channels.submissions);
+        self.task.submitting.gather(first, &mut self.channels.submissions);
+        self.task.submit_gathered();
         executed
     }
 

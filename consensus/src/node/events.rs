@@ -1,0 +1,140 @@
+//! Tells of changes to topics and partitions, so that nobody has to poll, and idle partitions cost nothing.
+//!
+//! New entries are no such change: [`ReplicaHandle::progress`] tells of them.
+
+use super::Node;
+use crate::replica::ReplicaHandle;
+use std::collections::{BTreeMap, BTreeSet};
+use tokio::sync::broadcast::{self, error::TryRecvError};
+use waybill_types::LedgerId;
+
+/// A subscriber that is further behind is told that anything may have changed.
+const BEHIND_MAX: usize = 1024;
+
+/// What has changed since a subscriber last asked.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Changed {
+    /// These replicas have started or stopped, or have another role, epoch, configuration, log start or erasure, or their first rewrite.
+    Replicas(BTreeSet<LedgerId>),
+    /// Topics, organisations or nodes, and any replica. Each subscription begins with this.
+    Anything,
+}
+
+/// Where changes are told. `None` stands for [`Changed::Anything`].
+#[derive(Clone, Debug)]
+pub(crate) struct EventSender(broadcast::Sender<Option<LedgerId>>);
+
+impl Default for EventSender {
+    fn default() -> Self {
+        EventSender(broadcast::Sender::new(BEHIND_MAX))
+    }
+}
+
+impl EventSender {
+    pub(crate) fn replica_changed(&self, ledger: LedgerId) {
+        // There may be no subscriber.
+        let _ = self.0.send(Some(ledger));
+    }
+
+    pub(super) fn system_changed(&self) {
+        let _ = self.0.send(None);
+    }
+
+    pub(super) fn subscribe(&self) -> TopicEvents {
+        TopicEvents { events: self.0.subscribe(), changed: Some(Changed::Anything), _open: self.clone() }
+    }
+}
+
+/// A subscription to a node's changes.
+#[derive(Debug)]
+pub struct TopicEvents {
+    events: broadcast::Receiver<Option<LedgerId>>,
+    changed: Option<Changed>,
+    /// Keeps the channel open, so that its only error is a subscriber that is behind.
+    _open: EventSender,
+}
+
+impl TopicEvents {
+    /// Waits for changes. Cancelling it loses none.
+    pub async fn next(&mut self) -> Changed {
+        loop {
+            if let Some(changed) = self.take() {
+                return changed;
+            }
+            let event = self.events.recv().await;
+            self.note(event.ok().flatten());
+        }
+    }
+
+    /// The changes so far, if there are any.
+    pub fn take(&mut self) -> Option<Changed> {
+        loop {
+            match self.events.try_recv() {
+                Err(TryRecvError::Empty | TryRecvError::Closed) => return self.changed.take(),
+                event => self.note(event.ok().flatten()),
+            }
+        }
+    }
+
+    fn note(&mut self, event: Option<LedgerId>) {
+        match (self.changed.get_or_insert(Changed::Replicas(BTreeSet::new())), event) {
+            (Changed::Replicas(ledgers), Some(ledger)) => ledgers.extend([ledger]),
+            (changed, _) => *changed = Changed::Anything,
+        }
+    }
+}
+
+impl Changed {
+    /// The running replicas that may have changed.
+    pub fn replicas(&self, node: &Node) -> Vec<ReplicaHandle> {
+        match self {
+            Changed::Replicas(ledgers) => ledgers.iter().filter_map(|ledger| node.replica(*ledger)).collect(),
+            Changed::Anything => node.replicas(),
+        }
+    }
+}
+
+/// The replicas of a node for which a condition holds, for work that is done at intervals.
+pub struct Selection {
+    node: Node,
+    events: TopicEvents,
+    condition: fn(&Node, &ReplicaHandle) -> bool,
+    selected: BTreeMap<LedgerId, ReplicaHandle>,
+}
+
+impl Selection {
+    /// The condition is asked again only for what has [`Changed`].
+    pub fn new(node: &Node, condition: fn(&Node, &ReplicaHandle) -> bool) -> Self {
+        Selection { node: node.clone(), events: node.topic_events(), condition, selected: BTreeMap::new() }
+    }
+
+    /// Those for which it holds now.
+    pub fn replicas(&mut self) -> Vec<ReplicaHandle> {
+        if let Some(changed) = self.events.take() {
+            self.selected.retain(|ledger, _| matches!(&changed, Changed::Replicas(some) if !some.contains(ledger)));
+            let selected =
+                changed.replicas(&self.node).into_iter().filter(|replica| (self.condition)(&self.node, replica));
+            self.selected.extend(selected.map(|replica| (replica.ledger, replica)));
+        }
+        self.selected.values().cloned().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use waybill_types::TopicId;
+
+    #[test]
+    fn changes_are_joined_and_a_subscriber_that_falls_behind_misses_none() {
+        let sender = EventSender::default();
+        let mut events = sender.subscribe();
+        assert_eq!((events.take(), events.take()), (Some(Changed::Anything), None));
+        let [first, second] = [0, 1].map(|partition| LedgerId::new(TopicId([1; 16]), partition));
+        [first, second, first].into_iter().for_each(|ledger| sender.replica_changed(ledger));
+        assert_eq!(events.take(), Some(Changed::Replicas([first, second].into())));
+        sender.replica_changed(first);
+        (0..BEHIND_MAX).for_each(|_| sender.replica_changed(second));
+        assert_eq!((events.take(), events.take()), (Some(Changed::Anything), None));
+    }
+}

@@ -1,0 +1,66 @@
+//! Keeps the node's [`Patience`](waybill_pbft::patience::Patience) up to date: pings its peers, and probes its own delay.
+
+use super::Shared;
+use bytes::Bytes;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use waybill_pbft::patience::PING_INTERVAL_MS;
+use waybill_types::{ClusterId, Digest, NodeId};
+
+/// A ping is an empty message for this cluster, which does not exist. Release 0.1 ignores it, and sends none.
+const PING: ClusterId = ClusterId(Digest::ZERO);
+const INTERVAL: Duration = Duration::from_millis(PING_INTERVAL_MS);
+
+/// Runs until the node stops.
+pub(super) async fn drive(shared: Arc<Shared>) {
+    let mut stop = shared.stopped();
+    tokio::select! {
+        () = shared.ping() => {}
+        () = shared.probe() => {}
+        _ = stop.wait_for(|stop| *stop) => {}
+    }
+}
+
+impl Shared {
+    /// Every message is a sign of life, so a ping may wait behind others.
+    pub(super) fn on_heard(&self, peer: NodeId, cluster: ClusterId) {
+        let (now, mut patience) = (self.clock.now_ms(), self.patience.lock());
+        if cluster == PING {
+            patience.expect(peer, now);
+        }
+        patience.on_heard(peer, now);
+    }
+
+    async fn ping(&self) {
+        let Some(peers) = self.peers.get() else { return };
+        let mut were_silent = Vec::new();
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            let (roster, now, mut patience) = (self.roster(), self.clock.now_ms(), self.patience.lock());
+            // Under the lock: a peer that is excused for its new link must not be taken for one without.
+            let connected = peers.connected();
+            let others = roster.members().iter().map(|member| member.node).filter(|node| *node != self.me());
+            others.clone().filter(|peer| !connected.contains(peer)).for_each(|peer| patience.expect(peer, now));
+            let silent: Vec<_> = others.filter(|peer| patience.is_silent(*peer, now)).collect();
+            drop(patience);
+            connected.into_iter().for_each(|peer| peers.send(peer, PING, Bytes::new()));
+            if silent.iter().any(|peer| !were_silent.contains(peer)) {
+                self.replicas.iter().for_each(|running| running.handle.inbox.peer_fell_silent());
+            }
+            were_silent = silent;
+        }
+    }
+
+    /// A probe goes the way of a vote: through the journal's sync, and back into the queue of tasks.
+    async fn probe(&self) {
+        loop {
+            self.patience.lock().on_probe(self.clock.now_ms());
+            tokio::time::sleep(INTERVAL).await;
+            let (done, is_done) = oneshot::channel::<()>();
+            if self.journal.sync(move || drop(done)).is_ok() {
+                let _ = is_done.await;
+            }
+        }
+    }
+}
