@@ -6,6 +6,7 @@
 
 use crate::request::SignedPullRequest;
 use crate::store::{Pending, Record, Store};
+use futures_util::future::join_all;
 use metrics::counter;
 use std::fmt;
 use std::sync::Arc;
@@ -172,21 +173,18 @@ impl Reporter {
 
     /// Makes the signed requests durable, then names them: a `Retrieve` whose request is lost would prove nothing.
     async fn keep_requests(&self, events: &[Event]) -> Vec<(LedgerId, Transaction)> {
-        let mut transactions = Vec::new();
-        for event in events {
-            let Event::Retrieved { first, last, request } = event else { continue };
-            let digest = request.digest();
-            let record =
-                Record { commitment: Commitment(digest), parts: vec![request.to_bytes()], salt: Salt([0; 32]) };
-            if let Err(error) = self.requests.keep(record).await {
-                tracing::error!(%error, receiver = %request.request.receiver, "a signed pull request is not kept");
-                continue;
-            }
-            let receiver = request.request.receiver.clone();
-            let retrieve = Retrieve { receiver, first: *first, last: *last, request: digest };
-            transactions.push((request.request.ledger, Transaction::Retrieve(retrieve)));
-        }
-        transactions
+        // All at once, so that they share a sync.
+        join_all(events.iter().map(|event| self.keep_request(event))).await.into_iter().flatten().collect()
+    }
+
+    async fn keep_request(&self, event: &Event) -> Option<(LedgerId, Transaction)> {
+        let Event::Retrieved { first, last, request } = event else { return None };
+        let (digest, receiver) = (request.digest(), request.request.receiver.clone());
+        let record = Record { commitment: Commitment(digest), parts: vec![request.to_bytes()], salt: Salt([0; 32]) };
+        let kept = self.requests.keep(record).await;
+        kept.inspect_err(|error| tracing::error!(%error, %receiver, "a signed pull request is not kept")).ok()?;
+        let retrieve = Retrieve { receiver, first: *first, last: *last, request: digest };
+        Some((request.request.ledger, Transaction::Retrieve(retrieve)))
     }
 }
 

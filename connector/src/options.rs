@@ -164,7 +164,7 @@ impl Default for PrefetchOptions {
 pub struct EvidenceOptions {
     /// How long a report waits for others to join it.
     pub linger: Duration,
-    /// Transactions in one report.
+    /// Events in one report.
     pub batch_limit: usize,
     /// Events that wait to be reported; above it, whoever makes them waits.
     pub queue_limit: usize,
@@ -172,6 +172,6 @@ pub struct EvidenceOptions {
 
 impl Default for EvidenceOptions {
     fn default() -> Self {
-        EvidenceOptions { linger: Duration::from_millis(75), batch_limit: 256, queue_limit: 4096 }
+        EvidenceOptions { linger: Duration::from_millis(200), batch_limit: 4096, queue_limit: 4096 }
     }
 }

@@ -9,8 +9,9 @@ use crate::options::PrefetchOptions;
 use dashmap::DashMap;
 use metrics::counter;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 use waybill_types::NodeId;
 
 /// Groups of one connector that are fetched at the same time: while one is on its way the next is made ready.
@@ -18,6 +19,13 @@ const GROUPS_AT_ONCE: usize = 2;
 
 /// Batches in a group.
 const GROUP_BATCHES_MAX: usize = 1024;
+
+/// While batches keep coming, a group gathers for so long. Each pull costs a signature, a sync at both ends, and evidence on the ledger.
+/// Consumers do not wait for this: what they ask for is pulled at once.
+const GROUP_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A group of so many bytes does not wait: the sender still has them in memory.
+const GROUP_BYTES: u64 = 2 << 20;
 
 /// What became of an announced batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,12 +74,22 @@ impl Prefetch {
 /// Fetches what one connector's queue brings.
 async fn drive(delivery: Arc<Delivery>, mut batches: mpsc::Receiver<Consignment>, options: PrefetchOptions) {
     let groups = Arc::new(Semaphore::new(GROUPS_AT_ONCE));
+    let mut next_at = Instant::now();
     loop {
         let mut group = Vec::new();
         if batches.recv_many(&mut group, GROUP_BATCHES_MAX).await == 0 {
             return;
         }
         let Ok(turn) = groups.clone().acquire_owned().await else { return };
+        let mut bytes: u64 = group.iter().map(|batch| u64::from(batch.size_bytes)).sum();
+        while group.len() < GROUP_BATCHES_MAX
+            && (bytes < GROUP_BYTES || !batches.is_empty())
+            && let Ok(Some(batch)) = timeout_at(next_at, batches.recv()).await
+        {
+            bytes += u64::from(batch.size_bytes);
+            group.push(batch);
+        }
+        next_at = Instant::now() + GROUP_INTERVAL;
         let waiting = delivery.fetch(group, Instant::now() + options.deadline, Cause::Ahead);
         delivery.tasks.spawn(async move {
             for waiting in waiting {
