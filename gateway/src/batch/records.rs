@@ -53,24 +53,38 @@ impl RecordsError {
 
 /// The records of a batch. Decompresses as it goes, and ends after the first error.
 pub(super) struct Records<'a> {
-    from: Limited<Box<dyn Read + 'a>>,
+    from: Source<'a>,
     codec: Codec,
     base_timestamp_ms: i64,
     left: i32,
+}
+
+enum Source<'a> {
+    /// Records that are not compressed are stepped over without being read.
+    Plain(&'a [u8]),
+    Compressed(Limited<Box<dyn Read + 'a>>),
 }
 
 impl<'a> Records<'a> {
     pub(super) fn of(batch: &'a Canonical) -> Result<Self, RecordsError> {
         let header = batch.header();
         let codec = header.codec()?;
-        let plain = reader(codec, &batch.records).map_err(|reason| RecordsError::Unreadable { codec, reason })?;
-        let from = Limited::new(plain, DECOMPRESSED_BYTES_LIMIT);
+        let from = if codec == Codec::None {
+            Source::Plain(&batch.records)
+        } else {
+            let plain = reader(codec, &batch.records).map_err(|reason| RecordsError::Unreadable { codec, reason })?;
+            Source::Compressed(Limited::new(plain, DECOMPRESSED_BYTES_LIMIT))
+        };
         Ok(Self { from, codec, base_timestamp_ms: header.base_timestamp_ms, left: header.record_count })
     }
 
     /// Whether nothing follows behind the last record.
     pub(super) fn check_end(mut self) -> Result<(), RecordsError> {
-        match self.from.read(&mut [0]) {
+        let behind = match &mut self.from {
+            Source::Plain(rest) => Ok(rest.len()),
+            Source::Compressed(from) => from.read(&mut [0]),
+        };
+        match behind {
             Ok(0) => Ok(()),
             Ok(_) => Err(self.unreadable(io::Error::other("bytes behind the last record"))),
             Err(reason) => Err(self.unreadable(reason)),
@@ -90,7 +104,7 @@ impl Iterator for Records<'_> {
             return None;
         }
         self.left -= 1;
-        let record = read_record(&mut self.from, self.base_timestamp_ms).map_err(|reason| self.unreadable(reason));
+        let record = self.from.read_record(self.base_timestamp_ms).map_err(|reason| self.unreadable(reason));
         if record.is_err() {
             self.left = 0;
         }
@@ -98,19 +112,36 @@ impl Iterator for Records<'_> {
     }
 }
 
-fn read_record(from: &mut impl Read, base_timestamp_ms: i64) -> io::Result<Record> {
+impl Source<'_> {
+    fn read_record(&mut self, base_timestamp_ms: i64) -> io::Result<Record> {
+        match self {
+            Source::Plain(rest) => {
+                let length = usize::try_from(read_length(rest)?).unwrap_or(usize::MAX);
+                read_head(&mut rest.split_off(..length).ok_or(io::ErrorKind::UnexpectedEof)?, base_timestamp_ms)
+            }
+            Source::Compressed(from) => {
+                let length = read_length(from)?;
+                let mut rest = from.take(length);
+                let record = read_head(&mut rest, base_timestamp_ms)?;
+                io::copy(&mut rest, &mut io::sink())?;
+                if rest.limit() > 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(record) }
+            }
+        }
+    }
+}
+
+fn read_length(from: &mut impl Read) -> io::Result<u64> {
     let length = read_varlong(from)?;
-    let length = u64::try_from(length).map_err(|_| io::Error::other(format!("record of {length} bytes")))?;
-    let mut record = from.take(length);
+    u64::try_from(length).map_err(|_| io::Error::other(format!("record of {length} bytes")))
+}
+
+/// Reads a record from behind its length up to its key.
+fn read_head(record: &mut impl Read, base_timestamp_ms: i64) -> io::Result<Record> {
     let mut attributes = [0];
     record.read_exact(&mut attributes)?;
-    let timestamp_delta = read_varlong(&mut record)?;
-    let offset_delta = read_varlong(&mut record)?;
-    let key_bytes = read_varlong(&mut record)?;
-    let rest = record.limit();
-    if io::copy(&mut record, &mut io::sink())? < rest {
-        return Err(io::ErrorKind::UnexpectedEof.into());
-    }
+    let timestamp_delta = read_varlong(record)?;
+    let offset_delta = read_varlong(record)?;
+    let key_bytes = read_varlong(record)?;
     Ok(Record {
         offset_delta: i32::try_from(offset_delta)
             .map_err(|_| io::Error::other(format!("record with offset delta {offset_delta}")))?,
