@@ -39,6 +39,9 @@ pub async fn read(
             bytes = 0;
             tokio::task::coop::consume_budget().await;
         }
+        if bytes >= bytes_max.max(1) {
+            return Ok(batches);
+        }
         let mut entries = reader.entries(next, ENTRIES_AT_ONCE).map_err(internal)?;
         let (terms, erasures) = (reader.terms(), reader.erasures());
         let mut asked_bytes = bytes;

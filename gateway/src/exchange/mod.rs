@@ -26,6 +26,11 @@ use waybill_types::LedgerId;
 /// A node that runs for so long has caught up with what it acknowledged before: see [`Exchange::is_settled`].
 const SETTLED_AFTER: Duration = Duration::from_secs(10);
 
+/// A node has room to spare while fewer Produce requests than this are under way, …
+const PIPELINE_REQUESTS: usize = 4096;
+/// … and fewer bytes than this wait for the store. What is stored takes little memory while it is ordered.
+const PIPELINE_BYTES: usize = 8 << 20;
+
 /// The partitions that a node serves, and the payloads behind them.
 pub struct Exchange {
     /// Where batches are announced.
@@ -36,6 +41,7 @@ pub struct Exchange {
     /// Bytes of batches that are received and not yet stored.
     room: Arc<Semaphore>,
     room_bytes: usize,
+    pipeline: Arc<Semaphore>,
     /// What was said of payloads that could not be had.
     undelivered: Undelivered,
     unkept: Arc<Unkept>,
@@ -51,6 +57,7 @@ impl Exchange {
             publishers: DashMap::new(),
             room: Arc::new(Semaphore::new(room_bytes)),
             room_bytes,
+            pipeline: Arc::new(Semaphore::new(PIPELINE_REQUESTS)),
             undelivered: Undelivered::default(),
             unkept: Arc::default(),
             started: Instant::now(),
@@ -93,6 +100,16 @@ impl Exchange {
     pub async fn room_for_batch(&self, bytes: u32) -> Result<OwnedSemaphorePermit, Refusal> {
         let bytes = (bytes as usize).clamp(1, self.room_bytes) as u32;
         self.room.clone().acquire_many_owned(bytes).await.map_err(|_| Refusal::Internal)
+    }
+
+    /// Counts a Produce request as under way while the permit is held. There is none if the pipeline is full anyway.
+    pub fn count_request(&self) -> Option<OwnedSemaphorePermit> {
+        self.pipeline.clone().try_acquire_owned().ok()
+    }
+
+    /// Whether a connection may have more than its share of requests under way.
+    pub fn has_spare_room(&self) -> bool {
+        self.pipeline.available_permits() > 0 && self.room_bytes - self.room.available_permits() < PIPELINE_BYTES
     }
 
     /// Stops the connector.

@@ -26,8 +26,8 @@ mod separate;
 
 /// How many batches of one partition may be on their way to disk.
 const KEEPING_MAX: usize = 256;
-/// Batches that wait for the partition's task; the requests' own limits keep it far below.
-const QUEUE_MAX: usize = 4096;
+/// Batches that wait for the partition's task; the limits of requests under way keep it below.
+const QUEUE_MAX: usize = 8192;
 
 /// A batch that has its place in a partition's queue.
 #[derive(Debug)]

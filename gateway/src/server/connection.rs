@@ -13,7 +13,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::watch;
+use tokio::sync::{OwnedSemaphorePermit, watch};
 
 use crate::api::{self, Begun, Context};
 use crate::broker::Broker;
@@ -36,8 +36,11 @@ pub(crate) use admit::drive;
 pub use error::ConnectionError;
 pub(crate) use incoming::Incoming;
 
-/// Produce requests of one connection that may be under way; beyond it the client's socket waits.
+/// Produce requests that each connection may have under way. Beyond it the client's socket waits, unless the node has room to spare: the
+/// more batches are under way, the more share a block.
 const IN_FLIGHT_MAX: usize = 64;
+/// Spare room is not used while the oldest request has waited so long: the next ones could run out of time here.
+const BACKLOG_MAX: Duration = Duration::from_secs(5);
 
 /// Who is at the other end, and where they came in.
 #[derive(Clone, Debug)]
@@ -78,8 +81,8 @@ struct Connection<R, W> {
 
 /// How long the requests take that carry records.
 struct Times {
-    /// When the Produce requests came that are under way, in their order.
-    produce_since: VecDeque<Instant>,
+    /// When the Produce requests came that are under way, in their order, and their places in the node's pipeline.
+    produce_since: VecDeque<(Instant, Option<OwnedSemaphorePermit>)>,
     produce_seconds: Histogram,
     fetch_seconds: Histogram,
 }
@@ -97,7 +100,7 @@ impl Default for Times {
 impl Times {
     /// The oldest Produce requests have their answers.
     fn produced(&mut self, count: usize) {
-        for since in self.produce_since.drain(..count) {
+        for (since, _) in self.produce_since.drain(..count) {
             self.produce_seconds.record(since.elapsed());
         }
     }
@@ -110,6 +113,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
         let idle_max = self.broker.settings.connection_idle_max;
         loop {
             let quiet_until = self.quiet_until;
+            let has_room = self.has_room();
             tokio::select! {
                 biased;
                 Some(response) = in_flight.next(), if !in_flight.is_empty() => {
@@ -124,7 +128,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
                     self.quiet_until = None;
                 }
                 frame = unless_idle(idle_max, self.incoming.next()),
-                    if in_flight.len() < IN_FLIGHT_MAX && quiet_until.is_none() =>
+                    if has_room && quiet_until.is_none() =>
                 {
                     // The frame has its place until the request is answered, or its batches have room of their own.
                     let Some((frame, _place)) = frame? else { return self.drain(&mut in_flight).await };
@@ -132,6 +136,13 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
                 }
             }
         }
+    }
+
+    /// Whether to read another request.
+    fn has_room(&self) -> bool {
+        let ours = &self.times.produce_since;
+        let keeps_up = || ours.front().is_some_and(|(since, _)| since.elapsed() < BACKLOG_MAX);
+        ours.len() < IN_FLIGHT_MAX || self.broker.exchange.has_spare_room() && keeps_up()
     }
 
     async fn request(&mut self, frame: Bytes, in_flight: &mut InFlight) -> Result<(), ConnectionError> {
@@ -170,7 +181,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
         match api::begin(&self.broker, context, request).await {
             Begun::Produce(answer) => {
                 in_flight.push_back(answer);
-                self.times.produce_since.push_back(since);
+                self.times.produce_since.push_back((since, self.broker.exchange.count_request()));
             }
             Begun::Other(answer) => {
                 // One after the other, as in Kafka: what was asked before is answered before.
