@@ -17,7 +17,6 @@ use crate::{http, server};
 use metrics_exporter_prometheus::PrometheusHandle;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -123,11 +122,7 @@ impl Node {
 
     /// Waits until the node takes part in its network, and lets Kafka clients in, if it has listeners for them.
     pub async fn open(&mut self) {
-        /// No event tells that all the parts of a node have come together.
-        const LOOK_EVERY: Duration = Duration::from_millis(20);
-        while !self.broker.is_ready() {
-            tokio::time::sleep(LOOK_EVERY).await;
-        }
+        self.broker.ready().await;
         let doors = std::mem::take(&mut self.doors);
         for door in &doors {
             let listener = door.listener();

@@ -8,7 +8,6 @@
 //! The first Fetch binds a name that means a partner's topic, so that nothing a partner does changes its meaning later. A name that
 //! means nothing can be *awaited*: a client has asked for it, and it shows as an empty topic until somebody writes to it.
 
-use crate::broker::wait_for;
 use crate::error::{Failure, Refusal};
 use crate::topics::{self, NewTopic, Topics};
 use std::sync::Arc;
@@ -302,7 +301,7 @@ impl Topics {
             _ => return Err(Refusal::Internal.into()),
         }
         // The ledger's leader knows; this node may a moment later.
-        Ok(wait_for(deadline, || self.names().find(name).ok().map(drop)).await?)
+        Ok(self.ledgers.wait_for(deadline, || self.names().find(name).ok().map(drop)).await?)
     }
 
     /// Makes an awaited topic the organisation's own, with the id that clients know.

@@ -2,7 +2,7 @@
 //! is `Org:NAME` and which are on the system ledger.
 
 use super::Session;
-use crate::broker::{Ledgers, wait_for};
+use crate::broker::Ledgers;
 use crate::error::{Failure, Refusal};
 use std::collections::BTreeSet;
 use tokio::time::Instant;
@@ -203,7 +203,7 @@ impl Session {
                             && change.removed.iter().all(|rule| !rules.contains(rule) || change.added.contains(rule));
                         all.then_some(())
                     };
-                    wait_for(deadline, in_force).await?;
+                    ledgers.wait_for(deadline, in_force).await?;
                 }
             }
         }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_consensus::node::Node;
+use waybill_consensus::raft::StatusWatch;
 use waybill_consensus::replica::{ReplicaHandle, SubmitError};
 use waybill_ledger::contract::{SystemState, Topic};
 use waybill_ledger::organisation::{Answer, Command, Organisation};
@@ -150,19 +151,32 @@ impl Ledgers {
         let here = self.consensus.organisation_barrier(LOADING_PATIENCE).await;
         here.map_err(|_| Refusal::CoordinatorLoading)
     }
-}
 
-/// Waits until `found` finds something in what a node knows.
-pub async fn wait_for<T>(deadline: Instant, found: impl Fn() -> Option<T>) -> Result<T, Refusal> {
-    /// Replicas start a moment after their topic is known, and no event tells: it is looked for.
-    const LOOK_EVERY: Duration = Duration::from_millis(5);
-    loop {
-        if let Some(found) = found() {
-            return Ok(found);
+    /// Waits until [`Ledgers::system`] shows all that our replica of the system ledger has executed so far.
+    pub async fn system_loaded(&self, deadline: Instant) -> Result<(), Refusal> {
+        let executed = self.consensus.replica(LedgerId::SYSTEM).map_or(0, |replica| replica.reader.executed_height());
+        let shows = || (self.consensus.global().height(LedgerId::SYSTEM) >= executed).then_some(());
+        let shown = self.watch(self.consensus.global_status(), shows);
+        tokio::time::timeout_at(deadline, shown).await.map_err(|_| Refusal::RequestTimedOut)
+    }
+
+    /// Waits until `found` finds something among topics, replicas, or in the organisation's ledger.
+    pub async fn wait_for<T>(&self, deadline: Instant, found: impl Fn() -> Option<T>) -> Result<T, Refusal> {
+        let found = self.watch(self.consensus.organisation_status(), found);
+        tokio::time::timeout_at(deadline, found).await.map_err(|_| Refusal::RequestTimedOut)
+    }
+
+    /// Asks `found` whenever topics, replicas or this Raft group have changed.
+    pub(super) async fn watch<T>(&self, mut group: Option<StatusWatch>, found: impl Fn() -> Option<T>) -> T {
+        let mut events = self.consensus.topic_events();
+        loop {
+            tokio::select! {
+                _ = events.next() => {}
+                Some(_) = async { group.as_mut()?.changed().await } => {}
+            }
+            if let Some(found) = found() {
+                return found;
+            }
         }
-        if Instant::now() >= deadline {
-            return Err(Refusal::RequestTimedOut);
-        }
-        tokio::time::sleep(LOOK_EVERY).await;
     }
 }

@@ -7,7 +7,7 @@ mod ledgers;
 mod producer_ids;
 pub mod quotas;
 
-pub use ledgers::{Ledgers, Partition, wait_for};
+pub use ledgers::{Ledgers, Partition};
 pub use producer_ids::ProducerIds;
 
 use crate::access::Permissions;
@@ -38,7 +38,7 @@ use waybill_ledger::roster::Roster;
 use waybill_types::{LedgerId, NodeId, OrgId};
 
 /// While blocks keep coming, certificates are made at most so often: each costs signatures at every replica, and a copy
-/// into the global ledger. What comes alone is certified at once.
+/// into the global ledger. What comes alone is certified at once. Ledgers without learners wait longer.
 const CHECKPOINT_IDLE_MS: u64 = 100;
 
 /// How a node's gateway behaves.
@@ -303,6 +303,11 @@ impl Broker {
             progress.executed > 0 && !progress.halted
         });
         executes && self.ledgers.consensus.global_leader().is_some()
+    }
+
+    /// Waits until the node [is ready](Self::is_ready).
+    pub async fn ready(&self) {
+        self.ledgers.watch(self.ledgers.consensus.global_status(), || self.is_ready().then_some(())).await;
     }
 
     /// Stops everything; what was acknowledged is durable.

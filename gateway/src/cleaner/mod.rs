@@ -33,7 +33,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use waybill_connector::store::StoreError;
 use waybill_connector::{Connector, KeepError};
-use waybill_consensus::node::Node;
+use waybill_consensus::node::{Node, Selection};
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::partition::ReadError;
 use waybill_types::{Height, LedgerId, Offset, Outcome, codec_struct};
@@ -71,10 +71,11 @@ pub async fn follow(
 ) {
     let clean = async {
         let mut states: HashMap<LedgerId, State> = HashMap::new();
+        let mut cleanable = Selection::new(&node, |_, replica| may_need_cleaning(replica));
         loop {
             tokio::time::sleep(LOOK_EVERY.min(backoff)).await;
             states.retain(|ledger, _| node.replica(*ledger).is_some());
-            for replica in node.replicas().iter().filter(|replica| may_need_cleaning(replica)) {
+            for replica in &cleanable.replicas() {
                 let log = Log { node: &node, connector: &connector, replica, keeps_erased };
                 log.clean(states.entry(replica.ledger).or_default(), backoff).await;
             }

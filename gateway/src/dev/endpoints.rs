@@ -87,8 +87,8 @@ impl Endpoints {
         found
     }
 
-    /// Processes of one network write the file in turn.
-    fn lock(data_dir: &Path) -> Result<fs::File, DevError> {
+    /// Processes of one network write its shared files in turn.
+    pub(super) fn lock(data_dir: &Path) -> Result<fs::File, DevError> {
         let path = data_dir.join("dev.lock");
         let locked = fs::File::create(&path).and_then(|file| file.lock().map(|()| file));
         locked.map_err(|source| file_error(&path, source))

@@ -32,7 +32,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 use waybill_ledger::identity::Directory;
 use waybill_types::OrgId;
 
@@ -222,6 +221,7 @@ impl Dev {
         };
         fs::create_dir_all(&data_dir).map_err(|source| file_error(&data_dir, source))?;
         Endpoints::withdraw(&data_dir, &hosts)?;
+        let lock = Endpoints::lock(&data_dir)?;
         let DevNetwork { genesis, organisations } = DevNetwork::open(&data_dir, now_ms())?;
         let genesis = Arc::new(genesis);
         let mut ports = Ports::load(&data_dir, options.port);
@@ -241,6 +241,7 @@ impl Dev {
             addresses.push((node, at(peers), trades.then(|| at(connector))));
         }
         ports.save(&data_dir)?;
+        drop(lock);
         let mut starting = JoinSet::new();
         for bound in bound {
             let directory = Directory::from_genesis(&genesis);
@@ -410,20 +411,11 @@ async fn start_node(
 }
 
 async fn wait_until_ready(nodes: &[Started]) -> Result<(), DevError> {
-    /// No event tells that all the parts of a node have come together.
-    const LOOK_EVERY: Duration = Duration::from_millis(20);
-    let deadline = Instant::now() + READY_TIMEOUT;
-    loop {
-        let missing: Vec<&str> =
-            nodes.iter().filter(|node| !node.broker.is_ready()).map(|node| node.endpoint.name.as_str()).collect();
-        if missing.is_empty() {
-            return Ok(());
-        }
-        if Instant::now() >= deadline {
-            return Err(DevError::NotReady { missing: missing.join(", ") });
-        }
-        tokio::time::sleep(LOOK_EVERY).await;
-    }
+    let all = futures_util::future::join_all(nodes.iter().map(|node| node.broker.ready()));
+    tokio::time::timeout(READY_TIMEOUT, all).await.map(drop).map_err(|_| {
+        let missing = nodes.iter().filter(|node| !node.broker.is_ready()).map(|node| node.endpoint.name.as_str());
+        DevError::NotReady { missing: missing.collect::<Vec<_>>().join(", ") }
+    })
 }
 
 fn now_ms() -> u64 {

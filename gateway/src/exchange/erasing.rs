@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use waybill_connector::store::StoreError;
 use waybill_connector::{Connector, Gone};
-use waybill_consensus::node::Node;
+use waybill_consensus::node::{Node, Selection};
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::audit::{self, Copies};
 use waybill_ledger::contract::{Erasure, authorise_sender};
@@ -45,9 +45,10 @@ pub async fn follow(node: Node, connector: Arc<Connector>, keeps: Option<String>
     let erase = async {
         // After a start every erasure is looked at again: it costs little, and needs no notes.
         let mut stages: HashMap<LedgerId, Stages> = HashMap::new();
+        let mut with_erasures = Selection::new(&erasing.node, |_, replica| !replica.reader.erasures().is_empty());
         loop {
             tokio::time::sleep(LOOK_EVERY).await;
-            for replica in erasing.node.replicas().iter().filter(|replica| !replica.reader.erasures().is_empty()) {
+            for replica in &with_erasures.replicas() {
                 if let Err(error) = erasing.look(replica, stages.entry(replica.ledger).or_default()).await {
                     tracing::error!(ledger = %replica.ledger, %error, "erasures cannot be carried out and confirmed now");
                 }

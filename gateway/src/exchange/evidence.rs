@@ -163,20 +163,18 @@ fn fate_on(reader: &Reader, copy: BatchCopy) -> Fate {
 /// Tells the connector of every new batch that it is to pull, on every partition of this node, until the node stops.
 pub async fn announce_all(node: Node, connector: std::sync::Arc<Connector>, mut stop: watch::Receiver<bool>) {
     let mut followed = std::collections::HashSet::new();
-    let mut changed = node.system_changed();
+    let mut events = node.topic_events();
     let mut tasks = tokio::task::JoinSet::new();
     loop {
-        changed.borrow_and_update();
-        for replica in node.replicas() {
+        let changed = tokio::select! {
+            changed = events.next() => changed,
+            Some(_) = tasks.join_next() => continue,
+            () = stopped(&mut stop) => return,
+        };
+        for replica in changed.replicas(&node) {
             if replica.ledger != LedgerId::SYSTEM && followed.insert(replica.cluster) {
                 tasks.spawn(announce(node.clone(), connector.clone(), replica));
             }
-        }
-        tokio::select! {
-            changed = changed.changed() => if changed.is_err() { return },
-            // New topics start a moment after they are known.
-            () = tokio::time::sleep(Duration::from_millis(200)), if node.has_unstarted() => {}
-            () = stopped(&mut stop) => return,
         }
     }
 }

@@ -4,6 +4,7 @@
 
 use crate::server::stopped;
 use crate::topics::settings::delete_delay;
+use bytes::Bytes;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use waybill_connector::store::StoreError;
 use waybill_connector::{Connector, Gone};
-use waybill_consensus::node::Node;
+use waybill_consensus::node::{Node, TopicEvents};
 use waybill_ledger::global::StoreError as GlobalError;
 use waybill_ledger::partition::{ReadError, Reader};
 use waybill_types::{LedgerId, Offset};
@@ -33,7 +34,8 @@ enum ForgetError {
 
 /// Removes payloads until the node stops.
 pub async fn follow(node: Node, connector: Arc<Connector>, mut stop: watch::Receiver<bool>) {
-    let mut forgetting = Forgetting { node, connector, due: HashMap::new() };
+    let (events, applied) = (node.topic_events(), None);
+    let mut forgetting = Forgetting { node, events, applied, connector, due: HashMap::new() };
     loop {
         let look = async {
             tokio::time::sleep(LOOK_EVERY).await;
@@ -48,6 +50,9 @@ pub async fn follow(node: Node, connector: Arc<Connector>, mut stop: watch::Rece
 
 struct Forgetting {
     node: Node,
+    events: TopicEvents,
+    /// How far the global ledger was at the last look that succeeded.
+    applied: Option<Bytes>,
     connector: Arc<Connector>,
     /// Up to which offset a ledger's payloads go next, and since when that is known. What is deleted meanwhile has its turn afterwards.
     due: HashMap<LedgerId, (Offset, Instant)>,
@@ -55,8 +60,15 @@ struct Forgetting {
 
 impl Forgetting {
     async fn look(&mut self) {
-        for (ledger, _) in self.node.global().ledgers() {
+        let before = std::mem::replace(&mut self.applied, self.node.global().applied());
+        let ledgers: Vec<LedgerId> = if self.events.take().is_some() || self.applied != before {
+            self.node.global().ledgers().into_iter().map(|(ledger, _)| ledger).collect()
+        } else {
+            self.due.keys().copied().collect()
+        };
+        for ledger in ledgers {
             if let Err(error) = self.forget(ledger).await {
+                self.applied = None;
                 tracing::error!(%ledger, %error, "deleted payloads cannot be removed now");
             }
         }
@@ -108,6 +120,9 @@ impl Forgetting {
             tracing::debug!(%ledger, before = next, payloads = removed.payloads, bytes = removed.bytes, "payloads removed");
         }
         self.due.remove(&ledger);
+        if end < deleted_before {
+            self.due.insert(ledger, (deleted_before, Instant::now()));
+        }
         Ok(())
     }
 

@@ -4,7 +4,7 @@
 use super::audit::{is_json, pairs, time};
 use super::{Answer, text, typed};
 use crate::access::rules::{check_partner, replaced};
-use crate::broker::{Ledgers, wait_for};
+use crate::broker::Ledgers;
 use crate::topics::{INTERNAL, Topics};
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
@@ -349,7 +349,7 @@ pub(super) async fn apply(names: &Topics, change: AccessChange) -> Result<String
     }
     // So that whoever looks next sees it.
     let shows = || (ledgers.consensus.global().system_version() > before).then_some(());
-    wait_for(deadline, shows).await.map_err(|_| "it is ordered, and does not show yet".to_owned())?;
+    ledgers.wait_for(deadline, shows).await.map_err(|_| "it is ordered, and does not show yet".to_owned())?;
     Ok(done)
 }
 

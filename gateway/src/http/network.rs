@@ -2,7 +2,7 @@
 //! the organisations' roots have signed them.
 
 use super::{Answer, text, typed};
-use crate::broker::{Ledgers, wait_for};
+use crate::broker::Ledgers;
 use http_body_util::{BodyExt, Limited};
 use hyper::StatusCode;
 use hyper::body::Incoming;
@@ -64,7 +64,7 @@ async fn apply(ledgers: &Ledgers, change: NetworkChange) -> Result<(), String> {
     match ledgers.order(SystemChange::ChangeNetwork(change), deadline).await.map_err(|_| unavailable())? {
         Outcome::Recorded => {
             let in_force = || (ledgers.system().roster().revision() > before.revision()).then_some(());
-            wait_for(deadline, in_force).await.map_err(|_| unavailable())
+            ledgers.wait_for(deadline, in_force).await.map_err(|_| unavailable())
         }
         Outcome::Rejected(Rejection::StaleVersion) => {
             Err("the network has changed at the same time: sync again".into())

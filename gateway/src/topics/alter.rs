@@ -4,7 +4,6 @@ use super::placement::{self, place};
 use super::{PARTITIONS_MAX, Topics};
 use crate::access::Authorised;
 use crate::access::names::NamedTopic;
-use crate::broker::wait_for;
 use crate::error::{Failure, Refusal};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -41,7 +40,7 @@ impl Topics {
             Outcome::Rejected(_) => return Err(Refusal::InvalidRequest.into()),
             _ => {}
         }
-        wait_for(deadline, || self.ledgers.system().topic(topic.id).is_none().then_some(())).await?;
+        self.ledgers.wait_for(deadline, || self.ledgers.system().topic(topic.id).is_none().then_some(())).await?;
         tracing::info!(topic = %topic.name, id = %topic.id, "topic deleted");
         Ok(())
     }
@@ -111,7 +110,7 @@ impl Topics {
             let topic = self.ledgers.system().topic(id).cloned();
             topic.filter(|topic| topic.partitions.len() >= count)
         };
-        let topic = wait_for(deadline, enlarged).await?;
+        let topic = self.ledgers.wait_for(deadline, enlarged).await?;
         self.wait_until_started(&topic, deadline).await?;
         tracing::info!(topic = %topic.name, id = %topic.id, partitions = topic.partitions.len(), "partitions added");
         Ok(())
@@ -176,6 +175,6 @@ impl Topics {
             };
             change.changes.iter().all(set).then_some(())
         };
-        Ok(wait_for(deadline, in_force).await?)
+        Ok(self.ledgers.wait_for(deadline, in_force).await?)
     }
 }

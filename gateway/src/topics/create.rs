@@ -2,7 +2,6 @@
 
 use super::placement::place;
 use super::{INTERNAL, NewTopic, PARTITIONS_MAX, Topics, check_name, is_own_state, random_id, settings};
-use crate::broker::wait_for;
 use crate::error::{Failure, Refusal};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -140,13 +139,16 @@ impl Topics {
             }
             Outcome::Rejected(Rejection::NotAuthorised) => return Err(Refusal::ClusterDenied.into()),
             Outcome::Rejected(_) => {
+                // Its name may collide with one that was ordered a moment before.
+                self.ledgers.system_loaded(deadline).await?;
+                self.check_new_name(&new.name)?;
                 let reason =
                     "the system ledger's contract refused it: see the topic's settings and the limits of partitions";
                 return Err(Failure::new(Refusal::InvalidConfig, reason));
             }
             _ => {}
         }
-        let topic = wait_for(deadline, || self.ledgers.system().topic(id).cloned()).await?;
+        let topic = self.ledgers.wait_for(deadline, || self.ledgers.system().topic(id).cloned()).await?;
         self.wait_until_started(&topic, deadline).await?;
         // It is awaited no more. Without this the name would show as an empty topic again when the topic is deleted.
         self.free_name(&topic.name).await?;
@@ -170,7 +172,7 @@ impl Topics {
             Err(Failure { refusal: Refusal::TopicExists, .. }) => {
                 // Ordered before ours, and perhaps not known here yet.
                 let found = || self.names().find(name).ok().map(|found| found.topic);
-                let topic = wait_for(deadline, found).await?;
+                let topic = self.ledgers.wait_for(deadline, found).await?;
                 self.wait_until_started(&topic, deadline).await?;
                 Ok(())
             }
@@ -185,7 +187,7 @@ impl Topics {
                 let partition = self.ledgers.partition(topic, index as i32).ok()?;
                 (partition.replica.progress().borrow().executed > 0).then_some(())
             };
-            wait_for(deadline, started).await?;
+            self.ledgers.wait_for(deadline, started).await?;
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
-use waybill_consensus::node::Node;
+use waybill_consensus::node::{Node, Selection};
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::contract::Topic;
 use waybill_types::transaction::Config;
@@ -45,10 +45,15 @@ pub async fn follow(node: Node, mut stop: watch::Receiver<bool>) {
     let mut told = BTreeSet::new();
     let mut changes = node.system_changed();
     let mut behind_since: Option<Instant> = None;
+    let mut unsettled = Selection::new(&node, |node, replica| {
+        own_topic(node, replica).is_some_and(|topic| topic.has_timed_access()) || if_behind(node, replica).is_some()
+    });
+    let mut version = None;
     loop {
-        changes.borrow_and_update();
-        tell_of_shared_state(&node, &mut told);
-        let behind = partitions_behind(&node);
+        if version.replace(*changes.borrow_and_update()) != version {
+            tell_of_shared_state(&node, &mut told);
+        }
+        let behind: Vec<_> = unsettled.replicas().iter().filter_map(|replica| if_behind(&node, replica)).collect();
         if behind.is_empty() {
             behind_since = None;
         }
@@ -71,14 +76,14 @@ pub async fn follow(node: Node, mut stop: watch::Receiver<bool>) {
     }
 }
 
-fn partitions_behind(node: &Node) -> Vec<(Arc<Topic>, LedgerId)> {
-    let (system, now_ms) = (node.global().system(), node.clock().now_ms());
-    let own = system.topics().filter(|topic| topic.owner == *node.org());
-    let ledgers = own.flat_map(|topic| topic.ledgers().map(move |ledger| (topic, ledger)));
-    let behind = ledgers.filter(|(topic, ledger)| {
-        node.replica(*ledger).is_some_and(|replica| next_config(topic, &replica, now_ms).is_some())
-    });
-    behind.map(|(topic, ledger)| (topic.clone(), ledger)).collect()
+fn own_topic(node: &Node, replica: &ReplicaHandle) -> Option<Arc<Topic>> {
+    node.global().system().topic(replica.ledger.topic).filter(|topic| topic.owner == *node.org()).cloned()
+}
+
+/// A partition of ours with its topic, if it lacks the policy in force.
+fn if_behind(node: &Node, replica: &ReplicaHandle) -> Option<(Arc<Topic>, LedgerId)> {
+    let topic = own_topic(node, replica)?;
+    next_config(&topic, replica, node.clock().now_ms()).map(|_| (topic, replica.ledger))
 }
 
 fn next_config(topic: &Topic, replica: &ReplicaHandle, now_ms: u64) -> Option<Config> {

@@ -93,6 +93,11 @@ impl Topic {
         self.ends.get(&(org.clone(), operation)).copied()
     }
 
+    /// Whether some access ends at a set time.
+    pub fn has_timed_access(&self) -> bool {
+        !self.ends.is_empty()
+    }
+
     /// The configuration that a partition which follows these rules is to get from the owner; none if it has it.
     pub fn next_config(&self, in_force: &Config, rules: Rules, now_ms: u64) -> Option<Config> {
         // Most topics never get another policy, and this is asked often.
