@@ -2,38 +2,34 @@
 //! many partitions. Only the owner may enlarge a topic.
 
 use crate::access::Session;
+use crate::api::together::{distinct, together};
 use crate::error::{Failure, Refusal};
 use crate::topics::{self, Topics};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
-use std::collections::BTreeMap;
 use std::time::Duration;
 use waybill_ledger::organisation::AclOperation;
 
-/// Enlarges, or only checks, the topics, one after the other. A topic that is named more than once is refused once.
+/// Enlarges, or only checks, the topics. A topic that is named more than once is refused once.
 pub async fn handle(session: &Session, topics: &Topics, request: CreatePartitionsRequest) -> CreatePartitionsResponse {
     let timeout = topics::patience(request.timeout_ms);
-    let mut named: BTreeMap<String, usize> = BTreeMap::new();
-    request.topics.iter().for_each(|topic| *named.entry(topic.name.to_string()).or_default() += 1);
-    let mut results = Vec::with_capacity(named.len());
-    for topic in request.topics {
-        let outcome = match named.remove(&*topic.name.0) {
-            None => continue,
-            Some(1) => enlarge(session, topics, &topic, request.validate_only, timeout).await,
-            Some(_) => {
-                Err(Failure { refusal: Refusal::InvalidRequest, reason: Some("Duplicate topic name.".to_string()) })
-            }
+    let wanted = distinct(request.topics, |topic| topic.name.clone());
+    let results = together(wanted, |(topic, is_repeated)| async move {
+        let outcome = if is_repeated {
+            Err(Failure::new(Refusal::InvalidRequest, "Duplicate topic name."))
+        } else {
+            enlarge(session, topics, &topic, request.validate_only, timeout).await
         };
         let result = CreatePartitionsTopicResult::default().with_name(topic.name).with_error_message(None);
-        results.push(match outcome {
+        match outcome {
             Ok(()) => result,
             Err(Failure { refusal, reason }) => {
                 result.with_error_code(refusal.code()).with_error_message(reason.map(Into::into))
             }
-        });
-    }
-    CreatePartitionsResponse::default().with_results(results)
+        }
+    });
+    CreatePartitionsResponse::default().with_results(results.await)
 }
 
 async fn enlarge(

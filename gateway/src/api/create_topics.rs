@@ -5,27 +5,23 @@
 
 use crate::access::Session;
 use crate::api::describe_configs::topic_settings;
+use crate::api::together::{distinct, together};
 use crate::error::{Failure, Refusal};
 use crate::topics::{self, NewTopic, Topics, settings};
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Creates, or only checks, the topics. A topic that is named more than once is refused once.
 pub async fn handle(session: &Session, topics: &Topics, request: CreateTopicsRequest) -> CreateTopicsResponse {
     let timeout = topics::patience(request.timeout_ms);
-    let mut named: BTreeMap<String, usize> = BTreeMap::new();
-    request.topics.iter().for_each(|topic| *named.entry(topic.name.to_string()).or_default() += 1);
-    let mut results = Vec::with_capacity(named.len());
-    for topic in request.topics {
-        let outcome = match named.remove(&*topic.name.0) {
-            None => continue,
-            Some(1) => create(session, topics, &topic, request.validate_only, timeout).await,
-            Some(_) => {
-                Err(Failure { refusal: Refusal::InvalidRequest, reason: Some("Duplicate topic name.".to_string()) })
-            }
+    let wanted = distinct(request.topics, |topic| topic.name.clone());
+    let results = together(wanted, |(topic, is_repeated)| async move {
+        let outcome = if is_repeated {
+            Err(Failure::new(Refusal::InvalidRequest, "Duplicate topic name."))
+        } else {
+            create(session, topics, &topic, request.validate_only, timeout).await
         };
         let result = outcome.unwrap_or_else(|failure| {
             CreatableTopicResult::default()
@@ -35,9 +31,9 @@ pub async fn handle(session: &Session, topics: &Topics, request: CreateTopicsReq
                 .with_replication_factor(-1)
                 .with_configs(None)
         });
-        results.push(result.with_name(topic.name));
-    }
-    CreateTopicsResponse::default().with_topics(results)
+        result.with_name(topic.name)
+    });
+    CreateTopicsResponse::default().with_topics(results.await)
 }
 
 async fn create(

@@ -2,33 +2,29 @@
 //! name is bound, this takes the name.
 
 use crate::access::Session;
+use crate::api::together::{distinct, together};
 use crate::error::{Failure, Refusal};
 use crate::topics::{self, Topics};
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
-use std::collections::HashMap;
 use std::time::Duration;
 use waybill_ledger::organisation::AclOperation;
 
-/// Deletes the topics, one after the other. A topic that is named more than once is refused once.
+/// Deletes the topics. A topic that is named more than once is refused once.
 pub async fn handle(session: &Session, topics: &Topics, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
     let timeout = topics::patience(request.timeout_ms);
     let by_name = request.topic_names.into_iter().map(|name| DeleteTopicState::default().with_name(Some(name)));
     let wanted: Vec<_> = request.topics.into_iter().chain(by_name).collect();
-    let mut named: HashMap<_, usize> = HashMap::new();
-    wanted.iter().for_each(|topic| *named.entry(key(topic)).or_default() += 1);
-    let mut results = Vec::with_capacity(named.len());
-    for topic in wanted {
+    let results = together(distinct(wanted, key), |(topic, is_repeated)| async move {
         let result = DeletableTopicResult::default().with_name(topic.name.clone()).with_topic_id(topic.topic_id);
-        results.push(match named.remove(&key(&topic)) {
-            None => continue,
-            Some(1) => delete(session, topics, &topic, result, timeout).await,
-            Some(_) => refused(result, Refusal::InvalidRequest, Some("Duplicate topic.".to_string())),
-        });
-    }
-    DeleteTopicsResponse::default().with_responses(results)
+        if is_repeated {
+            return refused(result, Refusal::InvalidRequest, Some("Duplicate topic.".to_string()));
+        }
+        delete(session, topics, &topic, result, timeout).await
+    });
+    DeleteTopicsResponse::default().with_responses(results.await)
 }
 
 fn key(topic: &DeleteTopicState) -> (Option<String>, uuid::Uuid) {

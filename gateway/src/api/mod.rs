@@ -18,7 +18,7 @@ mod describe_configs;
 mod describe_groups;
 mod describe_log_dirs;
 mod describe_user_scram_credentials;
-mod fetch;
+pub mod fetch;
 mod find_coordinator;
 mod groups;
 mod init_producer_id;
@@ -33,6 +33,7 @@ mod operations;
 mod produce;
 pub(crate) mod sasl_authenticate;
 pub(crate) mod sasl_handshake;
+mod together;
 pub mod versions;
 
 use std::future::Future;

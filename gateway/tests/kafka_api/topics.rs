@@ -6,7 +6,7 @@ use crate::requests::*;
 use kafka_protocol::messages::create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic};
 use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopicConfig};
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
-use kafka_protocol::messages::{BrokerId, CreatePartitionsRequest, DeleteTopicsRequest};
+use kafka_protocol::messages::{BrokerId, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest};
 use uuid::Uuid;
 
 #[test]
@@ -35,6 +35,19 @@ fn partitions_have_bounds_and_a_default() {
     }
     let created = create(&mut client, creatable("topics-partitions").with_num_partitions(-1));
     assert_eq!((created.error_code, created.num_partitions), (0, 1));
+}
+
+#[test]
+fn the_topics_of_one_request_come_and_go_together_and_are_answered_in_its_order() {
+    let mut client = Client::connect(acme());
+    let names: Vec<_> = (0..100).map(|number| format!("topics-together.{number}")).collect();
+    let wanted = names.iter().map(String::as_str).chain(["topics-together_0"]).map(creatable).collect();
+    let mut created = client.ask(7, &CreateTopicsRequest::default().with_topics(wanted).with_timeout_ms(60_000)).topics;
+    assert_eq!(created.pop().map(|colliding| colliding.error_code), Some(code::INVALID_TOPIC));
+    let names: Vec<_> = names.iter().map(|name| topic(name)).collect();
+    assert!(created.iter().map(|result| (&result.name, result.error_code)).eq(names.iter().map(|name| (name, 0))));
+    let deleted = client.ask(5, &DeleteTopicsRequest::default().with_topic_names(names).with_timeout_ms(60_000));
+    assert_eq!(deleted.responses.iter().filter(|result| result.error_code == 0).count(), 100);
 }
 
 #[test]

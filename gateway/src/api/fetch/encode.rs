@@ -12,19 +12,26 @@ use std::time::Duration;
 
 /// One topic's part of the answer.
 #[derive(Debug)]
-pub(super) struct FetchedTopic {
-    pub(super) name: TopicName,
-    pub(super) partitions: Vec<FetchedPartition>,
+pub struct FetchedTopic {
+    /// As the client has named it.
+    pub name: TopicName,
+    /// In the order of the request.
+    pub partitions: Vec<FetchedPartition>,
 }
 
 /// One partition's part of the answer.
 #[derive(Debug)]
-pub(super) struct FetchedPartition {
-    pub(super) index: i32,
-    pub(super) refusal: Option<Refusal>,
-    pub(super) high_watermark: i64,
-    pub(super) log_start_offset: i64,
-    pub(super) batches: Vec<Stamped>,
+pub struct FetchedPartition {
+    /// Which partition.
+    pub index: i32,
+    /// Why there are no batches, if that is an error.
+    pub refusal: Option<Refusal>,
+    /// The next offset to be written.
+    pub high_watermark: i64,
+    /// The first offset that is not deleted.
+    pub log_start_offset: i64,
+    /// In the order of their offsets.
+    pub batches: Vec<Stamped>,
 }
 
 impl FetchedPartition {
@@ -45,7 +52,7 @@ pub(super) fn refused(context: &Context, refusal: Refusal) -> Response {
 }
 
 /// The answer with every partition's part, after which the client is to be quiet for a while.
-pub(super) fn response(context: &Context, topics: Vec<FetchedTopic>, pause: Duration) -> Response {
+pub fn response(context: &Context, topics: Vec<FetchedTopic>, pause: Duration) -> Response {
     let mut response = encode(context, 0, topics, pause);
     response.pause = pause;
     response

@@ -7,7 +7,7 @@
 //! - A node that is behind never says that an offset is out of range; see [`Refusal::GatewayBehind`].
 //! - Permission is checked for every batch at every fetch: a revocation takes effect at once.
 
-mod encode;
+pub mod encode;
 mod plan;
 
 use crate::access::Session;
@@ -77,7 +77,11 @@ pub async fn handle(
         if at_once || plan.bytes >= min_bytes || Instant::now() >= deadline {
             let mut answer = read(exchange, context.version, plan, deadline.max(started + PULL_WAIT_MIN)).await;
             if answer.bytes == 0 && *stop.borrow() {
-                answer.topics.iter_mut().flat_map(|topic| &mut topic.partitions).for_each(|partition| partition.batches.clear());
+                answer
+                    .topics
+                    .iter_mut()
+                    .flat_map(|topic| &mut topic.partitions)
+                    .for_each(|partition| partition.batches.clear());
             }
             if at_once || answer.bytes >= min_bytes || answer.refused || Instant::now() >= deadline {
                 let pause = quotas.charge(context, QuotaKey::ConsumerByteRate, answer.bytes);
@@ -129,7 +133,8 @@ async fn read(exchange: &Exchange, version: i16, plan: Plan, deadline: Instant) 
         let mut topic = FetchedTopic { name, partitions: Vec::with_capacity(count) };
         while topic.partitions.len() < count {
             let Some(partition) = fetched.next().await else { break };
-            answer.bytes += partition.batches.iter().filter(|batch| batch.has_records()).map(Stamped::size_bytes).sum::<usize>();
+            answer.bytes +=
+                partition.batches.iter().filter(|batch| batch.has_records()).map(Stamped::size_bytes).sum::<usize>();
             answer.refused |= partition.refusal.is_some_and(|refusal| !plan::may_pass(refusal));
             topic.partitions.push(partition);
         }
