@@ -70,6 +70,10 @@ bench *options:
 cluster-bench *options:
     cargo run --release -p waybill-consensus --example cluster_bench -- {{options}}
 
+# The instructions of the hot paths against their baseline; `just instructions --record` writes a new one. Needs Valgrind.
+instructions *options:
+    cargo run --example instructions -- {{options}}
+
 # Fuzz one decoder: `just fuzz ledger_execute 600`. The targets are listed in consensus/fuzz/README.md.
 fuzz target seconds="300":
     mkdir -p consensus/fuzz/work/{{target}}
