@@ -36,6 +36,8 @@ pub(crate) struct Timers {
     pub lazy: Option<u64>,
     /// When we last proposed.
     pub proposed_at: u64,
+    /// When something was last executed or became stable.
+    pub progress_at: u64,
     /// When we last asked for a checkpoint in a body.
     pub flagged_at: Option<u64>,
     /// When the oldest executed block without a stable checkpoint was executed.
@@ -78,7 +80,7 @@ fn expired(timer: &mut Option<u64>, now: u64) -> bool {
 }
 
 impl<S: Signatures> Replica<S> {
-    /// Replaces [`Timing::view_timeout_ms`], also for what is awaited already. Complaints and status messages wait in proportion.
+    /// Replaces [`Timing::view_timeout_ms`], also for what is awaited already. Complaints and status messages follow.
     pub(crate) fn set_view_timeout(&mut self, timeout_ms: u64) {
         let lengths = |replica: &Self| (replica.view_timeout(), replica.complaint_timeout(), replica.status_interval());
         let (view_before, complaint_before, status_before) = lengths(self);
@@ -104,18 +106,24 @@ impl<S: Signatures> Replica<S> {
         self.timers.execution.map(|at| (now_ms + self.view_timeout()).saturating_sub(at))
     }
 
-    fn in_proportion(&self, configured_ms: u64) -> u64 {
-        (configured_ms * self.timers.view_timeout_ms).div_ceil(self.config.timing.view_timeout_ms)
+    /// When to repeat something. On a busy machine it is late and not lost, and repeating it adds to the load: so most of the time that a
+    /// view gains goes by first.
+    fn repeat_after(&self, configured_ms: u64) -> u64 {
+        let (timeout_ms, base_ms) = (self.timers.view_timeout_ms, self.config.timing.view_timeout_ms);
+        match timeout_ms.checked_sub(base_ms) {
+            Some(gained_ms) => configured_ms + gained_ms * 3 / 4,
+            None => (configured_ms * timeout_ms).div_ceil(base_ms),
+        }
     }
 
     fn complaint_timeout(&self) -> u64 {
-        self.in_proportion(self.config.timing.complaint_timeout_ms)
+        self.repeat_after(self.config.timing.complaint_timeout_ms)
     }
 
     /// Never shorter than configured: peers answer only so often.
     fn status_interval(&self) -> u64 {
         let configured_ms = self.config.timing.status_interval_ms;
-        self.in_proportion(configured_ms).max(configured_ms) << self.timers.statuses.min(4)
+        self.repeat_after(configured_ms).max(configured_ms) << self.timers.statuses.min(4)
     }
 
     /// The least time between checkpoints if they are lazy, and else 0.
@@ -134,6 +142,7 @@ impl<S: Signatures> Replica<S> {
         self.timers.execution = None;
         self.timers.status = None;
         self.timers.sync = None;
+        self.timers.progress_at = self.now;
         self.timers.statuses = 0;
     }
 
@@ -264,11 +273,12 @@ impl<S: Signatures> Replica<S> {
             return None;
         }
         let timing = &self.config.timing;
-        let covered = tip.checkpoint == tip.sequence;
-        // One that should be under way and does not come can have died with its voters: ask for another.
-        let wait =
-            if covered { self.timers.view_timeout_ms / 2 } else { timing.checkpoint_idle_ms.max(self.lazy_ms()) };
-        Some(self.timers.proposed_at + wait)
+        if tip.checkpoint == tip.sequence {
+            // One that should be under way and does not come can have died with its voters: ask for another. Counted from the
+            // execution, or where rounds are slow each would be followed by the next.
+            return Some(self.timers.progress_at + self.repeat_after(timing.view_timeout_ms / 2));
+        }
+        Some(self.timers.proposed_at + timing.checkpoint_idle_ms.max(self.lazy_ms()))
     }
 
     pub(crate) fn idle_checkpoint_due(&self) -> bool {

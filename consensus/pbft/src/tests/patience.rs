@@ -30,7 +30,7 @@ fn led_by_faulty(world: &Machines) -> Vec<usize> {
 
 #[test]
 fn slow_machines_change_no_view_and_come_to_rest() {
-    for speeds in [[SLOW; 4], [4 * SLOW / 5; 4], [2 * SLOW, SLOW, 3 * SLOW / 2, SLOW]] {
+    for speeds in [[SLOW; 4], [SLOW / 2; 4], [2 * SLOW, SLOW, 3 * SLOW / 2, SLOW]] {
         let mut world = slow(speeds);
         for _ in 0..3 {
             world.submit(0..PARTITIONS);
