@@ -1,6 +1,6 @@
-//! Tells of changes to topics and partitions, so that nobody has to poll, and idle partitions cost nothing.
+//! Notifies subscribers of changes to topics and partitions, so that they need not poll.
 //!
-//! New entries are no such change: [`ReplicaHandle::progress`] tells of them.
+//! For new entries, watch [`ReplicaHandle::progress`].
 
 use super::Node;
 use crate::replica::ReplicaHandle;
@@ -20,7 +20,7 @@ pub enum Changed {
     Anything,
 }
 
-/// Where changes are told. `None` stands for [`Changed::Anything`].
+/// Publishes changes. `None` stands for [`Changed::Anything`].
 #[derive(Clone, Debug)]
 pub(crate) struct EventSender(broadcast::Sender<Option<LedgerId>>);
 

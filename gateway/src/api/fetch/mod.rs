@@ -77,6 +77,7 @@ pub async fn handle(
         if at_once || plan.bytes >= min_bytes || Instant::now() >= deadline {
             let mut answer = read(exchange, context.version, plan, deadline.max(started + PULL_WAIT_MIN)).await;
             if answer.bytes == 0 && *stop.borrow() {
+                // A stopping node answers early, so it must not send empty batches alone.
                 answer
                     .topics
                     .iter_mut()
