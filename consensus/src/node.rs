@@ -373,14 +373,15 @@ impl Node {
 
     /// Waits until the network follows newer rules than this program knows, and says which program it takes.
     pub async fn outdated(&self) -> String {
-        let mut changed = self.shared.system_changed.subscribe();
+        let mut events = self.topic_events();
         loop {
-            changed.borrow_and_update();
+            events.next().await;
+            #[cfg(feature = "misbehave")]
+            if crate::misbehave::foreseen_rules().is_some() {
+                continue;
+            }
             if let Some(reason) = self.shared.outdated() {
                 return reason;
-            }
-            if changed.changed().await.is_err() {
-                std::future::pending::<()>().await;
             }
         }
     }
@@ -556,7 +557,9 @@ impl Shared {
 
     /// Why this program is too old for the network, if it is.
     fn outdated(&self) -> Option<String> {
-        let rules = self.global.system().rules();
+        // Our replica knows first, and the global ledger learns nothing while it has no quorum.
+        let halted = self.replica(LedgerId::SYSTEM).filter(|replica| replica.progress().borrow().halted);
+        let rules = halted.and_then(|replica| replica.reader.rules()).max(Some(self.global.system().rules()))?;
         (!rules.are_known()).then(|| rules.needed_by("the network"))
     }
 
