@@ -14,7 +14,7 @@ const BEHIND_MAX: usize = 1024;
 /// What has changed since a subscriber last asked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Changed {
-    /// These replicas have started or stopped, or have another role, epoch, configuration, log start or erasure, or their first rewrite.
+    /// These replicas have started or stopped, or have another role, epoch, configuration, log start or erasure, or their first record or rewrite.
     Replicas(BTreeSet<LedgerId>),
     /// Topics, organisations or nodes, and any replica. Each subscription begins with this.
     Anything,

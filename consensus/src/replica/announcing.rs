@@ -33,6 +33,7 @@ struct Outline {
     epoch: Epoch,
     config_version: Option<u32>,
     log_start: Offset,
+    is_empty: bool,
     newest_erasure: Height,
     is_rewritten: bool,
 }
@@ -54,6 +55,7 @@ impl Announcing {
             epoch,
             config_version: self.reader.config().map(|config| config.version),
             log_start: self.reader.log_start_offset(),
+            is_empty: self.reader.is_empty(),
             newest_erasure: self.reader.erasures().newest(),
             is_rewritten: self.reader.is_rewritten(),
         };

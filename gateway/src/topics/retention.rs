@@ -8,7 +8,7 @@ use futures_util::stream::{self, StreamExt};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, timeout_at};
-use waybill_consensus::node::Node;
+use waybill_consensus::node::{Node, Selection};
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::contract::Settings;
 use waybill_types::transaction::Advance;
@@ -23,11 +23,13 @@ const PATIENCE: Duration = Duration::from_secs(10);
 pub async fn follow(node: Node, check_every: Duration, mut stop: watch::Receiver<bool>) {
     let mut checks = tokio::time::interval(check_every);
     checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut with_records = Selection::new(&node, |_, replica| !replica.reader.is_empty());
     loop {
         let check = async {
             checks.tick().await;
-            let looking = node.clone();
-            let due = tokio::task::spawn_blocking(move || all_due(&looking, check_every)).await.unwrap_or_default();
+            let (looking, replicas) = (node.clone(), with_records.replicas());
+            let due =
+                tokio::task::spawn_blocking(move || all_due(&looking, replicas, check_every)).await.unwrap_or_default();
             stream::iter(due).for_each_concurrent(AT_ONCE, |(replica, log_start)| shorten(replica, log_start)).await;
         };
         tokio::select! {
@@ -38,9 +40,9 @@ pub async fn follow(node: Node, check_every: Duration, mut stop: watch::Receiver
 }
 
 /// Reads the ledgers' databases.
-fn all_due(node: &Node, check_every: Duration) -> Vec<(ReplicaHandle, Offset)> {
+fn all_due(node: &Node, replicas: Vec<ReplicaHandle>, check_every: Duration) -> Vec<(ReplicaHandle, Offset)> {
     let due = |replica: ReplicaHandle| due(node, &replica, check_every).map(|log_start| (replica, log_start));
-    node.replicas().into_iter().filter_map(due).collect()
+    replicas.into_iter().filter_map(due).collect()
 }
 
 /// Where a partition is to begin, if that is later than it does.

@@ -112,6 +112,12 @@ impl Reader {
         self.shared.overlay.read().next_offset
     }
 
+    /// Whether there is no batch that is not deleted.
+    pub fn is_empty(&self) -> bool {
+        let overlay = self.shared.overlay.read();
+        overlay.log_start >= overlay.next_offset
+    }
+
     /// The first offset that is not deleted.
     pub fn log_start_offset(&self) -> Offset {
         self.shared.overlay.read().log_start
