@@ -1,6 +1,6 @@
 //! What a node's ledgers have come to: the rows of all of them, in one [table](crate::table).
 //!
-//! Rows are in memory first, and go to the disk together, about a second later: so after a crash the archive is as it was at one moment, and
+//! Rows are in memory first, and go to the disk together, within half a minute: so after a crash the archive is as it was at one moment, and
 //! whoever writes to it writes again what came after, from the journal and from Raft's log. These keep only what the archive has not.
 //! If it is lost, the others' nodes have the blocks, as far as they have not cut them.
 
@@ -15,12 +15,12 @@ use std::time::{Duration, Instant};
 
 /// Memory for what was read last.
 const CACHE_BYTES: u64 = 8 << 20;
-/// Rows gather for so long: each trip to the disk makes a file.
-const GATHER: Duration = Duration::from_secs(1);
+/// Rows gather for so long: each flush makes a file, and every fourth merges files.
+const GATHER: Duration = Duration::from_secs(30);
 /// With so many bytes in memory, rows do not gather any longer.
-const FULL_BYTES: u64 = 16 << 20;
+const FULL_BYTES: u64 = 4 << 20;
 /// With so many, whoever writes waits for the disk.
-const MEMORY_BYTES_MAX: u64 = 64 << 20;
+const MEMORY_BYTES_MAX: u64 = 32 << 20;
 /// Rows that are removed with one write.
 const REMOVED_AT_ONCE: usize = 1024;
 /// How soon a disk that took no rows is tried again.

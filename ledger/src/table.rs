@@ -16,6 +16,15 @@ use std::sync::Arc;
 /// Files that the tables of a process keep open together.
 const OPEN_FILES_MAX: usize = 64;
 
+/// Every fourth flush rewrites the upper level, which is four files: they are small, so that this does not hold up the journal's syncs.
+const FILE_BYTES_MIN: u64 = 2 << 20;
+/// Opening a table reads a little of each file, so files grow once there are about this many, …
+const FILES: u64 = 256;
+/// … up to this size.
+const FILE_BYTES_MAX: u64 = 64 << 20;
+/// Merges after one flush. A large table that is out of shape recovers over several flushes.
+const MERGES_MAX: usize = 8;
+
 /// Says that a table was found to be damaged: the next opening tells so, too.
 const CONDEMNED: &str = "condemned";
 
@@ -141,7 +150,10 @@ impl Table {
         let outdated = self.numbers.get();
         let flushed = self.tree.flush(&self.tree.get_flush_lock(), outdated);
         self.read(flushed)?;
-        self.read(self.tree.compact(Arc::new(Leveled::default()), outdated))
+        let file_bytes = (self.tree.disk_space() / FILES).clamp(FILE_BYTES_MIN, FILE_BYTES_MAX);
+        let strategy = Arc::new(Leveled::default().with_table_target_size(file_bytes));
+        // Each call makes at most one merge, and costs next to nothing if none is due.
+        (0..MERGES_MAX).try_for_each(|_| self.read(self.tree.compact(strategy.clone(), outdated)))
     }
 
     /// Deletes the files that have only rows of this range. Other rows of it stay, and some that were removed may be there again.
@@ -218,6 +230,24 @@ mod tests {
 
     fn value(table: &Table, number: u32) -> Option<String> {
         table.get(&number.to_be_bytes()).unwrap().map(|value| String::from_utf8_lossy(&value[..1]).into_owned())
+    }
+
+    #[test]
+    fn a_trickle_of_rows_does_not_rewrite_the_history() {
+        let dir = tempfile::tempdir().unwrap();
+        let table = open(dir.path()).unwrap();
+        // As ledgers do, each flush has rows all over the range of keys.
+        let flush = |round: u8, row_bytes| {
+            table.seal((0..64).map(|ledger| (vec![ledger, round], Some(vec![7; row_bytes]))));
+            table.flush().unwrap();
+        };
+        let files = || fs::read_dir(dir.path().join("tables")).unwrap().map(|file| file.unwrap().path());
+        (0..12).for_each(|round| flush(round, 64 << 10));
+        (12..20).for_each(|round| flush(round, 10));
+        let before: Vec<_> = files().collect();
+        (20..28).for_each(|round| flush(round, 10));
+        let kept: u64 = before.iter().filter_map(|file| Some(fs::metadata(file).ok()?.len())).sum();
+        assert!(kept > 32 << 20, "{kept} of 48 MB were left alone");
     }
 
     #[test]

@@ -19,7 +19,7 @@ use super::results::Figure;
 use crate::load::{Pace, Target, Timing, produce_paced};
 
 const WITNESS: &str = "notary";
-/// Evidence, checkpoints and the archive's rows are gathered for about a second before they are written.
+/// Evidence and checkpoints are gathered for about a second before they are written.
 const GATHERING: Duration = Duration::from_millis(1_200);
 /// With fewer, the file system's rounding to blocks would show.
 const BATCHES_MIN: u64 = 1_000;
