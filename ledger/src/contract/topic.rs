@@ -105,7 +105,7 @@ impl Topic {
         if unchanged
             && self.ends.is_empty()
             && in_force.version == 1
-            && !self.policy.settings.iter().any(|(name, _)| name.starts_with("retention."))
+            && !self.policy.settings.iter().any(|(name, _)| name.starts_with("retention.") || name == "cleanup.policy")
             && self.beginnings.iter().all(|beginning| beginning.policy.is_none())
         {
             return None;

@@ -97,6 +97,16 @@ fn access_ends_when_it_was_said_to() {
 }
 
 #[test]
+fn a_topic_that_is_created_compacted_tells_its_partitions() {
+    let state = begun();
+    let config = state.first_body(LedgerId::new(create().id, 0)).unwrap().config.unwrap();
+    let mut topic = super::super::Topic::clone(topic(&state));
+    Arc::make_mut(&mut topic.policy).settings = vec![("cleanup.policy".into(), "compact".into())];
+    topic.created_with = topic.policy.clone();
+    assert!(topic.next_config(&config, Rules::NEWEST, 0).is_some_and(|next| next.compacted));
+}
+
+#[test]
 fn settings_change_one_by_one_and_partitions_that_come_later_begin_with_them() {
     let mut state = begun();
     let set = |state: &mut SystemState, node, changes: &[(&str, Option<&str>)]| {
