@@ -37,6 +37,10 @@ groups:
         for: 10m
         annotations:
           summary: "Partitions leave node {{ $labels.left }} as their primary again and again"
+      - alert: WaybillTransactionContradicted
+        expr: increase(waybill_txn_contradictions_total[1h]) > 0
+        annotations:
+          summary: "A transaction was committed after a partition had aborted it: the log of {{ $labels.instance }} names both"
       - alert: WaybillDiskSlow
         expr: waybill_journal_sync_seconds{quantile="0.99"} > 0.1
         for: 10m

@@ -101,7 +101,7 @@ async fn whatever_breaks_on_the_way_nothing_is_ordered_twice() {
     let stored = keep(&gateway, b"a batch").await;
     let (mut unknown, mut sent) = (0, Vec::new());
     for number in 0..100 {
-        let producer = Producer { id: 1, epoch: 0, base_sequence: number };
+        let producer = Producer { id: 1, epoch: 0, base_sequence: number, txn_number: None };
         let idempotent = Send { producer: Some(producer), ..metadata(&stored, 1) };
         let plain = Send { max_timestamp_ms: number.into(), ..metadata(&stored, 1) };
         let ordering = gateway.order(LEDGER, vec![idempotent.clone(), plain.clone()]).await;

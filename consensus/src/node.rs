@@ -169,6 +169,8 @@ pub(crate) struct Shared {
     system_changed: watch::Sender<u64>,
     /// Whether Kafka clients are let in.
     open: AtomicBool,
+    /// Whether some nodes are learners only so that they can end their transactions.
+    has_former_writers: AtomicBool,
     siblings: watch::Sender<Siblings>,
     /// The nodes for which newer rules do not wait.
     left_out: Mutex<BTreeSet<NodeId>>,
@@ -243,6 +245,7 @@ impl Node {
             stable,
             system_changed: watch::Sender::new(0),
             open: AtomicBool::new(false),
+            has_former_writers: AtomicBool::new(false),
             siblings: watch::Sender::new(Siblings::alone(identity.node)),
             left_out: Mutex::default(),
             serving_since: Mutex::new(Instant::now()),

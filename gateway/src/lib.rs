@@ -29,6 +29,7 @@
 //! | [`cleaner`] | rewrites batches: compaction, and erased records |
 //! | [`topics`] | topics come, change and go by the system ledger |
 //! | [`groups`] | consumer groups, and which node runs them |
+//! | [`txns`] | Kafka's transactions: their coordinator and their markers |
 //! | [`broker`] | one node, put together |
 //! | [`error`] | one table from our refusals to Kafka's codes |
 //! | [`http`], [`telemetry`] | health, metrics, receipts and audits over HTTP; logs |
@@ -67,4 +68,5 @@ pub mod security;
 pub mod server;
 pub mod telemetry;
 pub mod topics;
+pub mod txns;
 pub mod wire;

@@ -197,7 +197,7 @@ impl Load {
     fn send(&mut self) -> Transaction {
         let (producer, round) = (self.sent % self.producers.max(1), self.sent / self.producers.max(1));
         self.sent += 1;
-        let producer = Producer { id: producer as i64, epoch: 0, base_sequence: 10 * round as i32 };
+        let producer = Producer { id: producer as i64, epoch: 0, base_sequence: 10 * round as i32, txn_number: None };
         Transaction::Send(Send {
             connector: NodeId(0),
             commitment: Commitment(Digest([self.sent as u8; 32])),

@@ -49,6 +49,8 @@ pub enum Key<'a> {
     Rewrite(LedgerId, u64),
     /// The [cut](crate::partition::Cut) that the partition has taken from another node, if it has.
     Cut(LedgerId),
+    /// An aborted transaction, by its first offset; the value is an offset behind its last. Written once.
+    Aborted(LedgerId, Offset),
 }
 
 /// Evidence for a range of offsets, as `partition::deliveries` cuts and finds it; the value is the index of the leaf.
@@ -111,8 +113,10 @@ mod kind {
     pub const CONTRACT: u8 = 0x08;
     pub const REWRITE: u8 = 0x09;
     pub const CUT: u8 = 0x0a;
+    pub const ABORTED: u8 = 0x0b;
     /// The first is what makes the others count: it is deleted first.
-    pub const ALL: [u8; 9] = [APPLIED, ENTRIES, TILE, BLOCK_OF_LEAF, CERTIFICATE, DELIVERED, CONTRACT, REWRITE, CUT];
+    pub const ALL: [u8; 10] =
+        [APPLIED, ENTRIES, TILE, BLOCK_OF_LEAF, CERTIFICATE, DELIVERED, CONTRACT, REWRITE, CUT, ABORTED];
 }
 
 impl Key<'_> {
@@ -124,6 +128,7 @@ impl Key<'_> {
             Key::Contract(ledger) => start(kind::CONTRACT, *ledger),
             Key::Cut(ledger) => start(kind::CUT, *ledger),
             Key::Entries(ledger, offset) => numbered(kind::ENTRIES, *ledger, *offset as u64),
+            Key::Aborted(ledger, offset) => numbered(kind::ABORTED, *ledger, *offset as u64),
             Key::Tile(ledger, level, index) => {
                 let mut key = start(kind::TILE, *ledger);
                 key.push(*level);

@@ -180,6 +180,7 @@ async fn keep(outbox: &Outbox, owner: &Identity) -> Vec<Arc<Entry>> {
             origin: owner.node,
             send,
             versions: None,
+            txn: None,
         }));
     }
     entries

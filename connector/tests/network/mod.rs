@@ -384,6 +384,7 @@ pub fn entry(sender: &OrgId, base_offset: Offset, send: Send) -> Entry {
         origin: send.connector,
         send,
         versions: None,
+        txn: None,
     }
 }
 

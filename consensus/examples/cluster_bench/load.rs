@@ -42,7 +42,12 @@ impl Senders {
             attributes: 0,
             base_timestamp_ms: now_ms,
             max_timestamp_ms: now_ms,
-            producer: Some(Producer { id: producer as i64, epoch: 0, base_sequence: base_sequence as i32 }),
+            producer: Some(Producer {
+                id: producer as i64,
+                epoch: 0,
+                base_sequence: base_sequence as i32,
+                txn_number: None,
+            }),
         })
     }
 }

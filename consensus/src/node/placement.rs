@@ -9,6 +9,7 @@ use super::{NodeError, Shared};
 use crate::replica::{Placement, Progress, ReplicaHandle};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -27,6 +28,9 @@ const LAST_CERTIFICATE_WITHIN: Duration = Duration::from_secs(10);
 /// How often it is looked whether they have.
 const LOOK_AT_ENDING_EVERY: Duration = Duration::from_millis(250);
 
+/// How often to check whether organisations that were shut out of a topic have ended their transactions.
+const LOOK_AT_FORMER_WRITERS_EVERY: Duration = Duration::from_secs(5);
+
 /// Starts and stops replicas as topics come and go, until the node stops; then stops them all.
 pub(super) async fn follow_topics(shared: Arc<Shared>) {
     let mut changed = shared.system_changed.subscribe();
@@ -36,9 +40,11 @@ pub(super) async fn follow_topics(shared: Arc<Shared>) {
             tracing::error!(%error, "a partition cannot be started");
         }
         let ends_some = shared.stop_deleted(&shared.global.system());
+        let has_former_writers = shared.has_former_writers.swap(false, Ordering::Relaxed);
         tokio::select! {
             changed = changed.changed() => if changed.is_err() { return },
             () = tokio::time::sleep(LOOK_AT_ENDING_EVERY), if ends_some => {}
+            () = tokio::time::sleep(LOOK_AT_FORMER_WRITERS_EVERY), if has_former_writers => {}
             _ = stop.wait_for(|stop| *stop) => break,
         }
     }
@@ -116,7 +122,13 @@ impl Shared {
 
     /// Tells a replica what the global ledger knows and it does not: members of a later epoch, of whom it may be one, and
     /// other learners.
-    fn tell_placement(&self, ledger: LedgerId, replica: &ReplicaHandle, learners: BTreeSet<NodeId>) {
+    fn tell_placement(&self, ledger: LedgerId, replica: &ReplicaHandle, mut learners: BTreeSet<NodeId>) {
+        // An organisation that is shut out stays a learner while it may have a transaction to end.
+        let (config, pending, roster) = (replica.reader.config(), replica.reader.pending_txns(), self.roster());
+        let writers = config.iter().flat_map(|config| &config.writers).chain(pending.open().map(|(txn, _)| &txn.org));
+        for node in writers.flat_map(|org| roster.nodes_of(org)) {
+            self.has_former_writers.fetch_or(learners.insert(node.id), Ordering::Relaxed);
+        }
         let known = replica.members.borrow().clone();
         let newest = self.global.epochs_of(ledger).last().map(|known| known.term.membership.clone());
         let newer = newest.filter(|members| members.epoch > known.current.epoch);

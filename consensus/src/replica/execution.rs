@@ -47,6 +47,11 @@ impl Execution {
     pub(super) fn apply(&mut self, height: Height, body: Bytes) -> Result<Applied, Halt> {
         let applied = self.partition.apply(height, body).map_err(|error| Halt(error.to_string()))?;
         self.report_unauthorised(&applied);
+        for txn in &applied.contradicted {
+            tracing::error!(ledger = %self.reader.ledger(), organisation = %txn.org, producer = txn.producer_id, number = txn.number,
+                "a transaction was committed after this partition had aborted it: its records here must be sent again");
+            metrics::counter!("waybill_txn_contradictions_total").increment(1);
+        }
         metrics::counter!("waybill_blocks_executed_total").increment(1);
         metrics::counter!("waybill_transactions_executed_total").increment(applied.outcomes.len() as u64);
         Ok(applied)

@@ -65,7 +65,12 @@ fn fetch() -> Path {
     let (mut cluster, stored) = (Cluster::new(), batch::produced(records()).unwrap().to_bytes());
     cluster.order(BATCHES);
     let listener = Listener::new(SecurityProtocol::Plaintext, Address { host: String::new(), port: 0 }).into();
-    let caller = Caller { address: ([127, 0, 0, 1], 0).into(), listener, principal: Principal::Anonymous };
+    let caller = Caller {
+        address: ([127, 0, 0, 1], 0).into(),
+        listener,
+        principal: Principal::Anonymous,
+        fetch_session: Default::default(),
+    };
     let context = Context::new(&RequestHeader::read(&request()).unwrap().0, &caller);
     Box::new(move || {
         let (config, high_watermark) = (cluster.reader().config().unwrap(), cluster.reader().high_watermark());
@@ -76,12 +81,12 @@ fn fetch() -> Path {
         let partition = FetchedPartition {
             index: 0,
             refusal: None,
-            high_watermark,
-            log_start_offset: 0,
+            ends: encode::Ends { log_start_offset: 0, last_stable_offset: high_watermark, high_watermark },
             batches: batches.collect(),
         };
-        let topic = FetchedTopic { name: TopicName("orders".into()), partitions: vec![partition] };
-        assert!(encode::response(&context, vec![topic], Duration::ZERO).size_bytes() > BATCHES * stored.len());
+        let topic =
+            FetchedTopic { name: TopicName("orders".into()), id: uuid::Uuid::nil(), partitions: vec![partition] };
+        assert!(encode::response(&context, 0, vec![topic], Duration::ZERO).size_bytes() > BATCHES * stored.len());
     })
 }
 

@@ -15,10 +15,11 @@ pub mod rules;
 use crate::api::Context;
 use crate::error::{Failure, Refusal};
 use crate::topics::{self, NewTopic, Topics};
-use kafka_protocol::messages::GroupId;
+use kafka_protocol::messages::{GroupId, TransactionalId};
 use names::{NamedTopic, Names, Unfound};
 use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::Instant;
 use waybill_ledger::organisation::{AclOperation, Actor, Meaning, ResourceKind, Verdict};
 use waybill_types::TopicId;
@@ -26,6 +27,11 @@ use waybill_types::access::PartnerOperation;
 
 /// Kafka's name for the cluster in ACLs.
 pub const CLUSTER: &str = "kafka-cluster";
+
+/// How long a request waits until an awaited topic has been created.
+const CREATE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Beyond so many remembered names of topic ids, all are forgotten.
+const NAMES_BY_ID_MAX: usize = 100_000;
 
 /// Something that this client may use. Only a [`Session`] makes one.
 #[derive(Clone, Debug)]
@@ -57,6 +63,7 @@ impl Default for Permissions {
 }
 
 /// One request of a client, and what it may do.
+#[derive(Clone)]
 pub struct Session {
     /// What is known of the request besides its body.
     pub context: Context,
@@ -159,6 +166,48 @@ impl Session {
         self.among_partners(topic.ok_or(Refusal::UnknownTopicId)?, operation)
     }
 
+    /// A topic of Produce or Fetch, whose newer versions give its id instead of its name. It is denied as it would be by name.
+    pub fn topic_by_name_or_id(
+        &self,
+        name: &str,
+        id: uuid::Uuid,
+        operation: AclOperation,
+    ) -> Result<Authorised<NamedTopic>, Failure> {
+        if id.is_nil() {
+            return self.topic(name, operation);
+        }
+        let remembered = &self.topics.names_by_id;
+        match remembered.get(&id).map(|name| self.topic(&name, operation)) {
+            Some(Ok(topic)) if topic.id().0 == id.into_bytes() => return Ok(topic),
+            Some(Err(failure))
+                if failure.refusal == Refusal::TopicDenied
+                    && self.topics.ledgers.system().topic(TopicId(id.into_bytes())).is_some() =>
+            {
+                return Err(failure);
+            }
+            _ => {}
+        }
+        let topic = self.names().find_by_id(TopicId(id.into_bytes())).ok_or(Refusal::UnknownTopicId)?;
+        if remembered.len() >= NAMES_BY_ID_MAX {
+            remembered.clear();
+        }
+        remembered.insert(id, topic.name.clone());
+        self.topic(&topic.name, operation)
+    }
+
+    /// Creates a topic that is only awaited: clients see it as there, and may write to it or change it.
+    pub async fn created(
+        &self,
+        topic: Authorised<NamedTopic>,
+        operation: AclOperation,
+    ) -> Result<Authorised<NamedTopic>, Failure> {
+        if !topic.is_awaited() {
+            return Ok(topic);
+        }
+        self.topics.create_awaited(&topic, CREATE_TIMEOUT).await?;
+        self.topic(&topic.name, operation)
+    }
+
     /// Every topic with which the client may do this.
     pub fn topics(&self, operation: AclOperation) -> Vec<Authorised<NamedTopic>> {
         let known = self.names().all().into_iter();
@@ -209,6 +258,16 @@ impl Session {
     pub fn group(&self, group: &GroupId, operation: AclOperation) -> Result<Authorised<GroupId>, Refusal> {
         let may = self.may(operation, ResourceKind::Group, group);
         if may { Ok(Authorised(group.clone())) } else { Err(Refusal::GroupDenied) }
+    }
+
+    /// A transactional id with which the client may do this.
+    pub fn txn_id(
+        &self,
+        id: &TransactionalId,
+        operation: AclOperation,
+    ) -> Result<Authorised<TransactionalId>, Refusal> {
+        let may = self.may(operation, ResourceKind::TransactionalId, id);
+        if may { Ok(Authorised(id.clone())) } else { Err(Refusal::TxnIdDenied) }
     }
 
     /// Whether the client may do this with the organisation's cluster as a whole.

@@ -17,6 +17,7 @@ use waybill_ledger::contract::{SystemState, Topic};
 use waybill_ledger::organisation::{
     Answer, AwaitName, AwaitedTopic, BindName, Command, Meaning, NameChange, Organisation, PartnerTopic,
 };
+use waybill_types::LedgerId;
 use waybill_types::access::PartnerOperation;
 use waybill_types::digest::Hasher;
 use waybill_types::transaction::CreateTopic;
@@ -98,6 +99,13 @@ impl NamedTopic {
     /// Whether the organisation's ledger gives it this name.
     pub fn is_bound(&self) -> bool {
         self.by == By::Binding
+    }
+
+    /// The ledger of one of its partitions.
+    pub fn ledger(&self, partition: i32) -> Result<LedgerId, Refusal> {
+        self.has(partition)
+            .then(|| LedgerId::new(self.topic.id, partition as u32))
+            .ok_or(Refusal::UnknownTopicOrPartition)
     }
 
     /// Whether it has a partition of this index.

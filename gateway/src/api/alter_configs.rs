@@ -1,23 +1,22 @@
 //! AlterConfigs, versions 0 to 2, and IncrementalAlterConfigs, versions 0 and 1 (KIP-339): the owner changes a topic's settings by a
 //! transaction on the system ledger, and each partition gets them as its next configuration.
 //!
-//! A node's own settings are in its configuration file: they are shown, and refused here.
+//! Settings of groups are on the organisation's ledger. A node's own are in its configuration file, and are refused here.
 
 use crate::access::Session;
+use crate::api::describe_configs::{BROKER, GROUP, TOPIC, WITHOUT_EFFECT, broker_resource};
 use crate::error::{Failure, Refusal};
+use crate::groups;
 use crate::topics::{Topics, settings};
 use kafka_protocol::messages::{
-    AlterConfigsRequest, AlterConfigsResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
-    alter_configs_response, incremental_alter_configs_response,
+    AlterConfigsRequest, AlterConfigsResponse, GroupId, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse, alter_configs_response, incremental_alter_configs_response,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_ledger::contract;
-use waybill_ledger::organisation::AclOperation;
-
-const TOPIC: i8 = 2;
-const BROKER: i8 = 4;
+use waybill_ledger::organisation::{AclOperation, Answer, Command, Configure, Configured};
 
 const SET: i8 = 0;
 const DELETE: i8 = 1;
@@ -85,7 +84,7 @@ fn invalid(reason: impl ToString) -> Failure {
     Failure::new(Refusal::InvalidConfig, reason)
 }
 
-/// Gives a topic the settings that `wanted` makes of those that it has.
+/// Gives a resource the settings that `wanted` makes of those that it has.
 async fn alter(
     session: &Session,
     topics: &Topics,
@@ -93,18 +92,59 @@ async fn alter(
     wanted: impl Fn(&[(String, String)]) -> Result<Settings, Failure>,
     validate_only: bool,
 ) -> Result<(), Failure> {
-    match kind {
-        TOPIC => {}
-        BROKER => {
-            session.cluster(AclOperation::AlterConfigs)?;
-            let reason = "a node takes its settings from its configuration file: change them there, and start it again";
-            return Err(Failure::new(Refusal::InvalidRequest, reason));
+    let resource = match kind {
+        TOPIC => return alter_topic(session, topics, name, wanted, validate_only).await,
+        GROUP => {
+            Configured::Group(session.group(&GroupId(name.to_owned().into()), AclOperation::AlterConfigs)?.to_string())
         }
+        BROKER => session.cluster(AclOperation::AlterConfigs).and_then(|()| broker_resource(&topics.ledgers, name))?,
         other => {
             let reason = format!("there are no settings of resources of type {other}");
             return Err(Failure::new(Refusal::InvalidRequest, reason));
         }
+    };
+    let ledgers = &topics.ledgers;
+    ledgers.organisation_loaded().await?;
+    let settings = wanted(&ledgers.organisation().settings(&resource))?;
+    match resource {
+        Configured::Group(_) => groups::settings::check(&settings, &topics.settings.groups).map_err(invalid)?,
+        Configured::Broker(_) => check_for_broker(&settings)?,
     }
+    if !ledgers.system().rules().know_consumer_groups() {
+        return Err(Failure::new(
+            Refusal::UnsupportedVersion,
+            "this needs rules 0.2: upgrade every node of the network",
+        ));
+    }
+    if validate_only {
+        return Ok(());
+    }
+    let settings = BTreeMap::from_iter(settings).into_iter().collect();
+    match ledgers.write_organisation(Command::Configure(Configure { resource, settings })).await? {
+        Answer::Refused(refusal) => Err(Failure::new(Refusal::InvalidRequest, refusal)),
+        _ => Ok(ledgers.organisation_loaded().await?),
+    }
+}
+
+fn check_for_broker(settings: &Settings) -> Result<(), Failure> {
+    for (name, value) in settings {
+        if !WITHOUT_EFFECT.contains(&name.as_str()) {
+            let reason = "a node takes its settings from its configuration file: change them there, and start it again";
+            return Err(Failure::new(Refusal::InvalidRequest, reason));
+        }
+        value.parse::<u64>().map_err(|_| invalid(format!("{name} must be a number")))?;
+        tracing::warn!(setting = name, "a client gives the broker a setting that has no effect here");
+    }
+    Ok(())
+}
+
+async fn alter_topic(
+    session: &Session,
+    topics: &Topics,
+    name: &str,
+    wanted: impl Fn(&[(String, String)]) -> Result<Settings, Failure>,
+    validate_only: bool,
+) -> Result<(), Failure> {
     let topic = session.topic(name, AclOperation::AlterConfigs)?;
     let settings = wanted(&topic.topic.policy.settings)?;
     settings::check(settings.iter().map(|(name, value)| (name.as_str(), Some(value.as_str())))).map_err(invalid)?;
@@ -116,15 +156,15 @@ async fn alter(
     if validate_only {
         return Ok(());
     }
+    let topic = session.created(topic, AclOperation::AlterConfigs).await?;
     topics.alter_settings(&topic, settings, Instant::now() + PATIENCE).await
 }
 
-/// What changes make of a topic's settings.
+/// What changes make of settings. As in Kafka, only the result is checked for unknown names.
 fn changed(now: &[(String, String)], changes: &[(&str, i8, Option<&str>)]) -> Result<Settings, Failure> {
     let mut settings = now.to_vec();
     let mut named = BTreeSet::new();
     for (name, operation, value) in changes {
-        let setting = settings::topic_setting(name).ok_or_else(|| invalid(format!("unknown topic setting: {name}")))?;
         if !named.insert(name) {
             return Err(Failure::new(Refusal::InvalidRequest, format!("{name} is changed twice")));
         }
@@ -133,10 +173,9 @@ fn changed(now: &[(String, String)], changes: &[(&str, i8, Option<&str>)]) -> Re
         let value = match *operation {
             SET => Some(given()?.to_owned()),
             DELETE => None,
-            APPEND | SUBTRACT if setting.kind != settings::Kind::List => {
-                return Err(invalid(format!("{name} is no list: it can be set or deleted")));
-            }
             APPEND | SUBTRACT => {
+                let setting = settings::topic_setting(name).filter(|setting| setting.kind == settings::Kind::List);
+                let setting = setting.ok_or_else(|| invalid(format!("{name} is no list: it can be set or deleted")))?;
                 let items = |text: &str| -> Vec<String> {
                     text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(Into::into).collect()
                 };
@@ -178,7 +217,7 @@ mod tests {
         assert_eq!(longer[1], "cleanup.policy=compact,delete");
         assert_eq!(changed(&[("cleanup.policy", SUBTRACT, Some("compact"))]).unwrap()[1], "cleanup.policy=");
         assert_eq!(changed(&[("retention.ms", APPEND, Some("6"))]), Err(Refusal::InvalidConfig));
-        assert_eq!(changed(&[("what", SET, Some("6"))]), Err(Refusal::InvalidConfig));
+        assert_eq!(changed(&[("what", APPEND, Some("6"))]), Err(Refusal::InvalidConfig));
         assert_eq!(changed(&[("segment.ms", SET, None)]), Err(Refusal::InvalidRequest));
         assert_eq!(
             changed(&[("segment.ms", DELETE, None), ("segment.ms", DELETE, None)]),

@@ -40,6 +40,7 @@ async fn enlarge(
     timeout: Duration,
 ) -> Result<(), Failure> {
     let topic = session.topic(&wanted.name, AclOperation::Alter)?;
+    let topic = if validate_only { topic } else { session.created(topic, AclOperation::Alter).await? };
     let first = topic.topic.partitions.len();
     let assigned = wanted.assignments.as_ref().map(|assignments| {
         let replicas = assignments.iter().map(|assignment| assignment.broker_ids.iter().map(|id| id.0).collect());

@@ -1,12 +1,13 @@
-//! FindCoordinator, versions 0 to 4: one of the organisation's nodes coordinates all its groups.
+//! FindCoordinator, versions 0 to 4: one of the organisation's nodes coordinates all its groups and transactions.
 
 use crate::access::Session;
 use crate::broker::Ledgers;
 use crate::error::Refusal;
 use crate::groups::coordinator::{self, Office};
+use crate::txns;
 use crate::wire::versions::Api;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
-use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse, GroupId};
+use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse, GroupId, TransactionalId};
 use kafka_protocol::protocol::StrBytes;
 use waybill_ledger::organisation::AclOperation;
 
@@ -16,7 +17,7 @@ const TRANSACTION: i8 = 1;
 /// The first version that asks for several at once, and answers so.
 const SEVERAL_SINCE: i16 = 4;
 
-/// Names the node for groups.
+/// Names that node.
 pub fn handle(
     session: &Session,
     ledgers: &Ledgers,
@@ -26,9 +27,10 @@ pub fn handle(
     let context = &session.context;
     let refused = match request.key_type {
         GROUP => None,
+        TRANSACTION if txns::are_served(ledgers) => None,
         TRANSACTION => Some((
             Refusal::TransactionsNotServed,
-            StrBytes::from_static_str("transactions are not supported: only consumer groups have a coordinator here"),
+            StrBytes::from_static_str("transactions need rules 0.2: upgrade every node of the network"),
         )),
         _ => Some((Refusal::InvalidRequest, StrBytes::from_static_str("no such kind of coordinator"))),
     };
@@ -53,19 +55,24 @@ pub fn handle(
             .with_error_code(refusal.code_for(Api::FindCoordinator, context.version))
             .with_error_message(Some(reason)),
     };
-    let of_group = |key: &StrBytes| match session.group(&GroupId(key.clone()), AclOperation::Describe) {
-        Err(refusal) if request.key_type == GROUP => Coordinator::default()
+    let denial = |key: &StrBytes| match request.key_type {
+        GROUP => session.group(&GroupId(key.clone()), AclOperation::Describe).err(),
+        TRANSACTION => session.txn_id(&TransactionalId(key.clone()), AclOperation::Describe).err(),
+        _ => None,
+    };
+    let of_key = |key: &StrBytes| match denial(key) {
+        Some(refusal) => Coordinator::default()
             .with_node_id(BrokerId(-1))
             .with_port(-1)
             .with_error_code(refusal.code())
             .with_error_message(Some(StrBytes::from_static_str("the organisation's ACLs do not allow it"))),
-        _ => found.clone(),
+        None => found.clone(),
     };
     if context.version >= SEVERAL_SINCE {
-        let coordinators = request.coordinator_keys.iter().map(|key| of_group(key).with_key(key.clone()));
+        let coordinators = request.coordinator_keys.iter().map(|key| of_key(key).with_key(key.clone()));
         return FindCoordinatorResponse::default().with_coordinators(coordinators.collect());
     }
-    let found = of_group(&request.key);
+    let found = of_key(&request.key);
     FindCoordinatorResponse::default()
         .with_error_code(found.error_code)
         .with_error_message(found.error_message)

@@ -3,6 +3,7 @@
 //! What a group does is in [`crate::groups::group`]; here requests become its inputs, and its errors Kafka's codes.
 
 use crate::access::Session;
+use crate::api::random_id;
 use crate::error::Refusal;
 use crate::error::codes::ANY_VERSION;
 use crate::groups::coordinator::{Coordinator, NO_TOKEN};
@@ -20,7 +21,6 @@ use kafka_protocol::messages::{
     SyncGroupRequest, SyncGroupResponse,
 };
 use kafka_protocol::protocol::StrBytes;
-use ring::rand::{SecureRandom, SystemRandom};
 use tokio::sync::watch;
 use waybill_ledger::organisation::AclOperation;
 
@@ -67,10 +67,7 @@ fn text(text: String) -> StrBytes {
 
 async fn join(session: &Session, groups: &Coordinator, request: JoinGroupRequest) -> JoinGroupResponse {
     let context = &session.context;
-    let mut fresh = [0; 16];
-    if SystemRandom::new().fill(&mut fresh).is_err() {
-        return JoinGroupResponse::default().with_error_code(Refusal::Internal.code());
-    }
+    let Ok(fresh) = random_id() else { return JoinGroupResponse::default().with_error_code(Refusal::Internal.code()) };
     let protocols = request
         .protocols
         .iter()
@@ -88,7 +85,7 @@ async fn join(session: &Session, groups: &Coordinator, request: JoinGroupRequest
         protocols: protocols.collect(),
         requires_member_id: context.version >= 4,
         can_skip_assignment: context.version >= 9,
-        fresh: u128::from_be_bytes(fresh),
+        fresh: fresh.as_u128(),
     };
     let refused = |code: i16, member_id: StrBytes| {
         JoinGroupResponse::default()
@@ -102,7 +99,7 @@ async fn join(session: &Session, groups: &Coordinator, request: JoinGroupRequest
         Ok(group) => group,
         Err(refusal) => return refused(refusal.code(), request.member_id),
     };
-    match groups.join(&group, join).await {
+    match groups.join(&group, join, Box::new(session.clone())).await {
         Ok(Ok(joined)) => JoinGroupResponse::default()
             .with_generation_id(joined.generation)
             .with_protocol_type(Some(text(joined.protocol_type)))

@@ -7,33 +7,30 @@ use kafka_protocol::messages::{GroupId, ListGroupsRequest, ListGroupsResponse};
 use kafka_protocol::protocol::StrBytes;
 use waybill_ledger::organisation::AclOperation;
 
-/// The only type of group that is served.
-const CLASSIC: &str = "classic";
-
 /// Lists the groups; an empty filter lets all through.
 pub async fn handle(session: &Session, groups: &Coordinator, request: &ListGroupsRequest) -> ListGroupsResponse {
     let passes = |filter: &[StrBytes], value: &str| {
         filter.is_empty() || filter.iter().any(|wanted| wanted.eq_ignore_ascii_case(value))
     };
-    if !passes(&request.types_filter, CLASSIC) {
-        return ListGroupsResponse::default();
-    }
     let groups = match groups.list().await {
         Ok(groups) => groups,
         Err(refusal) => return ListGroupsResponse::default().with_error_code(refusal.code()),
     };
     // Who may describe the cluster sees all, others those that they may describe.
     let sees_all = session.cluster(AclOperation::Describe).is_ok();
-    let listed = groups.into_iter().filter(|group| passes(&request.states_filter, group.state)).filter_map(|group| {
-        let name = GroupId(group.name.into());
-        let visible = sees_all || session.group(&name, AclOperation::Describe).is_ok();
-        visible.then(|| {
-            ListedGroup::default()
-                .with_group_id(name)
-                .with_protocol_type(group.protocol_type.into())
-                .with_group_state(StrBytes::from_static_str(group.state))
-                .with_group_type(StrBytes::from_static_str(CLASSIC))
-        })
-    });
+    let listed = groups
+        .into_iter()
+        .filter(|group| passes(&request.states_filter, group.state) && passes(&request.types_filter, group.kind))
+        .filter_map(|group| {
+            let name = GroupId(group.name.into());
+            let visible = sees_all || session.group(&name, AclOperation::Describe).is_ok();
+            visible.then(|| {
+                ListedGroup::default()
+                    .with_group_id(name)
+                    .with_protocol_type(group.protocol_type.into())
+                    .with_group_state(StrBytes::from_static_str(group.state))
+                    .with_group_type(StrBytes::from_static_str(group.kind))
+            })
+        });
     ListGroupsResponse::default().with_groups(listed.collect())
 }

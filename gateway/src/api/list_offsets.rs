@@ -7,6 +7,7 @@ use crate::api::Context;
 use crate::batch::{self, Found};
 use crate::broker::Partition;
 use crate::error::Refusal;
+use crate::exchange::deliver::Isolation;
 use crate::exchange::records;
 use crate::exchange::{Exchange, deliver};
 use crate::wire::versions::Api;
@@ -36,6 +37,7 @@ const LEADER_EPOCH_SINCE: i16 = 4;
 /// Answers for each partition.
 pub async fn handle(session: &Session, exchange: &Exchange, request: ListOffsetsRequest) -> ListOffsetsResponse {
     let context = &session.context;
+    let isolation = Isolation::of(request.isolation_level);
     let deadline = Instant::now() + PAYLOAD_TIMEOUT;
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
@@ -45,7 +47,7 @@ pub async fn handle(session: &Session, exchange: &Exchange, request: ListOffsets
             let found = match &known {
                 Ok(topic) if topic.is_awaited() => of_awaited(topic, wanted),
                 Ok(topic) => match exchange.partition(topic, wanted.partition_index) {
-                    Ok(partition) => find(exchange, context, &partition, wanted, deadline).await,
+                    Ok(partition) => find(exchange, context, &partition, wanted, isolation, deadline).await,
                     Err(refusal) => Err(refusal),
                 },
                 Err(failure) => Err(failure.refusal),
@@ -82,6 +84,7 @@ async fn find(
     context: &Context,
     partition: &Partition,
     wanted: &ListOffsetsPartition,
+    isolation: Isolation,
     deadline: Instant,
 ) -> Result<(i64, i64, i32), Refusal> {
     let (reader, ledgers) = (&partition.replica.reader, &exchange.ledgers);
@@ -102,7 +105,7 @@ async fn find(
     partition.check_leader_epoch(wanted.current_leader_epoch)?;
     let by_time = |timestamp| reader.entry_for_timestamp(timestamp).map_err(deliver::internal);
     let found = match wanted.timestamp {
-        LATEST => Some((reader.high_watermark(), -1)),
+        LATEST => Some((isolation.end(reader), -1)),
         EARLIEST | EARLIEST_LOCAL => Some((reader.log_start_offset(), -1)),
         MAX_TIMESTAMP => {
             let Some(timestamp) = reader.max_timestamp_ms() else { return Ok((-1, -1, -1)) };
@@ -115,6 +118,7 @@ async fn find(
             None => None,
         },
     };
+    let found = found.filter(|(offset, _)| !of_content || *offset < isolation.end(reader));
     Ok(found.map_or((-1, -1, -1), |(offset, timestamp)| (offset, timestamp, epoch)))
 }
 
@@ -161,7 +165,7 @@ async fn locate(
     if erasures.touch(entry.base_offset, entry.last_offset()) {
         return Ok(None);
     }
-    if entry.log_append_time {
+    if entry.log_append_time || entry.is_marker() {
         return Ok(Some((entry.base_offset, entry.max_timestamp_ms())));
     }
     let batch = deliver::payload(exchange, partition, entry, deadline).await?;

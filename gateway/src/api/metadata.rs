@@ -1,4 +1,4 @@
-//! Metadata, versions 0 to 12: the organisation's own gateways, and topics with one of them as leader (decision 9).
+//! Metadata, versions 0 to 13: the organisation's own gateways, and topics with one of them as leader (decision 9).
 //!
 //! A topic that does not exist shows as an empty one when the client and the node's settings allow topics to be created by use: clients
 //! ask in the same way before they read and before they write. The first Produce creates it.
@@ -54,7 +54,10 @@ pub async fn handle(session: &Session, topics: &Topics, request: MetadataRequest
                         Ok(topic) => describe(&topic),
                         Err(failure) => refused(failure.refusal).with_name(Some(name)),
                     },
-                    (None, id) if context.version >= BY_ID_SINCE => {
+                    // Some clients send an empty name beside the id.
+                    (name, id)
+                        if context.version >= BY_ID_SINCE && name.as_ref().is_none_or(|name| name.is_empty()) =>
+                    {
                         match session.topic_by_id(id, AclOperation::Describe) {
                             Ok(topic) => describe(&topic),
                             Err(failure) => refused(failure.refusal).with_topic_id(id),
@@ -89,7 +92,7 @@ pub async fn handle(session: &Session, topics: &Topics, request: MetadataRequest
 }
 
 /// The topic of this name. One that does not exist is awaited from now on, if that is allowed.
-async fn named(
+pub(super) async fn named(
     session: &Session,
     topics: &Topics,
     name: &str,
@@ -117,7 +120,11 @@ fn refused(refusal: Refusal) -> MetadataResponseTopic {
     MetadataResponseTopic::default().with_error_code(refusal.code_for(Api::Metadata, ANY_VERSION)).with_name(None)
 }
 
-fn described(ledgers: &Ledgers, gateways: &[(NodeId, Address)], named: &NamedTopic) -> MetadataResponseTopic {
+pub(super) fn described(
+    ledgers: &Ledgers,
+    gateways: &[(NodeId, Address)],
+    named: &NamedTopic,
+) -> MetadataResponseTopic {
     let id = |node: &NodeId| BrokerId(node.0 as i32);
     let topic = &named.topic;
     let partitions = (0..topic.partitions.len()).map(|index| {

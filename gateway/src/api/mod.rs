@@ -3,7 +3,10 @@
 mod alter_client_quotas;
 mod alter_configs;
 mod alter_partition_reassignments;
+mod alter_replica_log_dirs;
 mod alter_user_scram_credentials;
+mod client_telemetry;
+mod consumer_groups;
 mod create_acls;
 mod create_partitions;
 mod create_topics;
@@ -17,11 +20,17 @@ mod describe_cluster;
 mod describe_configs;
 mod describe_groups;
 mod describe_log_dirs;
+mod describe_producers;
+mod describe_quorum;
+mod describe_topic_partitions;
+mod describe_transactions;
 mod describe_user_scram_credentials;
+mod elect_leaders;
 pub mod fetch;
 mod find_coordinator;
 mod groups;
 mod init_producer_id;
+mod list_config_resources;
 mod list_groups;
 mod list_offsets;
 mod list_partition_reassignments;
@@ -34,7 +43,9 @@ mod produce;
 pub(crate) mod sasl_authenticate;
 pub(crate) mod sasl_handshake;
 mod together;
+mod txns;
 pub mod versions;
+mod write_txn_markers;
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -45,6 +56,7 @@ use tokio::sync::watch;
 
 use crate::access::Session;
 use crate::broker::Broker;
+use crate::error::Refusal;
 use crate::security::{Listener, Principal};
 use crate::server::connection::{Caller, ConnectionError};
 use crate::wire::frame::RequestHeader;
@@ -52,6 +64,8 @@ use crate::wire::request::Request;
 use crate::wire::response::{EncodeError, Response};
 use crate::wire::versions::Api;
 use kafka_protocol::protocol::{Encodable, StrBytes};
+use ring::rand::SystemRandom;
+use uuid::Uuid;
 
 /// What is known of a request besides its body.
 #[derive(Clone, Debug)]
@@ -70,6 +84,8 @@ pub struct Context {
     pub principal: Principal,
     /// How long the client is to be quiet after this request.
     pub pause: Duration,
+    /// That of its connection.
+    pub fetch_session: fetch::FetchSession,
 }
 
 impl Context {
@@ -83,6 +99,7 @@ impl Context {
             listener: caller.listener.clone(),
             principal: caller.principal.clone(),
             pause: Duration::ZERO,
+            fetch_session: caller.fetch_session.clone(),
         }
     }
 
@@ -90,6 +107,12 @@ impl Context {
     pub fn answer<T: Encodable>(&self, api: Api, body: &T) -> Result<Response, EncodeError> {
         Response::encode(api, self.version, self.correlation_id, body)
     }
+}
+
+/// For members of groups and instances of clients.
+fn random_id() -> Result<Uuid, Refusal> {
+    let random = ring::rand::generate(&SystemRandom::new()).map_err(|_| Refusal::Internal)?;
+    Ok(Uuid::from_bytes(random.expose()))
 }
 
 /// An answer on its way.
@@ -107,7 +130,7 @@ pub enum Begun {
 pub async fn begin(broker: &Arc<Broker>, context: Context, request: Request) -> Begun {
     let session = Session::new(broker.topics.clone(), context);
     if let Request::Produce(request) = request {
-        return Begun::Produce(produce::begin(session, &broker.topics, &broker.exchange, request).await);
+        return Begun::Produce(produce::begin(session, &broker.topics, &broker.exchange, &broker.txns, request).await);
     }
     let broker = broker.clone();
     Begun::Other(Box::new(move |stop| Box::pin(async move { handle(&broker, &session, request, stop).await })))
@@ -120,7 +143,7 @@ async fn handle(
     request: Request,
     stop: watch::Receiver<bool>,
 ) -> Result<Response, ConnectionError> {
-    let Broker { dir, settings, ledgers, topics, exchange, groups, commits, quotas, producer_ids, .. } = broker;
+    let Broker { dir, settings, ledgers, topics, exchange, groups, txns, commits, quotas, producer_ids, .. } = broker;
     let (context, api) = (&session.context, request.api());
     let response = match request {
         // Where a client logs in, these are answered before they come here.
@@ -163,12 +186,12 @@ async fn handle(
             context.answer(api, &find_coordinator::handle(session, ledgers, groups, request))
         }
         Request::InitProducerId(request) => {
-            context.answer(api, &init_producer_id::handle(session, producer_ids, request).await)
+            context.answer(api, &init_producer_id::handle(session, producer_ids, txns, request).await)
         }
         Request::OffsetCommit(request) => {
             context.answer(api, &offsets::commit(session, groups, commits, request).await)
         }
-        Request::OffsetFetch(request) => context.answer(api, &offsets::fetch(session, groups, request).await),
+        Request::OffsetFetch(request) => context.answer(api, &offsets::fetch(session, ledgers, groups, request).await),
         Request::OffsetForLeaderEpoch(request) => {
             context.answer(api, &offset_for_leader_epoch::handle(session, exchange, request))
         }
@@ -189,6 +212,45 @@ async fn handle(
             context.answer(api, &alter_configs::change(session, topics, request).await)
         }
         Request::DescribeCluster(request) => context.answer(api, &describe_cluster::handle(session, ledgers, &request)),
+        Request::AddPartitionsToTxn(request) => {
+            context.answer(api, &txns::add_partitions(session, topics, txns, request).await)
+        }
+        Request::AddOffsetsToTxn(request) => context.answer(api, &txns::add_offsets(session, txns, request).await),
+        Request::TxnOffsetCommit(request) => {
+            context.answer(api, &txns::commit_offsets(session, groups, txns, request).await)
+        }
+        Request::EndTxn(request) => context.answer(api, &txns::end(session, txns, request).await),
+        Request::WriteTxnMarkers(request) => {
+            context.answer(api, &write_txn_markers::handle(session, exchange, request).await)
+        }
+        Request::DescribeProducers(request) => {
+            context.answer(api, &describe_producers::handle(session, exchange, request))
+        }
+        Request::DescribeTransactions(request) => {
+            context.answer(api, &describe_transactions::describe(session, txns, request).await)
+        }
+        Request::ListTransactions(request) => {
+            context.answer(api, &describe_transactions::list(session, groups, request).await)
+        }
+        Request::ConsumerGroupHeartbeat(request) => {
+            context.answer(api, &consumer_groups::heartbeat(session, groups, request).await)
+        }
+        Request::ConsumerGroupDescribe(request) => {
+            context.answer(api, &consumer_groups::describe(session, groups, request).await)
+        }
+        Request::DescribeTopicPartitions(request) => {
+            context.answer(api, &describe_topic_partitions::handle(session, topics, request).await)
+        }
+        Request::ListConfigResources(request) => {
+            context.answer(api, &list_config_resources::handle(session, ledgers, &request))
+        }
+        Request::DescribeQuorum(request) => context.answer(api, &describe_quorum::handle(session, ledgers, request)),
+        Request::ElectLeaders(request) => context.answer(api, &elect_leaders::handle(session, ledgers, request)),
+        Request::AlterReplicaLogDirs(request) => {
+            context.answer(api, &alter_replica_log_dirs::handle(session, dir, &request))
+        }
+        Request::GetTelemetrySubscriptions(request) => context.answer(api, &client_telemetry::subscribe(&request)),
+        Request::PushTelemetry(request) => context.answer(api, &client_telemetry::push(&request)),
         request => return groups::handle(session, groups, request, stop).await,
     };
     Ok(response?)

@@ -1,8 +1,9 @@
-//! OffsetCommit 2 to 8 and OffsetFetch 1 to 8: stored in the organisation's own ledger, answered when its nodes have it.
+//! OffsetCommit 2 to 9 and OffsetFetch 1 to 9: stored in the organisation's own ledger, answered when its nodes have it.
 //! What was passed then goes on the partitions' ledgers as `Commit`, batched ([`crate::groups::commits`]).
 
 use crate::access::Session;
 use crate::api::groups::code;
+use crate::broker::Ledgers;
 use crate::error::Refusal;
 use crate::groups::commits::Commits;
 use crate::groups::coordinator::{Coordinator, NO_TOKEN};
@@ -22,6 +23,7 @@ use waybill_ledger::organisation::{
     AclOperation, Answer, Command, CommitOffsets, CommittedOffset, OFFSET_METADATA_BYTES_MAX, OffsetCommit,
     OffsetOutcome, Organisation,
 };
+use waybill_types::{LedgerId, TopicId};
 
 /// Where an entry of the request stands in the command, or why it is not in it.
 type Placed = (i32, Result<usize, Refusal>);
@@ -83,7 +85,7 @@ pub async fn commit(
     OffsetCommitResponse::default().with_topics(topics.collect())
 }
 
-fn entries(
+pub(super) fn entries(
     session: &Session,
     now_ms: i64,
     topics: &[OffsetCommitRequestTopic],
@@ -159,8 +161,18 @@ impl Position {
 /// Reads a group's positions. What was never committed is offset -1 without an error, also for an unknown group.
 ///
 /// After a start that would be a lie until all is here, and consumers would begin anew: they are told to ask again.
-pub async fn fetch(session: &Session, groups: &Coordinator, request: OffsetFetchRequest) -> OffsetFetchResponse {
-    match groups.loaded().await {
+pub async fn fetch(
+    session: &Session,
+    ledgers: &Ledgers,
+    groups: &Coordinator,
+    request: OffsetFetchRequest,
+) -> OffsetFetchResponse {
+    let loaded = async {
+        groups.loaded().await?;
+        // What the ledger's leader has acknowledged may not be applied here yet.
+        if request.require_stable { ledgers.organisation_loaded().await } else { Ok(()) }
+    };
+    match loaded.await {
         Ok(()) => stored(session, groups.ledger(), request),
         Err(refusal) => {
             failed(session.context.version, request, refusal.code_for(Api::OffsetFetch, session.context.version))
@@ -201,17 +213,19 @@ fn stored(session: &Session, ledger: &Organisation, request: OffsetFetchRequest)
         let wanted = request
             .topics
             .map(|topics| topics.into_iter().map(|topic| (topic.name, topic.partition_indexes)).collect::<Vec<_>>());
-        let topics = positions(session, ledger, &request.group_id, wanted).into_iter().map(|(name, positions)| {
-            let partitions = positions.into_iter().map(|position| {
-                OffsetFetchResponsePartition::default()
-                    .with_error_code(position.code())
-                    .with_partition_index(position.index)
-                    .with_committed_offset(position.offset)
-                    .with_committed_leader_epoch(position.leader_epoch)
-                    .with_metadata(Some(position.metadata))
-            });
-            OffsetFetchResponseTopic::default().with_name(name).with_partitions(partitions.collect())
-        });
+        let topics = positions(session, ledger, &request.group_id, wanted, request.require_stable).into_iter().map(
+            |(name, positions)| {
+                let partitions = positions.into_iter().map(|position| {
+                    OffsetFetchResponsePartition::default()
+                        .with_error_code(position.code())
+                        .with_partition_index(position.index)
+                        .with_committed_offset(position.offset)
+                        .with_committed_leader_epoch(position.leader_epoch)
+                        .with_metadata(Some(position.metadata))
+                });
+                OffsetFetchResponseTopic::default().with_name(name).with_partitions(partitions.collect())
+            },
+        );
         return OffsetFetchResponse::default().with_topics(topics.collect());
     }
     let groups = request.groups.into_iter().map(|group| {
@@ -221,17 +235,19 @@ fn stored(session: &Session, ledger: &Organisation, request: OffsetFetchRequest)
         let wanted = group
             .topics
             .map(|topics| topics.into_iter().map(|topic| (topic.name, topic.partition_indexes)).collect::<Vec<_>>());
-        let topics = positions(session, ledger, &group.group_id, wanted).into_iter().map(|(name, positions)| {
-            let partitions = positions.into_iter().map(|position| {
-                OffsetFetchResponsePartitions::default()
-                    .with_error_code(position.code())
-                    .with_partition_index(position.index)
-                    .with_committed_offset(position.offset)
-                    .with_committed_leader_epoch(position.leader_epoch)
-                    .with_metadata(Some(position.metadata))
-            });
-            OffsetFetchResponseTopics::default().with_name(name).with_partitions(partitions.collect())
-        });
+        let topics = positions(session, ledger, &group.group_id, wanted, request.require_stable).into_iter().map(
+            |(name, positions)| {
+                let partitions = positions.into_iter().map(|position| {
+                    OffsetFetchResponsePartitions::default()
+                        .with_error_code(position.code())
+                        .with_partition_index(position.index)
+                        .with_committed_offset(position.offset)
+                        .with_committed_leader_epoch(position.leader_epoch)
+                        .with_metadata(Some(position.metadata))
+                });
+                OffsetFetchResponseTopics::default().with_name(name).with_partitions(partitions.collect())
+            },
+        );
         OffsetFetchResponseGroup::default().with_group_id(group.group_id).with_topics(topics.collect())
     });
     OffsetFetchResponse::default().with_groups(groups.collect())
@@ -242,8 +258,14 @@ fn positions(
     ledger: &Organisation,
     group: &GroupId,
     wanted: Option<Vec<(TopicName, Vec<i32>)>>,
+    require_stable: bool,
 ) -> Vec<(TopicName, Vec<Position>)> {
-    let position = |index: i32, committed: Option<CommittedOffset>| match committed {
+    // Read before the offsets, or a transaction that completes in between would be missed by both.
+    let unstable = ledger.txns(|txns| require_stable.then(|| txns.unstable(group))).unwrap_or_default();
+    let none =
+        |index, refusal| Position { index, offset: -1, leader_epoch: -1, metadata: StrBytes::default(), refusal };
+    let position = |topic: TopicId, index: i32, committed: Option<CommittedOffset>| match committed {
+        _ if unstable.contains(&LedgerId::new(topic, index as u32)) => none(index, Some(Refusal::UnstableOffset)),
         Some(committed) => Position {
             index,
             offset: committed.offset,
@@ -251,7 +273,7 @@ fn positions(
             metadata: StrBytes::from_string(committed.metadata),
             refusal: None,
         },
-        None => Position { index, offset: -1, leader_epoch: -1, metadata: StrBytes::default(), refusal: None },
+        None => none(index, None),
     };
     if let Some(wanted) = wanted {
         let read = |(name, indexes): (TopicName, Vec<i32>)| {
@@ -259,11 +281,10 @@ fn positions(
             // A group that was told of no position would begin anew, and lose its place when it is let in again.
             let refusal =
                 topic.as_ref().err().map(|failure| failure.refusal).filter(|refusal| *refusal == Refusal::TopicDenied);
-            let committed = |index: i32| {
-                let partition = u32::try_from(index).ok()?;
-                ledger.committed(group, topic.as_ref().ok()?.topic.id, partition)
-            };
-            let positions = indexes.into_iter().map(|index| Position { refusal, ..position(index, committed(index)) });
+            let positions = indexes.into_iter().map(|index| match &topic {
+                Ok(topic) => position(topic.topic.id, index, ledger.committed(group, topic.topic.id, index as u32)),
+                Err(_) => none(index, refusal),
+            });
             (name, positions.collect())
         };
         return wanted.into_iter().map(read).collect();
@@ -273,7 +294,8 @@ fn positions(
     let known = of_topics.filter_map(|of_topic| {
         let id = uuid::Uuid::from_bytes(of_topic[0].0.0);
         let topic = session.topic_by_id(id, AclOperation::Describe).ok()?;
-        let positions = of_topic.iter().map(|(_, index, committed)| position(*index as i32, Some(committed.clone())));
+        let positions =
+            of_topic.iter().map(|(id, index, committed)| position(*id, *index as i32, Some(committed.clone())));
         Some((TopicName(StrBytes::from_string(topic.name.clone())), positions.collect()))
     });
     known.collect()

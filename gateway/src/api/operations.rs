@@ -16,17 +16,17 @@ pub(super) fn on_group(session: &Session, group: &GroupId) -> i32 {
 
 /// On the organisation's cluster. Where a node has no connector nothing is written, and no topics are created.
 pub(super) fn on_cluster(session: &Session) -> i32 {
-    use AclOperation::{Alter, AlterConfigs, Create, Describe, DescribeConfigs, IdempotentWrite};
+    use AclOperation::{Alter, AlterConfigs, ClusterAction, Create, Describe, DescribeConfigs, IdempotentWrite};
     let trades = session.trades();
-    let all = [Describe, DescribeConfigs, Alter, AlterConfigs, Create, IdempotentWrite];
-    session.operations(ResourceKind::Cluster, CLUSTER, if trades { &all } else { &all[..4] })
+    let all = [Describe, DescribeConfigs, Alter, AlterConfigs, ClusterAction, Create, IdempotentWrite];
+    session.operations(ResourceKind::Cluster, CLUSTER, if trades { &all } else { &all[..5] })
 }
 
 /// On a topic that the client sees: what its user may do, as far as the owner lets the organisation.
 pub(super) fn on_topic(session: &Session, topic: &Authorised<NamedTopic>) -> i32 {
-    use AclOperation::{Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
+    use AclOperation::{Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write};
     let allowed =
-        [Read, Write, Delete, Alter, Describe, DescribeConfigs, AlterConfigs].into_iter().filter(|operation| {
+        [Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs].into_iter().filter(|operation| {
             let trades = session.trades() || !matches!(operation, Read | Write);
             // To delete a partner's topic takes only its name here.
             let deletes = *operation != Delete || !topic.is_bound();

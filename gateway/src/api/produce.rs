@@ -1,4 +1,4 @@
-//! Produce, versions 3 to 11; 0 to 2 are advertised for librdkafka's sake and refused per partition.
+//! Produce, versions 3 to 13; 0 to 2 are advertised for librdkafka's sake and refused per partition.
 //!
 //! Every partition of a request stands for itself: one that is refused does not touch the others. The answer waits
 //! until each accepted batch is executed by our own replica, whatever `acks` says, except 0: that gets no answer, and a
@@ -21,6 +21,7 @@ use crate::exchange::records;
 use crate::server::connection::ConnectionError;
 use crate::topics::Topics;
 use crate::topics::settings::record_rules;
+use crate::txns::TxnCoordinator;
 use crate::wire::request::{PRODUCE_FIRST_SERVED, encode_old_produce_response};
 use crate::wire::response::Response;
 use crate::wire::versions::Api;
@@ -28,25 +29,27 @@ use kafka_protocol::messages::produce_request::PartitionProduceData;
 use kafka_protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceResponse,
 };
-use kafka_protocol::messages::{ProduceRequest, ProduceResponse, TopicName};
+use kafka_protocol::messages::{ProduceRequest, ProduceResponse, TransactionalId};
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
+use uuid::Uuid;
 use waybill_ledger::contract::may_write;
-use waybill_ledger::organisation::AclOperation;
+use waybill_ledger::organisation::{AclOperation, ProducerEpoch};
+use waybill_types::LedgerId;
 
 /// The first version in which batches may be compressed with zstd (KIP-110).
 const ZSTD_SINCE: i16 = 7;
 /// The first version whose answer names records and reasons (KIP-467).
 const RECORD_ERRORS_SINCE: i16 = 8;
+/// The first version whose partitions join the producer's transaction by being written to (KIP-890).
+const JOINS_TXN_SINCE: i16 = 12;
 
 /// A client that gives no sensible time-out gets this one.
 const TIMEOUT_MIN: Duration = Duration::from_millis(100);
 const TIMEOUT_MAX: Duration = Duration::from_secs(120);
-
-/// How long the first batch of a topic waits until that has been created.
-const CREATE_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Answer = Pin<Box<dyn Future<Output = Result<Option<Response>, ConnectionError>> + Send>>;
 
@@ -57,26 +60,40 @@ struct Taken {
 }
 
 /// Gives each batch its place in its partition's queue. Waits for room in the node's memory, and until the records are checked.
-pub async fn begin(session: Session, topics: &Topics, exchange: &Exchange, request: ProduceRequest) -> Answer {
+pub async fn begin(
+    session: Session,
+    topics: &Topics,
+    exchange: &Exchange,
+    txns: &Arc<TxnCoordinator>,
+    request: ProduceRequest,
+) -> Answer {
     let refused = refusal_of_all(&session.context, &request);
-    let mut answers = Vec::with_capacity(request.topic_data.len());
+    let mut txn = RequestTxn { txns, id: request.transactional_id, partitions: Vec::new(), admitted: None };
+    let mut named = Vec::with_capacity(request.topic_data.len());
     for topic in request.topic_data {
         let known = match refused {
             Some(refusal) => Err(refusal.into()),
-            None => writable(&session, topics, &topic.name).await,
+            None => writable(&session, topics, &topic.name, topic.topic_id).await,
         };
+        if let (Ok(known), Some(_)) = (&known, &txn.id) {
+            txn.partitions.extend(topic.partition_data.iter().filter_map(|data| known.ledger(data.index).ok()));
+        }
+        named.push((topic, known));
+    }
+    let mut answers = Vec::with_capacity(named.len());
+    for (topic, known) in named {
         let mut partitions = Vec::with_capacity(topic.partition_data.len());
         for data in topic.partition_data {
             let index = data.index;
             let taken = match &known {
-                Ok(topic) => take(&session, exchange, topic, data).await,
+                Ok(topic) => take(&session, exchange, &mut txn, topic, data).await,
                 Err(Failure { refusal, reason }) => {
                     Err(Refused { refusal: *refusal, reason: reason.clone(), faults: Vec::new() })
                 }
             };
             partitions.push((index, taken));
         }
-        answers.push((topic.name, partitions));
+        answers.push((TopicProduceResponse::default().with_name(topic.name).with_topic_id(topic.topic_id), partitions));
     }
     let timeout = Duration::from_millis(request.timeout_ms.max(0) as u64).clamp(TIMEOUT_MIN, TIMEOUT_MAX);
     let deadline = Instant::now() + timeout;
@@ -90,6 +107,27 @@ fn refusal_of_all(context: &Context, request: &ProduceRequest) -> Option<Refusal
         Some(Refusal::InvalidRequiredAcks)
     } else {
         None
+    }
+}
+
+/// The transaction of a request. The coordinator is asked once for all its partitions.
+struct RequestTxn<'a> {
+    txns: &'a Arc<TxnCoordinator>,
+    id: Option<TransactionalId>,
+    partitions: Vec<LedgerId>,
+    admitted: Option<(ProducerEpoch, Result<u64, Refusal>)>,
+}
+
+impl RequestTxn<'_> {
+    async fn number(&mut self, session: &Session, producer: ProducerEpoch) -> Result<u64, Refusal> {
+        if let Some((first, number)) = self.admitted {
+            return if first == producer { number } else { Err(Refusal::InvalidRecord) };
+        }
+        let id = session.txn_id(self.id.as_ref().ok_or(Refusal::TxnIdDenied)?, AclOperation::Write)?;
+        let joins = session.context.version >= JOINS_TXN_SINCE;
+        // Boxed, so that requests without a transaction do not carry its size.
+        let number = Box::pin(self.txns.admit(&id, producer, &self.partitions, joins)).await;
+        self.admitted.insert((producer, number)).1
     }
 }
 
@@ -128,20 +166,22 @@ impl Refused {
 }
 
 /// The topic that the client writes to. One that was only awaited is created.
-async fn writable(session: &Session, topics: &Topics, name: &str) -> Result<Authorised<NamedTopic>, Failure> {
-    let topic = session.topic(name, AclOperation::Write)?;
-    if !topic.is_awaited() {
-        // What is written next goes where this goes, whatever partners share meanwhile.
-        topics.bind_names(std::iter::once(&*topic)).await;
-        return Ok(topic);
-    }
-    topics.create_awaited(&topic, CREATE_TIMEOUT).await?;
-    session.topic(name, AclOperation::Write)
+pub(super) async fn writable(
+    session: &Session,
+    topics: &Topics,
+    name: &str,
+    id: Uuid,
+) -> Result<Authorised<NamedTopic>, Failure> {
+    let topic = session.topic_by_name_or_id(name, id, AclOperation::Write)?;
+    // What is written next goes where this goes, whatever partners share meanwhile.
+    topics.bind_names(std::iter::once(&*topic)).await;
+    session.created(topic, AclOperation::Write).await
 }
 
 async fn take(
     session: &Session,
     exchange: &Exchange,
+    txn: &mut RequestTxn<'_>,
     topic: &Authorised<NamedTopic>,
     data: PartitionProduceData,
 ) -> Result<Taken, Refused> {
@@ -170,15 +210,17 @@ async fn take(
         let reason = format!("zstd needs Produce {ZSTD_SINCE} or later");
         return Err(Refused::because(Refusal::UnsupportedCompression, reason));
     }
-    if facts.transactional {
-        return Err(Refused::because(Refusal::InvalidRequest, "transactions are not served yet"));
-    }
+    let txn_number = match facts.producer {
+        _ if !facts.transactional => None,
+        Some(batch::Producer { id, epoch, .. }) => Some(txn.number(session, ProducerEpoch { id, epoch }).await?),
+        None => return Err(Refused::because(Refusal::InvalidRecord, "a transactional batch needs a producer id")),
+    };
     let room = exchange.room_for_batch(facts.size_bytes).await?;
     check_records(exchange.ledgers.now_ms() as i64, &partition, config.log_append_time, &canonical).await?;
     let canonical = dated(canonical).await?;
     metrics::counter!("waybill_produced_bytes_total").increment(u64::from(facts.size_bytes));
     metrics::counter!("waybill_produced_records_total").increment(u64::from(facts.record_count));
-    let publication = exchange.publisher(&partition)?.publish(canonical, room)?;
+    let publication = exchange.publisher(&partition)?.publish(canonical, txn_number, room)?;
     Ok(Taken { publication, partition })
 }
 
@@ -211,7 +253,7 @@ async fn dated(canonical: Canonical) -> Result<Canonical, Refused> {
     }
 }
 
-type Answers = Vec<(TopicName, Vec<(i32, Result<Taken, Refused>)>)>;
+type Answers = Vec<(TopicProduceResponse, Vec<(i32, Result<Taken, Refused>)>)>;
 
 async fn finish(
     context: Context,
@@ -221,8 +263,7 @@ async fn finish(
 ) -> Result<Option<Response>, ConnectionError> {
     let mut body = ProduceResponse::default().with_throttle_time_ms(throttle_time_ms(context.pause));
     let mut failed = None;
-    for (name, partitions) in answers {
-        let mut answered = TopicProduceResponse::default().with_name(name);
+    for (mut answered, partitions) in answers {
         for (index, taken) in partitions {
             let response = match taken {
                 Ok(taken) => acknowledged(context.version, index, taken, deadline).await,

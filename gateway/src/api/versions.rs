@@ -1,4 +1,4 @@
-//! ApiVersions, versions 0 to 4 (KIP-511): what is in the table of [`crate::wire::versions`], nothing else.
+//! ApiVersions, versions 0 to 4 (KIP-511): what is in the table of [`crate::wire::versions`], and features (KIP-584).
 //!
 //! A version above 4 is answered in version 0 with error 35 and the list, so that the client can choose again. The
 //! response header is always version 0.
@@ -7,15 +7,31 @@ use crate::api::Context;
 use crate::wire::response::{EncodeError, Response};
 use crate::wire::versions::{self, Api};
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::api_versions_response::ApiVersion;
+use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
+
+/// The consumer protocol (KIP-848), and version 2 of the transaction protocol (KIP-890).
+const FEATURES: [(&str, i16); 2] = [("group.version", 1), ("transaction.version", 2)];
 
 /// Answers with the table.
 pub fn handle(_: &ApiVersionsRequest) -> ApiVersionsResponse {
     let rows = versions::TABLE.iter().map(|row| {
         ApiVersion::default().with_api_key(row.api.key()).with_min_version(row.min).with_max_version(row.max)
     });
-    ApiVersionsResponse::default().with_api_keys(rows.collect())
+    let supported = |(name, level): (&'static str, i16)| {
+        SupportedFeatureKey::default().with_name(name.into()).with_min_version(1).with_max_version(level)
+    };
+    let finalized = |(name, level): (&'static str, i16)| {
+        FinalizedFeatureKey::default()
+            .with_name(name.into())
+            .with_min_version_level(level)
+            .with_max_version_level(level)
+    };
+    ApiVersionsResponse::default()
+        .with_api_keys(rows.collect())
+        .with_supported_features(FEATURES.map(supported).into())
+        .with_finalized_features_epoch(1)
+        .with_finalized_features(FEATURES.map(finalized).into())
 }
 
 /// The answer to a version that is not known here.

@@ -1,4 +1,4 @@
-//! A writer of record batches, for tests and tools. The brokers of this crate never write records.
+//! A writer of record batches, for transactions' markers, tests and tools.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use crc32c::crc32c;

@@ -2,7 +2,10 @@
 
 use bytes::{Bytes, BytesMut};
 use crc32c::{crc32c, crc32c_combine};
+use waybill_types::transaction::{Producer, Send};
+use waybill_types::txn::Ending;
 
+use super::build::Builder;
 use super::header::{CHECKED_FROM, HEADER_BYTES, Header, LENGTH_END};
 
 /// A batch with its final header in front of records that are still a slice of where they were stored.
@@ -35,6 +38,22 @@ impl Stamped {
         };
         header.crc = crc32c(&header.write()[CHECKED_FROM..]);
         Self::new(&header, Bytes::new())
+    }
+
+    /// The size of a [marker](Self::marker).
+    pub const MARKER_BYTES: usize = HEADER_BYTES + 17;
+
+    /// Kafka's control batch that ends a producer's transaction.
+    pub fn marker(offset: i64, producer: Producer, ending: Ending, time_ms: i64, leader_epoch: i32) -> Self {
+        // Both begin with their version, 0. The key has the kind of marker, the value the coordinator's epoch.
+        let (key, value) = ([0, 0, 0, u8::from(ending == Ending::Commit)], [0; 6]);
+        let builder =
+            Builder::new(time_ms).record(time_ms, Some(&key), Some(&value)).producer(producer.id, producer.epoch, -1);
+        let attributes = Send::TRANSACTIONAL | Send::CONTROL;
+        let bytes = builder
+            .header(|header| *header = Header { base_offset: offset, leader_epoch, attributes, ..*header })
+            .build();
+        Self { header: std::array::from_fn(|at| bytes[at]), records: bytes.slice(HEADER_BYTES..) }
     }
 
     /// A batch whose timestamps are the broker's: `message.timestamp.type=LogAppendTime`.

@@ -23,6 +23,7 @@ use crate::groups::group;
 use crate::groups::key::GroupKey;
 use crate::security::{Listener, Users};
 use crate::topics::{Topics, policies, retention};
+use crate::txns::TxnCoordinator;
 use quotas::Quotas;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -74,6 +75,8 @@ pub struct Settings {
     pub batches_in_flight_bytes: usize,
     /// The limits of consumer groups.
     pub groups: group::Limits,
+    /// Kafka's `transaction.max.timeout.ms`.
+    pub txn_timeout_ms_max: u32,
     /// See [`NodeParts::metadata_log_bytes`].
     pub metadata_log_bytes: u64,
     /// The node of this organisation that keeps what clients send, where this one has no connector.
@@ -103,6 +106,7 @@ impl Settings {
             queued_requests_bytes_max: 256 << 20,
             batches_in_flight_bytes: 256 << 20,
             groups: group::Limits::default(),
+            txn_timeout_ms_max: 900_000,
             metadata_log_bytes: METADATA_LOG_BYTES,
             connector: None,
             payloads: waybill_connector::Options::default(),
@@ -164,6 +168,8 @@ pub struct Broker {
     pub exchange: Exchange,
     /// Consumer groups.
     pub groups: Arc<Coordinator>,
+    /// Transactions.
+    pub txns: Arc<TxnCoordinator>,
     /// Commits on their way to the ledgers.
     pub commits: Arc<Commits>,
     /// Who may log in.
@@ -261,6 +267,14 @@ impl Broker {
         let settings = Arc::new(settings);
         let ledgers =
             Ledgers { org: identity.org.clone(), node: identity.node, trades: connector.is_some(), consensus };
+        let txns = TxnCoordinator::new(
+            ledgers.clone(),
+            groups.clone(),
+            commits.clone(),
+            settings.txn_timeout_ms_max,
+            stop.subscribe(),
+        );
+        tasks.push(tokio::spawn(txns.clone().keep_up()));
         Ok(Arc::new(Broker {
             dir,
             topics: Arc::new(Topics::new(ledgers.clone(), settings.clone())),
@@ -270,6 +284,7 @@ impl Broker {
             settings,
             ledgers,
             groups,
+            txns,
             commits,
             users,
             group_key,

@@ -41,9 +41,16 @@ pub(super) struct Opened {
 }
 
 impl Opened {
-    /// The records that have keys, with their offsets, as far as they can be read.
+    /// The records that have keys, with their offsets, as far as they can be read. Those of open and aborted transactions
+    /// replace nothing, and are left out.
     pub fn keyed(&self) -> impl Iterator<Item = (KeyId, Offset, WholeRecord)> {
-        let records = self.batch.iter().flat_map(WholeRecords::of).flatten().map_while(Result::ok);
+        let records = self
+            .batch
+            .iter()
+            .filter(|_| self.entry.is_committed())
+            .flat_map(WholeRecords::of)
+            .flatten()
+            .map_while(Result::ok);
         records.filter_map(|record| Some((KeyId::of(&record)?, offset_of(&self.entry, &record), record)))
     }
 }
@@ -82,10 +89,11 @@ impl<'a> Log<'a> {
         self.batches(offsets, move |entry| has_records(entry) || entry.sender != *self.node.org())
     }
 
-    /// Whether a batch is neither deleted nor erased as a whole.
+    /// Whether an entry is a batch that is neither deleted nor erased as a whole.
     pub(super) fn is_live(self, entry: &Entry) -> bool {
         let reader = &self.replica.reader;
-        entry.last_offset() >= reader.log_start_offset()
+        !entry.is_marker()
+            && entry.last_offset() >= reader.log_start_offset()
             && !reader.erasures().touch(entry.base_offset, entry.last_offset())
     }
 

@@ -3,7 +3,8 @@
 //! A new payload has the records of our copy, less some. Of each key it is enough to justify the last record that was removed, which
 //! justifies those before it:
 //! - its sender has erased it; or
-//! - the log has a later record of the key; or
+//! - its transaction is aborted; or
+//! - the log has a later committed record of the key; or
 //! - it is an expired tombstone, and the log keeps no earlier record of the key.
 
 use super::batches::{KEYS_MAX, KeyId, Opened, offset_of};
@@ -77,6 +78,10 @@ impl Check {
             && WholeRecords::of(current).ok()?.flatten().any(|record| is_erased(record.offset_delta));
         if !may_go || keeps_erased {
             return None;
+        }
+        if !entry.is_committed() {
+            // While a transaction is open, only erased records can go.
+            return (entry.is_aborted() || removed.iter().all(|record| is_erased(record.offset_delta))).then_some(());
         }
         for record in removed {
             let Some(key) = KeyId::of(&record) else { continue };
@@ -174,6 +179,7 @@ mod tests {
             origin: NodeId(1),
             send,
             versions: None,
+            txn: None,
         };
         Opened { entry: Arc::new(entry), batch: (records != "?").then(|| produced(builder.build()).unwrap()) }
     }

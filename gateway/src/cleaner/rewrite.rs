@@ -28,7 +28,8 @@ impl Log<'_> {
         Ok(is_complete)
     }
 
-    /// Removes from these batches the erased records, and those for which `goes` holds. That is given `state` and a record's key and
+    /// Removes from these batches the erased records, aborted ones of a compacted topic, and those for which `goes` holds.
+    /// That is given `state` and a record's key and
     /// offset, and whether it has a value. Returns the state, and whether all batches could be read.
     pub(super) async fn rewrite<S: Send + 'static>(
         self,
@@ -41,6 +42,7 @@ impl Log<'_> {
             is_complete &= opened.iter().all(|opened| opened.batch.is_some());
             let erasures = self.replica.reader.erasures();
             let erased_through = erasures.newest();
+            let is_compacted = self.replica.reader.config().is_some_and(|config| config.compacted);
             let thinning = spawn_blocking(move || {
                 let thin = |Opened { entry, batch }| {
                     let goes = |record: &WholeRecord| {
@@ -48,8 +50,10 @@ impl Log<'_> {
                         if crate::misbehave::compacts_too_much() {
                             return true;
                         }
-                        KeyId::of(record)
-                            .is_some_and(|key| goes(&mut state, key, offset_of(&entry, record), record.has_value))
+                        KeyId::of(record).is_some_and(|key| {
+                            is_compacted && entry.is_aborted()
+                                || goes(&mut state, key, offset_of(&entry, record), record.has_value)
+                        })
                     };
                     let thinned = thinned(&entry, batch?, &erasures, goes).inspect_err(|error| {
                         tracing::warn!(ledger = %entry.ledger, offset = entry.base_offset, %error, "a batch cannot be rewritten");

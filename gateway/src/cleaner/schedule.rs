@@ -58,7 +58,7 @@ impl Compacted {
     ) -> Result<Option<Pass>, ReadError> {
         let younger_than = |time_ms| reader.tail_start(Retention { time_ms: Some(time_ms), bytes: None }, now_ms);
         let overdue_before = younger_than(settings.max_lag_ms)?;
-        let mut end = reader.tail_start(settings.segment, now_ms)?.max(overdue_before);
+        let mut end = reader.tail_start(settings.segment, now_ms)?.max(overdue_before).min(reader.last_stable_offset());
         if settings.min_lag_ms > 0 {
             end = end.min(younger_than(settings.min_lag_ms)?);
         }

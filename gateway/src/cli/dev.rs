@@ -22,6 +22,7 @@ pub(super) fn run(arguments: DevArguments) -> Result<(), Reason> {
         without: arguments.without,
         only: arguments.only,
         default_partitions: arguments.num_partitions,
+        auto_create_topics: !arguments.no_auto_create_topics,
         initial_rebalance_delay_ms: arguments.group_initial_rebalance_delay_ms,
         secure: arguments.secure,
         users: users.map_err(|error| error.to_string())?,

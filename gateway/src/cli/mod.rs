@@ -89,7 +89,8 @@ struct InitArguments {
     #[arg(long)]
     org: String,
     /// The node's number: unique in the network, and its Kafka broker id.
-    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=2_147_483_647))]
+    /// Other nodes cannot use the connector of node 0, because connector.node = 0 means a node's own.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(..=2_147_483_647))]
     id: u32,
     /// Where the keys are to be.
     #[arg(long, value_name = "DIR", default_value = "keys")]
@@ -253,6 +254,9 @@ struct DevArguments {
     /// How many partitions a topic gets that does not say, as one that a client creates by writing to it.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(i32).range(1..=10_000))]
     num_partitions: i32,
+    /// Do not create a topic when a client asks for its metadata, as with Kafka's auto.create.topics.enable=false.
+    #[arg(long)]
+    no_auto_create_topics: bool,
     /// How long an empty consumer group waits for more members before its first generation, in milliseconds.
     #[arg(long, value_name = "MS", default_value_t = 0, value_parser = clap::value_parser!(u64).range(..=60_000))]
     group_initial_rebalance_delay_ms: u64,

@@ -7,6 +7,7 @@
 //! A file is read whole, and all that is wrong with it is said at once, with its line ([`Mistakes`]).
 
 mod connector;
+mod groups;
 mod payload;
 mod process;
 mod values;
@@ -48,6 +49,7 @@ pub struct NodeConfig {
     queued_requests_bytes_max: usize,
     connection_idle_max: Duration,
     groups: group::Limits,
+    txn_timeout_ms_max: u32,
     retention_check_interval: Duration,
     metadata_log_bytes: u64,
 }
@@ -98,8 +100,9 @@ impl NodeConfig {
         let connections_max = values.read("max.connections", "10000", |text| number(text, 1..=1_000_000));
         let queued_bytes = values.read("queued.max.request.bytes", "268435456", |text| number(text, 1 << 20..=1 << 40));
         let idle_ms = values.read("connections.max.idle.ms", "600000", |text| number(text, 1_000..=WEEK_MS));
-        let rebalance_ms = values.read("group.initial.rebalance.delay.ms", "3000", |text| number(text, 0..=60_000));
-        let retention = values.read("offsets.retention.minutes", "10080", |text| number(text, 1..=i64::from(i32::MAX)));
+        let groups = groups::limits(&mut values);
+        let txn_timeout_ms =
+            values.read("transaction.max.timeout.ms", "900000", |text| number(text, 1..=i32::MAX.into()));
         let check_ms = values.read("log.retention.check.interval.ms", "300000", |text| number(text, 1..=WEEK_MS));
         let metadata_log_bytes = values
             .read("metadata.log.max.record.bytes.between.snapshots", "268435456", |text| number(text, 1..=i64::MAX));
@@ -132,11 +135,8 @@ impl NodeConfig {
                 connections_max: usize::try_from(connections_max?).ok()?,
                 queued_requests_bytes_max: usize::try_from(queued_bytes?).ok()?,
                 connection_idle_max: Duration::from_millis(idle_ms?.unsigned_abs()),
-                groups: group::Limits {
-                    initial_rebalance_delay_ms: rebalance_ms?.unsigned_abs(),
-                    offsets_retention_ms: retention?.unsigned_abs() * 60_000,
-                    ..group::Limits::default()
-                },
+                groups: groups?,
+                txn_timeout_ms_max: txn_timeout_ms? as u32,
                 retention_check_interval: Duration::from_millis(check_ms?.unsigned_abs()),
                 metadata_log_bytes: metadata_log_bytes?.unsigned_abs(),
             })
@@ -193,6 +193,7 @@ impl NodeConfig {
             queued_requests_bytes_max: self.queued_requests_bytes_max,
             connection_idle_max: self.connection_idle_max,
             groups: self.groups,
+            txn_timeout_ms_max: self.txn_timeout_ms_max,
             retention_check_interval: self.retention_check_interval,
             metadata_log_bytes: self.metadata_log_bytes,
             connector: self.connector,

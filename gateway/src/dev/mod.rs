@@ -60,6 +60,8 @@ pub struct Options {
     pub only: Vec<String>,
     /// Partitions of a topic that does not say how many: Kafka's `num.partitions`.
     pub default_partitions: i32,
+    /// Kafka's `auto.create.topics.enable`.
+    pub auto_create_topics: bool,
     /// How long an empty group waits for more members: Kafka's `group.initial.rebalance.delay.ms`.
     pub initial_rebalance_delay_ms: u64,
     /// How long a consumer group that nobody uses is kept: Kafka's `offsets.retention.minutes`.
@@ -83,6 +85,7 @@ impl Options {
             without: Vec::new(),
             only: Vec::new(),
             default_partitions: 1,
+            auto_create_topics: true,
             initial_rebalance_delay_ms: 0,
             offsets_retention: Duration::from_millis(group::Limits::default().offsets_retention_ms),
             secure: false,
@@ -211,6 +214,7 @@ impl Dev {
         }
         let manner = Manner {
             default_partitions: options.default_partitions,
+            auto_create_topics: options.auto_create_topics,
             groups: group::Limits {
                 initial_rebalance_delay_ms: options.initial_rebalance_delay_ms,
                 offsets_retention_ms: options.offsets_retention.as_millis() as u64,
@@ -362,6 +366,7 @@ struct Started {
 #[derive(Clone, Copy)]
 struct Manner {
     default_partitions: i32,
+    auto_create_topics: bool,
     groups: group::Limits,
     authentication_timeout: Duration,
     connection_idle_max: Duration,
@@ -388,6 +393,7 @@ async fn start_node(
         authentication_timeout: manner.authentication_timeout,
         connection_idle_max: manner.connection_idle_max,
         default_partitions: manner.default_partitions,
+        auto_create_topics: manner.auto_create_topics,
         retention_check_interval: CHECK_INTERVAL,
         cleaner_backoff: CHECK_INTERVAL,
         permissions: Permissions { anyone_shares: true, ..Permissions::default() },

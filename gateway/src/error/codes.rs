@@ -47,6 +47,20 @@ impl Refusal {
             // A Java consumer of Kafka 2.2, which fetches with version 10, throws an IllegalStateException.
             (Api::Fetch, Kafka::OffsetNotAvailable) if version <= 10 => Kafka::NotLeaderOrFollower,
 
+            // As in Kafka: not every producer sends a batch again after an error of the coordinator.
+            (
+                Api::Produce,
+                Kafka::CoordinatorNotAvailable | Kafka::CoordinatorLoadInProgress | Kafka::ConcurrentTransactions,
+            ) => Kafka::NotEnoughReplicas,
+            // PRODUCER_FENCED came with KIP-588, and only for the coordinator's own APIs.
+            (Api::Produce | Api::TxnOffsetCommit, Kafka::ProducerFenced) => Kafka::InvalidProducerEpoch,
+            (Api::InitProducerId, Kafka::ProducerFenced) if version <= 3 => Kafka::InvalidProducerEpoch,
+            (Api::AddPartitionsToTxn | Api::AddOffsetsToTxn | Api::EndTxn, Kafka::ProducerFenced) if version <= 1 => {
+                Kafka::InvalidProducerEpoch
+            }
+            (Api::TxnOffsetCommit, Kafka::StaleMemberEpoch) => Kafka::IllegalGeneration,
+            (Api::TxnOffsetCommit, Kafka::ConcurrentTransactions) => Kafka::CoordinatorLoadInProgress,
+
             // Java's producer would look for the coordinator of its transactional id, and has none: a NullPointerException.
             (Api::InitProducerId, Kafka::CoordinatorNotAvailable | Kafka::NotCoordinator) => {
                 Kafka::CoordinatorLoadInProgress
@@ -57,7 +71,9 @@ impl Refusal {
             (Api::SyncGroup, Kafka::CoordinatorLoadInProgress) => Kafka::RebalanceInProgress,
 
             // Both clients give up at once after either code, but Java's shows our message only with this one.
-            (Api::FindCoordinator, Kafka::TransactionalIdAuthorizationFailed) => Kafka::ClusterAuthorizationFailed,
+            (Api::FindCoordinator, _) if matches!(self, Self::TransactionsNotServed) => {
+                Kafka::ClusterAuthorizationFailed
+            }
 
             // As in Kafka, for a topic that the client may not create. Any other code leaves it waiting for the topic.
             (Api::Metadata, Kafka::ClusterAuthorizationFailed) => Kafka::TopicAuthorizationFailed,
@@ -83,6 +99,8 @@ impl Refusal {
             | Self::UnknownLeaderEpoch
             | Self::CoordinatorLoading
             | Self::CoordinatorUnavailable
+            | Self::TxnEnding
+            | Self::UnstableOffset
             | Self::Group(GroupError::Unavailable | GroupError::Gone) => Outlook::Passes,
 
             // The name may be wrong, or not known here yet: Java's clients ask again, librdkafka tells the application.
@@ -94,12 +112,19 @@ impl Refusal {
             | Self::UnknownProducerId
             | Self::OffsetOutOfRange
             | Self::FetchSessionUnknown
+            | Self::OtherProducerId
+            | Self::NotAttempted
+            | Self::FetchSessionEpoch
+            | Self::PreferredLeaderAway
+            | Self::UnknownSubscription
             | Self::NotCoordinator
             | Self::Group(
                 GroupError::UnknownMember
                 | GroupError::IllegalGeneration
                 | GroupError::RebalanceInProgress
                 | GroupError::MemberIdRequired
+                | GroupError::FencedEpoch
+                | GroupError::StaleEpoch
                 | GroupError::NotCoordinator,
             )
             | Self::Internal => Outlook::Defined,
@@ -133,11 +158,20 @@ impl Refusal {
                 | GroupError::Full
                 | GroupError::InvalidSessionTimeout
                 | GroupError::TooLarge
+                | GroupError::UnreleasedInstance
                 | GroupError::NotEmpty,
             )
             | Self::TopicSubscribed
             | Self::OffsetMetadataTooLarge
             | Self::TransactionsNotServed
+            | Self::TxnIdDenied
+            | Self::UnknownTxnId
+            | Self::InvalidTxnState
+            | Self::InvalidTxnTimeout
+            | Self::InvalidPattern
+            | Self::UnknownAssignor
+            | Self::UnknownLogDir
+            | Self::ElectionNotNeeded
             | Self::MismatchedEndpointType
             | Self::UnsupportedEndpointType
             | Self::AuthenticationFailed

@@ -10,6 +10,7 @@ mod clients;
 pub mod codes;
 
 use kafka_protocol::ResponseError;
+use waybill_ledger::organisation::TxnError;
 
 use crate::batch::BatchError;
 use crate::groups::group::GroupError;
@@ -97,7 +98,7 @@ pub enum Refusal {
     FencedLeaderEpoch,
     /// The client knows a newer configuration of the partition than this node.
     UnknownLeaderEpoch,
-    /// Fetch sessions are not kept: the client goes on without one.
+    /// The connection has no such fetch session: the client begins a new one.
     FetchSessionUnknown,
 
     /// The coordinator is being loaded after a restart.
@@ -117,7 +118,38 @@ pub enum Refusal {
     /// The offset's metadata string is too long.
     OffsetMetadataTooLarge,
 
-    /// Transactional producers are not served yet. librdkafka asks for ever after any code but a few about
+    /// The client may not use this transactional id.
+    TxnIdDenied,
+    /// No producer has used this transactional id.
+    UnknownTxnId,
+    /// The transactional id has another producer id, or has expired.
+    OtherProducerId,
+    /// The request does not fit the state of the transaction.
+    InvalidTxnState,
+    /// The time-out is beyond `transaction.max.timeout.ms`.
+    InvalidTxnTimeout,
+    /// The producer's last transaction is still being ended.
+    TxnEnding,
+    /// A transaction may still change the committed offset.
+    UnstableOffset,
+    /// Another part of the request was refused.
+    NotAttempted,
+    /// A regular expression does not compile.
+    InvalidPattern,
+    /// The assignor is neither `uniform` nor `range`.
+    UnknownAssignor,
+    /// The fetch is not the next one of its session.
+    FetchSessionEpoch,
+    /// The directory is not this node's.
+    UnknownLogDir,
+    /// The partition has the leader that an election would give it.
+    ElectionNotNeeded,
+    /// The partition's preferred leader does not serve clients now.
+    PreferredLeaderAway,
+    /// No metrics were asked of the client.
+    UnknownSubscription,
+
+    /// The network does not follow rules 0.2 yet. librdkafka asks for ever after any code but a few about
     /// authorisation; [`codes`] has the one that comes with a message.
     TransactionsNotServed,
     /// Rules of what users and partners may do cannot be changed yet.
@@ -231,6 +263,22 @@ impl Refusal {
             Self::TopicSubscribed => Kafka::GroupSubscribedToTopic,
             Self::OffsetMetadataTooLarge => Kafka::OffsetMetadataTooLarge,
 
+            Self::TxnIdDenied => Kafka::TransactionalIdAuthorizationFailed,
+            Self::UnknownTxnId => Kafka::TransactionalIdNotFound,
+            Self::OtherProducerId => Kafka::InvalidProducerIdMapping,
+            Self::InvalidTxnState => Kafka::InvalidTxnState,
+            Self::InvalidTxnTimeout => Kafka::InvalidTransactionTimeout,
+            Self::TxnEnding => Kafka::ConcurrentTransactions,
+            Self::UnstableOffset => Kafka::UnstableOffsetCommit,
+            Self::NotAttempted => Kafka::OperationNotAttempted,
+            Self::InvalidPattern => Kafka::InvalidRegularExpression,
+            Self::UnknownAssignor => Kafka::UnsupportedAssignor,
+            Self::FetchSessionEpoch => Kafka::InvalidFetchSessionEpoch,
+            Self::UnknownLogDir => Kafka::LogDirNotFound,
+            Self::ElectionNotNeeded => Kafka::ElectionNotNeeded,
+            Self::PreferredLeaderAway => Kafka::PreferredLeaderNotAvailable,
+            Self::UnknownSubscription => Kafka::UnknownSubscriptionId,
+
             Self::TransactionsNotServed => Kafka::TransactionalIdAuthorizationFailed,
             Self::AclsNotServed => Kafka::SecurityDisabled,
             Self::MismatchedEndpointType => Kafka::MismatchedEndpointType,
@@ -270,12 +318,27 @@ const fn of_group(error: GroupError) -> ResponseError {
         GroupError::Unavailable | GroupError::Gone => Kafka::CoordinatorNotAvailable,
         GroupError::NotCoordinator => Kafka::NotCoordinator,
         GroupError::NotEmpty => Kafka::NonEmptyGroup,
+        GroupError::FencedEpoch => Kafka::FencedMemberEpoch,
+        GroupError::StaleEpoch => Kafka::StaleMemberEpoch,
+        GroupError::UnreleasedInstance => Kafka::UnreleasedInstanceId,
     }
 }
 
 impl From<GroupError> for Refusal {
     fn from(error: GroupError) -> Self {
         Self::Group(error)
+    }
+}
+
+impl From<TxnError> for Refusal {
+    fn from(error: TxnError) -> Self {
+        match error {
+            TxnError::UnknownProducer => Self::OtherProducerId,
+            TxnError::Fenced => Self::ProducerFenced,
+            TxnError::Prepared => Self::TxnEnding,
+            TxnError::InvalidState => Self::InvalidTxnState,
+            TxnError::Full => Self::LimitReached,
+        }
     }
 }
 

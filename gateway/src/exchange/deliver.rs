@@ -5,13 +5,14 @@ use crate::batch::{BatchError, Canonical, HEADER_BYTES, Stamped, without};
 use crate::broker::Partition;
 use crate::error::Refusal;
 use crate::telemetry::Seldom;
+use std::ops::Range;
 use std::sync::Arc;
 use tokio::time::Instant;
 use waybill_connector::outbox::OutboxError;
 use waybill_connector::pull::PullError;
 use waybill_connector::{DeliverError, Verified};
 use waybill_ledger::contract::{Erasures, authorise};
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::{Entry, Reader};
 use waybill_types::{Offset, OrgId};
 
 /// How many entries are looked up, and asked of the connector, at a time.
@@ -19,19 +20,72 @@ const ENTRIES_AT_ONCE: usize = 256;
 /// How many bytes are asked of the connector at a time, unless the first batch alone is larger.
 const BYTES_AT_ONCE: usize = 16 << 20;
 
-/// Reads batches from the one that holds `offset` on, up to `bytes_max` in all; the first is always included. What was read before a
-/// batch that cannot be had is returned without it.
+/// Kafka's `isolation.level`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Isolation {
+    /// All batches.
+    ReadUncommitted,
+    /// None of open or aborted transactions. Consumers would tell aborted batches by the producer id alone, which a partner can use as
+    /// well, so the gateway leaves them out.
+    ReadCommitted,
+}
+
+impl Isolation {
+    /// By its number in requests.
+    pub fn of(level: i8) -> Self {
+        if level == 0 { Isolation::ReadUncommitted } else { Isolation::ReadCommitted }
+    }
+
+    /// Where a partition ends for such a consumer.
+    pub fn end(self, reader: &Reader) -> Offset {
+        match self {
+            Isolation::ReadUncommitted => reader.high_watermark(),
+            Isolation::ReadCommitted => reader.last_stable_offset(),
+        }
+    }
+
+    /// How many bytes an entry takes in an answer, by the ledger.
+    pub fn served_bytes(self, entry: &Entry, erasures: &Erasures) -> usize {
+        match entry {
+            _ if entry.is_marker() => Stamped::MARKER_BYTES,
+            _ if self.gets_payload(entry, erasures) => entry.send.size_bytes as usize,
+            _ => HEADER_BYTES,
+        }
+    }
+
+    fn gets_payload(self, entry: &Entry, erasures: &Erasures) -> bool {
+        !entry.is_marker()
+            && (self == Isolation::ReadUncommitted || entry.is_committed())
+            && !erasures.touch(entry.base_offset, entry.last_offset())
+    }
+}
+
+/// What a consumer is to get of a partition.
+#[derive(Clone, Debug)]
+pub struct Wanted {
+    /// The batches that have some of these offsets, which end no later than [`Isolation::end`].
+    pub offsets: Range<Offset>,
+    /// Which of them it may see.
+    pub isolation: Isolation,
+    /// The most bytes in all.
+    pub bytes_max: usize,
+    /// Whether they come first in the answer, so that one batch with records may exceed the client's limits.
+    pub first_whole: bool,
+}
+
+/// Reads batches; the first is always included. What was read before a batch that cannot be had is returned without it.
 ///
 /// With `first_whole`, batches without records at the beginning do not count, and are passed until the deadline.
 pub async fn read(
     exchange: &Exchange,
     partition: &Partition,
-    offset: Offset,
-    (bytes_max, first_whole): (usize, bool),
+    wanted: Wanted,
     deadline: Instant,
 ) -> Result<Vec<Stamped>, Refusal> {
+    let Wanted { offsets, isolation, bytes_max, first_whole } = wanted;
     let reader = &partition.replica.reader;
-    let (mut batches, mut bytes, mut next): (Vec<Stamped>, usize, Offset) = (Vec::new(), 0, offset);
+    let (mut batches, mut bytes, mut next): (Vec<Stamped>, usize, Offset) = (Vec::new(), 0, offsets.start);
+    let is_compacted = partition.config()?.compacted;
     // Where the last batch begins, if it is an empty one.
     let mut empty_from = None;
     loop {
@@ -47,30 +101,35 @@ pub async fn read(
         let mut asked_bytes = bytes;
         let fitting = entries.iter().take_while(|entry| {
             let is_first = asked_bytes == 0;
-            asked_bytes += served_bytes(entry, &erasures);
-            is_first || asked_bytes <= bytes_max
+            asked_bytes += isolation.served_bytes(entry, &erasures);
+            entry.base_offset < offsets.end && (is_first || asked_bytes <= bytes_max)
         });
         entries.truncate(fitting.count().min(at_once(&entries)));
         let Some(last) = entries.last() else { return Ok(batches) };
         next = last.last_offset() + 1;
-        let is_erased = |entry: &Entry| erasures.touch(entry.base_offset, entry.last_offset());
-        let kept: Vec<_> = entries.iter().filter(|entry| !is_erased(entry)).cloned().collect();
+        let has_payload = |entry: &Entry| isolation.gets_payload(entry, &erasures);
+        let kept: Vec<_> = entries.iter().filter(|entry| has_payload(entry)).cloned().collect();
         let mut payloads = payloads(exchange, partition, &kept, deadline).await?.into_iter();
         for entry in &entries {
-            let payload = (!is_erased(entry)).then(|| payloads.next().unwrap_or(Err(Refusal::Internal)));
+            let payload = has_payload(entry).then(|| payloads.next().unwrap_or(Err(Refusal::Internal)));
             let payload = match payload.transpose() {
                 Ok(payload) => payload.filter(|batch| !batch.is_empty()),
                 Err(refusal) if batches.is_empty() => return Err(refusal),
                 Err(_) => return Ok(batches),
             };
+            let leader_epoch = terms.at(entry.height).membership.epoch as i32;
+            // Kafka's cleaner drops the markers of emptied transactions. Without that a changelog would grow with each commit.
+            let is_dropped = is_compacted && empty_from.is_some() && entry.last_offset() + 1 < offsets.end;
+            let stamped = payload
+                .map(|batch| batch.stamp_for(entry, leader_epoch))
+                .or_else(|| marker(entry, leader_epoch).filter(|_| !is_dropped));
             // A copy that is not replaced yet is larger than the ledger says.
-            bytes += payload.as_ref().map_or(HEADER_BYTES, |batch| batch.facts().size_bytes as usize);
+            bytes += stamped.as_ref().map_or(HEADER_BYTES, Stamped::size_bytes);
             if bytes > bytes_max && batches.len() > usize::from(empty_from.is_some()) {
                 return Ok(batches);
             }
-            let leader_epoch = terms.at(entry.height).membership.epoch as i32;
-            if let Some(batch) = payload {
-                batches.push(batch.stamp_for(entry, leader_epoch));
+            if let Some(batch) = stamped {
+                batches.push(batch);
                 empty_from = None;
                 continue;
             }
@@ -88,9 +147,11 @@ pub async fn read(
     }
 }
 
-/// How many bytes a batch takes in an answer, by the ledger.
-pub fn served_bytes(entry: &Entry, erasures: &Erasures) -> usize {
-    if erasures.touch(entry.base_offset, entry.last_offset()) { HEADER_BYTES } else { entry.send.size_bytes as usize }
+fn marker(entry: &Entry, leader_epoch: i32) -> Option<Stamped> {
+    let (producer, ending) = (entry.send.producer?, entry.txn?.ending?);
+    entry
+        .is_marker()
+        .then(|| Stamped::marker(entry.base_offset, producer, ending, entry.max_timestamp_ms(), leader_epoch))
 }
 
 /// How many of these batches are asked of the connector together: at least one, if there is one.

@@ -132,7 +132,9 @@ impl Erasing {
             let Some(last) = entries.last() else { break };
             next = last.last_offset() + 1;
             let mut payloads = Vec::new();
-            for entry in entries.iter().take_while(|entry| entry.base_offset <= erasure.last) {
+            for entry in
+                entries.iter().take_while(|entry| entry.base_offset <= erasure.last).filter(|entry| !entry.is_marker())
+            {
                 if reader.erasures().touch(entry.base_offset, entry.last_offset())
                     || entry.last_offset() < reader.log_start_offset()
                 {

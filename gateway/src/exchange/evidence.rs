@@ -87,6 +87,7 @@ impl Permissions for OwnLedgers {
         authorise_sender(&config, org, &entry).map_err(|denied| match denied {
             Denied::NotAReader => Refusal::Denied,
             Denied::OtherLedger => Refusal::UnknownLedger,
+            Denied::Marker => Refusal::NoBatch,
         })
     }
 

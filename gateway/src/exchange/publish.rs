@@ -82,6 +82,7 @@ enum Orders {
 
 struct Queued {
     canonical: Canonical,
+    txn_number: Option<u64>,
     submitted: oneshot::Sender<Result<Submitted, Refusal>>,
     /// The share of the node's memory for batches under way; given back when the batch is stored.
     _room: OwnedSemaphorePermit,
@@ -110,9 +111,14 @@ impl Publisher {
     }
 
     /// Takes the next place in the partition's queue.
-    pub fn publish(&self, canonical: Canonical, room: OwnedSemaphorePermit) -> Result<Publication, Refusal> {
+    pub fn publish(
+        &self,
+        canonical: Canonical,
+        txn_number: Option<u64>,
+        room: OwnedSemaphorePermit,
+    ) -> Result<Publication, Refusal> {
         let (submitted, receiver) = oneshot::channel();
-        let queued = Queued { canonical, submitted, _room: room };
+        let queued = Queued { canonical, txn_number, submitted, _room: room };
         match self.queue.try_send(queued) {
             Ok(()) => Ok(Publication { submitted: receiver }),
             Err(mpsc::error::TrySendError::Full(_)) => Err(Refusal::QuorumUnavailable),
@@ -147,6 +153,10 @@ pub fn acknowledge(outcome: Outcome) -> Result<i64, Refusal> {
             Rejection::TooLarge => Refusal::BatchTooLarge,
             Rejection::InvalidTimestamp => Refusal::InvalidTimestamp,
             Rejection::UnknownTopic => Refusal::UnknownTopicOrPartition,
+            // Sent again, the batch is refused by the coordinator, which knows why.
+            Rejection::TxnNotOpen => Refusal::TxnEnding,
+            Rejection::TxnExpired | Rejection::TxnOpen => Refusal::InvalidTxnState,
+            Rejection::TooManyTxns => Refusal::LimitReached,
             Rejection::Invalid
             | Rejection::TopicExists
             | Rejection::StaleVersion
@@ -171,8 +181,8 @@ async fn drive(payloads: Payloads, replica: ReplicaHandle, mut queue: mpsc::Rece
     let mut keeping: FuturesOrdered<Pin<Box<dyn Future<Output = Kept> + core::marker::Send>>> = FuturesOrdered::new();
     loop {
         tokio::select! {
-            Some((stored, facts, submitted)) = keeping.next(), if !keeping.is_empty() => {
-                let result = submit(ledger, &orders, stored, &facts, &unkept);
+            Some((send, submitted)) = keeping.next(), if !keeping.is_empty() => {
+                let result = submit(ledger, &orders, send, &unkept);
                 // Who waited may have given up; the batch takes its place all the same.
                 let _ = submitted.send(result);
             }
@@ -182,28 +192,27 @@ async fn drive(payloads: Payloads, replica: ReplicaHandle, mut queue: mpsc::Rece
             }
         }
     }
-    while let Some((stored, facts, submitted)) = keeping.next().await {
-        let _ = submitted.send(submit(ledger, &orders, stored, &facts, &unkept));
+    while let Some((send, submitted)) = keeping.next().await {
+        let _ = submitted.send(submit(ledger, &orders, send, &unkept));
     }
 }
 
-type Kept = (Result<Stored, KeepError>, Facts, oneshot::Sender<Result<Submitted, Refusal>>);
+type Kept = (Result<Send, KeepError>, oneshot::Sender<Result<Submitted, Refusal>>);
 
 async fn keep(payloads: Payloads, queued: Queued) -> Kept {
     let facts = *queued.canonical.facts();
     let (header, records): ([u8; HEADER_BYTES], Bytes) = queued.canonical.into_parts();
     let stored = payloads.keep(vec![Bytes::copy_from_slice(&header), records]).await;
-    (stored, facts, queued.submitted)
+    (stored.map(|stored| metadata(&stored, &facts, queued.txn_number)), queued.submitted)
 }
 
 fn submit(
     ledger: LedgerId,
     orders: &Orders,
-    stored: Result<Stored, KeepError>,
-    facts: &Facts,
+    send: Result<Send, KeepError>,
     unkept: &Unkept,
 ) -> Result<Submitted, Refusal> {
-    let stored = stored.map_err(|error| match error {
+    let send = send.map_err(|error| match error {
         KeepError::ClientSent { .. } | KeepError::Store(StoreError::TooLarge { .. }) => Refusal::BatchTooLarge,
         KeepError::NoRandomness | KeepError::Store(_) => {
             if let Some(count) = unkept.due((), Instant::now()) {
@@ -212,7 +221,7 @@ fn submit(
             Refusal::StoreUnavailable
         }
     })?;
-    let (send, commitment) = (metadata(&stored, facts), stored.commitment());
+    let commitment = send.commitment;
     match orders {
         Orders::Here(replica, connector) => match replica.submit(Transaction::Send(send)) {
             Ok(executed) => {
@@ -232,20 +241,20 @@ fn submit(
 }
 
 /// The transaction about a batch. It takes the proof that the payload is durable.
-fn metadata(stored: &Stored, facts: &Facts) -> Send {
-    const TRANSACTIONAL: i16 = 0x10;
+fn metadata(stored: &Stored, facts: &Facts, txn_number: Option<u64>) -> Send {
     Send {
         connector: stored.connector(),
         commitment: stored.commitment(),
         size_bytes: stored.size_bytes(),
         record_count: facts.record_count,
-        attributes: facts.codec.id() | if facts.transactional { TRANSACTIONAL } else { 0 },
+        attributes: facts.codec.id() | if facts.transactional { Send::TRANSACTIONAL } else { 0 },
         base_timestamp_ms: facts.base_timestamp_ms,
         max_timestamp_ms: facts.max_timestamp_ms,
         producer: facts.producer.map(|producer| Producer {
             id: producer.id,
             epoch: producer.epoch,
             base_sequence: producer.base_sequence,
+            txn_number,
         }),
     }
 }

@@ -1,4 +1,4 @@
-//! The shell around [`Group`]: one task per group, its timers, and its persisted form in the organisation's own ledger.
+//! The shell around groups: one task per group, its timers, and its persisted form in the organisation's own ledger.
 //!
 //! One of the organisation's nodes coordinates all its groups ([`office`]). A task's requests are answered in their own time:
 //! joins and syncs wait for others. What must be persisted is written one after the other, in order, while the group goes on
@@ -13,11 +13,14 @@ pub use office::Office;
 
 use crate::access::Authorised;
 use crate::error::Refusal;
+use crate::groups::consumer::{self, Beat, Catalog, Told};
 use crate::groups::group::{
-    Commit, Description, Group, GroupError, GroupMetadata, Heartbeat, Join, JoinRefusal, Joined, Leave, Left, Limits,
-    Sync, Synced, Token,
+    Commit, Description, GroupError, GroupMetadata, Heartbeat, Join, JoinRefusal, Joined, Leave, Left, Limits,
+    MetadataError, Sync, Synced, Token,
 };
+use crate::groups::settings::Timing;
 use crate::server::stopped;
+use bytes::Bytes;
 use dashmap::DashMap;
 use kafka_protocol::messages::GroupId;
 use std::collections::BTreeSet;
@@ -27,7 +30,7 @@ use task::GroupTask;
 use tokio::sync::{mpsc, oneshot, watch};
 use waybill_consensus::Clock;
 use waybill_consensus::node::Node;
-use waybill_ledger::organisation::{self, Answer, Command, GROUP_NAME_BYTES_MAX, Organisation};
+use waybill_ledger::organisation::{self, Answer, Command, Configured, GROUP_NAME_BYTES_MAX, Organisation};
 use waybill_types::{Codec, NodeId};
 
 /// Requests that wait for one group's task.
@@ -63,6 +66,8 @@ pub struct Listed {
     pub state: &'static str,
     /// Empty if there has never been a member.
     pub protocol_type: String,
+    /// Which protocol it speaks: "classic" or "consumer".
+    pub kind: &'static str,
 }
 
 /// Forgets what groups have committed on topics that are deleted, as Kafka does, until the node stops.
@@ -91,7 +96,10 @@ pub async fn forget_deleted_topics(node: Node, mut stop: watch::Receiver<bool>) 
 
 /// A request without its token; the task gives it one.
 enum Request {
-    Join(Join, oneshot::Sender<Result<Joined, JoinRefusal>>),
+    Beat(Box<Beat>, Box<dyn Catalog>, oneshot::Sender<Result<Told, Refusal>>),
+    /// Answered with none by a classic group.
+    DescribeConsumers(oneshot::Sender<Option<consumer::State>>),
+    Join(Join, Box<dyn Catalog>, oneshot::Sender<Result<Joined, JoinRefusal>>),
     Sync(Sync, oneshot::Sender<Result<Synced, GroupError>>),
     Heartbeat(Heartbeat, oneshot::Sender<Result<(), GroupError>>),
     Leave(Leave, oneshot::Sender<Result<Vec<Left>, GroupError>>),
@@ -168,9 +176,34 @@ impl Coordinator {
         }
     }
 
+    /// ConsumerGroupHeartbeat.
+    pub async fn beat(
+        &self,
+        group: &Authorised<GroupId>,
+        beat: Beat,
+        catalog: Box<dyn Catalog>,
+    ) -> Result<Told, Refusal> {
+        self.ask(group, |answer| Request::Beat(Box::new(beat), catalog, answer)).await?
+    }
+
+    /// A group of the consumer protocol; none if there is no such group, or it is a classic one.
+    pub async fn describe_consumers(&self, group: &Authorised<GroupId>) -> Result<Option<consumer::State>, Refusal> {
+        self.ask(group, Request::DescribeConsumers).await
+    }
+
+    /// The times of a group's members of the consumer protocol.
+    pub fn timing(&self, group: &str) -> Timing {
+        Timing::of(&self.ledger().settings(&Configured::Group(group.to_owned())), &self.limits)
+    }
+
     /// JoinGroup: the answer may wait for the other members.
-    pub async fn join(&self, group: &Authorised<GroupId>, join: Join) -> Result<Result<Joined, JoinRefusal>, Refusal> {
-        self.ask(group, |answer| Request::Join(join, answer)).await
+    pub async fn join(
+        &self,
+        group: &Authorised<GroupId>,
+        join: Join,
+        catalog: Box<dyn Catalog>,
+    ) -> Result<Result<Joined, JoinRefusal>, Refusal> {
+        self.ask(group, |answer| Request::Join(join, catalog, answer)).await
     }
 
     /// SyncGroup: the answer waits for the leader's assignment.
@@ -234,7 +267,9 @@ impl Coordinator {
                     described.map(|description| (description.state, description.protocol_type))
                 }
             };
-            listed.extend(group.map(|(state, protocol_type)| Listed { name, state, protocol_type }));
+            let saved = self.ledger().group(&name).and_then(|saved| consumer::State::from_saved(&saved));
+            let kind = saved.map_or("classic", |_| "consumer");
+            listed.extend(group.map(|(state, protocol_type)| Listed { name, state, protocol_type, kind }));
         }
         Ok(listed)
     }
@@ -246,7 +281,7 @@ impl Coordinator {
             return None;
         }
         let Some(saved) = self.node.organisation().group(name) else { return Some(String::new()) };
-        let saved = GroupMetadata::decode(&saved).ok().filter(|saved| saved.members.is_empty())?;
+        let saved = as_classic(&saved).ok().filter(|saved| saved.members.is_empty())?;
         Some(saved.protocol_type.unwrap_or_default())
     }
 
@@ -294,16 +329,12 @@ impl Coordinator {
 
     fn start_group(&self, name: &str, epoch: u64) -> mpsc::Sender<Request> {
         let (task, requests) = mpsc::channel(QUEUE_MAX);
-        let group = match self.node.organisation().group(name).map(|saved| GroupMetadata::decode(&saved)) {
-            Some(Ok(saved)) => Group::restore(self.limits, self.clock.now_ms(), saved),
-            Some(Err(error)) => {
-                tracing::error!(group = name, %error, "the group's saved form cannot be read: it starts over");
-                Group::new(self.limits)
-            }
-            None => Group::new(self.limits),
-        };
-        let group = GroupTask::new(self, name, epoch, group);
-        tokio::spawn(group.drive(requests));
+        tokio::spawn(GroupTask::new(self, name, epoch).drive(requests));
         task
     }
+}
+
+/// Reads a saved group of either protocol.
+fn as_classic(saved: &Bytes) -> Result<GroupMetadata, MetadataError> {
+    consumer::State::from_saved(saved).map_or_else(|| GroupMetadata::decode(saved), |state| Ok(state.as_classic()))
 }

@@ -154,6 +154,7 @@ mod tests {
             address: "127.0.0.1:1".parse().unwrap(),
             listener: Listener::new(SecurityProtocol::SaslPlaintext, Address { host: String::new(), port: 0 }).into(),
             principal: Principal::Anonymous,
+            fetch_session: Default::default(),
         }
     }
 

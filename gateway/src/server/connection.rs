@@ -3,6 +3,7 @@
 //! Kafka handles one request of a connection at a time. So do we, except that Produce requests overlap: each is
 //! *begun* in order, which fixes the order of its batches, and answered in order when its batches are on the ledger.
 
+use crate::api::fetch::FetchSession;
 use bytes::Bytes;
 use futures_util::stream::{FuturesOrdered, StreamExt};
 use metrics::Histogram;
@@ -51,6 +52,8 @@ pub struct Caller {
     pub listener: Arc<Listener>,
     /// Who it has proved to be.
     pub principal: Principal,
+    /// What it fetches.
+    pub fetch_session: FetchSession,
 }
 
 impl Caller {

@@ -13,6 +13,7 @@ pub use placement::{Moving, assigned, assigned_to, default_replication_factor, r
 use crate::broker::{self, Ledgers};
 use crate::error::{Failure, Refusal};
 use crate::telemetry::Seldom;
+use dashmap::DashMap;
 use ring::rand::{SecureRandom, SystemRandom};
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,12 +31,20 @@ pub struct Topics {
     pub(crate) unbound_until: parking_lot::Mutex<Option<Instant>>,
     /// What was said of partners' topics that clients tried to write to, by their names.
     pub(crate) unwritable: Seldom<String>,
+    /// The names that topic ids had when clients last used them. Finding one anew may take a walk over all topics.
+    pub(crate) names_by_id: DashMap<uuid::Uuid, String>,
 }
 
 impl Topics {
     /// As the ledgers have them.
     pub fn new(ledgers: Ledgers, settings: Arc<broker::Settings>) -> Self {
-        Topics { ledgers, settings, unbound_until: parking_lot::Mutex::default(), unwritable: Seldom::default() }
+        Topics {
+            ledgers,
+            settings,
+            unbound_until: parking_lot::Mutex::default(),
+            unwritable: Seldom::default(),
+            names_by_id: DashMap::new(),
+        }
     }
 }
 

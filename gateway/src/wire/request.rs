@@ -132,6 +132,23 @@ requests! {
     DescribeUserScramCredentials(DescribeUserScramCredentialsRequest) = DESCRIBE_USER_SCRAM_CREDENTIALS,
     AlterUserScramCredentials(AlterUserScramCredentialsRequest) = ALTER_USER_SCRAM_CREDENTIALS,
     DescribeCluster(DescribeClusterRequest) = DESCRIBE_CLUSTER,
+    AddPartitionsToTxn(AddPartitionsToTxnRequest) = ADD_PARTITIONS_TO_TXN,
+    AddOffsetsToTxn(AddOffsetsToTxnRequest) = ADD_OFFSETS_TO_TXN,
+    EndTxn(EndTxnRequest) = END_TXN,
+    WriteTxnMarkers(WriteTxnMarkersRequest) = WRITE_TXN_MARKERS,
+    TxnOffsetCommit(TxnOffsetCommitRequest) = TXN_OFFSET_COMMIT,
+    AlterReplicaLogDirs(AlterReplicaLogDirsRequest) = ALTER_REPLICA_LOG_DIRS,
+    ElectLeaders(ElectLeadersRequest) = ELECT_LEADERS,
+    DescribeQuorum(DescribeQuorumRequest) = DESCRIBE_QUORUM,
+    DescribeProducers(DescribeProducersRequest) = DESCRIBE_PRODUCERS,
+    DescribeTransactions(DescribeTransactionsRequest) = DESCRIBE_TRANSACTIONS,
+    ListTransactions(ListTransactionsRequest) = LIST_TRANSACTIONS,
+    ConsumerGroupHeartbeat(ConsumerGroupHeartbeatRequest) = CONSUMER_GROUP_HEARTBEAT,
+    ConsumerGroupDescribe(ConsumerGroupDescribeRequest) = CONSUMER_GROUP_DESCRIBE,
+    GetTelemetrySubscriptions(GetTelemetrySubscriptionsRequest) = GET_TELEMETRY_SUBSCRIPTIONS,
+    PushTelemetry(PushTelemetryRequest) = PUSH_TELEMETRY,
+    ListConfigResources(ListConfigResourcesRequest) = LIST_CONFIG_RESOURCES,
+    DescribeTopicPartitions(DescribeTopicPartitionsRequest) = DESCRIBE_TOPIC_PARTITIONS,
 }
 
 impl Request {
@@ -150,6 +167,24 @@ impl Request {
             .map_err(|reason| DecodeError::Malformed { api, version, reason })?;
         Self::decode_checked(api, version, &mut body).map_err(|reason| DecodeError::Invalid { api, version, reason })
     }
+}
+
+/// Decodes a classic consumer's metadata in JoinGroup.
+pub fn consumer_subscription(metadata: &Bytes) -> Option<messages::ConsumerProtocolSubscription> {
+    embedded(shapes::CONSUMER_SUBSCRIPTION, metadata)
+}
+
+/// Decodes a classic consumer's assignment in SyncGroup.
+pub fn consumer_assignment(assignment: &Bytes) -> Option<messages::ConsumerProtocolAssignment> {
+    embedded(shapes::CONSUMER_ASSIGNMENT, assignment)
+}
+
+/// A message behind its version. Later versions only add to the end, and some clients name one without writing all of it.
+fn embedded<T: Decodable>(fields: &[shape::Field], bytes: &Bytes) -> Option<T> {
+    let named = i16::from_be_bytes(*bytes.first_chunk()?);
+    let body = bytes.slice(size_of::<i16>()..);
+    let mut fitting = (0..=named.min(1)).rev().filter(|version| shape::check(fields, *version, false, &body).is_ok());
+    fitting.find_map(|version| T::decode(&mut body.clone(), version).ok())
 }
 
 #[cfg(test)]

@@ -4,93 +4,149 @@
 //! refuse. What stands here is advertised in ApiVersions, and what is advertised is served and tested; a client falls
 //! back from, or does without, what is missing.
 //!
-//! Four rows are as they are for the sake of existing clients:
+//! Some rows need a reason:
 //! - Produce starts at 0, because librdkafka 2.0 otherwise believes that the broker knows no gzip, snappy or lz4 and
 //!   silently sends uncompressed. Versions 0 to 2 are decoded and refused partition by partition.
-//! - Fetch ends at 12 and Produce at 11: the next ones name topics by id.
+//! - Fetch ends at 16 and AddPartitionsToTxn at 3: what later versions add is for Kafka's brokers among themselves.
 //! - JoinGroup starts at 0, because librdkafka takes a higher minimum for a broker without consumer groups.
 //! - ApiVersions answers with a version 0 header whatever the version (KIP-511), so that a client can always read it.
 
-/// A Kafka API, by its key.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
-#[repr(i16)]
-pub enum Api {
+macro_rules! apis {
+    ($(#[$doc:meta] $api:ident = $key:literal, $min:literal..=$max:literal, $flexible_since:expr;)*) => {
+        /// A Kafka API, by its key.
+        #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
+        #[repr(i16)]
+        pub enum Api {
+            $(#[$doc] $api = $key,)*
+        }
+
+        /// Every API that is served, ordered by key: the content of an ApiVersions response.
+        pub const TABLE: [Row; [$($key),*].len()] =
+            [$(Row { api: Api::$api, min: $min, max: $max, flexible_since: $flexible_since },)*];
+
+        impl Api {
+            /// Its name in metrics and logs.
+            pub const fn name(self) -> &'static str {
+                match self {
+                    $(Api::$api => stringify!($api),)*
+                }
+            }
+        }
+    };
+}
+
+// Key, versions, and the first flexible version.
+apis! {
     /// Write record batches.
-    Produce = 0,
+    Produce = 0, 0..=13, 9;
     /// Read record batches, waiting for new ones.
-    Fetch = 1,
+    Fetch = 1, 4..=16, 12;
     /// Offsets by timestamp, and the first and last ones.
-    ListOffsets = 2,
+    ListOffsets = 2, 1..=8, 6;
     /// Brokers, topics, partitions, leaders.
-    Metadata = 3,
+    Metadata = 3, 0..=13, 9;
     /// Store a consumer group's positions.
-    OffsetCommit = 8,
+    OffsetCommit = 8, 2..=9, 8;
     /// Read a consumer group's positions.
-    OffsetFetch = 9,
+    OffsetFetch = 9, 1..=9, 6;
     /// Which broker coordinates a group.
-    FindCoordinator = 10,
+    FindCoordinator = 10, 0..=4, 3;
     /// Enter a group's next generation.
-    JoinGroup = 11,
+    JoinGroup = 11, 0..=9, 6;
     /// Keep a member's session alive.
-    Heartbeat = 12,
+    Heartbeat = 12, 0..=4, 4;
     /// Leave a group at once.
-    LeaveGroup = 13,
+    LeaveGroup = 13, 0..=5, 4;
     /// Hand in or receive the generation's assignments.
-    SyncGroup = 14,
+    SyncGroup = 14, 0..=5, 4;
     /// State and members of groups.
-    DescribeGroups = 15,
+    DescribeGroups = 15, 0..=6, 5;
     /// The groups this broker coordinates.
-    ListGroups = 16,
+    ListGroups = 16, 0..=5, 3;
     /// Choose how to log in.
-    SaslHandshake = 17,
+    SaslHandshake = 17, 0..=1, NEVER;
     /// This table.
-    ApiVersions = 18,
+    ApiVersions = 18, 0..=4, 3;
     /// Create topics.
-    CreateTopics = 19,
+    CreateTopics = 19, 2..=7, 5;
     /// Delete topics.
-    DeleteTopics = 20,
+    DeleteTopics = 20, 1..=6, 4;
     /// Delete a partition's first records.
-    DeleteRecords = 21,
+    DeleteRecords = 21, 0..=2, 2;
     /// An id and epoch for an idempotent producer.
-    InitProducerId = 22,
+    InitProducerId = 22, 0..=5, 2;
     /// The end offset of a leader epoch.
-    OffsetForLeaderEpoch = 23,
+    OffsetForLeaderEpoch = 23, 2..=4, 4;
+    /// Name the partitions of a transaction.
+    AddPartitionsToTxn = 24, 0..=3, 3;
+    /// Announce that a transaction commits offsets.
+    AddOffsetsToTxn = 25, 0..=4, 3;
+    /// Commit or abort a transaction.
+    EndTxn = 26, 0..=5, 3;
+    /// Abort a hanging transaction.
+    WriteTxnMarkers = 27, 1..=1, 1;
+    /// Store a group's positions with a transaction.
+    TxnOffsetCommit = 28, 0..=5, 3;
     /// What users and partners may do.
-    DescribeAcls = 29,
+    DescribeAcls = 29, 1..=3, 2;
     /// Allow or deny users and partners something.
-    CreateAcls = 30,
+    CreateAcls = 30, 1..=3, 2;
     /// Take back what was allowed or denied.
-    DeleteAcls = 31,
+    DeleteAcls = 31, 1..=3, 2;
     /// Configuration of topics and brokers.
-    DescribeConfigs = 32,
+    DescribeConfigs = 32, 1..=4, 4;
     /// Replace the configuration of topics.
-    AlterConfigs = 33,
+    AlterConfigs = 33, 0..=2, 2;
+    /// Move partitions to another directory.
+    AlterReplicaLogDirs = 34, 1..=2, 2;
     /// How much each partition keeps, and the room on the disk.
-    DescribeLogDirs = 35,
+    DescribeLogDirs = 35, 1..=4, 2;
     /// Log in.
-    SaslAuthenticate = 36,
+    SaslAuthenticate = 36, 0..=2, 2;
     /// Give topics further partitions.
-    CreatePartitions = 37,
+    CreatePartitions = 37, 0..=3, 2;
     /// Delete empty groups.
-    DeleteGroups = 42,
+    DeleteGroups = 42, 0..=2, 2;
+    /// Give partitions their preferred leaders.
+    ElectLeaders = 43, 0..=2, 2;
     /// Change settings of topics.
-    IncrementalAlterConfigs = 44,
+    IncrementalAlterConfigs = 44, 0..=1, 1;
     /// Have partitions ordered by other nodes.
-    AlterPartitionReassignments = 45,
+    AlterPartitionReassignments = 45, 0..=0, 0;
     /// Which partitions are on their way to other nodes.
-    ListPartitionReassignments = 46,
+    ListPartitionReassignments = 46, 0..=0, 0;
     /// Delete some of a group's positions.
-    OffsetDelete = 47,
+    OffsetDelete = 47, 0..=0, NEVER;
     /// What users and clients are limited to.
-    DescribeClientQuotas = 48,
+    DescribeClientQuotas = 48, 0..=1, 1;
     /// Limit users and clients.
-    AlterClientQuotas = 49,
+    AlterClientQuotas = 49, 0..=1, 1;
     /// The users who can log in.
-    DescribeUserScramCredentials = 50,
+    DescribeUserScramCredentials = 50, 0..=0, 0;
     /// Users come, change and go.
-    AlterUserScramCredentials = 51,
+    AlterUserScramCredentials = 51, 0..=0, 0;
+    /// The Raft group of the global ledger.
+    DescribeQuorum = 55, 0..=2, 0;
     /// The cluster's id and brokers.
-    DescribeCluster = 60,
+    DescribeCluster = 60, 0..=2, 0;
+    /// The idempotent producers of partitions.
+    DescribeProducers = 61, 0..=0, 0;
+    /// The state of transactional ids.
+    DescribeTransactions = 65, 0..=0, 0;
+    /// All transactional ids.
+    ListTransactions = 66, 0..=2, 0;
+    /// Join, stay in or leave a group of the consumer protocol.
+    ConsumerGroupHeartbeat = 68, 0..=1, 0;
+    /// State and members of such groups.
+    ConsumerGroupDescribe = 69, 0..=1, 0;
+    /// Which metrics a client is to send.
+    GetTelemetrySubscriptions = 71, 0..=0, 0;
+    /// A client's metrics.
+    PushTelemetry = 72, 0..=0, 0;
+    /// Everything that has settings.
+    ListConfigResources = 74, 0..=1, 0;
+    /// Topics and partitions, in pages.
+    DescribeTopicPartitions = 75, 0..=0, 0;
 }
 
 /// One API's row in the table.
@@ -108,48 +164,6 @@ pub struct Row {
 
 /// No version of this API is flexible.
 const NEVER: i16 = i16::MAX;
-
-/// Every API that is served, ordered by key: the content of an ApiVersions response.
-pub const TABLE: [Row; 38] = [
-    row(Api::Produce, 0, 11, 9),
-    row(Api::Fetch, 4, 12, 12),
-    row(Api::ListOffsets, 1, 8, 6),
-    row(Api::Metadata, 0, 12, 9),
-    row(Api::OffsetCommit, 2, 8, 8),
-    row(Api::OffsetFetch, 1, 8, 6),
-    row(Api::FindCoordinator, 0, 4, 3),
-    row(Api::JoinGroup, 0, 9, 6),
-    row(Api::Heartbeat, 0, 4, 4),
-    row(Api::LeaveGroup, 0, 5, 4),
-    row(Api::SyncGroup, 0, 5, 4),
-    row(Api::DescribeGroups, 0, 6, 5),
-    row(Api::ListGroups, 0, 5, 3),
-    row(Api::SaslHandshake, 0, 1, NEVER),
-    row(Api::ApiVersions, 0, 4, 3),
-    row(Api::CreateTopics, 2, 7, 5),
-    row(Api::DeleteTopics, 1, 6, 4),
-    row(Api::DeleteRecords, 0, 2, 2),
-    row(Api::InitProducerId, 0, 4, 2),
-    row(Api::OffsetForLeaderEpoch, 2, 4, 4),
-    row(Api::DescribeAcls, 1, 3, 2),
-    row(Api::CreateAcls, 1, 3, 2),
-    row(Api::DeleteAcls, 1, 3, 2),
-    row(Api::DescribeConfigs, 1, 4, 4),
-    row(Api::AlterConfigs, 0, 2, 2),
-    row(Api::DescribeLogDirs, 1, 4, 2),
-    row(Api::SaslAuthenticate, 0, 2, 2),
-    row(Api::CreatePartitions, 0, 3, 2),
-    row(Api::DeleteGroups, 0, 2, 2),
-    row(Api::IncrementalAlterConfigs, 0, 1, 1),
-    row(Api::AlterPartitionReassignments, 0, 0, 0),
-    row(Api::ListPartitionReassignments, 0, 0, 0),
-    row(Api::OffsetDelete, 0, 0, NEVER),
-    row(Api::DescribeClientQuotas, 0, 1, 1),
-    row(Api::AlterClientQuotas, 0, 1, 1),
-    row(Api::DescribeUserScramCredentials, 0, 0, 0),
-    row(Api::AlterUserScramCredentials, 0, 0, 0),
-    row(Api::DescribeCluster, 0, 2, 0),
-];
 
 /// The row of an API, or `None` for a key that is unknown or not served.
 pub fn served(api_key: i16) -> Option<&'static Row> {
@@ -176,50 +190,6 @@ pub fn response_header_version(api: Api, version: i16) -> i16 {
 }
 
 impl Api {
-    /// Its name in metrics and logs.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Api::Produce => "Produce",
-            Api::Fetch => "Fetch",
-            Api::ListOffsets => "ListOffsets",
-            Api::Metadata => "Metadata",
-            Api::OffsetCommit => "OffsetCommit",
-            Api::OffsetFetch => "OffsetFetch",
-            Api::FindCoordinator => "FindCoordinator",
-            Api::JoinGroup => "JoinGroup",
-            Api::Heartbeat => "Heartbeat",
-            Api::LeaveGroup => "LeaveGroup",
-            Api::SyncGroup => "SyncGroup",
-            Api::DescribeGroups => "DescribeGroups",
-            Api::ListGroups => "ListGroups",
-            Api::SaslHandshake => "SaslHandshake",
-            Api::ApiVersions => "ApiVersions",
-            Api::CreateTopics => "CreateTopics",
-            Api::DeleteTopics => "DeleteTopics",
-            Api::DeleteRecords => "DeleteRecords",
-            Api::InitProducerId => "InitProducerId",
-            Api::OffsetForLeaderEpoch => "OffsetForLeaderEpoch",
-            Api::DescribeAcls => "DescribeAcls",
-            Api::CreateAcls => "CreateAcls",
-            Api::DeleteAcls => "DeleteAcls",
-            Api::DescribeConfigs => "DescribeConfigs",
-            Api::AlterConfigs => "AlterConfigs",
-            Api::IncrementalAlterConfigs => "IncrementalAlterConfigs",
-            Api::DescribeLogDirs => "DescribeLogDirs",
-            Api::SaslAuthenticate => "SaslAuthenticate",
-            Api::CreatePartitions => "CreatePartitions",
-            Api::DeleteGroups => "DeleteGroups",
-            Api::AlterPartitionReassignments => "AlterPartitionReassignments",
-            Api::ListPartitionReassignments => "ListPartitionReassignments",
-            Api::OffsetDelete => "OffsetDelete",
-            Api::DescribeClientQuotas => "DescribeClientQuotas",
-            Api::AlterClientQuotas => "AlterClientQuotas",
-            Api::DescribeUserScramCredentials => "DescribeUserScramCredentials",
-            Api::AlterUserScramCredentials => "AlterUserScramCredentials",
-            Api::DescribeCluster => "DescribeCluster",
-        }
-    }
-
     /// The key that stands in request headers.
     pub const fn key(self) -> i16 {
         self as i16
@@ -231,10 +201,6 @@ impl Row {
     pub const fn supports(&self, version: i16) -> bool {
         self.min <= version && version <= self.max
     }
-}
-
-const fn row(api: Api, min: i16, max: i16, flexible_since: i16) -> Row {
-    Row { api, min, max, flexible_since }
 }
 
 #[cfg(test)]

@@ -72,13 +72,18 @@ fn a_broker_shows_what_it_was_started_with() {
     let mut client = Client::connect(acme());
     let all = configs(&mut client, BROKER, &network().acme.node.to_string(), None);
     assert!(all.windows(2).all(|pair| pair[0].name < pair[1].name), "each once, in order");
-    assert!(all.iter().all(|config| config.read_only && config.value.is_some() && !config.is_sensitive));
+    assert!(all.iter().all(|config| config.value.is_some() && !config.is_sensitive));
+    let changeable: Vec<_> = all.iter().filter(|config| !config.read_only).map(|config| config.name.as_str()).collect();
+    assert_eq!(
+        changeable,
+        ["log.flush.interval.messages", "log.flush.interval.ms", "sasl.kerberos.min.time.before.relogin"]
+    );
     for (name, value, source) in [
         ("auto.create.topics.enable", "true", FROM_BROKER),
         ("default.replication.factor", "4", DEFAULT),
         ("log.message.timestamp.after.max.ms", "3600000", DEFAULT),
         ("log.retention.ms", "-1", DEFAULT),
-        ("max.incremental.fetch.session.cache.slots", "0", DEFAULT),
+        ("transaction.max.timeout.ms", "900000", FROM_BROKER),
         ("message.max.bytes", "1048588", DEFAULT),
         ("node.id", "1", FROM_BROKER),
         ("num.partitions", "1", FROM_BROKER),

@@ -25,7 +25,8 @@ fn a_too_new_api_versions_is_answered_with_the_list_in_version_0() {
 
 #[test]
 fn unknown_apis_and_versions_end_the_connection_as_in_kafka() {
-    for (key, version) in [(999, 0), (-1, 0), (MetadataRequest::KEY, 99), (MetadataRequest::KEY, -1), (24, 0)] {
+    for (key, version) in [(999, 0), (-1, 0), (MetadataRequest::KEY, 99), (MetadataRequest::KEY, -1), (24, 4), (76, 1)]
+    {
         let mut client = Client::connect(acme());
         client.send_body(key, version, 1, b"");
         assert_eq!(client.frame(), None, "API {key} version {version}");

@@ -54,7 +54,7 @@ impl Member {
     }
 
     /// An id to join with (KIP-394).
-    fn id_for(client: &mut Client, name: &str) -> StrBytes {
+    pub fn id_for(client: &mut Client, name: &str) -> StrBytes {
         let first = client.ask(9, &join_request(name, 9));
         assert_eq!(first.error_code, code::MEMBER_ID_REQUIRED);
         first.member_id
@@ -71,7 +71,7 @@ impl Member {
         }
     }
 
-    fn sync_request(&self, assignments: &[(StrBytes, &str)]) -> SyncGroupRequest {
+    pub fn sync_request(&self, assignments: &[(StrBytes, &str)]) -> SyncGroupRequest {
         let assignments = assignments.iter().map(|(id, assignment)| {
             SyncGroupRequestAssignment::default()
                 .with_member_id(id.clone())

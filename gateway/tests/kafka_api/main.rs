@@ -11,10 +11,10 @@
 //! |---|---|
 //! | 1. Produce from 0, or librdkafka 2.0 does not compress | unit `versions::old_clients_find_the_minima_they_need`, `table::data::old_produce`, clients `kcat::every_codec_passes_untouched_and_none_is_silently_dropped` |
 //! | 2. JoinGroup from 0 | unit `versions::old_clients_find_the_minima_they_need`, `table::groups::join_group` |
-//! | 2. zstd needs Produce 7 and Fetch 10 | `table::data::produce`, [`fetch`]`::a_topic_of_zstd_is_kept_from_clients_that_may_not_know_it`, `table::nothing_is_listed_…` |
+//! | 2. zstd needs Produce 7 and Fetch 10 | `table::data::produce`, [`fetch`]`::a_topic_of_zstd_is_kept_from_clients_that_may_not_know_it` |
 //! | 3. a too new ApiVersions is answered in version 0, with the list | [`connection`]`::a_too_new_api_versions_is_answered_with_the_list_in_version_0`, unit `versions::api_versions_is_always_answered_with_header_0` |
 //! | 3. flexible headers | unit `versions::header_versions_agree_with_the_specification`, [`table`] |
-//! | 4, 5. no topic ids, no new groups, no telemetry listed | `table::nothing_is_listed_that_needs_topic_ids_new_groups_or_telemetry`, [`connection`]`::unknown_apis_and_versions_end_the_connection_as_in_kafka` |
+//! | 4, 5. topic ids, new groups and telemetry work, since they are listed | [`table`], [`consumer_groups`], [`connection`]`::unknown_apis_and_versions_end_the_connection_as_in_kafka` |
 //! | 6. cluster and node ids are stable | [`restart`], clients `rdkafka::each_gateway_names_itself_alone_and_the_cluster_keeps_its_name` |
 //! | 7. answers in order, behind long polls too; no connection holds up another | [`connection`]`::answers_leave_in_the_order_of_requests_behind_a_long_poll_too`, `…::pipelined_batches_get_offsets_in_the_order_they_were_sent`, clients `wire::a_long_poll_is_never_overtaken_and_holds_nobody_else` |
 //! | 8. acks=0 gets no bytes, its failure ends the connection | [`connection`]`::acks_0_gets_no_bytes_and_its_failure_ends_the_connection` |
@@ -30,8 +30,8 @@
 //! | 10. OffsetCommit with generation -1 | unit `group::tests::states::committing`, [`groups`]`::offsets_without_members_make_a_group_that_can_be_deleted` |
 //! | 11. the first non-empty partition gives a whole batch | [`fetch`]`::the_first_partition_that_has_something_gives_a_whole_batch_whatever_the_limits`, `…::limits_cut_between_batches_and_never_the_first_one` |
 //! | 11. an offset inside a batch returns the batch | `table::data::fetch` |
-//! | 12. no sessions | [`fetch`]`::a_session_that_is_asked_for_is_not_given`, `table::data::fetch` |
-//! | 13. repetitions, unknown producers, epochs | [`idempotence`], [`restart`], ledger `contract::tests::idempotence` |
+//! | 12. fetch sessions | [`fetch_sessions`], `table::data::fetch` |
+//! | 13. repetitions, unknown producers, epochs | [`idempotence`], [`txns`], [`restart`], ledger `contract::tests::idempotence` |
 //! | 14. max.message.bytes of topic and broker, compressed size counts | [`produce`]`::the_limit_of_a_topic_is_exact`, `…::the_default_limit_is_exact_and_counts_what_is_compressed` |
 //! | 15. no record without a key on a compacted topic | [`produce`]`::a_compacted_topic_refuses_a_batch_with_a_record_without_a_key_and_names_the_record`, unit `batch::rules` |
 //! | 16. LogAppendTime: bit, maximum, checksum | [`list_offsets`]`::append_time_counts_where_the_topic_says_so_at_both_organisations`, unit `batch::tests::log_append_time_…` |
@@ -46,7 +46,9 @@ mod client;
 mod compaction;
 mod configs;
 mod connection;
+mod consumer_groups;
 mod fetch;
+mod fetch_sessions;
 mod groups;
 mod idempotence;
 mod idle;
@@ -64,3 +66,4 @@ mod retention;
 mod security;
 mod table;
 mod topics;
+mod txns;

@@ -58,7 +58,7 @@ pub fn add(client: &mut Client, acl: AclCreation) {
     assert_eq!(answer.results[0].error_code, 0, "{:?}", answer.results[0].error_message);
 }
 
-fn remove(client: &mut Client, principal: &str, name: &str) {
+pub fn remove(client: &mut Client, principal: &str, name: &str) {
     let filter = DeleteAclsFilter::default()
         .with_resource_type_filter(TOPIC)
         .with_resource_name_filter(Some(text(name)))
@@ -72,7 +72,7 @@ fn remove(client: &mut Client, principal: &str, name: &str) {
     assert!(!answer.filter_results[0].matching_acls.is_empty());
 }
 
-fn user(number: usize) -> Client {
+pub fn user(number: usize) -> Client {
     let (name, password) = USERS[number];
     let mut client = Client::connect(secured().sasl_plaintext);
     assert_eq!(log_in(&mut client, "PLAIN", name, password).error_code, 0);

@@ -1,9 +1,11 @@
-//! What is the same after every node has been restarted: names, sequences of producers, generations, positions.
+//! What is the same after every node has been restarted: names, sequences of producers, generations, positions, transactions.
 
 use crate::client::Client;
+use crate::consumer_groups::{Consumer, join_topic, settle};
 use crate::groups::{Member, commit_noted, committed_noted, join_request};
 use crate::idempotence::{numbered, producer_id};
 use crate::requests::*;
+use crate::txns::{ABORT, COMMIT, Producer, READ_COMMITTED, consumed, ends, position};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use tokio::runtime::Runtime;
@@ -97,6 +99,9 @@ fn remembers_all(dir: &str, end: End) {
     let desk = join_request(fixed, 9).with_group_instance_id(Some(text("desk-1")));
     let mut before = Member::joined(fixed, Some("desk-1"), &client.ask(9, &desk));
     assert_eq!(before.sync(&mut client, &[(before.id.clone(), "the desk's share")]).0, 0);
+    let mut consumers = [Consumer::join(&mut client, join_topic("restart-consumers", "a", topic))];
+    settle(&mut client, &mut consumers, 1);
+    let open = leave_a_transaction_open(&mut client);
 
     let network = network.restart(end);
     let mut client = Client::connect(network.acme());
@@ -125,5 +130,27 @@ fn remembers_all(dir: &str, end: End) {
     assert_eq!(after.generation, before.generation);
     assert_eq!(after.sync(&mut client, &[]), (0, "the desk's share".into()));
     assert_eq!(before.heartbeat(&mut client), code::FENCED_INSTANCE_ID);
+    let [mut consumer] = consumers;
+    let epoch = consumer.epoch;
+    assert_eq!((consumer.beat(&mut client), consumer.epoch, consumer.owned.len()), (0, epoch, 1));
+    commit_what_was_open(&mut client, open);
     network.stop();
+}
+
+/// The name of a topic, a group and a transactional id.
+const TXNS: &str = "restart-txns";
+
+fn leave_a_transaction_open(client: &mut Client) -> Producer {
+    assert_eq!(create(client, creatable(TXNS)).error_code, 0);
+    let mut producer = Producer::start(client, TXNS, 2);
+    assert_eq!((producer.append(client, TXNS), producer.end(client, ABORT), producer.append(client, TXNS)), (0, 0, 2));
+    assert_eq!(producer.send_offset(client, &producer.offset_request(TXNS, TXNS, 1)), 0);
+    producer
+}
+
+fn commit_what_was_open(client: &mut Client, mut producer: Producer) {
+    eventually("it is still open", || ends(client, TXNS) == [2, 3]);
+    assert_eq!(position(client, TXNS, true).0, code::UNSTABLE_OFFSET_COMMIT);
+    assert_eq!((producer.end(client, COMMIT), position(client, TXNS, true)), (0, (0, 1)));
+    assert_eq!(consumed(client, TXNS, READ_COMMITTED, 4), [2]);
 }

@@ -4,13 +4,14 @@ use super::erasures::{Erasure, Erasures};
 use super::producers::{self, Producers, Sequenced};
 use super::retention::Marks;
 use super::rights::{Rights, config_digest, rights_of, well_formed};
+use super::txns::{PendingTxns, Txns};
 use super::{Call, may_read};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use waybill_types::codec::{Codec, DecodeError, Reader};
-use waybill_types::codec_struct;
 use waybill_types::digest::Hasher;
 use waybill_types::transaction::{Advance, Commit, Config, Destroy, Erase, Receive, Refuse, Retrieve, Rewrite, Send};
+use waybill_types::txn::Marker;
 use waybill_types::{Digest, Member, NodeId, Offset, OrgId, Outcome, Rejection, Rules, Transaction};
 
 /// How many offsets one batch can take: far more than any client puts into one, and so few that offsets cannot be used
@@ -28,10 +29,6 @@ pub const BATCHES_PER_REWRITE_MAX: usize = 64;
 /// Kafka's batch attributes: the compression, of which there are five.
 const CODEC: i16 = 0x07;
 const CODEC_MAX: i16 = 4;
-/// Kafka's batch attributes: part of a transaction.
-const TRANSACTIONAL: i16 = 1 << 4;
-/// Kafka's batch attributes: a control batch, which only a coordinator writes.
-const CONTROL: i16 = 1 << 5;
 
 /// The state of one partition's contract.
 #[derive(Debug)]
@@ -44,6 +41,7 @@ pub struct Exchange {
     /// Derived from the configuration and the origins.
     rights: BTreeMap<NodeId, Rights>,
     producers: Producers,
+    txns: Txns,
     log_start: Offset,
     /// Empty without a retention.
     marks: Marks,
@@ -68,6 +66,7 @@ impl Exchange {
             rules: config.rules,
             config,
             producers: Producers::new(),
+            txns: Txns::default(),
             log_start: 0,
             marks: Marks::default(),
             erasures: Erasures::default(),
@@ -97,6 +96,11 @@ impl Exchange {
         &self.erasures
     }
 
+    /// The transactions that have no marker yet.
+    pub fn pending_txns(&self) -> &PendingTxns {
+        &self.txns.pending
+    }
+
     /// Whose node this is.
     pub fn org_of(&self, node: NodeId) -> Option<&OrgId> {
         self.rights.get(&node).map(|rights| &rights.org)
@@ -118,6 +122,11 @@ impl Exchange {
         self.producers.expire(time_ms);
     }
 
+    /// Aborts overdue transactions, and returns their first offsets. This comes last, since the block may have had their markers.
+    pub(super) fn end_block(&mut self, time_ms: u64) -> Vec<Offset> {
+        self.txns.expire(&self.config, time_ms)
+    }
+
     /// Decides about one transaction, and changes the state accordingly.
     pub(super) fn execute(&mut self, call: &Call, transaction: &Transaction) -> Outcome {
         let Some(rights) = self.rights.get(&call.origin) else {
@@ -135,6 +144,9 @@ impl Exchange {
             Transaction::Erase(erase) => recorded(self.erase(call, &rights, erase)),
             Transaction::Destroy(destroy) => recorded(self.destroy(&rights, destroy)),
             Transaction::Rewrite(rewrite) => recorded(self.rewrite(call, &rights, rewrite)),
+            Transaction::Marker(marker) => self.mark(call, &rights, marker).unwrap_or_else(Outcome::Rejected),
+            Transaction::Expired(txn) if rights.reads => recorded(self.txns.record_expiry(txn)),
+            Transaction::Expired(_) => Outcome::Rejected(Rejection::NotAuthorised),
             // Evidence and votes are looked at before, see `Contract`.
             Transaction::System(_) | Transaction::Equivocation(_) | Transaction::Reconfigure(_) => {
                 Outcome::Rejected(Rejection::Invalid)
@@ -148,10 +160,10 @@ impl Exchange {
         self.config_digest.encode(&mut rest);
         self.producers.root().encode(&mut rest);
         self.log_start.encode(&mut rest);
-        encode_senders(&self.senders, &mut rest);
-        encode_committed(&self.committed, &mut rest);
+        self.senders.encode(&mut rest);
+        self.committed.encode(&mut rest);
         if !self.former_readers.is_empty() {
-            encode_committed(&self.former_readers, &mut rest);
+            self.former_readers.encode(&mut rest);
         }
         // Tagged, so that none of them passes for another.
         if !self.marks.is_empty() {
@@ -162,6 +174,10 @@ impl Exchange {
             rest.extend_from_slice(b"erasures");
             self.erasures.encode(&mut rest);
         }
+        if !self.txns.is_empty() {
+            rest.extend_from_slice(b"txns");
+            self.txns.root().encode(&mut rest);
+        }
         Hasher::digest(b"waybill-exchange-v1", &rest)
     }
 
@@ -169,6 +185,7 @@ impl Exchange {
         Snapshot {
             config: self.config.clone(),
             producers: self.producers.snapshot(),
+            txns: self.txns.clone(),
             log_start: self.log_start,
             marks: self.marks.clone(),
             erasures: self.erasures.clone(),
@@ -181,6 +198,7 @@ impl Exchange {
     pub(super) fn restore(snapshot: Snapshot) -> Self {
         Exchange {
             producers: Producers::restore(snapshot.producers),
+            txns: snapshot.txns,
             log_start: snapshot.log_start,
             marks: snapshot.marks,
             erasures: snapshot.erasures,
@@ -201,14 +219,30 @@ impl Exchange {
                 Sequenced::Duplicate(base_offset) => return Outcome::Duplicate { base_offset },
                 Sequenced::Rejected(rejection) => return Outcome::Rejected(rejection),
             }
+            if let Some(txn) = send.txn(&rights.org)
+                && let Err(rejection) = self.txns.add(txn, call.next_offset, call.time_ms)
+            {
+                return Outcome::Rejected(rejection);
+            }
             self.producers.remember(&rights.org, producer, send.record_count, call.next_offset, call.time_ms);
         }
         if !self.senders.contains(&rights.org) {
             self.senders.insert(rights.org.clone());
         }
+        self.append(call, send.record_count, send.size_bytes)
+    }
+
+    fn mark(&mut self, call: &Call, rights: &Rights, marker: &Marker) -> Result<Outcome, Rejection> {
+        if marker.producer_id < 0 || marker.producer_epoch < 0 || call.next_offset == Offset::MAX {
+            return Err(Rejection::Invalid);
+        }
+        self.txns.end(marker.txn(&rights.org), rights.writes, call.time_ms)?;
+        Ok(self.append(call, 1, 0))
+    }
+
+    fn append(&mut self, call: &Call, offsets: u32, size_bytes: u32) -> Outcome {
         if let Some(retention) = self.config.retention {
-            let end = call.next_offset + i64::from(send.record_count);
-            self.marks.append(retention, end, call.time_ms, u64::from(send.size_bytes));
+            self.marks.append(retention, call.next_offset + i64::from(offsets), call.time_ms, size_bytes.into());
         }
         Outcome::Appended { base_offset: call.next_offset }
     }
@@ -225,14 +259,14 @@ impl Exchange {
         if send.size_bytes > self.config.batch_bytes_limit {
             return Err(Rejection::TooLarge);
         }
-        // Transactions need markers to end them, which this contract does not know: an open one would hold the last
-        // stable offset for ever. Control batches come from coordinators, never from clients.
-        let plain = send.attributes & (TRANSACTIONAL | CONTROL) == 0 && send.attributes & CODEC <= CODEC_MAX;
+        let kind = send.txn_number().map_or(0, |_| Send::TRANSACTIONAL);
+        let known =
+            send.attributes & (Send::TRANSACTIONAL | Send::CONTROL) == kind && send.attributes & CODEC <= CODEC_MAX;
         let counted = (1..=RECORDS_PER_BATCH_MAX).contains(&send.record_count);
         let sequenced =
             send.producer.is_none_or(|producer| producer.id >= 0 && producer.epoch >= 0 && producer.base_sequence >= 0);
         let fits = call.next_offset.checked_add(i64::from(send.record_count)).is_some();
-        if !(plain && counted && sequenced && fits && send.size_bytes > 0) {
+        if !(known && counted && sequenced && fits && send.size_bytes > 0) {
             return Err(Rejection::Invalid);
         }
         let latest_ms = i64::try_from(call.time_ms.saturating_add(TIMESTAMP_AFTER_MAX_MS)).unwrap_or(i64::MAX);
@@ -425,7 +459,8 @@ fn check_range(call: &Call, first: Offset, last: Offset) -> Result<(), Rejection
 #[derive(Clone, Debug)]
 pub(crate) struct Snapshot {
     config: Arc<Config>,
-    producers: producers::Snapshot,
+    pub(super) producers: producers::Snapshot,
+    txns: Txns,
     log_start: Offset,
     marks: Marks,
     erasures: Erasures,
@@ -440,6 +475,8 @@ const FORMER_READERS_FOLLOW: u32 = 0x8000_0000;
 const MARKS_FOLLOW: u32 = 0x4000_0000;
 /// The same for erasures.
 const ERASURES_FOLLOW: u32 = 0x2000_0000;
+/// The same for transactions.
+const TXNS_FOLLOW: u32 = 0x1000_0000;
 
 impl Codec for Snapshot {
     fn encode(&self, out: &mut Vec<u8>) {
@@ -449,11 +486,12 @@ impl Codec for Snapshot {
         let former_readers = if self.former_readers.is_empty() { 0 } else { FORMER_READERS_FOLLOW };
         let marks = if self.marks.is_empty() { 0 } else { MARKS_FOLLOW };
         let erasures = if self.erasures.is_empty() { 0 } else { ERASURES_FOLLOW };
-        (self.senders.len() as u32 | former_readers | marks | erasures).encode(out);
+        let txns = if self.txns.is_empty() { 0 } else { TXNS_FOLLOW };
+        (self.senders.len() as u32 | former_readers | marks | erasures | txns).encode(out);
         self.senders.iter().for_each(|org| org.encode(out));
-        encode_committed(&self.committed, out);
+        self.committed.encode(out);
         if !self.former_readers.is_empty() {
-            encode_committed(&self.former_readers, out);
+            self.former_readers.encode(out);
         }
         if !self.marks.is_empty() {
             self.marks.encode(out);
@@ -461,51 +499,28 @@ impl Codec for Snapshot {
         if !self.erasures.is_empty() {
             self.erasures.encode(out);
         }
+        if !self.txns.is_empty() {
+            self.txns.encode(out);
+        }
     }
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let (config, producers, log_start) = (Config::decode(input)?, Codec::decode(input)?, Offset::decode(input)?);
         let count = u32::decode(input)?;
         let mut senders = BTreeSet::new();
-        for _ in 0..count & !(FORMER_READERS_FOLLOW | MARKS_FOLLOW | ERASURES_FOLLOW) {
+        for _ in 0..count & !(FORMER_READERS_FOLLOW | MARKS_FOLLOW | ERASURES_FOLLOW | TXNS_FOLLOW) {
             let org = OrgId::decode(input)?;
             if senders.last().is_some_and(|last| *last >= org) {
                 return Err(DecodeError::Invalid("organisations are not in ascending order"));
             }
             senders.insert(org);
         }
-        let committed = decode_committed(input)?;
+        let committed = BTreeMap::decode(input)?;
         let follow = count & FORMER_READERS_FOLLOW != 0;
-        let former_readers = if follow { decode_committed(input)? } else { BTreeMap::new() };
+        let former_readers = if follow { BTreeMap::decode(input)? } else { BTreeMap::new() };
         let marks = if count & MARKS_FOLLOW != 0 { Marks::decode(input)? } else { Marks::default() };
         let erasures = if count & ERASURES_FOLLOW != 0 { Erasures::decode(input)? } else { Erasures::default() };
+        let txns = if count & TXNS_FOLLOW != 0 { Txns::decode(input)? } else { Txns::default() };
         let config = Arc::new(config);
-        Ok(Snapshot { config, producers, log_start, marks, erasures, senders, committed, former_readers })
-    }
-}
-
-struct Committed {
-    org: OrgId,
-    offset: Offset,
-}
-codec_struct!(Committed { org, offset });
-
-fn encode_senders(senders: &BTreeSet<OrgId>, out: &mut Vec<u8>) {
-    (senders.len() as u32).encode(out);
-    senders.iter().for_each(|org| org.encode(out));
-}
-
-fn decode_committed(input: &mut Reader) -> Result<BTreeMap<OrgId, Offset>, DecodeError> {
-    let committed: Vec<Committed> = Codec::decode(input)?;
-    if !committed.is_sorted_by(|left, right| left.org < right.org) {
-        return Err(DecodeError::Invalid("organisations are not in ascending order"));
-    }
-    Ok(committed.into_iter().map(|committed| (committed.org, committed.offset)).collect())
-}
-
-fn encode_committed(committed: &BTreeMap<OrgId, Offset>, out: &mut Vec<u8>) {
-    (committed.len() as u32).encode(out);
-    for (org, offset) in committed {
-        org.encode(out);
-        offset.encode(out);
+        Ok(Snapshot { config, producers, txns, log_start, marks, erasures, senders, committed, former_readers })
     }
 }

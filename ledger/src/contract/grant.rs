@@ -40,6 +40,9 @@ pub enum Denied {
     /// The configuration and the entry belong to different ledgers.
     #[error("the configuration is of another ledger than the batch")]
     OtherLedger,
+    /// The entry has no payload.
+    #[error("the entry is a transaction's marker")]
+    Marker,
 }
 
 /// The reasons that a [`Refuse`](waybill_types::transaction::Refuse) transaction can give. The numbers are on ledgers:
@@ -69,7 +72,7 @@ impl From<Denied> for RefuseReason {
     fn from(denied: Denied) -> Self {
         match denied {
             Denied::NotAReader => RefuseReason::NotAReader,
-            Denied::OtherLedger => RefuseReason::UnknownBatch,
+            Denied::OtherLedger | Denied::Marker => RefuseReason::UnknownBatch,
         }
     }
 }
@@ -79,6 +82,9 @@ impl From<Denied> for RefuseReason {
 pub fn authorise(config: &Config, org: &OrgId, entry: &Arc<Entry>) -> Result<Grant, Denied> {
     if config.ledger != entry.ledger {
         return Err(Denied::OtherLedger);
+    }
+    if entry.is_marker() {
+        return Err(Denied::Marker);
     }
     if !may_read(config, org) {
         return Err(Denied::NotAReader);

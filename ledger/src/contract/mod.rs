@@ -28,6 +28,7 @@ pub mod system;
 mod tests;
 mod topic;
 mod topics;
+mod txns;
 
 pub use access::{EXPLANATION_BYTES_MAX, PARTNER_RULES_MAX, Request};
 pub use erasures::{ERASURES_MAX, Erasure, Erasures};
@@ -35,13 +36,14 @@ pub use exchange::{
     BATCHES_PER_REWRITE_MAX, ERASE_REASON_BYTES_MAX, Exchange, RECORDS_PER_BATCH_MAX, TIMESTAMP_AFTER_MAX_MS,
 };
 pub use grant::{Denied, Grant, RefuseReason, authorise, authorise_sender};
-pub use producers::{PRODUCER_BATCHES_REMEMBERED, PRODUCER_EXPIRATION_MS, PRODUCERS_PER_ORGANISATION_MAX};
+pub use producers::{LastBatch, PRODUCER_BATCHES_REMEMBERED, PRODUCER_EXPIRATION_MS, PRODUCERS_PER_ORGANISATION_MAX};
 pub use retention::Marks;
 pub use rights::{may_read, may_write};
 pub use settings::{BATCH_BYTES_LIMIT_DEFAULT, Settings, SettingsError, Visibility};
 pub use system::{SystemEvent, SystemState};
 pub use topic::Topic;
 pub use topics::{TopicNameError, check_topic_name};
+pub use txns::{PendingTxns, TXN_OPEN_MAX_MS};
 
 use crate::epochs::Terms;
 use epochs::Epochs;
@@ -119,6 +121,15 @@ pub(crate) struct Effects {
     pub system: Option<SystemEvent>,
 }
 
+/// What the contract does by itself after a block's transactions.
+#[derive(Debug)]
+pub(crate) struct BlockEnd {
+    /// The next epoch's, if this one ends with the block.
+    pub next_membership: Option<Arc<Membership>>,
+    /// The first offsets of the transactions that it has aborted.
+    pub expired_txns: Vec<Offset>,
+}
+
 impl Contract {
     /// The contract that a ledger's first configuration starts.
     pub fn begin(cluster: Cluster, ledger: LedgerId, config: Config) -> Result<Self, BeginError> {
@@ -152,11 +163,14 @@ impl Contract {
         }
     }
 
-    /// Called once after a block's transactions: the next epoch's membership, if this one ends with the block.
-    pub fn end_block(&mut self, height: Height) -> Option<Arc<Membership>> {
-        let next = self.epochs.end_block(height)?;
-        self.admit();
-        Some(next)
+    /// Called once after a block's transactions.
+    pub fn end_block(&mut self, height: Height, time_ms: u64) -> BlockEnd {
+        let expired_txns = match &mut self.state {
+            State::Exchange(exchange) => exchange.end_block(time_ms),
+            State::System(_) => Vec::new(),
+        };
+        let next_membership = self.epochs.end_block(height).inspect(|_| self.admit());
+        BlockEnd { next_membership, expired_txns }
     }
 
     pub fn execute(&mut self, call: &Call, transaction: &Transaction) -> (Outcome, Effects) {
@@ -330,6 +344,16 @@ pub(crate) struct Snapshot {
     epochs: epochs::Snapshot,
 }
 codec_struct!(Snapshot { state, evidence, epochs });
+
+impl Snapshot {
+    /// The idempotent producers, by their ids and organisations.
+    pub fn producers(&self) -> BTreeMap<(i64, OrgId), LastBatch> {
+        match &self.state {
+            StateSnapshot::Exchange(exchange) => exchange.producers.last_batches().collect(),
+            StateSnapshot::System(_) => BTreeMap::new(),
+        }
+    }
+}
 
 #[derive(Clone, Debug)]
 enum StateSnapshot {

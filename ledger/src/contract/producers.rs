@@ -21,6 +21,27 @@ pub const PRODUCER_EXPIRATION_MS: u64 = 24 * 60 * 60 * 1000;
 /// How many producers of one organisation a partition remembers; one more, and the longest silent is forgotten.
 pub const PRODUCERS_PER_ORGANISATION_MAX: usize = 4096;
 
+/// An idempotent producer's newest batch on a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LastBatch {
+    /// The producer's epoch then.
+    pub epoch: i16,
+    /// The sequence number of its last record.
+    pub last_sequence: i32,
+    /// When it was ordered, in milliseconds since 1970.
+    pub time_ms: u64,
+}
+
+impl LastBatch {
+    pub(crate) fn new(producer: Producer, record_count: u32, time_ms: u64) -> Self {
+        LastBatch {
+            epoch: producer.epoch,
+            last_sequence: advance_sequence(producer.base_sequence, record_count - 1),
+            time_ms,
+        }
+    }
+}
+
 /// What the sequence of a batch says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sequenced {
@@ -234,6 +255,15 @@ impl Codec for Batches {
 /// The producers at one height, shared with the live ones.
 #[derive(Clone, Debug)]
 pub(crate) struct Snapshot(Sharded<ProducerKey, State>);
+
+impl Snapshot {
+    pub fn last_batches(&self) -> impl Iterator<Item = (ProducerKey, LastBatch)> {
+        self.0.iter().filter_map(|(key, state)| {
+            let last_sequence = state.batches.as_slice().last()?.last_sequence;
+            Some((key.clone(), LastBatch { epoch: state.epoch, last_sequence, time_ms: state.last_ms }))
+        })
+    }
+}
 
 impl Codec for Snapshot {
     fn encode(&self, out: &mut Vec<u8>) {

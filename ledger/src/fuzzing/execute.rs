@@ -8,27 +8,33 @@ use crate::partition::{Applied, Partition, Reader, Tip, verify_range};
 use crate::receipt::fixture::{self, Chain, ORDERS_0};
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use waybill_types::fuzzing::{Choices, Target, canonical, sample_transactions};
+use waybill_types::txn::Ending;
 use waybill_types::vote::preimage;
 use waybill_types::{
-    Block, Body, Certificate, ClusterId, Codec, Envelope, Equivocation, Height, LedgerId, Membership, NodeId, Outcome,
-    Rules, Signature, Transaction,
+    Block, Body, Certificate, ClusterId, Codec, Envelope, Equivocation, Height, LedgerId, Membership, NetworkId,
+    NodeId, Outcome, Rules, Signature, Transaction,
 };
 
-/// A ledger (`0`: a topic's, `1`: the system's), then blocks of one envelope each, see [`Ledger::block`].
+/// A ledger (`0`: a topic's, `1`: the system's, `2`: a topic's by the newest rules), then blocks of one envelope each, see [`Ledger::block`].
 pub(super) const EXECUTE: Target =
     Target { name: "ledger_execute", run: run_execute, seeds: execute_seeds, memory_bytes: DATABASE_MEMORY_BYTES };
 
 const BLOCKS_MAX: usize = 32;
 const CHECKPOINT_INTERVAL: u64 = 4;
 
+/// The system ledger of the standard story by the newest rules.
+static UPGRADED: LazyLock<Chain> = LazyLock::new(|| fixture::story(&fixture::four_upgraded()).0);
+
 fn run_execute(input: &[u8]) -> bool {
     let mut choices = Choices::new(input);
-    let (body, ledger, membership) = beginning(choices.below(2) == 1);
+    let kind = choices.below(4);
+    let system: &Chain = if kind == 2 { &UPGRADED } else { &STORY.0 };
+    let (body, ledger, membership) = beginning(system, kind % 2 == 1);
     with_archive(|archive| {
         with_archive(|global| {
-            let mut ledger = Ledger::begin(archive, global, body, ledger, membership);
+            let mut ledger = Ledger::begin(archive, global, system, body, ledger, membership);
             let mut understood = true;
             for _ in 0..BLOCKS_MAX {
                 if choices.is_empty() || !ledger.goes_on {
@@ -42,8 +48,7 @@ fn run_execute(input: &[u8]) -> bool {
     })
 }
 
-fn beginning(system: bool) -> (Body, LedgerId, Membership) {
-    let chain = &STORY.0;
+fn beginning(chain: &Chain, system: bool) -> (Body, LedgerId, Membership) {
     if system {
         return (chain.genesis.system_body(), LedgerId::SYSTEM, chain.genesis.system_membership());
     }
@@ -70,11 +75,18 @@ struct Ledger {
 }
 
 impl Ledger {
-    fn begin(archive: Archive, global: Archive, body: Body, ledger: LedgerId, membership: Membership) -> Ledger {
-        let genesis = &STORY.0.genesis;
+    fn begin(
+        archive: Archive,
+        global: Archive,
+        system: &Chain,
+        body: Body,
+        ledger: LedgerId,
+        membership: Membership,
+    ) -> Ledger {
+        let genesis = &system.genesis;
         let body = body.to_bytes();
         let cluster = ClusterId::new(genesis.network_id(), ledger, Body::digest(&body));
-        let (partition, reader) = open(archive.clone(), (ledger, cluster, membership.clone()));
+        let (partition, reader) = open(archive.clone(), genesis.network_id(), (ledger, cluster, membership.clone()));
         let global = GlobalLedger::open(global, Arc::new(genesis.clone()));
         let mut this = Ledger {
             archive,
@@ -89,7 +101,6 @@ impl Ledger {
             goes_on: true,
         };
         if ledger != LedgerId::SYSTEM {
-            let (system, _): &(Chain, Chain) = &STORY;
             let certificate = system.certificates[system.certificates.len() - 1].clone();
             this.anchor(LedgerId::SYSTEM, system.blocks.clone(), certificate);
         }
@@ -142,7 +153,7 @@ impl Ledger {
     fn signed(&self, mut proof: Equivocation) -> Equivocation {
         let member = self.membership.members.get(usize::from(proof.replica));
         if let Some(node) = member.map(|member| member.node) {
-            let scope = (STORY.0.genesis.network_id(), self.cluster, proof.epoch);
+            let scope = (self.reader.network(), self.cluster, proof.epoch);
             for (digest, signature) in [&mut proof.first, &mut proof.second] {
                 *signature = fixture::sign(node, &preimage(proof.kind, scope, proof.view, proof.sequence, digest));
             }
@@ -194,6 +205,8 @@ impl Ledger {
             assert!(delivered.iter().all(Result::is_ok));
             assert!(self.reader.entries(offset, 3).is_ok());
         }
+        assert!(self.reader.last_stable_offset() <= self.reader.high_watermark());
+        assert!(self.reader.producers().is_ok());
         assert!(self.reader.entry_for_timestamp(time_ms).is_ok());
         assert!(self.reader.blocks(first, second, 1 << 10).is_ok());
         assert!(self.reader.signed_leaf(first % self.reader.tree_size().max(1)).is_ok());
@@ -210,20 +223,23 @@ impl Ledger {
     /// Whoever starts again comes to the same.
     fn assert_replay(&self) {
         let ledger = self.partition.tip().ledger;
-        let (mut again, _) = open(self.archive.clone(), (ledger, self.cluster, self.membership.clone()));
+        let (mut again, reader) =
+            open(self.archive.clone(), self.reader.network(), (ledger, self.cluster, self.membership.clone()));
         while let Some(body) = self.bodies.get(&(again.executed_height() + 1)) {
             let height = again.executed_height() + 1;
             again.apply(height, body.clone()).unwrap_or_else(|error| unreachable!("{error}"));
         }
         assert_eq!(again.tip(), self.partition.tip(), "whoever starts again comes to the same");
+        let seen = |reader: &Reader| (reader.last_stable_offset(), reader.entries(0, usize::MAX).ok());
+        assert_eq!(seen(&reader), seen(&self.reader));
     }
 }
 
 pub(super) fn open(
     archive: Archive,
+    network: NetworkId,
     (ledger, cluster, membership): (LedgerId, ClusterId, Membership),
 ) -> (Partition, Reader) {
-    let network = STORY.0.genesis.network_id();
     let opened = Partition::open(archive, network, ledger, cluster, membership, CHECKPOINT_INTERVAL);
     opened.unwrap_or_else(|error| unreachable!("{error}"))
 }
@@ -232,7 +248,9 @@ fn execute_seeds() -> Vec<Vec<u8>> {
     let story = |ledger: u8, blocks: &[(u8, u8, Vec<Transaction>)]| {
         let mut bytes = vec![ledger];
         for (origin, flags, transactions) in blocks {
-            bytes.extend_from_slice(&[5, *origin, transactions.len() as u8, *flags]);
+            // Blocks 2^19 ms apart let a transaction expire with the second one after its beginning.
+            let exponent = if ledger == 2 { 19 } else { 5 };
+            bytes.extend_from_slice(&[exponent, *origin, transactions.len() as u8, *flags]);
             for transaction in transactions {
                 let encoded = transaction.to_bytes();
                 bytes.extend_from_slice(&(encoded.len() as u16).to_be_bytes());
@@ -259,5 +277,13 @@ fn execute_seeds() -> Vec<Vec<u8>> {
         (1, 4, vec![fixture::enlarge_orders(&STORY.0, &[1, 2, 3, 4])]),
     ];
     seeds.push(story(1, &topics));
+    let txns = vec![
+        (1, 4, [7, 8, 9].map(|id| fixture::send_in_txn(1, id, 1, 0)).to_vec()),
+        (1, 0, vec![fixture::marker(7, 1, Ending::Commit), fixture::marker(8, 1, Ending::Abort)]),
+        (1, 4, vec![fixture::send_in_txn(1, 7, 1, 1), fixture::send_in_txn(1, 8, 2, 1)]),
+        (2, 0, vec![fixture::expired("acme", 9, 1), fixture::expired("acme", 8, 2)]),
+        (1, 0, vec![fixture::marker(9, 1, Ending::Commit), fixture::advance(2)]),
+    ];
+    seeds.push(story(2, &txns));
     seeds
 }

@@ -110,6 +110,9 @@ impl<'a> Indexer<'a> {
             time_ms: leaf.time_ms,
             reason,
         };
+        if let Some((txn, level)) = Level::of_txn(leaf, actor) {
+            stage.put(&Key::TxnEnd(self.ledger, &txn, leaf_index), &(level as u8));
+        }
         match (&leaf.transaction, leaf.outcome) {
             (Transaction::Send(send), Outcome::Appended { base_offset }) => {
                 let (sender, node, time_ms) = (actor.clone(), header.origin, leaf.time_ms);
@@ -284,6 +287,22 @@ impl GlobalLedger {
         let found = said_by(level.is_senders_word().then_some(&batch.sender))?;
         // The owner erases whole batches, a sender its own records.
         if found.is_empty() && level == Level::Erased && *org == batch.sender { said_by(Some(org)) } else { Ok(found) }
+    }
+
+    /// The leaves that say how a batch's transaction has ended: none while it is open, and two if a commit contradicts the contract's abort.
+    pub fn txn_end(&self, ledger: LedgerId, batch: &SentBatch) -> Result<Vec<(Level, u64)>, StoreError> {
+        let Some(txn) = batch.send.txn(&batch.sender) else { return Ok(Vec::new()) };
+        let key = |leaf_index| Key::TxnEnd(ledger, &txn, leaf_index);
+        let mut ends = Vec::new();
+        for row in stored::<u8>(&self.archive, &key(batch.leaf_index), &key(u64::MAX)).take(2) {
+            let (leaf_index, number) = row?;
+            let level = Level::ALL.into_iter().find(|level| *level as u8 == number);
+            let counts = |level: &Level| {
+                matches!((&ends[..], level), ([], _) | ([(Level::TxnAborted, _)], Level::TxnContradicted))
+            };
+            ends.extend(level.filter(counts).map(|level| (level, leaf_index)));
+        }
+        Ok(ends)
     }
 
     /// Whether an organisation has signed for any of these offsets.

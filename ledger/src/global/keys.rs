@@ -2,6 +2,7 @@
 
 use crate::keys::{self, BLOCK, GLOBAL};
 use crate::receipt::Level;
+use waybill_types::txn::TxnId;
 use waybill_types::{Codec, Epoch, Height, LedgerId, Offset, OrgId, TopicId};
 
 /// The first bytes of the keys' kinds; all lie from [`GLOBAL`] on, and below the organisation ledger's.
@@ -23,6 +24,8 @@ const CUT: u8 = keys::REWRITTEN + 1;
 const GAP: u8 = GLOBAL + 17;
 const OWN: u8 = GLOBAL + 18;
 const EXCERPT: u8 = GLOBAL + 19;
+const TXN_END: u8 = GLOBAL + 20;
+const OWN_TXN: u8 = GLOBAL + 21;
 
 /// A key of the global ledger. But for the first four kinds each is written once, and stays as it is until its ledger is cut.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,6 +70,10 @@ pub(super) enum Key<'a> {
     Own(LedgerId, Offset),
     /// What is kept of a block before the cut, by its first leaf.
     Excerpt(LedgerId, u64),
+    /// A leaf that says how a transaction has ended; the value is the [`Level`].
+    TxnEnd(LedgerId, &'a TxnId, u64),
+    /// A transaction with one of our own batches before the cut; the value is that batch's offset.
+    OwnTxn(LedgerId, &'a TxnId),
 }
 
 /// One organisation's evidence of one level on a ledger.
@@ -83,8 +90,14 @@ impl Key<'_> {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut key = self.prefix();
         match self {
-            Key::Network | Key::Applied | Key::RejectedElsewhere | Key::Ledger(_) | Key::Topic(_) | Key::Cut(_) => {}
-            Key::Gap(_, leaf) | Key::Excerpt(_, leaf) => leaf.encode(&mut key),
+            Key::Network
+            | Key::Applied
+            | Key::RejectedElsewhere
+            | Key::Ledger(_)
+            | Key::Topic(_)
+            | Key::Cut(_)
+            | Key::OwnTxn(..) => {}
+            Key::Gap(_, leaf) | Key::Excerpt(_, leaf) | Key::TxnEnd(_, _, leaf) => leaf.encode(&mut key),
             Key::Block(_, number) | Key::Certificate(_, number) => number.encode(&mut key),
             Key::Header(_, number) | Key::Succession(_, number) | Key::Rewritten(_, _, number) => {
                 number.encode(&mut key)
@@ -127,6 +140,8 @@ impl Key<'_> {
             Key::Gap(ledger, _) => of(GAP, ledger),
             Key::Own(ledger, _) => of(OWN, ledger),
             Key::Excerpt(ledger, _) => of(EXCERPT, ledger),
+            Key::TxnEnd(ledger, txn, _) => of(TXN_END, &(*ledger, (*txn).clone())),
+            Key::OwnTxn(ledger, txn) => of(OWN_TXN, &(*ledger, (*txn).clone())),
         }
     }
 }
@@ -134,6 +149,11 @@ impl Key<'_> {
 /// What the keys of all tracks of a ledger start with.
 pub(super) fn tracks_prefix(ledger: LedgerId) -> Vec<u8> {
     of(DELIVERED, &ledger)
+}
+
+/// What the keys [`Key::TxnEnd`] of a ledger start with.
+pub(super) fn txn_ends_prefix(ledger: LedgerId) -> Vec<u8> {
+    of(TXN_END, &ledger)
 }
 
 fn of(kind: u8, rest: &impl Codec) -> Vec<u8> {

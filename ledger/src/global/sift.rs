@@ -4,7 +4,7 @@
 //! [`Excerpt`]s, and the lowest tiles of the Merkle tree stay where they have such leaves. The tree's upper levels stay whole.
 
 use super::deliveries::{Covered, SentBatch, SentRun};
-use super::keys::{Key, Track, tracks_prefix};
+use super::keys::{Key, Track, tracks_prefix, txn_ends_prefix};
 use super::rows::Gap;
 use super::stage::{Stage, decode, stored};
 use super::{GlobalLedger, StoreError};
@@ -50,6 +50,11 @@ impl Sift<'_> {
                 self.own_among(runs.iter().flat_map(|(_, run)| &run.0).filter(|batch| is_sifted(batch)).collect())?;
             let mut changes = Vec::new();
             for (first, SentRun(mut batches)) in runs {
+                for batch in batches.iter().filter(|batch| own.contains_key(&batch.base_offset)) {
+                    let row =
+                        |txn| (Key::OwnTxn(self.ledger, &txn).encode(), Some(batch.base_offset.to_bytes().into()));
+                    changes.extend(batch.send.txn(&batch.sender).map(row));
+                }
                 let count = batches.len();
                 batches.retain(|batch| !is_sifted(batch) || own.contains_key(&batch.base_offset));
                 if batches.len() < count {
@@ -98,20 +103,27 @@ impl Sift<'_> {
         Ok(nearest.is_some_and(|(_, end)| end >= first))
     }
 
-    /// Keeps the envelopes that have evidence about our own batches.
+    /// Keeps the envelopes that have evidence about our own batches, and drops the ends of others' transactions from the index.
     fn envelopes(&self) -> Result<(), StoreError> {
-        if !self.is_own(0, Offset::MAX)? {
+        if !self.is_own(0, Offset::MAX)? && self.global.archive.scan(&txn_ends_prefix(self.ledger)).next().is_none() {
             return Ok(());
         }
         let (archive, key) = (&self.global.archive, |height| Key::Block(self.ledger, height));
+        let system = self.global.system();
         for row in stored::<BlockRow>(archive, &key(self.from.height + 1), &key(self.to.height)) {
             let mut stage = Stage::new(archive);
             for excerpt in row?.1.parts()?.1 {
+                let mut is_kept = false;
                 for (index, leaf) in excerpt.indices().zip(excerpt.leaves()) {
-                    if self.is_evidence(index, &leaf)? {
-                        stage.put(&Key::Excerpt(self.ledger, excerpt.indices().start), &excerpt);
-                        break;
+                    let actor = leaf.origin.and_then(|(header, _)| system.org_of(header.origin));
+                    match actor.and_then(|actor| Level::of_txn(&leaf, actor)) {
+                        Some((txn, _)) if stage.has(&Key::OwnTxn(self.ledger, &txn))? => is_kept = true,
+                        Some((txn, _)) => archive.write([(Key::TxnEnd(self.ledger, &txn, index).encode(), None)]),
+                        None => is_kept = is_kept || self.is_evidence(index, &leaf)?,
                     }
+                }
+                if is_kept {
+                    stage.put(&Key::Excerpt(self.ledger, excerpt.indices().start), &excerpt);
                 }
             }
             stage.commit();

@@ -5,6 +5,7 @@ mod cut;
 mod epochs;
 mod parties;
 mod rules;
+mod txns;
 
 use super::*;
 use crate::partition::{Applied, Partition, Reader};

@@ -110,13 +110,19 @@ impl Deliveries for LedgerView<'_> {
         let sent = sent_at(&Stage::new(&self.global.archive), self.ledger, offset)?;
         let Some(batch) = sent else { return Ok(Vec::new()) };
         let mut found = vec![(Level::Sent, batch.sender.clone(), batch.leaf_index)];
+        found.extend(
+            self.global
+                .txn_end(self.ledger, &batch)?
+                .into_iter()
+                .map(|(level, index)| (level, batch.sender.clone(), index)),
+        );
         let system = self.global.system();
         // One record's evidence is asked for, not the batch's.
         let mut record = batch;
         record.base_offset = offset;
         record.send.record_count = 1;
         for org in system.roster().organisations_ever() {
-            for level in Level::ALL.into_iter().filter(|level| *level != Level::Sent) {
+            for level in Level::ALL.into_iter().filter(|level| *level != Level::Sent && !level.is_of_txn()) {
                 let covered = self.global.covered(self.ledger, &record, level, org, 1)?;
                 found.extend(covered.first().map(|covered| (level, org.clone(), covered.leaf_index)));
             }

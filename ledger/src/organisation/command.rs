@@ -4,6 +4,7 @@ use super::acls::AlterAcls;
 use super::gateways::Registration;
 use super::names::NameChange;
 use super::quotas::QuotaChange;
+use super::txns::{ProducerEpoch, TxnCommand, TxnError};
 use super::users::{UserChange, UserOutcome};
 use bytes::Bytes;
 use waybill_types::codec::{Codec, DecodeError, Reader};
@@ -43,6 +44,10 @@ pub enum Command {
     AlterNames(Vec<NameChange>),
     /// Rules of what users may do come and go.
     AlterAcls(AlterAcls),
+    /// A step of a transactional producer.
+    Txn(TxnCommand),
+    /// A group or broker gets other settings.
+    Configure(Configure),
 }
 codec_enum!(Command {
     1 => CommitOffsets,
@@ -60,6 +65,8 @@ codec_enum!(Command {
     13 => ReplaceSecret,
     14 => AlterNames,
     15 => AlterAcls,
+    16 => Txn,
+    17 => Configure,
 });
 
 /// A coordinator's command.
@@ -128,6 +135,26 @@ pub struct SaveGroup {
 }
 codec_struct!(SaveGroup { group, metadata });
 
+/// What clients can give settings, besides topics.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Configured {
+    /// A group. As in Kafka, it need not exist.
+    Group(String),
+    /// One of our nodes, or all of them.
+    Broker(Option<NodeId>),
+}
+codec_enum!(Configured { 1 => Group, 2 => Broker });
+
+/// Replaces all settings of a group or broker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Configure {
+    /// Whose.
+    pub resource: Configured,
+    /// Names and values.
+    pub settings: Vec<(String, String)>,
+}
+codec_struct!(Configure { resource, settings });
+
 /// What became of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
@@ -157,6 +184,12 @@ pub enum Answer {
     NamesAltered(u32),
     /// How many rules went.
     AclsAltered(u32),
+    /// Who may use the transactional id now.
+    Txn(ProducerEpoch),
+    /// Why the step was not taken.
+    TxnRefused(TxnError),
+    /// Whether it had settings before.
+    Configured(bool),
 }
 codec_enum!(Answer {
     1 => OffsetsCommitted,
@@ -172,6 +205,9 @@ codec_enum!(Answer {
     11 => QuotasAltered,
     12 => NamesAltered,
     13 => AclsAltered,
+    14 => Txn,
+    15 => TxnRefused,
+    16 => Configured,
 });
 
 /// A contiguous range of producer ids.

@@ -1,4 +1,4 @@
-//! What is one organisation's own business: consumer groups, committed offsets, producer ids, users and what they may do, quotas,
+//! What is one organisation's own business: consumer groups, committed offsets, producer ids, transactions, users and what they may do, quotas,
 //! names of topics, and its gateways.
 //!
 //! A deterministic state machine under a Raft group of the organisation's own nodes. Commands and answers are
@@ -12,19 +12,24 @@ mod gateways;
 mod names;
 mod quotas;
 mod state;
+mod txns;
 mod users;
 
 pub use acls::{
     ACL_NAME_BYTES_MAX, ACL_WILDCARD, ACLS_MAX, Acl, AclOperation, Actor, AlterAcls, PatternKind, ResourceKind, Verdict,
 };
 pub use command::{
-    Answer, AsCoordinator, Command, CommitOffsets, CommittedOffset, DeleteOffsets, OffsetCommit, OffsetOutcome,
-    ProducerIds, Refusal, SaveGroup,
+    Answer, AsCoordinator, Command, CommitOffsets, CommittedOffset, Configure, Configured, DeleteOffsets, OffsetCommit,
+    OffsetOutcome, ProducerIds, Refusal, SaveGroup,
 };
 pub use gateways::{AdvertisedListener, Coordination, Registration, SECRET_BYTES};
 pub use names::{AwaitName, AwaitedTopic, BindName, Meaning, NAMES_MAX, NameChange, PartnerTopic};
 pub use quotas::{QUOTA_NAME_BYTES_MAX, QUOTAS_MAX, Quota, QuotaChange, QuotaEntity, QuotaKey};
 pub use state::Limits;
+pub use txns::{
+    AddToTxn, EndTxn, InitTxn, ProducerEpoch, TRANSACTIONAL_ID_BYTES_MAX, TRANSACTIONAL_ID_EXPIRATION_MS, Txn,
+    TxnCommand, TxnError, TxnOffsets, TxnPhase, TxnStep, Txns,
+};
 pub use users::{
     DeleteCredential, SALT_BYTES_MAX, SCRAM_ITERATIONS_MAX, SCRAM_ITERATIONS_MIN, ScramCredential, ScramMechanism,
     SetCredential, USER_NAME_BYTES_MAX, USERS_PER_COMMAND_MAX, UserChange, UserOutcome,
@@ -123,6 +128,23 @@ impl Organisation {
         let state = self.state.read();
         let saved = state.groups.iter().filter_map(|(name, group)| Some((name.clone(), group.metadata.clone()?)));
         saved.collect()
+    }
+
+    /// The settings that a group or broker was given.
+    pub fn settings(&self, resource: &Configured) -> Vec<(String, String)> {
+        self.state.read().settings.get(resource).cloned().unwrap_or_default()
+    }
+
+    /// The groups that were given settings, in order.
+    pub fn configured_groups(&self) -> Vec<String> {
+        let group =
+            |resource: &Configured| if let Configured::Group(name) = resource { Some(name.clone()) } else { None };
+        self.state.read().settings.keys().filter_map(group).collect()
+    }
+
+    /// Reads the transactional ids. `read` runs under the ledger's lock, and must not ask the ledger anything else.
+    pub fn txns<T>(&self, read: impl FnOnce(&Txns) -> T) -> T {
+        read(&self.state.read().txns)
     }
 
     /// The organisation's nodes with their listeners, in the order of their ids.

@@ -2,12 +2,13 @@
 
 use super::acls::Acls;
 use super::command::{
-    Answer, Command, CommitOffsets, CommittedOffset, DeleteOffsets, OffsetCommit, OffsetOutcome, ProducerIds, Refusal,
-    SaveGroup,
+    Answer, Command, CommitOffsets, CommittedOffset, Configure, Configured, DeleteOffsets, OffsetCommit, OffsetOutcome,
+    ProducerIds, Refusal, SaveGroup,
 };
 use super::gateways::{Gateways, StoredGateways};
 use super::names::Names;
 use super::quotas::Quotas;
+use super::txns::{AddToTxn, ProducerEpoch, TxnCommand, TxnError, TxnStep, Txns};
 use super::users::Users;
 use super::{
     GROUP_METADATA_BYTES_MAX, GROUP_NAME_BYTES_MAX, OFFSET_METADATA_BYTES_MAX, PRODUCER_IDS_MAX,
@@ -19,16 +20,15 @@ use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::codec_struct;
 use waybill_types::ids::TopicId;
 
-/// What heads a snapshot: name and version of its encoding.
-const MAGIC: [u8; 8] = *b"WB-ORG\x00\x05";
-/// What heads a snapshot without names and ACLs, as before there were any; the rest of it is the same.
-const MAGIC_WITHOUT_NAMES: [u8; 8] = *b"WB-ORG\x00\x04";
-/// What heads a snapshot without quotas, as before there were any; the rest of it is the same.
-const MAGIC_WITHOUT_QUOTAS: [u8; 8] = *b"WB-ORG\x00\x03";
-/// What headed a snapshot before gateways knew of each other; the rest of it is the same.
-const MAGIC_WITHOUT_GATEWAYS: [u8; 8] = *b"WB-ORG\x00\x02";
-/// What headed a snapshot before there were users; the rest of it is the same.
-const MAGIC_WITHOUT_USERS: [u8; 8] = *b"WB-ORG\x00\x01";
+/// What heads a snapshot, before the version of its encoding.
+const MAGIC: [u8; 7] = *b"WB-ORG\x00";
+/// The first version that has users. Each version adds to the end, and the oldest one that can hold the state is written, so that
+/// earlier releases can read it.
+const WITH_USERS: u8 = 2;
+const WITH_GATEWAYS: u8 = 3;
+const WITH_QUOTAS: u8 = 4;
+const WITH_NAMES_AND_ACLS: u8 = 5;
+const WITH_TXNS_AND_SETTINGS: u8 = 6;
 
 /// How much an organisation may keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,6 +74,8 @@ pub(super) struct State {
     pub(super) quotas: Quotas,
     pub(super) names: Names,
     pub(super) acls: Acls,
+    pub(super) txns: Txns,
+    pub(super) settings: BTreeMap<Configured, Vec<(String, String)>>,
 }
 
 impl State {
@@ -89,12 +91,21 @@ impl State {
             quotas: Quotas::default(),
             names: Names::default(),
             acls: Acls::default(),
+            txns: Txns::default(),
+            settings: BTreeMap::new(),
         }
     }
 
-    /// Names and ACLs came together: a snapshot has both or neither.
-    fn has_names(&self) -> bool {
-        !self.names.is_empty() || !self.acls.is_empty()
+    fn snapshot_version(&self) -> u8 {
+        if self.txns != Txns::default() || !self.settings.is_empty() {
+            WITH_TXNS_AND_SETTINGS
+        } else if !self.names.is_empty() || !self.acls.is_empty() {
+            WITH_NAMES_AND_ACLS
+        } else if !self.quotas.is_empty() {
+            WITH_QUOTAS
+        } else {
+            WITH_GATEWAYS
+        }
     }
 
     pub(super) fn skip_producer_ids(&mut self, count: u64) {
@@ -121,10 +132,14 @@ impl State {
             Command::SaveGroup(save) => self.save_group(save),
             Command::DeleteGroup(name) => Ok(self.delete_group(&name)),
             Command::ForgetTopic(topic) => Ok(self.forget_topic(topic)),
-            Command::AllocateProducerIds(count) => self.allocate_producer_ids(count),
+            Command::AllocateProducerIds(count) => {
+                allocate_producer_ids(self.prefix, &mut self.producer_ids_used, count).map(Answer::ProducerIds)
+            }
             Command::AlterQuotas(changes) => self.quotas.alter(changes),
             Command::AlterNames(changes) => self.names.alter(changes),
             Command::AlterAcls(change) => self.acls.alter(change),
+            Command::Txn(command) => Ok(self.txn(command).map_or_else(Answer::TxnRefused, Answer::Txn)),
+            Command::Configure(configure) => self.configure(configure),
             Command::AlterUsers(changes) => {
                 self.users.alter(changes, self.limits.credentials_max).map(Answer::UsersAltered)
             }
@@ -142,6 +157,10 @@ impl State {
     }
 
     fn commit_offsets(&mut self, commit: CommitOffsets) -> Result<Answer, Refusal> {
+        self.txns.drop_offsets(|group, ledger| {
+            group == commit.group
+                && commit.entries.iter().any(|entry| (entry.topic, entry.partition) == (ledger.topic, ledger.partition))
+        });
         let room = self.limits.offsets_max;
         let mut count = self.offset_count;
         let group = self.group_mut(&commit.group)?;
@@ -168,6 +187,9 @@ impl State {
     }
 
     fn delete_offsets(&mut self, delete: DeleteOffsets) -> Answer {
+        self.txns.drop_offsets(|group, ledger| {
+            group == delete.group && delete.partitions.contains(&(ledger.topic, ledger.partition))
+        });
         let Some(group) = self.groups.get_mut(&delete.group) else { return Answer::OffsetsDeleted(0) };
         let deleted = delete.partitions.iter().filter(|key| group.offsets.remove(key).is_some()).count();
         if group.is_empty() {
@@ -188,12 +210,14 @@ impl State {
     }
 
     fn delete_group(&mut self, name: &str) -> Answer {
+        self.txns.drop_offsets(|group, _| group == name);
         let deleted = self.groups.remove(name);
         self.offset_count -= deleted.as_ref().map_or(0, |group| group.offsets.len());
         Answer::GroupDeleted(deleted.is_some())
     }
 
     fn forget_topic(&mut self, topic: TopicId) -> Answer {
+        self.txns.drop_offsets(|_, ledger| ledger.topic == topic);
         let mut deleted = 0;
         self.groups.retain(|_, group| {
             let before = group.offsets.len();
@@ -205,14 +229,49 @@ impl State {
         Answer::OffsetsDeleted(deleted as u32)
     }
 
-    fn allocate_producer_ids(&mut self, count: u32) -> Result<Answer, Refusal> {
-        let left = PRODUCER_IDS_MAX - self.producer_ids_used;
-        if !(1..=PRODUCER_IDS_PER_COMMAND_MAX).contains(&count) || u64::from(count) > left {
-            return Err(Refusal::NoProducerIds);
+    fn configure(&mut self, Configure { resource, settings }: Configure) -> Result<Answer, Refusal> {
+        if matches!(&resource, Configured::Group(name) if !(1..=GROUP_NAME_BYTES_MAX).contains(&name.len())) {
+            return Err(Refusal::InvalidGroup);
         }
-        let first = (i64::from(self.prefix) << 48) | self.producer_ids_used as i64;
-        self.producer_ids_used += u64::from(count);
-        Ok(Answer::ProducerIds(ProducerIds { first, count }))
+        let had_settings = self.settings.remove(&resource).is_some();
+        if !settings.is_empty() {
+            if self.settings.len() >= self.limits.groups_max {
+                return Err(Refusal::TooManyGroups);
+            }
+            self.settings.insert(resource, settings);
+        }
+        Ok(Answer::Configured(had_settings))
+    }
+
+    fn txn(&mut self, command: TxnCommand) -> Result<ProducerEpoch, TxnError> {
+        // Limits are checked here: once a commit is decided, its offsets must be stored.
+        if let TxnStep::Add(AddToTxn { offsets: Some(commit), .. }) = &command.step
+            && !self.has_room_for(commit)
+        {
+            return Err(TxnError::Full);
+        }
+        let mut new_id = || {
+            allocate_producer_ids(self.prefix, &mut self.producer_ids_used, 1)
+                .map(|ids| ids.first)
+                .map_err(|_| TxnError::Full)
+        };
+        let (producer, committed) = self.txns.apply(command, &mut new_id)?;
+        for (group, offsets) in committed {
+            let stored = &mut self.groups.entry(group).or_default().offsets;
+            for (ledger, offset) in offsets {
+                self.offset_count += usize::from(stored.insert((ledger.topic, ledger.partition), offset).is_none());
+            }
+        }
+        Ok(producer)
+    }
+
+    fn has_room_for(&self, commit: &CommitOffsets) -> bool {
+        let group = self.groups.get(&commit.group);
+        let is_new = |entry: &&OffsetCommit| {
+            group.is_none_or(|group| !group.offsets.contains_key(&(entry.topic, entry.partition)))
+        };
+        (group.is_some() || self.groups.len() < self.limits.groups_max)
+            && commit.entries.iter().filter(is_new).count() <= self.limits.offsets_max.saturating_sub(self.offset_count)
     }
 
     fn group_mut(&mut self, name: &str) -> Result<&mut Group, Refusal> {
@@ -226,14 +285,19 @@ impl State {
     }
 }
 
+fn allocate_producer_ids(prefix: u16, used: &mut u64, count: u32) -> Result<ProducerIds, Refusal> {
+    if !(1..=PRODUCER_IDS_PER_COMMAND_MAX).contains(&count) || u64::from(count) > PRODUCER_IDS_MAX - *used {
+        return Err(Refusal::NoProducerIds);
+    }
+    let first = (i64::from(prefix) << 48) | *used as i64;
+    *used += u64::from(count);
+    Ok(ProducerIds { first, count })
+}
+
 impl Codec for State {
     fn encode(&self, out: &mut Vec<u8>) {
-        let magic = match (self.has_names(), self.quotas.is_empty()) {
-            (true, _) => MAGIC,
-            (false, false) => MAGIC_WITHOUT_NAMES,
-            (false, true) => MAGIC_WITHOUT_QUOTAS,
-        };
-        magic.encode(out);
+        let version = self.snapshot_version();
+        (MAGIC, version).encode(out);
         self.prefix.encode(out);
         self.producer_ids_used.encode(out);
         (self.groups.len() as u32).encode(out);
@@ -249,21 +313,23 @@ impl Codec for State {
         }
         self.users.encode(out);
         StoredGateways::from(&self.gateways).encode(out);
-        if magic != MAGIC_WITHOUT_QUOTAS {
+        if version >= WITH_QUOTAS {
             self.quotas.encode(out);
         }
-        if magic == MAGIC {
+        if version >= WITH_NAMES_AND_ACLS {
             self.names.encode(out);
             self.acls.encode(out);
+        }
+        if version >= WITH_TXNS_AND_SETTINGS {
+            self.txns.encode(out);
+            self.settings.encode(out);
         }
     }
 
     /// The limits are not in a snapshot: they come from where it is installed.
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let magic = <[u8; 8]>::decode(input)?;
-        if ![MAGIC, MAGIC_WITHOUT_NAMES, MAGIC_WITHOUT_QUOTAS, MAGIC_WITHOUT_GATEWAYS, MAGIC_WITHOUT_USERS]
-            .contains(&magic)
-        {
+        let (magic, version) = <([u8; 7], u8)>::decode(input)?;
+        if magic != MAGIC || !(1..=WITH_TXNS_AND_SETTINGS).contains(&version) {
             return Err(DecodeError::Invalid("not a snapshot of an organisation ledger, or of another version"));
         }
         let mut state = State::new(u16::decode(input)?, Limits::default());
@@ -285,18 +351,21 @@ impl Codec for State {
             let metadata = group.metadata.map(|bytes| Bytes::copy_from_slice(&bytes));
             state.groups.insert(group.name, Group { metadata, offsets: offsets.collect() });
         }
-        if magic != MAGIC_WITHOUT_USERS {
+        if version >= WITH_USERS {
             state.users = Users::decode(input)?;
         }
-        if [MAGIC, MAGIC_WITHOUT_NAMES, MAGIC_WITHOUT_QUOTAS].contains(&magic) {
+        if version >= WITH_GATEWAYS {
             state.gateways = StoredGateways::decode(input)?.into();
         }
-        if [MAGIC, MAGIC_WITHOUT_NAMES].contains(&magic) {
+        if version >= WITH_QUOTAS {
             state.quotas = Quotas::decode(input)?;
         }
-        if magic == MAGIC {
+        if version >= WITH_NAMES_AND_ACLS {
             state.names = Names::decode(input)?;
             state.acls = Acls::decode(input)?;
+        }
+        if version >= WITH_TXNS_AND_SETTINGS {
+            (state.txns, state.settings) = Codec::decode(input)?;
         }
         Ok(state)
     }

@@ -1,5 +1,7 @@
 //! Every command and its refusals, and the snapshot's one encoding.
 
+mod txns;
+
 use super::*;
 
 const TOPIC: TopicId = TopicId([9; 16]);
@@ -213,4 +215,28 @@ fn quotas_are_in_a_snapshot_if_there_are_any() {
     assert_eq!(restored.snapshot(), snapshot);
     ask(&organisation, Command::AlterQuotas(vec![change(None)]));
     assert_eq!(organisation.snapshot(), self::organisation().snapshot());
+}
+
+#[test]
+fn settings_of_groups_are_bounded_and_in_a_snapshot_if_there_are_any() {
+    let (organisation, restored) = (organisation(), organisation());
+    let (empty, settings) = (organisation.snapshot(), vec![("name".to_string(), "value".to_string())]);
+    let configure = |group: &str, settings| {
+        ask(&organisation, Command::Configure(Configure { resource: Configured::Group(group.into()), settings }))
+    };
+    for (group, answer) in [
+        ("", Answer::Refused(Refusal::InvalidGroup)),
+        ("a", Answer::Configured(false)),
+        ("b", Answer::Configured(false)),
+        ("c", Answer::Refused(Refusal::TooManyGroups)),
+        ("a", Answer::Configured(true)),
+    ] {
+        assert_eq!(configure(group, settings.clone()), answer, "{group}");
+    }
+    restored.install(&organisation.snapshot()).unwrap();
+    assert_eq!(restored.settings(&Configured::Group("b".into())), settings);
+    for group in restored.configured_groups() {
+        configure(&group, Vec::new());
+    }
+    assert_eq!(organisation.snapshot(), empty);
 }

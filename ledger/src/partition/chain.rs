@@ -144,8 +144,8 @@ impl Tip {
             envelope: origin.as_ref().map(|(header, _)| header),
         };
         let outcome = execution.outcome(&place, &transaction)?;
-        if let (Outcome::Appended { base_offset }, Transaction::Send(send)) = (outcome, &transaction) {
-            self.next_offset = base_offset.saturating_add(i64::from(send.record_count));
+        if let Outcome::Appended { base_offset } = outcome {
+            self.next_offset = base_offset.saturating_add(transaction.offset_count().into());
         }
         let leaf = Leaf { height: self.height, time_ms: self.time_ms, origin, transaction, outcome };
         let leaf_index = self.tree.size();

@@ -1,11 +1,12 @@
-//! One batch's place on a partition's ledger.
+//! The place of one batch or marker on a partition's ledger.
 
 use crate::versions::Version;
 use std::sync::Arc;
 use waybill_types::transaction::Send;
+use waybill_types::txn::Ending;
 use waybill_types::{Height, LedgerId, NodeId, Offset, OrgId};
 
-/// A batch that was appended: what the ledger knows of it, and where it is.
+/// A batch or a transaction's marker that was appended: what the ledger knows of it, and where it is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// The partition.
@@ -24,13 +25,39 @@ pub struct Entry {
     pub sender: OrgId,
     /// That organisation's node, whose connector has the payload.
     pub origin: NodeId,
-    /// What was sent, with the commitment, size and connector of the current payload.
+    /// What was sent, with the commitment, size and connector of the current payload. For a marker: a control batch without a payload.
     pub send: Send,
     /// Every payload that the batch has had, the current one last; none unless its sender has rewritten it.
     pub versions: Option<Arc<[Version]>>,
+    /// The transaction that it is part of.
+    pub txn: Option<InTxn>,
+}
+
+/// An entry's transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct InTxn {
+    /// The offset of the transaction's first entry on this partition.
+    pub first_offset: Offset,
+    /// None if it was open when the entry was read.
+    pub ending: Option<Ending>,
 }
 
 impl Entry {
+    /// Whether it ends a transaction. A marker has no payload.
+    pub fn is_marker(&self) -> bool {
+        self.send.attributes & Send::CONTROL != 0
+    }
+
+    /// Whether it is outside of any transaction, or in a committed one.
+    pub fn is_committed(&self) -> bool {
+        self.txn.is_none_or(|txn| txn.ending == Some(Ending::Commit))
+    }
+
+    /// Whether it is in an aborted transaction.
+    pub fn is_aborted(&self) -> bool {
+        self.txn.is_some_and(|txn| txn.ending == Some(Ending::Abort))
+    }
+
     /// The current payload.
     pub fn version(&self) -> Version {
         let sent = Version { commitment: self.send.commitment, size_bytes: self.send.size_bytes, erased_through: 0 };

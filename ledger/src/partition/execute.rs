@@ -1,9 +1,10 @@
 //! Runs a block's transactions through the contract and collects what comes of them.
 
-use super::Entry;
 use super::chain::{Execution, Place};
 use super::overlay::Delivery;
 use super::rows::{TimedEntry, Totals};
+use super::txns::control_batch;
+use super::{Entry, InTxn};
 use crate::contract::{Call, Contract, SystemEvent};
 use crate::keys::DeliveryKind;
 use crate::versions::Recorded;
@@ -12,6 +13,7 @@ use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::Arc;
 use waybill_types::envelope::EnvelopeHeader;
+use waybill_types::txn::{Ending, TxnId};
 use waybill_types::{
     Checkpoint, Codec, Digest, Header, Leaf, LedgerId, Membership, NodeId, Offset, Outcome, Rejection, Transaction,
 };
@@ -27,8 +29,10 @@ pub struct Applied {
     pub envelopes: Vec<ExecutedEnvelope>,
     /// The envelopes that did not, because they were not the next of their origin, or were of another cluster.
     pub skipped: Vec<EnvelopeHeader>,
-    /// The batches that were appended, in order.
+    /// The batches and markers that were appended, in order.
     pub entries: Vec<Arc<Entry>>,
+    /// Transactions whose commit came after the contract had aborted them.
+    pub contradicted: Vec<TxnId>,
     /// Whether another configuration is in force now.
     pub config_changed: bool,
     /// What has changed in the network, if this is the system ledger.
@@ -79,6 +83,9 @@ pub(super) struct Executed {
     pub entries: Vec<TimedEntry>,
     pub deliveries: Vec<Delivery>,
     pub rewrites: Vec<Recorded>,
+    /// The first offsets of the transactions that were aborted.
+    pub aborted: Vec<Offset>,
+    contradicted: Vec<TxnId>,
     pub tile_hashes: Vec<(u8, Digest)>,
     pub config_changed: bool,
     pub totals: Totals,
@@ -104,6 +111,7 @@ impl Executed {
             envelopes: self.envelopes,
             skipped: self.skipped.into_iter().map(|(_, header)| header).collect(),
             entries: self.entries.into_iter().map(|timed| timed.entry).collect(),
+            contradicted: self.contradicted,
             config_changed: self.config_changed,
             system: self.system,
             checkpoint,
@@ -118,6 +126,8 @@ pub(super) struct Executing<'a> {
     ledger: LedgerId,
     /// How far the organisation of the current transaction had committed before it.
     committed_before: Offset,
+    /// Where the Kafka transaction of the current batch or marker had begun before it.
+    txn_begun_at: Option<Offset>,
     executed: Executed,
 }
 
@@ -131,11 +141,21 @@ impl<'a> Executing<'a> {
             tile_hashes: Vec::with_capacity(count),
             ..Executed::default()
         };
-        Executing { contract, ledger, committed_before: 0, executed }
+        Executing { contract, ledger, committed_before: 0, txn_begun_at: None, executed }
     }
 
     pub fn finish(self) -> Executed {
         self.executed
+    }
+
+    fn first_offset_of_txn(&self, origin: NodeId, transaction: &Transaction) -> Option<Offset> {
+        let producer_id = match transaction {
+            Transaction::Send(send) if send.txn_number().is_some() => send.producer?.id,
+            Transaction::Marker(marker) => marker.producer_id,
+            _ => return None,
+        };
+        let exchange = self.contract.exchange()?;
+        exchange.pending_txns().of(exchange.org_of(origin)?, producer_id).map(|(_, first_offset)| first_offset)
     }
 
     /// An entry, a delivery or a rewrite, if the transaction is one.
@@ -143,8 +163,18 @@ impl<'a> Executing<'a> {
         let (height, outcome) = (leaf.height, leaf.outcome);
         let org = || self.contract.org_of(origin.origin).cloned();
         let (kind, by, receiver, first, last) = match (leaf.transaction, outcome) {
-            (Transaction::Send(send), Outcome::Appended { base_offset }) => {
+            (transaction, Outcome::Appended { base_offset }) => {
                 let Some(sender) = org() else { return };
+                let first_offset = self.txn_begun_at.unwrap_or(base_offset);
+                let send = match transaction {
+                    Transaction::Send(send) => send,
+                    Transaction::Marker(marker) => {
+                        self.executed.aborted.extend((marker.ending == Ending::Abort).then_some(first_offset));
+                        control_batch(&marker, origin.origin, leaf.time_ms)
+                    }
+                    _ => return,
+                };
+                let txn = send.txn_number().map(|_| InTxn { first_offset, ending: None });
                 let entry = Entry {
                     ledger: self.ledger,
                     base_offset,
@@ -156,11 +186,17 @@ impl<'a> Executing<'a> {
                     origin: origin.origin,
                     send,
                     versions: None,
+                    txn,
                 };
                 let so_far = self.executed.totals.with(&entry);
                 self.executed.totals = so_far;
                 self.executed.entries.push(TimedEntry { entry: Arc::new(entry), so_far });
                 return;
+            }
+            (Transaction::Marker(marker), Outcome::Rejected(Rejection::TxnExpired))
+                if marker.ending == Ending::Commit =>
+            {
+                return self.executed.contradicted.extend(org().map(|org| marker.txn(&org)));
             }
             (Transaction::Rewrite(rewrite), Outcome::Recorded) => {
                 let Some(org) = org() else { return };
@@ -194,6 +230,7 @@ impl Execution for Executing<'_> {
         if let (Transaction::Commit(_), Some(exchange)) = (transaction, self.contract.exchange()) {
             self.committed_before = exchange.org_of(envelope.origin).map_or(0, |org| exchange.committed(org));
         }
+        self.txn_begun_at = self.first_offset_of_txn(envelope.origin, transaction);
         let call = Call {
             origin: envelope.origin,
             height: place.height,

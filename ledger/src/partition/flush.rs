@@ -4,6 +4,7 @@
 use super::deliveries::new_rows;
 use super::overlay::Delivery;
 use super::rows::{AppliedRow, BlockRow, ENTRIES_PER_ROW, TimedEntry, entries_row, tile_row};
+use super::txns::Aborted;
 use crate::archive::Archive;
 use crate::keys::{self, Key};
 use crate::table::{Change, TableError};
@@ -25,6 +26,7 @@ pub struct Flush {
     pub(super) entries: Vec<TimedEntry>,
     pub(super) deliveries: Vec<Delivery>,
     pub(super) rewrites: Vec<Arc<Recorded>>,
+    pub(super) aborted: Vec<Aborted>,
     pub(super) tiles: Vec<(TileId, Vec<Digest>)>,
     pub(super) certificates: Vec<Arc<Certificate>>,
     /// The encoded cut that the partition skips to.
@@ -86,6 +88,9 @@ impl Flush {
         }
         for recorded in &self.rewrites {
             put(Key::Rewrite(self.ledger, recorded.leaf_index), recorded.offsets().to_bytes().into());
+        }
+        for aborted in &self.aborted {
+            put(Key::Aborted(self.ledger, aborted.first_offset), aborted.end.to_bytes().into());
         }
         if let Some(cut) = &self.cut {
             put(Key::Cut(self.ledger), cut.to_vec());

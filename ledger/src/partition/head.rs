@@ -161,7 +161,7 @@ impl Head {
             Err(never) => match never {},
         };
         let config_changed = executing.finish().config_changed;
-        self.contract.end_block(sequence);
+        self.contract.end_block(sequence, header.time_ms);
         let checkpoint = checkpoint_falls.then(|| checkpoint(&self.tip, &mut self.contract, &header));
         Ok(Advanced { header, checkpoint, config_changed })
     }

@@ -43,12 +43,13 @@ mod rows;
 mod shortened;
 #[cfg(test)]
 mod tests;
+mod txns;
 mod verify;
 
 pub use chain::{Tip, decode_body};
 pub(crate) use cut::Proved;
 pub use cut::{Boundary, Cut, VerifiedCut};
-pub use entry::Entry;
+pub use entry::{Entry, InTxn};
 pub use error::{ApplyError, CertifiedError, OpenError, ReadError, VerifyError};
 pub(crate) use excerpt::Excerpt;
 pub use execute::{Applied, ExecutedEnvelope};
@@ -59,7 +60,7 @@ pub(crate) use shortened::remove_before;
 pub use verify::{ChainEnd, Verified, VerifiedBlock, verify_headers, verify_known, verify_range};
 
 use crate::archive::Archive;
-use crate::contract::{Cluster, Contract, Snapshot, SystemState};
+use crate::contract::{BlockEnd, Cluster, Contract, Snapshot, SystemState};
 use crate::epochs::{Term, Terms};
 use crate::keys::{self, Key};
 use crate::table::TableError;
@@ -77,6 +78,7 @@ use rows::{AppliedRow, Totals, applied_tip, tile_hashes};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use txns::Aborted;
 use waybill_types::transaction::Config;
 use waybill_types::{
     Block, Body, Certificate, Checkpoint, ClusterId, Codec, Digest, Header, Height, LedgerId, Membership, NetworkId,
@@ -194,9 +196,10 @@ impl Partition {
             Ok(header) => header,
             Err(never) => match never {},
         };
-        let executed = executing.finish();
+        let mut executed = executing.finish();
         self.totals = executed.totals;
-        let next_membership = contract.end_block(header.height);
+        let BlockEnd { next_membership, expired_txns } = contract.end_block(header.height, header.time_ms);
+        executed.aborted.extend(expired_txns);
         let checkpoint = checkpoint_falls.then(|| self.make_checkpoint(&mut contract, &header));
         if next_membership.is_some() {
             self.terms = contract.terms().clone();
@@ -276,6 +279,7 @@ impl Partition {
             entries: take_while(overlay.entries.range(new_entries..), |timed| timed.entry.height <= height),
             deliveries: take_while(overlay.deliveries.iter(), |delivery| delivery.height <= height),
             rewrites: take_while(overlay.rewrites.iter(), |recorded| recorded.height <= height),
+            aborted: take_while(overlay.aborted.iter(), |aborted| aborted.height <= height),
             tiles: tiles.collect(),
             certificates: take_while(overlay.certificates.iter(), |found| found.checkpoint.height <= height),
             under_way: self.flush_under_way.clone(),
@@ -411,6 +415,8 @@ impl Partition {
         overlay.push_block(BlockRow { block, skipped: executed.skipped_indices() });
         overlay.entries.extend(executed.entries.iter().cloned());
         overlay.deliveries.extend(executed.deliveries.iter().cloned());
+        let aborted = |first_offset| Aborted { height: header.height, first_offset, end: header.next_offset };
+        overlay.aborted.extend(executed.aborted.iter().copied().map(aborted));
         overlay.rewrites.extend(executed.rewrites.iter().cloned().map(Arc::new));
         if let Some(last) = executed.rewrites.last() {
             self.shared.rewritten.store(last.leaf_index + 1, Ordering::Relaxed);

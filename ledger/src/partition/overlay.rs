@@ -5,8 +5,9 @@
 
 use super::head::Certified;
 use super::rows::{BlockRow, TimedEntry, Totals};
+use super::txns::Aborted;
 use super::{Boundary, Tip};
-use crate::contract::{Contract, Erasures, Marks};
+use crate::contract::{Contract, Erasures, Marks, PendingTxns};
 use crate::keys::{DeliveryKind, Track};
 use crate::tiles::MemoryTiles;
 use crate::versions::Recorded;
@@ -35,6 +36,7 @@ pub(super) struct Overlay {
     /// What of the log everybody may delete, see [`Marks`].
     pub marks: Marks,
     pub erasures: Erasures,
+    pub pending_txns: PendingTxns,
     pub config: Option<Arc<Config>>,
     /// Ascending, without gaps, up to `height`.
     pub blocks: VecDeque<Arc<BlockRow>>,
@@ -42,6 +44,7 @@ pub(super) struct Overlay {
     pub entries: VecDeque<TimedEntry>,
     pub deliveries: VecDeque<Delivery>,
     pub rewrites: VecDeque<Arc<Recorded>>,
+    pub aborted: VecDeque<Aborted>,
     pub tiles: MemoryTiles,
     /// Ascending; those not yet in the archive.
     pub certificates: VecDeque<Arc<Certificate>>,
@@ -87,6 +90,7 @@ impl Overlay {
         if let Some(exchange) = contract.exchange() {
             self.marks = exchange.marks().clone();
             self.erasures = exchange.erasures().clone();
+            self.pending_txns = exchange.pending_txns().clone();
             // The block that deletes the batches before a cut may still be to come.
             self.log_start = exchange.log_start().max(self.skipped().next_offset);
         }
@@ -125,6 +129,7 @@ impl Overlay {
         while self.certificates.front().is_some_and(|certificate| certificate.checkpoint.height <= height) {
             self.certificates.pop_front();
         }
+        self.aborted.retain(|aborted| aborted.height > height);
         self.tiles.forget_full(tree_size);
     }
 

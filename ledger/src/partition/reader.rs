@@ -175,15 +175,19 @@ impl Reader {
     /// The batch that contains `offset`, or the next one after it; none from the high watermark on.
     pub fn entry_at(&self, offset: Offset) -> Result<Option<Arc<Entry>>, ReadError> {
         let sent = self.timed_entry_at(offset)?.map(|timed| timed.entry);
-        Ok(self.with_current_payloads(sent.into_iter().collect())?.pop())
+        Ok(self.as_of_now(sent.into_iter().collect())?.pop())
     }
 
     /// At most `max_entries` batches in order, beginning with the one that contains `from_offset`. Those that were cut off are left out.
     pub fn entries(&self, from_offset: Offset, max_entries: usize) -> Result<Vec<Arc<Entry>>, ReadError> {
-        self.with_current_payloads(self.entries_as_sent(from_offset, max_entries)?)
+        self.as_of_now(self.entries_as_sent(from_offset, max_entries)?)
     }
 
-    /// The same with the payloads as they were sent.
+    fn as_of_now(&self, sent: Vec<Arc<Entry>>) -> Result<Vec<Arc<Entry>>, ReadError> {
+        self.with_endings(self.with_current_payloads(sent)?)
+    }
+
+    /// Entries as they were appended: without rewrites, and without the endings of transactions.
     pub(super) fn entries_as_sent(
         &self,
         from_offset: Offset,
@@ -217,7 +221,7 @@ impl Reader {
     /// older.
     pub fn entry_for_timestamp(&self, timestamp_ms: i64) -> Result<Option<Arc<Entry>>, ReadError> {
         let sent = self.first_entry(|so_far| so_far.max_timestamp_ms >= timestamp_ms)?;
-        Ok(self.with_current_payloads(sent.into_iter().collect())?.pop())
+        Ok(self.as_of_now(sent.into_iter().collect())?.pop())
     }
 
     /// Bytes of the payloads that are not deleted.

@@ -1,6 +1,6 @@
 //! The values of the partitions' [keys](crate::keys::Key).
 
-use super::{Entry, Tip};
+use super::{Entry, InTxn, Tip};
 use crate::contract::Snapshot;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -91,7 +91,7 @@ pub(super) fn entries_row(run: &[TimedEntry]) -> Vec<u8> {
     let mut out = Vec::with_capacity(160 * run.len());
     (run.len() as u32).encode(&mut out);
     for TimedEntry { entry, so_far } in run {
-        let Entry { height, leaf_index, time_ms, log_append_time, sender, origin, send, .. } = &**entry;
+        let Entry { height, leaf_index, time_ms, log_append_time, sender, origin, send, txn, .. } = &**entry;
         height.encode(&mut out);
         leaf_index.encode(&mut out);
         time_ms.encode(&mut out);
@@ -99,6 +99,7 @@ pub(super) fn entries_row(run: &[TimedEntry]) -> Vec<u8> {
         sender.encode(&mut out);
         origin.encode(&mut out);
         send.encode(&mut out);
+        txn.iter().for_each(|txn| txn.first_offset.encode(&mut out));
         so_far.encode(&mut out);
     }
     out
@@ -113,7 +114,7 @@ pub(super) fn row_entries(ledger: LedgerId, first: Offset, row: &Bytes) -> Resul
     }
     let (mut entries, mut base_offset) = (Vec::with_capacity(count), first);
     for _ in 0..count {
-        let entry = Entry {
+        let mut entry = Entry {
             ledger,
             base_offset,
             height: Codec::decode(&mut input)?,
@@ -124,7 +125,11 @@ pub(super) fn row_entries(ledger: LedgerId, first: Offset, row: &Bytes) -> Resul
             origin: Codec::decode(&mut input)?,
             send: Codec::decode(&mut input)?,
             versions: None,
+            txn: None,
         };
+        if entry.send.txn_number().is_some() {
+            entry.txn = Some(InTxn { first_offset: Codec::decode(&mut input)?, ending: None });
+        }
         base_offset = entry.last_offset().saturating_add(1);
         entries.push(TimedEntry { entry: Arc::new(entry), so_far: Codec::decode(&mut input)? });
     }

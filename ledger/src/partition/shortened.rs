@@ -3,7 +3,7 @@
 use super::cut::{Boundary, Cut, VerifiedCut};
 use super::overlay::Overlay;
 use super::rows::{AppliedRow, applied_tip};
-use super::{Flush, Partition, ReadError, Reader, SnapshotError, deliveries};
+use super::{Flush, Partition, ReadError, Reader, SnapshotError, deliveries, txns};
 use crate::archive::Archive;
 use crate::epochs::Terms;
 use crate::keys::Key;
@@ -92,5 +92,6 @@ pub(crate) fn remove_before(
     if let Some((across, _)) = archive.range(runs.clone()).next_back().transpose()? {
         archive.remove(runs.start().clone()..across.to_vec())?;
     }
+    txns::remove_before(archive, ledger, next_offset)?;
     deliveries::remove_before(archive, ledger, next_offset as u64)
 }

@@ -239,14 +239,12 @@ impl Execution for Recorded<'_> {
     }
 }
 
-/// Whether a contract can have come to this outcome: batches get the next offset, nothing else gets one.
+/// Whether a contract can have come to this outcome: batches and markers get the next offset, nothing else gets one.
 fn may_become(place: &Place, transaction: &Transaction, outcome: Outcome) -> bool {
     match (transaction, outcome) {
-        (Transaction::Send(send), Outcome::Appended { base_offset }) => {
-            base_offset == place.next_offset && send.record_count > 0
-        }
+        (_, Outcome::Appended { base_offset }) => base_offset == place.next_offset && transaction.offset_count() > 0,
         (Transaction::Send(_), Outcome::Duplicate { base_offset }) => base_offset < place.next_offset,
-        (Transaction::Send(_), outcome) => matches!(outcome, Outcome::Rejected(_)),
+        (Transaction::Send(_) | Transaction::Marker(_), outcome) => matches!(outcome, Outcome::Rejected(_)),
         (Transaction::Reconfigure(_), Outcome::Reconfigured) => true,
         (_, outcome) => matches!(outcome, Outcome::Recorded | Outcome::Rejected(_)),
     }

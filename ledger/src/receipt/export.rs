@@ -58,7 +58,7 @@ pub enum ExportError {
         partition: u32,
     },
     /// Nothing was sent at this offset.
-    #[error("offset {0} is not on the ledger")]
+    #[error("offset {0} is not on the ledger, or is a transaction's marker")]
     UnknownOffset(Offset),
     /// The ledger is cut here, and this offset's evidence was not kept.
     #[error("offset {0} lies before the cut of this node's ledger: ask a node of its sender or of a receiver")]

@@ -11,8 +11,9 @@ use std::sync::Arc;
 use waybill_types::merkle::{self, Frontier};
 use waybill_types::network::{NodeEntry, OrgEntry};
 use waybill_types::transaction::{
-    Advance, Commit, CreateTopic, Destroy, Erase, Receive, Refuse, Retrieve, Send, SystemChange,
+    Advance, Commit, CreateTopic, Destroy, Erase, Producer, Receive, Refuse, Retrieve, Send, SystemChange,
 };
+use waybill_types::txn::{Ending, Marker, TxnId};
 use waybill_types::vote::{Kind, preimage};
 use waybill_types::{
     Block, Body, Certificate, Checkpoint, ClusterId, Codec, Commitment, Digest, Envelope, Epoch, Equivocation, Header,
@@ -174,14 +175,14 @@ impl Chain {
             for (place, transaction) in (0..).zip(&envelope.transactions) {
                 let call = Call { origin: envelope.header.origin, height, time_ms, next_offset };
                 let (outcome, _) = self.contract.execute(&call, transaction);
-                if let (Transaction::Send(send), Outcome::Appended { .. }) = (transaction, outcome) {
-                    next_offset += i64::from(send.record_count);
+                if let Outcome::Appended { .. } = outcome {
+                    next_offset += i64::from(transaction.offset_count());
                 }
                 let origin = Some((envelope.header, place));
                 leaves.push(Leaf { height, time_ms, origin, transaction: transaction.clone(), outcome });
             }
         }
-        self.contract.end_block(height);
+        self.contract.end_block(height, time_ms);
         leaves.iter().for_each(|leaf| self.tree.push(leaf.hash()));
         let encoded = body.to_bytes();
         let header = Header {
@@ -363,6 +364,27 @@ pub(crate) fn send(node: u32, records: u32) -> Transaction {
         max_timestamp_ms: START_MS as i64,
         producer: None,
     })
+}
+
+/// One record, with timestamps that are valid at any time of a ledger.
+pub(crate) fn send_in_txn(node: u32, id: i64, number: u64, base_sequence: i32) -> Transaction {
+    let Transaction::Send(plain) = send(node, 1) else { unreachable!("it is a batch") };
+    let producer = Some(Producer { id, epoch: 0, base_sequence, txn_number: Some(number) });
+    Transaction::Send(Send {
+        attributes: Send::TRANSACTIONAL,
+        base_timestamp_ms: 0,
+        max_timestamp_ms: 0,
+        producer,
+        ..plain
+    })
+}
+
+pub(crate) fn marker(producer_id: i64, number: u64, ending: Ending) -> Transaction {
+    Transaction::Marker(Marker { producer_id, producer_epoch: 0, number, ending })
+}
+
+pub(crate) fn expired(sender: &str, producer_id: i64, number: u64) -> Transaction {
+    Transaction::Expired(TxnId { org: org(sender), producer_id, number })
 }
 
 pub(crate) fn retrieve(receiver: &str, first: Offset, last: Offset) -> Transaction {

@@ -19,8 +19,8 @@
 //!
 //! waybill/...                 the system ledger's checkpoint: a C2SP signed note under the genesis' replicas
 //!
-//! sent <organisation>         then retrieved, received, committed, refused, erased, destroyed, kept, rewritten, each like `created`,
-//! ...                         by level, then by name of organisation
+//! sent <organisation>         then retrieved, received, committed, refused, erased, destroyed, kept, rewritten, txn-committed,
+//! ...                         txn-aborted, txn-contradicted, each like `created`, by level, then by name of organisation
 //!
 //! waybill/...                 the partition's checkpoint, under the replicas that the topic's creation names
 //!
@@ -76,7 +76,8 @@ pub(crate) use story::refusal;
 pub use utc::{parse_utc, utc};
 
 use core::fmt;
-use waybill_types::{NetworkId, Offset, OrgId, TopicId};
+use waybill_types::txn::{Ending, TxnId};
+use waybill_types::{Leaf, NetworkId, Offset, OrgId, Outcome, Rejection, TopicId, Transaction};
 
 /// The largest receipt that is read, in bytes.
 pub const RECEIPT_BYTES_MAX: usize = 1 << 20;
@@ -145,11 +146,17 @@ pub enum Level {
     Kept = 8,
     /// The sender has replaced the batch's payload by one with fewer records.
     Rewritten = 9,
+    /// The sender has committed the batch's transaction.
+    TxnCommitted = 10,
+    /// The sender or the contract has aborted it.
+    TxnAborted = 11,
+    /// The sender has committed it after the contract had aborted it. It stays aborted on this partition.
+    TxnContradicted = 12,
 }
 
 impl Level {
     /// All levels, in the order in which receipts list them.
-    pub const ALL: [Level; 9] = [
+    pub const ALL: [Level; 12] = [
         Level::Sent,
         Level::Retrieved,
         Level::Received,
@@ -159,7 +166,33 @@ impl Level {
         Level::Destroyed,
         Level::Kept,
         Level::Rewritten,
+        Level::TxnCommitted,
+        Level::TxnAborted,
+        Level::TxnContradicted,
     ];
+
+    /// The transaction whose end a leaf by this organisation proves, and how it has ended.
+    pub(crate) fn of_txn(leaf: &Leaf, actor: &OrgId) -> Option<(TxnId, Level)> {
+        const EXPIRED: Outcome = Outcome::Rejected(Rejection::TxnExpired);
+        match &leaf.transaction {
+            Transaction::Marker(marker) => {
+                let level = match (marker.ending, leaf.outcome) {
+                    (Ending::Commit, Outcome::Appended { .. }) => Level::TxnCommitted,
+                    (Ending::Commit, EXPIRED) => Level::TxnContradicted,
+                    (Ending::Abort, Outcome::Appended { .. } | EXPIRED) => Level::TxnAborted,
+                    _ => return None,
+                };
+                Some((marker.txn(actor), level))
+            }
+            Transaction::Expired(txn) if leaf.outcome == Outcome::Recorded => Some((txn.clone(), Level::TxnAborted)),
+            _ => None,
+        }
+    }
+
+    /// Whether it says how the batch's transaction has ended.
+    pub(crate) const fn is_of_txn(self) -> bool {
+        matches!(self, Level::TxnCommitted | Level::TxnAborted | Level::TxnContradicted)
+    }
 
     /// Whether evidence of this level counts only if the batch's sender gives it.
     pub(crate) const fn is_senders_word(self) -> bool {
@@ -178,6 +211,9 @@ impl Level {
             Level::Destroyed => "destroyed",
             Level::Kept => "kept",
             Level::Rewritten => "rewritten",
+            Level::TxnCommitted => "txn-committed",
+            Level::TxnAborted => "txn-aborted",
+            Level::TxnContradicted => "txn-contradicted",
         }
     }
 }

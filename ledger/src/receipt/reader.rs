@@ -26,10 +26,11 @@ impl LedgerSource for Reader {
     }
 }
 
-/// Without refusals, which a partition does not index: the global ledger has them.
+/// Without refusals and the ends of transactions, which a partition does not index: the global ledger has them.
 impl Deliveries for Reader {
     fn deliveries(&self, offset: Offset) -> Result<Vec<(Level, OrgId, u64)>, SourceError> {
-        let Some(entry) = self.entry_at(offset)?.filter(|entry| entry.base_offset <= offset) else {
+        let Some(entry) = self.entry_at(offset)?.filter(|entry| entry.base_offset <= offset && !entry.is_marker())
+        else {
             return Ok(Vec::new());
         };
         let mut found = vec![(Level::Sent, entry.sender.clone(), entry.leaf_index)];

@@ -5,6 +5,7 @@ use crate::contract::RefuseReason;
 use core::fmt;
 use core::ops::RangeInclusive;
 use std::collections::BTreeSet;
+use waybill_types::txn::TxnId;
 use waybill_types::{
     Certificate, Checkpoint, Height, Leaf, LedgerId, Member, Membership, NetworkId, Offset, OrgId, TopicId, Transaction,
 };
@@ -75,6 +76,13 @@ pub struct Event {
     pub offsets: RangeInclusive<Offset>,
     /// The ledger's entry.
     pub leaf: Leaf,
+}
+
+impl Event {
+    /// The batch's transaction, if this event is its sending.
+    pub(super) fn txn(&self) -> Option<TxnId> {
+        if let Transaction::Send(send) = &self.leaf.transaction { send.txn(&self.org) } else { None }
+    }
 }
 
 /// The organisations whose replicas signed a checkpoint.
@@ -185,8 +193,19 @@ impl Story {
         if has(Level::Rewritten) {
             writeln!(f, "  - rewritten: the sender's node signed a new commitment, to the batch with fewer records.")?;
         }
+        if has(Level::TxnCommitted) {
+            writeln!(f, "  - txn-committed: the sender's node signed that the batch's transaction is committed.")?;
+        }
+        if has(Level::TxnAborted) || has(Level::TxnContradicted) {
+            writeln!(f, "  - the batch's transaction is aborted: consumers with read_committed do not get it.")?;
+        }
         writeln!(f, "  - when: the ledger's time, agreed on by the replicas; not the clock of one party alone.")?;
         writeln!(f, "Not proved:")?;
+        if self.events.iter().any(|event| event.txn().is_some())
+            && !self.events.iter().any(|event| event.level.is_of_txn())
+        {
+            writeln!(f, "  - that the batch's TRANSACTION was committed: this receipt does not show its end.")?;
+        }
         writeln!(f, "  - what the payload says: only whoever holds the bytes and the salt can match the commitment.")?;
         if has(Level::Committed) {
             writeln!(f, "  - that anyone processed it: a commit moves a group's position, nothing more.")?;
@@ -260,6 +279,22 @@ impl fmt::Display for Event {
                 ours.try_for_each(|batch| {
                     write!(f, ": {} bytes,\n{:39}commitment {}", batch.size_bytes, "", batch.after)
                 })
+            }
+            Transaction::Marker(marker) => {
+                write!(
+                    f,
+                    "by {org} (node {}): transaction {} of producer {}",
+                    actor.node, marker.number, marker.producer_id
+                )?;
+                let too_late = " was committed, but the contract had ABORTED it on this partition before";
+                f.write_str(if self.level == Level::TxnContradicted { too_late } else { "" })
+            }
+            Transaction::Expired(txn) => {
+                write!(
+                    f,
+                    "by the contract: {org} left transaction {} of producer {} open for too long",
+                    txn.number, txn.producer_id
+                )
             }
             // `verify` makes no event of anything else.
             other => write!(f, "{org}: {other:?}"),

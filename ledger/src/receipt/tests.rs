@@ -347,7 +347,8 @@ fn golden_words() {
     Level::ALL.iter().for_each(|level| write!(words, "{level:10}|").unwrap());
     assert_eq!(
         words,
-        "sent      |retrieved |received  |committed |refused   |erased    |destroyed |kept      |rewritten |"
+        "sent      |retrieved |received  |committed |refused   |erased    |destroyed |kept      |rewritten |\
+         txn-committed|txn-aborted|txn-contradicted|"
     );
 }
 

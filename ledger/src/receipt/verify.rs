@@ -166,7 +166,7 @@ fn event(
         return Err("a receipt starts with one sender");
     }
     let offsets = match (sent, &leaf.transaction, leaf.outcome) {
-        (Some(sent), _, Outcome::Recorded) => sent.offsets.clone(),
+        (Some(sent), Transaction::Marker(_), _) | (Some(sent), _, Outcome::Recorded) => sent.offsets.clone(),
         (None, Transaction::Send(send), Outcome::Appended { base_offset }) => batch_offsets(base_offset, send)?,
         _ => return Err("the entry was rejected, or is of another kind"),
     };
@@ -192,6 +192,11 @@ fn event(
         (Level::Destroyed | Level::Kept, Transaction::Destroy(destroy)) => {
             let fits = destroy.kept.is_some() == (evidence.level == Level::Kept);
             (&actor.org, fits && (destroy.first..=destroy.last).contains(&offset))
+        }
+        (level, Transaction::Marker(_) | Transaction::Expired(_)) => {
+            let sent = sent.ok_or("a receipt starts with one sender")?;
+            let is_its_end = sent.txn().is_some_and(|txn| Level::of_txn(&leaf, &actor.org) == Some((txn, level)));
+            (&sent.org, is_its_end)
         }
         _ => return Err("the entry is of another kind"),
     };

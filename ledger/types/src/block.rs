@@ -103,7 +103,7 @@ codec_struct!(Block { header, body, outcomes });
 /// What became of a transaction. Rejections are recorded too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// A batch got its offset.
+    /// A batch or a marker got its offset.
     Appended {
         /// The offset of the batch's first record.
         base_offset: Offset,
@@ -149,6 +149,14 @@ pub enum Rejection {
     InvalidTimestamp = 11,
     /// This ledger has recorded as much before.
     AlreadyRecorded = 12,
+    /// The transaction has its marker already, or another one of its producer is open.
+    TxnNotOpen = 13,
+    /// The contract has aborted the transaction, which was open for too long.
+    TxnExpired = 14,
+    /// The transaction is still open.
+    TxnOpen = 15,
+    /// The organisation has as many open transactions on this partition as it may.
+    TooManyTxns = 16,
 }
 
 impl Rejection {
@@ -168,6 +176,10 @@ impl Rejection {
             OffsetOutOfRange,
             InvalidTimestamp,
             AlreadyRecorded,
+            TxnNotOpen,
+            TxnExpired,
+            TxnOpen,
+            TooManyTxns,
         ]
         .into_iter()
         .find(|rejection| *rejection as u16 == number)
@@ -256,11 +268,11 @@ mod tests {
 
     #[test]
     fn rejections_keep_their_numbers() {
-        for number in 1..=12 {
+        for number in 1..=16 {
             assert_eq!(Rejection::from_number(number).map(|rejection| rejection as u16), Some(number));
         }
         assert_eq!(Rejection::from_number(0), None);
-        assert_eq!(Rejection::from_number(13), None);
+        assert_eq!(Rejection::from_number(17), None);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! One value has exactly one encoding, and [`Codec::from_bytes`] accepts nothing else. Lengths are checked against
 //! what is left of the input before anything is allocated.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{boxed::Box, string::String, vec::Vec};
 use bytes::{Buf, Bytes};
 use core::fmt;
@@ -186,6 +187,35 @@ pub(crate) fn decode_items<T>(
     Ok(items)
 }
 
+impl<T: Codec + Ord> Codec for BTreeSet<T> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        encode_length(self.len(), out);
+        self.iter().for_each(|item| item.encode(out));
+    }
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        decode_ascending(input, |item: &T| item).map(Self::from_iter)
+    }
+}
+
+impl<K: Codec + Ord, V: Codec> Codec for BTreeMap<K, V> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        encode_length(self.len(), out);
+        for (key, value) in self {
+            key.encode(out);
+            value.encode(out);
+        }
+    }
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        decode_ascending(input, |(key, _): &(K, V)| key).map(Self::from_iter)
+    }
+}
+
+fn decode_ascending<T: Codec, K: Ord>(input: &mut Reader, key: fn(&T) -> &K) -> Result<Vec<T>, DecodeError> {
+    let items = Vec::decode(input)?;
+    let ascend = items.is_sorted_by(|left, right| key(left) < key(right));
+    if ascend { Ok(items) } else { Err(DecodeError::Invalid("keys are not in ascending order")) }
+}
+
 impl<T: Codec> Codec for Box<T> {
     fn encode(&self, out: &mut Vec<u8>) {
         (**self).encode(out);
@@ -234,6 +264,24 @@ macro_rules! codec_struct {
             fn decode(input: &mut $crate::codec::Reader) -> Result<Self, $crate::codec::DecodeError> {
                 $( let $field = $crate::codec::Codec::decode(input)?; )*
                 Ok($name { $($field),* })
+            }
+        }
+    };
+}
+
+/// Implements [`Codec`] for an enum whose variants hold nothing: a tag byte.
+#[macro_export]
+macro_rules! codec_tags {
+    ($name:ident { $($tag:literal => $variant:ident),* $(,)? }) => {
+        impl $crate::codec::Codec for $name {
+            fn encode(&self, out: &mut alloc::vec::Vec<u8>) {
+                out.push(match self { $( $name::$variant => $tag, )* });
+            }
+            fn decode(input: &mut $crate::codec::Reader) -> Result<Self, $crate::codec::DecodeError> {
+                match <u8 as $crate::codec::Codec>::decode(input)? {
+                    $( $tag => Ok($name::$variant), )*
+                    tag => Err($crate::codec::DecodeError::UnknownTag(tag)),
+                }
             }
         }
     };

@@ -15,6 +15,7 @@ use crate::transaction::{
     AddPartitions, Advance, Beginning, Commit, Config, CreateTopic, Destroy, Erase, Founders, MovePartitions, Policy,
     Producer, Receive, Refuse, Retention, Retrieve, Rewrite, Rewritten, Send, SystemChange, Transaction,
 };
+use crate::txn::{Ending, Marker, TxnId};
 use crate::vote::Kind;
 use crate::{
     Block, Body, Certificate, Checkpoint, ClusterId, Codec, Commitment, Digest, Envelope, Equivocation, Header,
@@ -297,7 +298,7 @@ pub fn sample_transactions() -> Vec<Transaction> {
         attributes: 0,
         base_timestamp_ms: 1,
         max_timestamp_ms: 2,
-        producer: Some(Producer { id: 1, epoch: 0, base_sequence: 0 }),
+        producer: Some(Producer { id: 1, epoch: 0, base_sequence: 0, txn_number: None }),
     };
     let topic = CreateTopic {
         name: String::from("orders"),
@@ -311,6 +312,12 @@ pub fn sample_transactions() -> Vec<Transaction> {
     let newer = CreateTopic { beginnings: vec![sample_beginning(Rules::NEWEST)], ..topic.clone() };
     vec![
         Transaction::Send(Send { producer: None, ..send.clone() }),
+        Transaction::Send(Send {
+            producer: send.producer.map(|producer| Producer { txn_number: Some(3), ..producer }),
+            ..send.clone()
+        }),
+        Transaction::Marker(Marker { producer_id: 1, producer_epoch: 0, number: 3, ending: Ending::Commit }),
+        Transaction::Expired(TxnId { org: org("acme"), producer_id: 1, number: 3 }),
         Transaction::Send(send),
         Transaction::Retrieve(Retrieve { receiver: org("globex"), first: 0, last: 2, request: digest }),
         Transaction::Receive(Receive { first: 0, last: 2, salts: digest }),

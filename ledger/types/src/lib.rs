@@ -53,6 +53,7 @@ pub mod merkle;
 pub mod network;
 pub mod rules;
 pub mod transaction;
+pub mod txn;
 pub mod vote;
 
 pub use block::{Block, Body, Header, Leaf, Outcome, Rejection};

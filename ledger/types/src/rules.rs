@@ -7,7 +7,7 @@
 //! | rules | add |
 //! |---|---|
 //! | 0.1 | what every program knows |
-//! | 0.2 | two organisations may own topics of the same name; who may use a topic, and its settings, can change, and who is shut out can still tell what it got before; partitions can delete what is older than their owner wants, erase batches, and be compacted; nodes can cut their ledgers; origins whose transactions are rejected wait; checkpoints may wait; a ledger's first block says by which rules it begins |
+//! | 0.2 | two organisations may own topics of the same name; who may use a topic, and its settings, can change, and who is shut out can still tell what it got before; partitions can delete what is older than their owner wants, erase batches, and be compacted; nodes can cut their ledgers; origins whose transactions are rejected wait; checkpoints may wait; Kafka's transactions, and groups of KIP-848; a ledger's first block says by which rules it begins |
 //!
 //! # How a ledger comes to newer rules
 //! Its replicas [vote](crate::Reconfiguration) for an epoch with newer rules, as they do for other members, and these begin with
@@ -66,6 +66,16 @@ impl Rules {
         self >= Rules::SECOND
     }
 
+    /// Partitions and organisations' ledgers know Kafka's transactions.
+    pub fn know_txns(self) -> bool {
+        self >= Rules::SECOND
+    }
+
+    /// Nodes can read saved groups of the consumer protocol (KIP-848), and settings of groups and brokers.
+    pub fn know_consumer_groups(self) -> bool {
+        self >= Rules::SECOND
+    }
+
     /// Partitions can delete batches.
     pub fn logs_can_be_cut(self) -> bool {
         self >= Rules::SECOND
@@ -108,6 +118,8 @@ impl Rules {
                 config.rules != Rules::FIRST || config.retention.is_some() || config.compacted
             }
             Transaction::Advance(_) | Transaction::Erase(_) | Transaction::Destroy(_) | Transaction::Rewrite(_) => true,
+            Transaction::Send(send) => send.txn_number().is_some(),
+            Transaction::Marker(_) | Transaction::Expired(_) => true,
             _ => false,
         };
         if is_new { Rules::SECOND } else { Rules::FIRST }

@@ -8,6 +8,7 @@ use crate::ids::{Height, LedgerId, NodeId, Offset, OrgId, TopicId};
 use crate::membership::{Member, Reconfiguration};
 use crate::network::{Founding, NetworkChange};
 use crate::rules::{Rules, decode_with_rules, encode_with_rules};
+use crate::txn::{Marker, TxnId};
 use crate::vote::Equivocation;
 use crate::{codec_enum, codec_struct};
 use alloc::{boxed::Box, string::String, vec::Vec};
@@ -42,6 +43,11 @@ pub enum Transaction {
     Destroy(Destroy),
     /// Records are gone from batches that the origin's organisation has sent.
     Rewrite(Rewrite),
+    /// One of Kafka's transactions ends.
+    Marker(Marker),
+    /// Asks whether the contract has aborted a transaction that was open for too long. It is recorded if so, for receipts. Either way it
+    /// makes a block, which moves the clock of an idle ledger.
+    Expired(TxnId),
 }
 codec_enum!(Transaction {
     1 => Send,
@@ -57,7 +63,20 @@ codec_enum!(Transaction {
     11 => Erase,
     12 => Destroy,
     13 => Rewrite,
+    14 => Marker,
+    15 => Expired,
 });
+
+impl Transaction {
+    /// How many offsets it takes if it is appended.
+    pub fn offset_count(&self) -> u32 {
+        match self {
+            Transaction::Send(send) => send.record_count,
+            Transaction::Marker(_) => 1,
+            _ => 0,
+        }
+    }
+}
 
 /// The metadata of one Kafka record batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,16 +98,67 @@ pub struct Send {
     /// The idempotent producer, if it is one (KIP-98).
     pub producer: Option<Producer>,
 }
-codec_struct!(Send {
-    connector,
-    commitment,
-    size_bytes,
-    record_count,
-    attributes,
-    base_timestamp_ms,
-    max_timestamp_ms,
-    producer
-});
+
+impl Send {
+    /// In `attributes`: the batch is part of a transaction.
+    pub const TRANSACTIONAL: i16 = 1 << 4;
+    /// In `attributes`: a control batch, which no producer may send.
+    pub const CONTROL: i16 = 1 << 5;
+
+    /// What follows the timestamps. Release 0.1 reads this byte as a boolean, and so refuses the third kind.
+    const NO_PRODUCER: u8 = 0;
+    const IDEMPOTENT_PRODUCER: u8 = 1;
+    const TRANSACTIONAL_PRODUCER: u8 = 2;
+
+    /// The transaction that the batch is part of, if this organisation has sent it.
+    pub fn txn(&self, org: &OrgId) -> Option<TxnId> {
+        Some(TxnId { number: self.txn_number()?, producer_id: self.producer?.id, org: org.clone() })
+    }
+
+    /// That transaction's number.
+    pub fn txn_number(&self) -> Option<u64> {
+        self.producer?.txn_number
+    }
+}
+
+impl Codec for Send {
+    fn encode(&self, out: &mut Vec<u8>) {
+        (self.connector, self.commitment).encode(out);
+        (self.size_bytes, self.record_count).encode(out);
+        self.attributes.encode(out);
+        (self.base_timestamp_ms, self.max_timestamp_ms).encode(out);
+        let Some(producer) = self.producer else { return out.push(Self::NO_PRODUCER) };
+        out.push(producer.txn_number.map_or(Self::IDEMPOTENT_PRODUCER, |_| Self::TRANSACTIONAL_PRODUCER));
+        (producer.id, producer.epoch).encode(out);
+        producer.base_sequence.encode(out);
+        producer.txn_number.iter().for_each(|number| number.encode(out));
+    }
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        let (connector, commitment) = Codec::decode(input)?;
+        let (size_bytes, record_count) = Codec::decode(input)?;
+        let attributes = Codec::decode(input)?;
+        let (base_timestamp_ms, max_timestamp_ms) = Codec::decode(input)?;
+        let producer = match u8::decode(input)? {
+            Self::NO_PRODUCER => None,
+            kind @ (Self::IDEMPOTENT_PRODUCER | Self::TRANSACTIONAL_PRODUCER) => {
+                let ((id, epoch), base_sequence) = Codec::decode(input)?;
+                let txn_number = (kind == Self::TRANSACTIONAL_PRODUCER).then(|| u64::decode(input)).transpose()?;
+                Some(Producer { id, epoch, base_sequence, txn_number })
+            }
+            tag => return Err(DecodeError::UnknownTag(tag)),
+        };
+        Ok(Send {
+            connector,
+            commitment,
+            size_bytes,
+            record_count,
+            attributes,
+            base_timestamp_ms,
+            max_timestamp_ms,
+            producer,
+        })
+    }
+}
 
 /// An idempotent producer's identity and the batch's place in its sequence (KIP-98).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,8 +170,9 @@ pub struct Producer {
     pub epoch: i16,
     /// The first record's sequence number; they wrap at 2^31.
     pub base_sequence: i32,
+    /// The [number](TxnId::number) of the batch's transaction, if it is part of one.
+    pub txn_number: Option<u64>,
 }
-codec_struct!(Producer { id, epoch, base_sequence });
 
 /// The sender's connector served offsets `first..=last` to `receiver`.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,6 +1,6 @@
-//! The settings of this broker, under Kafka's names. All are read-only: a node takes them from where it is started.
+//! The settings of this broker, under Kafka's names. A node takes them from its configuration file.
 
-use super::{Refused, Setting, Source, Synonym};
+use super::{Refused, Setting, Source};
 use crate::access::Session;
 use crate::broker::{Ledgers, Settings};
 use crate::error::{Failure, Refusal};
@@ -9,34 +9,54 @@ use crate::topics;
 use crate::topics::settings::{Kind, TOPIC_SETTINGS};
 use crate::wire::frame::FRAME_BYTES_LIMIT;
 use waybill_ledger::contract::PRODUCER_EXPIRATION_MS;
-use waybill_ledger::organisation::{AclOperation, OFFSET_METADATA_BYTES_MAX};
+use waybill_ledger::organisation::{
+    AclOperation, Configured, OFFSET_METADATA_BYTES_MAX, TRANSACTIONAL_ID_EXPIRATION_MS,
+};
 
-/// Every setting of the broker with this id; none have been set for all brokers, which an empty id asks for.
+/// The settings that clients may change, so that scripts which tune Kafka's brokers go through. They change nothing, since every write
+/// is synced and there is no Kerberos.
+pub const WITHOUT_EFFECT: [&str; 3] = ["log.flush.interval.messages", "log.flush.interval.ms", KERBEROS_RELOGIN];
+const KERBEROS_RELOGIN: &str = "sasl.kerberos.min.time.before.relogin";
+
+/// What a client means by a broker's id. An empty one stands for all brokers.
+pub fn resource(ledgers: &Ledgers, id: &str) -> Result<Configured, Failure> {
+    let own = ledgers.node.0.to_string();
+    if !id.is_empty() && id != own {
+        return Err(Failure::new(
+            Refusal::InvalidRequest,
+            format!("this is broker {own}: ask broker {id} for its own settings"),
+        ));
+    }
+    Ok(Configured::Broker((id == own).then_some(ledgers.node)))
+}
+
+/// Every setting of the broker with this id, or those that were given to all brokers.
 pub(super) fn describe(
     session: &Session,
     (ledgers, node): (&Ledgers, &Settings),
     id: &str,
 ) -> Result<Vec<Setting>, Refused> {
     session.cluster(AclOperation::DescribeConfigs).map_err(Failure::into_parts)?;
-    if id.is_empty() {
-        return Ok(Vec::new());
-    }
-    let own = ledgers.node.0.to_string();
-    if id != own {
-        let reason = format!("this is broker {own}: ask broker {id} for its own settings");
-        return Err((Refusal::InvalidRequest, reason));
-    }
+    let resource = resource(ledgers, id).map_err(Failure::into_parts)?;
     let defaults = TOPIC_SETTINGS.iter().filter_map(|setting| {
         let name = setting.broker_name?;
-        Some(shown(name, setting.kind, setting.default.to_string(), Source::Default, setting.documentation))
+        Some(Setting::fixed(name, setting.kind, setting.default.to_string(), Source::Default, setting.documentation))
     });
     let mut settings: Vec<Setting> = defaults.chain(of_node(ledgers, node)).collect();
+    for setting in settings.iter_mut().filter(|setting| WITHOUT_EFFECT.contains(&setting.name)) {
+        setting.override_by(&ledgers.organisation().settings(&Configured::Broker(None)), Source::AllBrokers);
+        if !id.is_empty() {
+            setting.override_by(&ledgers.organisation().settings(&resource), Source::ThisBroker);
+        }
+    }
+    settings.retain(|setting| !id.is_empty() || setting.source == Source::AllBrokers);
     settings.sort_by_key(|setting| setting.name);
     Ok(settings)
 }
 
 fn of_node(ledgers: &Ledgers, settings: &Settings) -> Vec<Setting> {
     let groups = &settings.groups;
+    let (session, heartbeat) = (groups.consumer_session_timeout_ms, groups.consumer_heartbeat_interval_ms);
     let joined = |texts: Vec<String>| texts.join(",");
     let advertised = settings.listeners.iter().map(|listener| format!("{}://{}", listener.name, listener.address));
     let advertised = joined(advertised.collect());
@@ -44,10 +64,10 @@ fn of_node(ledgers: &Ledgers, settings: &Settings) -> Vec<Setting> {
     let protocols = joined(protocols.collect());
     let mechanisms = joined(Mechanism::ALL.map(|mechanism| mechanism.name().to_string()).to_vec());
     let set = |name, kind, value: &dyn ToString, documentation| {
-        shown(name, kind, value.to_string(), Source::Broker, documentation)
+        Setting::fixed(name, kind, value.to_string(), Source::Broker, documentation)
     };
     let fixed = |name, kind, value: &dyn ToString, documentation| {
-        shown(name, kind, value.to_string(), Source::Default, documentation)
+        Setting::fixed(name, kind, value.to_string(), Source::Default, documentation)
     };
     vec![
         set("advertised.listeners", Kind::String, &advertised, "Where clients are told to connect to."),
@@ -108,7 +128,12 @@ fn of_node(ledgers: &Ledgers, settings: &Settings) -> Vec<Setting> {
             "Replicas of a partition that does not say, and the least it gets.",
         ),
         fixed("delete.topic.enable", Kind::Boolean, &true, "Owners may delete their topics."),
-        fixed("max.incremental.fetch.session.cache.slots", Kind::Int, &0, "Fetch sessions are not kept."),
+        fixed(
+            "max.incremental.fetch.session.cache.slots",
+            Kind::Int,
+            &settings.connections_max,
+            "Each connection can have one fetch session.",
+        ),
         fixed("offset.metadata.max.bytes", Kind::Int, &OFFSET_METADATA_BYTES_MAX, "A note beside a committed offset."),
         set(
             "offsets.retention.minutes",
@@ -134,11 +159,20 @@ fn of_node(ledgers: &Ledgers, settings: &Settings) -> Vec<Setting> {
             &PRODUCER_EXPIRATION_MS,
             "A producer silent for so long is forgotten.",
         ),
+        set("group.consumer.session.timeout.ms", Kind::Int, &session.default, "For groups without their own."),
+        set("group.consumer.min.session.timeout.ms", Kind::Int, &session.min, "The least for a group."),
+        set("group.consumer.max.session.timeout.ms", Kind::Int, &session.max, "The most for a group."),
+        set("group.consumer.heartbeat.interval.ms", Kind::Int, &heartbeat.default, "For groups without their own."),
+        set("group.consumer.min.heartbeat.interval.ms", Kind::Int, &heartbeat.min, "The least for a group."),
+        set("group.consumer.max.heartbeat.interval.ms", Kind::Int, &heartbeat.max, "The most for a group."),
+        set("transaction.max.timeout.ms", Kind::Int, &settings.txn_timeout_ms_max, "The longest transaction."),
+        fixed(
+            "transactional.id.expiration.ms",
+            Kind::Int,
+            &TRANSACTIONAL_ID_EXPIRATION_MS,
+            "A transactional id unused for so long is forgotten.",
+        ),
+        fixed(KERBEROS_RELOGIN, Kind::Long, &60_000, "No effect here: there is no Kerberos."),
         fixed("socket.request.max.bytes", Kind::Int, &FRAME_BYTES_LIMIT, "The largest request."),
     ]
-}
-
-fn shown(name: &'static str, kind: Kind, value: String, source: Source, documentation: &'static str) -> Setting {
-    let synonyms = vec![Synonym { name, value: value.clone(), source }];
-    Setting { name, value, source, read_only: true, kind, documentation, synonyms }
 }

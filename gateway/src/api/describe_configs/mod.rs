@@ -1,10 +1,11 @@
-//! DescribeConfigs, versions 1 to 4 (KIP-226, KIP-569): every setting of a topic or of this broker, with where its value
+//! DescribeConfigs, versions 1 to 4 (KIP-226, KIP-569): every setting of a topic, a group or this broker, with where its value
 //! comes from.
 //!
 //! A topic's settings are those that it was given; those of the broker are those the node was started with. Where a
 //! setting is best effort, or without effect here, its description says so.
 
 mod broker;
+mod group;
 mod topic;
 
 use crate::access::Session;
@@ -12,6 +13,7 @@ use crate::api::Context;
 use crate::broker::{Ledgers, Settings};
 use crate::error::Refusal;
 use crate::topics::settings::Kind;
+use kafka_protocol::messages::GroupId;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
@@ -19,10 +21,12 @@ use kafka_protocol::messages::describe_configs_response::{
 use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
 
+pub(super) use broker::{WITHOUT_EFFECT, resource as broker_resource};
 pub(super) use topic::shown as topic_settings;
 
-const TOPIC: i8 = 2;
-const BROKER: i8 = 4;
+pub(super) const TOPIC: i8 = 2;
+pub(super) const BROKER: i8 = 4;
+pub(super) const GROUP: i8 = 32;
 
 /// Where a value comes from, by Kafka's numbers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -30,10 +34,16 @@ const BROKER: i8 = 4;
 pub(super) enum Source {
     /// It was given to the topic.
     Topic = 1,
+    /// A client gave it to this node.
+    ThisBroker = 2,
+    /// A client gave it to all nodes.
+    AllBrokers = 3,
     /// The node was started with it.
     Broker = 4,
     /// Nobody has said anything.
     Default = 5,
+    /// It was given to the group.
+    Group = 8,
 }
 
 /// A setting as clients see it.
@@ -47,6 +57,22 @@ pub(super) struct Setting {
     documentation: &'static str,
     /// Where the value was looked for, the first that counts first.
     synonyms: Vec<Synonym>,
+}
+
+impl Setting {
+    fn fixed(name: &'static str, kind: Kind, value: String, source: Source, documentation: &'static str) -> Self {
+        let synonyms = vec![Synonym { name, value: value.clone(), source }];
+        Setting { name, value, source, read_only: true, kind, documentation, synonyms }
+    }
+
+    /// Clients can change it, and may have.
+    fn override_by(&mut self, given: &[(String, String)], source: Source) {
+        self.read_only = false;
+        if let Some((_, value)) = given.iter().find(|(name, _)| name == self.name) {
+            self.synonyms.insert(0, Synonym { name: self.name, value: value.clone(), source });
+            (self.value, self.source) = (value.clone(), source);
+        }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -70,6 +96,7 @@ pub fn handle(
         let settings = match resource.resource_type {
             TOPIC => topic::describe(session, name),
             BROKER => broker::describe(session, (ledgers, node), name),
+            GROUP => group::describe(session, (ledgers, node), GroupId(resource.resource_name.clone())),
             other => Err((Refusal::InvalidRequest, format!("there are no settings of resources of type {other}"))),
         };
         let result = DescribeConfigsResult::default()

@@ -9,12 +9,18 @@ use crate::wire::versions::{self, Api};
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::TopicName;
 use std::time::Duration;
+use uuid::Uuid;
+
+/// The first version that names topics by id (KIP-516).
+const BY_ID_SINCE: i16 = 13;
 
 /// One topic's part of the answer.
 #[derive(Debug)]
 pub struct FetchedTopic {
     /// As the client has named it.
     pub name: TopicName,
+    /// The id that it has given instead.
+    pub id: Uuid,
     /// In the order of the request.
     pub partitions: Vec<FetchedPartition>,
 }
@@ -26,12 +32,21 @@ pub struct FetchedPartition {
     pub index: i32,
     /// Why there are no batches, if that is an error.
     pub refusal: Option<Refusal>,
-    /// The next offset to be written.
-    pub high_watermark: i64,
-    /// The first offset that is not deleted.
-    pub log_start_offset: i64,
+    /// Where the partition begins and ends.
+    pub ends: Ends,
     /// In the order of their offsets.
     pub batches: Vec<Stamped>,
+}
+
+/// Where a partition begins and ends.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Ends {
+    /// The first offset that is not deleted.
+    pub log_start_offset: i64,
+    /// The first offset of an open transaction, or the high watermark.
+    pub last_stable_offset: i64,
+    /// The next offset to be written.
+    pub high_watermark: i64,
 }
 
 impl FetchedPartition {
@@ -39,8 +54,7 @@ impl FetchedPartition {
         FetchedPartition {
             index,
             refusal: Some(refusal),
-            high_watermark: -1,
-            log_start_offset: -1,
+            ends: Ends { log_start_offset: -1, last_stable_offset: -1, high_watermark: -1 },
             batches: Vec::new(),
         }
     }
@@ -48,12 +62,12 @@ impl FetchedPartition {
 
 /// An answer that is refused as a whole.
 pub(super) fn refused(context: &Context, refusal: Refusal) -> Response {
-    encode(context, refusal.code_for(Api::Fetch, context.version), Vec::new(), Duration::ZERO)
+    encode(context, refusal.code_for(Api::Fetch, context.version), 0, Vec::new(), Duration::ZERO)
 }
 
 /// The answer with every partition's part, after which the client is to be quiet for a while.
-pub fn response(context: &Context, topics: Vec<FetchedTopic>, pause: Duration) -> Response {
-    let mut response = encode(context, 0, topics, pause);
+pub fn response(context: &Context, session_id: i32, topics: Vec<FetchedTopic>, pause: Duration) -> Response {
+    let mut response = encode(context, 0, session_id, topics, pause);
     response.pause = pause;
     response
 }
@@ -66,7 +80,7 @@ struct Writer {
     rest: Vec<Bytes>,
 }
 
-fn encode(context: &Context, error_code: i16, topics: Vec<FetchedTopic>, pause: Duration) -> Response {
+fn encode(context: &Context, error_code: i16, session_id: i32, topics: Vec<FetchedTopic>, pause: Duration) -> Response {
     let version = context.version;
     let buffer = Response::start(Api::Fetch, version, context.correlation_id, 256);
     let flexible = versions::is_flexible(Api::Fetch, version);
@@ -74,11 +88,15 @@ fn encode(context: &Context, error_code: i16, topics: Vec<FetchedTopic>, pause: 
     out.buffer.put_i32(throttle_time_ms(pause));
     if version >= 7 {
         out.buffer.put_i16(error_code);
-        out.buffer.put_i32(0); // session id
+        out.buffer.put_i32(session_id);
     }
     out.count(topics.len());
     for topic in topics {
-        out.string(&topic.name);
+        if version >= BY_ID_SINCE {
+            out.buffer.put_slice(topic.id.as_bytes());
+        } else {
+            out.string(&topic.name);
+        }
         out.count(topic.partitions.len());
         for partition in topic.partitions {
             out.partition(version, partition);
@@ -93,13 +111,12 @@ impl Writer {
     fn partition(&mut self, version: i16, partition: FetchedPartition) {
         self.buffer.put_i32(partition.index);
         self.buffer.put_i16(partition.refusal.map_or(0, |refusal| refusal.code_for(Api::Fetch, version)));
-        self.buffer.put_i64(partition.high_watermark);
-        // The last stable offset: without transactions everything is stable.
-        self.buffer.put_i64(partition.high_watermark);
+        self.buffer.put_i64(partition.ends.high_watermark);
+        self.buffer.put_i64(partition.ends.last_stable_offset);
         if version >= 5 {
-            self.buffer.put_i64(partition.log_start_offset);
+            self.buffer.put_i64(partition.ends.log_start_offset);
         }
-        self.count(0); // aborted transactions
+        self.count(0); // aborted transactions: their batches are left out
         if version >= 11 {
             self.buffer.put_i32(-1); // preferred read replica
         }
@@ -188,9 +205,10 @@ mod tests {
             listener: Listener::new(SecurityProtocol::Plaintext, Address { host: String::new(), port: 0 }).into(),
             principal: Principal::Anonymous,
             pause: Duration::ZERO,
+            fetch_session: Default::default(),
         };
         let mut wire = Vec::new();
-        Response::write_all(vec![response(&context, topics, Duration::ZERO)], &mut wire).await.unwrap();
+        Response::write_all(vec![response(&context, 0, topics, Duration::ZERO)], &mut wire).await.unwrap();
         let mut bytes = Bytes::from(wire);
         assert_eq!(bytes.split_to(4).as_ref(), (bytes.len() as u32).to_be_bytes());
         let header_version = versions::response_header_version(Api::Fetch, version);
@@ -204,18 +222,23 @@ mod tests {
     async fn every_version_is_read_back_by_the_protocol_crate() {
         let large = vec![b'x'; 5000];
         let batch = |value: &[u8]| batch::produced(Builder::new(1).record(1, None, Some(value)).build()).unwrap();
-        for version in 4..=12 {
+        for version in 4..=16 {
             let batches = vec![batch(b"small").stamp(7, 0), batch(&large).stamp(8, 0), batch(b"end").stamp(9, 0)];
             let records: Vec<u8> = batches.iter().flat_map(|batch| batch.to_bytes()).collect();
             let name = TopicName(StrBytes::from_static_str("orders"));
-            let full = FetchedPartition { index: 3, refusal: None, high_watermark: 10, log_start_offset: 2, batches };
+            let full = FetchedPartition {
+                index: 3,
+                refusal: None,
+                ends: Ends { log_start_offset: 2, last_stable_offset: 9, high_watermark: 10 },
+                batches,
+            };
             let refused = FetchedPartition::refused(4, Refusal::TopicDenied);
-            let topics = vec![FetchedTopic { name: name.clone(), partitions: vec![full, refused] }];
+            let topics = vec![FetchedTopic { name: name.clone(), id: Uuid::max(), partitions: vec![full, refused] }];
             let body = decoded(version, topics).await;
             let [topic] = &body.responses[..] else { panic!("one topic") };
-            assert_eq!(topic.topic, name);
+            assert!(if version < BY_ID_SINCE { topic.topic == name } else { topic.topic_id == Uuid::max() });
             let [full, refused] = &topic.partitions[..] else { panic!("two partitions") };
-            assert_eq!((full.partition_index, full.high_watermark, full.last_stable_offset), (3, 10, 10));
+            assert_eq!((full.partition_index, full.high_watermark, full.last_stable_offset), (3, 10, 9));
             assert_eq!(full.records.as_deref(), Some(&records[..]), "version {version}");
             assert_eq!((refused.partition_index, refused.error_code), (4, Refusal::TopicDenied.code()));
         }

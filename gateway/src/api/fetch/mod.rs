@@ -1,14 +1,16 @@
-//! Fetch, versions 4 to 12: waits for `min_bytes` up to `max_wait_ms`, then answers with what is there.
+//! Fetch, versions 4 to 16: waits for `min_bytes` up to `max_wait_ms`, then answers with what is there.
 //!
 //! - The first batch of the answer is whole, whatever the limits (KIP-74); an offset inside a batch returns the batch.
 //! - Batches without records do not count towards `min_bytes`. kafka-go goes back to offset 1 after an answer that has nothing else, unless
 //!   it comes after `max_wait_ms`.
-//! - Sessions (KIP-227) are not kept: the answer's session id is 0, and clients go on without.
 //! - A node that is behind never says that an offset is out of range; see [`Refusal::GatewayBehind`].
 //! - Permission is checked for every batch at every fetch: a revocation takes effect at once.
 
 pub mod encode;
 mod plan;
+mod session;
+
+pub use session::FetchSession;
 
 use crate::access::Session;
 use crate::batch::Stamped;
@@ -30,9 +32,6 @@ use tokio::time::Instant;
 use waybill_consensus::replica::Progress;
 use waybill_ledger::organisation::{AclOperation, QuotaKey};
 
-/// Asks for a new session (KIP-227), whatever id it names, which we answer without giving one; -1 wants none. What is higher
-/// goes on with one.
-const FIRST_SESSION_EPOCH: i32 = 0;
 /// The first version whose clients are sure to know zstd.
 const ZSTD_SINCE: i16 = 10;
 /// The longest a fetch waits for new batches.
@@ -53,8 +52,8 @@ pub async fn handle(
     mut stop: watch::Receiver<bool>,
 ) -> Result<Response, ConnectionError> {
     let context = &session.context;
-    if request.session_epoch > FIRST_SESSION_EPOCH {
-        return Ok(encode::refused(context, Refusal::FetchSessionUnknown));
+    if let Err(refusal) = context.fetch_session.expand(&mut request, context.version) {
+        return Ok(encode::refused(context, refusal));
     }
     if let Some(quota) = quotas.of(context, QuotaKey::ConsumerByteRate) {
         request.max_bytes = request.max_bytes.min(answer_bytes_max(&quota));
@@ -65,8 +64,11 @@ pub async fn handle(
     let deadline = started + wait + wait.min(Duration::from_millis(1));
     // Nobody waits for more than the answer may carry, as in Kafka.
     let min_bytes = usize::try_from(request.min_bytes).unwrap_or(0).min(plan::bytes_max(&request));
-    let named: Vec<_> =
-        request.topics.iter().filter_map(|topic| session.topic(&topic.topic, AclOperation::Read).ok()).collect();
+    let named: Vec<_> = request
+        .topics
+        .iter()
+        .filter_map(|topic| session.topic_by_name_or_id(&topic.topic, topic.topic_id, AclOperation::Read).ok())
+        .collect();
     topics.bind_names(named.iter().map(|topic| &**topic)).await;
     loop {
         // Subscribed before the look, so that nothing that comes between look and wait is missed.
@@ -86,7 +88,8 @@ pub async fn handle(
             }
             if at_once || answer.bytes >= min_bytes || answer.refused || Instant::now() >= deadline {
                 let pause = quotas.charge(context, QuotaKey::ConsumerByteRate, answer.bytes);
-                return Ok(encode::response(context, answer.topics, pause));
+                let session_id = context.fetch_session.reduce(&mut answer.topics);
+                return Ok(encode::response(context, session_id, answer.topics, pause));
             }
         }
         let mut changes: FuturesUnordered<_> = progress.iter_mut().map(next_change).collect();
@@ -109,7 +112,7 @@ struct Answer {
 
 fn subscriptions(session: &Session, exchange: &Exchange, request: &FetchRequest) -> Vec<watch::Receiver<Progress>> {
     let partitions = request.topics.iter().flat_map(|topic| {
-        let known = session.topic(&topic.topic, AclOperation::Read).ok();
+        let known = session.topic_by_name_or_id(&topic.topic, topic.topic_id, AclOperation::Read).ok();
         let partitions = topic.partitions.iter();
         partitions.filter_map(move |partition| exchange.partition(known.as_ref()?, partition.partition).ok())
     });
@@ -127,11 +130,11 @@ async fn next_change(progress: &mut watch::Receiver<Progress>) {
 async fn read(exchange: &Exchange, version: i16, plan: Plan, deadline: Instant) -> Answer {
     let mut answer = Answer { topics: Vec::with_capacity(plan.topics.len()), bytes: 0, refused: false };
     let (names, partitions): (Vec<_>, Vec<_>) =
-        plan.topics.into_iter().map(|topic| ((topic.name, topic.partitions.len()), topic.partitions)).unzip();
+        plan.topics.into_iter().map(|topic| ((topic.name, topic.id, topic.partitions.len()), topic.partitions)).unzip();
     let reading = partitions.into_iter().flatten().map(|planned| read_partition(exchange, version, planned, deadline));
     let mut fetched = stream::iter(reading).buffered(READ_AT_ONCE);
-    for (name, count) in names {
-        let mut topic = FetchedTopic { name, partitions: Vec::with_capacity(count) };
+    for (name, id, count) in names {
+        let mut topic = FetchedTopic { name, id, partitions: Vec::with_capacity(count) };
         while topic.partitions.len() < count {
             let Some(partition) = fetched.next().await else { break };
             answer.bytes +=
@@ -154,18 +157,12 @@ async fn read_partition(
         Ok(found) => found,
         Err(refusal) => return FetchedPartition::refused(planned.index, refusal),
     };
-    if version < ZSTD_SINCE && found.partition.as_ref().is_some_and(is_zstd) {
+    if version < ZSTD_SINCE && found.batches.as_ref().is_some_and(|(partition, _)| is_zstd(partition)) {
         return FetchedPartition::refused(planned.index, Refusal::UnsupportedCompression);
     }
-    let mut fetched = FetchedPartition {
-        index: planned.index,
-        refusal: None,
-        high_watermark: found.high_watermark,
-        log_start_offset: found.log_start_offset,
-        batches: Vec::new(),
-    };
-    let Some(partition) = found.partition.filter(|_| found.bytes > 0) else { return fetched };
-    match deliver::read(exchange, &partition, planned.offset, (found.bytes, found.first_whole), deadline).await {
+    let mut fetched = FetchedPartition { index: planned.index, refusal: None, ends: found.ends, batches: Vec::new() };
+    let Some((partition, wanted)) = found.batches.filter(|(_, wanted)| wanted.bytes_max > 0) else { return fetched };
+    match deliver::read(exchange, &partition, wanted, deadline).await {
         Ok(batches) => fetched.batches = batches,
         // Nothing is wrong with the request: the consumer asks again, and meanwhile gets other partitions' data.
         Err(Refusal::PayloadUnreachable) => {}

@@ -1,14 +1,16 @@
 //! What a fetch's answer is to hold, as far as this node's ledgers say: they know every batch's size. Payloads are read
 //! only for a plan that is worth it, and no partition then waits for another's.
 
+use super::encode::Ends;
 use crate::access::Session;
 use crate::access::names::NamedTopic;
 use crate::broker::Partition;
 use crate::error::Refusal;
 use crate::exchange::Exchange;
-use crate::exchange::deliver::served_bytes;
+use crate::exchange::deliver::{Isolation, Wanted};
 use kafka_protocol::messages::fetch_request::FetchPartition;
 use kafka_protocol::messages::{FetchRequest, TopicName};
+use uuid::Uuid;
 use waybill_ledger::contract::may_read;
 use waybill_ledger::organisation::AclOperation;
 
@@ -28,25 +30,21 @@ pub(super) struct Plan {
 
 pub(super) struct PlannedTopic {
     pub(super) name: TopicName,
+    pub(super) id: Uuid,
     pub(super) partitions: Vec<PlannedPartition>,
 }
 
 /// A partition that may be read, or why it may not.
 pub(super) struct PlannedPartition {
     pub(super) index: i32,
-    pub(super) offset: i64,
     pub(super) found: Result<Found, Refusal>,
 }
 
+#[derive(Default)]
 pub(super) struct Found {
-    /// None of a topic that is only awaited.
-    pub(super) partition: Option<Partition>,
-    pub(super) high_watermark: i64,
-    pub(super) log_start_offset: i64,
-    /// The batches from the offset on that fit: all of them whole.
-    pub(super) bytes: usize,
-    /// Whether they come first in the answer, so that one batch may exceed the client's limits.
-    pub(super) first_whole: bool,
+    pub(super) ends: Ends,
+    /// The batches that fit, all of them whole. None of a topic that is only awaited.
+    pub(super) batches: Option<(Partition, Wanted)>,
 }
 
 /// The most that the answer may carry, but for a first batch that is larger.
@@ -58,26 +56,26 @@ impl Plan {
     /// Goes through the partitions in the client's order until the answer is full.
     pub(super) fn make(session: &Session, exchange: &Exchange, request: &FetchRequest) -> Self {
         let mut plan = Plan { topics: Vec::with_capacity(request.topics.len()), bytes: 0, refused: false };
-        let bytes_max = bytes_max(request);
+        let (bytes_max, isolation) = (bytes_max(request), Isolation::of(request.isolation_level));
         for topic in &request.topics {
-            let known = session.topic(&topic.topic, AclOperation::Read);
+            let known = session.topic_by_name_or_id(&topic.topic, topic.topic_id, AclOperation::Read);
             let partitions = topic.partitions.iter().map(|wanted| {
                 let left = limit(wanted.partition_max_bytes).min(bytes_max.saturating_sub(plan.bytes));
                 let found = match &known {
                     Ok(topic) if topic.is_awaited() => nothing_yet(topic, wanted),
                     Ok(topic) => exchange
                         .partition(topic, wanted.partition)
-                        .and_then(|partition| find(exchange, partition, wanted, left, plan.bytes == 0)),
+                        .and_then(|partition| find(exchange, partition, wanted, isolation, left, plan.bytes == 0)),
                     Err(failure) => Err(failure.refusal),
                 };
                 match &found {
-                    Ok(found) => plan.bytes += found.bytes,
+                    Ok(found) => plan.bytes += found.batches.as_ref().map_or(0, |(_, wanted)| wanted.bytes_max),
                     Err(refusal) => plan.refused |= !may_pass(*refusal),
                 }
-                PlannedPartition { index: wanted.partition, offset: wanted.fetch_offset, found }
+                PlannedPartition { index: wanted.partition, found }
             });
             let partitions = partitions.collect();
-            plan.topics.push(PlannedTopic { name: topic.topic.clone(), partitions });
+            plan.topics.push(PlannedTopic { name: topic.topic.clone(), id: topic.topic_id, partitions });
         }
         plan
     }
@@ -102,7 +100,7 @@ fn limit(bytes: i32) -> usize {
 fn nothing_yet(topic: &NamedTopic, wanted: &FetchPartition) -> Result<Found, Refusal> {
     match wanted.fetch_offset {
         _ if !topic.has(wanted.partition) => Err(Refusal::UnknownTopicOrPartition),
-        0 => Ok(Found { partition: None, high_watermark: 0, log_start_offset: 0, bytes: 0, first_whole: false }),
+        0 => Ok(Found::default()),
         _ => Err(Refusal::OffsetOutOfRange),
     }
 }
@@ -111,6 +109,7 @@ fn find(
     exchange: &Exchange,
     partition: Partition,
     wanted: &FetchPartition,
+    isolation: Isolation,
     bytes_max: usize,
     first_whole: bool,
 ) -> Result<Found, Refusal> {
@@ -124,6 +123,8 @@ fn find(
     }
     partition.check_leader_epoch(wanted.current_leader_epoch)?;
     let reader = &partition.replica.reader;
+    // Read before the high watermark, which they must not pass.
+    let (end, last_stable_offset) = (isolation.end(reader), reader.last_stable_offset());
     let (log_start_offset, high_watermark) = (reader.log_start_offset(), reader.high_watermark());
     if wanted.fetch_offset < log_start_offset {
         return Err(Refusal::OffsetOutOfRange);
@@ -135,16 +136,18 @@ fn find(
         // Nothing more will come from this node.
         return Err(Refusal::StoreUnavailable);
     }
-    let bytes = fitting(&partition, wanted.fetch_offset..high_watermark, bytes_max, first_whole)?;
-    Ok(Found { partition: Some(partition), high_watermark, log_start_offset, bytes, first_whole })
+    let mut wanted = Wanted { offsets: wanted.fetch_offset..end, isolation, bytes_max, first_whole };
+    wanted.bytes_max = fitting(&partition, wanted.clone())?;
+    Ok(Found {
+        ends: Ends { log_start_offset, last_stable_offset, high_watermark },
+        batches: Some((partition, wanted)),
+    })
 }
 
 /// The bytes of the batches from an offset on that fit; the first one is always included if `first_whole` says so.
 fn fitting(
     partition: &Partition,
-    offsets: std::ops::Range<i64>,
-    bytes_max: usize,
-    first_whole: bool,
+    Wanted { offsets, isolation, bytes_max, first_whole }: Wanted,
 ) -> Result<usize, Refusal> {
     let (mut bytes, mut next) = (0, offsets.start);
     let erasures = partition.replica.reader.erasures();
@@ -156,7 +159,7 @@ fn fitting(
         let Some(last) = entries.last() else { break };
         next = last.last_offset() + 1;
         for entry in entries.iter().take_while(|entry| entry.base_offset < offsets.end) {
-            let with_this = bytes + served_bytes(entry, &erasures);
+            let with_this = bytes + isolation.served_bytes(entry, &erasures);
             let is_included = bytes == 0 && first_whole;
             if with_this > bytes_max && !is_included {
                 return Ok(bytes);

@@ -26,7 +26,7 @@ pub(super) enum Fate {
 }
 
 pub(super) fn fate(organisation: &Organisation, group: &str, now_ms: u64, retention_ms: u64) -> Fate {
-    let saved = match organisation.group(group).map(|saved| GroupMetadata::decode(&saved)).transpose() {
+    let saved = match organisation.group(group).map(|saved| super::as_classic(&saved)).transpose() {
         Ok(saved) => saved,
         // A later release has saved it.
         Err(_) => return Fate::Stays,

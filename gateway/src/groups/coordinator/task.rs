@@ -1,12 +1,17 @@
 //! One group's task: its requests and timers, and what it writes to the organisation's ledger, in order.
 
+mod consumers;
+
 use super::expiry::{self, Fate};
 use super::{Coordinator, Deleted, ORGANISATION_PATIENCE, Office, Request, Tasks};
 use crate::error::Refusal;
+use crate::groups::consumer::{self, ConsumerGroup};
 use crate::groups::group::{
     Commit, Group, GroupError, GroupMetadata, Heartbeat, Input, Join, JoinRefusal, Joined, Leave, Left, Limits, Output,
     Sync, Synced, Ticket, Token,
 };
+use bytes::Bytes;
+use consumers::Reply;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::collections::{HashMap, VecDeque};
@@ -30,6 +35,8 @@ enum Then {
         incarnation: u64,
         ticket: Ticket,
     },
+    /// Members of a group of the consumer protocol are answered.
+    Replies(Vec<Reply>),
     Nothing,
     /// Whoever deletes the group is told.
     Deleted(oneshot::Sender<Deleted>),
@@ -42,7 +49,15 @@ pub(super) struct GroupTask {
     /// In which it was loaded. It ends with it.
     epoch: u64,
     office: watch::Receiver<Office>,
+    /// Empty while there are `consumers`.
     group: Group,
+    /// The group while it speaks the consumer protocol.
+    consumers: Option<ConsumerGroup>,
+    /// Its answers that wait until it is saved.
+    replies: Vec<Reply>,
+    has_failed_to_save: bool,
+    /// The last generation of the classic group, of which members may have been told.
+    completed: GroupMetadata,
     node: Node,
     clock: Clock,
     limits: Limits,
@@ -64,15 +79,27 @@ pub(super) struct GroupTask {
 
 impl GroupTask {
     /// A group that is coordinated in this epoch.
-    pub(super) fn new(coordinator: &Coordinator, name: &str, epoch: u64, group: Group) -> Self {
+    pub(super) fn new(coordinator: &Coordinator, name: &str, epoch: u64) -> Self {
+        let (limits, now_ms, saved) =
+            (coordinator.limits, coordinator.clock.now_ms(), coordinator.ledger().group(name));
+        let consumers = saved.as_ref().and_then(consumer::State::from_saved);
+        let completed = saved.filter(|_| consumers.is_none()).map(|saved| GroupMetadata::decode(&saved)).transpose();
+        let completed = completed.inspect_err(
+            |error| tracing::error!(group = name, %error, "the group's saved form cannot be read: it starts over"),
+        );
+        let completed = completed.ok().flatten().unwrap_or_default();
         GroupTask {
             name: name.to_string(),
             epoch,
             office: coordinator.office.clone(),
-            group,
+            group: Group::restore(limits, now_ms, completed.clone()),
+            consumers: consumers.map(|state| ConsumerGroup::restore(limits, now_ms, state)),
+            replies: Vec::new(),
+            has_failed_to_save: false,
+            completed,
             node: coordinator.node.clone(),
             clock: coordinator.clock,
-            limits: coordinator.limits,
+            limits,
             tasks: Arc::downgrade(&coordinator.groups),
             incarnation: 0,
             next_token: 1,
@@ -89,8 +116,10 @@ impl GroupTask {
     pub(super) async fn drive(mut self, mut requests: mpsc::Receiver<Request>) {
         let (mut office, held) = (self.office.clone(), Office::Held(self.epoch));
         loop {
-            let timeout = self.group.next_timeout();
-            let idle = timeout.is_none() && self.writing.is_empty() && self.group.is_vacant();
+            self.save_consumers();
+            let timeout =
+                self.consumers.as_ref().map_or_else(|| self.group.next_timeout(), ConsumerGroup::next_timeout);
+            let idle = timeout.is_none() && self.writing.is_empty() && self.is_vacant();
             let wake = timeout.map_or(tokio::time::Instant::now() + VACANT_LINGER, |at| self.clock.instant(at));
             tokio::select! {
                 request = requests.recv() => match request {
@@ -110,6 +139,7 @@ impl GroupTask {
                 }
                 () = tokio::time::sleep_until(wake) => {
                     if !idle {
+                        self.consumers.iter_mut().for_each(|group| group.handle_timeout(self.clock.now_ms()));
                         let outputs = self.group.handle_timeout(self.clock.now_ms());
                         self.perform(outputs);
                     } else if self.is_taken_off(&requests) {
@@ -128,10 +158,13 @@ impl GroupTask {
     }
 
     fn on_request(&mut self, request: Request) {
+        let Some(request) = self.serve_consumers(request) else { return };
         let token = Token(self.next_token);
         self.next_token += 1;
         match request {
-            Request::Join(join, answer) => {
+            Request::Beat(beat, catalog, answer) => self.upgrade(beat, catalog, answer),
+            Request::DescribeConsumers(answer) => drop(answer.send(None)),
+            Request::Join(join, _, answer) => {
                 self.joins.insert(token, answer);
                 self.handle(Input::Join(Join { token, ..join }));
             }
@@ -158,12 +191,22 @@ impl GroupTask {
         }
     }
 
+    fn is_vacant(&self) -> bool {
+        self.group.is_vacant() && !self.has_consumers()
+    }
+
+    /// Replaces the group by a classic one.
+    fn begin_anew(&mut self, metadata: GroupMetadata) {
+        self.group = Group::downgraded(self.limits, self.clock.now_ms(), metadata.clone());
+        (self.consumers, self.completed) = (None, metadata);
+        self.incarnation += 1;
+    }
+
     /// A group of this name may be begun at once; its generations are stored after the deletion.
     fn delete(&mut self, answer: oneshot::Sender<Deleted>) {
-        match self.group.delete() {
+        match if self.has_consumers() { Err(GroupError::NotEmpty) } else { self.group.delete() } {
             Ok(()) => {
-                self.group = Group::new(self.limits);
-                self.incarnation += 1;
+                self.begin_anew(GroupMetadata::default());
                 self.write(Then::Deleted(answer), Command::DeleteGroup(self.name.clone()));
             }
             // A client that has gone does not wait for its answer.
@@ -172,15 +215,14 @@ impl GroupTask {
     }
 
     fn expire(&mut self, answer: oneshot::Sender<Deleted>) {
-        let is_quiet = self.group.is_vacant() && self.writing.is_empty();
+        let is_quiet = self.is_vacant() && self.writing.is_empty();
         let organisation = self.node.organisation();
         match expiry::fate(organisation, &self.name, self.clock.now_ms(), self.limits.offsets_retention_ms) {
             Fate::Expires if is_quiet => return self.delete(answer),
             Fate::Begins if is_quiet => {
                 let saved = organisation.group(&self.name).and_then(|saved| GroupMetadata::decode(&saved).ok());
                 let dated = GroupMetadata { saved_ms: Some(self.clock.now_ms()), ..saved.unwrap_or_default() };
-                let save = SaveGroup { group: self.name.clone(), metadata: dated.encode() };
-                self.write(Then::Nothing, Command::SaveGroup(save));
+                self.save(Then::Nothing, dated.encode());
             }
             _ => {}
         }
@@ -210,8 +252,12 @@ impl GroupTask {
     fn persist(&mut self, ticket: Ticket, mut metadata: GroupMetadata) {
         let is_dated = self.node.global().system().rules().groups_expire();
         metadata.saved_ms = is_dated.then(|| self.clock.now_ms());
-        let save = SaveGroup { group: self.name.clone(), metadata: metadata.encode() };
-        self.write(Then::Persisted { incarnation: self.incarnation, ticket }, Command::SaveGroup(save));
+        self.save(Then::Persisted { incarnation: self.incarnation, ticket }, metadata.encode());
+        self.completed = metadata;
+    }
+
+    fn save(&mut self, then: Then, metadata: Bytes) {
+        self.write(then, Command::SaveGroup(SaveGroup { group: self.name.clone(), metadata }));
     }
 
     fn write(&mut self, then: Then, command: Command) {
@@ -235,6 +281,10 @@ impl GroupTask {
                 self.handle(Input::Persisted { ticket, stored: answer.is_some() });
             }
             Then::Persisted { .. } | Then::Nothing => {}
+            Then::Replies(replies) => {
+                self.has_failed_to_save = answer.is_none();
+                replies.into_iter().for_each(|reply| reply(answer.is_some()));
+            }
             Then::Deleted(waiting) => {
                 let deleted = match answer {
                     Some(Answer::GroupDeleted(existed)) => Ok(Ok(existed)),

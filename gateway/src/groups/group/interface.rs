@@ -177,6 +177,13 @@ pub struct Identity {
     pub generation: i32,
 }
 
+impl Identity {
+    /// Whether it names neither a member nor a generation.
+    pub fn is_anonymous(&self) -> bool {
+        self.generation < 0 && self.member_id.is_empty() && self.instance_id.is_none()
+    }
+}
+
 /// A JoinGroup that succeeded.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Joined {
@@ -286,19 +293,36 @@ pub struct Limits {
     pub session_timeout_ms_max: u64,
     /// How long a group that nobody uses is kept, with its offsets. Kafka's `offsets.retention.minutes`.
     pub offsets_retention_ms: u64,
+    /// Kafka's `group.consumer.session.timeout.ms`.
+    pub consumer_session_timeout_ms: Bounded,
+    /// Kafka's `group.consumer.heartbeat.interval.ms`.
+    pub consumer_heartbeat_interval_ms: Bounded,
+}
+
+/// A setting that single groups can override.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Bounded {
+    /// For groups that do not.
+    pub default: u64,
+    /// The least that a group can be given.
+    pub min: u64,
+    /// The most.
+    pub max: u64,
 }
 
 impl Default for Limits {
     /// Kafka's times, except that a first member does not wait three seconds for others.
     fn default() -> Self {
         Self {
-            members_max: 1_000,
+            members_max: 10_000,
             member_bytes_max: 1024 * 1024,
             assignment_bytes_max: 8 * 1024 * 1024,
             initial_rebalance_delay_ms: 0,
             session_timeout_ms_min: 6_000,
             session_timeout_ms_max: 1_800_000,
             offsets_retention_ms: 7 * 24 * 60 * 60 * 1000,
+            consumer_session_timeout_ms: Bounded { default: 45_000, min: 45_000, max: 60_000 },
+            consumer_heartbeat_interval_ms: Bounded { default: 5_000, min: 5_000, max: 15_000 },
         }
     }
 }
@@ -345,4 +369,13 @@ pub enum GroupError {
     /// A group with members cannot be deleted.
     #[error("the group has members")]
     NotEmpty,
+    /// The heartbeat is of another epoch: give up all partitions and join again.
+    #[error("fenced member epoch")]
+    FencedEpoch,
+    /// The commit is of another epoch: try again after the next heartbeat.
+    #[error("stale member epoch")]
+    StaleEpoch,
+    /// The member with this static name has not left.
+    #[error("the instance id is in use")]
+    UnreleasedInstance,
 }

@@ -190,7 +190,7 @@ impl Protocol {
 }
 
 /// A member id as Kafka makes them: the client's or instance's name and a UUID.
-pub(super) fn make_member_id(join: &Join) -> String {
+pub fn make_member_id(join: &Join) -> String {
     let name = join.instance_id.as_ref().unwrap_or(&join.client_id);
     let name: String = name.chars().take(NAME_CHARS_MAX).collect();
     let hex = format!("{:032x}", join.fresh);

@@ -21,7 +21,7 @@
 //! - Members' metadata and assignments are opaque. They are copied out of the request's frame, which may be far
 //!   larger and would be kept alive by a slice of it.
 //!
-//! Deliberately absent: committed offsets (only the right to commit is checked here), transactions, KIP-848 groups.
+//! Deliberately absent: committed offsets (only the right to commit is checked here), and [KIP-848](super::consumer).
 //!
 //! # Layout
 //! `interface` inputs and outputs; `member` one member and the set of them; `join`, `sync` and `session` one request
@@ -43,11 +43,12 @@ use rebalance::Preparing;
 use sync::Persisting;
 
 pub use interface::{
-    Commit, Description, GroupError, Heartbeat, Identity, Input, Join, JoinRefusal, Joined, JoinedMember, Leave, Left,
-    Limits, MemberDescription, Output, Protocol, Sync, Synced, Ticket, Token,
+    Bounded, Commit, Description, GroupError, Heartbeat, Identity, Input, Join, JoinRefusal, Joined, JoinedMember,
+    Leave, Left, Limits, MemberDescription, Output, Protocol, Sync, Synced, Ticket, Token,
 };
+pub(super) use member::make_member_id;
 pub use metadata::{GroupMetadata, MemberMetadata, MetadataError};
-pub use subscription::Subscription;
+pub use subscription::{CONSUMER, Subscription};
 
 /// One consumer group.
 #[derive(Debug)]
@@ -111,6 +112,15 @@ impl Group {
         if !group.members.is_empty() {
             group.state = State::Stable;
             group.elect_leader_if_gone();
+        }
+        group
+    }
+
+    /// A group that comes from the consumer protocol. It rebalances, since none of its members knows yet that it is the leader.
+    pub fn downgraded(limits: Limits, now_ms: u64, metadata: GroupMetadata) -> Self {
+        let mut group = Self::restore(limits, now_ms, metadata);
+        if !group.members.is_empty() {
+            group.rebalance(now_ms);
         }
         group
     }

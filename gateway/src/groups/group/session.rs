@@ -69,11 +69,10 @@ impl Group {
     /// group is empty, as reset tools and clients with assignments of their own do. These may name a member or an
     /// instance all the same: librdkafka sends its `group.instance.id` along.
     fn check_commit(&mut self, now_ms: u64, identity: &Identity) -> Result<(), GroupError> {
-        let anonymous = identity.generation < 0 && identity.member_id.is_empty() && identity.instance_id.is_none();
         match self.state {
             State::Dead => Err(GroupError::Gone),
             State::Empty if identity.generation < 0 => Ok(()),
-            _ if anonymous => Err(GroupError::UnknownMember),
+            _ if identity.is_anonymous() => Err(GroupError::UnknownMember),
             State::CompletingRebalance => {
                 self.check_generation(identity)?;
                 Err(GroupError::RebalanceInProgress)

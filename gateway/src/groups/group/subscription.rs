@@ -1,22 +1,15 @@
 //! Which topics the members of a consumer group subscribe to (KIP-496).
 //!
 //! A group of the protocol type "consumer" is one whose members' metadata is Kafka's own: a version, and then a
-//! `ConsumerProtocolSubscription`. Every version of it begins with all of version 0, so that is what is read, as in Kafka.
+//! `ConsumerProtocolSubscription`.
 
-use bytes::Bytes;
-use kafka_protocol::messages::ConsumerProtocolSubscription;
-use kafka_protocol::protocol::{Decodable, StrBytes};
 use std::collections::HashSet;
 
 use super::interface::{Description, GroupError};
-use crate::wire::frame::reader::Reader;
+use crate::wire::request::consumer_subscription;
 
 /// The protocol type of groups that subscribe to topics.
-const CONSUMER: &str = "consumer";
-/// The bytes of the version in front of the subscription.
-const VERSION_BYTES: usize = 2;
-/// The least that a topic takes: the length of its name.
-const TOPIC_BYTES_MIN: usize = 2;
+pub const CONSUMER: &str = "consumer";
 
 /// The topics that a group's positions are in use for.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -38,8 +31,8 @@ impl Subscription {
         }
         let mut all = HashSet::new();
         for member in &group.members {
-            let Some(topics) = topics(&member.metadata) else { return Ok(Subscription::Unknown) };
-            all.extend(topics.iter().map(ToString::to_string));
+            let Some(subscribed) = consumer_subscription(&member.metadata) else { return Ok(Subscription::Unknown) };
+            all.extend(subscribed.topics.iter().map(ToString::to_string));
         }
         Ok(Subscription::Topics(all))
     }
@@ -53,24 +46,13 @@ impl Subscription {
     }
 }
 
-fn topics(metadata: &Bytes) -> Option<Vec<StrBytes>> {
-    let mut from = Reader::new(metadata);
-    let version = from.int16().ok()?;
-    // The decoder takes memory for as many topics as are claimed, before it reads the first.
-    let claimed = usize::try_from(from.int32().ok()?).ok()?;
-    if version < 0 || claimed > from.remaining() / TOPIC_BYTES_MIN {
-        return None;
-    }
-    let subscription = ConsumerProtocolSubscription::decode(&mut metadata.slice(VERSION_BYTES..), 0);
-    subscription.ok().map(|subscription| subscription.topics)
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::interface::MemberDescription;
     use super::*;
-    use bytes::{BufMut, BytesMut};
-    use kafka_protocol::protocol::Encodable;
+    use bytes::{BufMut, Bytes, BytesMut};
+    use kafka_protocol::messages::ConsumerProtocolSubscription;
+    use kafka_protocol::protocol::{Encodable, StrBytes};
     use proptest::prelude::*;
 
     fn metadata(version: i16, topics: &[&'static str]) -> Bytes {
@@ -142,7 +124,7 @@ mod tests {
             if small && bytes.len() > 5 {
                 bytes[..5].copy_from_slice(&[0; 5]);
             }
-            let _ = topics(&bytes.into());
+            let _ = consumer_subscription(&bytes.into());
         }
     }
 }

@@ -30,7 +30,8 @@ pub(crate) async fn drive(
     // Responses leave at once: a client waits for each.
     let _ = stream.set_nodelay(true);
     metrics::gauge!("waybill_kafka_connections").increment(1);
-    let caller = Caller { address, listener: way.listener, principal: Principal::Anonymous };
+    let caller =
+        Caller { address, listener: way.listener, principal: Principal::Anonymous, fetch_session: Default::default() };
     let share = budget.share_of(caller.host());
     let deadline = Instant::now() + broker.settings.authentication_timeout;
     let served = match way.tls {

@@ -12,8 +12,8 @@
 //! Why this is safe for every advertised version: the test `shapes_agree_with_the_decoders` writes requests *from
 //! these tables* and has the decoders read them, byte for byte, for each API and version; a table that disagreed with
 //! its decoder about the place of a single length would be found out. Tagged fields are stepped over by their size.
-//! The one tag with a meaning in an advertised version (cluster id, in Fetch 12) is read by the decoder without
-//! regard to that size; it holds a string, nothing but tags can follow it, so no array is reached from there.
+//! The two tags with a meaning in an advertised version (cluster id and replica state, in Fetch) are read by the decoder without
+//! regard to that size; they hold no array, and nothing but tags can follow them.
 
 use thiserror::Error;
 
@@ -70,6 +70,8 @@ pub(super) enum Kind {
     Texts,
     /// An array of structs.
     Structs(&'static [Field]),
+    /// A struct behind a byte that says whether it is there.
+    Optional(&'static [Field]),
 }
 
 pub(super) const fn fixed(bytes: usize) -> Field {
@@ -94,6 +96,10 @@ pub(super) const fn texts() -> Field {
 
 pub(super) const fn structs(fields: &'static [Field]) -> Field {
     field(Kind::Structs(fields))
+}
+
+pub(super) const fn optional(fields: &'static [Field]) -> Field {
+    field(Kind::Optional(fields))
 }
 
 const fn field(kind: Kind) -> Field {
@@ -150,6 +156,11 @@ impl Walk<'_> {
                 }
                 Kind::Texts => self.each(Self::text)?,
                 Kind::Structs(inner) => self.each(|walk| walk.fields(inner))?,
+                Kind::Optional(inner) => {
+                    if self.reader.array()? == [1] {
+                        self.fields(inner)?;
+                    }
+                }
             }
         }
         if self.flexible { self.tags() } else { Ok(()) }

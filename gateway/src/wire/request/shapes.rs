@@ -3,7 +3,7 @@
 //! To add an API: a row in `versions`, a table here, a line in `requests!` of the parent module. The tests of the
 //! parent module then hold table and decoder against each other.
 
-use super::shape::{Field, blob, fixed, fixeds, structs, text, texts};
+use super::shape::{Field, blob, fixed, fixeds, optional, structs, text, texts};
 
 const INT8: usize = 1;
 const INT16: usize = 2;
@@ -19,22 +19,22 @@ pub(super) const PRODUCE: &[Field] = &[
     fixed(INT32),    // timeout
     structs(PRODUCE_TOPIC),
 ];
-const PRODUCE_TOPIC: &[Field] = &[text(), structs(PRODUCE_PARTITION)];
+const PRODUCE_TOPIC: &[Field] = &[text().until(12), fixed(UUID).since(13), structs(PRODUCE_PARTITION)];
 const PRODUCE_PARTITION: &[Field] = &[fixed(INT32), blob()];
 
 pub(super) const FETCH: &[Field] = &[
-    fixed(INT32),          // replica id
-    fixed(INT32),          // maximum wait
-    fixed(INT32),          // minimum bytes
-    fixed(INT32),          // maximum bytes
-    fixed(INT8),           // isolation level
-    fixed(INT32).since(7), // session id
-    fixed(INT32).since(7), // session epoch
+    fixed(INT32).until(14), // replica id
+    fixed(INT32),           // maximum wait
+    fixed(INT32),           // minimum bytes
+    fixed(INT32),           // maximum bytes
+    fixed(INT8),            // isolation level
+    fixed(INT32).since(7),  // session id
+    fixed(INT32).since(7),  // session epoch
     structs(FETCH_TOPIC),
     structs(FORGOTTEN_TOPIC).since(7),
     text().since(11), // rack
 ];
-const FETCH_TOPIC: &[Field] = &[text(), structs(FETCH_PARTITION)];
+const FETCH_TOPIC: &[Field] = &[text().until(12), fixed(UUID).since(13), structs(FETCH_PARTITION)];
 const FETCH_PARTITION: &[Field] = &[
     fixed(INT32),           // partition
     fixed(INT32).since(9),  // current leader epoch
@@ -43,7 +43,7 @@ const FETCH_PARTITION: &[Field] = &[
     fixed(INT64).since(5),  // log start offset
     fixed(INT32),           // maximum bytes
 ];
-const FORGOTTEN_TOPIC: &[Field] = &[text(), fixeds(INT32)];
+const FORGOTTEN_TOPIC: &[Field] = &[text().until(12), fixed(UUID).since(13), fixeds(INT32)];
 
 pub(super) const LIST_OFFSETS: &[Field] = &[
     fixed(INT32),         // replica id
@@ -88,7 +88,12 @@ pub(super) const OFFSET_FETCH: &[Field] = &[
     fixed(BOOL).since(7), // require stable
 ];
 const OFFSET_FETCH_TOPIC: &[Field] = &[text(), fixeds(INT32)];
-const OFFSET_FETCH_GROUP: &[Field] = &[text(), structs(OFFSET_FETCH_TOPIC)];
+const OFFSET_FETCH_GROUP: &[Field] = &[
+    text(),                // group
+    text().since(9),       // member
+    fixed(INT32).since(9), // its epoch
+    structs(OFFSET_FETCH_TOPIC),
+];
 
 pub(super) const FIND_COORDINATOR: &[Field] = &[
     text().until(3),      // key
@@ -321,3 +326,110 @@ pub(super) const DESCRIBE_CLUSTER: &[Field] = &[
     fixed(INT8).since(1), // kind of endpoint
     fixed(BOOL).since(2), // include fenced brokers
 ];
+
+const TOPIC_PARTITIONS: &[Field] = &[text(), fixeds(INT32)];
+const PRODUCER_ID_AND_EPOCH: Field = fixed(INT64 + INT16);
+
+pub(super) const ADD_PARTITIONS_TO_TXN: &[Field] = &[text(), PRODUCER_ID_AND_EPOCH, structs(TOPIC_PARTITIONS)];
+
+pub(super) const ADD_OFFSETS_TO_TXN: &[Field] = &[text(), PRODUCER_ID_AND_EPOCH, text()];
+
+pub(super) const END_TXN: &[Field] = &[text(), PRODUCER_ID_AND_EPOCH, fixed(BOOL)];
+
+pub(super) const WRITE_TXN_MARKERS: &[Field] = &[structs(TXN_MARKER)];
+const TXN_MARKER: &[Field] = &[
+    PRODUCER_ID_AND_EPOCH,
+    fixed(BOOL), // commit
+    structs(TOPIC_PARTITIONS),
+    fixed(INT32), // coordinator epoch
+];
+
+pub(super) const TXN_OFFSET_COMMIT: &[Field] = &[
+    text(), // transactional id
+    text(), // group
+    PRODUCER_ID_AND_EPOCH,
+    fixed(INT32).since(3), // generation
+    text().since(3),       // member
+    text().since(3),       // group instance
+    structs(TXN_OFFSET_TOPIC),
+];
+const TXN_OFFSET_TOPIC: &[Field] = &[text(), structs(TXN_OFFSET_PARTITION)];
+const TXN_OFFSET_PARTITION: &[Field] = &[
+    fixed(INT32),          // partition
+    fixed(INT64),          // offset
+    fixed(INT32).since(2), // leader epoch
+    text(),                // metadata
+];
+
+pub(super) const ALTER_REPLICA_LOG_DIRS: &[Field] = &[structs(LOG_DIR)];
+const LOG_DIR: &[Field] = &[text(), structs(TOPIC_PARTITIONS)];
+
+pub(super) const ELECT_LEADERS: &[Field] = &[
+    fixed(INT8).since(1), // kind of election
+    structs(TOPIC_PARTITIONS),
+    fixed(INT32), // timeout
+];
+
+pub(super) const DESCRIBE_QUORUM: &[Field] = &[structs(QUORUM_TOPIC)];
+const QUORUM_TOPIC: &[Field] = &[text(), structs(QUORUM_PARTITION)];
+const QUORUM_PARTITION: &[Field] = &[fixed(INT32)];
+
+pub(super) const DESCRIBE_PRODUCERS: &[Field] = &[structs(TOPIC_PARTITIONS)];
+
+pub(super) const DESCRIBE_TRANSACTIONS: &[Field] = &[texts()];
+
+pub(super) const LIST_TRANSACTIONS: &[Field] = &[
+    texts(),               // states
+    fixeds(INT64),         // producer ids
+    fixed(INT64).since(1), // duration
+    text().since(2),       // pattern
+];
+
+pub(super) const CONSUMER_GROUP_HEARTBEAT: &[Field] = &[
+    text(),          // group
+    text(),          // member
+    fixed(INT32),    // its epoch
+    text(),          // group instance
+    text(),          // rack
+    fixed(INT32),    // rebalance timeout
+    texts(),         // topics
+    text().since(1), // pattern
+    text(),          // assignor
+    structs(OWNED_PARTITIONS),
+];
+const OWNED_PARTITIONS: &[Field] = &[fixed(UUID), fixeds(INT32)];
+
+pub(super) const CONSUMER_GROUP_DESCRIBE: &[Field] = &[
+    texts(),
+    fixed(BOOL), // include authorised operations
+];
+
+pub(super) const GET_TELEMETRY_SUBSCRIPTIONS: &[Field] = &[fixed(UUID)];
+
+pub(super) const PUSH_TELEMETRY: &[Field] = &[
+    fixed(UUID),  // client instance
+    fixed(INT32), // subscription
+    fixed(BOOL),  // terminating
+    fixed(INT8),  // compression
+    blob(),
+];
+
+pub(super) const LIST_CONFIG_RESOURCES: &[Field] = &[fixeds(INT8).since(1)];
+
+pub(super) const DESCRIBE_TOPIC_PARTITIONS: &[Field] = &[
+    structs(DESCRIBED_TOPIC),
+    fixed(INT32), // most partitions
+    optional(CURSOR),
+];
+const DESCRIBED_TOPIC: &[Field] = &[text()];
+const CURSOR: &[Field] = &[text(), fixed(INT32)];
+
+/// What a consumer of the classic protocol says of itself when it joins, as far as versions 0 and 1 go.
+pub(super) const CONSUMER_SUBSCRIPTION: &[Field] = &[
+    texts(),                            // topics
+    blob(),                             // the assignor's own data
+    structs(TOPIC_PARTITIONS).since(1), // what it owns
+];
+
+/// What such a consumer's leader gives it.
+pub(super) const CONSUMER_ASSIGNMENT: &[Field] = &[structs(TOPIC_PARTITIONS), blob()];

@@ -47,6 +47,11 @@ impl Writer {
                 Kind::Fixeds(bytes) => (0..self.length(4)).for_each(|_| self.fixed(bytes)),
                 Kind::Texts => (0..self.length(4)).for_each(|_| self.text()),
                 Kind::Structs(inner) => (0..self.length(4)).for_each(|_| self.fields(inner)),
+                Kind::Optional(_) if self.dice.below(2) == 0 => self.out.put_i8(-1),
+                Kind::Optional(inner) => {
+                    self.out.put_i8(1);
+                    self.fields(inner);
+                }
             }
         }
         if self.flexible {

@@ -6,7 +6,6 @@ use crate::network::{acme, network};
 use crate::requests::*;
 use kafka_protocol::messages::{
     ApiVersionsRequest, BrokerId, DescribeClusterRequest, FindCoordinatorRequest, InitProducerIdRequest, ProducerId,
-    TransactionalId,
 };
 use waybill_gateway::wire::versions::TABLE;
 
@@ -22,6 +21,8 @@ pub(super) fn api_versions(version: i16, clients: &mut Clients) {
     let listed: Vec<_> = response.api_keys.iter().map(|api| (api.api_key, api.min_version, api.max_version)).collect();
     let table: Vec<_> = TABLE.iter().map(|row| (row.api.key(), row.min, row.max)).collect();
     assert_eq!(listed, table);
+    let feature = response.finalized_features.iter().find(|feature| feature.name.as_str() == "transaction.version");
+    assert_eq!(feature.map(|feature| feature.max_version_level), (version >= 3).then_some(2));
 }
 
 pub(super) fn find_coordinator(version: i16, clients: &mut Clients) {
@@ -49,10 +50,10 @@ pub(super) fn find_coordinator(version: i16, clients: &mut Clients) {
     };
     let endpoint = &network().acme;
     let node = (BrokerId(endpoint.node as i32), "127.0.0.1".to_string(), i32::from(endpoint.kafka.port()));
-    assert_eq!(ask(0), (0, node, false));
+    assert_eq!(ask(0), (0, node.clone(), false));
     if version >= 1 {
         let nowhere = (BrokerId(-1), String::new(), -1);
-        assert_eq!(ask(1), (code::CLUSTER_AUTHORIZATION_FAILED, nowhere.clone(), true));
+        assert_eq!(ask(1), (0, node, false));
         assert_eq!(ask(9), (code::INVALID_REQUEST, nowhere, true));
     }
 }
@@ -73,9 +74,7 @@ pub(super) fn init_producer_id(version: i16, clients: &mut Clients) {
         assert_eq!((response.error_code, response.producer_epoch), (0, 0));
         assert_ne!(response.producer_id.0, ids[0], "as in Kafka, a fresh one");
     }
-    let transactional = request.with_transactional_id(Some(TransactionalId(text("t"))));
-    let refused = clients.owner.ask(version, &transactional);
-    assert_eq!((refused.error_code, refused.producer_id.0), (code::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, -1));
+    super::txns::init_transactional(version, &mut clients.owner);
 }
 
 pub(super) fn describe_cluster(version: i16, clients: &mut Clients) {

@@ -8,13 +8,16 @@ use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use kafka_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{BrokerId, DescribeLogDirsRequest, OffsetForLeaderEpochRequest, ProduceRequest};
+use uuid::Uuid;
 use waybill_gateway::batch::Codec;
 
 const UNKNOWN: &str = "table-unknown";
+const UNKNOWN_ID: Uuid = Uuid::from_u128(77);
 
 /// A topic of acme with two batches: three records, then two.
 pub(super) struct Topic {
     pub(super) name: &'static str,
+    pub(super) id: Uuid,
     batches: [Bytes; 2],
 }
 
@@ -28,7 +31,7 @@ impl Topic {
             assert_eq!(append(&mut clients.owner, name, batch.clone()), offset);
         }
         wait_until_known(&mut clients.reader, name);
-        Topic { name, batches }
+        Topic { name, id: described(&mut clients.owner, name).topic_id, batches }
     }
 
     fn stamped(&self) -> Bytes {
@@ -36,27 +39,48 @@ impl Topic {
     }
 }
 
+/// Produce and Fetch both name topics by their ids from version 13 on.
+fn unknown_topic(version: i16) -> i16 {
+    if version < 13 { code::UNKNOWN_TOPIC_OR_PARTITION } else { code::UNKNOWN_TOPIC_ID }
+}
+
 pub(super) fn produce(version: i16, clients: &mut Clients) {
     if version < 3 {
         return old_produce(version, clients);
     }
     let name = "table-produce";
+    let id = described(&mut clients.owner, name).topic_id;
+    let sending = |records| {
+        let mut request = produce_request(name, 0, records);
+        request.topic_data[0].topic_id = id;
+        request
+    };
     let before = listed(&mut clients.owner, 7, &list_offsets_request(name, 0, -1)).offset;
     let data =
         |index, records: &Bytes| PartitionProduceData::default().with_index(index).with_records(Some(records.clone()));
     let good = batch(&["one", "two"]);
     let topics = vec![
-        TopicProduceData::default().with_name(topic(UNKNOWN)).with_partition_data(vec![data(0, &good)]),
-        TopicProduceData::default().with_name(topic(name)).with_partition_data(vec![data(7, &good), data(0, &good)]),
+        TopicProduceData::default()
+            .with_name(topic(UNKNOWN))
+            .with_topic_id(UNKNOWN_ID)
+            .with_partition_data(vec![data(0, &good)]),
+        TopicProduceData::default()
+            .with_name(topic(name))
+            .with_topic_id(id)
+            .with_partition_data(vec![data(7, &good), data(0, &good)]),
     ];
     let request = ProduceRequest::default().with_timeout_ms(30_000).with_topic_data(topics);
     for (acks, offset) in [(-1, before), (1, before + 2)] {
         let response = clients.owner.ask(version, &request.clone().with_acks(acks));
         let [unknown, known] = &response.responses[..] else { panic!("two topics") };
-        assert_eq!((unknown.name.as_str(), known.name.as_str()), (UNKNOWN, name));
+        if version < 13 {
+            assert_eq!((unknown.name.as_str(), known.name.as_str()), (UNKNOWN, name));
+        } else {
+            assert_eq!((unknown.topic_id, known.topic_id), (UNKNOWN_ID, id));
+        }
         let refused = [&unknown.partition_responses[0], &known.partition_responses[0]];
-        for refused in refused {
-            assert_eq!((refused.error_code, refused.base_offset), (code::UNKNOWN_TOPIC_OR_PARTITION, -1));
+        for (refused, expected) in refused.into_iter().zip([unknown_topic(version), code::UNKNOWN_TOPIC_OR_PARTITION]) {
+            assert_eq!((refused.error_code, refused.base_offset), (expected, -1));
         }
         let taken = &known.partition_responses[1];
         assert_eq!((taken.index, taken.error_code, taken.base_offset), (0, 0, offset), "{:?}", taken.error_message);
@@ -83,17 +107,17 @@ pub(super) fn produce(version: i16, clients: &mut Clients) {
         ("too large", batch(&[&large]), code::MESSAGE_TOO_LARGE),
         ("zstd", zstd, zstd_code),
     ] {
-        let response = clients.owner.ask(version, &produce_request(name, 0, records));
+        let response = clients.owner.ask(version, &sending(records));
         let answered = &response.responses[0].partition_responses[0];
         assert_eq!(answered.error_code, expected, "{what}: {:?}", answered.error_message);
         assert_eq!(answered.error_message.is_some(), version >= 8 && expected != 0, "{what}");
     }
-    let response = clients.owner.ask(version, &produce_request(name, 0, good.clone()).with_acks(2));
+    let response = clients.owner.ask(version, &sending(good.clone()).with_acks(2));
     assert_eq!(response.responses[0].partition_responses[0].error_code, code::INVALID_REQUIRED_ACKS);
     // To who may not even know of the topic there is none.
-    let refused = [code::TOPIC_AUTHORIZATION_FAILED, code::UNKNOWN_TOPIC_OR_PARTITION];
+    let refused = [code::TOPIC_AUTHORIZATION_FAILED, unknown_topic(version)];
     for (stranger, refused) in [&mut clients.reader, &mut clients.witness].into_iter().zip(refused) {
-        let response = stranger.ask(version, &produce_request(name, 0, good.clone()));
+        let response = stranger.ask(version, &sending(good.clone()));
         assert_eq!(response.responses[0].partition_responses[0].error_code, refused);
     }
 }
@@ -132,7 +156,11 @@ fn old_produce(version: i16, clients: &mut Clients) {
 }
 
 pub(super) fn fetch(version: i16, clients: &mut Clients, data: &Topic) {
-    let from = |offset| fetch_request(data.name, vec![fetch_partition(0, offset)]);
+    let of = |partition| with_topic_id(fetch_request(data.name, vec![partition]), data.id);
+    let from = |offset| of(fetch_partition(0, offset));
+    let answered = clients.owner.ask(version, &from(5)).responses.remove(0);
+    let expected = if version < 13 { (data.name, Uuid::nil()) } else { ("", data.id) };
+    assert_eq!((answered.topic.as_str(), answered.topic_id), expected);
     for client in [&mut clients.owner, &mut clients.reader] {
         // The first fetch of another organisation's payload brings it here.
         let whole =
@@ -147,15 +175,16 @@ pub(super) fn fetch(version: i16, clients: &mut Clients, data: &Topic) {
         let end = fetched(client, version, &from(5));
         assert_eq!((end.error_code, end.records.unwrap_or_default()), (0, Bytes::new()));
     }
-    let unknown = fetched(&mut clients.owner, version, &fetch_request(UNKNOWN, vec![fetch_partition(0, 0)]));
-    assert_eq!(unknown.error_code, code::UNKNOWN_TOPIC_OR_PARTITION);
-    let unknown = fetched(&mut clients.owner, version, &fetch_request(data.name, vec![fetch_partition(1, 0)]));
+    let unknown = fetched(
+        &mut clients.owner,
+        version,
+        &with_topic_id(fetch_request(UNKNOWN, vec![fetch_partition(0, 0)]), UNKNOWN_ID),
+    );
+    assert_eq!(unknown.error_code, unknown_topic(version));
+    let unknown = fetched(&mut clients.owner, version, &of(fetch_partition(1, 0)));
     assert_eq!(unknown.error_code, code::UNKNOWN_TOPIC_OR_PARTITION);
     let denied = fetched(&mut clients.witness, version, &from(0));
-    assert_eq!(
-        (denied.error_code, denied.records.unwrap_or_default()),
-        (code::UNKNOWN_TOPIC_OR_PARTITION, Bytes::new())
-    );
+    assert_eq!((denied.error_code, denied.records.unwrap_or_default()), (unknown_topic(version), Bytes::new()));
     if version >= 7 {
         let unknown = clients.owner.ask(version, &from(0).with_session_id(77).with_session_epoch(1));
         assert_eq!(unknown.error_code, code::FETCH_SESSION_ID_NOT_FOUND);
@@ -163,7 +192,7 @@ pub(super) fn fetch(version: i16, clients: &mut Clients, data: &Topic) {
     if version >= 9 {
         for (epoch, expected) in [(0, code::FENCED_LEADER_EPOCH), (EPOCH, 0), (2, code::UNKNOWN_LEADER_EPOCH)] {
             let partition = fetch_partition(0, 0).with_current_leader_epoch(epoch);
-            let answered = fetched(&mut clients.owner, version, &fetch_request(data.name, vec![partition]));
+            let answered = fetched(&mut clients.owner, version, &of(partition));
             assert_eq!(answered.error_code, expected, "epoch {epoch}");
         }
     }

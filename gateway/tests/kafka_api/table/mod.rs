@@ -4,17 +4,19 @@
 //! checked. What a version does not say yet comes out as that library's default.
 
 mod cluster;
+mod consumer_groups;
 mod data;
 mod groups;
 mod offsets;
+mod operations;
 mod permissions;
 mod security;
 mod topics;
+mod txns;
 
 use crate::client::Client;
 use crate::network::{acme, globex, notary};
 pub(crate) use data::zstd;
-use kafka_protocol::messages::ApiVersionsRequest;
 use waybill_gateway::wire::versions::{Api, TABLE};
 
 /// One connection to each kind of organisation.
@@ -39,20 +41,6 @@ fn every_version_of_every_api_is_answered_in_kind() {
         for version in row.min..=row.max {
             exercise(row.api, version, &mut clients, &data);
         }
-    }
-}
-
-/// Clients take a version or an API that is listed at its word, and fall back from what is not.
-#[test]
-fn nothing_is_listed_that_needs_topic_ids_new_groups_or_telemetry() {
-    let listed = Client::connect(acme()).ask(4, &ApiVersionsRequest::default()).api_keys;
-    let max = |key: i16| listed.iter().find(|api| api.api_key == key).map(|api| api.max_version);
-    let (produce, fetch) = (max(0).expect("Produce"), max(1).expect("Fetch"));
-    assert!((7..=12).contains(&produce), "zstd since 7, topic ids since 13: {produce}");
-    assert!((10..=12).contains(&fetch), "zstd since 10, topic ids since 13: {fetch}");
-    assert!(max(8) < Some(9) && max(9) < Some(9), "with 9, clients of KIP-848 name members there");
-    for (key, what) in [(68, "new groups"), (69, "new groups"), (71, "telemetry"), (72, "telemetry"), (75, "paging")] {
-        assert_eq!(max(key), None, "{what}");
     }
 }
 
@@ -98,5 +86,22 @@ fn exercise(api: Api, version: i16, clients: &mut Clients, data: &data::Topic) {
         Api::DescribeGroups => groups::describe_groups(version, clients),
         Api::ListGroups => groups::list_groups(version, clients),
         Api::DeleteGroups => groups::delete_groups(version, clients),
+        Api::AddPartitionsToTxn => txns::add_partitions_to_txn(version, clients),
+        Api::AddOffsetsToTxn => txns::add_offsets_to_txn(version, clients),
+        Api::EndTxn => txns::end_txn(version, clients),
+        Api::WriteTxnMarkers => txns::write_txn_markers(version, clients),
+        Api::TxnOffsetCommit => txns::txn_offset_commit(version, clients),
+        Api::DescribeProducers => txns::describe_producers(version, clients),
+        Api::DescribeTransactions => txns::describe_transactions(version, clients),
+        Api::ListTransactions => txns::list_transactions(version, clients),
+        Api::ConsumerGroupHeartbeat => consumer_groups::consumer_group_heartbeat(version, clients, data),
+        Api::ConsumerGroupDescribe => consumer_groups::consumer_group_describe(version, clients, data),
+        Api::AlterReplicaLogDirs => operations::alter_replica_log_dirs(version, clients, data),
+        Api::ElectLeaders => operations::elect_leaders(version, clients, data),
+        Api::ListConfigResources => operations::list_config_resources(version, clients, data),
+        Api::DescribeTopicPartitions => operations::describe_topic_partitions(version, clients, data),
+        Api::DescribeQuorum => operations::describe_quorum(version, clients),
+        Api::GetTelemetrySubscriptions => operations::get_telemetry_subscriptions(version, clients),
+        Api::PushTelemetry => operations::push_telemetry(version, clients),
     }
 }

@@ -88,15 +88,23 @@ fn metadata_creates(version: i16, clients: &mut Clients) {
 fn authorised_operations(version: i16, clients: &mut Clients, data: &Topic) {
     const DESCRIBES: i32 = 1 << 8 | 1 << 10;
     const ALTERS: i32 = 1 << 7 | 1 << 11;
+    const CLUSTER_ACTION: i32 = 1 << 9;
     let request = named(data.name).with_include_topic_authorized_operations(true);
     let request = if version <= 10 { request.with_include_cluster_authorized_operations(true) } else { request };
     for (client, of_cluster, of_topic) in [
-        (&mut clients.owner, DESCRIBES | ALTERS | 1 << 5 | 1 << 12, DESCRIBES | ALTERS | 1 << 3 | 1 << 4 | 1 << 6),
+        (
+            &mut clients.owner,
+            DESCRIBES | ALTERS | 1 << 5 | 1 << 12,
+            DESCRIBES | ALTERS | 1 << 3 | 1 << 4 | 1 << 5 | 1 << 6,
+        ),
         (&mut clients.reader, DESCRIBES | ALTERS | 1 << 5 | 1 << 12, DESCRIBES | 1 << 3),
         (&mut clients.witness, DESCRIBES | ALTERS, NOT_ASKED),
     ] {
         let response = client.ask(version, &request);
-        assert_eq!(response.cluster_authorized_operations, if version <= 10 { of_cluster } else { NOT_ASKED });
+        assert_eq!(
+            response.cluster_authorized_operations,
+            if version <= 10 { of_cluster | CLUSTER_ACTION } else { NOT_ASKED }
+        );
         assert_eq!(response.topics[0].topic_authorized_operations, of_topic);
     }
 }

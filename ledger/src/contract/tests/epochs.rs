@@ -53,16 +53,16 @@ fn a_quorum_of_equal_votes_and_not_one_less_ends_the_epoch_with_its_block() {
         for origin in [OWNER, READER] {
             assert_eq!(vote(&mut contract, origin, &replaced(2)), Outcome::Recorded);
             assert_eq!(vote(&mut contract, origin, &replaced(2)), Outcome::Recorded, "twice is once");
-            assert_eq!(contract.end_block(2), None);
+            assert_eq!(contract.end_block(2, 0).next_membership, None);
         }
         assert_eq!(vote(&mut contract, WRITER, &replaced(2)), Outcome::Reconfigured);
         assert_eq!(contract.terms().current().membership.epoch, 1, "the block is of the old epoch");
         assert_eq!(vote(&mut contract, WITNESS, &replaced(2)), Outcome::Rejected(Invalid), "it is decided");
         assert_eq!(vote(&mut contract, WITNESS, &seven(2)), Outcome::Rejected(Invalid), "once in a block");
-        assert_eq!(contract.end_block(3).as_deref(), Some(&replaced(2)));
+        assert_eq!(contract.end_block(3, 0).next_membership.as_deref(), Some(&replaced(2)));
         let current = contract.terms().current();
         assert_eq!((current.base, &*current.membership), (3, &replaced(2)));
-        assert_eq!(contract.end_block(4), None, "it ends once");
+        assert_eq!(contract.end_block(4, 0).next_membership, None, "it ends once");
     }
 }
 
@@ -77,7 +77,7 @@ fn votes_of_anybody_but_a_current_member_do_not_count() {
         for origin in [OWNER, READER, WRITER] {
             vote(&mut contract, origin, &replaced(2));
         }
-        contract.end_block(2);
+        contract.end_block(2, 0).next_membership;
         // The witness has left, the newcomer has a vote.
         assert_eq!(vote(&mut contract, WITNESS, &seven(3)), Outcome::Rejected(NotAuthorised));
         let outcomes = [NEWCOMER, OWNER, READER].map(|origin| vote(&mut contract, origin, &seven(3)));
@@ -94,7 +94,7 @@ fn a_member_that_changes_its_vote_has_one_still() {
         assert_eq!(vote(&mut contract, WRITER, &replaced(2)), Outcome::Recorded, "the owner's is for another one now");
         assert_eq!(vote(&mut contract, WITNESS, &seven(2)), Outcome::Recorded);
         assert_eq!(vote(&mut contract, WRITER, &seven(2)), Outcome::Reconfigured);
-        assert_eq!(contract.end_block(2).as_deref(), Some(&seven(2)));
+        assert_eq!(contract.end_block(2, 0).next_membership.as_deref(), Some(&seven(2)));
     }
 }
 
@@ -105,11 +105,11 @@ fn votes_of_an_epoch_that_is_over_are_forgotten() {
         for origin in [OWNER, READER, WRITER] {
             vote(&mut contract, origin, &replaced(2));
         }
-        contract.end_block(2);
+        contract.end_block(2, 0).next_membership;
         assert_eq!(vote(&mut contract, OWNER, &replaced(2)), Outcome::Rejected(StaleVersion));
         assert_eq!(vote(&mut contract, OWNER, &seven(3)), Outcome::Recorded);
         assert_eq!(vote(&mut contract, READER, &seven(3)), Outcome::Recorded);
-        assert_eq!(contract.end_block(3), None);
+        assert_eq!(contract.end_block(3, 0).next_membership, None);
     }
 }
 
@@ -160,7 +160,7 @@ fn where_trust_is_shared_it_may_stay_so_and_one_organisation_alone_decides_nothi
     for member in &first[..5] {
         assert_eq!(vote(&mut contract, member.node, &wanted), Outcome::Recorded);
     }
-    assert_eq!(contract.end_block(2), None);
+    assert_eq!(contract.end_block(2, 0).next_membership, None);
     assert_eq!(vote(&mut contract, READER, &wanted), Outcome::Reconfigured);
 }
 
@@ -187,7 +187,7 @@ fn new_members_are_origins_with_their_newest_key_and_may_do_what_their_organisat
         vote(&mut contract, origin, &next);
     }
     assert_eq!(contract.origins().len(), 5);
-    contract.end_block(2);
+    contract.end_block(2, 0).next_membership;
     let origins = contract.origins();
     assert_eq!((origins.len(), origins[&OWNER], origins[&NEWCOMER]), (6, PublicKey([77; 32]), PublicKey([6; 32])));
     assert_eq!(contract.org_of(NEWCOMER), Some(&org("writer")));
@@ -215,7 +215,7 @@ fn the_state_root_covers_votes_and_epochs_and_a_restored_contract_has_both() {
         let mut roots = vec![root(&mut contract)];
         for origin in [OWNER, READER, WRITER] {
             vote(&mut contract, origin, &replaced(2));
-            contract.end_block(5);
+            contract.end_block(5, 0).next_membership;
             roots.push(root(&mut contract));
             let snapshot = Snapshot::from_bytes(&contract.snapshot().to_bytes()).unwrap();
             let mut restored = Contract::restore(cluster(), snapshot).unwrap();

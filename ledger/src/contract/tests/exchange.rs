@@ -60,7 +60,7 @@ fn permissions() {
 
 #[test]
 fn a_batch_must_make_sense() {
-    let producer = |id, epoch, base_sequence| Some(Producer { id, epoch, base_sequence });
+    let producer = |id, epoch, base_sequence| Some(Producer { id, epoch, base_sequence, txn_number: None });
     let good = batch(OWNER);
     let table = [
         ("plain", good.clone(), None),
@@ -104,7 +104,7 @@ fn where_the_ledgers_time_counts_the_batchs_does_not() {
 fn at_the_end_of_time_and_of_offsets_nothing_overflows() {
     let mut exchange = exchange();
     exchange.begin_block(u64::MAX);
-    let producer = Some(Producer { id: i64::MAX, epoch: i16::MAX, base_sequence: i32::MAX });
+    let producer = Some(Producer { id: i64::MAX, epoch: i16::MAX, base_sequence: i32::MAX, txn_number: None });
     let send =
         |record_count| Transaction::Send(Send { producer, record_count, max_timestamp_ms: i64::MAX, ..batch(OWNER) });
     let at = |next_offset| Call { time_ms: u64::MAX, ..call(OWNER, next_offset) };
@@ -135,7 +135,7 @@ fn a_refusal_is_of_somebody_who_is_there() {
 fn nobody_takes_another_organisations_producer_ids_away() {
     let mut exchange = exchange();
     let mut send = |origin, id, epoch, next_offset| {
-        let producer = Some(Producer { id, epoch, base_sequence: 0 });
+        let producer = Some(Producer { id, epoch, base_sequence: 0, txn_number: None });
         exchange.execute(&call(origin, next_offset), &Transaction::Send(Send { producer, ..batch(origin) }))
     };
     // The writer claims the ids that the owner's ledger will hand out next, with the highest epoch.
@@ -247,7 +247,7 @@ fn a_reader_that_is_shut_out_still_tells_what_it_got_before() {
 
 #[test]
 fn the_state_root_tells_every_part_of_the_state() {
-    let producer = Some(Producer { id: 1, epoch: 0, base_sequence: 0 });
+    let producer = Some(Producer { id: 1, epoch: 0, base_sequence: 0, txn_number: None });
     let changes: [(NodeId, Transaction); 4] = [
         (OWNER, Transaction::Send(batch(OWNER))),
         (OWNER, Transaction::Send(Send { producer, ..batch(OWNER) })),

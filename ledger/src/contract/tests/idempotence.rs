@@ -12,7 +12,7 @@ fn run(steps: &[(i16, i32, u32, Sequenced)]) {
     let mut producers = Producers::new();
     let mut next_offset = 0;
     for (number, (epoch, base_sequence, count, expected)) in steps.iter().enumerate() {
-        let producer = Producer { id: 5, epoch: *epoch, base_sequence: *base_sequence };
+        let producer = Producer { id: 5, epoch: *epoch, base_sequence: *base_sequence, txn_number: None };
         let found = producers.check(&org("owner"), &producer, *count);
         assert_eq!(found, *expected, "step {number} of {steps:?}");
         if found == Sequenced::Next {
@@ -91,7 +91,7 @@ fn sequences_wrap() {
 #[test]
 fn each_organisation_has_its_own_producer_ids() {
     let mut producers = Producers::new();
-    let producer = |epoch, base_sequence| Producer { id: 5, epoch, base_sequence };
+    let producer = |epoch, base_sequence| Producer { id: 5, epoch, base_sequence, txn_number: None };
     let (owner, writer) = (org("owner"), org("writer"));
     // The other organisation was first, and far ahead: in epochs, in sequences, and in the last it may use.
     producers.remember(&writer, &producer(i16::MAX, 0), 7, 0, 1);
@@ -114,7 +114,7 @@ fn each_organisation_has_its_own_producer_ids() {
 #[test]
 fn one_organisation_too_many_producers_displace_no_other_of_the_same_ids() {
     let mut producers = Producers::new();
-    let producer = |id, base_sequence| Producer { id, epoch: 0, base_sequence };
+    let producer = |id, base_sequence| Producer { id, epoch: 0, base_sequence, txn_number: None };
     producers.remember(&org("owner"), &producer(0, 0), 1, 0, 5);
     for id in 0..=PRODUCERS_PER_ORGANISATION_MAX as i64 {
         producers.remember(&org("writer"), &producer(id, 0), 1, 0, 10);
@@ -126,7 +126,7 @@ fn one_organisation_too_many_producers_displace_no_other_of_the_same_ids() {
 #[test]
 fn a_silent_producer_is_forgotten_after_a_day_of_the_ledger() {
     let mut producers = Producers::new();
-    let producer = |id, base_sequence| Producer { id, epoch: 0, base_sequence };
+    let producer = |id, base_sequence| Producer { id, epoch: 0, base_sequence, txn_number: None };
     producers.remember(&org("owner"), &producer(1, 0), 1, 0, 1000);
     producers.remember(&org("owner"), &producer(2, 0), 1, 1, 1000);
     producers.remember(&org("owner"), &producer(2, 1), 1, 2, 2000);
@@ -146,7 +146,7 @@ fn a_silent_producer_is_forgotten_after_a_day_of_the_ledger() {
 #[test]
 fn one_producer_too_many_displaces_the_longest_silent_of_its_organisation() {
     let mut producers = Producers::new();
-    let producer = |id, base_sequence| Producer { id, epoch: 0, base_sequence };
+    let producer = |id, base_sequence| Producer { id, epoch: 0, base_sequence, txn_number: None };
     producers.remember(&org("reader"), &producer(-1, 0), 1, 0, 0);
     let count = PRODUCERS_PER_ORGANISATION_MAX as i64;
     for id in 0..count {
@@ -163,7 +163,7 @@ fn one_producer_too_many_displaces_the_longest_silent_of_its_organisation() {
 
 #[test]
 fn the_root_is_of_the_content_alone() {
-    let producer = |id, base_sequence| Producer { id, epoch: 0, base_sequence };
+    let producer = |id, base_sequence| Producer { id, epoch: 0, base_sequence, txn_number: None };
     let (mut one, mut other) = (Producers::new(), Producers::new());
     for id in 0..200 {
         one.remember(&org("owner"), &producer(id, 0), 1, id, 5);
@@ -185,7 +185,7 @@ fn the_root_is_of_the_content_alone() {
 #[test]
 fn golden_root() {
     let mut producers = Producers::new();
-    let producer = |id, base_sequence| Producer { id, epoch: 3, base_sequence };
+    let producer = |id, base_sequence| Producer { id, epoch: 3, base_sequence, txn_number: None };
     for (name, id, base_sequence) in [("owner", 7, 0), ("writer", 7, 0), ("owner", 7, 2), ("owner", 1 << 48, MAX)] {
         producers.remember(&org(name), &producer(id, base_sequence), 2, i64::from(base_sequence), 1000);
     }

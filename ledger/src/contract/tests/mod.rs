@@ -7,6 +7,7 @@ mod exchange;
 mod idempotence;
 mod network;
 mod system;
+mod txns;
 
 use super::Call;
 use std::collections::BTreeSet;

@@ -7,7 +7,7 @@ use crate::receipt::fixture::{advance, four_upgraded, handed_over};
 use crate::receipt::{ExportError, verify};
 use waybill_types::Offset;
 
-const ALL: CutLimits = CutLimits { time_ms: u64::MAX, offset: Offset::MAX };
+pub(super) const ALL: CutLimits = CutLimits { time_ms: u64::MAX, offset: Offset::MAX };
 
 /// A ledger in its second epoch that goes on for as long as a test likes.
 struct Story {
@@ -88,7 +88,7 @@ impl Story {
     }
 }
 
-fn cut(global: &GlobalLedger, name: &str, limits: CutLimits) -> Offset {
+pub(super) fn cut(global: &GlobalLedger, name: &str, limits: CutLimits) -> Offset {
     while global.cut(ORDERS_0, &org(name), limits).unwrap() {}
     global.cut_at(ORDERS_0).next_offset
 }
@@ -98,14 +98,14 @@ fn flush(partition: &mut Partition) {
     partition.flushed(flushed);
 }
 
-fn install(from: &GlobalLedger, into: &GlobalLedger) {
+pub(super) fn install(from: &GlobalLedger, into: &GlobalLedger) {
     let mut snapshot = Vec::new();
     from.write_snapshot(&mut snapshot).unwrap();
     into.install_snapshot(&mut &snapshot[..]).unwrap();
 }
 
 /// The leaves that an offset's receipt proves; none if it was cut off.
-fn proved(global: &GlobalLedger, offset: Offset) -> Option<Vec<Leaf>> {
+pub(super) fn proved(global: &GlobalLedger, offset: Offset) -> Option<Vec<Leaf>> {
     match export(global.genesis(), &global.view(LedgerId::SYSTEM), &global.view(ORDERS_0), "orders", offset) {
         Err(ExportError::CutOff(_)) => None,
         receipt => {

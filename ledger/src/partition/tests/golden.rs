@@ -6,7 +6,7 @@ use waybill_types::*;
 
 /// One of everything, by everyone.
 pub fn script(bodies: &mut Bodies) -> Vec<bytes::Bytes> {
-    let producer = |base_sequence| Producer { id: 7, epoch: 0, base_sequence };
+    let producer = |base_sequence| Producer { id: 7, epoch: 0, base_sequence, txn_number: None };
     let second = Config { version: 2, log_append_time: true, readers: vec![org("reader"), org("witness")], ..config() };
     let refuse = Transaction::Refuse(Refuse { to: org("witness"), offset: 0, reason: 1 });
     vec![

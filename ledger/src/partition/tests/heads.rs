@@ -9,7 +9,7 @@ use waybill_types::*;
 /// A ledger with some history and a certificate of its last block.
 fn certified() -> (Replica, Bodies) {
     let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
-    let producer = |base_sequence| Producer { id: 3, epoch: 0, base_sequence };
+    let producer = |base_sequence| Producer { id: 3, epoch: 0, base_sequence, txn_number: None };
     replica.execute(&mut bodies, OWNER, vec![send_as(OWNER, 5, producer(0)), send(OWNER, 2)]);
     replica.execute(&mut bodies, READER, vec![receive(0, 4), commit(3)]);
     replica.apply(bodies.body(false, vec![(WITNESS, vec![equivocation(1, 2)])]));
@@ -27,7 +27,7 @@ fn a_head_comes_to_the_same_blocks_and_checkpoints_as_the_whole_ledger() {
     let (mut head, certificate) = newcomer.reader.follow(&snapshot, &membership(), INTERVAL).unwrap();
     assert_eq!((head.tip(), certificate.checkpoint.height), (replica.partition.tip(), 5));
     // A repetition that only who knows the producers takes for one, a commit, and a block at which a checkpoint falls.
-    let producer = Producer { id: 3, epoch: 0, base_sequence: 5 };
+    let producer = Producer { id: 3, epoch: 0, base_sequence: 5, txn_number: None };
     for transactions in [vec![send_as(OWNER, 1, producer)], vec![commit(2)], vec![send(OWNER, 1)], vec![]] {
         let envelopes = if transactions.is_empty() { vec![] } else { vec![(OWNER, transactions)] };
         let body = bodies.body(envelopes.is_empty(), envelopes);

@@ -8,4 +8,5 @@ mod heads;
 mod reading;
 mod recovery;
 mod rules;
+mod txns;
 mod verifying;

@@ -13,8 +13,12 @@ type Group = (NodeId, Vec<Transaction>);
 
 /// A random group; not all are accepted.
 fn groups() -> impl Strategy<Value = Group> {
-    let producer =
-        (0i64..3, 0i16..2, 0i32..4).prop_map(|(id, epoch, base_sequence)| Producer { id, epoch, base_sequence });
+    let producer = (0i64..3, 0i16..2, 0i32..4).prop_map(|(id, epoch, base_sequence)| Producer {
+        id,
+        epoch,
+        base_sequence,
+        txn_number: None,
+    });
     let transaction = prop_oneof![
         4 => (1u32..4, 0i64..5000).prop_map(|(count, time)| send_at(OWNER, count, time)),
         2 => (1u32..3, producer).prop_map(|(count, producer)| send_as(OWNER, count, producer)),

@@ -1,0 +1,112 @@
+//! What members subscribe to, and which topics that means. Members that subscribe to the same share one entry.
+
+use crate::access::Session;
+use crate::access::names::NamedTopic;
+use crate::wire::pattern;
+use std::collections::{BTreeMap, BTreeSet};
+use waybill_ledger::organisation::AclOperation;
+use waybill_types::{Codec, TopicId, codec_struct};
+
+/// The topics of a subscription are looked up at most this often, when members are heard from.
+const REFRESH_EVERY_MS: u64 = 1000;
+
+/// A topic as clients know it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Topic {
+    /// Its name.
+    pub name: String,
+    /// The id that Metadata gives it under this name.
+    pub id: TopicId,
+    /// How many partitions it has.
+    pub partitions: u32,
+}
+codec_struct!(Topic { name, id, partitions });
+
+/// The topics that exist, as the member that is being served sees them.
+pub trait Catalog: Send {
+    /// The topic of a name. It is the same for all members.
+    fn named(&self, name: &str) -> Option<Topic>;
+    /// The topics that match a pattern, as far as the member's user may describe them.
+    fn matching(&self, pattern: &str) -> Vec<Topic>;
+    /// That user.
+    fn user(&self) -> String;
+}
+
+impl From<&NamedTopic> for Topic {
+    fn from(named: &NamedTopic) -> Self {
+        Topic { name: named.name.clone(), id: named.id(), partitions: named.topic.partitions.len() as u32 }
+    }
+}
+
+impl Catalog for Session {
+    fn named(&self, name: &str) -> Option<Topic> {
+        self.names().find(name).as_ref().ok().map(Topic::from)
+    }
+
+    fn matching(&self, pattern: &str) -> Vec<Topic> {
+        let Ok(pattern) = pattern::compile(pattern) else { return Vec::new() };
+        self.topics(AclOperation::Describe)
+            .iter()
+            .filter(|topic| pattern.is_match(&topic.name))
+            .map(|topic| Topic::from(&**topic))
+            .collect()
+    }
+
+    fn user(&self) -> String {
+        self.context.principal.to_string()
+    }
+}
+
+/// What a member subscribes to.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Interest {
+    /// Names of topics.
+    pub names: BTreeSet<String>,
+    /// A regular expression, and the user whose permissions limit it.
+    pub pattern: Option<(String, String)>,
+}
+codec_struct!(Interest { names, pattern });
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Entry {
+    pub interest: Interest,
+    pub topics: Vec<Topic>,
+    refreshed_ms: Option<u64>,
+}
+codec_struct!(Entry { interest, topics, refreshed_ms });
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Subscriptions {
+    pub by_number: BTreeMap<u32, Entry>,
+}
+codec_struct!(Subscriptions { by_number });
+
+impl Subscriptions {
+    /// The number of this subscription. None if it is new, and all would take more than so many bytes.
+    pub fn number_of(&mut self, interest: Interest, bytes_max: usize) -> Option<u32> {
+        if let Some((number, _)) = self.by_number.iter().find(|(_, entry)| entry.interest == interest) {
+            return Some(*number);
+        }
+        let fits = self.to_bytes().len() + interest.to_bytes().len() <= bytes_max;
+        let number = (0..=u32::MAX).find(|number| !self.by_number.contains_key(number)).filter(|_| fits)?;
+        self.by_number.insert(number, Entry { interest, topics: Vec::new(), refreshed_ms: None });
+        Some(number)
+    }
+
+    /// Looks topics up again, as far as this catalog can. True if some have changed.
+    pub fn refresh(&mut self, now_ms: u64, catalog: &dyn Catalog) -> bool {
+        let mut has_changed = false;
+        for Entry { interest, topics, refreshed_ms } in self.by_number.values_mut() {
+            let is_fresh = refreshed_ms.is_some_and(|then_ms| now_ms.abs_diff(then_ms) < REFRESH_EVERY_MS);
+            if is_fresh || interest.pattern.as_ref().is_some_and(|(_, user)| *user != catalog.user()) {
+                continue;
+            }
+            let matching = interest.pattern.iter().flat_map(|(pattern, _)| catalog.matching(pattern));
+            let found: BTreeSet<_> =
+                interest.names.iter().filter_map(|name| catalog.named(name)).chain(matching).collect();
+            has_changed |= !found.iter().eq(topics.iter());
+            (*topics, *refreshed_ms) = (found.into_iter().collect(), Some(now_ms));
+        }
+        has_changed
+    }
+}

@@ -1,0 +1,102 @@
+//! A group's task while the group speaks the consumer protocol, and its changes of protocol.
+//!
+//! The group is saved as a whole. Answers gather while a write is under way, so many members that join at once share a few writes.
+
+use super::{GroupTask, Request, Then};
+use crate::error::Refusal;
+use crate::groups::consumer::{Beat, Catalog, ConsumerGroup, JOINING, Told};
+use crate::groups::group::{CONSUMER, GroupError, GroupMetadata, Input};
+use std::collections::HashSet;
+use tokio::sync::oneshot;
+
+/// Sends an answer if the group is saved. Otherwise the client is told to look for its coordinator.
+pub(super) type Reply = Box<dyn FnOnce(bool) + Send>;
+
+fn reply<T: Send + 'static>(to: oneshot::Sender<T>, answer: T) -> Reply {
+    Box::new(move |is_saved| drop(is_saved.then(|| to.send(answer))))
+}
+
+impl GroupTask {
+    pub(super) fn has_consumers(&self) -> bool {
+        self.consumers.as_ref().is_some_and(|group| !group.state().members.is_empty())
+    }
+
+    /// Returns the request if it is for the classic group, or the same for both kinds.
+    pub(super) fn serve_consumers(&mut self, request: Request) -> Option<Request> {
+        if matches!(request, Request::Join(..)) || matches!(request, Request::Heartbeat(..)) && self.has_consumers() {
+            self.downgrade_if_possible();
+        }
+        let (Some(group), now_ms) = (&mut self.consumers, self.clock.now_ms()) else { return Some(request) };
+        self.replies.push(match request {
+            Request::Beat(beat, catalog, to) => reply(to, group.beat(now_ms, *beat, &*catalog).map_err(Refusal::from)),
+            Request::Join(join, catalog, to) => reply(to, group.join(now_ms, join, &*catalog)),
+            Request::Sync(sync, to) => reply(to, group.sync(&sync.identity)),
+            Request::Heartbeat(heartbeat, to) => reply(to, group.heartbeat(now_ms, &heartbeat.identity)),
+            Request::Leave(leave, to) => reply(to, Ok(group.leave(leave))),
+            Request::Commit(commit, to) => reply(to, group.may_commit(&commit.identity)),
+            Request::Describe(to) => reply(to, group.state().describe()),
+            Request::DescribeConsumers(to) => reply(to, Some(group.state().clone())),
+            Request::Delete(_) | Request::Expire(_) => return Some(request),
+        });
+        None
+    }
+
+    /// Begins to save what has changed, or sends the answers if nothing has.
+    pub(super) fn save_consumers(&mut self) {
+        if !self.writing.is_empty() {
+            return;
+        }
+        let replies = std::mem::take(&mut self.replies);
+        let again = self.has_failed_to_save && !replies.is_empty();
+        match self.consumers.as_mut().and_then(|group| group.take_unsaved(self.clock.now_ms(), again)) {
+            Some(saved) => self.save(Then::Replies(replies), saved),
+            None => replies.into_iter().for_each(|reply| reply(true)),
+        }
+    }
+
+    /// A member of the consumer protocol comes to a classic group, or to a new one.
+    pub(super) fn upgrade(
+        &mut self,
+        beat: Box<Beat>,
+        catalog: Box<dyn Catalog>,
+        to: oneshot::Sender<Result<Told, Refusal>>,
+    ) {
+        match self.upgraded(&beat, &*catalog) {
+            Ok(group) => {
+                // Members that wait for a rebalance are told to ask again.
+                self.handle(Input::Unload);
+                self.begin_anew(GroupMetadata::default());
+                self.consumers = Some(group);
+                self.on_request(Request::Beat(beat, catalog, to));
+            }
+            Err(refusal) => drop(to.send(Err(refusal))),
+        }
+    }
+
+    fn upgraded(&self, beat: &Beat, catalog: &dyn Catalog) -> Result<ConsumerGroup, Refusal> {
+        if beat.epoch != JOINING {
+            return Err(GroupError::UnknownMember.into());
+        }
+        if !self.node.global().system().rules().know_consumer_groups() {
+            return Err(Refusal::UnsupportedVersion);
+        }
+        // Until a generation is saved, members have the assignments of the one before.
+        if !self.writing.is_empty() {
+            return Err(Refusal::CoordinatorLoading);
+        }
+        let (now, mut classic) = (self.group.describe(), self.completed.clone());
+        let present: HashSet<_> = now.members.iter().map(|member| &member.member_id).collect();
+        classic.members.retain(|member| present.contains(&member.member_id));
+        let upgraded =
+            ConsumerGroup::upgrade(self.limits, self.clock.now_ms(), classic, self.group.generation(), catalog);
+        upgraded.filter(|_| present.is_empty() || now.protocol_type == CONSUMER).ok_or(Refusal::UnknownGroup)
+    }
+
+    fn downgrade_if_possible(&mut self) {
+        if let Some(group) = self.consumers.take_if(|group| group.can_downgrade()) {
+            let (classic, replies) = (group.state().as_classic(), std::mem::take(&mut self.replies));
+            self.save(Then::Replies(replies), classic.encode());
+            self.begin_anew(classic);
+        }
+    }
+}

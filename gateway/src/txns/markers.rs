@@ -1,0 +1,51 @@
+//! Puts a transaction's marker on a partition.
+
+use crate::broker::Ledgers;
+use std::time::Duration;
+use waybill_consensus::replica::ReplicaHandle;
+use waybill_ledger::contract::{TXN_OPEN_MAX_MS, may_write};
+use waybill_types::access::PartnerOperation;
+use waybill_types::txn::Marker;
+use waybill_types::{LedgerId, Outcome, Transaction};
+
+/// How long an outcome is waited for. Submitting again does no harm: the contract takes one marker for each transaction.
+const ORDERED_WITHIN: Duration = Duration::from_secs(10);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// Tries until the transaction, which began at `since_ms`, is not open on the partition any more.
+pub(super) async fn write(ledgers: &Ledgers, ledger: LedgerId, marker: Marker, since_ms: u64) {
+    loop {
+        let replica = ledgers.consensus.replica(ledger);
+        if let Some(replica) = &replica
+            && order(replica, Transaction::Marker(marker)).await.is_some()
+            && replica
+                .reader
+                .pending_txns()
+                .of(&ledgers.org, marker.producer_id)
+                .is_none_or(|(txn, _)| txn.number != marker.number)
+        {
+            return;
+        }
+        let (system, org, now_ms) = (ledgers.system(), &ledgers.org, ledgers.now_ms());
+        let is_shut_out = system
+            .topic(ledger.topic)
+            .is_some_and(|topic| topic.owner != *org && !topic.allows(org, PartnerOperation::Write, now_ms));
+        let has_nothing_to_end = replica.is_some_and(|ReplicaHandle { reader, .. }| {
+            reader.config().is_some_and(|config| !may_write(&config, org))
+                && reader.pending_txns().of(org, marker.producer_id).is_none()
+        });
+        if system.is_deleted(ledger.topic) || is_shut_out && has_nothing_to_end {
+            return;
+        }
+        if is_shut_out && now_ms.saturating_sub(since_ms) > TXN_OPEN_MAX_MS {
+            return tracing::error!(%ledger, ?marker, "a partner's partition takes no marker from us: its contract aborts the transaction");
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// Submits once. None if there is no outcome in time.
+pub async fn order(replica: &ReplicaHandle, transaction: Transaction) -> Option<Outcome> {
+    let executed = tokio::time::timeout(ORDERED_WITHIN, replica.submit(transaction).ok()?).await;
+    Some(executed.ok()?.ok()?.outcome)
+}

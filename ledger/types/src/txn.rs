@@ -1,0 +1,49 @@
+//! Kafka's transactions (KIP-98) on a partition's ledger. They are called `Txn` in code, as in Kafka's protocol, since a
+//! [`Transaction`](crate::Transaction) is anything that is put on a ledger.
+
+use crate::ids::OrgId;
+use crate::{codec_struct, codec_tags};
+
+/// Names one transaction in the whole network.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct TxnId {
+    /// The producer's organisation. Two organisations may use the same producer id.
+    pub org: OrgId,
+    /// The producer.
+    pub producer_id: i64,
+    /// Grows with each transaction of this producer. Coordinators take its start in milliseconds since 1970, so that the numbers of
+    /// an organisation's producers grow together.
+    pub number: u64,
+}
+codec_struct!(TxnId { org, producer_id, number });
+
+/// How a transaction ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ending {
+    /// Consumers with `read_committed` never get its batches.
+    Abort,
+    /// They get them from now on.
+    Commit,
+}
+codec_tags!(Ending { 0 => Abort, 1 => Commit });
+
+/// The origin's organisation ends one of its transactions on this partition. It takes one offset, as Kafka's control batch does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Marker {
+    /// The producer.
+    pub producer_id: i64,
+    /// The epoch that consumers see in the control batch. The contract goes by the number.
+    pub producer_epoch: i16,
+    /// See [`TxnId::number`].
+    pub number: u64,
+    /// Commit or abort.
+    pub ending: Ending,
+}
+codec_struct!(Marker { producer_id, producer_epoch, number, ending });
+
+impl Marker {
+    /// The transaction that it ends, if this organisation has signed it.
+    pub fn txn(&self, org: &OrgId) -> TxnId {
+        TxnId { org: org.clone(), producer_id: self.producer_id, number: self.number }
+    }
+}
