@@ -10,6 +10,7 @@ use crate::error::Refusal;
 use crate::exchange::deliver::Isolation;
 use crate::exchange::records;
 use crate::exchange::{Exchange, deliver};
+use crate::txns::markers;
 use crate::wire::versions::Api;
 use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
 use kafka_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
@@ -103,6 +104,12 @@ async fn find(
         return Err(Refusal::UnsupportedVersion);
     }
     partition.check_leader_epoch(wanted.current_leader_epoch)?;
+    if wanted.timestamp == LATEST
+        && !exchange.is_settled(partition)
+        && !tokio::time::timeout_at(deadline, markers::catch_up(ledgers, &partition.replica)).await.unwrap_or(false)
+    {
+        return Err(Refusal::NotLeader);
+    }
     let by_time = |timestamp| reader.entry_for_timestamp(timestamp).map_err(deliver::internal);
     let found = match wanted.timestamp {
         LATEST => Some((isolation.end(reader), -1)),

@@ -3,10 +3,10 @@
 use crate::broker::Ledgers;
 use std::time::Duration;
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::contract::{TXN_OPEN_MAX_MS, may_write};
+use waybill_ledger::contract::{TXN_OPEN_MAX_MS, may_read, may_write};
 use waybill_types::access::PartnerOperation;
-use waybill_types::txn::Marker;
-use waybill_types::{LedgerId, Outcome, Transaction};
+use waybill_types::txn::{Marker, TxnId};
+use waybill_types::{LedgerId, Outcome, Rules, Transaction};
 
 /// How long an outcome is waited for. Submitting again does no harm: the contract takes one marker for each transaction.
 const ORDERED_WITHIN: Duration = Duration::from_secs(10);
@@ -42,6 +42,18 @@ pub(super) async fn write(ledgers: &Ledgers, ledger: LedgerId, marker: Marker, s
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     }
+}
+
+/// Waits until our replica has the markers of all our completed transactions; false if that takes too long. Kafka Streams restores its
+/// state up to a partition's end, and would lose committed updates if a node that has just taken over named an earlier one.
+pub async fn catch_up(ledgers: &Ledgers, replica: &ReplicaHandle) -> bool {
+    let (org, reader) = (&ledgers.org, &replica.reader);
+    let may_have_some = super::are_in_use(ledgers)
+        && reader.rules().is_some_and(Rules::know_txns)
+        && reader.config().is_some_and(|config| may_write(&config, org) && may_read(&config, org));
+    // No producer has this id: the question changes nothing, and is executed after all that was decided before.
+    let question = Transaction::Expired(TxnId { org: org.clone(), producer_id: -1, number: 0 });
+    !may_have_some || order(replica, question).await.is_some()
 }
 
 /// Submits once. None if there is no outcome in time.

@@ -203,5 +203,9 @@ impl TxnCoordinator {
 
 /// Whether the network has switched transactions on. Just after a start, the organisation's ledger may know that before the global one.
 pub fn are_served(ledgers: &Ledgers) -> bool {
-    ledgers.system().rules().know_txns() || ledgers.organisation().txns(|txns| txns.iter().next().is_some())
+    ledgers.system().rules().know_txns() || are_in_use(ledgers)
+}
+
+fn are_in_use(ledgers: &Ledgers) -> bool {
+    ledgers.organisation().txns(|txns| txns.iter().next().is_some())
 }
