@@ -17,6 +17,7 @@
 //! - [`disk`] is a small one, which can be full or read-only.
 //! - [`command`] runs any command to its end; [`wait`] waits for conditions.
 //! - [`kcat`] installs and runs Debian's kcat; [`librdkafka`] holds what the stories share of its Rust client.
+//! - [`transactions`] begins and ends Kafka's transactions, and asks for their state.
 //! - [`client`] installs the programs of the client matrix and gives them tasks; [`records`] are what they carry.
 //! - [`suite`] holds what a client's own test suite came to against what is expected of it.
 //! - [`wire`] speaks the Kafka protocol byte by byte, for what no client would send.
@@ -43,5 +44,6 @@ pub mod process;
 pub mod records;
 pub mod release;
 pub mod suite;
+pub mod transactions;
 pub mod wait;
 pub mod wire;

@@ -16,6 +16,9 @@ use crate::network::{ORGANISATIONS, STOP_LIMIT};
 use crate::wait::{LIMIT, eventually};
 use crate::{binary, command, http, process};
 
+/// Acme's nodes in [`Organisations::with_three_nodes_at_acme`].
+pub const ACME_NODES: [&str; 3] = ["acme", "acme-2", "acme-3"];
+
 /// The organisations' directories, which outlive their processes.
 #[derive(Debug)]
 pub struct Organisations {
@@ -54,6 +57,12 @@ impl Organisations {
     /// Goes from nothing to a network whose genesis all have signed. Acme and globex trade, and let each other read.
     pub fn new() -> Self {
         Self::with_nodes(&ORGANISATIONS.map(|name| (name, name)))
+    }
+
+    /// The same, and acme can lose any one of its nodes.
+    pub fn with_three_nodes_at_acme() -> Self {
+        let further = ACME_NODES.map(|name| (name, "acme"));
+        Self::with_nodes(&[&ORGANISATIONS.map(|name| (name, name))[..], &further[1..]].concat())
     }
 
     /// The same with other nodes: each with the organisation whose it is. The first of an organisation has its name.
@@ -345,6 +354,12 @@ impl Organisations {
         self.place(organisation).address(0)
     }
 
+    /// The Kafka listeners of all nodes of an organisation, for `bootstrap.servers`.
+    pub fn brokers(&self, organisation: &str) -> String {
+        let own = self.places.iter().filter(|place| place.organisation == organisation && !place.is_connector);
+        own.map(|place| place.address(0)).collect::<Vec<_>>().join(",")
+    }
+
     /// An organisation's operators' port, `host:port`.
     pub fn http(&self, organisation: &str) -> String {
         self.place(organisation).address(3)
@@ -361,6 +376,13 @@ impl Organisations {
         let nodes: Vec<Process<'_>> = self.places.iter().filter(there).map(|place| self.spawn(place.name)).collect();
         nodes.iter().for_each(Process::wait_until_open);
         nodes
+    }
+
+    /// Kills these nodes together, starts them again, and waits until all take part.
+    pub fn kill_and_restart<'o>(&'o self, nodes: &mut Vec<Process<'o>>, names: &[&'static str]) {
+        names.iter().for_each(|name| take(nodes, name).kill());
+        nodes.extend(names.iter().map(|name| self.spawn(name)));
+        nodes.iter().for_each(Process::wait_until_open);
     }
 
     /// Starts one node.

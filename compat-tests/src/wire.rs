@@ -18,6 +18,14 @@ pub mod api {
     pub const INIT_PRODUCER_ID: i16 = 22;
     /// ApiVersions.
     pub const API_VERSIONS: i16 = 18;
+    /// FindCoordinator.
+    pub const FIND_COORDINATOR: i16 = 10;
+    /// CreateAcls.
+    pub const CREATE_ACLS: i16 = 30;
+    /// DeleteAcls.
+    pub const DELETE_ACLS: i16 = 31;
+    /// DescribeTransactions.
+    pub const DESCRIBE_TRANSACTIONS: i16 = 65;
 }
 
 /// A connection that sends what it is told.
@@ -33,6 +41,13 @@ impl Wire {
         stream.set_read_timeout(Some(Duration::from_secs(30))).expect("a time limit");
         stream.set_nodelay(true).expect("no delay");
         Self { stream }
+    }
+
+    /// The response to one request, on a connection of its own.
+    pub fn ask(broker: &str, request: &[u8]) -> Vec<u8> {
+        let mut wire = Self::connect(broker);
+        wire.send(request);
+        wire.receive().expect("a response")
     }
 
     /// Sends bytes as they are. A node that has already closed the connection is no failure of the sender.
@@ -154,6 +169,21 @@ pub fn new_producer(broker: &str) -> (i64, i16) {
     let mut fields = Fields(&response);
     assert_eq!((fields.i32(), fields.i32(), fields.i16()), (1, 0, 0), "correlation, throttle time, error");
     (fields.i64(), fields.i16())
+}
+
+/// Creates or deletes the ACL that lets a principal write to a topic: librdkafka's Rust client has no call for it.
+pub fn set_write_acl(broker: &str, principal: &str, topic: &str, allowed: bool) {
+    let mut body = 1_i32.to_be_bytes().to_vec();
+    body.push(2); // a topic
+    put_string(&mut body, topic);
+    body.push(3); // by its literal name
+    put_string(&mut body, principal);
+    put_string(&mut body, "*");
+    body.extend([4, 3]); // Write, Allow
+    let response = Wire::ask(broker, &request(if allowed { api::CREATE_ACLS } else { api::DELETE_ACLS }, 1, 1, &body));
+    let mut fields = Fields(&response);
+    fields.take(4 + 4); // correlation id, throttle time
+    assert_eq!((fields.i32(), fields.i16()), (1, 0), "one result, no error");
 }
 
 /// Who sends a batch, for the broker to recognise a repetition.
@@ -304,7 +334,7 @@ impl<'response> Fields<'response> {
     }
 }
 
-fn put_string(to: &mut Vec<u8>, text: &str) {
+pub(crate) fn put_string(to: &mut Vec<u8>, text: &str) {
     to.extend(i16::try_from(text.len()).expect("a short text").to_be_bytes());
     to.extend(text.as_bytes());
 }

@@ -23,4 +23,5 @@ mod restored;
 mod separate_connector;
 mod seven;
 mod several_nodes;
+mod transactions;
 mod upgrades;
