@@ -341,6 +341,13 @@ pub fn alter_topic(broker: &str, topic: &str, settings: &[(&str, &str)]) {
     results.remove(0).expect("other settings");
 }
 
+/// The value of a topic's setting, if there is such a topic.
+pub fn topic_setting(broker: &str, topic: &str, name: &str) -> Option<String> {
+    let (admin, runtime) = admin(broker);
+    let described = runtime.block_on(admin.describe_configs([&ResourceSpecifier::Topic(topic)], &admin_options()));
+    described.ok()?.remove(0).ok()?.get(name)?.value.clone()
+}
+
 /// Creates a topic that the default readers may read. One that is compacted from the start would be kept from them.
 pub fn create_shared_topic(broker: &str, topic: &str, partitions: i32, settings: &[(&str, &str)]) {
     create_topic(broker, topic, partitions, &[]).expect("a new topic");

@@ -23,7 +23,7 @@ use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
 
 use libtest_mimic::{Arguments, Failed, Trial};
-use waybill_compat_tests::client::{CLIENTS, Client, Installed, Toolchain, all_demanded, pinned_kafka};
+use waybill_compat_tests::client::{CLIENTS, Client, Installed, Toolchain, all_demanded, full_demanded, pinned_kafka};
 use waybill_compat_tests::network::{Data, Network};
 
 use tools::Tools;
@@ -113,7 +113,7 @@ fn of_kcat(network: &Shared) -> impl Iterator<Item = Trial> {
 }
 
 fn of_tools(network: &Shared) -> impl Iterator<Item = Trial> {
-    tools::STORIES.iter().map(|&(name, story)| {
+    let of = |&(name, story): &(&'static str, tools::Story)| {
         trial(
             TOOLS,
             || pinned_kafka(TOOLS),
@@ -121,7 +121,15 @@ fn of_tools(network: &Shared) -> impl Iterator<Item = Trial> {
             Toolchain::Java,
             with(network, move |network| story(installed_tools(), network)),
         )
-    })
+    };
+    let heavy = tools::HEAVY_STORIES.iter().map(of).map(|trial| {
+        if full_demanded() {
+            trial
+        } else {
+            trial.with_kind("not run: no WAYBILL_COMPAT_FULL=1").with_ignored_flag(true)
+        }
+    });
+    heavy.chain(tools::STORIES.iter().map(of))
 }
 
 /// The story of real data has a network of its own.

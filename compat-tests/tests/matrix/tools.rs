@@ -7,7 +7,10 @@ mod cluster;
 mod configs;
 mod connect;
 mod console;
+mod debezium;
+mod flink;
 mod groups;
+mod migration;
 mod mirror;
 mod offsets;
 mod perf;
@@ -15,14 +18,19 @@ mod permissions;
 mod service;
 mod streams;
 mod topics;
+mod transactions;
 
 use std::fs;
+use std::net::TcpListener;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use waybill_compat_tests::client::JAVA_OPTIONS;
 use waybill_compat_tests::command::{self, Finished};
+use waybill_compat_tests::librdkafka::{Record, produce};
 use waybill_compat_tests::network::{Network, Secured};
+use waybill_compat_tests::organisations::reserved;
 use waybill_compat_tests::wait::LIMIT;
 
 pub use permissions::USERS;
@@ -30,9 +38,19 @@ pub use permissions::USERS;
 /// What a story is given: the tools, and a network whose organisations trade.
 pub type Story = fn(&Tools, &Network<'_>);
 
-/// Every story, by its name.
+/// The stories that run only with `WAYBILL_COMPAT_FULL=1`.
+pub const HEAVY_STORIES: &[(&str, Story)] = &[
+    ("mirror_maker_follows_kafka_through_two_networks", mirror::follows_kafka_through_two_networks),
+    ("flink_copies_exactly_once_across_a_failure", flink::copies_exactly_once_across_a_failure),
+    ("debezium_streams_a_table_to_a_partner", debezium::streams_a_table_to_a_partner),
+];
+
+/// Every other story, by its name.
 pub const STORIES: &[(&str, Story)] = &[
     // What takes long by itself comes first.
+    ("streams_counts_exactly_once_through_kills_and_lost_state", streams::counts_exactly_through_kills_and_lost_state),
+    ("connect_is_scaled_killed_and_restarted", connect::is_scaled_killed_and_restarted),
+    ("groups_move_to_the_consumer_protocol_and_back", migration::groups_move_to_the_consumer_protocol_and_back),
     ("mirror_maker_copies_a_topic_and_opens_it_to_no_partner", mirror::copies_a_topic_and_opens_it_to_no_partner),
     ("two_organisations_run_connect_with_the_same_names", connect::two_organisations_run_it_with_the_same_names),
     ("two_organisations_run_streams_with_the_same_names", streams::two_organisations_run_it_with_the_same_names),
@@ -49,12 +67,14 @@ pub const STORIES: &[(&str, Story)] = &[
     ("kafka_configs_describes_topics_and_brokers", configs::describes_topics_and_brokers),
     ("kafka_configs_changes_what_a_topic_takes", configs::changes_what_a_topic_takes),
     ("kafka_configs_makes_users_who_can_log_in", configs::makes_users_who_can_log_in),
+    ("kafka_configs_sets_the_session_timeout_of_a_group", configs::sets_the_session_timeout_of_a_group),
+    ("kafka_transactions_shows_and_terminates_an_open_one", transactions::shows_and_terminates_an_open_one),
     ("perf_tests_move_megabytes_across", perf::move_megabytes_across),
     ("cluster_tools_see_one_cluster", cluster::see_one_cluster),
 ];
 
 /// The names under which Kafka installs its tools, and the classes that those scripts run.
-const MAIN_CLASSES: [(&str, &str); 12] = [
+const MAIN_CLASSES: [(&str, &str); 15] = [
     ("kafka-acls", "org.apache.kafka.tools.AclCommand"),
     ("kafka-broker-api-versions", "org.apache.kafka.tools.BrokerApiVersionsCommand"),
     ("kafka-cluster", "org.apache.kafka.tools.ClusterTool"),
@@ -63,10 +83,13 @@ const MAIN_CLASSES: [(&str, &str); 12] = [
     ("kafka-console-producer", "org.apache.kafka.tools.ConsoleProducer"),
     ("kafka-consumer-groups", "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand"),
     ("kafka-consumer-perf-test", "org.apache.kafka.tools.ConsumerPerformance"),
+    ("kafka-features", "org.apache.kafka.tools.FeatureCommand"),
     ("kafka-get-offsets", "org.apache.kafka.tools.GetOffsetShell"),
     ("kafka-groups", "org.apache.kafka.tools.GroupsCommand"),
+    ("kafka-metadata-quorum", "org.apache.kafka.tools.MetadataQuorumCommand"),
     ("kafka-producer-perf-test", "org.apache.kafka.tools.ProducerPerformance"),
     ("kafka-topics", "org.apache.kafka.tools.TopicCommand"),
+    ("kafka-transactions", "org.apache.kafka.tools.TransactionsCommand"),
 ];
 
 /// Words of a line that tells of trouble: levels of the log, stack traces, and what the tools print by themselves.
@@ -178,4 +201,23 @@ fn sorted_lines(text: &str) -> Vec<&str> {
     let mut lines: Vec<&str> = text.lines().collect();
     lines.sort_unstable();
     lines
+}
+
+fn numbers(range: Range<usize>) -> Vec<String> {
+    range.map(|number| number.to_string()).collect()
+}
+
+/// The numbers go round so many partitions.
+fn produce_numbers(broker: &str, topic: &str, partitions: usize, range: Range<usize>) {
+    let record = |number: usize| Record {
+        partition: i32::try_from(number % partitions).expect("few partitions"),
+        value: Some(number.to_string().into()),
+        ..Record::default()
+    };
+    produce(broker, topic, &[("enable.idempotence", "true")], &range.map(record).collect::<Vec<_>>());
+}
+
+/// For a server that must know its port before it starts.
+fn free_port() -> u16 {
+    reserved(&TcpListener::bind("127.0.0.1:0").expect("a free port"))
 }

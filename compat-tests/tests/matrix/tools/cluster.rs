@@ -1,4 +1,4 @@
-//! `kafka-cluster` and `kafka-broker-api-versions`.
+//! `kafka-cluster`, `kafka-features`, `kafka-metadata-quorum` and `kafka-broker-api-versions`.
 
 use waybill_compat_tests::network::Network;
 
@@ -14,6 +14,15 @@ pub fn see_one_cluster(tools: &Tools, network: &Network<'_>) {
     let endpoints = tools.run("kafka-cluster", acme, "list-endpoints");
     let rows = super::rows(&endpoints, &["1"]);
     assert_eq!(rows, [["1", host, port, "null", "unfenced", "broker"]], "clients see their own organisation's nodes");
+
+    let features = tools.run("kafka-features", acme, "describe");
+    for (feature, level) in [("transaction.version", "2"), ("group.version", "1")] {
+        let row = super::rows(&features, &["Feature:", feature]).concat();
+        assert!(row.windows(2).any(|words| words == ["FinalizedVersionLevel:", level]), "{features}");
+    }
+    let quorum = tools.run("kafka-metadata-quorum", acme, "describe --status");
+    assert!(matches!(super::rows(&quorum, &["LeaderId:"]).concat()[..], [_, "1" | "2" | "3" | "4"]), "{quorum}");
+    assert!(quorum.contains(r#"[{"id": 1}, {"id": 2}, {"id": 3}, {"id": 4}]"#), "the global ledger's voters: {quorum}");
 
     let versions = tools.run("kafka-broker-api-versions", acme, "");
     assert!(versions.starts_with(&format!("{acme} (id: 1 rack: null isFenced: false) -> (\n")), "{versions}");

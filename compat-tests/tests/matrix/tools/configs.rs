@@ -96,3 +96,13 @@ pub fn makes_users_who_can_log_in(tools: &Tools, network: &Network<'_>) {
 fn has_line(described: &str, start: &str) -> bool {
     described.lines().any(|line| line.trim_start().starts_with(start))
 }
+
+pub fn sets_the_session_timeout_of_a_group(tools: &Tools, network: &Network<'_>) {
+    const GROUP: &str = "--entity-type groups --entity-name tools-configured";
+    let acme = network.kafka("acme");
+    let set = |timeout_ms: u32| format!("{GROUP} --alter --add-config consumer.session.timeout.ms={timeout_ms}");
+    tools.run("kafka-configs", acme, &set(50_000));
+    tools.run_refused("kafka-configs", acme, &set(1));
+    let described = tools.run("kafka-configs", acme, &format!("{GROUP} --describe"));
+    assert!(described.contains("  consumer.session.timeout.ms=50000 "), "{described}");
+}

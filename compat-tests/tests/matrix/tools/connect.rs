@@ -1,7 +1,8 @@
-//! Kafka Connect at two organisations, whose workers have the same group and the same names of internal topics: those that everybody
-//! takes from the manual. Each has connectors of its own, and their settings, in which passwords stand, stay with it.
+//! Kafka Connect in distributed mode, with its connectors for files.
 
-use std::fs;
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::Write;
 use std::path::Path;
 
 use serde_json::{Value, json};
@@ -10,8 +11,8 @@ use waybill_compat_tests::librdkafka::{create_topic, read_all, texts};
 use waybill_compat_tests::network::Network;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
-use super::Tools;
 use super::service::Service;
+use super::{Tools, numbers};
 
 /// The topic to which both connectors write, each organisation having its own, and the connectors' own name.
 const LINES: &str = "tools-connect-lines";
@@ -19,6 +20,11 @@ const LINES: &str = "tools-connect-lines";
 /// What a worker says while its group takes in a change: it is to be asked again.
 const BUSY: u16 = 409;
 
+/// The setting by which a worker's sources write in transactions (KIP-618).
+pub const EXACTLY_ONCE: &str = "exactly.once.source.support=enabled\n";
+
+/// The workers have the same group and the same names of internal topics: those that everybody takes from the manual. Each has
+/// connectors of its own, and their settings, in which passwords stand, stay with it.
 pub fn two_organisations_run_it_with_the_same_names(tools: &Tools, network: &Network<'_>) {
     let files = tempfile::tempdir().expect("a temporary directory");
     let brokers = ["acme", "globex"].map(|organisation| network.kafka(organisation));
@@ -26,7 +32,8 @@ pub fn two_organisations_run_it_with_the_same_names(tools: &Tools, network: &Net
         create_topic(broker, LINES, 1, &[]).expect("a new topic");
     }
     // They start at the same time: the slowest part of it.
-    let mut workers = ["acme", "globex"].map(|name| Worker::start(tools, files.path(), name, network.kafka(name)));
+    let mut workers =
+        ["acme", "globex"].map(|name| Worker::start(tools, files.path(), name, network.kafka(name), "connect", ""));
     let [acme, globex] = workers.each_mut().map(Worker::wait_until_ready);
 
     connect(&acme, files.path(), "acme");
@@ -47,34 +54,78 @@ pub fn two_organisations_run_it_with_the_same_names(tools: &Tools, network: &Net
     assert_eq!(texts(&partners), ["acme 1", "acme 2"], "the lines themselves are shared");
 }
 
-struct Worker {
+pub fn is_scaled_killed_and_restarted(tools: &Tools, network: &Network<'_>) {
+    const TOPIC: &str = "tools-connect-scaled";
+    let acme = network.kafka("acme");
+    create_topic(acme, TOPIC, 1, &[]).expect("a new topic");
+    let files = tempfile::tempdir().expect("a temporary directory");
+    let [input, output] = ["input", "output"].map(|name| files.path().join(name));
+    let (mut lines, mut count) = (File::create(&input).expect("a file of lines"), 0);
+    let mut copies_more = |worker: &mut Worker, when: &str| {
+        writeln!(lines, "{}", numbers(count..count + 10).join("\n")).expect("a file of ours");
+        count += 10;
+        // The file sink delivers at least once.
+        worker.service.wait_for(&format!("the sink has every line {when}"), |_| {
+            let written: BTreeSet<_> = fs::read_to_string(&output).ok()?.lines().map(str::to_owned).collect();
+            (written == numbers(0..count).into_iter().collect()).then_some(())
+        });
+        assert_eq!(texts(&read_all(network.kafka("globex"), TOPIC, &[0], count)), numbers(0..count), "{when}");
+    };
+    // By default a lost worker's tasks wait five minutes for it, and its sink's partitions 45 seconds.
+    let settings = format!("{EXACTLY_ONCE}scheduled.rebalance.max.delay.ms=0\nconsumer.session.timeout.ms=10000\n");
+    let start = |name| Worker::start(tools, files.path(), name, acme, "scaled", &settings);
+
+    let mut first = start("first");
+    let address = first.wait_until_ready();
+    add_connector(&address, "source", &json!({"connector.class": "FileStreamSource", "file": input, "topic": TOPIC}));
+    add_connector(&address, "sink", &json!({"connector.class": "FileStreamSink", "file": output, "topics": TOPIC}));
+    copies_more(&mut first, "with one worker");
+
+    let mut second = start("second");
+    second.wait_until_ready();
+    second.service.wait_for("each worker runs a task", |_| {
+        let [source, sink] =
+            ["source", "sink"].map(|name| ask(&address, &format!("/connectors/{name}/status"))["tasks"][0].clone());
+        let running = source["state"] == "RUNNING" && sink["state"] == "RUNNING";
+        (running && source["worker_id"] != sink["worker_id"]).then_some(())
+    });
+    copies_more(&mut second, "with two workers");
+    drop(first);
+    copies_more(&mut second, "after the leader was killed");
+    second.service.terminate();
+    copies_more(&mut start("third"), "after a restart");
+}
+
+pub struct Worker {
     service: Service,
 }
 
 impl Worker {
-    fn start(tools: &Tools, folder: &Path, name: &str, broker: &str) -> Self {
+    /// The names of the group and of the internal topics begin with `cluster`.
+    pub fn start(tools: &Tools, folder: &Path, name: &str, broker: &str, cluster: &str, more_settings: &str) -> Self {
         let settings = format!(
             "bootstrap.servers={broker}\n\
-             group.id=connect-cluster\n\
-             config.storage.topic=connect-configs\n\
-             offset.storage.topic=connect-offsets\n\
+             group.id={cluster}-cluster\n\
+             config.storage.topic={cluster}-configs\n\
+             offset.storage.topic={cluster}-offsets\n\
              offset.storage.partitions=1\n\
-             status.storage.topic=connect-status\n\
+             status.storage.topic={cluster}-status\n\
              status.storage.partitions=1\n\
              key.converter=org.apache.kafka.connect.storage.StringConverter\n\
              value.converter=org.apache.kafka.connect.storage.StringConverter\n\
              listeners=http://127.0.0.1:0\n\
-             plugin.discovery=service_load\n"
+             plugin.discovery=service_load\n\
+             {more_settings}"
         );
         let class = "org.apache.kafka.connect.cli.ConnectDistributed";
         Self { service: Service::start(tools, class, folder, name, &settings) }
     }
 
     /// Where the worker takes requests, once it does.
-    fn wait_until_ready(&mut self) -> String {
-        eventually("Connect's worker is ready", LIMIT, || {
-            self.service.expect_running();
-            let log = self.service.log();
+    pub fn wait_until_ready(&mut self) -> String {
+        self.service.wait_for("Connect's worker is ready", |service| {
+            let log = service.log();
+            log.find("REST resources initialized")?;
             let address = log.split_once("REST server listening at http://")?.1.split_once('/')?.0.to_owned();
             http::get(&address, "/connectors").filter(|(status, _)| *status == 200).map(|_| address)
         })
@@ -91,8 +142,12 @@ fn connect(worker: &str, folder: &Path, organisation: &str) {
         "topic": LINES,
         "database.password": format!("{organisation}'s secret"),
     });
+    add_connector(worker, LINES, &settings);
+}
+
+pub fn add_connector(worker: &str, name: &str, settings: &Value) {
     eventually("the worker takes the connector", LIMIT, || {
-        http::put(worker, &format!("/connectors/{LINES}/config"), &settings.to_string()).filter(|(status, answer)| {
+        http::put(worker, &format!("/connectors/{name}/config"), &settings.to_string()).filter(|(status, answer)| {
             assert!([201, BUSY].contains(status), "{answer}");
             *status == 201
         })

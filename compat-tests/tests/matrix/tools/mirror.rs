@@ -1,17 +1,28 @@
-//! MirrorMaker 2 copies a topic from acme to globex, where it is an ordinary user: with the ACLs for users, which it copies by itself,
-//! but without what acme lets its partners do. Who may read globex's copy is for globex to say.
+//! MirrorMaker 2.
 
 use std::fs;
+use std::net::TcpStream;
+use std::path::Path;
 
-use waybill_compat_tests::librdkafka::{create_topic, produce, read_all, texts};
-use waybill_compat_tests::network::Network;
+use rdkafka::TopicPartitionList;
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use waybill_compat_tests::command;
+use waybill_compat_tests::librdkafka::{
+    alter_topic, commit, committed, config, create_topic, produce, read_all, texts, topic_setting,
+};
+use waybill_compat_tests::network::{Data, Network};
 use waybill_compat_tests::organisations::Organisations;
 use waybill_compat_tests::records::Record;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
-use super::Tools;
 use super::service::Service;
+use super::{Tools, free_port, numbers, produce_numbers};
 
+const MIRROR_MAKER: &str = "org.apache.kafka.connect.mirror.MirrorMaker";
+
+/// It copies a topic from acme to globex, where it is an ordinary user: with the ACLs for users, which it copies by itself,
+/// but without what acme lets its partners do. Who may read globex's copy is for globex to say.
+///
 /// In `waybill dev` everybody changes what partners may do, so this has nodes that run as they do elsewhere.
 pub fn copies_a_topic_and_opens_it_to_no_partner(tools: &Tools, _: &Network<'_>) {
     let organisations = Organisations::new();
@@ -44,8 +55,7 @@ pub fn copies_a_topic_and_opens_it_to_no_partner(tools: &Tools, _: &Network<'_>)
          sync.topic.acls.interval.seconds=1\n\
          globex.plugin.discovery=service_load\n"
     );
-    let mut mirror =
-        Service::start(tools, "org.apache.kafka.connect.mirror.MirrorMaker", files.path(), "mirror", &settings);
+    let mut mirror = Service::start(tools, MIRROR_MAKER, files.path(), "mirror", &settings);
     // It tries again every second.
     eventually("MirrorMaker may not copy what partners may do", LIMIT, || {
         mirror.expect_running();
@@ -57,4 +67,94 @@ pub fn copies_a_topic_and_opens_it_to_no_partner(tools: &Tools, _: &Network<'_>)
     // Globex's own configuration lets acme read whatever is made there.
     assert!(matches!(partners[..], [acme] if acme.contains("Org:acme, ")), "{listed}");
     assert_eq!(texts(&read_all(&globex, "mirror.orders", &[0], sent.len())), sent);
+}
+
+/// Records, a group's offsets, a changed setting and a later topic go from Apache Kafka to one network, and from there to another.
+pub fn follows_kafka_through_two_networks(tools: &Tools, network: &Network<'_>) {
+    const GROUP: &str = "mirrored-readers";
+    let (files, data) = (tempfile::tempdir().expect("a temporary directory"), Data::new());
+    let other_network = data.start();
+    let (_broker, kafka) = start_kafka(tools, files.path());
+    let (near, far) = (network.kafka("acme"), other_network.kafka("acme"));
+    create_topic(&kafka, "mirrored", 1, &[("retention.ms", "3600000")]).expect("a new topic");
+    produce_numbers(&kafka, "mirrored", 1, 0..20);
+    commit(&kafka, GROUP, "mirrored", &[20]);
+
+    let mut settings = format!(
+        "clusters=kafka,near,far\n\
+         kafka.bootstrap.servers={kafka}\n\
+         near.bootstrap.servers={near}\n\
+         far.bootstrap.servers={far}\n\
+         kafka->near.enabled=true\n\
+         near->far.enabled=true\n\
+         topics=.*mirrored.*\n\
+         groups={GROUP}\n\
+         emit.heartbeats.enabled=false\n\
+         offset-syncs.topic.replication.factor=1\n\
+         sync.group.offsets.enabled=true\n\
+         offset.lag.max=0\n"
+    );
+    for job in ["refresh.topics", "refresh.groups", "sync.topic.configs", "sync.group.offsets", "emit.checkpoints"] {
+        settings += &format!("{job}.interval.seconds=2\n");
+    }
+    for cluster in ["near", "far"] {
+        // Offset syncs that had to wait are sent when offsets are flushed, by default once a minute.
+        for setting in ["plugin.discovery=service_load", "offset.storage.partitions=1", "offset.flush.interval.ms=1000"]
+        {
+            settings += &format!("{cluster}.{setting}\n");
+        }
+    }
+    let mut mirror = Service::start(tools, MIRROR_MAKER, files.path(), "mirror", &settings);
+    let copies = [(near, "kafka.mirrored"), (far, "near.kafka.mirrored")];
+    let has_retention = |mirror: &mut Service, broker, topic: &str, expected: &str| {
+        mirror.wait_for(&format!("{topic} has retention.ms={expected}"), |_| {
+            topic_setting(broker, topic, "retention.ms").filter(|value| value == expected)
+        });
+    };
+    for (broker, topic) in copies {
+        has_retention(&mut mirror, broker, topic, "3600000");
+        assert_eq!(texts(&read_all(broker, topic, &[0], 20)), numbers(0..20), "{topic}");
+        mirror.wait_for(&format!("the group has its offset in {topic}"), |_| {
+            (committed(broker, GROUP, topic, 1) == [Some(20)]).then_some(())
+        });
+    }
+
+    alter_topic(&kafka, "mirrored", &[("retention.ms", "7200000")]);
+    create_topic(&kafka, "mirrored-later", 1, &[("retention.ms", "1800000")]).expect("a new topic");
+    produce_numbers(&kafka, "mirrored-later", 1, 0..7);
+    for (broker, topic) in copies {
+        has_retention(&mut mirror, broker, topic, "7200000");
+        let later = format!("{topic}-later");
+        has_retention(&mut mirror, broker, &later, "1800000");
+        assert_eq!(texts(&read_all(broker, &later, &[0], 7)), numbers(0..7), "{later}");
+    }
+}
+
+/// A single broker of Apache Kafka, and its listener.
+fn start_kafka(tools: &Tools, folder: &Path) -> (Service, String) {
+    let [listener, controller] = [free_port(), free_port()].map(|port| format!("127.0.0.1:{port}"));
+    let settings = format!(
+        "process.roles=broker,controller\n\
+         node.id=1\n\
+         controller.quorum.voters=1@{controller}\n\
+         controller.listener.names=CONTROLLER\n\
+         listeners=PLAINTEXT://{listener},CONTROLLER://{controller}\n\
+         log.dirs={}\n\
+         offsets.topic.replication.factor=1\n\
+         offsets.topic.num.partitions=1\n",
+        folder.join("kafka").display()
+    );
+    let file = folder.join("format.properties");
+    fs::write(&file, &settings).expect("a file of settings");
+    let format = ["kafka.tools.StorageTool", "format", "--cluster-id", "d2F5YmlsbC1taXJyb3ItMQ", "--config"];
+    command::run(tools.java().args(format).arg(file), b"", LIMIT).expect_success("formatting Kafka's storage");
+    let mut broker = Service::start(tools, "kafka.Kafka", folder, "kafka", &settings);
+    broker.wait_for("Kafka listens", |_| TcpStream::connect(&listener).ok());
+    let consumer: BaseConsumer = config(&listener, &[("group.id", "probe")]).create().expect("a consumer");
+    let mut partitions = TopicPartitionList::new();
+    partitions.add_partition("probe", 0);
+    broker.wait_for("Kafka's group coordinator has loaded", |_| {
+        consumer.committed_offsets(partitions.clone(), LIMIT).ok()
+    });
+    (broker, listener)
 }
