@@ -4,21 +4,27 @@ use crate::access::Session;
 use crate::broker::Ledgers;
 use crate::error::Refusal;
 use crate::groups::coordinator::{self, Office};
+use crate::security::{Address, Listener};
 use crate::txns;
 use crate::wire::versions::Api;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse, GroupId, TransactionalId};
 use kafka_protocol::protocol::StrBytes;
+use std::time::Duration;
 use waybill_ledger::organisation::AclOperation;
+use waybill_types::NodeId;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 
 /// The first version that asks for several at once, and answers so.
 const SEVERAL_SINCE: i16 = 4;
+/// How long an answer waits during an election. After three errors in a row, librdkafka's `send_offsets_to_transaction` asks again only
+/// when one of its connections opens or closes.
+const ELECTION_PATIENCE: Duration = Duration::from_secs(8);
 
 /// Names that node.
-pub fn handle(
+pub async fn handle(
     session: &Session,
     ledgers: &Ledgers,
     groups: &coordinator::Coordinator,
@@ -34,13 +40,8 @@ pub fn handle(
         )),
         _ => Some((Refusal::InvalidRequest, StrBytes::from_static_str("no such kind of coordinator"))),
     };
-    let coordinator = match *groups.office().borrow() {
-        Office::Vacant => None,
-        Office::Elsewhere(node) => Some(node),
-        Office::Entering | Office::Held(_) => Some(ledgers.node),
-    };
-    let gateways = ledgers.gateways(&context.listener);
-    let there = gateways.into_iter().find(|(node, _)| Some(*node) == coordinator);
+    let there =
+        tokio::time::timeout(ELECTION_PATIENCE, elected(ledgers, groups, &context.listener)).await.ok().flatten();
     let unavailable =
         || (Refusal::CoordinatorUnavailable, StrBytes::from_static_str("the organisation's nodes have no leader now"));
     let found = match refused.map_or_else(|| there.ok_or_else(unavailable), Err) {
@@ -79,4 +80,27 @@ pub fn handle(
         .with_node_id(found.node_id)
         .with_host(found.host)
         .with_port(found.port)
+}
+
+/// Waits until a node that serves clients coordinates. None if this one stops.
+async fn elected(
+    ledgers: &Ledgers,
+    groups: &coordinator::Coordinator,
+    listener: &Listener,
+) -> Option<(NodeId, Address)> {
+    let (mut office, mut siblings) = (groups.office(), ledgers.consensus.siblings());
+    loop {
+        let coordinator = match *office.borrow_and_update() {
+            Office::Vacant => None,
+            Office::Elsewhere(node) => Some(node),
+            Office::Entering | Office::Held(_) => Some(ledgers.node),
+        };
+        if let Some(found) = ledgers.gateways(listener).into_iter().find(|(node, _)| Some(*node) == coordinator) {
+            return Some(found);
+        }
+        tokio::select! {
+            changed = office.changed() => changed.ok()?,
+            changed = siblings.changed() => changed.ok()?,
+        }
+    }
 }

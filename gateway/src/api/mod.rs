@@ -183,7 +183,7 @@ async fn handle(
         Request::Fetch(request) => return fetch::handle(session, topics, exchange, quotas, request, stop).await,
         Request::ListOffsets(request) => context.answer(api, &list_offsets::handle(session, exchange, request).await),
         Request::FindCoordinator(request) => {
-            context.answer(api, &find_coordinator::handle(session, ledgers, groups, request))
+            context.answer(api, &find_coordinator::handle(session, ledgers, groups, request).await)
         }
         Request::InitProducerId(request) => {
             context.answer(api, &init_producer_id::handle(session, producer_ids, txns, request).await)
