@@ -1,10 +1,11 @@
 //! What a topic's owner erases is gone for everybody, and consumers go on behind it.
 
-use waybill_compat_tests::http;
+use rdkafka::producer::Producer;
 use waybill_compat_tests::kcat::kcat;
-use waybill_compat_tests::librdkafka::{read_all, texts};
+use waybill_compat_tests::librdkafka::{self, Record, read_all, texts};
 use waybill_compat_tests::network::{Data, Network};
 use waybill_compat_tests::wait::{LIMIT, eventually};
+use waybill_compat_tests::{http, transactions};
 
 const READERS: [&str; 2] = ["acme", "globex"];
 
@@ -20,6 +21,16 @@ fn only_the_others_are_read(network: &Network<'_>) {
         });
         assert_eq!(kcat(&["-b", broker, "-q", "-e", "-C", "-o", "2", "-t", "orders"], b"").text(), "four\n");
     }
+}
+
+/// The erasure's status, once both have said that they have no copies.
+fn confirmed(network: &Network<'_>) -> String {
+    let status = ["payload", "erase", "--topic", "orders", "--status", "--node", network.http("globex")];
+    let has_answered = |status: &str, org| status.contains(&format!("{org} has destroyed its copies"));
+    eventually("both have answered", LIMIT, || {
+        let status = network.ask(&status).expect_success("payload erase --status").text();
+        READERS.into_iter().all(|org| has_answered(&status, org)).then_some(status)
+    })
 }
 
 #[test]
@@ -47,14 +58,30 @@ fn what_the_owner_erases_is_gone_for_everybody() {
 
     let network = data.start();
     only_the_others_are_read(&network);
-    let status = ["payload", "erase", "--topic", "orders", "--status", "--node", network.http("globex")];
-    let has_answered = |status: &str, org| status.contains(&format!("{org} has destroyed its copies"));
-    let status = eventually("both have said that they have no copies", LIMIT, || {
-        let status = network.ask(&status).expect_success("payload erase --status").text();
-        READERS.into_iter().all(|org| has_answered(&status, org)).then_some(status)
-    });
+    let status = confirmed(&network);
     assert!(status.contains("1-2") && status.contains("asked for"), "{status}");
     let (_, receipt) = http::get(network.http("globex"), "/v1/receipts/orders/0/1").expect("a receipt");
     assert!(receipt.contains("\nerased acme\n") && receipt.contains("\ndestroyed globex\n"), "{receipt}");
+    network.terminate();
+}
+
+#[test]
+fn an_erasure_across_a_transactions_marker_is_confirmed() {
+    let data = Data::new();
+    let network = data.start();
+    let producer = librdkafka::producer(network.kafka("acme"), &[("transactional.id", "shop"), ("linger.ms", "1000")]);
+    transactions::retrying(|limit| producer.init_transactions(limit)).expect("a producer id");
+    // Two batches of two records, each with its marker behind it.
+    for words in [[(0, "one"), (1, "two")], [(2, "three"), (3, "four")]] {
+        producer.begin_transaction().expect("no open transaction");
+        for (number, word) in words {
+            librdkafka::send(&producer, "orders", number, &Record { value: Some(word.into()), ..Record::default() });
+        }
+        transactions::commit(&producer);
+    }
+    assert_eq!(read_all(network.kafka("globex"), "orders", &[0], 4).len(), 4);
+    network.ask(&erase("1-3", "asked for")).expect_success("payload erase");
+    confirmed(&network);
+    only_the_others_are_read(&network);
     network.terminate();
 }

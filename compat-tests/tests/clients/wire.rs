@@ -153,8 +153,8 @@ fn a_client_from_the_future_learns_which_versions_there_are() {
     let range = |key| rows.iter().find(|row| row.0 == key).map(|row| (row.1, row.2));
     assert_eq!(range(api::PRODUCE).map(|range| range.0), Some(0), "else librdkafka 2.0 does not compress");
     assert_eq!(range(11).map(|range| range.0), Some(0), "JoinGroup");
-    assert!(range(api::FETCH).is_some_and(|(_, max)| max <= 12), "no topic ids yet");
-    assert!(range(68).is_none() && range(71).is_none(), "what is not served is not advertised");
+    assert!(range(api::FETCH).is_some_and(|(_, max)| max >= 13), "topic ids");
+    assert!(range(76).is_none(), "share groups are not served, and so not advertised");
     network.terminate();
 }
 

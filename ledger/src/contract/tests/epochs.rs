@@ -77,7 +77,7 @@ fn votes_of_anybody_but_a_current_member_do_not_count() {
         for origin in [OWNER, READER, WRITER] {
             vote(&mut contract, origin, &replaced(2));
         }
-        contract.end_block(2, 0).next_membership;
+        contract.end_block(2, 0);
         // The witness has left, the newcomer has a vote.
         assert_eq!(vote(&mut contract, WITNESS, &seven(3)), Outcome::Rejected(NotAuthorised));
         let outcomes = [NEWCOMER, OWNER, READER].map(|origin| vote(&mut contract, origin, &seven(3)));
@@ -105,7 +105,7 @@ fn votes_of_an_epoch_that_is_over_are_forgotten() {
         for origin in [OWNER, READER, WRITER] {
             vote(&mut contract, origin, &replaced(2));
         }
-        contract.end_block(2, 0).next_membership;
+        contract.end_block(2, 0);
         assert_eq!(vote(&mut contract, OWNER, &replaced(2)), Outcome::Rejected(StaleVersion));
         assert_eq!(vote(&mut contract, OWNER, &seven(3)), Outcome::Recorded);
         assert_eq!(vote(&mut contract, READER, &seven(3)), Outcome::Recorded);
@@ -187,7 +187,7 @@ fn new_members_are_origins_with_their_newest_key_and_may_do_what_their_organisat
         vote(&mut contract, origin, &next);
     }
     assert_eq!(contract.origins().len(), 5);
-    contract.end_block(2, 0).next_membership;
+    contract.end_block(2, 0);
     let origins = contract.origins();
     assert_eq!((origins.len(), origins[&OWNER], origins[&NEWCOMER]), (6, PublicKey([77; 32]), PublicKey([6; 32])));
     assert_eq!(contract.org_of(NEWCOMER), Some(&org("writer")));
@@ -215,7 +215,7 @@ fn the_state_root_covers_votes_and_epochs_and_a_restored_contract_has_both() {
         let mut roots = vec![root(&mut contract)];
         for origin in [OWNER, READER, WRITER] {
             vote(&mut contract, origin, &replaced(2));
-            contract.end_block(5, 0).next_membership;
+            contract.end_block(5, 0);
             roots.push(root(&mut contract));
             let snapshot = Snapshot::from_bytes(&contract.snapshot().to_bytes()).unwrap();
             let mut restored = Contract::restore(cluster(), snapshot).unwrap();

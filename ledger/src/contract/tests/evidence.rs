@@ -151,7 +151,7 @@ fn a_replica_answers_for_each_epoch_with_the_key_that_it_had_in_it() {
         let vote = Transaction::Reconfigure(next.into());
         let votes = [OWNER, READER, WRITER].map(|origin| contract.execute(&call(origin, 0), &vote).0);
         assert_eq!(votes, [Outcome::Recorded, Outcome::Recorded, Outcome::Reconfigured]);
-        contract.end_block(2, 0).next_membership;
+        contract.end_block(2, 0);
 
         let wrong = [proof_by(WITNESS, 3, EPOCH + 1), proof_by(STRANGER, 3, EPOCH), proof_by(WITNESS, 3, EPOCH + 2)];
         for proof in &wrong {
