@@ -4,12 +4,17 @@
 //! test that is to pass and does not is a failure of ours, and one that passes unexpectedly is to be added.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::env;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use serde::Deserialize;
 use serde_json::json;
 
 use crate::client::{compat_directory, full_demanded};
+
+/// Names of tests, separated by commas.
+const ONLY: &str = "WAYBILL_COMPAT_ONLY";
 
 /// What is expected of one test.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -33,6 +38,8 @@ pub enum Form {
     Smoke,
     /// All of it, those tests too that are not expected to pass.
     Full,
+    /// The tests named in `WAYBILL_COMPAT_ONLY`. The others keep their stored results.
+    Selected,
 }
 
 /// What came of a run.
@@ -51,15 +58,22 @@ pub struct Results {
 }
 
 impl Form {
-    /// Smoke, unless everything is demanded.
+    /// Smoke, unless everything or a selection is demanded.
     pub fn asked_for() -> Self {
-        if full_demanded() { Form::Full } else { Form::Smoke }
+        if env::var_os(ONLY).is_some() {
+            Form::Selected
+        } else if full_demanded() {
+            Form::Full
+        } else {
+            Form::Smoke
+        }
     }
 
     fn name(self) -> &'static str {
         match self {
             Form::Smoke => "smoke",
             Form::Full => "full",
+            Form::Selected => "partial",
         }
     }
 }
@@ -82,8 +96,15 @@ impl Expectations {
         Self(tests)
     }
 
-    /// Those to run in this form, in order.
+    /// Those to run in this form, in order. Panics if a selected test is not on the list.
     pub fn to_run(&self, form: Form) -> Vec<String> {
+        if form == Form::Selected {
+            let selected: BTreeSet<String> = env::var(ONLY).unwrap_or_default().split(',').map(Into::into).collect();
+            for name in &selected {
+                assert!(self.0.contains_key(name), "{ONLY} names {name:?}, which this suite does not have");
+            }
+            return selected.into_iter().collect();
+        }
         let wanted = self.0.iter().filter(|(_, expected)| form == Form::Full || **expected == Expectation::Smoke);
         wanted.map(|(name, _)| name.clone()).collect()
     }
@@ -122,26 +143,49 @@ impl Results {
 
     /// Writes them for the document of results. The reasons are those of the list, where it has one.
     pub fn write(&self, expected: &Expectations) -> PathBuf {
-        let reason = |name: &str, seen: &str| match expected.of(name) {
-            Expectation::Fail(why) => why.clone(),
-            _ => format!("is to pass, and did not: {seen}"),
-        };
-        let not_passed: BTreeMap<_, _> =
-            self.not_passed.iter().map(|(name, seen)| (name.clone(), reason(name, seen))).collect();
-        let text = serde_json::to_string_pretty(&json!({
-            "suite": self.suite,
-            "version": self.version,
-            "form": self.form.name(),
-            "passed": self.passed,
-            "not_passed": not_passed,
-        }))
-        .expect("strings are JSON");
         let folder = compat_directory().join("results");
         fs::create_dir_all(&folder).expect("a folder in target/");
         let file = folder.join(format!("{}.json", self.suite));
+        let Stored { mut passed, mut not_passed, .. } = self.kept(&file).unwrap_or_default();
+        passed.extend(self.passed.iter().cloned());
+        for (name, seen) in &self.not_passed {
+            not_passed.insert(name.clone(), format!("is to pass, and did not: {seen}"));
+        }
+        for (name, reason) in &mut not_passed {
+            if let Some(Expectation::Fail(why)) = expected.0.get(name) {
+                reason.clone_from(why);
+            }
+        }
+        let completed = self.form == Form::Selected && passed.len() + not_passed.len() == expected.0.len();
+        let form = if completed { Form::Full } else { self.form };
+        let text = serde_json::to_string_pretty(&json!({
+            "suite": self.suite,
+            "version": self.version,
+            "form": form.name(),
+            "passed": passed,
+            "not_passed": not_passed,
+        }))
+        .expect("strings are JSON");
         fs::write(&file, text + "\n").unwrap_or_else(|error| panic!("{}: {error}", file.display()));
         file
     }
+
+    /// The stored results of the tests that a selection left out.
+    fn kept(&self, file: &Path) -> Option<Stored> {
+        let mut stored: Stored = serde_json::from_slice(&fs::read(file).ok()?).ok()?;
+        for name in self.passed.iter().chain(self.not_passed.keys()) {
+            stored.passed.remove(name);
+            stored.not_passed.remove(name);
+        }
+        (self.form == Form::Selected && stored.version == self.version).then_some(stored)
+    }
+}
+
+#[derive(Default, Deserialize)]
+struct Stored {
+    version: String,
+    passed: BTreeSet<String>,
+    not_passed: BTreeMap<String, String>,
 }
 
 impl FromIterator<(String, Expectation)> for Expectations {

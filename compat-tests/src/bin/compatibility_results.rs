@@ -109,7 +109,12 @@ fn document(results: &[Outcome]) -> String {
             let _ = writeln!(text, "- **does not pass**: {} ({})", story.replace('_', " "), one_line(reason));
         }
     }
-    text.push_str("\n## The clients' own test suites\n");
+    text.push_str(
+        "\n## The clients' own test suites\n\
+         The tests are unchanged, and a skipped test counts as not passed. A test that is listed as passing gets a second try if it fails.\n\
+         They run against one organisation of `waybill dev`. The rdkafka tests that hard-code an address or broker 0 run against a network\n\
+         of one node, and some librdkafka tests have [their own setup](../compat-tests/librdkafka/README.md#setup-per-test).\n",
+    );
     for suite in suites {
         let (passed, all) = (suite.passed.len(), suite.passed.len() + suite.not_passed.len());
         let _ = write!(

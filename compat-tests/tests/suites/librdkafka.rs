@@ -8,13 +8,15 @@
 //! The suite's quick mode (`-Q`) is never used: it makes tests return at once and still print PASSED.
 
 mod build;
+mod relay;
 mod run;
+mod setup;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::thread;
 
-use waybill_compat_tests::network::{Data, Network};
+use waybill_compat_tests::network::Data;
 use waybill_compat_tests::suite::{Expectation, Expectations, Form, Results};
 
 use build::Suite;
@@ -25,6 +27,10 @@ const AT_A_TIME: usize = 3;
 
 /// These take minutes, and are begun first.
 const SLOWEST: [&str; 3] = ["0113", "0150", "0139"];
+
+/// Each of these gets a network to itself: 0055 measures latency, 0077 allows 30 s to compact 40,000 records, and 0081 deletes ACLs by
+/// wildcard and creates hundreds of partitions.
+const ALONE: [&str; 3] = ["0055", "0077", "0081"];
 
 pub fn its_own_tests_pass_as_listed() {
     story(Mode::Plain, include_str!("../../librdkafka/tests.txt"));
@@ -38,15 +44,15 @@ fn story(mode: Mode, list: &str) {
     let by_test = Expectations::parse(list);
     let expected = by_number(&by_test);
     let form = Form::asked_for();
+    let numbers = expected.to_run(form);
     let suite = Suite::shared();
     // No test of the short form asks for Kafka's tools.
-    let kafka = (form == Form::Full).then(|| suite.kafka().unwrap_or_else(|error| panic!("Kafka's tools: {error}")));
-    let runner = |network: &Network<'_>| Runner::new(suite, mode, network.kafka("acme"), kafka.as_deref(), &by_test);
-    let mut verdicts = {
-        let data = Data::new();
-        let network = start(&data);
-        run_all(&runner(&network), expected.to_run(form))
-    };
+    let runner = Runner::new(suite, mode, (form != Form::Smoke).then(|| suite.kafka()), &by_test);
+    let (alone, together): (Vec<_>, Vec<_>) = numbers.into_iter().partition(|number| ALONE.contains(&number.as_str()));
+    let mut verdicts = run_all(&runner, together);
+    for number in alone {
+        verdicts.extend(run_all(&runner, vec![number]));
+    }
     // These tests hold clocks against each other, on a machine with two busy processors: what did not pass has one more
     // try, alone, on a network of its own.
     let again: Vec<String> = verdicts
@@ -55,11 +61,8 @@ fn story(mode: Mode, list: &str) {
         .map(|(number, _)| number.clone())
         .collect();
     for number in again {
-        let data = Data::new();
-        let network = start(&data);
-        let verdict = runner(&network).run(&number);
-        println!("{number} once more: {verdict}");
-        verdicts.insert(number, verdict);
+        println!("{number} once more");
+        verdicts.extend(run_all(&runner, vec![number]));
     }
     let (mut passed, mut not_passed) = (BTreeSet::new(), BTreeMap::new());
     for (number, verdict) in verdicts {
@@ -77,13 +80,10 @@ fn story(mode: Mode, list: &str) {
         .settle(&expected);
 }
 
-/// Its authors' brokers create topics with four partitions, and their groups wait for a second member: Kafka's default
-/// is three seconds, and one is enough here.
-fn start(data: &Data) -> Network<'_> {
-    data.start_with(&["--num-partitions", "4", "--group-initial-rebalance-delay-ms", "1000"])
-}
-
+/// On a new network.
 fn run_all(runner: &Runner<'_>, mut numbers: Vec<String>) -> BTreeMap<String, Verdict> {
+    let data = Data::new();
+    let network = setup::start(&data);
     numbers.sort_by_key(|number| !SLOWEST.contains(&number.as_str()));
     let waiting = Mutex::new(numbers.into_iter());
     let verdicts = Mutex::new(BTreeMap::new());
@@ -93,7 +93,7 @@ fn run_all(runner: &Runner<'_>, mut numbers: Vec<String>) -> BTreeMap<String, Ve
                 loop {
                     let next = waiting.lock().expect("no panic under this lock").next();
                     let Some(number) = next else { break };
-                    let verdict = runner.run(&number);
+                    let verdict = runner.run(&number, &network);
                     println!("{number} {verdict}");
                     verdicts.lock().expect("no panic under this lock").insert(number, verdict);
                 }

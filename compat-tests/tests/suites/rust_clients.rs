@@ -8,8 +8,10 @@
 //! need Java are named as not run where there is none, or fail if all clients are demanded.
 
 mod build;
+mod single_node;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 use std::process::Command;
 use std::sync::Mutex;
 use std::thread;
@@ -21,12 +23,17 @@ use waybill_compat_tests::network::{Data, Network};
 use waybill_compat_tests::suite::{Expectations, Form, Results};
 
 use build::{Package, Suite, Test};
+use single_node::SingleNode;
 
 /// How many tests run at a time: most wait most of the time.
 const AT_A_TIME: usize = 3;
 
 /// The slowest test takes half a minute; one that hangs is ended here.
 const TEST_LIMIT: Duration = Duration::from_secs(120);
+
+/// This test races with librdkafka's main thread, which puts a barrier into the partition's queue after it has answered `assign()`.
+/// On one CPU under `SCHED_BATCH`, the woken test does not preempt that thread.
+const ON_ONE_CPU: &str = "test_low_consumers::test_produce_consume_message_queue_nonempty_callback";
 
 pub fn rust_rdkafkas_own_tests_pass_as_listed() {
     let plan = Plan {
@@ -36,6 +43,16 @@ pub fn rust_rdkafkas_own_tests_pass_as_listed() {
         options: &["--num-partitions", "3"],
         environment: |network| vec![("KAFKA_HOST", network.kafka("acme").to_owned())],
         needs_java: |_| false,
+        on_single_node: &[
+            "test_admin::test_configs",
+            "test_admin::test_topics",
+            "test_high_producers::test_future_producer_send",
+            "test_high_producers::test_future_producer_send_fail",
+            "test_metadata::test_metadata",
+            // These two need an address to be unreachable, which only the namespace guarantees.
+            "test_admin::test_event_errors",
+            "test_high_producers::test_future_undelivered",
+        ],
     };
     story(&plan);
 }
@@ -45,7 +62,7 @@ pub fn rskafkas_own_tests_pass_as_listed() {
         // Its lock file names a version of a dependency (rsasl 2.2.0) that Rust has refused since 1.95; ours has a newer one.
         package: Package { name: "rskafka", lock: Some(include_str!("rust_clients/rskafka.lock")) },
         list: include_str!("rust_clients/rskafka.txt"),
-        options: &["--secure", "--user", "acme:admin:admin-secret"],
+        options: &["--no-auto-create-topics", "--secure", "--user", "acme:admin:admin-secret"],
         environment: |network| {
             let set = |name, value: &str| (name, value.to_owned());
             // They load Java's client from Maven Central into their own process.
@@ -59,6 +76,7 @@ pub fn rskafkas_own_tests_pass_as_listed() {
         },
         // One that does not is behind the same switch.
         needs_java: |test| test.contains("_java_") || test.ends_with("_rdkafka_consume_rdkafka_nocompression"),
+        on_single_node: &[],
     };
     story(&plan);
 }
@@ -72,6 +90,8 @@ struct Plan {
     /// What the tests are told of the broker.
     environment: fn(&Network<'_>) -> Environment,
     needs_java: fn(&str) -> bool,
+    /// Tests with a hard-coded address or broker id.
+    on_single_node: &'static [&'static str],
 }
 
 type Environment = Vec<(&'static str, String)>;
@@ -84,32 +104,46 @@ fn story(plan: &Plan) {
     let form = Form::asked_for();
     let mut to_run: Vec<&Test> = expected.to_run(form).iter().map(|name| &suite.tests[name]).collect();
     leave_out_java(&mut to_run, plan.needs_java);
-    // All of those unpack the same jars: one at a time.
-    let (with_java, others): (Vec<&Test>, Vec<&Test>) = to_run.iter().partition(|test| (plan.needs_java)(&test.name));
-
-    let mut verdicts = on_a_network(&suite, plan, |runner| {
-        let mut verdicts = runner.run_all(&others, AT_A_TIME);
-        verdicts.extend(runner.run_all(&with_java, 1));
-        verdicts
-    });
+    let mut verdicts = run(&suite, plan, &to_run);
     // These tests hold clocks against each other, on a machine that may be busy: what did not pass has one more try, alone.
     let again = to_run.iter().filter(|test| expected.passes(&test.name) && verdicts[&test.name] != Verdict::Passed);
     for test in again.copied().collect::<Vec<_>>() {
-        verdicts.extend(on_a_network(&suite, plan, |runner| runner.run_all(&[test], 1)));
+        verdicts.extend(run(&suite, plan, &[test]));
     }
     results(&suite, form, verdicts).settle(&expected);
 }
 
-/// Runs tests on a network of their own, which must outlive them without a panic.
-fn on_a_network(suite: &Suite, plan: &Plan, run: impl FnOnce(&Runner<'_>) -> Verdicts) -> Verdicts {
-    let data = Data::new();
-    let network = data.start_with(plan.options);
-    let verdicts = run(&Runner { suite, environment: (plan.environment)(&network) });
-    let log = network.log();
+/// Runs tests on new networks, which must outlive them without a panic.
+fn run(suite: &Suite, plan: &Plan, tests: &[&Test]) -> Verdicts {
+    let mut verdicts = Verdicts::new();
+    let (on_node, on_network): (Vec<&Test>, Vec<&Test>) =
+        tests.iter().partition(|test| plan.on_single_node.contains(&test.name.as_str()));
+    if !on_network.is_empty() {
+        let data = Data::new();
+        let network = data.start_with(plan.options);
+        let runner = Runner { suite, environment: (plan.environment)(&network), node: None };
+        let (with_java, others): (Vec<&Test>, Vec<&Test>) =
+            on_network.iter().partition(|test| (plan.needs_java)(&test.name));
+        verdicts.extend(runner.run_all(&others, AT_A_TIME));
+        // All of those unpack the same jars: one at a time.
+        verdicts.extend(runner.run_all(&with_java, 1));
+        assert_no_panic(suite, &network.log());
+        network.terminate();
+    }
+    if !on_node.is_empty() {
+        let node = SingleNode::start();
+        let environment = vec![("KAFKA_HOST", "localhost:9092".to_owned())];
+        verdicts.extend(Runner { suite, environment, node: Some(&node) }.run_all(&on_node, AT_A_TIME));
+        assert_no_panic(suite, &node.log());
+        node.terminate();
+    }
+    verdicts
+}
+
+#[track_caller]
+fn assert_no_panic(suite: &Suite, log: &str) {
     let panics: Vec<&str> = log.lines().filter(|line| line.contains("panicked")).collect();
     assert!(panics.is_empty(), "the tests of {} made the network panic: {panics:#?}", suite.name);
-    network.terminate();
-    verdicts
 }
 
 fn leave_out_java(tests: &mut Vec<&Test>, needs_java: fn(&str) -> bool) {
@@ -153,6 +187,8 @@ enum Verdict {
 struct Runner<'suite> {
     suite: &'suite Suite,
     environment: Environment,
+    /// If set, tests run in its network namespace.
+    node: Option<&'suite SingleNode>,
 }
 
 impl Runner<'_> {
@@ -175,8 +211,11 @@ impl Runner<'_> {
     }
 
     fn run(&self, test: &Test) -> Verdict {
-        let mut command = Command::new("timeout");
+        let mut command = self.node.map_or_else(|| Command::new("timeout"), |node| node.command("timeout"));
         command.args(["--signal=KILL", &TEST_LIMIT.as_secs().to_string()]);
+        if test.name == ON_ONE_CPU {
+            command.args(["taskset", "--cpu-list", &first_allowed_cpu(), "chrt", "--batch", "0"]);
+        }
         command.arg(&test.executable).args(["--exact", &test.path, "--test-threads=1"]);
         command.env_remove("RUST_LOG").env("RUST_BACKTRACE", "0").env_remove("LD_LIBRARY_PATH");
         command.envs(self.environment.iter().map(|(key, value)| (key, value))).current_dir(&self.suite.source);
@@ -191,6 +230,13 @@ impl Runner<'_> {
         println!("{} did not pass: {why}\n{}", test.name, last_lines(&said));
         Verdict::NotPassed(why)
     }
+}
+
+/// A container may not have CPU 0.
+fn first_allowed_cpu() -> String {
+    let status = fs::read_to_string("/proc/self/status").expect("proc(5)");
+    let list = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:")).expect("proc(5)");
+    list.trim().chars().take_while(char::is_ascii_digit).collect()
 }
 
 /// The panic's place and message.

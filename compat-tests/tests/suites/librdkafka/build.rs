@@ -15,12 +15,22 @@ use waybill_compat_tests::command;
 
 use crate::sources;
 
-/// How it is configured. No part of what is tested here needs HTTP or SASL in the client, and its tests wait most of the time: to
-/// optimise them takes longer than it saves.
+/// `--disable-sasl` drops only Kerberos: PLAIN and SCRAM stay. The tests mostly wait, so optimising takes longer than it saves.
 const OPTIONS: [&str; 4] = ["--disable-curl", "--disable-sasl", "--disable-optimization", "--disable-debug-symbols"];
 
-/// What the tests compress and read statistics with, and who else has it. Without them tests would be skipped.
-const NEEDED: [(&str, &str); 2] = [("WITH_ZLIB", "zlib (zlib1g-dev)"), ("WITH_RAPIDJSON", "RapidJSON (rapidjson-dev)")];
+/// Without these libraries, tests would be skipped.
+const NEEDED: [(&str, &str); 3] = [
+    ("WITH_ZLIB", "zlib (zlib1g-dev)"),
+    ("WITH_SSL", "OpenSSL (libssl-dev)"),
+    ("WITH_RAPIDJSON", "RapidJSON (rapidjson-dev)"),
+];
+
+/// Kafka's scripts and their main classes. The last takes its class as an argument.
+const SCRIPTS: [(&str, &str); 3] = [
+    ("kafka-topics.sh", "org.apache.kafka.tools.TopicCommand"),
+    ("kafka-acls.sh", "org.apache.kafka.tools.AclCommand"),
+    ("kafka-run-class.sh", ""),
+];
 
 /// A minute of compiling on two processors that have nothing else to do.
 const BUILD_LIMIT: Duration = Duration::from_secs(1_800);
@@ -31,6 +41,7 @@ pub struct Suite {
     /// librdkafka's version.
     pub version: String,
     folder: PathBuf,
+    kafka: OnceLock<PathBuf>,
     _lock: File,
 }
 
@@ -47,7 +58,7 @@ impl Suite {
         fs::create_dir_all(&folder).expect("a folder in target/");
         let lock = File::create(folder.join("lock")).expect("a lock file");
         lock.lock().expect("a lock");
-        let suite = Self { version, folder, _lock: lock };
+        let suite = Self { version, folder, kafka: OnceLock::new(), _lock: lock };
         let stamp = format!("{} {}", suite.version, OPTIONS.join(" "));
         let stamp_file = suite.folder.join("stamp");
         if fs::read_to_string(&stamp_file).is_ok_and(|found| found == stamp) {
@@ -80,21 +91,30 @@ impl Suite {
         self.folder.join("source")
     }
 
-    /// What stands for a Kafka installation: `bin/kafka-topics.sh`, with which some tests make their topics.
-    pub fn kafka(&self) -> Result<PathBuf, String> {
-        const TOOLS: &str = "java-tools";
-        let installed = Installed::new(TOOLS, TOOLS, Toolchain::Java, None)?;
-        let kafka = self.folder.join("kafka");
-        let script = kafka.join("bin/kafka-topics.sh");
-        let text = format!(
-            "#!/bin/sh\nexec java {} -cp '{}' org.apache.kafka.tools.TopicCommand \"$@\"\n",
-            JAVA_OPTIONS.join(" "),
-            installed.class_path().display()
+    /// A stand-in for a Kafka installation, with the scripts that tests call. Installed once per process.
+    pub fn kafka(&self) -> &Path {
+        self.kafka.get_or_init(|| self.install_kafka())
+    }
+
+    fn install_kafka(&self) -> PathBuf {
+        let installed = Installed::new("librdkafka-tools", "librdkafka/tools", Toolchain::Java, None);
+        let class_path = installed.unwrap_or_else(|error| panic!("Kafka's tools: {error}")).class_path();
+        // Tests call `make java`, which must find nothing to do: both modes would compile at once.
+        let programs = ["IncrementalRebalanceCli.java", "Murmur2Cli.java", "TransactionProducerCli.java"];
+        let mut javac = Command::new("javac");
+        finish(
+            javac.args(["-proc:none", "-cp"]).arg(&class_path).args(programs).current_dir(self.tests().join("java")),
         );
-        let written = fs::create_dir_all(kafka.join("bin")).and_then(|()| fs::write(&script, text));
-        let runs = written.and_then(|()| fs::set_permissions(&script, Permissions::from_mode(0o755)));
-        runs.map_err(|error| format!("{}: {error}", script.display()))?;
-        Ok(kafka)
+        let kafka = self.folder.join("kafka");
+        fs::create_dir_all(kafka.join("bin")).expect("a folder in target/");
+        let java = format!("java {} -cp '{}':\"$CLASSPATH\"", JAVA_OPTIONS.join(" "), class_path.display());
+        for (name, class) in SCRIPTS {
+            let script = kafka.join("bin").join(name);
+            fs::write(&script, format!("#!/bin/sh\nexec {java} {class} \"$@\"\n"))
+                .and_then(|()| fs::set_permissions(&script, Permissions::from_mode(0o755)))
+                .unwrap_or_else(|error| panic!("{}: {error}", script.display()));
+        }
+        kafka
     }
 
     fn make(&self) {

@@ -10,10 +10,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use waybill_compat_tests::network::Network;
 use waybill_compat_tests::process;
 use waybill_compat_tests::suite::Expectations;
 
 use super::build::Suite;
+use super::setup::Setup;
 
 /// The version of Kafka that the tests are told: they ask for nothing that it has dropped.
 const KAFKA_VERSION: &str = "4.0.0";
@@ -66,15 +68,13 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// Runs numbers against one network.
+/// Runs numbers in one mode.
 #[derive(Debug)]
 pub struct Runner<'suite> {
     suite: &'suite Suite,
     mode: Mode,
-    broker: String,
     logs: PathBuf,
-    configuration: PathBuf,
-    kafka: Option<PathBuf>,
+    kafka: Option<&'suite Path>,
     /// Every test of the list, by its number.
     tests: BTreeMap<String, BTreeSet<String>>,
 }
@@ -94,28 +94,27 @@ pub fn tail(file: &Path) -> String {
 }
 
 impl<'suite> Runner<'suite> {
-    /// Against the broker at this address, with Kafka's own tools if there are any.
-    pub fn new(suite: &'suite Suite, mode: Mode, broker: &str, kafka: Option<&Path>, list: &Expectations) -> Self {
+    /// With Kafka's own tools if there are any.
+    pub fn new(suite: &'suite Suite, mode: Mode, kafka: Option<&'suite Path>, list: &Expectations) -> Self {
         let logs = suite.logs().join(mode.suite_name());
         fs::create_dir_all(&logs).expect("a folder in target/");
-        let configuration = logs.join("test.conf");
-        let text = format!("metadata.broker.list={broker}\ntest.timeout.multiplier={TIMEOUT_MULTIPLIER}\n");
-        fs::write(&configuration, text).expect("a configuration file");
         let mut tests: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for (test, _) in list.iter() {
             tests.entry(number_of(test).to_owned()).or_default().insert(test.to_owned());
         }
-        Self { suite, mode, broker: broker.to_owned(), logs, configuration, kafka: kafka.map(Path::to_owned), tests }
+        Self { suite, mode, logs, kafka, tests }
     }
 
     /// Runs one number to its end or to the limit.
-    pub fn run(&self, number: &str) -> Verdict {
+    pub fn run(&self, number: &str, network: &Network<'_>) -> Verdict {
         let log = self.logs.join(format!("{number}.log"));
         // If this is the second try, the first one tells more.
         let _ = fs::rename(&log, self.logs.join(format!("{number}.before.log")));
         let report = self.logs.join(format!("{number}.json"));
         let _ = fs::remove_file(&report);
-        let verdict = match ended(self.start(number, &log, &report)) {
+        let keys = tempfile::tempdir().expect("a temporary directory");
+        let setup = Setup::of(number, network, keys.path());
+        let verdict = match ended(self.start(number, &setup, &log, &report)) {
             None => Err(format!("not finished after {} s", LIMIT.as_secs())),
             Some(status) => self.judge(number, status, &report),
         };
@@ -126,7 +125,11 @@ impl<'suite> Runner<'suite> {
     }
 
     /// In a process group of its own: a test may start others.
-    fn start(&self, number: &str, log: &Path, report: &Path) -> Child {
+    fn start(&self, number: &str, setup: &Setup, log: &Path, report: &Path) -> Child {
+        let Setup { broker, properties, environment, .. } = setup;
+        let configuration = self.logs.join(format!("{number}.conf"));
+        let text = format!("metadata.broker.list={broker}\ntest.timeout.multiplier={TIMEOUT_MULTIPLIER}\n{properties}");
+        fs::write(&configuration, text).expect("a configuration file");
         let output = File::create(log).unwrap_or_else(|error| panic!("{}: {error}", log.display()));
         let mut command = Command::new(self.suite.tests().join("test-runner"));
         // One at a time, none that cuts connections in the client's own socket emulation, none that needs no broker.
@@ -137,11 +140,12 @@ impl<'suite> Runner<'suite> {
         command
             .current_dir(self.suite.tests())
             .env("LD_LIBRARY_PATH", self.suite.libraries())
-            .env("RDKAFKA_TEST_CONF", &self.configuration)
+            .env("RDKAFKA_TEST_CONF", configuration)
             .env("TEST_KAFKA_VERSION", KAFKA_VERSION)
             .env("TESTS", number)
             .env("TEST_REPORT", report)
-            .env("BROKERS", &self.broker)
+            .env("BROKERS", broker)
+            .envs(environment.iter().cloned())
             .envs(self.kafka.iter().map(|kafka| ("KAFKA_PATH", kafka)))
             .stdin(Stdio::null())
             .stdout(output.try_clone().expect("a second handle"))
