@@ -17,6 +17,8 @@ use waybill_types::{LedgerId, Membership, NodeId};
 
 /// How often the organisation's other nodes are asked whether they are there.
 const ASK_EVERY: Duration = Duration::from_millis(500);
+/// How long a node that does not answer may be restarting. Kafka has `broker.session.timeout.ms`, of 9 s.
+const GONE_AFTER: Duration = Duration::from_secs(10);
 /// What a node answers that clients can be sent to.
 const SERVING: &[u8] = b"serving";
 /// What another one answers.
@@ -94,11 +96,13 @@ pub struct Siblings {
     pub there: BTreeSet<NodeId>,
     /// Those to which Kafka clients can be sent.
     pub serving: BTreeSet<NodeId>,
+    /// Those that have not answered for longer than a restart takes.
+    pub gone: BTreeSet<NodeId>,
 }
 
 impl Siblings {
     pub(super) fn alone(me: NodeId) -> Self {
-        Siblings { there: BTreeSet::from([me]), serving: BTreeSet::from([me]) }
+        Siblings { there: BTreeSet::from([me]), serving: BTreeSet::from([me]), gone: BTreeSet::new() }
     }
 }
 
@@ -108,7 +112,7 @@ pub(super) async fn follow_presence(shared: Arc<Shared>) {
     let me = shared.me();
     let Some(peers) = shared.peers.get() else { return };
     let mut stop = shared.stopped();
-    let mut last = BTreeMap::new();
+    let (mut last, mut heard_at) = (BTreeMap::new(), BTreeMap::new());
     loop {
         let roster = shared.roster();
         let others = roster.nodes_of(&shared.identity.org).iter().map(|node| node.id);
@@ -120,6 +124,12 @@ pub(super) async fn follow_presence(shared: Arc<Shared>) {
         };
         let mut siblings = Siblings::alone(me);
         for (node, answer) in others.iter().zip(answered) {
+            let heard_at = heard_at.entry(*node).or_insert_with(Instant::now);
+            if answer.is_ok() {
+                *heard_at = Instant::now();
+            } else if heard_at.elapsed() > GONE_AFTER {
+                siblings.gone.insert(*node);
+            }
             let (missed, answer) = match (answer, last.remove(node)) {
                 (Ok(answer), _) => (0, answer),
                 // One late answer is no reason to send all clients elsewhere.

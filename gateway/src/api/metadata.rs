@@ -77,10 +77,10 @@ pub async fn handle(session: &Session, topics: &Topics, request: MetadataRequest
         } else {
             operations::NOT_ASKED
         };
-    let brokers = gateways.iter().map(|(node, address)| {
+    let brokers = ledgers.brokers(&context.listener).into_iter().map(|(node, address)| {
         MetadataResponseBroker::default()
             .with_node_id(BrokerId(node.0 as i32))
-            .with_host(StrBytes::from_string(address.host.clone()))
+            .with_host(StrBytes::from_string(address.host))
             .with_port(i32::from(address.port))
     });
     MetadataResponse::default()

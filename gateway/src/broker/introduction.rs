@@ -56,13 +56,15 @@ async fn order(node: &Node, command: Command) -> Answer {
     }
 }
 
-/// An organisation's nodes that are there, as clients of a listener are to know them, in the order of their ids. `me` is
-/// there even if nobody has heard of it yet.
-pub fn gateways(node: &Node, me: NodeId, listener: &Listener) -> Vec<(NodeId, Address)> {
-    let siblings = node.siblings();
-    let serving = siblings.borrow().serving.clone();
+/// This gateway and those of the others that are wanted, as a client of this listener reaches them, in the order of their ids.
+pub fn gateways(
+    node: &Node,
+    me: NodeId,
+    listener: &Listener,
+    wanted: impl Fn(&NodeId) -> bool,
+) -> Vec<(NodeId, Address)> {
     let registered = node.organisation().gateways().into_iter();
-    let others = registered.filter(|gateway| gateway.node != me && serving.contains(&gateway.node));
+    let others = registered.filter(|gateway| gateway.node != me && wanted(&gateway.node));
     let of_listener = others.filter_map(|gateway| {
         let told = gateway.listeners.into_iter().find(|told| told.name == listener.name)?;
         Some((gateway.node, Address { host: told.host, port: told.port }))

@@ -104,7 +104,20 @@ impl Ledgers {
 
     /// The organisation's gateways that are there, as a client of this listener is to know them, in the order of their ids.
     pub fn gateways(&self, listener: &Listener) -> Vec<(NodeId, Address)> {
-        introduction::gateways(&self.consensus, self.node, listener)
+        let serving = self.consensus.siblings().borrow().serving.clone();
+        introduction::gateways(&self.consensus, self.node, listener, |node| serving.contains(node))
+    }
+
+    /// The same with those that may be restarting, as Kafka lists its brokers. librdkafka discards a broker that is not listed, and if that
+    /// was its group's coordinator, `send_offsets_to_transaction` waits for it for ever.
+    pub fn brokers(&self, listener: &Listener) -> Vec<(NodeId, Address)> {
+        let (gone, system) = (self.consensus.siblings().borrow().gone.clone(), self.system());
+        let is_ours = |node: &NodeId| system.roster().nodes_of(&self.org).iter().any(|ours| ours.id == *node);
+        let mut brokers =
+            introduction::gateways(&self.consensus, self.node, listener, |node| is_ours(node) && !gone.contains(node));
+        // One that has just joined can serve before the system ledger shows it here.
+        brokers.extend(self.gateways(listener).into_iter().filter(|(node, _)| *node != self.node && !is_ours(node)));
+        brokers
     }
 
     /// Which of these gateways clients are to use for a ledger. Any other that keeps it serves them as well.
