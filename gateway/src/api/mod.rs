@@ -5,7 +5,6 @@ mod alter_configs;
 mod alter_partition_reassignments;
 mod alter_replica_log_dirs;
 mod alter_user_scram_credentials;
-mod client_telemetry;
 mod consumer_groups;
 mod create_acls;
 mod create_partitions;
@@ -44,6 +43,7 @@ pub(crate) mod sasl_authenticate;
 pub(crate) mod sasl_handshake;
 mod together;
 mod txns;
+mod update_features;
 pub mod versions;
 mod write_txn_markers;
 
@@ -63,6 +63,7 @@ use crate::wire::frame::RequestHeader;
 use crate::wire::request::Request;
 use crate::wire::response::{EncodeError, Response};
 use crate::wire::versions::Api;
+use kafka_protocol::messages::DescribeDelegationTokenResponse;
 use kafka_protocol::protocol::{Encodable, StrBytes};
 use ring::rand::SystemRandom;
 use uuid::Uuid;
@@ -109,7 +110,7 @@ impl Context {
     }
 }
 
-/// For members of groups and instances of clients.
+/// For members of groups.
 fn random_id() -> Result<Uuid, Refusal> {
     let random = ring::rand::generate(&SystemRandom::new()).map_err(|_| Refusal::Internal)?;
     Ok(Uuid::from_bytes(random.expose()))
@@ -249,8 +250,9 @@ async fn handle(
         Request::AlterReplicaLogDirs(request) => {
             context.answer(api, &alter_replica_log_dirs::handle(session, dir, &request))
         }
-        Request::GetTelemetrySubscriptions(request) => context.answer(api, &client_telemetry::subscribe(&request)),
-        Request::PushTelemetry(request) => context.answer(api, &client_telemetry::push(&request)),
+        Request::UpdateFeatures(request) => context.answer(api, &update_features::handle(session, request)),
+        Request::DescribeDelegationToken(_) => context
+            .answer(api, &DescribeDelegationTokenResponse::default().with_error_code(Refusal::TokensDisabled.code())),
         request => return groups::handle(session, groups, request, stop).await,
     };
     Ok(response?)

@@ -11,7 +11,7 @@ use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatu
 use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 
 /// The consumer protocol (KIP-848), and version 2 of the transaction protocol (KIP-890).
-const FEATURES: [(&str, i16); 2] = [("group.version", 1), ("transaction.version", 2)];
+pub(super) const FEATURES: [(&str, i16); 2] = [("group.version", 1), ("transaction.version", 2)];
 
 /// Answers with the table.
 pub fn handle(_: &ApiVersionsRequest) -> ApiVersionsResponse {

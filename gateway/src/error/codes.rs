@@ -116,7 +116,6 @@ impl Refusal {
             | Self::NotAttempted
             | Self::FetchSessionEpoch
             | Self::PreferredLeaderAway
-            | Self::UnknownSubscription
             | Self::NotCoordinator
             | Self::Group(
                 GroupError::UnknownMember
@@ -171,6 +170,8 @@ impl Refusal {
             | Self::InvalidPattern
             | Self::UnknownAssignor
             | Self::UnknownLogDir
+            | Self::FeatureLevel
+            | Self::TokensDisabled
             | Self::ElectionNotNeeded
             | Self::MismatchedEndpointType
             | Self::UnsupportedEndpointType

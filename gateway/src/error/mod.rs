@@ -146,8 +146,10 @@ pub enum Refusal {
     ElectionNotNeeded,
     /// The partition's preferred leader does not serve clients now.
     PreferredLeaderAway,
-    /// No metrics were asked of the client.
-    UnknownSubscription,
+    /// A feature cannot have this level.
+    FeatureLevel,
+    /// There are no delegation tokens, as in a Kafka without a key for them.
+    TokensDisabled,
 
     /// The network does not follow rules 0.2 yet. librdkafka asks for ever after any code but a few about
     /// authorisation; [`codes`] has the one that comes with a message.
@@ -277,7 +279,8 @@ impl Refusal {
             Self::UnknownLogDir => Kafka::LogDirNotFound,
             Self::ElectionNotNeeded => Kafka::ElectionNotNeeded,
             Self::PreferredLeaderAway => Kafka::PreferredLeaderNotAvailable,
-            Self::UnknownSubscription => Kafka::UnknownSubscriptionId,
+            Self::FeatureLevel => Kafka::InvalidUpdateVersion,
+            Self::TokensDisabled => Kafka::DelegationTokenAuthDisabled,
 
             Self::TransactionsNotServed => Kafka::TransactionalIdAuthorizationFailed,
             Self::AclsNotServed => Kafka::SecurityDisabled,

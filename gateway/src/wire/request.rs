@@ -145,8 +145,8 @@ requests! {
     ListTransactions(ListTransactionsRequest) = LIST_TRANSACTIONS,
     ConsumerGroupHeartbeat(ConsumerGroupHeartbeatRequest) = CONSUMER_GROUP_HEARTBEAT,
     ConsumerGroupDescribe(ConsumerGroupDescribeRequest) = CONSUMER_GROUP_DESCRIBE,
-    GetTelemetrySubscriptions(GetTelemetrySubscriptionsRequest) = GET_TELEMETRY_SUBSCRIPTIONS,
-    PushTelemetry(PushTelemetryRequest) = PUSH_TELEMETRY,
+    DescribeDelegationToken(DescribeDelegationTokenRequest) = DESCRIBE_DELEGATION_TOKEN,
+    UpdateFeatures(UpdateFeaturesRequest) = UPDATE_FEATURES,
     ListConfigResources(ListConfigResourcesRequest) = LIST_CONFIG_RESOURCES,
     DescribeTopicPartitions(DescribeTopicPartitionsRequest) = DESCRIBE_TOPIC_PARTITIONS,
 }

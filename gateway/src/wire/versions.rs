@@ -8,6 +8,7 @@
 //! - Produce starts at 0, because librdkafka 2.0 otherwise believes that the broker knows no gzip, snappy or lz4 and
 //!   silently sends uncompressed. Versions 0 to 2 are decoded and refused partition by partition.
 //! - Fetch ends at 16 and AddPartitionsToTxn at 3: what later versions add is for Kafka's brokers among themselves.
+//! - Client telemetry (KIP-714) is not listed, as in a Kafka without a plugin for it: every librdkafka client would log a line.
 //! - JoinGroup starts at 0, because librdkafka takes a higher minimum for a broker without consumer groups.
 //! - ApiVersions answers with a version 0 header whatever the version (KIP-511), so that a client can always read it.
 
@@ -105,6 +106,8 @@ apis! {
     SaslAuthenticate = 36, 0..=2, 2;
     /// Give topics further partitions.
     CreatePartitions = 37, 0..=3, 2;
+    /// Delegation tokens, which are switched off.
+    DescribeDelegationToken = 41, 1..=3, 2;
     /// Delete empty groups.
     DeleteGroups = 42, 0..=2, 2;
     /// Give partitions their preferred leaders.
@@ -127,6 +130,8 @@ apis! {
     AlterUserScramCredentials = 51, 0..=0, 0;
     /// The Raft group of the global ledger.
     DescribeQuorum = 55, 0..=2, 0;
+    /// Set the levels of features.
+    UpdateFeatures = 57, 0..=2, 0;
     /// The cluster's id and brokers.
     DescribeCluster = 60, 0..=2, 0;
     /// The idempotent producers of partitions.
@@ -139,10 +144,6 @@ apis! {
     ConsumerGroupHeartbeat = 68, 0..=1, 0;
     /// State and members of such groups.
     ConsumerGroupDescribe = 69, 0..=1, 0;
-    /// Which metrics a client is to send.
-    GetTelemetrySubscriptions = 71, 0..=0, 0;
-    /// A client's metrics.
-    PushTelemetry = 72, 0..=0, 0;
     /// Everything that has settings.
     ListConfigResources = 74, 0..=1, 0;
     /// Topics and partitions, in pages.

@@ -14,7 +14,7 @@
 //! | 2. zstd needs Produce 7 and Fetch 10 | `table::data::produce`, [`fetch`]`::a_topic_of_zstd_is_kept_from_clients_that_may_not_know_it` |
 //! | 3. a too new ApiVersions is answered in version 0, with the list | [`connection`]`::a_too_new_api_versions_is_answered_with_the_list_in_version_0`, unit `versions::api_versions_is_always_answered_with_header_0` |
 //! | 3. flexible headers | unit `versions::header_versions_agree_with_the_specification`, [`table`] |
-//! | 4, 5. topic ids, new groups and telemetry work, since they are listed | [`table`], [`consumer_groups`], [`connection`]`::unknown_apis_and_versions_end_the_connection_as_in_kafka` |
+//! | 4, 5. topic ids and new groups work, since they are listed | [`table`], [`consumer_groups`], [`connection`]`::unknown_apis_and_versions_end_the_connection_as_in_kafka` |
 //! | 6. cluster and node ids are stable | [`restart`], clients `rdkafka::each_gateway_names_itself_alone_and_the_cluster_keeps_its_name` |
 //! | 7. answers in order, behind long polls too; no connection holds up another | [`connection`]`::answers_leave_in_the_order_of_requests_behind_a_long_poll_too`, `…::pipelined_batches_get_offsets_in_the_order_they_were_sent`, clients `wire::a_long_poll_is_never_overtaken_and_holds_nobody_else` |
 //! | 8. acks=0 gets no bytes, its failure ends the connection | [`connection`]`::acks_0_gets_no_bytes_and_its_failure_ends_the_connection` |

@@ -89,6 +89,8 @@ pub mod code {
     pub const UNRELEASED_INSTANCE_ID: i16 = 111;
     pub const UNSUPPORTED_ASSIGNOR: i16 = 112;
     pub const STALE_MEMBER_EPOCH: i16 = 113;
+    pub const DELEGATION_TOKEN_AUTH_DISABLED: i16 = 61;
+    pub const INVALID_UPDATE_VERSION: i16 = 95;
     pub const MISMATCHED_ENDPOINT_TYPE: i16 = 114;
     pub const UNSUPPORTED_ENDPOINT_TYPE: i16 = 115;
     pub const INVALID_REGULAR_EXPRESSION: i16 = 128;

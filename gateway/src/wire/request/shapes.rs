@@ -404,14 +404,18 @@ pub(super) const CONSUMER_GROUP_DESCRIBE: &[Field] = &[
     fixed(BOOL), // include authorised operations
 ];
 
-pub(super) const GET_TELEMETRY_SUBSCRIPTIONS: &[Field] = &[fixed(UUID)];
+pub(super) const DESCRIBE_DELEGATION_TOKEN: &[Field] = &[structs(TOKEN_OWNER)];
+const TOKEN_OWNER: &[Field] = &[text(), text()];
 
-pub(super) const PUSH_TELEMETRY: &[Field] = &[
-    fixed(UUID),  // client instance
-    fixed(INT32), // subscription
-    fixed(BOOL),  // terminating
-    fixed(INT8),  // compression
-    blob(),
+pub(super) const UPDATE_FEATURES: &[Field] = &[
+    fixed(INT32), // timeout
+    structs(FEATURE_UPDATE),
+    fixed(BOOL).since(1), // validate only
+];
+const FEATURE_UPDATE: &[Field] = &[
+    text(),
+    fixed(INT16), // level
+    fixed(INT8),  // whether it may be lower
 ];
 
 pub(super) const LIST_CONFIG_RESOURCES: &[Field] = &[fixeds(INT8).since(1)];

@@ -101,7 +101,7 @@ fn exercise(api: Api, version: i16, clients: &mut Clients, data: &data::Topic) {
         Api::ListConfigResources => operations::list_config_resources(version, clients, data),
         Api::DescribeTopicPartitions => operations::describe_topic_partitions(version, clients, data),
         Api::DescribeQuorum => operations::describe_quorum(version, clients),
-        Api::GetTelemetrySubscriptions => operations::get_telemetry_subscriptions(version, clients),
-        Api::PushTelemetry => operations::push_telemetry(version, clients),
+        Api::UpdateFeatures => operations::update_features(version, clients),
+        Api::DescribeDelegationToken => operations::describe_delegation_token(version, clients),
     }
 }

@@ -1,4 +1,4 @@
-//! What operators' tools ask, and clients' telemetry.
+//! What operators' tools ask.
 
 use super::Clients;
 use super::data::Topic;
@@ -9,9 +9,10 @@ use kafka_protocol::messages::alter_replica_log_dirs_request::{AlterReplicaLogDi
 use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use kafka_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
+use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kafka_protocol::messages::{
-    AlterReplicaLogDirsRequest, DescribeLogDirsRequest, DescribeQuorumRequest, DescribeTopicPartitionsRequest,
-    ElectLeadersRequest, GetTelemetrySubscriptionsRequest, ListConfigResourcesRequest, PushTelemetryRequest,
+    AlterReplicaLogDirsRequest, DescribeDelegationTokenRequest, DescribeLogDirsRequest, DescribeQuorumRequest,
+    DescribeTopicPartitionsRequest, ElectLeadersRequest, ListConfigResourcesRequest, UpdateFeaturesRequest,
 };
 
 pub(super) fn alter_replica_log_dirs(version: i16, Clients { owner, .. }: &mut Clients, data: &Topic) {
@@ -87,14 +88,18 @@ pub(super) fn describe_topic_partitions(version: i16, Clients { owner, witness, 
     assert_eq!((among_all(owner), among_all(witness)), (Some((network().acme.node as i32, EPOCH)), None));
 }
 
-pub(super) fn get_telemetry_subscriptions(version: i16, Clients { owner, .. }: &mut Clients) {
-    let [first, second] = [(); 2].map(|()| owner.ask(version, &GetTelemetrySubscriptionsRequest::default()));
-    assert_eq!((first.error_code, first.requested_metrics.len()), (0, 0));
-    assert!(first.push_interval_ms > 0 && first.client_instance_id != second.client_instance_id);
+pub(super) fn update_features(version: i16, Clients { owner, .. }: &mut Clients) {
+    for (level, expected) in [(2, (0, usize::from(version < 2))), (1, (code::INVALID_UPDATE_VERSION, 0))] {
+        let update =
+            FeatureUpdateKey::default().with_feature(text("transaction.version")).with_max_version_level(level);
+        let response = owner.ask(version, &UpdateFeaturesRequest::default().with_feature_updates(vec![update]));
+        assert_eq!((response.error_code, response.results.len()), expected);
+    }
 }
 
-pub(super) fn push_telemetry(version: i16, Clients { owner, .. }: &mut Clients) {
-    let given = owner.ask(0, &GetTelemetrySubscriptionsRequest::default());
-    let push = PushTelemetryRequest::default().with_client_instance_id(given.client_instance_id);
-    assert_eq!(owner.ask(version, &push.with_subscription_id(given.subscription_id)).error_code, 0);
+pub(super) fn describe_delegation_token(version: i16, Clients { owner, .. }: &mut Clients) {
+    assert_eq!(
+        owner.ask(version, &DescribeDelegationTokenRequest::default()).error_code,
+        code::DELEGATION_TOKEN_AUTH_DISABLED
+    );
 }
