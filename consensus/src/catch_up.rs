@@ -441,6 +441,7 @@ mod tests {
             log_append_time: false,
             retention: None,
             compacted: false,
+            conditions: Default::default(),
             founding: None,
         };
         let first = Body { config: Some(config), ..Body::default() }.to_bytes();

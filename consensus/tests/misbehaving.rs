@@ -139,6 +139,7 @@ impl World {
                 base_timestamp_ms: 1,
                 max_timestamp_ms: 1,
                 producer: None,
+                declaration: None,
             };
             executed.push(node.replica(LEDGER).unwrap().submit(Transaction::Send(send)).unwrap());
         }

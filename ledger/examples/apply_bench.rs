@@ -207,6 +207,7 @@ impl Load {
             base_timestamp_ms: 500,
             max_timestamp_ms: 600,
             producer: self.idempotent.then_some(producer),
+            declaration: None,
         })
     }
 }
@@ -321,6 +322,7 @@ fn config(nodes: u32) -> Config {
         log_append_time: false,
         retention: None,
         compacted: false,
+        conditions: Default::default(),
         founding: None,
     }
 }

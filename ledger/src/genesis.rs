@@ -155,6 +155,7 @@ impl Genesis {
             log_append_time: false,
             retention: None,
             compacted: false,
+            conditions: Default::default(),
             founding: Some(self.founding()),
         });
         Body { proposed_time_ms: self.created_ms, checkpoint: true, config, envelopes: Vec::new() }

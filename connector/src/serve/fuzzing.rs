@@ -168,6 +168,7 @@ async fn keep(outbox: &Outbox, owner: &Identity) -> Vec<Arc<Entry>> {
             base_timestamp_ms: 0,
             max_timestamp_ms: 0,
             producer: None,
+            declaration: None,
         };
         entries.push(Arc::new(Entry {
             ledger: LEDGER,
@@ -208,6 +209,7 @@ impl Permissions for View {
             log_append_time: false,
             retention: None,
             compacted: false,
+            conditions: Default::default(),
             founding: None,
         };
         authorise(&config, reader, entry).map_err(|_| Refusal::Denied)

@@ -213,6 +213,7 @@ impl View {
             log_append_time: false,
             retention: None,
             compacted: false,
+            conditions: Default::default(),
             founding: None,
         };
         authorise(&config, org, &entry).map_err(|_| Refusal::Denied)
@@ -369,6 +370,7 @@ pub fn metadata(stored: &Stored, record_count: u32) -> Send {
         base_timestamp_ms: 0,
         max_timestamp_ms: 0,
         producer: None,
+        declaration: None,
     }
 }
 

@@ -48,6 +48,7 @@ impl Senders {
                 base_sequence: base_sequence as i32,
                 txn_number: None,
             }),
+            declaration: None,
         })
     }
 }

@@ -18,6 +18,7 @@ pub fn batch() -> Send {
         base_timestamp_ms: 0,
         max_timestamp_ms: 0,
         producer: None,
+        declaration: None,
     }
 }
 

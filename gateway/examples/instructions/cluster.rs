@@ -82,6 +82,7 @@ impl Cluster {
             base_timestamp_ms: 1,
             max_timestamp_ms: 1,
             producer: None,
+            declaration: None,
         };
         let (sends, before) = (vec![Transaction::Send(send); batches], self.reader().high_watermark());
         let envelope =

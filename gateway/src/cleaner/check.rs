@@ -167,6 +167,7 @@ mod tests {
             base_timestamp_ms: 0,
             max_timestamp_ms: 0,
             producer: None,
+            declaration: None,
         };
         let entry = Entry {
             ledger: LedgerId::SYSTEM,

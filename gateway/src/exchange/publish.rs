@@ -256,5 +256,6 @@ fn metadata(stored: &Stored, facts: &Facts, txn_number: Option<u64>) -> Send {
             base_sequence: producer.base_sequence,
             txn_number,
         }),
+        declaration: None,
     }
 }

@@ -39,7 +39,7 @@ pub use grant::{Denied, Grant, RefuseReason, authorise, authorise_sender};
 pub use producers::{LastBatch, PRODUCER_BATCHES_REMEMBERED, PRODUCER_EXPIRATION_MS, PRODUCERS_PER_ORGANISATION_MAX};
 pub use retention::Marks;
 pub use rights::{may_read, may_write};
-pub use settings::{BATCH_BYTES_LIMIT_DEFAULT, Settings, SettingsError, Visibility};
+pub use settings::{BATCH_BYTES_LIMIT_DEFAULT, Settings, SettingsError, Visibility, conditions, parse_binding};
 pub use system::{SystemEvent, SystemState};
 pub use topic::Topic;
 pub use topics::{TopicNameError, check_topic_name};

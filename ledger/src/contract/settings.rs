@@ -1,6 +1,8 @@
 //! The topic settings that the ledgers themselves obey. All others are the gateways' business.
 
+use waybill_types::conditions::{Binding, Conditions, Runtime, Sealing};
 use waybill_types::transaction::Retention;
+use waybill_types::{Digest, Rules};
 
 /// Kafka's default of `max.message.bytes`: 1 MiB and a record batch's overhead.
 pub const BATCH_BYTES_LIMIT_DEFAULT: u32 = 1_048_588;
@@ -98,6 +100,35 @@ impl Settings {
         let kept = self.retention.map(|kept| Retention { bytes: bytes(kept), ..kept });
         kept.filter(|kept| kept.time_ms.is_some() || kept.bytes.is_some())
     }
+}
+
+/// The conditions that these settings give a ledger which follows these rules. Values that mean nothing set none: the first rules accept
+/// any, so gateways check them.
+pub fn conditions(settings: &[(String, String)], rules: Rules) -> Conditions {
+    if !rules.know_conditions() {
+        return Conditions::default();
+    }
+    let value = |wanted: &str| settings.iter().rfind(|(name, _)| name == wanted).map(|(_, value)| value.as_str());
+    let runtime = Runtime::ALL.into_iter().find(|runtime| value("waybill.contract.runtime") == Some(runtime.name()));
+    Conditions {
+        contract: value("waybill.contract").and_then(|text| parse_binding(text, runtime.unwrap_or_default())),
+        sealing: match value("waybill.sealing") {
+            Some("key-on-pull") => Some(Sealing::KeyOnPull),
+            Some("key-on-receipt") => Some(Sealing::KeyOnReceipt),
+            _ => None,
+        },
+        delivery_deadline_ms: value("waybill.delivery.deadline.ms").and_then(|text| text.parse().ok()),
+    }
+}
+
+/// Reads `name@sha256`.
+pub fn parse_binding(text: &str, runtime: Runtime) -> Option<Binding> {
+    let (name, hex) = text.split_once('@')?;
+    super::check_topic_name(name).ok()?;
+    let digits =
+        hex.chars().map(|digit| digit.to_digit(16)).collect::<Option<Vec<_>>>().filter(|all| all.len() == 64)?;
+    let module = Digest(std::array::from_fn(|index| (digits[2 * index] << 4 | digits[2 * index + 1]) as u8));
+    Some(Binding { name: name.to_owned(), module, runtime })
 }
 
 #[cfg(test)]

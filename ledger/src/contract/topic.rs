@@ -1,6 +1,6 @@
 //! A topic: what it was created with, for good, and its policy, which its owner can change.
 
-use super::{Settings, Visibility};
+use super::{Settings, Visibility, conditions};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use waybill_types::access::PartnerOperation;
@@ -105,7 +105,9 @@ impl Topic {
         if unchanged
             && self.ends.is_empty()
             && in_force.version == 1
-            && !self.policy.settings.iter().any(|(name, _)| name.starts_with("retention.") || name == "cleanup.policy")
+            && !self.policy.settings.iter().any(|(name, _)| {
+                name.starts_with("retention.") || name == "cleanup.policy" || name.starts_with("waybill.")
+            })
             && self.beginnings.iter().all(|beginning| beginning.policy.is_none())
         {
             return None;
@@ -122,6 +124,7 @@ impl Topic {
             log_append_time: settings.log_append_time,
             retention: settings.retention_by_all().filter(|_| rules.logs_can_be_cut()),
             compacted: settings.compacted && rules.batches_can_be_rewritten(),
+            conditions: conditions(&self.policy.settings, rules),
             ..in_force.clone()
         };
         (next != *in_force).then(|| Config { version: in_force.version + 1, ..next })
@@ -192,6 +195,7 @@ impl Topic {
                 log_append_time: settings.log_append_time,
                 retention: None,
                 compacted: false,
+                conditions: conditions(&policy.settings, rules),
                 founding: None,
             }),
             envelopes: Vec::new(),

@@ -362,6 +362,7 @@ mod tests {
                 base_timestamp_ms: 1,
                 max_timestamp_ms: 1,
                 producer: None,
+                declaration: None,
             },
         };
         let genesis = crate::receipt::fixture::four();

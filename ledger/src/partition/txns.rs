@@ -102,6 +102,7 @@ pub(super) fn control_batch(marker: &Marker, origin: NodeId, time_ms: u64) -> Se
         base_timestamp_ms: time_ms,
         max_timestamp_ms: time_ms,
         producer: Some(producer),
+        declaration: None,
     }
 }
 

@@ -363,6 +363,7 @@ pub(crate) fn send(node: u32, records: u32) -> Transaction {
         base_timestamp_ms: START_MS as i64,
         max_timestamp_ms: START_MS as i64,
         producer: None,
+        declaration: None,
     })
 }
 

@@ -299,6 +299,7 @@ pub fn sample_transactions() -> Vec<Transaction> {
         base_timestamp_ms: 1,
         max_timestamp_ms: 2,
         producer: Some(Producer { id: 1, epoch: 0, base_sequence: 0, txn_number: None }),
+        declaration: None,
     };
     let topic = CreateTopic {
         name: String::from("orders"),
@@ -441,6 +442,7 @@ fn sample_config() -> Config {
         log_append_time: true,
         retention: None,
         compacted: false,
+        conditions: Default::default(),
         founding: None,
     }
 }

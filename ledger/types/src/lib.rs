@@ -20,6 +20,7 @@
 //! | [`membership`] | who the replicas of an epoch are, and how many make a quorum |
 //! | [`network`] | who is in a network, and how that changes |
 //! | [`access`] | what organisations let each other do with their topics |
+//! | [`conditions`] | contracts, sealing and deadlines of a topic |
 //! | [`rules`] | the rules that a ledger follows, and what each version of them adds |
 //! | [`transaction`] | what an organisation can put on a ledger |
 //! | [`envelope`] | a signed group of transactions of one node, and in which order they execute |
@@ -41,6 +42,7 @@ pub mod access;
 pub mod block;
 pub mod checkpoint;
 pub mod codec;
+pub mod conditions;
 pub mod digest;
 pub mod envelope;
 #[cfg(feature = "fuzzing")]

@@ -3,6 +3,7 @@
 
 use crate::access::{AlterAccess, AlterSettings, AskAccess, DeclineAccess, OfferTopics};
 use crate::codec::{Codec, DecodeError, Reader};
+use crate::conditions::{Conditions, Declaration};
 use crate::digest::{Commitment, Digest};
 use crate::ids::{Height, LedgerId, NodeId, Offset, OrgId, TopicId};
 use crate::membership::{Member, Reconfiguration};
@@ -97,6 +98,8 @@ pub struct Send {
     pub max_timestamp_ms: i64,
     /// The idempotent producer, if it is one (KIP-98).
     pub producer: Option<Producer>,
+    /// Given exactly if the topic has a contract. Boxed, since most have none.
+    pub declaration: Option<Box<Declaration>>,
 }
 
 impl Send {
@@ -105,10 +108,12 @@ impl Send {
     /// In `attributes`: a control batch, which no producer may send.
     pub const CONTROL: i16 = 1 << 5;
 
-    /// What follows the timestamps. Release 0.1 reads this byte as a boolean, and so refuses the third kind.
+    /// What follows the timestamps. Release 0.1 reads this byte as a boolean, and so refuses all but the first two.
     const NO_PRODUCER: u8 = 0;
     const IDEMPOTENT_PRODUCER: u8 = 1;
     const TRANSACTIONAL_PRODUCER: u8 = 2;
+    /// Added to the kind.
+    const DECLARATION_FOLLOWS: u8 = 0x80;
 
     /// The transaction that the batch is part of, if this organisation has sent it.
     pub fn txn(&self, org: &OrgId) -> Option<TxnId> {
@@ -127,8 +132,14 @@ impl Codec for Send {
         (self.size_bytes, self.record_count).encode(out);
         self.attributes.encode(out);
         (self.base_timestamp_ms, self.max_timestamp_ms).encode(out);
-        let Some(producer) = self.producer else { return out.push(Self::NO_PRODUCER) };
-        out.push(producer.txn_number.map_or(Self::IDEMPOTENT_PRODUCER, |_| Self::TRANSACTIONAL_PRODUCER));
+        let kind = match self.producer {
+            None => Self::NO_PRODUCER,
+            Some(Producer { txn_number: None, .. }) => Self::IDEMPOTENT_PRODUCER,
+            Some(_) => Self::TRANSACTIONAL_PRODUCER,
+        };
+        out.push(if self.declaration.is_some() { kind | Self::DECLARATION_FOLLOWS } else { kind });
+        self.declaration.iter().for_each(|declaration| declaration.encode(out));
+        let Some(producer) = self.producer else { return };
         (producer.id, producer.epoch).encode(out);
         producer.base_sequence.encode(out);
         producer.txn_number.iter().for_each(|number| number.encode(out));
@@ -138,7 +149,9 @@ impl Codec for Send {
         let (size_bytes, record_count) = Codec::decode(input)?;
         let attributes = Codec::decode(input)?;
         let (base_timestamp_ms, max_timestamp_ms) = Codec::decode(input)?;
-        let producer = match u8::decode(input)? {
+        let kind = u8::decode(input)?;
+        let declaration = (kind & Self::DECLARATION_FOLLOWS != 0).then(|| Codec::decode(input)).transpose()?;
+        let producer = match kind & !Self::DECLARATION_FOLLOWS {
             Self::NO_PRODUCER => None,
             kind @ (Self::IDEMPOTENT_PRODUCER | Self::TRANSACTIONAL_PRODUCER) => {
                 let ((id, epoch), base_sequence) = Codec::decode(input)?;
@@ -156,6 +169,7 @@ impl Codec for Send {
             base_timestamp_ms,
             max_timestamp_ms,
             producer,
+            declaration,
         })
     }
 }
@@ -321,6 +335,8 @@ pub struct Config {
     pub retention: Option<Retention>,
     /// Kafka's `cleanup.policy=compact`: senders may [`Rewrite`] their batches. False in the first configuration.
     pub compacted: bool,
+    /// What the owner demands besides.
+    pub conditions: Conditions,
     /// On the system ledger alone: the network's beginning.
     pub founding: Option<Founding>,
 }
@@ -331,6 +347,7 @@ impl Config {
     /// The flags share a byte, which release 0.1 reads as a boolean: it refuses all but this one.
     const LOG_APPEND_TIME: u8 = 1;
     const COMPACTED: u8 = 2;
+    const CONDITIONS_FOLLOW: u8 = 4;
 }
 
 impl Codec for Config {
@@ -348,7 +365,14 @@ impl Codec for Config {
             retention.encode(out);
         }
         let flag = |is_set, flag| if is_set { flag } else { 0 };
-        out.push(flag(self.log_append_time, Self::LOG_APPEND_TIME) | flag(self.compacted, Self::COMPACTED));
+        out.push(
+            flag(self.log_append_time, Self::LOG_APPEND_TIME)
+                | flag(self.compacted, Self::COMPACTED)
+                | flag(!self.conditions.is_empty(), Self::CONDITIONS_FOLLOW),
+        );
+        if !self.conditions.is_empty() {
+            self.conditions.encode(out);
+        }
         self.founding.encode(out);
     }
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
@@ -362,8 +386,12 @@ impl Codec for Config {
             return Err(DecodeError::Invalid("a retention without a limit must be left out"));
         }
         let flags = u8::decode(input)?;
-        if flags & !(Self::LOG_APPEND_TIME | Self::COMPACTED) != 0 {
+        if flags & !(Self::LOG_APPEND_TIME | Self::COMPACTED | Self::CONDITIONS_FOLLOW) != 0 {
             return Err(DecodeError::Invalid("a configuration has unknown flags"));
+        }
+        let conditions = (flags & Self::CONDITIONS_FOLLOW != 0).then(|| Conditions::decode(input)).transpose()?;
+        if conditions.as_ref().is_some_and(Conditions::is_empty) {
+            return Err(DecodeError::Invalid("empty conditions must be left out"));
         }
         Ok(Config {
             version,
@@ -378,6 +406,7 @@ impl Codec for Config {
             log_append_time: flags & Self::LOG_APPEND_TIME != 0,
             retention,
             compacted: flags & Self::COMPACTED != 0,
+            conditions: conditions.unwrap_or_default(),
             founding: Codec::decode(input)?,
         })
     }

@@ -196,5 +196,6 @@ fn transaction(connector: NodeId, number: u64) -> Transaction {
         base_timestamp_ms: 1,
         max_timestamp_ms: 1,
         producer: None,
+        declaration: None,
     })
 }

@@ -51,6 +51,7 @@ pub(crate) fn newer_transaction() -> Transaction {
         log_append_time: false,
         retention: None,
         compacted: false,
+        conditions: Default::default(),
         founding: None,
     })
 }

@@ -44,6 +44,7 @@ impl Network {
             writers: Vec::new(),
             retention: None,
             compacted: false,
+            conditions: Default::default(),
             founding: Some(Founding { parts: parts.collect(), approval_percent: 50 }),
             origins: members.collect(),
             rules: Rules::NEWEST,

@@ -63,6 +63,7 @@ pub(super) fn config() -> Config {
         log_append_time: false,
         retention: None,
         compacted: false,
+        conditions: Default::default(),
         founding: Some(founding(&origins)),
         origins,
     }
@@ -82,6 +83,7 @@ fn batch(connector: NodeId) -> Send {
         base_timestamp_ms: 0,
         max_timestamp_ms: 0,
         producer: None,
+        declaration: None,
     }
 }
 

@@ -27,6 +27,7 @@ pub(super) fn state() -> SystemState {
         log_append_time: false,
         retention: None,
         compacted: false,
+        conditions: Default::default(),
     }))
 }
 

@@ -56,6 +56,7 @@ pub fn config() -> Config {
         log_append_time: false,
         retention: None,
         compacted: false,
+        conditions: Default::default(),
         founding: None,
     }
 }
@@ -90,6 +91,7 @@ pub fn send(connector: NodeId, record_count: u32) -> Transaction {
         base_timestamp_ms: 500,
         max_timestamp_ms: 600,
         producer: None,
+        declaration: None,
     })
 }
 

@@ -70,6 +70,7 @@ impl Stage {
             log_append_time: false,
             retention: None,
             compacted: false,
+            conditions: Default::default(),
             founding: None,
         };
         let body =
@@ -118,6 +119,7 @@ pub(super) fn batch(connector: NodeId, commitment: Commitment) -> Transaction {
         base_timestamp_ms: 1,
         max_timestamp_ms: 1,
         producer: None,
+        declaration: None,
     })
 }
 

@@ -1,0 +1,1 @@
+//! Runs contracts: WebAssembly, deterministic and within fixed limits.
