@@ -1,0 +1,76 @@
+//! The limits and prices of a running contract. An instruction costs about one unit of fuel.
+
+use wasmi::ResourceLimiter;
+use wasmi_core::{LimiterError, MemoryError, TableError};
+
+/// For a hook on a ledger, and to start a pass over a batch.
+pub const FUEL: u64 = 200_000;
+pub const FUEL_PER_RECORD: u64 = 10_000;
+pub const FUEL_PER_RECORD_BYTE: u64 = 500;
+pub const FUEL_PER_HOST_CALL: u64 = 100;
+/// Bytes that a host function copies for one unit.
+pub const HOST_BYTES_PER_FUEL: usize = 4;
+
+pub const CALL_DEPTH: usize = 256;
+pub const STACK_BYTES: usize = 256 << 10;
+pub const MEMORY_BYTES: usize = 1 << 20;
+pub const TABLE_ELEMENTS: usize = 1024;
+/// Memory and output that each byte of a record adds to their limits.
+pub const BYTES_PER_RECORD_BYTE: usize = 4;
+/// What `transform` may write for an empty record.
+pub const OUTPUT_BYTES: usize = 64 << 10;
+
+pub const EVENTS: usize = 4;
+pub const EVENT_NAME_BYTES: usize = 64;
+pub const EVENT_DATA_BYTES: usize = 256;
+
+/// Traps growth beyond the limits.
+#[derive(Default)]
+pub struct Limiter {
+    largest_record_bytes: usize,
+}
+
+impl Limiter {
+    pub fn make_room_for(&mut self, record_bytes: usize) {
+        self.largest_record_bytes = self.largest_record_bytes.max(record_bytes);
+    }
+}
+
+impl ResourceLimiter for Limiter {
+    fn memory_growing(&mut self, _: usize, desired: usize, _: Option<usize>) -> Result<bool, LimiterError> {
+        within(desired, MEMORY_BYTES + BYTES_PER_RECORD_BYTE * self.largest_record_bytes)
+    }
+
+    fn table_growing(&mut self, _: usize, desired: usize, _: Option<usize>) -> Result<bool, LimiterError> {
+        within(desired, TABLE_ELEMENTS)
+    }
+
+    fn memory_grow_failed(&mut self, error: &MemoryError) -> Result<(), LimiterError> {
+        if matches!(error, MemoryError::OutOfSystemMemory) { out_of_memory() } else { Ok(()) }
+    }
+
+    fn table_grow_failed(&mut self, error: &TableError) -> Result<(), LimiterError> {
+        if matches!(error, TableError::OutOfSystemMemory) { out_of_memory() } else { Ok(()) }
+    }
+
+    fn instances(&self) -> usize {
+        1
+    }
+
+    fn tables(&self) -> usize {
+        1
+    }
+
+    fn memories(&self) -> usize {
+        1
+    }
+}
+
+fn within(desired: usize, limit: usize) -> Result<bool, LimiterError> {
+    if desired <= limit { Ok(true) } else { Err(LimiterError::ResourceLimiterDeniedAllocation) }
+}
+
+/// Other replicas have the memory, so any answer from this one would fork the ledger.
+pub fn out_of_memory() -> ! {
+    panic!("the machine has no memory left to run a contract")
+}
