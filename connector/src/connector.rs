@@ -187,7 +187,7 @@ impl Connector {
         self.prefetch.announce(self.delivery.consignment(grant))
     }
 
-    /// The signed request behind a `Retrieve` that this connector reported.
+    /// The signed request behind a `Retrieve` that has only its digest.
     pub async fn pull_request(&self, request: &Digest) -> Result<Option<SignedPullRequest>, StoreError> {
         let reading = self.requests.read(vec![Commitment(*request)]).await.pop();
         let Some(kept) = reading.transpose()?.flatten() else { return Ok(None) };

@@ -1,8 +1,8 @@
 //! What goes on the ledger about payloads: who was served (`Retrieve`), what was received (`Receive`), who was refused
 //! (`Refuse`).
 //!
-//! Events are gathered for a moment, joined to ranges and reported in batches. A signed pull request is durable before
-//! the `Retrieve` that names its digest is reported.
+//! Events are gathered for a moment, joined to ranges and reported in batches. Where a ledger records only the digest
+//! of a signed pull request, the request is durable here before its `Retrieve` is reported.
 
 use crate::request::SignedPullRequest;
 use crate::store::{Pending, Record, Store};
@@ -63,6 +63,11 @@ pub trait NodeLedgers: Send + Sync + 'static {
 
     /// Who says on the ledger that it has verified and stored the batch at this offset.
     fn received_by(&self, ledger: LedgerId, offset: Offset) -> Vec<OrgId>;
+
+    /// Whether the ledger records signed pull requests whole, so that the connector need not keep them.
+    fn records_requests(&self, _ledger: LedgerId) -> bool {
+        false
+    }
 
     /// What the ledger says of a copy now.
     fn fate(&self, copy: BatchCopy) -> Fate;
@@ -179,12 +184,17 @@ impl Reporter {
 
     async fn keep_request(&self, event: &Event) -> Option<(LedgerId, Transaction)> {
         let Event::Retrieved { first, last, request } = event else { return None };
-        let (digest, receiver) = (request.digest(), request.request.receiver.clone());
-        let record = Record { commitment: Commitment(digest), parts: vec![request.to_bytes()], salt: Salt([0; 32]) };
-        let kept = self.requests.keep(record).await;
-        kept.inspect_err(|error| tracing::error!(%error, %receiver, "a signed pull request is not kept")).ok()?;
-        let retrieve = Retrieve { receiver, first: *first, last: *last, request: digest };
-        Some((request.request.ledger, Transaction::Retrieve(retrieve)))
+        let (ledger, receiver) = (request.request.ledger, &request.request.receiver);
+        if !self.ledgers.records_requests(ledger) {
+            let record = Record {
+                commitment: Commitment(request.digest()),
+                parts: vec![request.to_bytes()],
+                salt: Salt([0; 32]),
+            };
+            let kept = self.requests.keep(record).await;
+            kept.inspect_err(|error| tracing::error!(%error, %receiver, "a signed pull request is not kept")).ok()?;
+        }
+        Some((ledger, Transaction::Retrieve(Retrieve::requested(*first, *last, request))))
     }
 }
 

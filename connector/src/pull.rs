@@ -8,7 +8,7 @@ use crate::consignment::Consignment;
 use crate::options::PullOptions;
 use crate::payload::{Incoming, Verified};
 use crate::permissions::Refusal;
-use crate::request::{PULL_HEADER, SignedPullRequest};
+use crate::request::{PULL_HEADER, Runs, SignedPullRequest, Travelling};
 use crate::shelf::cut;
 use crate::wire::{ERROR_HEADER, ErrorCode, REVISIONS_HEADER, Route, SALT_BYTES, etag};
 use bytes::{BufMut, BytesMut};
@@ -126,6 +126,7 @@ pub(crate) struct Puller {
     pub network: NetworkId,
     options: PullOptions,
     pools: Pools,
+    runs: Runs,
     in_flight: ByteBudget,
     pace: Option<Pace>,
 }
@@ -158,7 +159,16 @@ impl Puller {
     pub fn new(identity: Arc<Identity>, directory: Arc<Directory>, network: NetworkId, options: PullOptions) -> Self {
         let in_flight = ByteBudget::new(options.in_flight_bytes_limit);
         let pace = options.bytes_per_second_limit.map(Pace::new);
-        Puller { identity, directory, network, options, pools: Pools::default(), in_flight, pace }
+        Puller {
+            identity,
+            directory,
+            network,
+            options,
+            pools: Pools::default(),
+            runs: Runs::default(),
+            in_flight,
+            pace,
+        }
     }
 
     /// Cuts what is wanted of one connector and ledger, in ascending order, into requests within the limits.
@@ -405,7 +415,8 @@ impl Puller {
         let range = batches.first().zip(batches.last());
         let signed = range.and_then(|(first, last)| {
             let (ledger, identity) = (first.ledger, &self.identity);
-            SignedPullRequest::sign(identity, self.network, node, ledger, first.first, last.first)
+            let start = self.runs.extend(node, ledger, first.first, last.last);
+            SignedPullRequest::sign(identity, self.network, node, ledger, start, last.last)
         });
         let signed = signed.ok_or_else(|| own_fault(node, "the system gives no random bytes"))?;
         let mut builder = Request::builder().method(method).uri(route.path());

@@ -1,55 +1,24 @@
-//! The signed pull request: what a receiver asks for, signed by its node, kept by the sender as evidence.
+//! The signed pull request: what a receiver asks for, signed by its node, ledgered by the sender as evidence.
 //!
 //! It travels in the header [`PULL_HEADER`], in hexadecimal. The mutual-TLS peer must be its signer, so nobody else can
 //! replay it; it names the connector that is asked, so that connector cannot replay it elsewhere.
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use ring::rand::{SecureRandom, SystemRandom};
+use std::collections::HashMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use waybill_ledger::identity::{Directory, Identity, Peer};
 use waybill_types::codec::{Codec, DecodeError};
-use waybill_types::digest::Hasher;
-use waybill_types::{Digest, LedgerId, NetworkId, NodeId, Offset, OrgId, Signature, codec_struct};
+use waybill_types::{LedgerId, NetworkId, NodeId, Offset};
+
+pub use waybill_types::request::{PullRequest, SignedPullRequest};
 
 /// The HTTP header that carries a signed pull request.
 pub const PULL_HEADER: &str = "waybill-pull";
 
 /// Encoded request and signature are shorter: an organisation's name has at most 63 bytes.
 const ENCODED_BYTES_MAX: usize = 320;
-
-/// What a receiver asks a sender's connector for.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PullRequest {
-    /// The network.
-    pub network: NetworkId,
-    /// The ledger whose batches are asked for.
-    pub ledger: LedgerId,
-    /// Who asks.
-    pub receiver: OrgId,
-    /// The receiver's node that signs.
-    pub signer: NodeId,
-    /// The node whose connector is asked.
-    pub connector: NodeId,
-    /// The first batch asked for, by its first offset.
-    pub first: Offset,
-    /// The last batch asked for, by its first offset.
-    pub last: Offset,
-    /// The receiver's clock, in milliseconds since 1970.
-    pub time_ms: u64,
-    /// Random, so that two requests differ.
-    pub nonce: [u8; 16],
-}
-codec_struct!(PullRequest { network, ledger, receiver, signer, connector, first, last, time_ms, nonce });
-
-/// A pull request with its signature.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SignedPullRequest {
-    /// What is signed.
-    pub request: PullRequest,
-    /// By the signer's node key, over `"waybill-pull-request-v1\0" | encoded request`.
-    pub signature: Signature,
-}
-codec_struct!(SignedPullRequest { request, signature });
 
 /// Why a pull request is not served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -77,17 +46,37 @@ pub enum RequestError {
     BadSignature,
 }
 
-impl PullRequest {
-    fn preimage(&self) -> Vec<u8> {
-        let mut preimage = b"waybill-pull-request-v1\0".to_vec();
-        self.encode(&mut preimage);
-        preimage
-    }
+/// How a signed request gets from a receiver's connector to a sender's.
+pub trait Travelling: Sized {
+    /// Asks `connector` for the batches from `first` to `last`; none if the system gives no random bytes.
+    fn sign(
+        identity: &Identity,
+        network: NetworkId,
+        connector: NodeId,
+        ledger: LedgerId,
+        first: Offset,
+        last: Offset,
+    ) -> Option<Self>;
+
+    /// The header's value.
+    fn to_header(&self) -> String;
+
+    /// The inverse of [`to_header`](Self::to_header).
+    fn from_header(text: &[u8]) -> Result<Self, RequestError>;
+
+    /// Checks that `peer` itself made this for us, just now.
+    fn check(
+        &self,
+        peer: &Peer,
+        directory: &Directory,
+        network: NetworkId,
+        own: NodeId,
+        clock_skew_limit: Duration,
+    ) -> Result<(), RequestError>;
 }
 
-impl SignedPullRequest {
-    /// Asks `connector` for the batches from `first` to `last`; none if the system gives no random bytes.
-    pub fn sign(
+impl Travelling for SignedPullRequest {
+    fn sign(
         identity: &Identity,
         network: NetworkId,
         connector: NodeId,
@@ -100,17 +89,10 @@ impl SignedPullRequest {
         let (receiver, signer) = (identity.org.clone(), identity.node);
         let time_ms = now_ms();
         let request = PullRequest { network, ledger, receiver, signer, connector, first, last, time_ms, nonce };
-        let signature = identity.sign(&request.preimage());
-        Some(SignedPullRequest { request, signature })
+        Some(request.sign(|preimage| identity.sign(preimage)))
     }
 
-    /// The digest that a `Retrieve` transaction carries. Over the signature too: the sender shows both.
-    pub fn digest(&self) -> Digest {
-        Hasher::digest(b"waybill-signed-pull-v1", &self.to_bytes())
-    }
-
-    /// The header's value.
-    pub fn to_header(&self) -> String {
+    fn to_header(&self) -> String {
         let bytes = self.to_bytes();
         let mut text = String::with_capacity(2 * bytes.len());
         for byte in bytes {
@@ -120,8 +102,7 @@ impl SignedPullRequest {
         text
     }
 
-    /// The inverse of [`to_header`](Self::to_header).
-    pub fn from_header(text: &[u8]) -> Result<Self, RequestError> {
+    fn from_header(text: &[u8]) -> Result<Self, RequestError> {
         if text.len() > 2 * ENCODED_BYTES_MAX {
             return Err(RequestError::Malformed(DecodeError::TrailingBytes));
         }
@@ -130,8 +111,7 @@ impl SignedPullRequest {
         Self::from_bytes(&bytes).map_err(RequestError::Malformed)
     }
 
-    /// Checks that `peer` itself made this for us, just now.
-    pub fn check(
+    fn check(
         &self,
         peer: &Peer,
         directory: &Directory,
@@ -151,6 +131,30 @@ impl SignedPullRequest {
         }
         let signed = directory.has_signed(peer.node, &request.preimage(), &self.signature);
         if signed { Ok(()) } else { Err(RequestError::BadSignature) }
+    }
+}
+
+/// The offsets that were last asked of each connector without a gap.
+///
+/// A request names the whole run that it continues. The sender can then report many pulls with the last request alone, and replicas
+/// verify one signature per report instead of one per pull.
+#[derive(Debug, Default)]
+pub(crate) struct Runs(Mutex<HashMap<(NodeId, LedgerId), (Offset, Offset)>>);
+
+impl Runs {
+    /// Above this all runs are forgotten, which costs one more `Retrieve` for each.
+    const REMEMBERED_MAX: usize = 16_384;
+
+    /// Notes that `first..=last` are asked for, and returns the first offset of their run.
+    pub fn extend(&self, connector: NodeId, ledger: LedgerId, first: Offset, last: Offset) -> Offset {
+        let mut runs = self.0.lock();
+        if runs.len() >= Self::REMEMBERED_MAX {
+            runs.clear();
+        }
+        let run = runs.entry((connector, ledger)).or_insert((first, last));
+        let (start, end) = *run;
+        *run = if (start..=end.saturating_add(1)).contains(&first) { (start, end.max(last)) } else { (first, last) };
+        run.0
     }
 }
 
@@ -178,7 +182,7 @@ fn now_ms() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use waybill_types::TopicId;
+    use waybill_types::{Digest, OrgId, Signature, TopicId};
 
     fn sample() -> SignedPullRequest {
         let request = PullRequest {
@@ -220,6 +224,14 @@ mod tests {
         {
             assert!(matches!(SignedPullRequest::from_header(bad.as_bytes()), Err(RequestError::Malformed(_))), "{bad}");
         }
+    }
+
+    #[test]
+    fn a_request_covers_earlier_ones_but_no_gap() {
+        let (runs, ledger) = (Runs::default(), sample().request.ledger);
+        let asked = [(1, 3, 4), (1, 5, 9), (2, 10, 10), (1, 5, 6), (1, 10, 11), (1, 13, 13), (1, 0, 2)];
+        let starts = asked.map(|(node, first, last)| runs.extend(NodeId(node), ledger, first, last));
+        assert_eq!(starts, [3, 3, 10, 3, 3, 13, 0]);
     }
 
     #[test]

@@ -46,7 +46,8 @@ async fn what_one_organisation_sends_another_receives_and_both_can_prove_it() {
     let served = sender.reports.wait(|reports| !reports.is_empty()).await;
     let [Transaction::Retrieve(retrieve)] = &served[..] else { panic!("{served:?}") };
     assert_eq!((&retrieve.receiver, retrieve.first, retrieve.last), (&theirs, 0, 9));
-    let request = sender.connector.pull_request(&retrieve.request).await.unwrap().unwrap();
+    let signed = retrieve.signed_request(acme.who.network, LEDGER, acme.node()).unwrap();
+    let request = sender.connector.pull_request(&signed.digest()).await.unwrap().unwrap();
     assert_eq!((request.request.signer, request.request.connector), (globex.node(), acme.node()));
 
     let questions = sender.view.questions();

@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use waybill_connector::Options;
-use waybill_connector::request::{PULL_HEADER, SignedPullRequest};
+use waybill_connector::request::{PULL_HEADER, SignedPullRequest, Travelling};
 use waybill_types::{Commitment, Salt};
 
 async fn sites(options: Options) -> (Member, Member, Site) {

@@ -311,6 +311,11 @@ impl Node {
         }
     }
 
+    /// This node's number.
+    pub fn id(&self) -> NodeId {
+        self.shared.me()
+    }
+
     /// Kafka clients are let in from now on: other nodes of the organisation may send them here.
     pub fn open(&self) {
         self.shared.open.store(true, Ordering::Relaxed);

@@ -100,6 +100,8 @@ pub enum DeliveryKind {
     Received = 2,
     /// A consumer group passed it.
     Committed = 3,
+    /// The reader claims that it did not come in time.
+    NotServed = 4,
 }
 
 /// The first bytes of the keys' kinds.

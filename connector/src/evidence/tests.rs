@@ -104,7 +104,7 @@ async fn a_retrieve_names_a_request_that_is_kept() {
     let request = Arc::new(SignedPullRequest { request, signature: Signature([1; 64]) });
     let (transactions, requests) = report(vec![Event::Retrieved { first: 3, last: 9, request: request.clone() }]).await;
     let digest = request.digest();
-    let expected = Retrieve { receiver: org("globex"), first: 3, last: 9, request: digest };
+    let expected = Retrieve::requested(3, 9, &request);
     assert_eq!(transactions, vec![(LEDGER, Transaction::Retrieve(expected))]);
     let kept = requests.read(vec![Commitment(digest)]).await.remove(0).unwrap().unwrap();
     assert_eq!(SignedPullRequest::from_bytes(&kept.batch).unwrap(), *request);

@@ -13,7 +13,7 @@ use crate::outbox::OutboxError;
 use crate::payload::Verified;
 use crate::permissions::Refusal;
 use crate::pull::PullError;
-use crate::request::{PULL_HEADER, RequestError, SignedPullRequest};
+use crate::request::{PULL_HEADER, RequestError, SignedPullRequest, Travelling};
 use crate::wire::{ERROR_HEADER, ErrorCode, FRAME_HEAD_BYTES, REVISIONS_HEADER, Route, SALT_BYTES, etag};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http_body_util::{BodyExt, Limited};

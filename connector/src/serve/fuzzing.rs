@@ -11,7 +11,7 @@ use crate::inbox::Inbox;
 use crate::options::{Options, ServeOptions};
 use crate::outbox::Outbox;
 use crate::permissions::{Permissions, Refusal};
-use crate::request::{PULL_HEADER, SignedPullRequest};
+use crate::request::{PULL_HEADER, SignedPullRequest, Travelling};
 use crate::store::memory::MemoryStore;
 use crate::store::nowhere::Nowhere;
 use crate::wire::Route;

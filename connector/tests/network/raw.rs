@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client};
-use waybill_connector::request::{PULL_HEADER, SignedPullRequest};
+use waybill_connector::request::{PULL_HEADER, SignedPullRequest, Travelling};
 use waybill_types::Offset;
 
 /// A connection to another member's connector.

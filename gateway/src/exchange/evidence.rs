@@ -1,6 +1,8 @@
 //! Between the node's ledgers and its connector: what may be handed out, what is new, and what is to be ledgered.
 
+use super::retrieves;
 use crate::server::stopped;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -16,7 +18,7 @@ use waybill_types::transaction::{Config, Send};
 use waybill_types::{Height, LedgerId, Offset, OrgId, Transaction};
 
 /// How soon a report is tried again that found its partition's queue full.
-const BUSY_PAUSE: Duration = Duration::from_millis(50);
+pub(super) const BUSY_PAUSE: Duration = Duration::from_millis(50);
 /// How long a gateway waits at most to hear what became of its batches.
 const ORDER_PATIENCE: Duration = Duration::from_secs(10);
 /// How far back a restarted node looks for batches that it has not acknowledged.
@@ -123,14 +125,27 @@ pub struct Ledgered(pub Node);
 impl NodeLedgers for Ledgered {
     fn report(&self, transactions: Vec<(LedgerId, Transaction)>) -> Pending<'_, ()> {
         Box::pin(async move {
+            let mut served = BTreeMap::<_, Vec<_>>::new();
             for (ledger, transaction) in transactions {
+                if let Transaction::Retrieve(retrieve) = transaction {
+                    served.entry(ledger).or_default().push(retrieve);
+                    continue;
+                }
                 let Some(replica) = self.0.replica(ledger) else { continue };
                 // Nobody waits for the outcome: the receipt will show it.
                 while let Err(SubmitError::Busy) = replica.submit(transaction.clone()) {
                     tokio::time::sleep(BUSY_PAUSE).await;
                 }
             }
+            for (ledger, served) in served {
+                let Some(replica) = self.0.replica(ledger) else { continue };
+                retrieves::report(&self.0, replica, served).await;
+            }
         })
+    }
+
+    fn records_requests(&self, ledger: LedgerId) -> bool {
+        self.0.replica(ledger).is_some_and(|replica| retrieves::records_requests(&replica.reader))
     }
 
     fn received_by(&self, ledger: LedgerId, offset: Offset) -> Vec<OrgId> {

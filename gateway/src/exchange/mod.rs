@@ -8,6 +8,7 @@ pub mod forgetting;
 pub mod payloads;
 pub mod publish;
 pub(crate) mod records;
+mod retrieves;
 
 use crate::access::Authorised;
 use crate::access::names::NamedTopic;

@@ -159,6 +159,9 @@ pub fn acknowledge(outcome: Outcome) -> Result<i64, Refusal> {
             Rejection::TooManyTxns => Refusal::LimitReached,
             Rejection::Invalid
             | Rejection::TopicExists
+            | Rejection::NotRequested
+            | Rejection::NotOverdue
+            | Rejection::AlreadyReceived
             | Rejection::StaleVersion
             | Rejection::OffsetOutOfRange
             | Rejection::AlreadyRecorded => Refusal::ContractRejected,

@@ -1,5 +1,6 @@
 //! The contract of a topic's partition: who may send, what was delivered, exactly-once appends.
 
+use super::demands::Demands;
 use super::erasures::{Erasure, Erasures};
 use super::producers::{self, Producers, Sequenced};
 use super::retention::Marks;
@@ -8,6 +9,7 @@ use super::txns::{PendingTxns, Txns};
 use super::{Call, may_read};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use waybill_types::claims::{Answer, Demand, Dispute, NotServed};
 use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::digest::Hasher;
 use waybill_types::transaction::{Advance, Commit, Config, Destroy, Erase, Receive, Refuse, Retrieve, Rewrite, Send};
@@ -45,6 +47,7 @@ pub struct Exchange {
     log_start: Offset,
     /// Empty without a retention.
     marks: Marks,
+    demands: Demands,
     erasures: Erasures,
     /// Who has ever sent a batch: they may report what they served, also when they may send no more.
     senders: BTreeSet<OrgId>,
@@ -69,6 +72,7 @@ impl Exchange {
             txns: Txns::default(),
             log_start: 0,
             marks: Marks::default(),
+            demands: Demands::default(),
             erasures: Erasures::default(),
             senders: BTreeSet::new(),
             committed: BTreeMap::new(),
@@ -89,6 +93,11 @@ impl Exchange {
     /// By which everybody can tell what retention has made due.
     pub fn marks(&self) -> &Marks {
         &self.marks
+    }
+
+    /// What readers are waiting for.
+    pub fn demands(&self) -> &Demands {
+        &self.demands
     }
 
     /// What is erased.
@@ -139,6 +148,10 @@ impl Exchange {
             Transaction::Receive(receive) => recorded(self.receive(call, &rights, receive)),
             Transaction::Commit(commit) => recorded(self.commit(call, &rights, commit)),
             Transaction::Refuse(refuse) => recorded(self.refuse(call, &rights, refuse)),
+            Transaction::Dispute(dispute) => recorded(self.dispute(call, &rights, dispute)),
+            Transaction::Demand(demand) => recorded(self.demand(call, &rights, *demand)),
+            Transaction::NotServed(claim) => recorded(self.claim(call, &rights, *claim)),
+            Transaction::Answer(answer) => recorded(self.answer(call, &rights, answer)),
             Transaction::Config(config) => recorded(self.configure(call, &rights, config)),
             Transaction::Advance(advance) => recorded(self.advance(call, &rights, *advance)),
             Transaction::Erase(erase) => recorded(self.erase(call, &rights, erase)),
@@ -174,6 +187,10 @@ impl Exchange {
             rest.extend_from_slice(b"erasures");
             self.erasures.encode(&mut rest);
         }
+        if !self.demands.is_empty() {
+            rest.extend_from_slice(b"demands");
+            self.demands.encode(&mut rest);
+        }
         if !self.txns.is_empty() {
             rest.extend_from_slice(b"txns");
             self.txns.root().encode(&mut rest);
@@ -188,6 +205,7 @@ impl Exchange {
             txns: self.txns.clone(),
             log_start: self.log_start,
             marks: self.marks.clone(),
+            demands: self.demands.clone(),
             erasures: self.erasures.clone(),
             senders: self.senders.clone(),
             committed: self.committed.clone(),
@@ -201,6 +219,7 @@ impl Exchange {
             txns: snapshot.txns,
             log_start: snapshot.log_start,
             marks: snapshot.marks,
+            demands: snapshot.demands,
             erasures: snapshot.erasures,
             senders: snapshot.senders,
             committed: snapshot.committed,
@@ -277,16 +296,24 @@ impl Exchange {
         Ok(())
     }
 
-    /// The sender's connector reports what it served. That these very offsets were its own is left to whoever reads
-    /// the report beside the `Send`: the state does not hold every batch's sender.
     fn retrieve(&self, call: &Call, rights: &Rights, retrieve: &Retrieve) -> Result<(), Rejection> {
-        let receiver = &retrieve.receiver;
-        if !self.senders.contains(&rights.org)
-            || !may_read(&self.config, receiver) && !self.could_read(receiver, retrieve.last)
-        {
+        self.check_report(call, rights, &retrieve.receiver, retrieve.first, retrieve.last)
+    }
+
+    /// A sender's statement about a reader. That these very offsets were its own is left to whoever reads the report beside the
+    /// `Send`: the state does not hold every batch's sender.
+    fn check_report(
+        &self,
+        call: &Call,
+        rights: &Rights,
+        reader: &OrgId,
+        first: Offset,
+        last: Offset,
+    ) -> Result<(), Rejection> {
+        if !self.senders.contains(&rights.org) || !may_read(&self.config, reader) && !self.could_read(reader, last) {
             return Err(Rejection::NotAuthorised);
         }
-        check_range(call, retrieve.first, retrieve.last)
+        check_range(call, first, last)
     }
 
     /// Whether an organisation that is no reader any more was one when the ledger had come to an offset: what it got before stays
@@ -295,11 +322,50 @@ impl Exchange {
         self.former_readers.get(org).is_some_and(|end| offset < *end)
     }
 
-    fn receive(&self, call: &Call, rights: &Rights, receive: &Receive) -> Result<(), Rejection> {
+    fn receive(&mut self, call: &Call, rights: &Rights, receive: &Receive) -> Result<(), Rejection> {
         if !rights.reads && !self.could_read(&rights.org, receive.last) {
             return Err(Rejection::NotAuthorised);
         }
-        check_range(call, receive.first, receive.last)
+        check_range(call, receive.first, receive.last)?;
+        // The receipt for a sealed batch settles nothing: its key may still be withheld.
+        let conditions = &self.config.conditions;
+        if conditions.delivery_deadline_ms.is_some() && conditions.sealing.is_none() {
+            self.demands.receive(&rights.org, receive.first, receive.last);
+        }
+        Ok(())
+    }
+
+    fn dispute(&self, call: &Call, rights: &Rights, dispute: &Dispute) -> Result<(), Rejection> {
+        self.check_report(call, rights, &dispute.receiver, dispute.first, dispute.last)
+    }
+
+    fn demand(&mut self, call: &Call, rights: &Rights, demand: Demand) -> Result<(), Rejection> {
+        self.check_owed(call, rights, demand.first, demand.last)?;
+        let deadline_ms = self.config.conditions.delivery_deadline_ms.ok_or(Rejection::Invalid)?;
+        self.demands.demand(&rights.org, demand, call.time_ms, deadline_ms)
+    }
+
+    fn claim(&mut self, call: &Call, rights: &Rights, claim: NotServed) -> Result<(), Rejection> {
+        self.check_owed(call, rights, claim.first, claim.last)?;
+        self.config.conditions.delivery_deadline_ms.ok_or(Rejection::Invalid)?;
+        self.demands.claim(&rights.org, claim, call.time_ms)
+    }
+
+    /// Senders owe nothing to those who may not read, and nothing that is deleted or erased.
+    fn check_owed(&self, call: &Call, rights: &Rights, first: Offset, last: Offset) -> Result<(), Rejection> {
+        if !rights.reads {
+            return Err(Rejection::NotAuthorised);
+        }
+        check_range(call, first, last)?;
+        if first < self.log_start || self.erasures.touch(first, last) {
+            return Err(Rejection::OffsetOutOfRange);
+        }
+        Ok(())
+    }
+
+    fn answer(&self, call: &Call, rights: &Rights, answer: &Answer) -> Result<(), Rejection> {
+        self.check_report(call, rights, &answer.reader, answer.first, answer.last)?;
+        self.demands.check_answer(answer)
     }
 
     fn commit(&mut self, call: &Call, rights: &Rights, commit: &Commit) -> Result<(), Rejection> {
@@ -463,6 +529,7 @@ pub(crate) struct Snapshot {
     txns: Txns,
     log_start: Offset,
     marks: Marks,
+    demands: Demands,
     erasures: Erasures,
     senders: BTreeSet<OrgId>,
     committed: BTreeMap<OrgId, Offset>,
@@ -477,6 +544,8 @@ const MARKS_FOLLOW: u32 = 0x4000_0000;
 const ERASURES_FOLLOW: u32 = 0x2000_0000;
 /// The same for transactions.
 const TXNS_FOLLOW: u32 = 0x1000_0000;
+/// The same for demands.
+const DEMANDS_FOLLOW: u32 = 0x0400_0000;
 
 impl Codec for Snapshot {
     fn encode(&self, out: &mut Vec<u8>) {
@@ -485,9 +554,10 @@ impl Codec for Snapshot {
         self.log_start.encode(out);
         let former_readers = if self.former_readers.is_empty() { 0 } else { FORMER_READERS_FOLLOW };
         let marks = if self.marks.is_empty() { 0 } else { MARKS_FOLLOW };
+        let demands = if self.demands.is_empty() { 0 } else { DEMANDS_FOLLOW };
         let erasures = if self.erasures.is_empty() { 0 } else { ERASURES_FOLLOW };
         let txns = if self.txns.is_empty() { 0 } else { TXNS_FOLLOW };
-        (self.senders.len() as u32 | former_readers | marks | erasures | txns).encode(out);
+        (self.senders.len() as u32 | former_readers | marks | demands | erasures | txns).encode(out);
         self.senders.iter().for_each(|org| org.encode(out));
         self.committed.encode(out);
         if !self.former_readers.is_empty() {
@@ -495,6 +565,9 @@ impl Codec for Snapshot {
         }
         if !self.marks.is_empty() {
             self.marks.encode(out);
+        }
+        if !self.demands.is_empty() {
+            self.demands.encode(out);
         }
         if !self.erasures.is_empty() {
             self.erasures.encode(out);
@@ -507,7 +580,7 @@ impl Codec for Snapshot {
         let (config, producers, log_start) = (Config::decode(input)?, Codec::decode(input)?, Offset::decode(input)?);
         let count = u32::decode(input)?;
         let mut senders = BTreeSet::new();
-        for _ in 0..count & !(FORMER_READERS_FOLLOW | MARKS_FOLLOW | ERASURES_FOLLOW | TXNS_FOLLOW) {
+        for _ in 0..count & !(FORMER_READERS_FOLLOW | MARKS_FOLLOW | DEMANDS_FOLLOW | ERASURES_FOLLOW | TXNS_FOLLOW) {
             let org = OrgId::decode(input)?;
             if senders.last().is_some_and(|last| *last >= org) {
                 return Err(DecodeError::Invalid("organisations are not in ascending order"));
@@ -518,9 +591,21 @@ impl Codec for Snapshot {
         let follow = count & FORMER_READERS_FOLLOW != 0;
         let former_readers = if follow { BTreeMap::decode(input)? } else { BTreeMap::new() };
         let marks = if count & MARKS_FOLLOW != 0 { Marks::decode(input)? } else { Marks::default() };
+        let demands = if count & DEMANDS_FOLLOW != 0 { Demands::decode(input)? } else { Demands::default() };
         let erasures = if count & ERASURES_FOLLOW != 0 { Erasures::decode(input)? } else { Erasures::default() };
         let txns = if count & TXNS_FOLLOW != 0 { Txns::decode(input)? } else { Txns::default() };
         let config = Arc::new(config);
-        Ok(Snapshot { config, producers, txns, log_start, marks, erasures, senders, committed, former_readers })
+        Ok(Snapshot {
+            config,
+            producers,
+            txns,
+            log_start,
+            marks,
+            demands,
+            erasures,
+            senders,
+            committed,
+            former_readers,
+        })
     }
 }

@@ -12,6 +12,7 @@
 //! contents for one place, and `epochs`, in which the replicas decide who comes after them.
 
 mod access;
+mod demands;
 mod epochs;
 mod erasures;
 mod evidence;
@@ -19,6 +20,7 @@ pub mod exchange;
 mod grant;
 mod moves;
 mod producers;
+mod requests;
 mod retention;
 mod rights;
 mod settings;
@@ -31,6 +33,7 @@ mod topics;
 mod txns;
 
 pub use access::{EXPLANATION_BYTES_MAX, PARTNER_RULES_MAX, Request};
+pub use demands::{DEMANDS_PER_READER_MAX, Demands};
 pub use erasures::{ERASURES_MAX, Erasure, Erasures};
 pub use exchange::{
     BATCHES_PER_REWRITE_MAX, ERASE_REASON_BYTES_MAX, Exchange, RECORDS_PER_BATCH_MAX, TIMESTAMP_AFTER_MAX_MS,
@@ -182,6 +185,11 @@ impl Contract {
             Transaction::Reconfigure(wanted) => {
                 let outcome = self.vote(call, wanted);
                 return (outcome.unwrap_or_else(Outcome::Rejected), Effects::default());
+            }
+            Transaction::Retrieve(retrieve)
+                if self.rules().evidence_is_checked() && !self.was_requested(call, retrieve) =>
+            {
+                return (Outcome::Rejected(Rejection::NotRequested), Effects::default());
             }
             _ => {}
         }

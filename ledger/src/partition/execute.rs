@@ -209,6 +209,9 @@ impl<'a> Executing<'a> {
             (Transaction::Receive(receive), Outcome::Recorded) => {
                 (DeliveryKind::Received, None, org(), receive.first, receive.last)
             }
+            (Transaction::NotServed(claim), Outcome::Recorded) => {
+                (DeliveryKind::NotServed, None, org(), claim.first, claim.last)
+            }
             // Only the offsets that no group of the organisation had passed before: the first evidence counts.
             (Transaction::Commit(commit), Outcome::Recorded) if commit.offset > self.committed_before => {
                 (DeliveryKind::Committed, None, org(), self.committed_before, commit.offset - 1)
@@ -271,6 +274,11 @@ impl Execution for Executing<'_> {
 }
 
 fn is_waste(outcome: Outcome) -> bool {
-    use Rejection::{AlreadyRecorded, Invalid, NotAuthorised, StaleVersion};
-    matches!(outcome, Outcome::Rejected(NotAuthorised | Invalid | StaleVersion | AlreadyRecorded))
+    use Rejection::{AlreadyReceived, AlreadyRecorded, Invalid, NotAuthorised, NotOverdue, NotRequested, StaleVersion};
+    matches!(
+        outcome,
+        Outcome::Rejected(
+            NotAuthorised | Invalid | StaleVersion | AlreadyRecorded | NotRequested | NotOverdue | AlreadyReceived
+        )
+    )
 }

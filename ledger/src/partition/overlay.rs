@@ -7,7 +7,7 @@ use super::head::Certified;
 use super::rows::{BlockRow, TimedEntry, Totals};
 use super::txns::Aborted;
 use super::{Boundary, Tip};
-use crate::contract::{Contract, Erasures, Marks, PendingTxns};
+use crate::contract::{Contract, Demands, Erasures, Marks, PendingTxns};
 use crate::keys::{DeliveryKind, Track};
 use crate::tiles::MemoryTiles;
 use crate::versions::Recorded;
@@ -35,6 +35,7 @@ pub(super) struct Overlay {
     pub totals: Totals,
     /// What of the log everybody may delete, see [`Marks`].
     pub marks: Marks,
+    pub demands: Demands,
     pub erasures: Erasures,
     pub pending_txns: PendingTxns,
     pub config: Option<Arc<Config>>,
@@ -89,6 +90,7 @@ impl Overlay {
         self.config = Some(contract.config().clone());
         if let Some(exchange) = contract.exchange() {
             self.marks = exchange.marks().clone();
+            self.demands = exchange.demands().clone();
             self.erasures = exchange.erasures().clone();
             self.pending_txns = exchange.pending_txns().clone();
             // The block that deletes the batches before a cut may still be to come.

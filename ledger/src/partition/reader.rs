@@ -7,7 +7,7 @@ use super::overlay::Overlay;
 use super::rewritten::Saved;
 use super::rows::{BlockRow, TimedEntry, Totals, row_entries, tile_hashes};
 use crate::archive::Archive;
-use crate::contract::{Cluster, Erasure, Erasures};
+use crate::contract::{Cluster, Demands, Erasure, Erasures};
 use crate::epochs::Terms;
 use crate::keys::{self, DeliveryKind, Key};
 use crate::tiles::{self, TileId, Tiles};
@@ -502,6 +502,16 @@ impl Reader {
     /// commit, by any group of the organisation, of a higher offset.
     pub fn commits(&self, offset: Offset) -> Result<BTreeMap<OrgId, u64>, ReadError> {
         self.delivered(DeliveryKind::Committed, None, offset)
+    }
+
+    /// Who has claimed that the batch at `offset` was [not served](waybill_types::claims::NotServed).
+    pub fn claims(&self, offset: Offset) -> Result<BTreeMap<OrgId, u64>, ReadError> {
+        self.delivered(DeliveryKind::NotServed, None, offset)
+    }
+
+    /// What readers are waiting for.
+    pub fn demands(&self) -> Demands {
+        self.shared.overlay.read().demands.clone()
     }
 
     fn delivered(

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use waybill_types::merkle::{self, Frontier};
 use waybill_types::network::{NodeEntry, OrgEntry};
+use waybill_types::request::Request;
 use waybill_types::transaction::{
     Advance, Commit, CreateTopic, Destroy, Erase, Producer, Receive, Refuse, Retrieve, Send, SystemChange,
 };
@@ -389,7 +390,7 @@ pub(crate) fn expired(sender: &str, producer_id: i64, number: u64) -> Transactio
 }
 
 pub(crate) fn retrieve(receiver: &str, first: Offset, last: Offset) -> Transaction {
-    Transaction::Retrieve(Retrieve { receiver: org(receiver), first, last, request: Digest([1; 32]) })
+    Transaction::Retrieve(Retrieve { receiver: org(receiver), first, last, request: Request::Digest(Digest([1; 32])) })
 }
 
 pub(crate) fn receive(first: Offset, last: Offset) -> Transaction {

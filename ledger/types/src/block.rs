@@ -157,6 +157,12 @@ pub enum Rejection {
     TxnOpen = 15,
     /// The organisation has as many open transactions on this partition as it may.
     TooManyTxns = 16,
+    /// A `Retrieve` has no request for its offsets that the receiver has signed.
+    NotRequested = 20,
+    /// A claim of non-delivery matches no demand, or the deadline has not passed.
+    NotOverdue = 21,
+    /// The organisation has signed that it received some of these offsets.
+    AlreadyReceived = 22,
 }
 
 impl Rejection {
@@ -180,6 +186,9 @@ impl Rejection {
             TxnExpired,
             TxnOpen,
             TooManyTxns,
+            NotRequested,
+            NotOverdue,
+            AlreadyReceived,
         ]
         .into_iter()
         .find(|rejection| *rejection as u16 == number)

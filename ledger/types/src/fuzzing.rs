@@ -8,9 +8,11 @@ use crate::access::{
     TopicPattern,
 };
 use crate::block::{Leaf, Rejection};
+use crate::claims::{Answer, Demand, Dispute, NotServed};
 use crate::membership::{Member, Reconfiguration};
 use crate::merkle;
 use crate::network::{NetworkChange, NodeEntry, OrgEntry, Part};
+use crate::request::{CompactRequest, Request};
 use crate::transaction::{
     AddPartitions, Advance, Beginning, Commit, Config, CreateTopic, Destroy, Erase, Founders, MovePartitions, Policy,
     Producer, Receive, Refuse, Retention, Retrieve, Rewrite, Rewritten, Send, SystemChange, Transaction,
@@ -320,7 +322,29 @@ pub fn sample_transactions() -> Vec<Transaction> {
         Transaction::Marker(Marker { producer_id: 1, producer_epoch: 0, number: 3, ending: Ending::Commit }),
         Transaction::Expired(TxnId { org: org("acme"), producer_id: 1, number: 3 }),
         Transaction::Send(send),
-        Transaction::Retrieve(Retrieve { receiver: org("globex"), first: 0, last: 2, request: digest }),
+        Transaction::Retrieve(Retrieve {
+            receiver: org("globex"),
+            first: 0,
+            last: 2,
+            request: Request::Digest(digest),
+        }),
+        Transaction::Retrieve(Retrieve {
+            receiver: org("globex"),
+            first: 0,
+            last: 2,
+            request: Request::Signed(Box::new(CompactRequest {
+                signer: NodeId(2),
+                first: 0,
+                last: 2,
+                time_ms: 9,
+                nonce: [1; 16],
+                signature: Signature([2; 64]),
+            })),
+        }),
+        Transaction::Dispute(Dispute { receiver: org("globex"), first: 0, last: 2, salts: digest }),
+        Transaction::Demand(Demand { first: 0, last: 2 }),
+        Transaction::NotServed(NotServed { first: 0, last: 2, demanded_ms: 9, deadline_ms: 1000 }),
+        Transaction::Answer(Answer { reader: org("globex"), first: 0, last: 2, text: String::from("a power cut") }),
         Transaction::Receive(Receive { first: 0, last: 2, salts: digest }),
         Transaction::Commit(Commit { group: digest, offset: 3 }),
         Transaction::Refuse(Refuse { to: org("initech"), offset: 0, reason: 1 }),

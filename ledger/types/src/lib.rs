@@ -23,6 +23,7 @@
 //! | [`conditions`] | contracts, sealing and deadlines of a topic |
 //! | [`rules`] | the rules that a ledger follows, and what each version of them adds |
 //! | [`transaction`] | what an organisation can put on a ledger |
+//! | [`request`], [`claims`] | a receiver's signed request; demands, claims of non-delivery, disputes |
 //! | [`envelope`] | a signed group of transactions of one node, and in which order they execute |
 //! | [`block`] | ordered bodies, derived headers, outcomes, Merkle leaves |
 //! | [`vote`] | what a replica signs when it votes; the proof that it has signed two contents for one place |
@@ -41,6 +42,7 @@ extern crate alloc;
 pub mod access;
 pub mod block;
 pub mod checkpoint;
+pub mod claims;
 pub mod codec;
 pub mod conditions;
 pub mod digest;
@@ -53,6 +55,7 @@ pub mod keys;
 pub mod membership;
 pub mod merkle;
 pub mod network;
+pub mod request;
 pub mod rules;
 pub mod transaction;
 pub mod txn;

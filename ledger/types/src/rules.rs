@@ -7,7 +7,7 @@
 //! | rules | add |
 //! |---|---|
 //! | 0.1 | what every program knows |
-//! | 0.2 | two organisations may own topics of the same name; who may use a topic, and its settings, can change, and who is shut out can still tell what it got before; partitions can delete what is older than their owner wants, erase batches, and be compacted; nodes can cut their ledgers; origins whose transactions are rejected wait; checkpoints may wait; Kafka's transactions, and groups of KIP-848; contracts, sealing, and deadlines for deliveries; a ledger's first block says by which rules it begins |
+//! | 0.2 | two organisations may own topics of the same name; who may use a topic, and its settings, can change, and who is shut out can still tell what it got before; partitions can delete what is older than their owner wants, erase batches, and be compacted; nodes can cut their ledgers; origins whose transactions are rejected wait; checkpoints may wait; Kafka's transactions, and groups of KIP-848; contracts, sealing, and deadlines for deliveries; signed requests in `Retrieve`, and disputes; a ledger's first block says by which rules it begins |
 //!
 //! # How a ledger comes to newer rules
 //! Its replicas [vote](crate::Reconfiguration) for an epoch with newer rules, as they do for other members, and these begin with
@@ -17,6 +17,7 @@
 use crate::block::Body;
 use crate::codec::{Codec, DecodeError, Reader, decode_items};
 use crate::ids::NodeId;
+use crate::request::Request;
 use crate::transaction::{SystemChange, Transaction};
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -81,6 +82,11 @@ impl Rules {
         self >= Rules::SECOND
     }
 
+    /// A `Retrieve` must contain the receiver's signed request, and senders can dispute a `Receive`.
+    pub fn evidence_is_checked(self) -> bool {
+        self >= Rules::SECOND
+    }
+
     /// Partitions can delete batches.
     pub fn logs_can_be_cut(self) -> bool {
         self >= Rules::SECOND
@@ -126,6 +132,10 @@ impl Rules {
                     || !config.conditions.is_empty()
             }
             Transaction::Advance(_) | Transaction::Erase(_) | Transaction::Destroy(_) | Transaction::Rewrite(_) => true,
+            Transaction::Retrieve(retrieve) => matches!(retrieve.request, Request::Signed(_)),
+            Transaction::Dispute(_) | Transaction::Demand(_) | Transaction::NotServed(_) | Transaction::Answer(_) => {
+                true
+            }
             Transaction::Send(send) => send.txn_number().is_some() || send.declaration.is_some(),
             Transaction::Marker(_) | Transaction::Expired(_) => true,
             _ => false,

@@ -2,12 +2,14 @@
 //! where it was done is the ledger itself, so neither is repeated here.
 
 use crate::access::{AlterAccess, AlterSettings, AskAccess, DeclineAccess, OfferTopics};
+use crate::claims::{Answer, Demand, Dispute, NotServed};
 use crate::codec::{Codec, DecodeError, Reader};
 use crate::conditions::{Conditions, Declaration};
 use crate::digest::{Commitment, Digest};
 use crate::ids::{Height, LedgerId, NodeId, Offset, OrgId, TopicId};
 use crate::membership::{Member, Reconfiguration};
 use crate::network::{Founding, NetworkChange};
+use crate::request::Request;
 use crate::rules::{Rules, decode_with_rules, encode_with_rules};
 use crate::txn::{Marker, TxnId};
 use crate::vote::Equivocation;
@@ -49,6 +51,14 @@ pub enum Transaction {
     /// Asks whether the contract has aborted a transaction that was open for too long. It is recorded if so, for receipts. Either way it
     /// makes a block, which moves the clock of an idle ledger.
     Expired(TxnId),
+    /// A sender has found a `Receive` to be false.
+    Dispute(Dispute),
+    /// A reader is waiting for batches.
+    Demand(Demand),
+    /// Demanded batches have missed the topic's deadline.
+    NotServed(NotServed),
+    /// Their sender replies.
+    Answer(Answer),
 }
 codec_enum!(Transaction {
     1 => Send,
@@ -66,6 +76,10 @@ codec_enum!(Transaction {
     13 => Rewrite,
     14 => Marker,
     15 => Expired,
+    20 => Dispute,
+    21 => Demand,
+    22 => NotServed,
+    23 => Answer,
 });
 
 impl Transaction {
@@ -188,7 +202,7 @@ pub struct Producer {
     pub txn_number: Option<u64>,
 }
 
-/// The sender's connector served offsets `first..=last` to `receiver`.
+/// The sender's connector served its organisation's batches among `first..=last` to `receiver`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Retrieve {
     /// Who asked.
@@ -197,10 +211,9 @@ pub struct Retrieve {
     pub first: Offset,
     /// The last offset served.
     pub last: Offset,
-    /// The digest of the receiver's signed request.
-    pub request: Digest,
+    /// The receiver's signed request.
+    pub request: Request,
 }
-codec_struct!(Retrieve { receiver, first, last, request });
 
 /// The origin's connector verified the bytes of offsets `first..=last`, of one sending organisation's batches.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,6 +3,7 @@
 use super::super::{RECORDS_PER_BATCH_MAX, exchange::Exchange};
 use super::*;
 use Rejection::*;
+use waybill_types::request::Request;
 use waybill_types::transaction::{
     Advance, Commit, Destroy, Erase, Producer, Receive, Refuse, Retention, Retrieve, Rewrite, Rewritten, SystemChange,
 };
@@ -28,8 +29,14 @@ fn outcome(origin: NodeId, transaction: Transaction) -> Option<Rejection> {
 #[test]
 fn permissions() {
     let send = |node| Transaction::Send(batch(node));
-    let retrieve =
-        |_| Transaction::Retrieve(Retrieve { receiver: org("reader"), first: 0, last: 1, request: Digest::ZERO });
+    let retrieve = |_| {
+        Transaction::Retrieve(Retrieve {
+            receiver: org("reader"),
+            first: 0,
+            last: 1,
+            request: Request::Digest(Digest::ZERO),
+        })
+    };
     let receive = |_| Transaction::Receive(Receive { first: 0, last: 1, salts: Digest::ZERO });
     let commit = |_| Transaction::Commit(Commit { group: Digest::ZERO, offset: 1 });
     let refuse = |_| Transaction::Refuse(Refuse { to: org("witness"), offset: 0, reason: 1 });
@@ -156,7 +163,7 @@ fn ranges_lie_below_the_next_offset() {
     for (first, last, expected) in table.into_iter().chain([(4, 3, Some(Invalid)), (11, 10, Some(OffsetOutOfRange))]) {
         let receive = Receive { first, last, salts: Digest::ZERO };
         assert_eq!(outcome(READER, Transaction::Receive(receive)), expected, "{first}..={last}");
-        let retrieve = Retrieve { receiver: org("reader"), first, last, request: Digest::ZERO };
+        let retrieve = Retrieve { receiver: org("reader"), first, last, request: Request::Digest(Digest::ZERO) };
         assert_eq!(outcome(OWNER, Transaction::Retrieve(retrieve)), expected, "{first}..={last}");
     }
     for (offset, expected) in [(0, None), (10, None), (11, Some(OffsetOutOfRange)), (-1, Some(OffsetOutOfRange))] {
@@ -172,7 +179,7 @@ fn ranges_lie_below_the_next_offset() {
 #[test]
 fn what_was_served_goes_to_readers() {
     for (receiver, expected) in [("reader", None), ("owner", None), ("writer", Some(NotAuthorised))] {
-        let retrieve = Retrieve { receiver: org(receiver), first: 0, last: 1, request: Digest::ZERO };
+        let retrieve = Retrieve { receiver: org(receiver), first: 0, last: 1, request: Request::Digest(Digest::ZERO) };
         assert_eq!(outcome(OWNER, Transaction::Retrieve(retrieve)), expected, "{receiver}");
     }
 }
@@ -210,7 +217,7 @@ fn a_writer_that_may_write_no_more_still_reports_what_it_serves() {
     assert_eq!(exchange.execute(&call(OWNER, 1), &Transaction::Config(revoke)), Outcome::Recorded);
     let send = exchange.execute(&call(WRITER, 1), &Transaction::Send(batch(WRITER)));
     assert_eq!(send, Outcome::Rejected(NotAuthorised));
-    let retrieve = Retrieve { receiver: org("reader"), first: 0, last: 0, request: Digest::ZERO };
+    let retrieve = Retrieve { receiver: org("reader"), first: 0, last: 0, request: Request::Digest(Digest::ZERO) };
     assert_eq!(exchange.execute(&call(WRITER, 1), &Transaction::Retrieve(retrieve)), Outcome::Recorded);
 }
 
@@ -226,8 +233,14 @@ fn a_reader_that_is_shut_out_still_tells_what_it_got_before() {
             |node, offset, transaction: fn(i64) -> Transaction| exchange.execute(&call(node, 4), &transaction(offset));
         let receive = |last| Transaction::Receive(Receive { first: 0, last, salts: Digest::ZERO });
         let commit = |offset| Transaction::Commit(Commit { group: Digest::ZERO, offset });
-        let retrieve =
-            |last| Transaction::Retrieve(Retrieve { receiver: org("reader"), first: 0, last, request: Digest::ZERO });
+        let retrieve = |last| {
+            Transaction::Retrieve(Retrieve {
+                receiver: org("reader"),
+                first: 0,
+                last,
+                request: Request::Digest(Digest::ZERO),
+            })
+        };
         assert_eq!(
             [outcome(READER, 1, receive), outcome(READER, 2, commit), outcome(WRITER, 1, retrieve)],
             [expected; 3]

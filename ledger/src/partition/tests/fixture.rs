@@ -8,6 +8,7 @@ use ring::signature::{Ed25519KeyPair, KeyPair};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use waybill_types::digest::Hasher;
+use waybill_types::request::Request;
 use waybill_types::transaction::{Commit, Config, Producer, Receive, Retrieve, Send};
 use waybill_types::vote::{Kind, preimage};
 use waybill_types::*;
@@ -110,7 +111,7 @@ pub fn send_as(connector: NodeId, record_count: u32, producer: Producer) -> Tran
 }
 
 pub fn retrieve(receiver: &str, first: Offset, last: Offset) -> Transaction {
-    Transaction::Retrieve(Retrieve { receiver: org(receiver), first, last, request: digest_of(1) })
+    Transaction::Retrieve(Retrieve { receiver: org(receiver), first, last, request: Request::Digest(digest_of(1)) })
 }
 
 pub fn receive(first: Offset, last: Offset) -> Transaction {

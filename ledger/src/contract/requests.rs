@@ -1,0 +1,25 @@
+//! Verifies the receiver's request in a `Retrieve`, so that a sender cannot report a pull that nobody asked for.
+
+use super::{Call, Contract};
+use waybill_types::transaction::Retrieve;
+
+impl Contract {
+    /// Whether a node of the receiver has asked the origin's connector for these offsets of this ledger.
+    pub(super) fn was_requested(&self, call: &Call, retrieve: &Retrieve) -> bool {
+        let config = self.config();
+        let Some(signed) = retrieve.signed_request(self.cluster.network, config.ledger, call.origin) else {
+            return false;
+        };
+        let request = &signed.request;
+        if retrieve.first < request.first || request.last < retrieve.last {
+            return false;
+        }
+        let members = self.terms().later_members().rev().chain(&config.origins);
+        let mut keys = members
+            .filter(|member| member.node == request.signer && member.org == retrieve.receiver)
+            .map(|member| &member.key);
+        let Some(newest) = keys.next() else { return false };
+        // The key may have been rotated since the pull. Trying only one older key bounds the cost of a forgery.
+        signed.verifies(newest) || keys.find(|key| *key != newest).is_some_and(|key| signed.verifies(key))
+    }
+}

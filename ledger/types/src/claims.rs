@@ -1,0 +1,66 @@
+//! What senders and readers put on a ledger when a delivery goes wrong.
+
+use crate::codec_struct;
+use crate::digest::Digest;
+use crate::ids::{Offset, OrgId};
+use alloc::string::String;
+
+/// A sender states that a [`Receive`](crate::transaction::Receive) does not match its salts. It counts only for batches that the
+/// origin's organisation has sent, and the `Receive` stays on the ledger.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Dispute {
+    /// Who signed the `Receive`.
+    pub receiver: OrgId,
+    /// Its first offset.
+    pub first: Offset,
+    /// Its last offset.
+    pub last: Offset,
+    /// Its digest of the salts.
+    pub salts: Digest,
+}
+codec_struct!(Dispute { receiver, first, last, salts });
+
+/// The origin's organisation is waiting for `first..=last`. The topic's delivery deadline starts with this block.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Demand {
+    /// The first offset.
+    pub first: Offset,
+    /// The last offset.
+    pub last: Offset,
+}
+codec_struct!(Demand { first, last });
+
+/// The origin's organisation claims that it was not served `first..=last` in time. The claim says nothing about other readers.
+///
+/// The contract checks both times against the [`Demand`], so a receipt needs only this transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NotServed {
+    /// The first offset.
+    pub first: Offset,
+    /// The last offset.
+    pub last: Offset,
+    /// The time of the demand's block, in milliseconds since 1970.
+    pub demanded_ms: u64,
+    /// How many milliseconds the sender had from then on.
+    pub deadline_ms: u64,
+}
+codec_struct!(NotServed { first, last, demanded_ms, deadline_ms });
+
+/// A sender's reply to [`NotServed`]. It counts only for batches that the origin's organisation has sent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Answer {
+    /// Who made the claim.
+    pub reader: OrgId,
+    /// The first offset.
+    pub first: Offset,
+    /// The last offset.
+    pub last: Offset,
+    /// What the sender has to say. It stays on the ledger.
+    pub text: String,
+}
+codec_struct!(Answer { reader, first, last, text });
+
+impl Answer {
+    /// The longest text.
+    pub const TEXT_BYTES_MAX: usize = 1000;
+}
