@@ -46,6 +46,9 @@ pub enum Refusal {
     /// The contract does not allow this organisation to read it.
     #[error("this organisation may not read this topic")]
     Denied,
+    /// The topic's own contract does not allow it now.
+    #[error("the topic's contract denies it")]
+    ContractDenied,
     /// The node has no such ledger. It may come.
     #[error("this node does not know the partition")]
     UnknownLedger,
@@ -68,6 +71,7 @@ impl Refusal {
     pub fn code(self) -> &'static str {
         match self {
             Refusal::Denied => "denied",
+            Refusal::ContractDenied => "contract-denied",
             Refusal::UnknownLedger => "unknown-ledger",
             Refusal::NotReached => "not-reached",
             Refusal::NoBatch => "no-batch",

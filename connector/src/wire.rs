@@ -115,10 +115,11 @@ pub(crate) enum ErrorCode {
 }
 
 impl ErrorCode {
-    const ALL: [ErrorCode; 15] = [
+    const ALL: [ErrorCode; 16] = [
         ErrorCode::BadRequest,
         ErrorCode::BadPullRequest,
         ErrorCode::Refused(Refusal::Denied),
+        ErrorCode::Refused(Refusal::ContractDenied),
         ErrorCode::Refused(Refusal::UnknownLedger),
         ErrorCode::Refused(Refusal::NotReached),
         ErrorCode::Refused(Refusal::NoBatch),
@@ -156,7 +157,7 @@ impl ErrorCode {
         match self {
             ErrorCode::BadRequest => StatusCode::BAD_REQUEST,
             ErrorCode::BadPullRequest => StatusCode::UNAUTHORIZED,
-            ErrorCode::Refused(Refusal::Denied) => StatusCode::FORBIDDEN,
+            ErrorCode::Refused(Refusal::Denied | Refusal::ContractDenied) => StatusCode::FORBIDDEN,
             ErrorCode::Refused(Refusal::UnknownLedger | Refusal::NoBatch) => StatusCode::NOT_FOUND,
             ErrorCode::Refused(Refusal::NotReached) => StatusCode::TOO_EARLY,
             ErrorCode::Refused(Refusal::Gone | Refusal::Rewritten) | ErrorCode::Missing => StatusCode::GONE,

@@ -51,6 +51,7 @@ pub mod batch;
 pub mod broker;
 pub mod cleaner;
 pub mod config;
+pub mod contracts;
 pub mod credentials;
 pub mod dev;
 pub mod error;

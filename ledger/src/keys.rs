@@ -51,6 +51,10 @@ pub enum Key<'a> {
     Cut(LedgerId),
     /// An aborted transaction, by its first offset; the value is an offset behind its last. Written once.
     Aborted(LedgerId, Offset),
+    /// What the topic's contract has said in a block. Written once.
+    Notices(LedgerId, Height),
+    /// A held batch that was rejected, by its first offset; the value is empty. Written once.
+    Rejected(LedgerId, Offset),
 }
 
 /// Evidence for a range of offsets, as `partition::deliveries` cuts and finds it; the value is the index of the leaf.
@@ -116,9 +120,23 @@ mod kind {
     pub const REWRITE: u8 = 0x09;
     pub const CUT: u8 = 0x0a;
     pub const ABORTED: u8 = 0x0b;
+    pub const NOTICES: u8 = 0x0c;
+    pub const REJECTED: u8 = 0x0d;
     /// The first is what makes the others count: it is deleted first.
-    pub const ALL: [u8; 10] =
-        [APPLIED, ENTRIES, TILE, BLOCK_OF_LEAF, CERTIFICATE, DELIVERED, CONTRACT, REWRITE, CUT, ABORTED];
+    pub const ALL: [u8; 12] = [
+        APPLIED,
+        ENTRIES,
+        TILE,
+        BLOCK_OF_LEAF,
+        CERTIFICATE,
+        DELIVERED,
+        CONTRACT,
+        REWRITE,
+        CUT,
+        ABORTED,
+        NOTICES,
+        REJECTED,
+    ];
 }
 
 impl Key<'_> {
@@ -131,6 +149,8 @@ impl Key<'_> {
             Key::Cut(ledger) => start(kind::CUT, *ledger),
             Key::Entries(ledger, offset) => numbered(kind::ENTRIES, *ledger, *offset as u64),
             Key::Aborted(ledger, offset) => numbered(kind::ABORTED, *ledger, *offset as u64),
+            Key::Notices(ledger, height) => numbered(kind::NOTICES, *ledger, *height),
+            Key::Rejected(ledger, offset) => numbered(kind::REJECTED, *ledger, *offset as u64),
             Key::Tile(ledger, level, index) => {
                 let mut key = start(kind::TILE, *ledger);
                 key.push(*level);

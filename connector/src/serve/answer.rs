@@ -211,8 +211,10 @@ impl Pull {
         }
         let org = &self.caller.peer.org;
         let grant = self.server.permissions.authorise(org, self.ledger, offset).map_err(|refusal| {
-            if refusal == Refusal::Denied {
-                self.note_refusal(offset, RefuseReason::NotAReader);
+            match refusal {
+                Refusal::Denied => self.note_refusal(offset, RefuseReason::NotAReader),
+                Refusal::ContractDenied => self.note_refusal(offset, RefuseReason::ContractDenied),
+                _ => {}
             }
             ErrorCode::Refused(refusal)
         })?;

@@ -181,6 +181,7 @@ async fn keep(outbox: &Outbox, owner: &Identity) -> Vec<Arc<Entry>> {
             origin: owner.node,
             send,
             versions: None,
+            withheld: None,
             txn: None,
         }));
     }

@@ -386,6 +386,7 @@ pub fn entry(sender: &OrgId, base_offset: Offset, send: Send) -> Entry {
         origin: send.connector,
         send,
         versions: None,
+        withheld: None,
         txn: None,
     }
 }

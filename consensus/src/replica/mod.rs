@@ -91,9 +91,12 @@ pub struct Executed {
 /// The size of a transaction whose kind can be large. The others are small, and there are many of them.
 fn bytes_if_large(transaction: &Transaction) -> usize {
     match transaction {
-        Transaction::Config(_) | Transaction::System(_) | Transaction::Reconfigure(_) | Transaction::Rewrite(_) => {
-            transaction.to_bytes().len()
-        }
+        Transaction::Config(_)
+        | Transaction::System(_)
+        | Transaction::Reconfigure(_)
+        | Transaction::Rewrite(_)
+        | Transaction::LoadContract(_)
+        | Transaction::Decide(_) => transaction.to_bytes().len(),
         _ => 0,
     }
 }

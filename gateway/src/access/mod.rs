@@ -9,8 +9,11 @@
 //!
 //! Each batch is checked again where it is handed out, against its partition's own configuration.
 
+mod acls;
 pub mod names;
 pub mod rules;
+
+pub use acls::Acls;
 
 use crate::api::Context;
 use crate::error::{Failure, Refusal};
@@ -21,7 +24,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_ledger::organisation::{AclOperation, Actor, Meaning, ResourceKind, Verdict};
+use waybill_ledger::organisation::{AclOperation, Meaning, ResourceKind};
 use waybill_types::TopicId;
 use waybill_types::access::PartnerOperation;
 
@@ -68,16 +71,14 @@ pub struct Session {
     /// What is known of the request besides its body.
     pub context: Context,
     topics: Arc<Topics>,
-    /// As ACLs name the user.
-    principal: String,
-    host: String,
+    acls: Acls,
 }
 
 impl Session {
     /// A request's.
     pub fn new(topics: Arc<Topics>, context: Context) -> Self {
-        let (principal, host) = (context.principal.to_string(), context.address.ip().to_canonical().to_string());
-        Session { context, topics, principal, host }
+        let acls = Acls::of(topics.clone(), &context.principal, context.address.ip());
+        Session { context, topics, acls }
     }
 
     /// What names mean to this organisation's clients now.
@@ -92,41 +93,7 @@ impl Session {
 
     /// Whether the user may do everything.
     pub fn is_super_user(&self) -> bool {
-        self.topics.settings.permissions.super_users.contains(&self.principal)
-    }
-
-    fn actor(&self) -> Actor<'_> {
-        Actor { principal: &self.principal, host: &self.host }
-    }
-
-    /// Whether the organisation's ACLs let the user do this.
-    fn may(&self, operation: AclOperation, resource: ResourceKind, name: &str) -> bool {
-        self.may_as(operation, resource, std::iter::once(name))
-    }
-
-    /// The same for something that has several names: what is denied under one of them is denied.
-    fn may_as<'a>(
-        &self,
-        operation: AclOperation,
-        resource: ResourceKind,
-        names: impl Iterator<Item = &'a str>,
-    ) -> bool {
-        let organisation = self.topics.ledgers.organisation();
-        let mut allowed = self.topics.settings.permissions.allow_without_acl;
-        self.is_super_user()
-            || names.map(|name| organisation.decide(&self.actor(), operation, resource, name)).all(|verdict| {
-                allowed |= verdict == Verdict::Allowed;
-                verdict != Verdict::Denied
-            }) && allowed
-    }
-
-    fn may_use(&self, operation: AclOperation, topic: &NamedTopic) -> bool {
-        // A topic of our own may have taken the plain name. Rules that kept users from the partner's still do.
-        let plain = &topic.topic.name;
-        let organisation = self.topics.ledgers.organisation();
-        let denied = || organisation.decide(&self.actor(), operation, ResourceKind::Topic, plain) == Verdict::Denied;
-        self.may_as(operation, ResourceKind::Topic, topic.acl_names())
-            && (topic.known_as == *plain || self.is_super_user() || !denied())
+        self.acls.is_super_user()
     }
 
     /// Whether the client may take a name from a partner's topic that is not there, or not shared any more.
@@ -134,15 +101,15 @@ impl Session {
         let ledgers = &self.topics.ledgers;
         matches!(ledgers.organisation().meaning(name), Some(Meaning::Partner(bound)) if bound.owner != ledgers.org)
             && self.names().find(name).is_err()
-            && self.may(AclOperation::Delete, ResourceKind::Topic, name)
+            && self.acls.may(AclOperation::Delete, ResourceKind::Topic, name)
     }
 
     /// The topic that the client means by a name, if it may do this with it.
     pub fn topic(&self, name: &str, operation: AclOperation) -> Result<Authorised<NamedTopic>, Failure> {
         let found = self.names().find(name);
         let may = match &found {
-            Ok(topic) => self.may_use(operation, topic),
-            Err(_) => self.may(operation, ResourceKind::Topic, name),
+            Ok(topic) => self.acls.may_use(operation, topic),
+            Err(_) => self.acls.may(operation, ResourceKind::Topic, name),
         };
         if !may {
             return Err(self.denied(operation, &format!("topic '{name}'")));
@@ -162,7 +129,7 @@ impl Session {
     pub fn topic_by_id(&self, id: uuid::Uuid, operation: AclOperation) -> Result<Authorised<NamedTopic>, Failure> {
         let topic = self.names().find_by_id(TopicId(*id.as_bytes()));
         // Who may not know of a topic is told what is said of one that does not exist.
-        let topic = topic.filter(|topic| self.may_use(operation, topic));
+        let topic = topic.filter(|topic| self.acls.may_use(operation, topic));
         self.among_partners(topic.ok_or(Refusal::UnknownTopicId)?, operation)
     }
 
@@ -211,7 +178,7 @@ impl Session {
     /// Every topic with which the client may do this.
     pub fn topics(&self, operation: AclOperation) -> Vec<Authorised<NamedTopic>> {
         let known = self.names().all().into_iter();
-        let allowed = known.filter(|topic| self.may_use(operation, topic));
+        let allowed = known.filter(|topic| self.acls.may_use(operation, topic));
         allowed.filter_map(|topic| self.among_partners(topic, operation).ok()).collect()
     }
 
@@ -249,14 +216,14 @@ impl Session {
     /// A topic that the client may create.
     pub fn new_topic(&self, new: NewTopic) -> Result<Authorised<NewTopic>, Failure> {
         topics::check_name(&new.name)?;
-        let may = self.may(AclOperation::Create, ResourceKind::Cluster, CLUSTER)
-            || self.may(AclOperation::Create, ResourceKind::Topic, &new.name);
+        let may = self.acls.may(AclOperation::Create, ResourceKind::Cluster, CLUSTER)
+            || self.acls.may(AclOperation::Create, ResourceKind::Topic, &new.name);
         if may { Ok(Authorised(new)) } else { Err(self.denied(AclOperation::Create, &format!("topic '{}'", new.name))) }
     }
 
     /// A consumer group with which the client may do this.
     pub fn group(&self, group: &GroupId, operation: AclOperation) -> Result<Authorised<GroupId>, Refusal> {
-        let may = self.may(operation, ResourceKind::Group, group);
+        let may = self.acls.may(operation, ResourceKind::Group, group);
         if may { Ok(Authorised(group.clone())) } else { Err(Refusal::GroupDenied) }
     }
 
@@ -266,13 +233,13 @@ impl Session {
         id: &TransactionalId,
         operation: AclOperation,
     ) -> Result<Authorised<TransactionalId>, Refusal> {
-        let may = self.may(operation, ResourceKind::TransactionalId, id);
+        let may = self.acls.may(operation, ResourceKind::TransactionalId, id);
         if may { Ok(Authorised(id.clone())) } else { Err(Refusal::TxnIdDenied) }
     }
 
     /// Whether the client may do this with the organisation's cluster as a whole.
     pub fn cluster(&self, operation: AclOperation) -> Result<(), Failure> {
-        let may = self.may(operation, ResourceKind::Cluster, CLUSTER);
+        let may = self.acls.may(operation, ResourceKind::Cluster, CLUSTER);
         if may {
             Ok(())
         } else {
@@ -285,9 +252,9 @@ impl Session {
         /// No topic has this name. Kafka asks in this way whether topics without rules may be written to.
         const SOME_TOPIC: &str = "";
         let organisation = self.topics.ledgers.organisation();
-        self.may(AclOperation::IdempotentWrite, ResourceKind::Cluster, CLUSTER)
-            || self.may(AclOperation::Write, ResourceKind::Topic, SOME_TOPIC)
-            || organisation.allows_any(&self.actor(), AclOperation::Write, ResourceKind::Topic)
+        self.acls.may(AclOperation::IdempotentWrite, ResourceKind::Cluster, CLUSTER)
+            || self.acls.may(AclOperation::Write, ResourceKind::Topic, SOME_TOPIC)
+            || organisation.allows_any(&self.acls.actor(), AclOperation::Write, ResourceKind::Topic)
     }
 
     /// Whether the client may change the organisation's ACLs.
@@ -310,7 +277,7 @@ impl Session {
         let reason = || {
             format!(
                 "{} does not change what partners may do: only super.users of the node's configuration do",
-                self.principal
+                self.context.principal
             )
         };
         let may = self.topics.settings.permissions.anyone_shares || self.is_super_user();
@@ -318,14 +285,17 @@ impl Session {
     }
 
     fn denied(&self, operation: AclOperation, what: &str) -> Failure {
-        let reason =
-            format!("{} from {} may not {operation:?} {what}, by the organisation's ACLs", self.principal, self.host);
+        let reason = format!(
+            "{} from {} may not {operation:?} {what}, by the organisation's ACLs",
+            self.context.principal,
+            self.context.address.ip().to_canonical()
+        );
         Failure::new(Refusal::TopicDenied, reason)
     }
 
     /// What the client may do with a resource, as the bit field of KIP-430.
     pub fn operations(&self, resource: ResourceKind, name: &str, all: &[AclOperation]) -> i32 {
-        let allowed = all.iter().filter(|operation| self.may(**operation, resource, name));
+        let allowed = all.iter().filter(|operation| self.acls.may(**operation, resource, name));
         allowed.fold(0, |bits, operation| bits | 1 << operation.code())
     }
 }

@@ -148,6 +148,7 @@ async fn alter_topic(
     let topic = session.topic(name, AclOperation::AlterConfigs)?;
     let settings = wanted(&topic.topic.policy.settings)?;
     settings::check(settings.iter().map(|(name, value)| (name.as_str(), Some(value.as_str())))).map_err(invalid)?;
+    topics.check_conditions(&settings)?;
     let is_for =
         |settings: &[(String, String)]| contract::Settings::parse(settings).map(|settings| settings.visibility);
     if is_for(&settings) != is_for(&topic.topic.policy.settings) {

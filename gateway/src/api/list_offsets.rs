@@ -169,7 +169,7 @@ async fn locate(
     deadline: Instant,
 ) -> Result<Option<(i64, i64)>, Refusal> {
     let erasures = partition.replica.reader.erasures();
-    if erasures.touch(entry.base_offset, entry.last_offset()) {
+    if entry.withheld.is_some() || erasures.touch(entry.base_offset, entry.last_offset()) {
         return Ok(None);
     }
     if entry.log_append_time || entry.is_marker() {

@@ -64,7 +64,7 @@ fn end_of_epoch(
         Ordering::Equal if exchange.ledgers.consensus.organisation_size() > 1 && !exchange.is_settled(partition) => {
             (wanted.leader_epoch, i64::MAX)
         }
-        Ordering::Equal => (wanted.leader_epoch, reader.high_watermark()),
+        Ordering::Equal => (wanted.leader_epoch, reader.log_end_offset()),
         Ordering::Greater => UNDEFINED,
     })
 }

@@ -14,6 +14,7 @@ use crate::api::Context;
 use crate::batch::{self, BatchError, Canonical, Codec, Fault, FaultKind};
 use crate::broker::Partition;
 use crate::broker::quotas::throttle_time_ms;
+use crate::contracts;
 use crate::error::{Failure, Refusal};
 use crate::exchange::Exchange;
 use crate::exchange::publish::{Publication, acknowledge};
@@ -38,7 +39,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 use waybill_ledger::contract::may_write;
 use waybill_ledger::organisation::{AclOperation, ProducerEpoch};
-use waybill_types::LedgerId;
+use waybill_types::{Height, LedgerId, Outcome, Rejection};
 
 /// The first version in which batches may be compressed with zstd (KIP-110).
 const ZSTD_SINCE: i16 = 7;
@@ -57,6 +58,8 @@ type Answer = Pin<Box<dyn Future<Output = Result<Option<Response>, ConnectionErr
 struct Taken {
     publication: Publication,
     partition: Partition,
+    /// It is ordered in a later block than this.
+    after: Height,
 }
 
 /// Gives each batch its place in its partition's queue. Waits for room in the node's memory, and until the records are checked.
@@ -199,6 +202,9 @@ async fn take(
     if !may_write(&config, org) {
         return Err(Refused::because(Refusal::NotLeader, "the partition does not know yet that this is allowed"));
     }
+    if !contracts::has_conditions(&partition) && !Box::pin(contracts::await_conditions(&partition)).await {
+        return Err(Refused::because(Refusal::NotLeader, "the partition does not have the topic's new settings yet"));
+    }
     let canonical = batch::produced(data.records.unwrap_or_default())?;
     let facts = *canonical.facts();
     if facts.size_bytes > config.batch_bytes_limit {
@@ -220,8 +226,11 @@ async fn take(
     let canonical = dated(canonical).await?;
     metrics::counter!("waybill_produced_bytes_total").increment(u64::from(facts.size_bytes));
     metrics::counter!("waybill_produced_records_total").increment(u64::from(facts.record_count));
-    let publication = exchange.publisher(&partition)?.publish(canonical, txn_number, room)?;
-    Ok(Taken { publication, partition })
+    let reader = &partition.replica.reader;
+    let declare = |module| contracts::declare(&exchange.ledgers, &partition, &module, &context.principal);
+    let (declaration, after) = (reader.contract().map(declare).transpose()?, reader.executed_height());
+    let publication = exchange.publisher(&partition)?.publish(canonical, txn_number, declaration, room)?;
+    Ok(Taken { publication, partition, after })
 }
 
 /// Checks that consumers will be able to read the records, as Kafka does, and what the topic demands of each.
@@ -288,8 +297,8 @@ async fn finish(
 }
 
 async fn acknowledged(version: i16, index: i32, taken: Taken, deadline: Instant) -> PartitionProduceResponse {
-    let Taken { publication, partition } = taken;
-    let executed = match tokio::time::timeout_at(deadline, publication.executed()).await {
+    let Taken { publication, partition, after } = taken;
+    let (executed, commitment) = match tokio::time::timeout_at(deadline, publication.executed()).await {
         Ok(Ok(executed)) => executed,
         Ok(Err(refusal)) => return refused(version, index, refusal.into()),
         Err(_) => {
@@ -310,6 +319,10 @@ async fn acknowledged(version: i16, index: i32, taken: Taken, deadline: Instant)
                 .with_base_offset(base_offset)
                 .with_log_append_time_ms(append_time_ms)
                 .with_log_start_offset(reader.log_start_offset())
+        }
+        Err(refusal) if executed.outcome == Outcome::Rejected(Rejection::ContractDenied) => {
+            let reason = Box::pin(contracts::denial(&partition.replica, after, commitment)).await;
+            refused(version, index, Refused::because(refusal, reason))
         }
         Err(refusal) => refused(version, index, refusal.into()),
     }

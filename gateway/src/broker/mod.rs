@@ -13,6 +13,7 @@ pub use producer_ids::ProducerIds;
 use crate::access::Permissions;
 use crate::access::names::PlainNames;
 use crate::cleaner;
+use crate::contracts;
 use crate::exchange::Exchange;
 use crate::exchange::evidence::{self, Ledgered, OwnLedgers};
 use crate::exchange::payloads::Payloads;
@@ -237,6 +238,7 @@ impl Broker {
         #[cfg(feature = "misbehave")]
         tasks.push(tokio::spawn(crate::misbehave::follow(consensus.clone(), stop.subscribe())));
         tasks.push(tokio::spawn(policies::follow(consensus.clone(), stop.subscribe())));
+        tasks.push(tokio::spawn(contracts::upkeep::follow(consensus.clone(), stop.subscribe())));
         let checks = settings.retention_check_interval;
         tasks.push(tokio::spawn(retention::follow(consensus.clone(), checks, stop.subscribe())));
         if let Some(retention) = settings.ledger_retention {

@@ -41,13 +41,13 @@ pub(super) struct Opened {
 }
 
 impl Opened {
-    /// The records that have keys, with their offsets, as far as they can be read. Those of open and aborted transactions
+    /// The records that have keys, with their offsets, as far as they can be read. Those of open and aborted transactions, and of withheld batches,
     /// replace nothing, and are left out.
     pub fn keyed(&self) -> impl Iterator<Item = (KeyId, Offset, WholeRecord)> {
         let records = self
             .batch
             .iter()
-            .filter(|_| self.entry.is_committed())
+            .filter(|_| self.entry.is_committed() && self.entry.withheld.is_none())
             .flat_map(WholeRecords::of)
             .flatten()
             .map_while(Result::ok);

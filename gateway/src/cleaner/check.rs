@@ -180,6 +180,7 @@ mod tests {
             origin: NodeId(1),
             send,
             versions: None,
+            withheld: None,
             txn: None,
         };
         Opened { entry: Arc::new(entry), batch: (records != "?").then(|| produced(builder.build()).unwrap()) }

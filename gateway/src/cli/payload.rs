@@ -51,7 +51,7 @@ pub(super) fn run(command: PayloadCommand) -> Result<(), Reason> {
     say(format_args!("{}", runtime.block_on(post(&address, PATH, erasing))?.trim_end()))
 }
 
-fn offsets(text: &str) -> Result<(i64, i64), Reason> {
+pub(super) fn offsets(text: &str) -> Result<(i64, i64), Reason> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     match (first.trim().parse(), last.trim().parse()) {
         (Ok(first), Ok(last)) if first <= last => Ok((first, last)),

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use waybill_connector::outbox::OutboxError;
 use waybill_connector::pull::PullError;
 use waybill_connector::{DeliverError, Verified};
-use waybill_ledger::contract::{Erasures, authorise};
+use waybill_ledger::contract::{Erasures, FetchDenied, authorise};
 use waybill_ledger::partition::{Entry, Reader};
 use waybill_types::{Offset, OrgId};
 
@@ -55,6 +55,7 @@ impl Isolation {
 
     fn gets_payload(self, entry: &Entry, erasures: &Erasures) -> bool {
         !entry.is_marker()
+            && entry.withheld.is_none()
             && (self == Isolation::ReadUncommitted || entry.is_committed())
             && !erasures.touch(entry.base_offset, entry.last_offset())
     }
@@ -105,9 +106,15 @@ pub async fn read(
             entry.base_offset < offsets.end && (is_first || asked_bytes <= bytes_max)
         });
         entries.truncate(fitting.count().min(at_once(&entries)));
+        let has_payload = |entry: &Entry| isolation.gets_payload(entry, &erasures);
+        let mut asked = entries.iter().enumerate().filter(|(_, entry)| has_payload(entry));
+        match asked.find_map(|(place, entry)| Some((place, may_fetch(exchange, partition, entry).err()?))) {
+            Some((0, refusal)) if batches.is_empty() => return Err(refusal),
+            Some((place, _)) => entries.truncate(place),
+            None => {}
+        }
         let Some(last) = entries.last() else { return Ok(batches) };
         next = last.last_offset() + 1;
-        let has_payload = |entry: &Entry| isolation.gets_payload(entry, &erasures);
         let kept: Vec<_> = entries.iter().filter(|entry| has_payload(entry)).cloned().collect();
         let mut payloads = payloads(exchange, partition, &kept, deadline).await?.into_iter();
         for entry in &entries {
@@ -147,6 +154,18 @@ pub async fn read(
     }
 }
 
+/// Asks the topic's contract. A Fetch response has no room for a reason, so that goes to the log.
+fn may_fetch(exchange: &Exchange, partition: &Partition, entry: &Entry) -> Result<(), Refusal> {
+    let ledgers = &exchange.ledgers;
+    partition.replica.reader.may_fetch(&ledgers.org, entry, ledgers.now_ms()).map_err(|denied| {
+        let FetchDenied::Because(reason) = denied else { return Refusal::PayloadUnreachable };
+        if let Some(count) = exchange.undelivered.due((entry.sender.clone(), Refusal::TopicDenied), Instant::now()) {
+            tracing::warn!(topic = %partition.topic.name, offset = entry.base_offset, reason, count, "the topic's contract denies fetches");
+        }
+        Refusal::TopicDenied
+    })
+}
+
 fn marker(entry: &Entry, leader_epoch: i32) -> Option<Stamped> {
     let (producer, ending) = (entry.send.producer?, entry.txn?.ending?);
     entry
@@ -172,6 +191,7 @@ pub async fn payload(
     entry: &Arc<Entry>,
     deadline: Instant,
 ) -> Result<Canonical, Refusal> {
+    may_fetch(exchange, partition, entry)?;
     let mut payloads = payloads(exchange, partition, std::slice::from_ref(entry), deadline).await?;
     payloads.pop().unwrap_or(Err(Refusal::Internal))
 }

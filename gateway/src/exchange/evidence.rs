@@ -3,6 +3,7 @@
 use super::retrieves;
 use crate::server::stopped;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -11,8 +12,8 @@ use waybill_connector::store::Pending;
 use waybill_connector::{BatchCopy, Connector, Fate, NodeLedgers, Permissions, Refusal, Submitted};
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::{ReplicaHandle, SubmitError};
-use waybill_ledger::contract::{Denied, Erasures, Grant, authorise, authorise_sender, may_read};
-use waybill_ledger::partition::Reader;
+use waybill_ledger::contract::{Denied, Erasures, FetchDenied, Grant, authorise_sender, may_read};
+use waybill_ledger::partition::{Entry, Reader, Withheld};
 use waybill_types::access::PartnerOperation;
 use waybill_types::transaction::{Config, Send};
 use waybill_types::{Height, LedgerId, Offset, OrgId, Transaction};
@@ -86,11 +87,21 @@ impl Permissions for OwnLedgers {
         if entry.base_offset != offset {
             return Err(Refusal::NoBatch);
         }
-        authorise_sender(&config, org, &entry).map_err(|denied| match denied {
+        let grant = authorise_sender(&config, org, &entry).map_err(|denied| match denied {
             Denied::NotAReader => Refusal::Denied,
             Denied::OtherLedger => Refusal::UnknownLedger,
             Denied::Marker => Refusal::NoBatch,
-        })
+            // The caller's node may know of a release that ours has yet to execute.
+            Denied::Withheld(Withheld::Held) => Refusal::NotReached,
+            Denied::Withheld(Withheld::Rejected) => Refusal::Gone,
+        })?;
+        if entry.sender != *org {
+            replica.reader.may_fetch(org, &entry, self.0.clock().now_ms()).map_err(|denied| match denied {
+                FetchDenied::NotLoaded => Refusal::NotReached,
+                FetchDenied::Because(_) => Refusal::ContractDenied,
+            })?;
+        }
+        Ok(grant)
     }
 
     fn still_allows(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> bool {
@@ -197,37 +208,47 @@ pub async fn announce_all(node: Node, connector: std::sync::Arc<Connector>, mut 
 
 async fn announce(node: Node, connector: std::sync::Arc<Connector>, replica: ReplicaHandle) {
     let (mut progress, mut siblings) = (replica.progress(), node.siblings());
-    let mut next = first_unacknowledged(&node, &replica);
-    let mut preferred = false;
+    let (reader, org) = (&replica.reader, node.org());
+    // Each of our nodes keeps a copy of our own batches, also of held ones. One node pulls the others', up to the high watermark.
+    let mut next_own = first_unacknowledged(&node, &replica);
+    let mut next_foreign = None;
     loop {
         if progress.borrow_and_update().halted {
             return;
         }
         siblings.mark_unchanged();
-        if !std::mem::replace(&mut preferred, node.looks_after(replica.ledger)) && preferred {
-            // The node that was it may have gone before it had everything.
-            next = first_unacknowledged(&node, &replica);
-        }
-        while let (Some(config), Ok(entries)) = (
-            replica.reader.config(),
-            replica.reader.entries(next.max(replica.reader.log_start_offset()), ENTRIES_PER_LOOKUP),
-        ) {
-            let Some(last) = entries.last() else { break };
-            next = last.last_offset() + 1;
-            // One node pulls what others send. Of what our own nodes have taken each keeps a copy. What is deleted must not come back.
-            let deleted = Deleted::of(&replica.reader);
-            let kept = entries.iter().filter(|entry| !deleted.has(entry.base_offset, entry.last_offset()));
-            for entry in kept.filter(|entry| preferred || entry.sender == *node.org()) {
-                if let Ok(grant) = authorise(&config, node.org(), entry) {
-                    connector.announce(&grant);
-                }
+        let pulls = node.looks_after(replica.ledger);
+        // The node that pulled before us may have gone before it had everything.
+        let first = pulls.then(|| next_foreign.unwrap_or_else(|| first_unacknowledged(&node, &replica)));
+        let foreign = first.map(|first| first..if reader.awaits_contract() { first } else { reader.high_watermark() });
+        let own = next_own..reader.log_end_offset();
+        (next_own, next_foreign) = (own.end, foreign.as_ref().map(|foreign| foreign.end));
+        let announce = |entry: Arc<Entry>| {
+            if let Some(Ok(grant)) = reader.config().map(|config| authorise_sender(&config, org, &entry)) {
+                connector.announce(&grant);
             }
-        }
+        };
+        kept(reader, own).filter(|entry| entry.sender == *org).for_each(announce);
+        let may_pull =
+            |entry: &Arc<Entry>| entry.sender != *org && reader.may_fetch(org, entry, node.clock().now_ms()).is_ok();
+        kept(reader, foreign.unwrap_or_default()).filter(may_pull).for_each(announce);
         tokio::select! {
             changed = progress.changed() => if changed.is_err() { return },
             Ok(()) = siblings.changed() => {}
         }
     }
+}
+
+/// The entries with these offsets that are neither deleted nor erased, as far as they can be read.
+fn kept(reader: &Reader, mut offsets: Range<Offset>) -> impl Iterator<Item = Arc<Entry>> {
+    let lookup = move || {
+        let deleted = (!offsets.is_empty()).then(|| Deleted::of(reader))?;
+        let mut entries = reader.entries(offsets.start.max(deleted.before), ENTRIES_PER_LOOKUP).ok()?;
+        offsets.start = entries.last()?.last_offset() + 1;
+        entries.retain(|entry| entry.base_offset < offsets.end && !deleted.has(entry.base_offset, entry.last_offset()));
+        Some(entries)
+    };
+    std::iter::from_fn(lookup).flatten()
 }
 
 /// Where this organisation's receipts end, looking back from the newest batch: what came after it and was stored just

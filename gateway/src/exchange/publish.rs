@@ -19,6 +19,7 @@ use waybill_connector::store::StoreError;
 use waybill_connector::{Connector, KeepError, Stored};
 use waybill_consensus::replica::{Executed, ReplicaHandle, SubmitError};
 use waybill_ledger::partition::Reader;
+use waybill_types::conditions::Declaration;
 use waybill_types::transaction::{Producer, Send};
 use waybill_types::{Commitment, LedgerId, Outcome, Rejection, Transaction};
 
@@ -41,7 +42,7 @@ enum Submitted {
     /// By our own replica.
     Here(oneshot::Receiver<Executed>, Leftover),
     /// By that of our organisation's connector.
-    There(oneshot::Receiver<Result<Executed, Refusal>>),
+    There(oneshot::Receiver<Result<Executed, Refusal>>, Commitment),
 }
 
 /// A payload in our outbox that no ledger may ever name: its batch can be refused, or be on the ledger already.
@@ -83,6 +84,7 @@ enum Orders {
 struct Queued {
     canonical: Canonical,
     txn_number: Option<u64>,
+    declaration: Option<Box<Declaration>>,
     submitted: oneshot::Sender<Result<Submitted, Refusal>>,
     /// The share of the node's memory for batches under way; given back when the batch is stored.
     _room: OwnedSemaphorePermit,
@@ -115,10 +117,11 @@ impl Publisher {
         &self,
         canonical: Canonical,
         txn_number: Option<u64>,
+        declaration: Option<Box<Declaration>>,
         room: OwnedSemaphorePermit,
     ) -> Result<Publication, Refusal> {
         let (submitted, receiver) = oneshot::channel();
-        let queued = Queued { canonical, txn_number, submitted, _room: room };
+        let queued = Queued { canonical, txn_number, declaration, submitted, _room: room };
         match self.queue.try_send(queued) {
             Ok(()) => Ok(Publication { submitted: receiver }),
             Err(mpsc::error::TrySendError::Full(_)) => Err(Refusal::QuorumUnavailable),
@@ -129,14 +132,17 @@ impl Publisher {
 
 impl Publication {
     /// Waits until the batch is on the ledger, or will not be.
-    pub async fn executed(self) -> Result<Executed, Refusal> {
+    pub async fn executed(self) -> Result<(Executed, Commitment), Refusal> {
         match self.submitted.await.map_err(|_| Refusal::NotLeader)?? {
             Submitted::Here(executed, leftover) => {
                 let executed = executed.await.map_err(|_| Refusal::NotLeader)?;
+                let commitment = leftover.commitment;
                 leftover.settle(executed.outcome);
-                Ok(executed)
+                Ok((executed, commitment))
             }
-            Submitted::There(executed) => executed.await.map_err(|_| Refusal::NotLeader)?,
+            Submitted::There(executed, commitment) => {
+                Ok((executed.await.map_err(|_| Refusal::NotLeader)??, commitment))
+            }
         }
     }
 }
@@ -157,7 +163,10 @@ pub fn acknowledge(outcome: Outcome) -> Result<i64, Refusal> {
             Rejection::TxnNotOpen => Refusal::TxnEnding,
             Rejection::TxnExpired | Rejection::TxnOpen => Refusal::InvalidTxnState,
             Rejection::TooManyTxns => Refusal::LimitReached,
+            Rejection::ContractChanged => Refusal::NotLeader,
             Rejection::Invalid
+            | Rejection::ContractDenied
+            | Rejection::NotHeld
             | Rejection::TopicExists
             | Rejection::NotRequested
             | Rejection::NotOverdue
@@ -206,7 +215,7 @@ async fn keep(payloads: Payloads, queued: Queued) -> Kept {
     let facts = *queued.canonical.facts();
     let (header, records): ([u8; HEADER_BYTES], Bytes) = queued.canonical.into_parts();
     let stored = payloads.keep(vec![Bytes::copy_from_slice(&header), records]).await;
-    (stored.map(|stored| metadata(&stored, &facts, queued.txn_number)), queued.submitted)
+    (stored.map(|stored| metadata(&stored, &facts, queued.txn_number, queued.declaration)), queued.submitted)
 }
 
 fn submit(
@@ -238,13 +247,13 @@ fn submit(
             let (executed, answer) = oneshot::channel();
             let waiting = separate::Waiting { send, executed };
             orders.try_send(waiting).map_err(|_| Refusal::QuorumUnavailable)?;
-            Ok(Submitted::There(answer))
+            Ok(Submitted::There(answer, commitment))
         }
     }
 }
 
 /// The transaction about a batch. It takes the proof that the payload is durable.
-fn metadata(stored: &Stored, facts: &Facts, txn_number: Option<u64>) -> Send {
+fn metadata(stored: &Stored, facts: &Facts, txn_number: Option<u64>, declaration: Option<Box<Declaration>>) -> Send {
     Send {
         connector: stored.connector(),
         commitment: stored.commitment(),
@@ -259,6 +268,6 @@ fn metadata(stored: &Stored, facts: &Facts, txn_number: Option<u64>) -> Send {
             base_sequence: producer.base_sequence,
             txn_number,
         }),
-        declaration: None,
+        declaration,
     }
 }

@@ -182,6 +182,14 @@ pub(super) fn time(name: &str, value: &str) -> Result<u64, String> {
     parse_utc(value).ok_or_else(|| format!("{name}={value}: not a time like 2023-11-14T22:13:20Z"))
 }
 
+/// Whether a query that can only choose the format asks for JSON.
+pub(super) fn only_format(query: &str) -> Result<bool, String> {
+    pairs(query).try_fold(false, |_, (name, value)| match name {
+        "format" => is_json(&value),
+        _ => Err(format!("{name}: known is format")),
+    })
+}
+
 pub(super) fn is_json(value: &str) -> Result<bool, String> {
     match value {
         "json" => Ok(true),

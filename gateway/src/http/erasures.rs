@@ -1,7 +1,7 @@
 //! What is erased, and why: `/v1/erasures` for `waybill payload erase`, `/v1/erasures/TOPIC?format=json` for its `--status`.
 
 use super::access::plain;
-use super::audit::{is_json, pairs};
+use super::audit::only_format;
 use super::{Answer as Response, text, typed, withheld};
 use crate::broker::Ledgers;
 use crate::topics::{Topics, erase};
@@ -57,14 +57,10 @@ pub(super) async fn order(topics: &Topics, wanted: Erasing) -> Result<String, St
 
 /// What is erased of a topic.
 pub(super) fn tell(ledgers: &Ledgers, topic: &str, query: &str) -> Response {
-    let mut json = false;
-    for (name, value) in pairs(query) {
-        match (name, is_json(&value)) {
-            ("format", Ok(is_json)) => json = is_json,
-            ("format", Err(reason)) => return text(StatusCode::BAD_REQUEST, reason),
-            _ => return text(StatusCode::BAD_REQUEST, format!("{name}: known is format")),
-        }
-    }
+    let json = match only_format(query) {
+        Ok(json) => json,
+        Err(reason) => return text(StatusCode::BAD_REQUEST, reason),
+    };
     if let Some(answer) = withheld(ledgers, topic, None) {
         return answer;
     }

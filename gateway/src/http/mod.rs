@@ -6,6 +6,7 @@
 
 mod access;
 mod audit;
+mod contracts;
 mod erasures;
 mod network;
 mod rules;
@@ -16,6 +17,7 @@ use crate::topics::Topics;
 pub use access::AccessChange;
 use audit::Asked;
 use bytes::Bytes;
+pub use contracts::{Deciding, Installing};
 pub use erasures::Erasing;
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt, Full, Limited};
@@ -44,8 +46,8 @@ use waybill_types::LedgerId;
 /// Operators and scrapers are few.
 const CONNECTIONS_MAX: usize = 64;
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
-/// The longest order that an operator's command sends.
-const ORDER_BYTES_MAX: usize = 64 << 10;
+/// The longest order that an operator's command sends: a contract, in Base64.
+const ORDER_BYTES_MAX: usize = 512 << 10;
 /// What histograms were given stays in memory, one by one, until it is counted: so often where nobody asks for metrics.
 const COUNT_EVERY: Duration = Duration::from_secs(5);
 
@@ -131,6 +133,7 @@ async fn answer(
         }
         ["v1", "access"] => access::tell(&broker.ledgers, query, is_local),
         ["v1", "erasures", topic] => erasures::tell(&broker.ledgers, &meant(&broker.topics, topic), query),
+        ["v1", "holds", topic] => contracts::holds(&broker.ledgers, &meant(&broker.topics, topic), query),
         ["v1", "network"] => network::tell(&broker.ledgers).await,
         ["v1", "rules"] => rules::tell(&broker.ledgers.consensus, query),
         ["v1", "evidence"] => audit::answer(&broker.ledgers, Asked::evidence(None, query)).await,
@@ -139,7 +142,7 @@ async fn answer(
         }
         _ => text(
             StatusCode::NOT_FOUND,
-            "try /livez, /readyz, /metrics, /v1/receipts/TOPIC/PARTITION/OFFSET, /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/permissions, /v1/access, /v1/erasures/TOPIC, /v1/network, /v1/rules",
+            "try /livez, /readyz, /metrics, /v1/receipts/TOPIC/PARTITION/OFFSET, /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/permissions, /v1/access, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/network, /v1/rules",
         ),
     })
 }
@@ -159,6 +162,8 @@ async fn take(broker: &Broker, is_local: bool, request: Request<Incoming>) -> An
             "what an operator decides is taken on the node's own machine: run the command there",
         ),
         rules::PATH => rules::leave_out(&broker.ledgers.consensus, body).await,
+        Installing::PATH => obey(body, |wanted| contracts::install(&broker.topics, wanted)).await,
+        Deciding::PATH => obey(body, |wanted| contracts::decide(broker, wanted)).await,
         access::PATH => obey(body, |change| access::apply(&broker.topics, change)).await,
         erasures::PATH => obey(body, |wanted| erasures::order(&broker.topics, wanted)).await,
         _ => text(StatusCode::METHOD_NOT_ALLOWED, "only GET is answered here"),

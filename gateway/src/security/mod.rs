@@ -9,7 +9,7 @@
 //! ```
 //!
 //! # Invariants
-//! - An [`Authenticated`] is made by a completed [`sasl::Dialogue`] and nowhere else.
+//! - An [`Authenticated`] is made by a completed [`sasl::Dialogue`] or by [`Users::sign_in`], and nowhere else.
 //! - Passwords are neither kept nor logged: users are SCRAM credentials on the organisation's ledger. PLAIN derives
 //!   from the password what SCRAM keeps, off the reactor and few at a time ([`Users`]). That one was right is remembered
 //!   as a MAC, in memory.

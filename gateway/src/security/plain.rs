@@ -18,6 +18,11 @@ pub(super) struct PlainToken<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct NotPlain;
 
+/// Whether they are of a length that is worth checking.
+pub(super) fn fits(user: &str, password: &str) -> bool {
+    (1..=USER_NAME_BYTES_MAX).contains(&user.len()) && (1..=PASSWORD_BYTES_MAX).contains(&password.len())
+}
+
 impl<'a> PlainToken<'a> {
     pub(super) fn parse(token: &'a [u8]) -> Result<Self, NotPlain> {
         let text = std::str::from_utf8(token).map_err(|_| NotPlain)?;
@@ -27,12 +32,7 @@ impl<'a> PlainToken<'a> {
         else {
             return Err(NotPlain);
         };
-        let bounded = |text: &str, max: usize| (1..=max).contains(&text.len());
-        if bounded(user, USER_NAME_BYTES_MAX) && bounded(password, PASSWORD_BYTES_MAX) {
-            Ok(PlainToken { authorization, user, password })
-        } else {
-            Err(NotPlain)
-        }
+        if fits(user, password) { Ok(PlainToken { authorization, user, password }) } else { Err(NotPlain) }
     }
 }
 

@@ -16,6 +16,7 @@
 use super::credential::{SALT_SEED_BYTES, from_salted_password, keyed, salt, salted_password};
 use super::remembered::Remembered;
 use super::turns::Turns;
+use super::{Authenticated, Mechanism, plain};
 use bytes::Bytes;
 use ring::hmac;
 use std::net::IpAddr;
@@ -65,6 +66,12 @@ impl Users {
         let decoy = self.decoy(user, mechanism);
         let found = self.organisation.credential(user, mechanism);
         Lookup { exists: found.is_some(), credential: found.unwrap_or(decoy) }
+    }
+
+    /// Signs a user in outside of a Kafka connection, within the limits of PLAIN.
+    pub async fn sign_in(&self, host: IpAddr, user: &str, password: &str) -> Option<Authenticated> {
+        let is_right = plain::fits(user, password) && self.check_password(host, user, password).await;
+        is_right.then(|| Authenticated { user: user.into(), mechanism: Mechanism::Plain })
     }
 
     /// Whether this is the user's password, by what SCRAM keeps of it. Both mechanisms are calculated, whichever the

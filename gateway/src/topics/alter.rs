@@ -7,10 +7,10 @@ use crate::access::names::NamedTopic;
 use crate::error::{Failure, Refusal};
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_ledger::contract::{Topic, Visibility};
+use waybill_ledger::contract::{Topic, Visibility, conditions};
 use waybill_types::access::AlterSettings;
 use waybill_types::transaction::{AddPartitions, MovePartitions, SystemChange};
-use waybill_types::{NodeId, Outcome, Rejection};
+use waybill_types::{NodeId, Outcome, Rejection, Rules};
 
 /// The topic, unless it is only awaited.
 fn created(topic: &NamedTopic) -> Result<&Topic, Failure> {
@@ -143,7 +143,38 @@ impl Topics {
         settings: Vec<(String, String)>,
         deadline: Instant,
     ) -> Result<(), Failure> {
-        let topic = created(topic)?;
+        self.replace_settings(created(topic)?, settings, deadline).await
+    }
+
+    /// Checks what the settings of a topic of ours ask of the network.
+    pub fn check_conditions(&self, settings: &[(String, String)]) -> Result<(), Failure> {
+        if conditions(settings, Rules::NEWEST).is_empty() {
+            return Ok(());
+        }
+        self.check_rules_know_conditions()?;
+        if !self.ledgers.system().has_contract_of(&self.ledgers.org, settings) {
+            let reason = "waybill.contract names no contract of this organisation: `waybill contract install` installs one, and prints the setting";
+            return Err(Failure::new(Refusal::InvalidConfig, reason));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn check_rules_know_conditions(&self) -> Result<(), Failure> {
+        let reason = "contracts, sealing and deadlines need rules that the network does not follow yet: see `waybill network rules`";
+        if self.ledgers.system().rules().know_conditions() {
+            Ok(())
+        } else {
+            Err(Failure::new(Refusal::InvalidConfig, reason))
+        }
+    }
+
+    /// [`Topics::alter_settings`] for an operator, whom no ACL binds.
+    pub(crate) async fn replace_settings(
+        &self,
+        topic: &Topic,
+        settings: Vec<(String, String)>,
+        deadline: Instant,
+    ) -> Result<(), Failure> {
         let now = &topic.policy.settings;
         let gone = now.iter().filter(|(name, _)| !settings.iter().any(|(other, _)| other == name));
         let set = settings.iter().filter(|setting| !now.contains(setting));

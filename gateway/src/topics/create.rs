@@ -21,6 +21,7 @@ impl Topics {
         self.check_new_name(&new.name)?;
         settings::check(new.settings.iter().map(|(name, value)| (name.as_str(), Some(value.as_str()))))
             .map_err(|reason| Failure::new(Refusal::InvalidConfig, reason))?;
+        self.check_conditions(&new.settings)?;
         let chosen = new.assigned.as_ref().map(|assigned| i32::try_from(assigned.len()).unwrap_or(i32::MAX));
         let partitions = match new.partitions {
             -1 => chosen.unwrap_or(self.settings.default_partitions),

@@ -60,7 +60,7 @@ pub async fn erase(
 /// All offsets of the batches that have these.
 fn whole_batches(partition: &Partition, offsets: &RangeInclusive<Offset>) -> Result<RangeInclusive<Offset>, String> {
     let reader = &partition.replica.reader;
-    let (log_start, end) = (reader.log_start_offset(), reader.high_watermark());
+    let (log_start, end) = (reader.log_start_offset(), reader.log_end_offset());
     if offsets.is_empty() || *offsets.start() < log_start || *offsets.end() >= end {
         return Err(format!("the partition has the offsets from {log_start} up to {end}, without the last"));
     }

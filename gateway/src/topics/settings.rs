@@ -6,8 +6,9 @@
 
 use crate::batch::RecordRules;
 use std::time::Duration;
-use waybill_ledger::contract::TIMESTAMP_AFTER_MAX_MS;
 use waybill_ledger::contract::system::SETTING_BYTES_MAX;
+use waybill_ledger::contract::{TIMESTAMP_AFTER_MAX_MS, parse_binding};
+use waybill_types::conditions::Runtime;
 use waybill_types::transaction::Retention;
 
 /// What a value looks like, by the numbers of DescribeConfigs.
@@ -57,6 +58,8 @@ enum Allowed {
     /// Any but this flag, for this reason.
     Never(bool, &'static str),
     OneOf(&'static [&'static str]),
+    /// `name@sha256`, or nothing.
+    Contract,
 }
 
 const LONG_MAX: &str = "9223372036854775807";
@@ -68,7 +71,7 @@ const REPLICATION: &str = "Without effect: replicas agree on metadata by PBFT an
 const TIERED: &str = "Without effect: there is no tiered storage.";
 
 /// All of them, ordered by name.
-pub const TOPIC_SETTINGS: [TopicSetting; 34] = [
+pub const TOPIC_SETTINGS: [TopicSetting; 38] = [
     list(
         "cleanup.policy",
         "log.cleanup.policy",
@@ -223,6 +226,10 @@ pub const TOPIC_SETTINGS: [TopicSetting; 34] = [
         Some("unclean.leader.election.enable"),
         "Without effect: what a quorum has not ordered is never served.",
     ),
+setting("waybill.contract", None, Kind::String, "", Allowed::Contract, "The contract that every batch must pass, as name@sha256. `waybill contract install` prints it.").obeyed(),
+setting("waybill.contract.runtime", None, Kind::String, Runtime::Wasmi2.name(), Allowed::OneOf(&[Runtime::Wasmi2.name()]), "The release of the interpreter that runs the contract on every replica.").obeyed(),
+setting("waybill.delivery.deadline.ms", None, Kind::Long, "-1", Allowed::AtLeast(-1), "How long a sender has to serve a batch that a reader has demanded; -1 for no deadline.").obeyed(),
+setting("waybill.sealing", None, Kind::String, "none", Allowed::OneOf(&["none", "key-on-pull", "key-on-receipt"]), "Whether new batches are encrypted for their receivers, and when these get a batch's key.").obeyed(),
     setting(
         "waybill.visibility",
         None,
@@ -361,6 +368,7 @@ impl TopicSetting {
             (_, Allowed::AtLeast(least)) => format!("a number from {least} to {}", i64::MAX),
             (_, Allowed::Between(least, most)) => format!("a number between {least} and {most}"),
             (_, Allowed::OneOf(words)) => format!("one of {}", words.join(", ")),
+            (_, Allowed::Contract) => "name@sha256, as `waybill contract install` prints it".into(),
             (_, Allowed::Any) => "well-formed".into(),
         }
     }
@@ -385,7 +393,11 @@ impl TopicSetting {
     }
 
     fn allows_word(&self, word: &str) -> bool {
-        !matches!(self.allowed, Allowed::OneOf(words) if !words.contains(&word))
+        match self.allowed {
+            Allowed::OneOf(words) => words.contains(&word),
+            Allowed::Contract => word.is_empty() || parse_binding(word, Runtime::default()).is_some(),
+            _ => true,
+        }
     }
 
     const fn obeyed(self) -> Self {

@@ -1,12 +1,13 @@
 //! The contract of a topic's partition: who may send, what was delivered, exactly-once appends.
 
+use super::custom::{Custom, Hooks, InBlock};
 use super::demands::Demands;
 use super::erasures::{Erasure, Erasures};
 use super::producers::{self, Producers, Sequenced};
 use super::retention::Marks;
 use super::rights::{Rights, config_digest, rights_of, well_formed};
 use super::txns::{PendingTxns, Txns};
-use super::{Call, may_read};
+use super::{Call, Holds, Notice, RefuseReason, may_read};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use waybill_types::claims::{Answer, Demand, Dispute, NotServed};
@@ -47,6 +48,9 @@ pub struct Exchange {
     log_start: Offset,
     /// Empty without a retention.
     marks: Marks,
+    custom: Custom,
+    /// Empty between blocks.
+    in_block: InBlock,
     demands: Demands,
     erasures: Erasures,
     /// Who has ever sent a batch: they may report what they served, also when they may send no more.
@@ -72,6 +76,8 @@ impl Exchange {
             txns: Txns::default(),
             log_start: 0,
             marks: Marks::default(),
+            custom: Custom::default(),
+            in_block: InBlock::default(),
             demands: Demands::default(),
             erasures: Erasures::default(),
             senders: BTreeSet::new(),
@@ -93,6 +99,15 @@ impl Exchange {
     /// By which everybody can tell what retention has made due.
     pub fn marks(&self) -> &Marks {
         &self.marks
+    }
+
+    /// The batches that are held.
+    pub fn holds(&self) -> &Holds {
+        &self.custom.holds
+    }
+
+    pub(crate) fn custom(&self) -> &Custom {
+        &self.custom
     }
 
     /// What readers are waiting for.
@@ -136,6 +151,11 @@ impl Exchange {
         self.txns.expire(&self.config, time_ms)
     }
 
+    /// Ends the block for the topic's own contract.
+    pub(super) fn take_notices(&mut self) -> Vec<Notice> {
+        std::mem::take(&mut self.in_block).notices
+    }
+
     /// Decides about one transaction, and changes the state accordingly.
     pub(super) fn execute(&mut self, call: &Call, transaction: &Transaction) -> Outcome {
         let Some(rights) = self.rights.get(&call.origin) else {
@@ -143,7 +163,7 @@ impl Exchange {
         };
         let rights = rights.clone();
         match transaction {
-            Transaction::Send(send) => self.send(call, &rights, send),
+            Transaction::Send(send) => self.send(call, &rights, send).unwrap_or_else(Outcome::Rejected),
             Transaction::Retrieve(retrieve) => recorded(self.retrieve(call, &rights, retrieve)),
             Transaction::Receive(receive) => recorded(self.receive(call, &rights, receive)),
             Transaction::Commit(commit) => recorded(self.commit(call, &rights, commit)),
@@ -157,6 +177,8 @@ impl Exchange {
             Transaction::Erase(erase) => recorded(self.erase(call, &rights, erase)),
             Transaction::Destroy(destroy) => recorded(self.destroy(&rights, destroy)),
             Transaction::Rewrite(rewrite) => recorded(self.rewrite(call, &rights, rewrite)),
+            Transaction::LoadContract(module) => recorded(self.custom.load(&self.config, module)),
+            Transaction::Decide(decide) => recorded(self.hooks(call, &rights).decide(decide)),
             Transaction::Marker(marker) => self.mark(call, &rights, marker).unwrap_or_else(Outcome::Rejected),
             Transaction::Expired(txn) if rights.reads => recorded(self.txns.record_expiry(txn)),
             Transaction::Expired(_) => Outcome::Rejected(Rejection::NotAuthorised),
@@ -187,6 +209,10 @@ impl Exchange {
             rest.extend_from_slice(b"erasures");
             self.erasures.encode(&mut rest);
         }
+        if !self.custom.is_empty() {
+            rest.extend_from_slice(b"custom");
+            self.custom.root().encode(&mut rest);
+        }
         if !self.demands.is_empty() {
             rest.extend_from_slice(b"demands");
             self.demands.encode(&mut rest);
@@ -205,6 +231,7 @@ impl Exchange {
             txns: self.txns.clone(),
             log_start: self.log_start,
             marks: self.marks.clone(),
+            custom: self.custom.clone(),
             demands: self.demands.clone(),
             erasures: self.erasures.clone(),
             senders: self.senders.clone(),
@@ -219,6 +246,7 @@ impl Exchange {
             txns: snapshot.txns,
             log_start: snapshot.log_start,
             marks: snapshot.marks,
+            custom: snapshot.custom,
             demands: snapshot.demands,
             erasures: snapshot.erasures,
             senders: snapshot.senders,
@@ -228,27 +256,33 @@ impl Exchange {
         }
     }
 
-    fn send(&mut self, call: &Call, rights: &Rights, send: &Send) -> Outcome {
-        if let Err(rejection) = self.check_send(call, rights, send) {
-            return Outcome::Rejected(rejection);
+    fn hooks<'a>(&'a mut self, call: &'a Call, rights: &'a Rights) -> Hooks<'a> {
+        Hooks { custom: &mut self.custom, block: &mut self.in_block, config: &self.config, call, rights }
+    }
+
+    fn send(&mut self, call: &Call, rights: &Rights, send: &Send) -> Result<Outcome, Rejection> {
+        self.check_send(call, rights, send)?;
+        match send.producer.map(|producer| self.producers.check(&rights.org, &producer, send.record_count)) {
+            None | Some(Sequenced::Next) => {}
+            Some(Sequenced::Duplicate(base_offset)) => return Ok(Outcome::Duplicate { base_offset }),
+            Some(Sequenced::Rejected(rejection)) => return Err(rejection),
+        }
+        let begun = match send.txn(&rights.org) {
+            Some(txn) => self.txns.admits(&txn)?.then_some(txn),
+            None => None,
+        };
+        // The last check: the contract counts what it allows, and a denied batch must leave no other trace.
+        self.hooks(call, rights).produce(send)?;
+        if let Some(txn) = begun {
+            self.txns.begin(txn, call.next_offset, call.time_ms);
         }
         if let Some(producer) = &send.producer {
-            match self.producers.check(&rights.org, producer, send.record_count) {
-                Sequenced::Next => {}
-                Sequenced::Duplicate(base_offset) => return Outcome::Duplicate { base_offset },
-                Sequenced::Rejected(rejection) => return Outcome::Rejected(rejection),
-            }
-            if let Some(txn) = send.txn(&rights.org)
-                && let Err(rejection) = self.txns.add(txn, call.next_offset, call.time_ms)
-            {
-                return Outcome::Rejected(rejection);
-            }
             self.producers.remember(&rights.org, producer, send.record_count, call.next_offset, call.time_ms);
         }
         if !self.senders.contains(&rights.org) {
             self.senders.insert(rights.org.clone());
         }
-        self.append(call, send.record_count, send.size_bytes)
+        Ok(self.append(call, send.record_count, send.size_bytes))
     }
 
     fn mark(&mut self, call: &Call, rights: &Rights, marker: &Marker) -> Result<Outcome, Rejection> {
@@ -327,6 +361,7 @@ impl Exchange {
             return Err(Rejection::NotAuthorised);
         }
         check_range(call, receive.first, receive.last)?;
+        self.hooks(call, rights).deliver(receive.first, receive.last);
         // The receipt for a sealed batch settles nothing: its key may still be withheld.
         let conditions = &self.config.conditions;
         if conditions.delivery_deadline_ms.is_some() && conditions.sealing.is_none() {
@@ -351,13 +386,16 @@ impl Exchange {
         self.demands.claim(&rights.org, claim, call.time_ms)
     }
 
-    /// Senders owe nothing to those who may not read, and nothing that is deleted or erased.
+    /// Senders owe nothing to those who may not read, and nothing that is deleted, erased or beyond the high watermark.
     fn check_owed(&self, call: &Call, rights: &Rights, first: Offset, last: Offset) -> Result<(), Rejection> {
         if !rights.reads {
             return Err(Rejection::NotAuthorised);
         }
         check_range(call, first, last)?;
-        if first < self.log_start || self.erasures.touch(first, last) {
+        if first < self.log_start
+            || self.erasures.touch(first, last)
+            || self.holds().first().is_some_and(|held| held <= last)
+        {
             return Err(Rejection::OffsetOutOfRange);
         }
         Ok(())
@@ -384,7 +422,12 @@ impl Exchange {
     }
 
     fn refuse(&self, call: &Call, rights: &Rights, refuse: &Refuse) -> Result<(), Rejection> {
-        if !rights.writes && !self.senders.contains(&rights.org) {
+        let is_allowed = if self.rules.know_conditions() && refuse.reason == RefuseReason::FailedCheck as u16 {
+            refuse.to == rights.org && (rights.reads || self.could_read(&rights.org, refuse.offset))
+        } else {
+            rights.writes || self.senders.contains(&rights.org)
+        };
+        if !is_allowed {
             return Err(Rejection::NotAuthorised);
         }
         // Made-up names would stand in everybody's indices and audits.
@@ -397,7 +440,8 @@ impl Exchange {
     /// The owner deletes what it likes. Others may delete what has long been due.
     fn advance(&mut self, call: &Call, rights: &Rights, advance: Advance) -> Result<(), Rejection> {
         let Advance { log_start } = advance;
-        if !(0..=call.next_offset).contains(&log_start) {
+        // As in Kafka, nothing beyond the high watermark is deleted.
+        if !(0..=self.holds().first().unwrap_or(call.next_offset)).contains(&log_start) {
             return Err(Rejection::OffsetOutOfRange);
         }
         // Several nodes may find the same to be due.
@@ -495,6 +539,7 @@ impl Exchange {
             self.former_readers.extend(gone.map(|org| (org.clone(), call.next_offset)));
             self.former_readers.retain(|org, _| !config.readers.contains(org));
         }
+        self.custom.rebind(self.config.conditions.contract.as_ref(), config.conditions.contract.as_ref());
         self.rights = rights_of(config, &self.origins);
         self.config_digest = config_digest(config);
         self.config = Arc::new(config.clone());
@@ -529,6 +574,7 @@ pub(crate) struct Snapshot {
     txns: Txns,
     log_start: Offset,
     marks: Marks,
+    custom: Custom,
     demands: Demands,
     erasures: Erasures,
     senders: BTreeSet<OrgId>,
@@ -544,6 +590,8 @@ const MARKS_FOLLOW: u32 = 0x4000_0000;
 const ERASURES_FOLLOW: u32 = 0x2000_0000;
 /// The same for transactions.
 const TXNS_FOLLOW: u32 = 0x1000_0000;
+/// The same for the topic's own contract.
+const CUSTOM_FOLLOWS: u32 = 0x0800_0000;
 /// The same for demands.
 const DEMANDS_FOLLOW: u32 = 0x0400_0000;
 
@@ -557,7 +605,8 @@ impl Codec for Snapshot {
         let demands = if self.demands.is_empty() { 0 } else { DEMANDS_FOLLOW };
         let erasures = if self.erasures.is_empty() { 0 } else { ERASURES_FOLLOW };
         let txns = if self.txns.is_empty() { 0 } else { TXNS_FOLLOW };
-        (self.senders.len() as u32 | former_readers | marks | demands | erasures | txns).encode(out);
+        let custom = if self.custom.is_empty() { 0 } else { CUSTOM_FOLLOWS };
+        (self.senders.len() as u32 | former_readers | marks | demands | erasures | txns | custom).encode(out);
         self.senders.iter().for_each(|org| org.encode(out));
         self.committed.encode(out);
         if !self.former_readers.is_empty() {
@@ -575,12 +624,17 @@ impl Codec for Snapshot {
         if !self.txns.is_empty() {
             self.txns.encode(out);
         }
+        if !self.custom.is_empty() {
+            self.custom.encode(out);
+        }
     }
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let (config, producers, log_start) = (Config::decode(input)?, Codec::decode(input)?, Offset::decode(input)?);
         let count = u32::decode(input)?;
         let mut senders = BTreeSet::new();
-        for _ in 0..count & !(FORMER_READERS_FOLLOW | MARKS_FOLLOW | DEMANDS_FOLLOW | ERASURES_FOLLOW | TXNS_FOLLOW) {
+        for _ in 0..count
+            & !(FORMER_READERS_FOLLOW | MARKS_FOLLOW | DEMANDS_FOLLOW | ERASURES_FOLLOW | TXNS_FOLLOW | CUSTOM_FOLLOWS)
+        {
             let org = OrgId::decode(input)?;
             if senders.last().is_some_and(|last| *last >= org) {
                 return Err(DecodeError::Invalid("organisations are not in ascending order"));
@@ -594,6 +648,7 @@ impl Codec for Snapshot {
         let demands = if count & DEMANDS_FOLLOW != 0 { Demands::decode(input)? } else { Demands::default() };
         let erasures = if count & ERASURES_FOLLOW != 0 { Erasures::decode(input)? } else { Erasures::default() };
         let txns = if count & TXNS_FOLLOW != 0 { Txns::decode(input)? } else { Txns::default() };
+        let custom = if count & CUSTOM_FOLLOWS != 0 { Custom::decode(input)? } else { Custom::default() };
         let config = Arc::new(config);
         Ok(Snapshot {
             config,
@@ -601,6 +656,7 @@ impl Codec for Snapshot {
             txns,
             log_start,
             marks,
+            custom,
             demands,
             erasures,
             senders,

@@ -1,7 +1,7 @@
 //! Permission to hand out one batch's bytes, as a value that only the check can make.
 
 use super::rights::may_read;
-use crate::partition::Entry;
+use crate::partition::{Entry, Withheld};
 use std::sync::Arc;
 use waybill_types::OrgId;
 use waybill_types::transaction::Config;
@@ -43,6 +43,9 @@ pub enum Denied {
     /// The entry has no payload.
     #[error("the entry is a transaction's marker")]
     Marker,
+    /// The topic's contract holds the batch, or it was rejected.
+    #[error("the batch is held or rejected")]
+    Withheld(Withheld),
 }
 
 /// The reasons that a [`Refuse`](waybill_types::transaction::Refuse) transaction can give. The numbers are on ledgers:
@@ -58,13 +61,19 @@ pub enum RefuseReason {
     PayloadMissing = 3,
     /// The sender's copy is damaged.
     PayloadCorrupt = 4,
+    /// The receiver refuses the batch: it fails the contract's `check`.
+    FailedCheck = 5,
+    /// The contract's `on_fetch` has denied it.
+    ContractDenied = 6,
 }
 
 impl RefuseReason {
     /// The reason with this number.
     pub fn from_number(number: u16) -> Option<Self> {
         use RefuseReason::*;
-        [NotAReader, UnknownBatch, PayloadMissing, PayloadCorrupt].into_iter().find(|reason| *reason as u16 == number)
+        [NotAReader, UnknownBatch, PayloadMissing, PayloadCorrupt, FailedCheck, ContractDenied]
+            .into_iter()
+            .find(|reason| *reason as u16 == number)
     }
 }
 
@@ -73,6 +82,7 @@ impl From<Denied> for RefuseReason {
         match denied {
             Denied::NotAReader => RefuseReason::NotAReader,
             Denied::OtherLedger | Denied::Marker => RefuseReason::UnknownBatch,
+            Denied::Withheld(_) => RefuseReason::ContractDenied,
         }
     }
 }
@@ -89,13 +99,16 @@ pub fn authorise(config: &Config, org: &OrgId, entry: &Arc<Entry>) -> Result<Gra
     if !may_read(config, org) {
         return Err(Denied::NotAReader);
     }
+    if let Some(withheld) = entry.withheld {
+        return Err(Denied::Withheld(withheld));
+    }
     Ok(Grant { reader: org.clone(), entry: entry.clone(), config_version: config.version })
 }
 
-/// Like [`authorise`], but also grants an organisation its own batches on a topic that it may not read: to rewrite or restore them.
+/// Like [`authorise`], but also grants an organisation its own batches that it may not read: to rewrite or restore them.
 pub fn authorise_sender(config: &Config, org: &OrgId, entry: &Arc<Entry>) -> Result<Grant, Denied> {
     match authorise(config, org, entry) {
-        Err(Denied::NotAReader) if entry.sender == *org => {
+        Err(Denied::NotAReader | Denied::Withheld(_)) if entry.sender == *org => {
             Ok(Grant { reader: org.clone(), entry: entry.clone(), config_version: config.version })
         }
         granted => granted,

@@ -5,20 +5,24 @@
 //!
 //! | ledger | contract |
 //! |---|---|
-//! | a topic's partition | [`exchange`] |
+//! | a topic's partition | [`exchange`], which asks the topic's own contract, if it has one (`custom`) |
 //! | `__system` | [`system`] |
 //!
 //! What is the same on every ledger is decided before either of them is asked: `evidence` of replicas that have signed two
 //! contents for one place, and `epochs`, in which the replicas decide who comes after them.
 
 mod access;
+mod custom;
 mod demands;
 mod epochs;
 mod erasures;
 mod evidence;
 pub mod exchange;
 mod grant;
+mod holds;
+mod modules;
 mod moves;
+mod notice;
 mod producers;
 mod requests;
 mod retention;
@@ -33,12 +37,17 @@ mod topics;
 mod txns;
 
 pub use access::{EXPLANATION_BYTES_MAX, PARTNER_RULES_MAX, Request};
+pub(crate) use custom::Custom;
+pub use custom::FetchDenied;
 pub use demands::{DEMANDS_PER_READER_MAX, Demands};
 pub use erasures::{ERASURES_MAX, Erasure, Erasures};
 pub use exchange::{
     BATCHES_PER_REWRITE_MAX, ERASE_REASON_BYTES_MAX, Exchange, RECORDS_PER_BATCH_MAX, TIMESTAMP_AFTER_MAX_MS,
 };
 pub use grant::{Denied, Grant, RefuseReason, authorise, authorise_sender};
+pub use holds::{DECISION_REASON_BYTES_MAX, HOLD_MAX_MS, HOLDS_PER_ORGANISATION_MAX, Hold, Holds};
+pub use modules::{MODULE_BYTES_PER_ORGANISATION_MAX, Modules};
+pub use notice::{Notice, NoticeKind};
 pub use producers::{LastBatch, PRODUCER_BATCHES_REMEMBERED, PRODUCER_EXPIRATION_MS, PRODUCERS_PER_ORGANISATION_MAX};
 pub use retention::Marks;
 pub use rights::{may_read, may_write};
@@ -131,6 +140,8 @@ pub(crate) struct BlockEnd {
     pub next_membership: Option<Arc<Membership>>,
     /// The first offsets of the transactions that it has aborted.
     pub expired_txns: Vec<Offset>,
+    /// What the topic's own contract has said in the block.
+    pub notices: Vec<Notice>,
 }
 
 impl Contract {
@@ -168,12 +179,12 @@ impl Contract {
 
     /// Called once after a block's transactions.
     pub fn end_block(&mut self, height: Height, time_ms: u64) -> BlockEnd {
-        let expired_txns = match &mut self.state {
-            State::Exchange(exchange) => exchange.end_block(time_ms),
-            State::System(_) => Vec::new(),
+        let (expired_txns, notices) = match &mut self.state {
+            State::Exchange(exchange) => (exchange.end_block(time_ms), exchange.take_notices()),
+            State::System(_) => Default::default(),
         };
         let next_membership = self.epochs.end_block(height).inspect(|_| self.admit());
-        BlockEnd { next_membership, expired_txns }
+        BlockEnd { next_membership, expired_txns, notices }
     }
 
     pub fn execute(&mut self, call: &Call, transaction: &Transaction) -> (Outcome, Effects) {
@@ -280,7 +291,7 @@ impl Contract {
     /// The state as it is now: cheap to take, encoded later by whoever writes it down.
     pub fn snapshot(&self) -> Snapshot {
         let state = match &self.state {
-            State::Exchange(exchange) => StateSnapshot::Exchange(exchange.snapshot()),
+            State::Exchange(exchange) => StateSnapshot::Exchange(Box::new(exchange.snapshot())),
             State::System(system) => StateSnapshot::System(system.clone()),
         };
         Snapshot { state, evidence: self.evidence.clone(), epochs: self.epochs.snapshot() }
@@ -290,7 +301,7 @@ impl Contract {
     pub fn restore(cluster: Cluster, snapshot: Snapshot) -> Option<Self> {
         let epochs = Epochs::restore(cluster.membership.clone(), snapshot.epochs)?;
         let state = match snapshot.state {
-            StateSnapshot::Exchange(snapshot) => State::Exchange(Box::new(Exchange::restore(snapshot))),
+            StateSnapshot::Exchange(snapshot) => State::Exchange(Box::new(Exchange::restore(*snapshot))),
             StateSnapshot::System(system) => State::System(system),
         };
         let mut contract = Contract { cluster, state, evidence: snapshot.evidence, epochs };
@@ -365,7 +376,7 @@ impl Snapshot {
 
 #[derive(Clone, Debug)]
 enum StateSnapshot {
-    Exchange(exchange::Snapshot),
+    Exchange(Box<exchange::Snapshot>),
     System(SystemState),
 }
 codec_enum!(StateSnapshot { 1 => Exchange, 2 => System });

@@ -6,19 +6,20 @@
 //! what a quorum has certified.
 
 use super::access::{Access, Request};
+use super::modules::Modules;
 use super::moves::Moves;
 use super::rights::{ORGANISATIONS_MAX, config_digest};
 use super::sharded::Sharded;
 use super::topic::Topic;
 use super::topics::{check_topic_name, collision_key};
-use super::{Call, Settings};
+use super::{Call, Settings, conditions};
 use crate::epochs::wanted_rules;
 use crate::placement::{FACTOR_LEAST, is_certifiable};
 use crate::roster::{ChangeError, Roster};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use waybill_types::access::{AccessRequest, AlterSettings, PartnerRule, TopicPattern};
-use waybill_types::codec::{Codec, DecodeError, Reader};
+use waybill_types::codec::{Codec, DecodeError, Reader, decode_items};
 use waybill_types::digest::Hasher;
 use waybill_types::membership::Member;
 use waybill_types::network::Founding;
@@ -61,6 +62,8 @@ pub enum SystemEvent {
     NetworkChanged,
     /// Who may use topics, or a topic's settings, have changed, or somebody offers or asks for access.
     AccessChanged,
+    /// An organisation has installed a contract.
+    ContractInstalled,
 }
 
 impl SystemEvent {
@@ -71,7 +74,7 @@ impl SystemEvent {
             | SystemEvent::PartitionsAdded(topic)
             | SystemEvent::TopicDeleted(topic)
             | SystemEvent::PartitionsMoved(topic) => Some(topic),
-            SystemEvent::NetworkChanged | SystemEvent::AccessChanged => None,
+            SystemEvent::NetworkChanged | SystemEvent::AccessChanged | SystemEvent::ContractInstalled => None,
         }
     }
 }
@@ -90,6 +93,7 @@ pub struct SystemState {
     topics: Arc<Topics>,
     moves: Arc<Moves>,
     access: Arc<Access>,
+    modules: Arc<Modules>,
     /// The digest of the state, unless it has changed since it was computed.
     root: Option<Digest>,
 }
@@ -133,6 +137,7 @@ impl SystemState {
             roster: Arc::new(roster),
             config,
             topics: Arc::default(),
+            modules: Arc::default(),
             moves: Arc::default(),
             access: Arc::default(),
             root: None,
@@ -258,6 +263,11 @@ impl SystemState {
         self.access.requests()
     }
 
+    /// The installed contracts.
+    pub fn modules(&self) -> &Modules {
+        &self.modules
+    }
+
     /// Which nodes the owner of a partition wants to order it, if it has ever asked for others than the first.
     pub fn wanted(&self, ledger: LedgerId) -> Option<&[NodeId]> {
         self.moves.wanted(ledger)
@@ -338,6 +348,7 @@ impl SystemState {
             Transaction::System(SystemChange::OfferTopics(offer)) => self.access.check_offer(org, offer),
             Transaction::System(SystemChange::AskAccess(ask)) => self.access.check_ask(org, ask),
             Transaction::System(SystemChange::DeclineAccess(decline)) => self.access.check_decline(org, decline),
+            Transaction::System(SystemChange::InstallContract(install)) => self.modules.check(org, install),
             _ => Err(Rejection::Invalid),
         }
     }
@@ -401,6 +412,9 @@ impl SystemState {
         if let Some(access) = Arc::make_mut(&mut self.access).root() {
             root.update(&access.0);
         }
+        if let Some(modules) = self.modules.root() {
+            root.update(&modules.0);
+        }
         if self.roster.revision() > 0 {
             let mut changes = Vec::new();
             self.roster.encode_changes(&mut changes);
@@ -426,11 +440,17 @@ impl SystemState {
             && self.known_and_distinct(&create.readers)
             && self.known_and_distinct(&create.writers)
             && check_settings(&create.settings)
+            && self.has_contract_of(org, &create.settings)
             && (1..=PARTITIONS_PER_TOPIC_MAX).contains(&create.partitions.len())
             && create.partitions.iter().all(|placement| self.check_placement(placement))
             && self.totals(org).partitions + create.partitions.len() <= PARTITIONS_PER_ORGANISATION_MAX
             && self.totals(org).bytes + topic_bytes(org, create) <= TOPIC_BYTES_PER_ORGANISATION_MAX;
         if valid { Ok(()) } else { Err(Rejection::Invalid) }
+    }
+
+    /// Whether the organisation has installed the contract that these settings name, if they name one.
+    pub fn has_contract_of(&self, org: &OrgId, settings: &[(String, String)]) -> bool {
+        conditions(settings, self.rules).contract.is_none_or(|bound| self.modules.has(org, &bound.name, bound.module))
     }
 
     fn check_delete(&self, org: &OrgId, id: TopicId) -> Result<(), Rejection> {
@@ -495,6 +515,7 @@ impl SystemState {
         let settings = change.applied_to(&topic.policy.settings);
         let valid = stays
             && check_settings(&settings)
+            && self.has_contract_of(org, &settings)
             && !change.changes.is_empty()
             && self.access.has_room(org, topic.id, &settings);
         if valid { Ok(()) } else { Err(Rejection::Invalid) }
@@ -597,6 +618,10 @@ impl SystemState {
             SystemChange::OfferTopics(offer) => {
                 Arc::make_mut(&mut self.access).offer(&owner, offer);
                 Some(SystemEvent::AccessChanged)
+            }
+            SystemChange::InstallContract(install) => {
+                Arc::make_mut(&mut self.modules).install(owner, install);
+                Some(SystemEvent::ContractInstalled)
             }
             SystemChange::AskAccess(ask) => {
                 Arc::make_mut(&mut self.access).ask(&owner, ask, call.time_ms);
@@ -707,6 +732,7 @@ impl PartialEq for SystemState {
             && self.rules == other.rules
             && self.roster == other.roster
             && self.topics == other.topics
+            && self.modules == other.modules
             && self.moves == other.moves
             && self.access == other.access
     }
@@ -714,16 +740,22 @@ impl PartialEq for SystemState {
 
 impl Eq for SystemState {}
 
+/// Set in the number of deleted topics where installed modules follow them.
+const MODULES_FOLLOW: u32 = 0x8000_0000;
+
 impl Codec for SystemState {
     fn encode(&self, out: &mut Vec<u8>) {
         self.config.encode(out);
         self.roster.encode_changes(out);
         (self.topics.by_id.len() as u32).encode(out);
         self.topics().for_each(|topic| topic.encode(out));
-        (self.topics.deleted.len() as u32).encode(out);
+        (self.topics.deleted.len() as u32 | if self.modules.is_empty() { 0 } else { MODULES_FOLLOW }).encode(out);
         for (id, owner) in self.topics.deleted.iter() {
             id.encode(out);
             owner.encode(out);
+        }
+        if !self.modules.is_empty() {
+            self.modules.encode(out);
         }
         self.moves.encode_before(!self.access.is_empty(), out);
         if !self.access.is_empty() {
@@ -733,7 +765,12 @@ impl Codec for SystemState {
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let mut state = SystemState::new(Arc::new(Config::decode(input)?));
         state.roster = Arc::new(Roster::restore(&founding_of(&state.config), input)?);
-        let (topics, deleted): (Vec<Topic>, Vec<(TopicId, OrgId)>) = (Codec::decode(input)?, Codec::decode(input)?);
+        let topics: Vec<Topic> = Codec::decode(input)?;
+        let deleted_count = u32::decode(input)?;
+        let deleted: Vec<(TopicId, OrgId)> = decode_items(input, deleted_count & !MODULES_FOLLOW, Codec::decode)?;
+        if deleted_count & MODULES_FOLLOW != 0 {
+            state.modules = Arc::new(Modules::decode(input)?);
+        }
         if !topics.is_sorted_by(|left, right| left.id < right.id)
             || !deleted.is_sorted_by(|left, right| left.0 < right.0)
         {

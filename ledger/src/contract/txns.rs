@@ -108,18 +108,22 @@ impl Txns {
         self.pending.0.is_empty() && self.ended.len() == 0
     }
 
-    /// Takes a batch at this offset into its transaction.
-    pub fn add(&mut self, txn: TxnId, offset: Offset, time_ms: u64) -> Result<(), Rejection> {
-        match self.phase(&txn)? {
-            Some(Phase::Open) => return Ok(()),
+    /// Checks that a transaction can take a batch, and returns whether that would be its first.
+    pub fn admits(&self, txn: &TxnId) -> Result<bool, Rejection> {
+        match self.phase(txn)? {
+            Some(Phase::Open) => return Ok(false),
             Some(Phase::Expired | Phase::Recorded) => return Err(Rejection::TxnExpired),
             None => {}
         }
         if self.pending.0.keys().filter(|other| other.org == txn.org).count() >= PRODUCERS_PER_ORGANISATION_MAX {
             return Err(Rejection::TooManyTxns);
         }
+        Ok(true)
+    }
+
+    /// Opens a transaction with its first batch.
+    pub fn begin(&mut self, txn: TxnId, offset: Offset, time_ms: u64) {
         self.pending_mut().insert(txn, Pending { first_offset: offset, since_ms: time_ms, phase: Phase::Open });
-        Ok(())
     }
 
     /// Takes a marker. An organisation that may not write can only end what it has begun.

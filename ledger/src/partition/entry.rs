@@ -31,6 +31,17 @@ pub struct Entry {
     pub versions: Option<Arc<[Version]>>,
     /// The transaction that it is part of.
     pub txn: Option<InTxn>,
+    /// Why no consumer could get it when the entry was read.
+    pub withheld: Option<Withheld>,
+}
+
+/// What keeps an appended batch from all consumers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Withheld {
+    /// It waits for a decision.
+    Held,
+    /// That has gone against it.
+    Rejected,
 }
 
 /// An entry's transaction.

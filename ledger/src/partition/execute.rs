@@ -5,7 +5,7 @@ use super::overlay::Delivery;
 use super::rows::{TimedEntry, Totals};
 use super::txns::control_batch;
 use super::{Entry, InTxn};
-use crate::contract::{Call, Contract, SystemEvent};
+use crate::contract::{Call, Contract, Notice, SystemEvent};
 use crate::keys::DeliveryKind;
 use crate::versions::Recorded;
 use std::collections::BTreeMap;
@@ -85,6 +85,7 @@ pub(super) struct Executed {
     pub rewrites: Vec<Recorded>,
     /// The first offsets of the transactions that were aborted.
     pub aborted: Vec<Offset>,
+    pub notices: Vec<Notice>,
     contradicted: Vec<TxnId>,
     pub tile_hashes: Vec<(u8, Digest)>,
     pub config_changed: bool,
@@ -186,6 +187,7 @@ impl<'a> Executing<'a> {
                     origin: origin.origin,
                     send,
                     versions: None,
+                    withheld: None,
                     txn,
                 };
                 let so_far = self.executed.totals.with(&entry);

@@ -6,6 +6,7 @@ use super::overlay::Delivery;
 use super::rows::{AppliedRow, BlockRow, ENTRIES_PER_ROW, TimedEntry, entries_row, tile_row};
 use super::txns::Aborted;
 use crate::archive::Archive;
+use crate::contract::Notice;
 use crate::keys::{self, Key};
 use crate::table::{Change, TableError};
 use crate::tiles::TileId;
@@ -27,6 +28,7 @@ pub struct Flush {
     pub(super) deliveries: Vec<Delivery>,
     pub(super) rewrites: Vec<Arc<Recorded>>,
     pub(super) aborted: Vec<Aborted>,
+    pub(super) notices: Vec<Notice>,
     pub(super) tiles: Vec<(TileId, Vec<Digest>)>,
     pub(super) certificates: Vec<Arc<Certificate>>,
     /// The encoded cut that the partition skips to.
@@ -91,6 +93,12 @@ impl Flush {
         }
         for aborted in &self.aborted {
             put(Key::Aborted(self.ledger, aborted.first_offset), aborted.end.to_bytes().into());
+        }
+        for of_block in self.notices.chunk_by(|one, next| one.height == next.height) {
+            put(Key::Notices(self.ledger, of_block[0].height), of_block.to_vec().to_bytes().into());
+        }
+        for first in self.notices.iter().filter_map(Notice::rejected) {
+            put(Key::Rejected(self.ledger, first), Vec::new());
         }
         if let Some(cut) = &self.cut {
             put(Key::Cut(self.ledger), cut.to_vec());

@@ -28,6 +28,7 @@
 //! scans the journal ([`applied_heights`]). So the archive may be old, or deleted ([`forget`]): the same blocks come out.
 
 mod chain;
+mod custom;
 mod cut;
 mod deliveries;
 mod entry;
@@ -49,7 +50,7 @@ mod verify;
 pub use chain::{Tip, decode_body};
 pub(crate) use cut::Proved;
 pub use cut::{Boundary, Cut, VerifiedCut};
-pub use entry::{Entry, InTxn};
+pub use entry::{Entry, InTxn, Withheld};
 pub use error::{ApplyError, CertifiedError, OpenError, ReadError, VerifyError};
 pub(crate) use excerpt::Excerpt;
 pub use execute::{Applied, ExecutedEnvelope};
@@ -198,8 +199,9 @@ impl Partition {
         };
         let mut executed = executing.finish();
         self.totals = executed.totals;
-        let BlockEnd { next_membership, expired_txns } = contract.end_block(header.height, header.time_ms);
+        let BlockEnd { next_membership, expired_txns, notices } = contract.end_block(header.height, header.time_ms);
         executed.aborted.extend(expired_txns);
+        executed.notices = notices;
         let checkpoint = checkpoint_falls.then(|| self.make_checkpoint(&mut contract, &header));
         if next_membership.is_some() {
             self.terms = contract.terms().clone();
@@ -280,6 +282,7 @@ impl Partition {
             deliveries: take_while(overlay.deliveries.iter(), |delivery| delivery.height <= height),
             rewrites: take_while(overlay.rewrites.iter(), |recorded| recorded.height <= height),
             aborted: take_while(overlay.aborted.iter(), |aborted| aborted.height <= height),
+            notices: take_while(overlay.notices.iter(), |notice| notice.height <= height),
             tiles: tiles.collect(),
             certificates: take_while(overlay.certificates.iter(), |found| found.checkpoint.height <= height),
             under_way: self.flush_under_way.clone(),
@@ -417,6 +420,7 @@ impl Partition {
         overlay.deliveries.extend(executed.deliveries.iter().cloned());
         let aborted = |first_offset| Aborted { height: header.height, first_offset, end: header.next_offset };
         overlay.aborted.extend(executed.aborted.iter().copied().map(aborted));
+        overlay.notices.extend(executed.notices.iter().cloned());
         overlay.rewrites.extend(executed.rewrites.iter().cloned().map(Arc::new));
         if let Some(last) = executed.rewrites.last() {
             self.shared.rewritten.store(last.leaf_index + 1, Ordering::Relaxed);

@@ -7,7 +7,7 @@ use super::head::Certified;
 use super::rows::{BlockRow, TimedEntry, Totals};
 use super::txns::Aborted;
 use super::{Boundary, Tip};
-use crate::contract::{Contract, Demands, Erasures, Marks, PendingTxns};
+use crate::contract::{Contract, Custom, Demands, Erasures, Marks, Notice, PendingTxns};
 use crate::keys::{DeliveryKind, Track};
 use crate::tiles::MemoryTiles;
 use crate::versions::Recorded;
@@ -23,6 +23,8 @@ const RECENT_ENTRIES: usize = 256;
 const ENTRY_BYTES: usize = 320;
 /// What a delivery takes in memory, about.
 const DELIVERY_BYTES: usize = 96;
+/// What a notice takes in memory, about.
+const NOTICE_BYTES: usize = 256;
 /// What a block takes in memory beside its body and outcomes, about.
 const BLOCK_BYTES: usize = 320;
 
@@ -35,6 +37,7 @@ pub(super) struct Overlay {
     pub totals: Totals,
     /// What of the log everybody may delete, see [`Marks`].
     pub marks: Marks,
+    pub custom: Custom,
     pub demands: Demands,
     pub erasures: Erasures,
     pub pending_txns: PendingTxns,
@@ -46,6 +49,7 @@ pub(super) struct Overlay {
     pub deliveries: VecDeque<Delivery>,
     pub rewrites: VecDeque<Arc<Recorded>>,
     pub aborted: VecDeque<Aborted>,
+    pub notices: VecDeque<Notice>,
     pub tiles: MemoryTiles,
     /// Ascending; those not yet in the archive.
     pub certificates: VecDeque<Arc<Certificate>>,
@@ -90,12 +94,17 @@ impl Overlay {
         self.config = Some(contract.config().clone());
         if let Some(exchange) = contract.exchange() {
             self.marks = exchange.marks().clone();
+            self.custom = exchange.custom().clone();
             self.demands = exchange.demands().clone();
             self.erasures = exchange.erasures().clone();
             self.pending_txns = exchange.pending_txns().clone();
             // The block that deletes the batches before a cut may still be to come.
             self.log_start = exchange.log_start().max(self.skipped().next_offset);
         }
+    }
+
+    pub fn high_watermark(&self) -> Offset {
+        self.custom.holds.first().unwrap_or(self.next_offset).max(self.log_start)
     }
 
     /// Up to where blocks were skipped.
@@ -132,6 +141,7 @@ impl Overlay {
             self.certificates.pop_front();
         }
         self.aborted.retain(|aborted| aborted.height > height);
+        self.notices.retain(|notice| notice.height > height);
         self.tiles.forget_full(tree_size);
     }
 
@@ -158,6 +168,7 @@ impl Overlay {
         self.block_bytes
             + self.entries.len() * ENTRY_BYTES
             + self.deliveries.len() * DELIVERY_BYTES
+            + self.notices.len() * NOTICE_BYTES
             + self.tiles.bytes()
     }
 }

@@ -107,8 +107,13 @@ impl Reader {
         self.config().map(|config| self.shared.terms.read().rules(config.rules))
     }
 
-    /// The offset after the last executed batch.
+    /// Where the log ends for consumers: at the first batch that is held.
     pub fn high_watermark(&self) -> Offset {
+        self.shared.overlay.read().high_watermark()
+    }
+
+    /// The offset after the last executed batch.
+    pub fn log_end_offset(&self) -> Offset {
         self.shared.overlay.read().next_offset
     }
 
@@ -172,7 +177,7 @@ impl Reader {
 
 /// Batches.
 impl Reader {
-    /// The batch that contains `offset`, or the next one after it; none from the high watermark on.
+    /// The batch that contains `offset`, or the next one after it; none from the log's end on.
     pub fn entry_at(&self, offset: Offset) -> Result<Option<Arc<Entry>>, ReadError> {
         let sent = self.timed_entry_at(offset)?.map(|timed| timed.entry);
         Ok(self.as_of_now(sent.into_iter().collect())?.pop())
@@ -184,7 +189,7 @@ impl Reader {
     }
 
     fn as_of_now(&self, sent: Vec<Arc<Entry>>) -> Result<Vec<Arc<Entry>>, ReadError> {
-        self.with_endings(self.with_current_payloads(sent)?)
+        self.with_holds(self.with_endings(self.with_current_payloads(sent)?)?)
     }
 
     /// Entries as they were appended: without rewrites, and without the endings of transactions.
@@ -243,7 +248,9 @@ impl Reader {
         let Some(kept) = retention.bytes.filter(|_| self.is_rewritten()) else {
             return self.tail_start(retention, now_ms);
         };
-        Ok(self.tail_start(Retention { bytes: None, ..retention }, now_ms)?.max(self.last_bytes(kept)?))
+        Ok(self
+            .tail_start(Retention { bytes: None, ..retention }, now_ms)?
+            .max(self.last_bytes(kept)?.min(self.high_watermark())))
     }
 
     /// The same by the sizes of batches as they were sent.
@@ -265,13 +272,13 @@ impl Reader {
             Some(excess) => begin(self.first_entry(|so_far| so_far.bytes > excess)?),
             None => log_start,
         };
-        Ok(by_time.max(by_bytes).max(log_start))
+        Ok(by_time.max(by_bytes).min(self.high_watermark()).max(log_start))
     }
 
     /// From where on a partition must be kept that keeps so much, as far as everybody can tell by the ledger's time.
     pub fn log_start_due(&self, now_ms: u64) -> Option<Offset> {
         let overlay = self.shared.overlay.read();
-        let due = overlay.marks.due(overlay.config.as_ref()?.retention?, now_ms)?;
+        let due = overlay.marks.due(overlay.config.as_ref()?.retention?, now_ms)?.min(overlay.high_watermark());
         (due > overlay.log_start).then_some(due)
     }
 

@@ -125,6 +125,7 @@ pub(super) fn row_entries(ledger: LedgerId, first: Offset, row: &Bytes) -> Resul
             origin: Codec::decode(&mut input)?,
             send: Codec::decode(&mut input)?,
             versions: None,
+            withheld: None,
             txn: None,
         };
         if entry.send.txn_number().is_some() {

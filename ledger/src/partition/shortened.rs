@@ -82,6 +82,8 @@ pub(crate) fn remove_before(
     let remove = |first: Key, end: Key| archive.remove(first.encode()..end.encode());
     remove(Key::BlockOfLeaf(ledger, 0), Key::BlockOfLeaf(ledger, tree_size))?;
     remove(Key::Rewrite(ledger, 0), Key::Rewrite(ledger, tree_size))?;
+    remove(Key::Notices(ledger, 0), Key::Notices(ledger, height + 1))?;
+    remove(Key::Rejected(ledger, 0), Key::Rejected(ledger, next_offset))?;
     remove(Key::Tile(ledger, 0, 0), Key::Tile(ledger, 0, tree_size / TILE_WIDTH))?;
     // The certificate of an epoch's last block stays: it tells stragglers that the epoch is over.
     for term in terms.iter() {

@@ -28,7 +28,7 @@ impl Reader {
     pub fn last_stable_offset(&self) -> Offset {
         let overlay = self.shared.overlay.read();
         let first_open = overlay.pending_txns.open().map(|(_, first_offset)| first_offset).min();
-        first_open.unwrap_or(overlay.next_offset).max(overlay.log_start)
+        first_open.unwrap_or(Offset::MAX).clamp(overlay.log_start, overlay.high_watermark())
     }
 
     /// The transactions that have no marker yet.

@@ -309,6 +309,8 @@ pub(crate) fn refusal(reason: u16) -> String {
         Some(RefuseReason::UnknownBatch) => "the request named no batch of this ledger",
         Some(RefuseReason::PayloadMissing) => "the sender has the batch no more",
         Some(RefuseReason::PayloadCorrupt) => "the sender's copy is damaged",
+        Some(RefuseReason::FailedCheck) => "it fails the check of the topic's contract",
+        Some(RefuseReason::ContractDenied) => "the topic's contract denies it",
         None => return format!("reason {reason}"),
     };
     words.to_owned()

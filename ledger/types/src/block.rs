@@ -157,6 +157,12 @@ pub enum Rejection {
     TxnOpen = 15,
     /// The organisation has as many open transactions on this partition as it may.
     TooManyTxns = 16,
+    /// The topic's contract has denied it, or has failed (Kafka: POLICY_VIOLATION).
+    ContractDenied = 17,
+    /// The topic's contract is not loaded yet, or the batch was prepared for another one. It can be sent again.
+    ContractChanged = 18,
+    /// No such batch is held, or the ruling comes on the wrong side of its deadline.
+    NotHeld = 19,
     /// A `Retrieve` has no request for its offsets that the receiver has signed.
     NotRequested = 20,
     /// A claim of non-delivery matches no demand, or the deadline has not passed.
@@ -186,6 +192,9 @@ impl Rejection {
             TxnExpired,
             TxnOpen,
             TooManyTxns,
+            ContractDenied,
+            ContractChanged,
+            NotHeld,
             NotRequested,
             NotOverdue,
             AlreadyReceived,

@@ -169,7 +169,7 @@ impl<T: Codec> Codec for Vec<T> {
 }
 
 /// Decodes a list's items, which `decode` takes off one by one.
-pub(crate) fn decode_items<T>(
+pub fn decode_items<T>(
     input: &mut Reader,
     count: u32,
     decode: impl Fn(&mut Reader) -> Result<T, DecodeError>,

@@ -1,8 +1,10 @@
 //! What a topic's owner can demand of every exchange on it: a contract, sealing, a deadline for deliveries.
 
 use crate::digest::{Commitment, Digest};
+use crate::ids::Offset;
 use crate::{codec_struct, codec_tags};
 use alloc::string::String;
+use bytes::Bytes;
 use core::fmt;
 
 /// A partition's conditions. The default has none.
@@ -89,3 +91,39 @@ pub struct Declaration {
     pub input: Option<Commitment>,
 }
 codec_struct!(Declaration { module, runtime, principal, input });
+
+/// An organisation publishes a module on the system ledger, so that it can bind its topics to it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct InstallContract {
+    /// The rules for names of topics apply. Several modules can have one name: they are versions of one contract.
+    pub name: String,
+    /// The WebAssembly.
+    pub module: Bytes,
+}
+codec_struct!(InstallContract { name, module });
+
+/// Ends the hold on a batch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Decide {
+    /// The batch's first offset.
+    pub offset: Offset,
+    /// What becomes of it.
+    pub ruling: Ruling,
+    /// Who decides, as [`Declaration::principal`] names users. All zeros if nobody has signed in.
+    pub principal: Digest,
+    /// Why. It stays on the ledger.
+    pub reason: String,
+}
+codec_struct!(Decide { offset, ruling, principal, reason });
+
+/// How a hold ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ruling {
+    /// Consumers get the batch.
+    Release,
+    /// No consumer ever gets it.
+    Reject,
+    /// It is rejected because its deadline has passed. Any node can submit this.
+    Expire,
+}
+codec_tags!(Ruling { 1 => Release, 2 => Reject, 3 => Expire });

@@ -9,6 +9,7 @@ use crate::access::{
 };
 use crate::block::{Leaf, Rejection};
 use crate::claims::{Answer, Demand, Dispute, NotServed};
+use crate::conditions::{Decide, InstallContract, Ruling};
 use crate::membership::{Member, Reconfiguration};
 use crate::merkle;
 use crate::network::{NetworkChange, NodeEntry, OrgEntry, Part};
@@ -409,6 +410,17 @@ pub fn sample_transactions() -> Vec<Transaction> {
             operation: PartnerOperation::Read,
             reason: String::from("no"),
         })),
+        Transaction::System(SystemChange::InstallContract(InstallContract {
+            name: String::from("rules"),
+            module: Bytes::from_static(b"\0asm"),
+        })),
+        Transaction::LoadContract(Bytes::from_static(b"\0asm")),
+        Transaction::Decide(Decide {
+            offset: 1,
+            ruling: Ruling::Release,
+            principal: Digest([3; 32]),
+            reason: String::from("seen"),
+        }),
     ]
 }
 

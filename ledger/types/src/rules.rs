@@ -125,6 +125,9 @@ impl Rules {
                 | SystemChange::AskAccess(_)
                 | SystemChange::DeclineAccess(_),
             ) => true,
+            Transaction::System(SystemChange::InstallContract(_))
+            | Transaction::LoadContract(_)
+            | Transaction::Decide(_) => true,
             Transaction::Config(config) => {
                 config.rules != Rules::FIRST
                     || config.retention.is_some()

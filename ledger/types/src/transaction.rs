@@ -4,7 +4,7 @@
 use crate::access::{AlterAccess, AlterSettings, AskAccess, DeclineAccess, OfferTopics};
 use crate::claims::{Answer, Demand, Dispute, NotServed};
 use crate::codec::{Codec, DecodeError, Reader};
-use crate::conditions::{Conditions, Declaration};
+use crate::conditions::{Conditions, Decide, Declaration, InstallContract};
 use crate::digest::{Commitment, Digest};
 use crate::ids::{Height, LedgerId, NodeId, Offset, OrgId, TopicId};
 use crate::membership::{Member, Reconfiguration};
@@ -15,6 +15,7 @@ use crate::txn::{Marker, TxnId};
 use crate::vote::Equivocation;
 use crate::{codec_enum, codec_struct};
 use alloc::{boxed::Box, string::String, vec::Vec};
+use bytes::Bytes;
 
 /// One transaction. The contract of the ledger decides its [`Outcome`](crate::Outcome).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,6 +52,10 @@ pub enum Transaction {
     /// Asks whether the contract has aborted a transaction that was open for too long. It is recorded if so, for receipts. Either way it
     /// makes a block, which moves the clock of an idle ledger.
     Expired(TxnId),
+    /// The module that the configuration names by its hash. With it a partition's own blocks are enough to execute them.
+    LoadContract(Bytes),
+    /// A held batch is released or rejected.
+    Decide(Decide),
     /// A sender has found a `Receive` to be false.
     Dispute(Dispute),
     /// A reader is waiting for batches.
@@ -76,6 +81,8 @@ codec_enum!(Transaction {
     13 => Rewrite,
     14 => Marker,
     15 => Expired,
+    16 => LoadContract,
+    17 => Decide,
     20 => Dispute,
     21 => Demand,
     22 => NotServed,
@@ -448,6 +455,8 @@ pub enum SystemChange {
     AskAccess(AskAccess),
     /// The owner declines.
     DeclineAccess(DeclineAccess),
+    /// An organisation publishes a contract.
+    InstallContract(InstallContract),
 }
 codec_enum!(SystemChange {
     1 => CreateTopic,
@@ -460,6 +469,7 @@ codec_enum!(SystemChange {
     8 => OfferTopics,
     9 => AskAccess,
     10 => DeclineAccess,
+    11 => InstallContract,
 });
 
 /// A new topic: its name, settings and placement.

@@ -1,5 +1,6 @@
 //! A toy ledger: a chain of body digests, how far each origin has come, and who the replicas are.
 
+use super::contract::Contract;
 use crate::Sequence;
 use crate::config::Config;
 use bytes::Bytes;
@@ -34,6 +35,7 @@ pub(crate) struct Block {
     base: Sequence,
     /// The rules that the block after it follows.
     rules: Rules,
+    pub contract: Option<Contract>,
 }
 
 /// What only ledgers that follow the newest rules can have.
@@ -59,13 +61,19 @@ pub(crate) fn newer_transaction() -> Transaction {
 #[derive(Clone, Debug)]
 pub(crate) struct Ledger {
     first: Arc<Membership>,
+    /// Before the first block.
+    contract: Option<Contract>,
     blocks: Vec<Block>,
 }
 
 impl Ledger {
     /// Without a block, in the hands of its first members.
     pub(crate) fn new(first: Membership) -> Self {
-        Ledger { first: Arc::new(first), blocks: Vec::new() }
+        Ledger { first: Arc::new(first), contract: None, blocks: Vec::new() }
+    }
+
+    pub(crate) fn running(self, contract: Option<Contract>) -> Self {
+        Ledger { contract, ..self }
     }
 
     /// The members who decide the next block.
@@ -167,6 +175,8 @@ impl Ledger {
             (members, base) = (Arc::new(membership.clone()), self.height() + 1);
             rules = left.iter().filter_map(|node| Rules::from_node(*node)).fold(rules, Rules::max);
         }
+        let contract =
+            last.map_or(&self.contract, |block| &block.contract).as_ref().map(|before| before.after(&effective));
         self.blocks.push(Block {
             body,
             head,
@@ -179,6 +189,7 @@ impl Ledger {
             members,
             base,
             rules,
+            contract,
         });
     }
 
@@ -208,13 +219,16 @@ impl Ledger {
 }
 
 impl Block {
-    fn state_root(&self) -> Digest {
+    pub(crate) fn state_root(&self) -> Digest {
         let mut hasher = Hasher::new(b"toy-state");
         hasher.update(&self.origins.to_bytes());
         for (node, vote) in &self.votes {
             hasher.update(&(*node, vote.clone()).to_bytes());
         }
         hasher.update(&self.next.to_bytes());
+        if let Some(contract) = &self.contract {
+            hasher.update(&contract.root.0);
+        }
         hasher.finish()
     }
 }

@@ -15,6 +15,7 @@
 //! | `faults` | crashes, partitions, corrupt journals, and their end |
 //! | `epochs` | votes on the next membership, and from one epoch to the next |
 //! | `node`, `disk`, `ledger` | one node: clock, replica, journal, toy ledger |
+//! | `contract` | the real sandbox under the toy ledger, in some runs |
 //! | [`byzantine`] | what a faulty node does to its replica's messages |
 //! | [`oracle`] | safety after every event, liveness at the end |
 //! | [`keys`] | cheap signatures for bulk, Ed25519 for some |
@@ -24,6 +25,7 @@
 //! torn writes, a failing sync) are the ledger crate's tests; here a crash leaves whole records.
 
 pub mod byzantine;
+mod contract;
 mod describe;
 mod disk;
 mod epochs;

@@ -1,5 +1,6 @@
 //! One simulated node: a replica, its disk and its ledger.
 
+use super::contract::Contract;
 use super::disk::{Disk, Loss};
 use super::keys::Keys;
 use super::ledger::Ledger;
@@ -69,7 +70,7 @@ impl Node {
             life: 0,
             disk: Disk::default(),
             boots: 1,
-            ledger: Ledger::new(plan.genesis()),
+            ledger: Ledger::new(plan.genesis()).running(plan.runs_a_contract().then(|| Contract::new(number % 2 == 1))),
             stable: None,
             ended: BTreeMap::new(),
             fetched: 0,

@@ -172,9 +172,11 @@ impl Oracle {
     pub(crate) fn on_certificate(&mut self, certificate: &Certificate, ledger: &Ledger) -> Result<(), String> {
         let checkpoint = &certificate.checkpoint;
         let block = ledger.block(checkpoint.height);
-        let same = block.is_some_and(|block| (block.epoch, block.head) == (checkpoint.epoch, checkpoint.head));
+        let same = block.is_some_and(|block| {
+            (block.epoch, block.head, block.state_root()) == (checkpoint.epoch, checkpoint.head, checkpoint.state_root)
+        });
         if !same {
-            return Err(format!("a certificate at {} for another block or epoch", checkpoint.height));
+            return Err(format!("a certificate at {} for another block, epoch or state", checkpoint.height));
         }
         self.on_foreign_certificate(certificate)
     }

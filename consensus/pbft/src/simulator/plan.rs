@@ -134,6 +134,11 @@ impl Plan {
         Membership { epoch, members: nodes.iter().map(|node| self.member(*node)).collect() }
     }
 
+    /// Few seeds do: the interpreter is slow in a debug build.
+    pub(crate) fn runs_a_contract(&self) -> bool {
+        self.seed % 64 == 1
+    }
+
     /// The first membership.
     pub fn genesis(&self) -> Membership {
         let nodes: Vec<u8> = (0..self.n as u8).collect();

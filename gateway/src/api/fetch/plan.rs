@@ -129,7 +129,7 @@ fn find(
     if wanted.fetch_offset < log_start_offset {
         return Err(Refusal::OffsetOutOfRange);
     }
-    if wanted.fetch_offset > high_watermark {
+    if wanted.fetch_offset > reader.log_end_offset() {
         return Err(if exchange.is_settled(&partition) { Refusal::OffsetOutOfRange } else { Refusal::GatewayBehind });
     }
     if wanted.fetch_offset == high_watermark && partition.has_halted() {

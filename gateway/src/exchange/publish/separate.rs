@@ -71,7 +71,7 @@ pub(super) async fn drive(
 
 /// Tells of batches as soon as our own ledger has them. Others can copy a commitment; in the connector's name speaks it alone.
 async fn follow(replica: ReplicaHandle, connector: NodeId, told: Told) {
-    let (mut progress, mut next) = (replica.progress(), replica.reader.high_watermark());
+    let (mut progress, mut next) = (replica.progress(), replica.reader.log_end_offset());
     loop {
         while let Ok(entries) = replica.reader.entries(next, ENTRIES_PER_LOOKUP)
             && let Some(last) = entries.last()

@@ -5,6 +5,7 @@ mod epochs;
 mod evidence;
 mod exchange;
 mod idempotence;
+mod modules;
 mod network;
 mod system;
 mod txns;

@@ -8,14 +8,14 @@ use waybill_types::txn::Ending::{Abort, Commit};
 use waybill_types::txn::TxnId;
 use waybill_types::{Offset, Outcome, Rejection, Rules};
 
-fn upgraded() -> (Replica, Bodies) {
+pub(super) fn upgraded() -> (Replica, Bodies) {
     let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
     let checkpoint = replica.apply(bodies.body(true, votes(2, Rules::NEWEST))).checkpoint;
     replica.partition.certified(&certificate(checkpoint.unwrap())).unwrap();
     (replica, bodies)
 }
 
-fn certify(replica: &mut Replica, bodies: &mut Bodies) {
+pub(super) fn certify(replica: &mut Replica, bodies: &mut Bodies) {
     let checkpoint = replica.apply(bodies.body(true, Vec::new())).checkpoint;
     replica.partition.certified(&certificate(checkpoint.unwrap())).unwrap();
 }

@@ -1,0 +1,64 @@
+//! What the organisation's ACLs let one user do.
+
+use super::names::NamedTopic;
+use crate::security::Principal;
+use crate::topics::Topics;
+use std::net::IpAddr;
+use std::sync::Arc;
+use waybill_ledger::organisation::{AclOperation, Actor, ResourceKind, Verdict};
+
+/// The ACLs as they apply to one user at one host.
+#[derive(Clone)]
+pub struct Acls {
+    topics: Arc<Topics>,
+    /// As ACLs name the user.
+    principal: String,
+    host: String,
+}
+
+impl Acls {
+    /// Those of this user.
+    pub fn of(topics: Arc<Topics>, principal: &Principal, host: IpAddr) -> Self {
+        Acls { topics, principal: principal.to_string(), host: host.to_canonical().to_string() }
+    }
+
+    /// Whether the user may do everything.
+    pub fn is_super_user(&self) -> bool {
+        self.topics.settings.permissions.super_users.contains(&self.principal)
+    }
+
+    pub(super) fn actor(&self) -> Actor<'_> {
+        Actor { principal: &self.principal, host: &self.host }
+    }
+
+    /// Whether the organisation's ACLs let the user do this.
+    pub(super) fn may(&self, operation: AclOperation, resource: ResourceKind, name: &str) -> bool {
+        self.may_as(operation, resource, std::iter::once(name))
+    }
+
+    /// The same for something that has several names: what is denied under one of them is denied.
+    pub(super) fn may_as<'a>(
+        &self,
+        operation: AclOperation,
+        resource: ResourceKind,
+        names: impl Iterator<Item = &'a str>,
+    ) -> bool {
+        let organisation = self.topics.ledgers.organisation();
+        let mut allowed = self.topics.settings.permissions.allow_without_acl;
+        self.is_super_user()
+            || names.map(|name| organisation.decide(&self.actor(), operation, resource, name)).all(|verdict| {
+                allowed |= verdict == Verdict::Allowed;
+                verdict != Verdict::Denied
+            }) && allowed
+    }
+
+    /// The same for a topic, under all its names.
+    pub fn may_use(&self, operation: AclOperation, topic: &NamedTopic) -> bool {
+        // A topic of our own may have taken the plain name. Rules that kept users from the partner's still do.
+        let plain = &topic.topic.name;
+        let organisation = self.topics.ledgers.organisation();
+        let denied = || organisation.decide(&self.actor(), operation, ResourceKind::Topic, plain) == Verdict::Denied;
+        self.may_as(operation, ResourceKind::Topic, topic.acl_names())
+            && (topic.known_as == *plain || self.is_super_user() || !denied())
+    }
+}

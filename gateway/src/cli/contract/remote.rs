@@ -1,0 +1,103 @@
+//! The part of `waybill contract` that talks to a node.
+
+use crate::cli::client::{Preferred, get_text, post};
+use crate::cli::payload::offsets;
+use crate::cli::{NodeArguments, Reason, runtime, say};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use clap::{Args, Subcommand};
+use serde::Serialize;
+use std::path::PathBuf;
+use waybill_gateway::http::{Deciding, Installing};
+use waybill_sandbox::Module;
+
+#[derive(Debug, Subcommand)]
+pub(in crate::cli) enum RemoteCommand {
+    /// Publish a contract to the network, and print the topic setting that names it.
+    Install {
+        /// The .wasm file.
+        path: PathBuf,
+        /// Its name, by default that of the file. A module under the same name takes over the contract's state.
+        #[arg(long)]
+        name: Option<String>,
+        /// Bind this topic to it, in place of the contract that it has. Can be repeated.
+        #[arg(long = "topic", value_name = "TOPIC")]
+        topics: Vec<String>,
+        #[command(flatten)]
+        node: NodeArguments,
+    },
+    /// List the batches that a topic's contract holds.
+    Holds {
+        /// The topic.
+        #[arg(long)]
+        topic: String,
+        /// As JSON instead of a table.
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        node: NodeArguments,
+    },
+    /// Let consumers have held batches.
+    Release(Decision),
+    /// Reject held batches: no consumer ever gets them.
+    Reject(Decision),
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Decision {
+    /// The topic.
+    #[arg(long)]
+    topic: String,
+    /// The partition.
+    #[arg(long)]
+    partition: i32,
+    /// An offset, or a range like 5-9: every held batch that has one of them.
+    #[arg(long, value_parser = offsets)]
+    offsets: (i64, i64),
+    /// Why. It stays on the ledger, where partners read it.
+    #[arg(long)]
+    reason: Option<String>,
+    /// Decide as this Kafka user, for contracts that ask who decides. The password is read from standard input.
+    #[arg(long)]
+    user: Option<String>,
+    #[command(flatten)]
+    node: NodeArguments,
+}
+
+pub(in crate::cli) fn run(command: RemoteCommand) -> Result<(), Reason> {
+    match command {
+        RemoteCommand::Install { path, name, topics, node } => {
+            let module = std::fs::read(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+            Module::load(Default::default(), &module).map_err(|error| format!("{}: {error}", path.display()))?;
+            let name = name.unwrap_or_else(|| path.file_stem().unwrap_or_default().to_string_lossy().into_owned());
+            order(&node, Installing::PATH, &Installing { name, module: STANDARD.encode(module), topics })
+        }
+        RemoteCommand::Holds { topic, json, node } => {
+            let path = format!("{}/{topic}?format={}", Deciding::PATH, if json { "json" } else { "table" });
+            let answer = runtime()?.block_on(get_text(&node.address(Preferred::Trader)?, &path))?;
+            say(format_args!("{}", answer.map_err(|(_, reason)| reason)?))
+        }
+        RemoteCommand::Release(decision) => decide(decision, true),
+        RemoteCommand::Reject(decision) => decide(decision, false),
+    }
+}
+
+fn decide(decision: Decision, release: bool) -> Result<(), Reason> {
+    let Decision { topic, partition, offsets: (first, last), reason, user, node } = decision;
+    let password = user.as_ref().map(|_| password()).transpose()?.unwrap_or_default();
+    let reason = reason.unwrap_or_default();
+    order(&node, Deciding::PATH, &Deciding { topic, partition, first, last, release, reason, user, password })
+}
+
+fn password() -> Result<String, Reason> {
+    let input = std::io::stdin();
+    // A terminal would show it.
+    let line = if std::io::IsTerminal::is_terminal(&input) { None } else { input.lines().next() };
+    let line = line.ok_or("--user needs the password on standard input: pipe it in, or add `< FILE`")?;
+    Ok(line.map_err(|error| format!("the password cannot be read: {error}"))?.trim_start_matches('\u{feff}').to_owned())
+}
+
+fn order(node: &NodeArguments, path: &str, wanted: &impl Serialize) -> Result<(), Reason> {
+    let wanted = serde_json::to_string(wanted).map_err(|error| error.to_string())?;
+    say(format_args!("{}", runtime()?.block_on(post(&node.address(Preferred::Trader)?, path, wanted))?))
+}

@@ -1,0 +1,83 @@
+//! The gateway's part in topics' contracts. The hooks that replicas run are in the ledger.
+//!
+//! | module | does |
+//! |---|---|
+//! | this one | prepares a producer's batch for the contract, and finds out why it was denied |
+//! | [`install`] | publishes a module, and binds topics to it |
+//! | [`holds`] | releases and rejects held batches |
+//! | [`upkeep`] | brings partitions their modules, and ends holds at their deadlines |
+
+pub mod holds;
+pub mod install;
+pub mod upkeep;
+
+use crate::broker::{Ledgers, Partition};
+use crate::error::Refusal;
+use crate::security::Principal;
+use ring::hmac;
+use std::time::Duration;
+use tokio::time::timeout;
+use waybill_consensus::replica::ReplicaHandle;
+use waybill_ledger::contract::{NoticeKind, conditions};
+use waybill_sandbox::Module;
+use waybill_types::conditions::Declaration;
+use waybill_types::{Commitment, Digest, Height, Rules};
+
+/// How long a request waits for a block that is on its way.
+const BLOCK_WITHIN: Duration = Duration::from_secs(2);
+
+/// Whether a partition has the conditions that its topic's owner has set. Until then no batch may slip past them.
+pub fn has_conditions(partition: &Partition) -> bool {
+    let (reader, wanted) = (&partition.replica.reader, conditions(&partition.topic.policy.settings, Rules::NEWEST));
+    reader.config().is_some_and(|config| config.conditions == wanted) && !reader.awaits_contract()
+}
+
+/// Waits a moment for [`has_conditions`].
+pub async fn await_conditions(partition: &Partition) -> bool {
+    soon(&partition.replica, || has_conditions(partition).then_some(())).await.is_some()
+}
+
+/// What goes on the ledger with a batch of this user.
+pub fn declare(
+    ledgers: &Ledgers,
+    partition: &Partition,
+    module: &Module,
+    principal: &Principal,
+) -> Result<Box<Declaration>, Refusal> {
+    let principal = pseudonym(ledgers, partition, principal).ok_or(Refusal::NotLeader)?;
+    Ok(Box::new(Declaration { module: module.hash(), runtime: module.runtime(), principal, input: None }))
+}
+
+/// The contract's reason for denying a batch in a block after this one. A separate connector may report that before our replica has it.
+pub async fn denial(replica: &ReplicaHandle, after: Height, batch: Commitment) -> String {
+    let reason = || {
+        replica.reader.notices(after + 1..=Height::MAX).ok()?.into_iter().find_map(|notice| match notice.kind {
+            NoticeKind::Denied { commitment, reason } if commitment == batch => Some(reason),
+            _ => None,
+        })
+    };
+    soon(replica, reason).await.unwrap_or_else(|| "the topic's contract has denied the batch".into())
+}
+
+/// How a topic's contract knows one of our users. It differs between topics. None until a new organisation has agreed on its secret.
+fn pseudonym(ledgers: &Ledgers, partition: &Partition, principal: &Principal) -> Option<Digest> {
+    let Principal::User(user) = principal else { return Some(Digest::ZERO) };
+    let key = hmac::Key::new(hmac::HMAC_SHA256, &ledgers.organisation().secret()?);
+    // Names of groups are hashed under the same key. They are UTF-8, and this is not.
+    let tag = hmac::sign(&key, &[&b"\xffprincipal"[..], &partition.topic.id.0, user.user().as_bytes()].concat());
+    tag.as_ref().try_into().ok().map(Digest)
+}
+
+/// Looks again after each block, for a short while.
+async fn soon<T>(replica: &ReplicaHandle, find: impl Fn() -> Option<T>) -> Option<T> {
+    let mut progress = replica.progress();
+    let found = async move {
+        loop {
+            if let Some(found) = find() {
+                return Some(found);
+            }
+            progress.changed().await.ok()?;
+        }
+    };
+    timeout(BLOCK_WITHIN, found).await.ok().flatten()
+}
