@@ -19,6 +19,10 @@ groups:
         expr: waybill_connector_lost_payloads_total > 0 or increase(waybill_connector_corrupt_payloads_total[10m]) > 0
         annotations:
           summary: "{{ $labels.instance }} cannot serve payloads that it has kept"
+      - alert: WaybillKeyLost
+        expr: increase(waybill_connector_lost_keys_total[10m]) > 0
+        annotations:
+          summary: "Node {{ $labels.node }} has no key for a sealed batch"
       - alert: WaybillWrongPayloads
         expr: increase(waybill_connector_wrong_payloads_total[10m]) > 0
         annotations:

@@ -5,6 +5,8 @@
 //! its partner, where the first reading finds what the partner's connector has pulled so far; latency of production, and
 //! from a producer of one organisation to a consumer of the other, at a thousand records a second.
 //!
+//! `--only sealing` measures the same loads with each value of `waybill.sealing`, side by side.
+//!
 //! The load runs on the same cores: its processor time is printed beside the network's, and a figure says nothing about
 //! another machine. Warm-up is not counted.
 //!
@@ -26,12 +28,12 @@ mod starts;
 use std::path::Path;
 
 use waybill_compat_tests::librdkafka::create_topic;
-use waybill_compat_tests::network::Data;
+use waybill_compat_tests::network::{Data, Network};
 
-use load::{Target, consume, latency, produce_bulk};
+use load::{Target, Timing, consume, latency, produce_bulk};
 use options::{Options, USAGE};
 use report::Report;
-use scenarios::{CONSUMED, PRODUCTIONS};
+use scenarios::{CONSUMED, PRODUCTIONS, Production};
 
 fn main() {
     let options = Options::parse(std::env::args().skip(1)).unwrap_or_else(|reason| {
@@ -107,7 +109,31 @@ fn measure(options: &Options) -> Report {
         report.latency("latency-produce-1000/s", produced);
         report.latency("latency-end-to-end-1000/s", end_to_end);
     }
+    // Only on request: it would double the length of a run.
+    for sealing in ["none", "key-on-pull", "key-on-receipt"] {
+        let name = format!("sealing-{sealing}");
+        if !options.only.is_empty() && wanted(&name) {
+            measure_sealing(&network, &name, sealing, timing, &mut report);
+        }
+    }
     report.finish();
     network.terminate();
     report
+}
+
+fn measure_sealing(network: &Network<'_>, name: &str, sealing: &str, timing: Timing, report: &mut Report) {
+    let (acme, globex, pids) = (network.kafka("acme"), network.kafka("globex"), &[network.pid()]);
+    let create = |topic: &str| create_topic(acme, topic, 1, &[("waybill.sealing", sealing)]).expect("a topic");
+    for batches in ["1MB", "16KiB"] {
+        let topic = &format!("{name}-{batches}");
+        let target = |broker| Target { broker, pids, topic, partitions: 1 };
+        create(topic);
+        let production = Production::named(&format!("produce-1KiB-{batches}"));
+        report.rate(&format!("{topic}-produce"), produce_bulk(target(acme), production, timing));
+        report.rate(&format!("{topic}-consume"), consume(target(globex)));
+    }
+    create(name);
+    let (produced, end_to_end) = latency(Target { broker: acme, pids, topic: name, partitions: 1 }, globex, timing);
+    report.latency(&format!("{name}-produce"), produced);
+    report.latency(&format!("{name}-end-to-end"), end_to_end);
 }

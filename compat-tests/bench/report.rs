@@ -63,13 +63,13 @@ impl Rate {
 }
 
 struct RateRow {
-    name: &'static str,
+    name: String,
     rate: Rate,
     resident_mb: f64,
 }
 
 struct LatencyRow {
-    name: &'static str,
+    name: String,
     p50_ms: f64,
     p99_ms: f64,
     p999_ms: f64,
@@ -92,17 +92,18 @@ impl Report {
     }
 
     /// Keeps a rate, and how large the network is now.
-    pub fn rate(&mut self, name: &'static str, rate: Rate) {
+    pub fn rate(&mut self, name: &str, rate: Rate) {
         let resident_mb = megabytes(resident_bytes(self.pid));
         self.resident_mb_max = self.resident_mb_max.max(resident_mb);
         eprintln!("{name}: {:.0} MB/s", rate.mb_per_second());
-        self.rates.push(RateRow { name, rate, resident_mb });
+        self.rates.push(RateRow { name: name.into(), rate, resident_mb });
     }
 
     /// Keeps the percentiles of these times.
-    pub fn latency(&mut self, name: &'static str, mut times: Vec<Duration>) {
+    pub fn latency(&mut self, name: &str, mut times: Vec<Duration>) {
         let mut at = |share| percentile_ms(&mut times, share);
-        let row = LatencyRow { name, p50_ms: at(0.5), p99_ms: at(0.99), p999_ms: at(0.999), max_ms: at(1.0) };
+        let row =
+            LatencyRow { name: name.into(), p50_ms: at(0.5), p99_ms: at(0.99), p999_ms: at(0.999), max_ms: at(1.0) };
         self.latencies.push(row);
     }
 

@@ -10,6 +10,7 @@ use crate::permissions::Permissions;
 use crate::prefetch::{Announced, Prefetch};
 use crate::request::SignedPullRequest;
 use crate::retention::Progress;
+use crate::sealing::Keyring;
 use crate::serve::Server;
 use crate::store::choice::Choice;
 use crate::store::disk::{DiskOptions, OpenError};
@@ -48,6 +49,8 @@ pub struct Stores {
     pub outbox: Arc<dyn Store>,
     /// What it received.
     pub inbox: Arc<dyn Store>,
+    /// The keys of sealed batches: always on the local disk, wherever payloads are.
+    pub keys: Arc<dyn Store>,
     /// The signed pull requests that it answered.
     pub requests: Arc<dyn Store>,
     /// What of the others was removed.
@@ -61,12 +64,13 @@ impl Stores {
         let open = async |name, choice: &Choice, disk: &DiskOptions| {
             choice.open(name, node, &dir.join(name), &resources, disk).await
         };
-        // Requests are small and few.
+        // Keys and requests are small.
         let small = DiskOptions { segment_bytes: options.disk.segment_bytes.min(4 << 20), ..options.disk.clone() };
         let received = options.store.for_received();
-        let (outbox, inbox, requests) = tokio::try_join!(
+        let (outbox, inbox, keys, requests) = tokio::try_join!(
             open("outbox", &options.store, &options.disk),
             open("inbox", &received, &options.disk),
+            open("data-keys", &Choice::Disk, &small),
             open("requests", &Choice::Disk, &small),
         )?;
         let dir = dir.to_owned();
@@ -75,7 +79,7 @@ impl Stores {
             Progress::open(&dir.join("removed"))
         });
         let progress = noting.await.map_err(|error| sled::Error::Io(std::io::Error::other(error)))??;
-        Ok(Stores { outbox, inbox, requests, progress })
+        Ok(Stores { outbox, inbox, keys, requests, progress })
     }
 }
 
@@ -134,7 +138,8 @@ impl Connector {
             batch_limit: options.evidence.batch_limit.max(1),
         };
         let reporter = tokio::spawn(reporter.drive(events, reporting));
-        let delivery = Delivery::new(&who, outbox.clone(), inbox.clone(), evidence, ledgers, &options);
+        let keyring = Keyring::new(&who.identity, stores.keys, ledgers.clone());
+        let delivery = Delivery::new(&who, outbox.clone(), inbox.clone(), keyring, evidence, ledgers, &options);
         Arc::new(Connector {
             prefetch: Prefetch::new(delivery.clone(), options.prefetch.clone()),
             who,
@@ -175,10 +180,12 @@ impl Connector {
         payloads.pop().unwrap_or(Err(DeliverError::ShuttingDown))
     }
 
-    /// Several batches, in the order asked for; those of one sender and ledger are pulled together.
+    /// Several batches, in the order asked for; those of one sender and ledger are pulled together. Sealed ones come with their
+    /// [plaintext](Verified::plaintext).
     pub async fn payloads(&self, grants: &[Grant], deadline: Instant) -> Vec<Result<Verified, DeliverError>> {
         let batches = grants.iter().map(|grant| self.delivery.consignment(grant)).collect();
-        self.delivery.payloads(batches, deadline).await
+        let payloads = self.delivery.payloads(batches, deadline).await;
+        self.delivery.unseal(grants, payloads, |grant| self.delivery.consignment(grant), deadline).await
     }
 
     /// Tells of a new batch on our own copy of a ledger: if another connector holds it, it is pulled now. Never waits.
@@ -225,6 +232,7 @@ impl Connector {
         }
         self.outbox.close().await;
         self.inbox.close().await;
+        self.delivery.keyring.close().await;
         self.requests.close().await;
     }
 }

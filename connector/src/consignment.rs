@@ -4,6 +4,7 @@ use crate::evidence::BatchCopy;
 use crate::payload::{Mismatch, Payload, Verified};
 use waybill_ledger::contract::Grant;
 use waybill_ledger::versions::Version;
+use waybill_types::conditions::Sealing;
 use waybill_types::{Commitment, LedgerId, NodeId, Offset, OrgId};
 
 /// One batch as its ledger describes it.
@@ -23,6 +24,8 @@ pub(crate) struct Consignment {
     pub commitment: Commitment,
     /// The canonical batch's size in bytes.
     pub size_bytes: u32,
+    /// How it is sealed, if it is.
+    pub sealing: Option<Sealing>,
     /// The payloads that its sender has replaced, oldest first. A connector that has not replaced its copy yet serves one of these.
     pub former: Vec<Version>,
 }
@@ -62,6 +65,7 @@ impl From<&Grant> for Consignment {
             connector: entry.send.connector,
             commitment: entry.send.commitment,
             size_bytes: entry.send.size_bytes,
+            sealing: entry.send.sealing(),
             former: entry.former().to_vec(),
         }
     }

@@ -10,6 +10,7 @@ use crate::outbox::{Outbox, OutboxError};
 use crate::payload::Verified;
 use crate::pull::{PullError, Pulled, Puller};
 use crate::retention::Gone;
+use crate::sealing::{KeyQueues, Keyring, Seal, Slot};
 use crate::shelf::read_groups;
 use crate::store::{Removed, StoreError};
 use crate::tasks::Tasks;
@@ -19,6 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use waybill_ledger::contract::Grant;
+use waybill_types::conditions::Sealing;
 use waybill_types::{Commitment, LedgerId, NodeId, OrgId};
 
 /// Why a batch cannot be delivered now, and who is to blame.
@@ -45,18 +47,28 @@ pub enum DeliverError {
         /// The batch's size.
         size_bytes: u32,
     },
+    /// We have sealed the batch and lost its key, and no receiver gives it back.
+    #[error(
+        "KeyLost: this node has lost the key of a batch that it sealed; restore data-keys and sealing.key from a backup"
+    )]
+    KeyLost,
     /// This connector stops.
     #[error("the connector is shutting down")]
     ShuttingDown,
 }
 
 impl DeliverError {
+    /// Whether the key of a sealed batch is lost, here or at its sender.
+    pub fn is_key_lost(&self) -> bool {
+        matches!(self, DeliverError::KeyLost | DeliverError::Pull(PullError::KeyLost { .. }))
+    }
+
     /// Whether the same question may be answered later.
     pub fn is_retriable(&self) -> bool {
         match self {
             DeliverError::Outbox(error) => matches!(error, OutboxError::StoreUnavailable(_)),
             DeliverError::Pull(error) => error.is_retriable(),
-            DeliverError::TooLarge { .. } => false,
+            DeliverError::TooLarge { .. } | DeliverError::KeyLost => false,
             DeliverError::InboxUnavailable(_) | DeliverError::Late { .. } | DeliverError::ShuttingDown => true,
         }
     }
@@ -78,6 +90,8 @@ pub(crate) struct Delivery {
     pub node: NodeId,
     pub outbox: Arc<Outbox>,
     pub inbox: Arc<Inbox>,
+    pub keyring: Keyring,
+    pub key_queues: KeyQueues,
     pub puller: Puller,
     pub evidence: Evidence,
     pub ledgers: Arc<dyn NodeLedgers>,
@@ -93,6 +107,7 @@ impl Delivery {
         who: &Who,
         outbox: Arc<Outbox>,
         inbox: Arc<Inbox>,
+        keyring: Keyring,
         evidence: Evidence,
         ledgers: Arc<dyn NodeLedgers>,
         options: &Options,
@@ -103,6 +118,8 @@ impl Delivery {
             node: identity.node,
             outbox,
             inbox,
+            keyring,
+            key_queues: KeyQueues::default(),
             puller: Puller::new(identity, directory, network, options.pull.clone()),
             evidence,
             ledgers,
@@ -328,14 +345,16 @@ impl Delivery {
         fate
     }
 
-    /// Removes payloads from outbox and inbox.
+    /// Removes payloads from outbox and inbox, and their keys.
     pub(crate) async fn remove(&self, payloads: Vec<Gone>) -> Result<Removed, StoreError> {
+        self.keyring.remove(slots(&payloads)).await?;
         let sent = self.outbox.remove(self.sent_by_us(&payloads)).await?;
         Ok(sent + self.inbox.remove(payloads.into_iter().map(|gone| gone.commitment).collect()).await?)
     }
 
     /// The same with their bytes, before it resolves.
     pub(crate) async fn destroy(&self, payloads: Vec<Gone>) -> Result<Removed, StoreError> {
+        self.keyring.destroy(slots(&payloads)).await?;
         let sent = self.outbox.destroy(self.sent_by_us(&payloads)).await?;
         Ok(sent + self.inbox.destroy(payloads.into_iter().map(|gone| gone.commitment).collect()).await?)
     }
@@ -345,13 +364,20 @@ impl Delivery {
         payloads.iter().filter(|gone| gone.sender == self.org).map(|gone| gone.commitment).collect()
     }
 
-    /// Our own batches need no receipt.
-    async fn acknowledge(&self, batch: &Consignment, payload: &Verified) {
-        if batch.sender != self.org {
+    /// Our own batches need no receipt. With `key-on-pull` it is given once the key is stored, too.
+    async fn acknowledge(self: &Arc<Self>, batch: &Consignment, payload: &Verified) {
+        if batch.sealing.is_some() {
+            self.fetch_key(Seal::new(&batch.sender, batch, payload), true);
+        }
+        if batch.sender != self.org && batch.sealing != Some(Sealing::KeyOnPull) {
             let (ledger, sender, salt) = (batch.ledger, batch.sender.clone(), payload.salt());
             self.evidence.note(Event::Received { ledger, sender, first: batch.first, last: batch.last, salt }).await;
         }
     }
+}
+
+fn slots(payloads: &[Gone]) -> Vec<Slot> {
+    payloads.iter().map(|gone| Slot::new(&gone.sender, gone.commitment)).collect()
 }
 
 async fn wait_until(deadline: Instant, waiting: Option<Waiting>, node: NodeId) -> Result<Verified, DeliverError> {

@@ -16,8 +16,9 @@ use tokio::time::{Instant, sleep_until};
 use waybill_ledger::contract::RefuseReason;
 use waybill_types::codec::Codec;
 use waybill_types::digest::Hasher;
+use waybill_types::sealing::SealingKey;
 use waybill_types::transaction::{Receive, Refuse, Retrieve};
-use waybill_types::{Commitment, Digest, LedgerId, Offset, OrgId, Salt, Transaction};
+use waybill_types::{Commitment, Digest, LedgerId, NodeId, Offset, OrgId, Salt, Transaction};
 
 mod acknowledged;
 mod refusals;
@@ -67,6 +68,11 @@ pub trait NodeLedgers: Send + Sync + 'static {
     /// Whether the ledger records signed pull requests whole, so that the connector need not keep them.
     fn records_requests(&self, _ledger: LedgerId) -> bool {
         false
+    }
+
+    /// The key that a node has published for sealed topics.
+    fn sealing_key(&self, _node: NodeId) -> Option<SealingKey> {
+        None
     }
 
     /// What the ledger says of a copy now.

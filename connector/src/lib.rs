@@ -26,12 +26,12 @@
 //! | `restore` | payloads that were lost here come back from their receivers |
 //! | [`retention`] | payloads that their ledgers keep no longer |
 //! | `rewrite` | new payloads for batches that lose records |
+//! | `sealing` | encrypted batches and their keys |
 //! | [`separate`] | the same for a gateway whose connector is another process |
 //! | [`evidence`] | what goes on the ledger about all this |
 //!
 //! # Deliberately absent
 //! Kafka's protocol and record batches (a batch is opaque here), consensus, the decision who may read.
-//! Encryption at rest, sealing and transforms will be modules of their own.
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 
@@ -60,6 +60,7 @@ pub mod request;
 mod restore;
 pub mod retention;
 mod rewrite;
+mod sealing;
 pub mod separate;
 mod serve;
 mod shelf;

@@ -43,7 +43,7 @@ impl Payload {
     pub(crate) fn hash_here(parts: Vec<Bytes>, salt: Salt) -> Self {
         let slices: Vec<&[u8]> = parts.iter().map(AsRef::as_ref).collect();
         let commitment = Commitment::new(&slices, &salt);
-        Payload(Verified { parts: parts.into(), salt, commitment })
+        Payload(Verified { parts: parts.into(), salt, commitment, plaintext: None })
     }
 
     /// Proves that these are the bytes the ledger speaks of.
@@ -69,9 +69,20 @@ pub struct Verified {
     parts: Arc<[Bytes]>,
     salt: Salt,
     commitment: Commitment,
+    /// Apart from `parts`, which are all that is ever stored or served.
+    plaintext: Option<Bytes>,
 }
 
 impl Verified {
+    /// The decrypted batch, if it is sealed. All other methods are then about the ciphertext.
+    pub fn plaintext(&self) -> Option<&Bytes> {
+        self.plaintext.as_ref()
+    }
+
+    pub(crate) fn with_plaintext(self, plaintext: Bytes) -> Self {
+        Verified { plaintext: Some(plaintext), ..self }
+    }
+
     /// The canonical batch in pieces that follow each other, as they were received or read: write them vectored.
     pub fn parts(&self) -> &[Bytes] {
         &self.parts
@@ -172,7 +183,7 @@ impl Incoming {
         let complete = self.missing_bytes() == 0;
         let commitment = self.committer.finish(&salt);
         let parts = Arc::new([self.bytes.freeze()]);
-        complete.then_some(Payload(Verified { parts, salt, commitment }))
+        complete.then_some(Payload(Verified { parts, salt, commitment, plaintext: None }))
     }
 }
 

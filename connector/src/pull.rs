@@ -27,6 +27,7 @@ pub(crate) mod backoff;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
 pub(crate) mod handover;
+mod keys;
 mod pieces;
 mod pool;
 pub(crate) mod unpack;
@@ -84,6 +85,12 @@ pub enum PullError {
         /// What it did.
         reason: String,
     },
+    /// It has no key that opens a sealed batch.
+    #[error("KeyLost: node {node} has no key that opens the sealed batch")]
+    KeyLost {
+        /// The sender's node.
+        node: NodeId,
+    },
     /// The batch was rewritten since our ledger was read.
     #[error("node {node} has a newer payload of the batch")]
     Rewritten {
@@ -106,6 +113,7 @@ impl PullError {
             PullError::PeerRefused { .. } => "refused",
             PullError::PeerLost { .. } => "lost",
             PullError::PeerMisbehaved { .. } => "misbehaved",
+            PullError::KeyLost { .. } => "key-lost",
             PullError::Rewritten { .. } => "rewritten",
         }
     }

@@ -57,7 +57,7 @@ impl Delivery {
     }
 
     /// Our other nodes come last, so that they are asked first: they are nearest.
-    fn holders_of_copies(&self, batch: &Consignment) -> Vec<NodeId> {
+    pub(crate) fn holders_of_copies(&self, batch: &Consignment) -> Vec<NodeId> {
         let receivers = self.ledgers.received_by(batch.ledger, batch.first);
         let others = receivers.iter().filter(|org| **org != self.org).chain([&self.org]);
         let connectors = others.flat_map(|org| self.puller.directory.connectors_of(org));

@@ -4,6 +4,7 @@
 //! walk them again.
 
 use crate::connector::Connector;
+use crate::sealing::Slot;
 use crate::store::{Removed, StoreError};
 use bytes::Bytes;
 use std::path::Path;
@@ -123,6 +124,7 @@ impl Connector {
 
     /// Removes a payload that was kept in the outbox and has come on no ledger.
     pub async fn discard(&self, batch: Commitment) -> Result<Removed, StoreError> {
+        self.delivery.keyring.remove(vec![Slot::new(&self.delivery.org, batch)]).await?;
         self.outbox().remove(vec![batch]).await
     }
 

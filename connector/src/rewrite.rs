@@ -8,9 +8,10 @@ use crate::deliver::DeliverError;
 use crate::outbox::KeepError;
 use crate::payload::Verified;
 use crate::retention::Gone;
+use crate::sealing::{Slot, cipher};
 use crate::store::{Removed, StoreError};
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join_all};
 use std::sync::Arc;
 use tokio::time::Instant;
 use waybill_ledger::contract::Grant;
@@ -48,8 +49,15 @@ impl Connector {
         batches: Vec<(Arc<Entry>, Vec<Bytes>)>,
     ) -> Result<(), KeepError> {
         let (mut rewrite, mut payloads) = (Rewrite { erased_through, batches: Vec::new() }, Vec::new());
+        let mut keys = Vec::new();
         for (entry, parts) in batches {
+            // Under a new key, so that the old one can be destroyed with the removed records.
+            let (key, parts) = match entry.send.sealing() {
+                Some(_) => cipher::seal(parts).await.map(|(key, sealed)| (Some(key), vec![sealed]))?,
+                None => (None, parts),
+            };
             let (payload, stored) = self.outbox().commit(parts).await?;
+            keys.extend(key.map(|key| (Slot::new(&entry.sender, stored.commitment()), key)));
             payloads.push(payload);
             rewrite.batches.push(Rewritten {
                 first: entry.base_offset,
@@ -61,6 +69,8 @@ impl Connector {
         }
         self.progress.rewriting.write(ledger, &rewrite)?;
         self.progress.rewriting.flush().await?;
+        // Keys first: after a crash, every payload that is found stored goes on the ledger.
+        try_join_all(keys.into_iter().map(|(slot, key)| self.delivery.keyring.keep(slot, key))).await?;
         // All at once: they share their syncs.
         join_all(payloads.into_iter().map(|payload| self.outbox().keep_committed(payload))).await.into_iter().collect()
     }
@@ -73,6 +83,8 @@ impl Connector {
     /// Ends the pending rewrite, and destroys those of its payloads that the ledger has no use for.
     pub async fn end_rewrite(&self, ledger: LedgerId, unused: Vec<Commitment>) -> Result<(), StoreError> {
         if !unused.is_empty() {
+            let slots = unused.iter().map(|payload| Slot::new(&self.delivery.org, *payload)).collect();
+            self.delivery.keyring.destroy(slots).await?;
             self.outbox().destroy(unused).await?;
         }
         self.progress.rewriting.remove(ledger)
@@ -86,11 +98,20 @@ impl Connector {
     ) -> Vec<Result<Option<Replacement>, DeliverError>> {
         let batches: Vec<_> = grants.iter().map(|grant| self.delivery.consignment(grant)).collect();
         let former = self.delivery.former_payloads(&batches, |_| true).await;
-        let outdated = batches.into_iter().zip(&former).filter(|(_, former)| matches!(former, Ok(Some(_))));
-        let mut current =
-            self.delivery.current_payloads(outdated.map(|(batch, _)| batch).collect(), deadline).await.into_iter();
-        let mut pair = |former| Ok(Replacement { former, current: current.next().ok_or(DeliverError::ShuttingDown)?? });
-        former.into_iter().map(|former| former?.map(&mut pair).transpose()).collect()
+        let (outdated, copies): (Vec<_>, Vec<_>) = grants
+            .iter()
+            .zip(&former)
+            .filter_map(|(grant, former)| Some((grant.clone(), Ok(former.clone().ok()??))))
+            .unzip();
+        let consign = |grant: &Grant| self.delivery.consignment(grant);
+        let current = self.delivery.current_payloads(outdated.iter().map(consign).collect(), deadline).await;
+        let current = self.delivery.unseal(&outdated, current, consign, deadline).await;
+        let mut pairs = self.delivery.unseal(&outdated, copies, consign, deadline).await.into_iter().zip(current);
+        let mut next_pair = || {
+            let (former, current) = pairs.next().ok_or(DeliverError::ShuttingDown)?;
+            Ok(Replacement { former: former?, current: current? })
+        };
+        former.into_iter().map(|former| former?.map(|_| next_pair()).transpose()).collect()
     }
 
     /// Removes all payloads of these batches but the current ones.

@@ -11,13 +11,15 @@
 use crate::connector::Who;
 use crate::consignment::Consignment;
 use crate::deliver::{DeliverError, Delivery};
-use crate::evidence::Evidence;
+use crate::evidence::{Evidence, NodeLedgers};
 use crate::inbox::Inbox;
 use crate::options::Options;
 use crate::outbox::{KeepError, Outbox, Stored};
 use crate::payload::Verified;
 use crate::pull::backoff::Backoff;
 use crate::pull::handover::NotOrdered;
+use crate::sealing::Keyring;
+use crate::sealing::cipher::{self, DataKey};
 use crate::store::StoreError;
 use crate::store::nowhere::Nowhere;
 use bytes::Bytes;
@@ -82,13 +84,15 @@ pub struct SeparateConnector {
 #[derive(Debug)]
 struct Waiting {
     batch: Verified,
+    key: Option<DataKey>,
     since: Instant,
     kept: oneshot::Sender<Result<(), StoreError>>,
 }
 
 impl SeparateConnector {
-    /// The connector of node `connector`, of the same organisation. Needs a tokio runtime.
-    pub fn new(who: &Who, connector: NodeId, mut options: Options) -> Arc<Self> {
+    /// The connector of node `connector`, of the same organisation. `ledgers` is where this node publishes its key for sealed topics.
+    /// Needs a tokio runtime.
+    pub fn new(who: &Who, connector: NodeId, ledgers: Arc<dyn NodeLedgers>, mut options: Options) -> Arc<Self> {
         options.pull.requests_per_peer_limit = PULLS_AT_ONCE;
         options.pull.in_flight_bytes_per_peer_limit = options.pull.in_flight_bytes_limit;
         // It salts and commits to batches in the connector's name, and keeps none.
@@ -96,7 +100,8 @@ impl SeparateConnector {
         let inbox = Arc::new(Inbox::new(Arc::new(Nowhere), options.cache_bytes_limit));
         // Nothing is ever noted: see `payloads`.
         let (evidence, _) = Evidence::queue(1);
-        let delivery = Delivery::new(who, outbox, inbox, evidence, Arc::new(Nowhere), &options);
+        let keyring = Keyring::new(&who.identity, Arc::new(Nowhere), ledgers);
+        let delivery = Delivery::new(who, outbox, inbox, keyring, evidence, Arc::new(Nowhere), &options);
         let (queue, waiting) = mpsc::channel(QUEUE_MAX);
         delivery.tasks.spawn(drive(delivery.clone(), connector, waiting, options.pull.handover_deadline));
         Arc::new(SeparateConnector {
@@ -112,10 +117,23 @@ impl SeparateConnector {
     /// Salts, commits to and hands over the canonical batch that `parts` make up together. Resolves when it is durable at the
     /// connector. While that is away it is tried again for a while; what fails then is on no ledger.
     pub async fn keep(&self, parts: Vec<Bytes>) -> Result<Stored, KeepError> {
+        self.keep_with(parts, None).await
+    }
+
+    /// The same for a batch that is sealed here first. The connector stores its key, too.
+    pub async fn keep_sealed(&self, parts: Vec<Bytes>) -> Result<Stored, KeepError> {
+        let (key, sealed) = cipher::seal(parts).await?;
+        self.keep_with(vec![sealed], Some(key)).await
+    }
+
+    async fn keep_with(&self, parts: Vec<Bytes>, key: Option<DataKey>) -> Result<Stored, KeepError> {
         let (batch, stored) = self.delivery.outbox.commit(parts).await?;
         let (kept, answer) = oneshot::channel();
         let stopped = || StoreError::Unavailable("the gateway is shutting down".into());
-        self.queue.send(Waiting { batch: batch.clone(), since: Instant::now(), kept }).await.map_err(|_| stopped())?;
+        self.queue
+            .send(Waiting { batch: batch.clone(), key, since: Instant::now(), kept })
+            .await
+            .map_err(|_| stopped())?;
         answer.await.map_err(|_| stopped())??;
         // Whoever reads the newest finds it in memory.
         self.delivery.inbox.keep(&batch).await?;
@@ -180,9 +198,12 @@ impl SeparateConnector {
         let from_connector = |grant: &Grant| Consignment {
             sender: self.org.clone(),
             connector: self.connector,
+            // Keys are not fetched ahead here, and need no receipt.
+            sealing: None,
             ..Consignment::from(grant)
         };
-        self.delivery.current_payloads(grants.iter().map(from_connector).collect(), deadline).await
+        let payloads = self.delivery.current_payloads(grants.iter().map(from_connector).collect(), deadline).await;
+        self.delivery.unseal(grants, payloads, from_connector, deadline).await
     }
 
     /// Gives up what is under way.
@@ -216,9 +237,13 @@ async fn drive(delivery: Arc<Delivery>, connector: NodeId, mut waiting: mpsc::Re
 }
 
 async fn hand_over(delivery: Arc<Delivery>, connector: NodeId, request: Vec<Waiting>, deadline: Instant) {
+    let keys: Vec<_> = request.iter().filter_map(|waits| Some((waits.batch.commitment(), waits.key?))).collect();
     let (batches, waiting): (Vec<_>, Vec<_>) = request.into_iter().map(|waits| (waits.batch, waits.kept)).unzip();
-    let kept = delivery.puller.hand_over(connector, &batches, deadline).await;
-    let kept = kept.map_err(|error| StoreError::Unavailable(error.to_string()));
+    let kept = async {
+        delivery.puller.hand_over(connector, &batches, deadline).await?;
+        delivery.puller.hand_over_keys(connector, &keys, deadline).await
+    };
+    let kept = kept.await.map_err(|error| StoreError::Unavailable(error.to_string()));
     for kept_one in waiting {
         // Whoever waited may have given up.
         let _ = kept_one.send(kept.clone());

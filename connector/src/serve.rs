@@ -34,6 +34,7 @@ mod body;
 pub(crate) mod fuzzing;
 mod gate;
 mod handover;
+mod keys;
 mod limits;
 mod outgoing;
 mod range;

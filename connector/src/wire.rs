@@ -4,13 +4,14 @@
 //! |---|---|
 //! | `GET /v1/ledgers/{topic-hex}/{partition}/batches/{offset}` | `batch`, `salt[32]`; ranges as of RFC 9110 over both together, the commitment as `ETag` |
 //! | `POST /v1/ledgers/{topic-hex}/{partition}/batches` with first offsets, `i64` big-endian each, ascending | for each batch `offset i64`, `length u32`, `batch`, `salt[32]` |
-//!
+//! | `POST /v1/ledgers/{topic-hex}/{partition}/keys` with offsets and commitments of sealed batches | their data keys, wrapped for the caller |
+//! | `POST /v1/outbox/keys` with commitments and their data keys | nothing, once all of them are durable |
 //! | `POST /v1/outbox` with, for each batch, `commitment[32]`, `length u32`, `batch`, `salt[32]` | nothing, once all of them are durable |
 //! | `POST /v1/ledgers/{topic-hex}/{partition}/sends` with transactions about such batches, encoded as on the ledger | what became of each, once they are ordered |
 //!
 //! The first two carry the header [`PULL_HEADER`](crate::request::PULL_HEADER). Offsets are those of batches' first records. A
 //! multi-get that cannot go on ends after a whole batch; whoever asks again from there gets the reason as a status. An
-//! error carries its code in the header [`ERROR_HEADER`], and as JSON with a sentence for people. The last two are for gateways of
+//! error carries its code in the header [`ERROR_HEADER`], and as JSON with a sentence for people. The last three are for gateways of
 //! the connector's own organisation; they may also ask for what others sent, and it is fetched for them.
 
 use crate::permissions::Refusal;
@@ -48,9 +49,14 @@ pub(crate) enum Route {
     Outbox,
     /// Where they have it ordered.
     Sends(LedgerId),
+    /// Where they hand over the keys of what they have sealed.
+    OutboxKeys,
+    /// The keys of sealed batches, named in the body.
+    Keys(LedgerId),
 }
 
 const OUTBOX_PATH: &str = "/v1/outbox";
+const OUTBOX_KEYS_PATH: &str = "/v1/outbox/keys";
 
 impl Route {
     /// Takes what [`path`](Self::path) makes, and no other spelling of the same numbers.
@@ -58,12 +64,16 @@ impl Route {
         if path == OUTBOX_PATH {
             return Some(Route::Outbox);
         }
+        if path == OUTBOX_KEYS_PATH {
+            return Some(Route::OutboxKeys);
+        }
         let mut segments = path.strip_prefix("/v1/ledgers/")?.split('/');
         let topic = from_hex(segments.next()?.as_bytes())?;
         let topic = TopicId(topic.as_ref().try_into().ok()?);
         let partition = segments.next()?.parse().ok()?;
         let ledger = LedgerId::new(topic, partition);
         let route = match (segments.next()?, segments.next()) {
+            ("keys", None) => Route::Keys(ledger),
             ("sends", None) => Route::Sends(ledger),
             ("batches", None) => Route::Batches(ledger),
             ("batches", Some(offset)) => Route::Batch(ledger, offset.parse().ok().filter(|offset| *offset >= 0)?),
@@ -79,6 +89,8 @@ impl Route {
                 format!("/v1/ledgers/{}/{}/batches/{offset}", ledger.topic, ledger.partition)
             }
             Route::Sends(ledger) => format!("/v1/ledgers/{}/{}/sends", ledger.topic, ledger.partition),
+            Route::Keys(ledger) => format!("/v1/ledgers/{}/{}/keys", ledger.topic, ledger.partition),
+            Route::OutboxKeys => OUTBOX_KEYS_PATH.to_owned(),
             Route::Outbox => OUTBOX_PATH.to_owned(),
         }
     }

@@ -2,6 +2,7 @@
 //! which it may fail names who is to blame.
 
 mod network;
+mod sealing;
 
 use network::raw::{Scripted, relay};
 use network::*;

@@ -232,6 +232,11 @@ impl Identity {
         key.map_or_else(|| self.sign(preimage), |key| key.sign(preimage))
     }
 
+    /// The directory that the keys were loaded from, if any.
+    pub fn dir(&self) -> Option<&Path> {
+        self.dir.as_deref()
+    }
+
     /// Whether the node can sign with this key.
     pub fn has(&self, key: &PublicKey) -> bool {
         self.keys.read().find(key).is_some()

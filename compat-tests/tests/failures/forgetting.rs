@@ -33,9 +33,9 @@ fn what_has_to_go_goes_everywhere_and_nothing_else_does() {
     story.nodes.into_iter().for_each(Process::terminate);
 }
 
-struct Story<'o> {
-    organisations: &'o Organisations,
-    nodes: Vec<Process<'o>>,
+pub struct Story<'o> {
+    pub organisations: &'o Organisations,
+    pub nodes: Vec<Process<'o>>,
 }
 
 impl Story<'_> {
@@ -140,7 +140,7 @@ impl Story<'_> {
     }
 
     /// One batch of `key=value`s. A key alone is a tombstone.
-    fn send(&self, sender: &str, topic: &str, records: &str) {
+    pub fn send(&self, sender: &str, topic: &str, records: &str) {
         let record =
             |text: &str| text.split_once('=').map_or(keyed(text, None), |(key, value)| keyed(key, Some(value)));
         let records: Vec<_> = records.split(' ').map(record).collect();
@@ -148,7 +148,7 @@ impl Story<'_> {
     }
 
     /// Waits until a consumer that reads the topic to its end finds these records, each behind its offset.
-    fn reads(&self, reader: &str, topic: &str, expected: &str) {
+    pub fn reads(&self, reader: &str, topic: &str, expected: &str) {
         eventually(&format!("{reader} reads {expected:?} in {topic}"), LIMIT, || {
             let read = read_all(&self.organisations.kafka(reader), topic, &[0], 0).into_iter().map(|read| {
                 let parts: Vec<_> = read.record.key.into_iter().chain(read.record.value).collect();
@@ -158,18 +158,18 @@ impl Story<'_> {
         });
     }
 
-    fn receipt_says(&self, node: &str, topic: &str, offset: i64, line: &str) -> String {
+    pub fn receipt_says(&self, node: &str, topic: &str, offset: i64, line: &str) -> String {
         eventually(&format!("{node}'s receipt of {topic} says {line:?}"), LIMIT, || {
             let (_, receipt) = http::get(&self.organisations.http(node), &format!("/v1/receipts/{topic}/0/{offset}"))?;
             receipt.contains(&format!("\n{line}\n")).then_some(receipt)
         })
     }
 
-    fn metric(&self, node: &str, name: &str) -> f64 {
+    pub fn metric(&self, node: &str, name: &str) -> f64 {
         http::metric(&self.organisations.http(node), name).unwrap_or(0.0)
     }
 
-    fn is_on_disk(&self, node: &str, text: &str) -> bool {
+    pub fn is_on_disk(&self, node: &str, text: &str) -> bool {
         command::run(Command::new("grep").args(["-rqF", text]).arg(self.organisations.data(node)), b"", LIMIT)
             .status
             .success()

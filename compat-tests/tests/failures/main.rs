@@ -20,6 +20,7 @@ mod one_stopped;
 mod organisations;
 mod policies;
 mod restored;
+mod sealing;
 mod separate_connector;
 mod seven;
 mod several_nodes;

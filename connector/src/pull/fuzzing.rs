@@ -121,6 +121,7 @@ fn wanted() -> Vec<Consignment> {
         connector: NODE,
         commitment: Commitment::new(&[batch], &salt(offset)),
         size_bytes: batch.len() as u32,
+        sealing: None,
         former: Vec::new(),
     };
     BATCHES.map(consignment).to_vec()

@@ -6,6 +6,8 @@ use super::pool::Connection;
 use super::{PeerPool, PullError, Puller, Setback, broken_off, own_fault, setback_of};
 use crate::payload::Verified;
 use crate::permissions::{Ordered, Submitted};
+use crate::sealing::cipher::DataKey;
+use crate::sealing::messages::KEYS_MAX;
 use crate::wire::{HANDOVER_HEAD_BYTES, Route, SUBMITTED_HEADER};
 use bytes::{BufMut, Bytes, BytesMut};
 use http_body_util::BodyExt;
@@ -16,7 +18,7 @@ use metrics::counter;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use waybill_types::transaction::Send;
-use waybill_types::{Codec, LedgerId, NodeId};
+use waybill_types::{Codec, Commitment, LedgerId, NodeId};
 
 /// Pieces below this are copied together: one write for many small batches.
 const COPY_BELOW_BYTES: usize = 16 << 10;
@@ -27,12 +29,28 @@ impl Puller {
     /// Resolves when all batches are durable at `node`. Said twice, because an answer was lost, they are kept twice there,
     /// which costs room and nothing else.
     pub async fn hand_over(&self, node: NodeId, batches: &[Verified], deadline: Instant) -> Result<(), PullError> {
+        self.post(node, Route::Outbox, body_of(batches), deadline).await
+    }
+
+    /// The same for the keys of sealed batches.
+    pub async fn hand_over_keys(
+        &self,
+        node: NodeId,
+        keys: &[(Commitment, DataKey)],
+        deadline: Instant,
+    ) -> Result<(), PullError> {
+        for keys in keys.chunks(KEYS_MAX) {
+            self.post(node, Route::OutboxKeys, Pieces::from_iter([keys.to_vec().to_bytes()]), deadline).await?;
+        }
+        Ok(())
+    }
+
+    async fn post(&self, node: NodeId, route: Route, body: Pieces, deadline: Instant) -> Result<(), PullError> {
         let pool = self.pools.of(node, &self.options);
-        let body = body_of(batches);
         let mut backoff = Backoff::new(self.options.backoff_first, self.options.backoff_max);
         let mut last = PullError::PeerUnavailable { node, reason: "no answer before the deadline".into() };
         loop {
-            let Ok(tried) = timeout_at(deadline, self.try_hand_over(&pool, body.clone())).await else {
+            let Ok(tried) = timeout_at(deadline, self.try_hand_over(&pool, route, body.clone())).await else {
                 return Err(last);
             };
             match tried {
@@ -50,10 +68,10 @@ impl Puller {
         }
     }
 
-    async fn try_hand_over(&self, pool: &PeerPool, body: Pieces) -> Result<(), Setback> {
+    async fn try_hand_over(&self, pool: &PeerPool, route: Route, body: Pieces) -> Result<(), Setback> {
         // Also for a slow link: a megabyte a second.
         let patience = self.options.silence_timeout + Duration::from_micros(body.size_bytes() as u64);
-        let request = Request::builder().method(Method::POST).uri(Route::Outbox.path());
+        let request = Request::builder().method(Method::POST).uri(route.path());
         let request = request.header(HOST, format!("node-{}", pool.node)).body(body);
         let request = request.map_err(|error| own_fault(pool.node, error))?;
         let (connection, response) = self.send(pool, request, patience).await?;

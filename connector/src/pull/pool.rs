@@ -26,6 +26,8 @@ const IDLE_MAX: Duration = Duration::from_secs(30);
 pub(super) struct PeerPool {
     pub node: NodeId,
     pub requests: Semaphore,
+    /// Apart from `requests`, so that keys do not wait behind large payloads.
+    pub key_requests: Semaphore,
     pub bytes: ByteBudget,
     idle: Mutex<Vec<(Connection, Instant)>>,
 }
@@ -54,6 +56,7 @@ impl PeerPool {
         PeerPool {
             node,
             requests: Semaphore::new(options.requests_per_peer_limit.clamp(1, Semaphore::MAX_PERMITS)),
+            key_requests: Semaphore::new((options.requests_per_peer_limit / 2).clamp(1, Semaphore::MAX_PERMITS)),
             bytes: ByteBudget::new(options.in_flight_bytes_per_peer_limit),
             idle: Mutex::default(),
         }

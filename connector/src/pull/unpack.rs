@@ -149,6 +149,7 @@ mod tests {
             connector: NodeId(1),
             commitment: Commitment::new(&[batch], salt),
             size_bytes: batch.len() as u32,
+            sealing: None,
             former: Vec::new(),
         }
     }

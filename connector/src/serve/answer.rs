@@ -5,7 +5,7 @@ use super::gate::{Gate, Question};
 use super::limits::{Share, try_take};
 use super::outgoing::Outgoing;
 use super::range::{self, Wanted};
-use super::{Server, handover};
+use super::{Server, handover, keys};
 use crate::consignment::Consignment;
 use crate::deliver::DeliverError;
 use crate::evidence::{Event, Fate};
@@ -63,11 +63,13 @@ async fn try_answer(
     let peer = &caller.peer;
     let ledger = match route {
         Route::Batch(ledger, _) | Route::Batches(ledger) => ledger,
-        Route::Outbox | Route::Sends(_) if peer.org != server.identity.org => {
+        Route::Outbox | Route::OutboxKeys | Route::Sends(_) if peer.org != server.identity.org => {
             return Err(ErrorCode::Refused(Refusal::Denied));
         }
-        Route::Outbox | Route::Sends(_) if head.method != Method::POST => return Err(ErrorCode::BadRequest),
+        _ if head.method != Method::POST => return Err(ErrorCode::BadRequest),
         Route::Outbox => return handover::keep(server, peer, body).await,
+        Route::OutboxKeys => return keys::keep(&server, body).await,
+        Route::Keys(ledger) => return keys::release(&server, &caller, ledger, body).await,
         Route::Sends(ledger) => return handover::order(&server, &caller, ledger, body).await,
     };
     let signed = signed_request(&server, peer, &head.headers).map_err(|error| {
@@ -249,7 +251,7 @@ impl Pull {
             DeliverError::Pull(error) if error.is_retriable() => ErrorCode::Late,
             DeliverError::Pull(PullError::PeerRefused { .. }) => ErrorCode::Refused(Refusal::Denied),
             DeliverError::Pull(PullError::PeerMisbehaved { .. }) => ErrorCode::Corrupt,
-            DeliverError::Pull(_) | DeliverError::TooLarge { .. } => ErrorCode::Missing,
+            DeliverError::Pull(_) | DeliverError::TooLarge { .. } | DeliverError::KeyLost => ErrorCode::Missing,
         }
     }
 

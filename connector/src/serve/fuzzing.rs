@@ -12,6 +12,8 @@ use crate::options::{Options, ServeOptions};
 use crate::outbox::Outbox;
 use crate::permissions::{Permissions, Refusal};
 use crate::request::{PULL_HEADER, SignedPullRequest, Travelling};
+use crate::sealing::Keyring;
+use crate::sealing::messages::{self, KeyReply, KeyRequest};
 use crate::store::memory::MemoryStore;
 use crate::store::nowhere::Nowhere;
 use crate::wire::Route;
@@ -27,12 +29,14 @@ use waybill_ledger::contract::{Grant, authorise};
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::identity::{Directory, Identity, Peer};
 use waybill_ledger::partition::Entry;
+use waybill_types::Codec;
 use waybill_types::fuzzing::{Choices, Target, org};
 use waybill_types::network::{NodeEntry, OrgEntry};
+use waybill_types::sealing::SealingKey;
 use waybill_types::transaction::{Config, Send};
 use waybill_types::{LedgerId, NodeId, Offset, OrgId, Rules, TopicId};
 
-/// `p` and a path, `r` and a range, or `h` and the header of a signed pull request.
+/// `p` and a path, `r` and a range, `k` and a request for keys with its replies, or `h` and the header of a signed pull request.
 pub(crate) const REQUESTS: Target =
     Target { name: "connector_requests", run: run_request, seeds: request_seeds, memory_bytes: (256 << 10, 16) };
 
@@ -42,6 +46,7 @@ pub(crate) const HTTP: Target =
 
 fn run_request(input: &[u8]) -> bool {
     match input.split_first() {
+        Some((b'k', keys)) => waybill_types::fuzzing::canonical::<(KeyRequest, Vec<KeyReply>)>(keys).is_some(),
         Some((b'p', path)) => std::str::from_utf8(path).ok().and_then(Route::parse).is_some_and(|route| {
             assert_eq!(route.path().as_bytes(), path, "one route has one path");
             true
@@ -67,8 +72,15 @@ fn run_request(input: &[u8]) -> bool {
 }
 
 fn request_seeds() -> Vec<Vec<u8>> {
-    let routes = [Route::Batches(LEDGER), Route::Batch(LEDGER, 0), Route::Batch(LedgerId::SYSTEM, i64::MAX)];
+    let routes = [
+        Route::Keys(LEDGER),
+        Route::OutboxKeys,
+        Route::Batches(LEDGER),
+        Route::Batch(LEDGER, 0),
+        Route::Batch(LedgerId::SYSTEM, i64::MAX),
+    ];
     let mut seeds: Vec<Vec<u8>> = routes.map(|route| format!("p{}", route.path()).into_bytes()).to_vec();
+    seeds.push([b"k", &messages::example(SealingKey { x25519: [9; 32] }).to_bytes()[..]].concat());
     let ranges = ["bytes=0-", "bytes=10-19", "bytes=-32", "bytes=99999999999999999999999-", "bytes=-0"];
     seeds.extend(ranges.map(|range| format!("r{range}").into_bytes()));
     let stale = SignedPullRequest {
@@ -127,7 +139,8 @@ impl World {
         // Nobody takes the events: the queue is full, or closed, and pulls are answered all the same.
         let (evidence, _) = Evidence::queue(1);
         let inbox = Arc::new(Inbox::new(Arc::new(MemoryStore::default()), 0));
-        let delivery = Delivery::new(&who, outbox, inbox, evidence, Arc::new(Nowhere), &Options::default());
+        let keyring = Keyring::new(&who.identity, Arc::new(Nowhere), Arc::new(Nowhere));
+        let delivery = Delivery::new(&who, outbox, inbox, keyring, evidence, Arc::new(Nowhere), &Options::default());
         let server = Server::new(who.clone(), delivery, Arc::new(View(entries)), ServeOptions::default());
         World { who, peer, asker, server, runtime }
     }

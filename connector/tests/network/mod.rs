@@ -25,6 +25,8 @@ use waybill_ledger::genesis::Genesis;
 use waybill_ledger::identity::{Directory, Identity, node_name};
 use waybill_ledger::partition::Entry;
 use waybill_types::network::{NodeEntry, OrgEntry};
+use waybill_types::sealing::SealingKey;
+use waybill_types::transaction::SystemChange;
 use waybill_types::transaction::{Config, Send};
 use waybill_types::{LedgerId, NodeId, Offset, OrgId, Outcome, PublicKey, Rules, TopicId, Transaction};
 
@@ -257,12 +259,22 @@ pub struct Reports {
     reported: watch::Sender<Vec<Transaction>>,
     receivers: RwLock<Vec<OrgId>>,
     log_start: AtomicI64,
+    /// The key that the connector has submitted to the system ledger.
+    pub submitted_key: watch::Sender<Option<SealingKey>>,
+    /// Those that the system ledger shows here.
+    pub sealing_keys: RwLock<BTreeMap<NodeId, SealingKey>>,
 }
 
 impl Reports {
     pub fn new() -> Arc<Self> {
         let reported = watch::Sender::new(Vec::new());
-        Arc::new(Reports { reported, receivers: RwLock::default(), log_start: AtomicI64::new(0) })
+        Arc::new(Reports {
+            reported,
+            receivers: RwLock::default(),
+            log_start: AtomicI64::new(0),
+            submitted_key: watch::Sender::new(None),
+            sealing_keys: RwLock::default(),
+        })
     }
 
     /// From now on the ledger says that this organisation has received everything.
@@ -290,6 +302,10 @@ impl Reports {
 impl NodeLedgers for Reports {
     fn report(&self, transactions: Vec<(LedgerId, Transaction)>) -> Pending<'_, ()> {
         Box::pin(async move {
+            if let [(LedgerId::SYSTEM, Transaction::System(SystemChange::PublishSealingKey(key)))] = transactions[..] {
+                self.submitted_key.send_replace(Some(key));
+                return;
+            }
             self.reported.send_modify(|all| {
                 all.extend(transactions.into_iter().map(|(ledger, transaction)| {
                     assert_eq!(ledger, LEDGER);
@@ -301,6 +317,10 @@ impl NodeLedgers for Reports {
 
     fn received_by(&self, _: LedgerId, _: Offset) -> Vec<OrgId> {
         self.receivers.read().clone()
+    }
+
+    fn sealing_key(&self, node: NodeId) -> Option<SealingKey> {
+        self.sealing_keys.read().get(&node).copied()
     }
 
     fn fate(&self, copy: BatchCopy) -> Fate {
@@ -321,7 +341,7 @@ impl Site {
     pub fn start(member: &Member, readers: &[&str], options: Options) -> Self {
         let memory = || Arc::new(MemoryStore::default());
         let progress = Progress::temporary().unwrap();
-        let stores = Stores { outbox: memory(), inbox: memory(), requests: memory(), progress };
+        let stores = Stores { outbox: memory(), inbox: memory(), keys: memory(), requests: memory(), progress };
         Self::on(stores, member, readers, options)
     }
 

@@ -207,7 +207,8 @@ impl Broker {
         let connector = match (connector_listener, settings.connector) {
             (None, None) => None,
             (None, Some(node)) => {
-                Some(Payloads::Separate(SeparateConnector::new(&who, node, settings.payloads.clone())))
+                let ledgers = Arc::new(Ledgered(consensus.clone()));
+                Some(Payloads::Separate(SeparateConnector::new(&who, node, ledgers, settings.payloads.clone())))
             }
             (Some(listener), _) => {
                 let sink = Arc::new(Ledgered(consensus.clone()));

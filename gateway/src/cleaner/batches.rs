@@ -62,7 +62,7 @@ pub(super) fn offset_of(batch: &Entry, record: &WholeRecord) -> Offset {
 
 /// Whether a batch has records left, by the ledger.
 pub(super) fn has_records(entry: &Entry) -> bool {
-    entry.send.size_bytes as usize > HEADER_BYTES
+    entry.send.plain_bytes() as usize > HEADER_BYTES
 }
 
 /// A walk over some of the batches in a range of offsets.

@@ -93,6 +93,7 @@ const HANDLERS: &[Handler] = &[
             Refusal::GatewayBehind,
             Refusal::StoreUnavailable,
             Refusal::PayloadDamaged,
+            Refusal::KeyLost,
             Refusal::BatchTooLarge,
             Refusal::UnsupportedCompression,
         ],

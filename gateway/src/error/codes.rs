@@ -130,6 +130,7 @@ impl Refusal {
 
             Self::InvalidTopic
             | Self::TopicExists
+            | Self::KeyLost
             | Self::InvalidPartitions
             | Self::InvalidReplicationFactor
             | Self::InvalidReplicaAssignment

@@ -86,6 +86,8 @@ pub enum Refusal {
     /// The stored bytes do not match their commitment; they are never served. Consumers try again, for the sender
     /// may mend or mirror them. CORRUPT_MESSAGE would stop a Java consumer for good.
     PayloadDamaged,
+    /// Nobody has the key of a sealed batch. Clients would retry a storage error in silence, and the topic would look empty.
+    KeyLost,
     /// The sending organisation's connector does not answer. Consumers try again.
     PayloadUnreachable,
     /// This gateway's node has not executed as far as the offset asked for (decision 9: never out of range).
@@ -249,6 +251,7 @@ impl Refusal {
             Self::QuorumUnavailable => Kafka::NotEnoughReplicas,
             Self::RequestTimedOut => Kafka::RequestTimedOut,
             Self::StoreUnavailable | Self::PayloadDamaged | Self::PayloadUnreachable => Kafka::KafkaStorageError,
+            Self::KeyLost => Kafka::ResourceNotFound,
             Self::GatewayBehind => Kafka::OffsetNotAvailable,
             Self::OffsetOutOfRange => Kafka::OffsetOutOfRange,
             Self::NotLeader => Kafka::NotLeaderOrFollower,

@@ -48,7 +48,7 @@ impl Isolation {
     pub fn served_bytes(self, entry: &Entry, erasures: &Erasures) -> usize {
         match entry {
             _ if entry.is_marker() => Stamped::MARKER_BYTES,
-            _ if self.gets_payload(entry, erasures) => entry.send.size_bytes as usize,
+            _ if self.gets_payload(entry, erasures) => entry.send.plain_bytes() as usize,
             _ => HEADER_BYTES,
         }
     }
@@ -252,6 +252,9 @@ async fn without_erased(entry: Arc<Entry>, batch: &Canonical, erasures: Erasures
 
 /// What was just kept is still in two pieces, header and records: they stay apart, and are not copied.
 pub fn canonical(verified: &Verified) -> Result<Canonical, BatchError> {
+    if let Some(plaintext) = verified.plaintext() {
+        return Canonical::from_stored(plaintext.clone());
+    }
     match verified.parts() {
         [header, records] if header.len() == HEADER_BYTES => Canonical::from_parts(header, records.clone()),
         _ => Canonical::from_stored(verified.to_bytes()),
@@ -276,6 +279,14 @@ fn refusal(undelivered: &Undelivered, partition: &Partition, entry: &Entry, erro
         return Refusal::PayloadUnreachable;
     }
     let refusal = match error {
+        DeliverError::KeyLost | DeliverError::Pull(PullError::KeyLost { .. }) => {
+            let (reader, last) = (&partition.replica.reader, entry.last_offset());
+            if last < reader.log_start_offset() || reader.erasures().touch(entry.base_offset, last) {
+                // The key went with its batch during this fetch.
+                return Refusal::PayloadUnreachable;
+            }
+            Refusal::KeyLost
+        }
         DeliverError::Outbox(OutboxError::Corrupt { .. }) => Refusal::PayloadDamaged,
         DeliverError::Outbox(_) | DeliverError::InboxUnavailable(_) | DeliverError::ShuttingDown => {
             Refusal::StoreUnavailable

@@ -15,8 +15,9 @@ use waybill_consensus::replica::{ReplicaHandle, SubmitError};
 use waybill_ledger::contract::{Denied, Erasures, FetchDenied, Grant, authorise_sender, may_read};
 use waybill_ledger::partition::{Entry, Reader, Withheld};
 use waybill_types::access::PartnerOperation;
+use waybill_types::sealing::SealingKey;
 use waybill_types::transaction::{Config, Send};
-use waybill_types::{Height, LedgerId, Offset, OrgId, Transaction};
+use waybill_types::{Height, LedgerId, NodeId, Offset, OrgId, Transaction};
 
 /// How soon a report is tried again that found its partition's queue full.
 pub(super) const BUSY_PAUSE: Duration = Duration::from_millis(50);
@@ -166,6 +167,10 @@ impl NodeLedgers for Ledgered {
             Default::default()
         });
         receives.into_keys().collect()
+    }
+
+    fn sealing_key(&self, node: NodeId) -> Option<SealingKey> {
+        self.0.global().system().sealing_key(node)
     }
 
     fn fate(&self, copy: BatchCopy) -> Fate {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use waybill_connector::{Connector, DeliverError, KeepError, SeparateConnector, Stored, Verified};
 use waybill_ledger::contract::Grant;
+use waybill_types::conditions::Sealing;
 
 /// Where payloads are kept and come from.
 #[derive(Clone, Debug)]
@@ -16,9 +17,11 @@ pub enum Payloads {
 }
 
 impl Payloads {
-    /// Resolves when the canonical batch that `parts` make up together is durable.
-    pub async fn keep(&self, parts: Vec<Bytes>) -> Result<Stored, KeepError> {
+    /// Resolves when the canonical batch that `parts` make up together is durable; with `sealing`, its ciphertext and its key.
+    pub async fn keep(&self, parts: Vec<Bytes>, sealing: Option<Sealing>) -> Result<Stored, KeepError> {
         match self {
+            Payloads::Embedded(connector) if sealing.is_some() => connector.keep_sealed(parts).await,
+            Payloads::Separate(connector) if sealing.is_some() => connector.keep_sealed(parts).await,
             Payloads::Embedded(connector) => connector.outbox().keep(parts).await,
             Payloads::Separate(connector) => connector.keep(parts).await,
         }

@@ -19,7 +19,7 @@ use waybill_connector::store::StoreError;
 use waybill_connector::{Connector, KeepError, Stored};
 use waybill_consensus::replica::{Executed, ReplicaHandle, SubmitError};
 use waybill_ledger::partition::Reader;
-use waybill_types::conditions::Declaration;
+use waybill_types::conditions::{Declaration, Sealing};
 use waybill_types::transaction::{Producer, Send};
 use waybill_types::{Commitment, LedgerId, Outcome, Rejection, Transaction};
 
@@ -158,6 +158,8 @@ pub fn acknowledge(outcome: Outcome) -> Result<i64, Refusal> {
             Rejection::DuplicateSequence => Refusal::DuplicateSequence,
             Rejection::TooLarge => Refusal::BatchTooLarge,
             Rejection::InvalidTimestamp => Refusal::InvalidTimestamp,
+            // The topic was sealed meanwhile. Sent again, the batch is, too.
+            Rejection::NotSealed => Refusal::NotLeader,
             Rejection::UnknownTopic => Refusal::UnknownTopicOrPartition,
             // Sent again, the batch is refused by the coordinator, which knows why.
             Rejection::TxnNotOpen => Refusal::TxnEnding,
@@ -181,7 +183,7 @@ pub fn acknowledge(outcome: Outcome) -> Result<i64, Refusal> {
 }
 
 async fn drive(payloads: Payloads, replica: ReplicaHandle, mut queue: mpsc::Receiver<Queued>, unkept: Arc<Unkept>) {
-    let ledger = replica.ledger;
+    let (ledger, reader) = (replica.ledger, replica.reader.clone());
     let orders = match &payloads {
         Payloads::Embedded(connector) => Orders::Here(replica, connector.clone()),
         Payloads::Separate(connector) => {
@@ -200,7 +202,8 @@ async fn drive(payloads: Payloads, replica: ReplicaHandle, mut queue: mpsc::Rece
             }
             queued = queue.recv(), if keeping.len() < KEEPING_MAX => {
                 let Some(queued) = queued else { break };
-                keeping.push_back(Box::pin(keep(payloads.clone(), queued)));
+                let sealing = reader.config().and_then(|config| config.conditions.sealing);
+                keeping.push_back(Box::pin(keep(payloads.clone(), sealing, queued)));
             }
         }
     }
@@ -211,11 +214,11 @@ async fn drive(payloads: Payloads, replica: ReplicaHandle, mut queue: mpsc::Rece
 
 type Kept = (Result<Send, KeepError>, oneshot::Sender<Result<Submitted, Refusal>>);
 
-async fn keep(payloads: Payloads, queued: Queued) -> Kept {
+async fn keep(payloads: Payloads, sealing: Option<Sealing>, queued: Queued) -> Kept {
     let facts = *queued.canonical.facts();
     let (header, records): ([u8; HEADER_BYTES], Bytes) = queued.canonical.into_parts();
-    let stored = payloads.keep(vec![Bytes::copy_from_slice(&header), records]).await;
-    (stored.map(|stored| metadata(&stored, &facts, queued.txn_number, queued.declaration)), queued.submitted)
+    let stored = payloads.keep(vec![Bytes::copy_from_slice(&header), records], sealing).await;
+    (stored.map(|stored| metadata(&stored, sealing, &facts, queued.txn_number, queued.declaration)), queued.submitted)
 }
 
 fn submit(
@@ -253,13 +256,21 @@ fn submit(
 }
 
 /// The transaction about a batch. It takes the proof that the payload is durable.
-fn metadata(stored: &Stored, facts: &Facts, txn_number: Option<u64>, declaration: Option<Box<Declaration>>) -> Send {
+fn metadata(
+    stored: &Stored,
+    sealing: Option<Sealing>,
+    facts: &Facts,
+    txn_number: Option<u64>,
+    declaration: Option<Box<Declaration>>,
+) -> Send {
     Send {
         connector: stored.connector(),
         commitment: stored.commitment(),
         size_bytes: stored.size_bytes(),
         record_count: facts.record_count,
-        attributes: facts.codec.id() | if facts.transactional { Send::TRANSACTIONAL } else { 0 },
+        attributes: facts.codec.id()
+            | sealing.map_or(0, Sealing::attributes)
+            | if facts.transactional { Send::TRANSACTIONAL } else { 0 },
         base_timestamp_ms: facts.base_timestamp_ms,
         max_timestamp_ms: facts.max_timestamp_ms,
         producer: facts.producer.map(|producer| Producer {

@@ -229,7 +229,7 @@ fn batch<'a>(offset: Offset, sender: &'a OrgId, send: &Send) -> sandbox::Batch<'
         sender: sender.as_str(),
         principal: send.declaration.as_ref().map_or(Digest::ZERO, |declared| declared.principal),
         record_count: send.record_count,
-        size_bytes: send.size_bytes,
+        size_bytes: send.plain_bytes(),
         max_timestamp_ms: send.max_timestamp_ms,
     }
 }

@@ -309,7 +309,13 @@ impl Exchange {
         if send.connector != call.origin {
             return Err(Rejection::NotAuthorised);
         }
-        if send.size_bytes > self.config.batch_bytes_limit {
+        // Stricter sealing is accepted, so that batches under way survive when the setting is relaxed.
+        let demanded = self.config.conditions.sealing.map_or(0, |sealing| sealing.attributes());
+        if send.attributes & demanded != demanded {
+            return Err(Rejection::NotSealed);
+        }
+        let size_bytes = if self.rules.know_conditions() { send.plain_bytes() } else { send.size_bytes };
+        if size_bytes > self.config.batch_bytes_limit {
             return Err(Rejection::TooLarge);
         }
         let kind = send.txn_number().map_or(0, |_| Send::TRANSACTIONAL);
@@ -319,7 +325,7 @@ impl Exchange {
         let sequenced =
             send.producer.is_none_or(|producer| producer.id >= 0 && producer.epoch >= 0 && producer.base_sequence >= 0);
         let fits = call.next_offset.checked_add(i64::from(send.record_count)).is_some();
-        if !(known && counted && sequenced && fits && send.size_bytes > 0) {
+        if !(known && counted && sequenced && fits && size_bytes > 0) {
             return Err(Rejection::Invalid);
         }
         let latest_ms = i64::try_from(call.time_ms.saturating_add(TIMESTAMP_AFTER_MAX_MS)).unwrap_or(i64::MAX);

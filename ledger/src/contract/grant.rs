@@ -65,13 +65,15 @@ pub enum RefuseReason {
     FailedCheck = 5,
     /// The contract's `on_fetch` has denied it.
     ContractDenied = 6,
+    /// The sender has lost the key of a sealed batch.
+    KeyLost = 8,
 }
 
 impl RefuseReason {
     /// The reason with this number.
     pub fn from_number(number: u16) -> Option<Self> {
         use RefuseReason::*;
-        [NotAReader, UnknownBatch, PayloadMissing, PayloadCorrupt, FailedCheck, ContractDenied]
+        [NotAReader, UnknownBatch, PayloadMissing, PayloadCorrupt, FailedCheck, ContractDenied, KeyLost]
             .into_iter()
             .find(|reason| *reason as u16 == number)
     }

@@ -23,6 +23,7 @@ use waybill_types::codec::{Codec, DecodeError, Reader, decode_items};
 use waybill_types::digest::Hasher;
 use waybill_types::membership::Member;
 use waybill_types::network::Founding;
+use waybill_types::sealing::SealingKey;
 use waybill_types::transaction::{
     AddPartitions, Beginning, Config, CreateTopic, Founders, MovePartitions, SystemChange,
 };
@@ -46,6 +47,9 @@ pub const REPLICAS_MAX: usize = 10;
 pub const SETTINGS_MAX: usize = 100;
 /// The longest name and the longest value of a setting, in bytes.
 pub const SETTING_BYTES_MAX: usize = 4096;
+
+/// Set in the encoded number of topics if sealing keys follow it. Without any, the state is encoded as under rules 0.1.
+const SEALING_KEYS_FOLLOW: u32 = 0x8000_0000;
 
 /// What a block of the system ledger has changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,6 +94,8 @@ pub struct SystemState {
     /// Those in force. Derived from the configuration and the ledger's epochs.
     rules: Rules,
     roster: Arc<Roster>,
+    /// Only of nodes that are in the network.
+    sealing_keys: Arc<BTreeMap<NodeId, SealingKey>>,
     topics: Arc<Topics>,
     moves: Arc<Moves>,
     access: Arc<Access>,
@@ -135,6 +141,7 @@ impl SystemState {
             founders: Arc::new(Founders { nodes: config.origins.clone(), rules: config.rules }),
             rules: config.rules,
             roster: Arc::new(roster),
+            sealing_keys: Arc::default(),
             config,
             topics: Arc::default(),
             modules: Arc::default(),
@@ -172,6 +179,11 @@ impl SystemState {
     /// A node that is in the network.
     pub fn node(&self, node: NodeId) -> Option<&Member> {
         self.roster.member(node)
+    }
+
+    /// The key that a node has last published for sealed topics.
+    pub fn sealing_key(&self, node: NodeId) -> Option<SealingKey> {
+        self.sealing_keys.get(&node).copied()
     }
 
     /// Whose node this is, or was.
@@ -344,6 +356,9 @@ impl SystemState {
             Transaction::System(SystemChange::AlterAccess(change)) => {
                 self.access.check_rules(org, change, |partner| self.roster.part(partner).is_some())
             }
+            Transaction::System(SystemChange::PublishSealingKey(key)) => {
+                if self.sealing_key(call.origin) == Some(*key) { Err(Rejection::AlreadyRecorded) } else { Ok(()) }
+            }
             Transaction::System(SystemChange::AlterSettings(change)) => self.check_settings(org, change),
             Transaction::System(SystemChange::OfferTopics(offer)) => self.access.check_offer(org, offer),
             Transaction::System(SystemChange::AskAccess(ask)) => self.access.check_ask(org, ask),
@@ -406,6 +421,9 @@ impl SystemState {
             owner.encode(out);
         });
         root.update(&deleted.0);
+        if !self.sealing_keys.is_empty() {
+            root.update(&Hasher::digest(b"waybill-sealing-keys-v1", &self.sealing_keys.to_bytes()).0);
+        }
         if let Some(moves) = self.moves.root() {
             root.update(&moves.0);
         }
@@ -594,6 +612,7 @@ impl SystemState {
             }
             SystemChange::ChangeNetwork(change) => {
                 Arc::make_mut(&mut self.roster).apply(change);
+                Arc::make_mut(&mut self.sealing_keys).retain(|node, _| self.roster.member(*node).is_some());
                 // A rule may name who comes or goes.
                 self.renew_policies(|access, topic| access.has_rules(&topic.owner));
                 Some(SystemEvent::NetworkChanged)
@@ -614,6 +633,10 @@ impl SystemState {
                 Arc::make_mut(&mut self.access).set(&owner, change.topic, settings);
                 self.renew_policies(|_, topic| topic.id == change.topic);
                 Some(SystemEvent::AccessChanged)
+            }
+            SystemChange::PublishSealingKey(key) => {
+                Arc::make_mut(&mut self.sealing_keys).insert(call.origin, *key);
+                None
             }
             SystemChange::OfferTopics(offer) => {
                 Arc::make_mut(&mut self.access).offer(&owner, offer);
@@ -731,6 +754,7 @@ impl PartialEq for SystemState {
         self.config == other.config
             && self.rules == other.rules
             && self.roster == other.roster
+            && self.sealing_keys == other.sealing_keys
             && self.topics == other.topics
             && self.modules == other.modules
             && self.moves == other.moves
@@ -747,7 +771,11 @@ impl Codec for SystemState {
     fn encode(&self, out: &mut Vec<u8>) {
         self.config.encode(out);
         self.roster.encode_changes(out);
-        (self.topics.by_id.len() as u32).encode(out);
+        let mark = if self.sealing_keys.is_empty() { 0 } else { SEALING_KEYS_FOLLOW };
+        (self.topics.by_id.len() as u32 | mark).encode(out);
+        if mark != 0 {
+            self.sealing_keys.encode(out);
+        }
         self.topics().for_each(|topic| topic.encode(out));
         (self.topics.deleted.len() as u32 | if self.modules.is_empty() { 0 } else { MODULES_FOLLOW }).encode(out);
         for (id, owner) in self.topics.deleted.iter() {
@@ -765,7 +793,14 @@ impl Codec for SystemState {
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let mut state = SystemState::new(Arc::new(Config::decode(input)?));
         state.roster = Arc::new(Roster::restore(&founding_of(&state.config), input)?);
-        let topics: Vec<Topic> = Codec::decode(input)?;
+        let length = u32::decode(input)?;
+        if length & SEALING_KEYS_FOLLOW != 0 {
+            state.sealing_keys = Arc::new(Codec::decode(input)?);
+            if state.sealing_keys.is_empty() {
+                return Err(DecodeError::Invalid("an empty list of sealing keys must be left out"));
+            }
+        }
+        let topics = decode_items(input, length & !SEALING_KEYS_FOLLOW, Topic::decode)?;
         let deleted_count = u32::decode(input)?;
         let deleted: Vec<(TopicId, OrgId)> = decode_items(input, deleted_count & !MODULES_FOLLOW, Codec::decode)?;
         if deleted_count & MODULES_FOLLOW != 0 {

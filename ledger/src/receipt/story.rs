@@ -308,6 +308,7 @@ pub(crate) fn refusal(reason: u16) -> String {
         Some(RefuseReason::NotAReader) => "the organisation may not read this topic",
         Some(RefuseReason::UnknownBatch) => "the request named no batch of this ledger",
         Some(RefuseReason::PayloadMissing) => "the sender has the batch no more",
+        Some(RefuseReason::KeyLost) => "the sender has lost the key of the sealed batch",
         Some(RefuseReason::PayloadCorrupt) => "the sender's copy is damaged",
         Some(RefuseReason::FailedCheck) => "it fails the check of the topic's contract",
         Some(RefuseReason::ContractDenied) => "the topic's contract denies it",

@@ -169,6 +169,8 @@ pub enum Rejection {
     NotOverdue = 21,
     /// The organisation has signed that it received some of these offsets.
     AlreadyReceived = 22,
+    /// The batch is not sealed as the topic demands.
+    NotSealed = 23,
 }
 
 impl Rejection {
@@ -198,6 +200,7 @@ impl Rejection {
             NotRequested,
             NotOverdue,
             AlreadyReceived,
+            NotSealed,
         ]
         .into_iter()
         .find(|rejection| *rejection as u16 == number)

@@ -14,6 +14,7 @@ use crate::membership::{Member, Reconfiguration};
 use crate::merkle;
 use crate::network::{NetworkChange, NodeEntry, OrgEntry, Part};
 use crate::request::{CompactRequest, Request};
+use crate::sealing::SealingKey;
 use crate::transaction::{
     AddPartitions, Advance, Beginning, Commit, Config, CreateTopic, Destroy, Erase, Founders, MovePartitions, Policy,
     Producer, Receive, Refuse, Retention, Retrieve, Rewrite, Rewritten, Send, SystemChange, Transaction,
@@ -404,6 +405,7 @@ pub fn sample_transactions() -> Vec<Transaction> {
             },
             purpose: None,
         })),
+        Transaction::System(SystemChange::PublishSealingKey(SealingKey { x25519: [9; 32] })),
         Transaction::System(SystemChange::DeclineAccess(DeclineAccess {
             partner: org("globex"),
             topics: sample_rule().topics,

@@ -57,6 +57,7 @@ pub mod merkle;
 pub mod network;
 pub mod request;
 pub mod rules;
+pub mod sealing;
 pub mod transaction;
 pub mod txn;
 pub mod vote;

@@ -121,6 +121,7 @@ impl Rules {
             Transaction::System(
                 SystemChange::AlterAccess(_)
                 | SystemChange::AlterSettings(_)
+                | SystemChange::PublishSealingKey(_)
                 | SystemChange::OfferTopics(_)
                 | SystemChange::AskAccess(_)
                 | SystemChange::DeclineAccess(_),

@@ -11,6 +11,7 @@ use crate::membership::{Member, Reconfiguration};
 use crate::network::{Founding, NetworkChange};
 use crate::request::Request;
 use crate::rules::{Rules, decode_with_rules, encode_with_rules};
+use crate::sealing::SealingKey;
 use crate::txn::{Marker, TxnId};
 use crate::vote::Equivocation;
 use crate::{codec_enum, codec_struct};
@@ -457,6 +458,8 @@ pub enum SystemChange {
     DeclineAccess(DeclineAccess),
     /// An organisation publishes a contract.
     InstallContract(InstallContract),
+    /// The origin publishes or replaces its own key for sealed topics.
+    PublishSealingKey(SealingKey),
 }
 codec_enum!(SystemChange {
     1 => CreateTopic,
@@ -470,6 +473,7 @@ codec_enum!(SystemChange {
     9 => AskAccess,
     10 => DeclineAccess,
     11 => InstallContract,
+    12 => PublishSealingKey,
 });
 
 /// A new topic: its name, settings and placement.

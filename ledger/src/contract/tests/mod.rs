@@ -7,6 +7,7 @@ mod exchange;
 mod idempotence;
 mod modules;
 mod network;
+mod sealing;
 mod system;
 mod txns;
 

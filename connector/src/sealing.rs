@@ -1,0 +1,133 @@
+//! Sealed batches: encrypted before the commitment, each under its own data key. Stores and pulls see only ciphertext.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `cipher` | data keys, and the format of a sealed payload |
+//! | `secret` | the node's secret, which protects data keys at rest |
+//! | `keyring` | the store of data keys |
+//! | `messages` | requests for keys, and answers wrapped with HPKE |
+//! | `fetch` | getting keys from other nodes |
+
+pub(crate) mod cipher;
+mod fetch;
+mod keyring;
+pub(crate) mod messages;
+mod secret;
+
+pub(crate) use fetch::KeyQueues;
+pub(crate) use keyring::{Keyring, Slot};
+
+use crate::connector::Connector;
+use crate::consignment::Consignment;
+use crate::deliver::{DeliverError, Delivery};
+use crate::outbox::{KeepError, Stored};
+use crate::payload::Verified;
+use crate::pull::PullError;
+use bytes::Bytes;
+use cipher::DataKey;
+use metrics::counter;
+use std::sync::Arc;
+use tokio::time::Instant;
+use waybill_ledger::contract::Grant;
+use waybill_types::{Commitment, Digest, NodeId, OrgId, Salt};
+
+/// What it takes to find and check the key of one payload, without holding the payload in memory.
+#[derive(Clone, Debug)]
+pub(crate) struct Seal {
+    batch: Consignment,
+    /// Which of the batch's payloads.
+    commitment: Commitment,
+    slot: Slot,
+    key_hash: Option<Digest>,
+    salt: Salt,
+}
+
+impl Seal {
+    /// `sender` is the ledger's. In a gateway with a separate connector, `batch` names that connector instead.
+    pub fn new(sender: &OrgId, batch: &Consignment, payload: &Verified) -> Self {
+        let (commitment, key_hash) = (payload.commitment(), cipher::key_hash(payload.parts()));
+        Seal { batch: batch.clone(), commitment, slot: Slot::new(sender, commitment), key_hash, salt: payload.salt() }
+    }
+}
+
+impl Connector {
+    /// Seals the canonical batch that `parts` make up. Resolves when both the ciphertext and its key are durable.
+    pub async fn keep_sealed(&self, parts: Vec<Bytes>) -> Result<Stored, KeepError> {
+        let Delivery { outbox, keyring, org, .. } = &*self.delivery;
+        let (key, sealed) = cipher::seal(parts).await?;
+        let (payload, stored) = outbox.commit(vec![sealed]).await?;
+        let slot = Slot::new(org, stored.commitment());
+        // Producers retry for as long as one store is away, which must not fill the other. The first error is the one to report.
+        match tokio::join!(outbox.keep_committed(payload), keyring.keep(slot, key)) {
+            (Ok(()), Ok(())) => Ok(stored),
+            (Err(error), _) => {
+                let _ = keyring.remove(vec![slot]).await;
+                Err(error)
+            }
+            (Ok(()), Err(error)) => {
+                let _ = outbox.remove(vec![stored.commitment()]).await;
+                Err(error.into())
+            }
+        }
+    }
+}
+
+impl Delivery {
+    /// Decrypts those payloads that are sealed. `consign` says whom to ask for a key that is not here.
+    pub(crate) async fn unseal(
+        self: &Arc<Self>,
+        grants: &[Grant],
+        mut payloads: Vec<Result<Verified, DeliverError>>,
+        consign: impl Fn(&Grant) -> Consignment,
+        deadline: Instant,
+    ) -> Vec<Result<Verified, DeliverError>> {
+        let (mut sealed, mut seals) = (Vec::new(), Vec::new());
+        for (place, (grant, payload)) in grants.iter().zip(&payloads).enumerate() {
+            if let (Some(_), Ok(payload)) = (grant.entry().send.sealing(), payload) {
+                seals.push(Seal::new(&grant.entry().sender, &consign(grant), payload));
+                sealed.push((place, payload.clone()));
+            }
+        }
+        if seals.is_empty() {
+            return payloads;
+        }
+        let keys = self.keys(&seals, deadline).await;
+        for (((place, payload), key), seal) in sealed.into_iter().zip(keys).zip(seals) {
+            payloads[place] = async {
+                let plain =
+                    cipher::open(key?, payload.parts().to_vec()).await.map_err(|_| DeliverError::ShuttingDown)?;
+                Ok(payload.with_plaintext(plain.ok_or_else(|| wrong_key(seal.batch.connector))?))
+            }
+            .await;
+        }
+        payloads
+    }
+
+    /// The keys, from the keyring or from other nodes. Fetching goes on after the deadline.
+    pub(crate) async fn keys(
+        self: &Arc<Self>,
+        seals: &[Seal],
+        deadline: Instant,
+    ) -> Vec<Result<DataKey, DeliverError>> {
+        let stored = self.keyring.read(seals.iter().map(|seal| seal.slot).collect()).await;
+        // All are queued before the first is awaited, so that they share a request.
+        let queued: Vec<_> = (seals.iter().zip(stored))
+            .map(|(seal, key)| key.map(|key| key.ok_or_else(|| self.fetch_key(seal.clone(), false))))
+            .collect();
+        let mut keys = Vec::with_capacity(seals.len());
+        for key in queued {
+            keys.push(match key {
+                Ok(Ok(key)) => Ok(key),
+                Ok(Err(fetching)) => fetching.until(deadline).await,
+                Err(error) => Err(DeliverError::InboxUnavailable(error)),
+            });
+        }
+        keys
+    }
+}
+
+/// Counts that a node gave a key that does not open the payload. For consumers that is the same as a lost one.
+fn wrong_key(node: NodeId) -> DeliverError {
+    counter!("waybill_connector_wrong_keys_total", "node" => node.to_string()).increment(1);
+    PullError::KeyLost { node }.into()
+}

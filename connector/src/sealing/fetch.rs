@@ -1,0 +1,349 @@
+//! Fetches data keys: a partner's from the connector that holds the batch, lost ones of our own from those who have copies.
+//!
+//! One task runs for each connector and ledger while keys are wanted there. What is queued during a request goes into the next one.
+
+use super::cipher::DataKey;
+use super::messages::{KEYS_MAX, KeyReply, KeyRequest, NoKey, Recipient};
+use super::{Seal, wrong_key};
+use crate::deliver::{DeliverError, Delivery};
+use crate::evidence::{BatchCopy, Event, Fate, receive_digest};
+use crate::pull::PullError;
+use crate::pull::backoff::Backoff;
+use crate::retention::Gone;
+use crate::store::StoreError;
+use futures_util::future::join_all;
+use metrics::counter;
+use parking_lot::Mutex;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout_at};
+use waybill_types::conditions::Sealing;
+use waybill_types::transaction::Receive;
+use waybill_types::{Commitment, LedgerId, NodeId, Offset, Transaction};
+
+/// Keys that wait in one queue. Further ones are fetched when a consumer asks again.
+const QUEUED_MAX: usize = 16 * KEYS_MAX;
+/// How often our own ledgers are looked at for a receipt or our published key, and the first pause before a retry.
+const POLL: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// A `Receive` can get lost in a crash, and then no key would ever come. After this time it is submitted again.
+const RECEIPT_PATIENCE: Duration = Duration::from_secs(3);
+/// How long receivers may fail to answer before a key of our own is reported as lost.
+const RESTORE_PATIENCE: Duration = Duration::from_secs(10);
+/// Consumers ask for a lost key again and again.
+const LOG_LOSS_EVERY: Duration = Duration::from_secs(60);
+
+type Outcome = Result<DataKey, DeliverError>;
+
+/// The keys that are being fetched. A queue exists exactly as long as its task.
+#[derive(Debug, Default)]
+pub(crate) struct KeyQueues {
+    queues: Mutex<HashMap<(NodeId, LedgerId), Queue>>,
+    loss_logged_at: Mutex<Option<Instant>>,
+}
+
+impl KeyQueues {
+    fn is_loss_news(&self) -> bool {
+        let mut logged_at = self.loss_logged_at.lock();
+        let is_news = logged_at.is_none_or(|at| at.elapsed() >= LOG_LOSS_EVERY);
+        if is_news {
+            *logged_at = Some(Instant::now());
+        }
+        is_news
+    }
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    /// Not yet seen by the task.
+    new: Vec<Job>,
+    flights: HashMap<(Offset, Commitment), Flight>,
+}
+
+#[derive(Debug)]
+struct Flight {
+    outcome: watch::Receiver<Option<Outcome>>,
+    /// Whether the payload is known to be durable.
+    in_inbox: bool,
+}
+
+#[derive(Debug)]
+struct Job {
+    seal: Seal,
+    outcome: watch::Sender<Option<Outcome>>,
+    since: Instant,
+    awaits_receipt: bool,
+    in_keyring: bool,
+}
+
+impl Job {
+    fn id(&self) -> (Offset, Commitment) {
+        (self.seal.batch.first, self.seal.commitment)
+    }
+
+    fn is_done(&self) -> bool {
+        self.outcome.borrow().is_some()
+    }
+
+    fn resolve(&self, outcome: Outcome) {
+        self.outcome.send_replace(Some(outcome));
+    }
+}
+
+/// A key on its way. Dropping this does not stop the fetch.
+pub(crate) struct Fetching {
+    node: NodeId,
+    outcome: Option<watch::Receiver<Option<Outcome>>>,
+}
+
+impl Fetching {
+    pub async fn until(self, deadline: Instant) -> Outcome {
+        let outcome = async { self.outcome?.wait_for(Option::is_some).await.ok()?.clone() };
+        timeout_at(deadline, outcome).await.ok().flatten().unwrap_or(Err(DeliverError::Late { node: self.node }))
+    }
+}
+
+impl Delivery {
+    /// Starts to fetch a key, unless that is under way. `in_inbox` says that the payload is known to be durable.
+    pub(crate) fn fetch_key(self: &Arc<Self>, seal: Seal, in_inbox: bool) -> Fetching {
+        let (node, ledger) = (seal.batch.connector, seal.batch.ledger);
+        let mut queues = self.key_queues.queues.lock();
+        let queue = queues.entry((node, ledger)).or_insert_with(|| {
+            self.tasks.spawn(Fetcher { delivery: self.clone(), node, ledger, jobs: Vec::new() }.drive());
+            Queue::default()
+        });
+        let id = (seal.batch.first, seal.commitment);
+        if queue.flights.len() >= QUEUED_MAX && !queue.flights.contains_key(&id) {
+            return Fetching { node, outcome: None };
+        }
+        let flight = queue.flights.entry(id).or_insert_with(|| {
+            let (outcome, waiting) = watch::channel(None);
+            let awaits_receipt = seal.batch.sealing == Some(Sealing::KeyOnReceipt) && seal.batch.sender != self.org;
+            queue.new.push(Job { seal, outcome, since: Instant::now(), awaits_receipt, in_keyring: false });
+            Flight { outcome: waiting, in_inbox }
+        });
+        flight.in_inbox |= in_inbox;
+        Fetching { node, outcome: Some(flight.outcome.clone()) }
+    }
+}
+
+/// The task of one queue.
+struct Fetcher {
+    delivery: Arc<Delivery>,
+    node: NodeId,
+    ledger: LedgerId,
+    /// In the order of their offsets.
+    jobs: Vec<Job>,
+}
+
+impl Fetcher {
+    async fn drive(mut self) {
+        let (mut backoff, mut receipts_at) = (Backoff::new(POLL, PAUSE_MAX), Instant::now());
+        while let Some(new) = self.take_new() {
+            self.admit(new).await;
+            self.look_for_receipts();
+            if receipts_at.elapsed() >= RECEIPT_PATIENCE {
+                self.repeat_receipts().await;
+                receipts_at = Instant::now();
+            }
+            let has_asked = self.ask_for_next().await;
+            let (node, patience) = (self.node, self.delivery.pull_deadline);
+            for job in self.jobs.iter().filter(|job| !job.is_done() && job.since.elapsed() >= patience) {
+                let reason = "the key of a sealed batch has not come".into();
+                job.resolve(Err(PullError::PeerUnavailable { node, reason }.into()));
+            }
+            let done: Vec<_> = self.jobs.extract_if(.., |job| job.is_done()).collect();
+            if done.is_empty() {
+                sleep(if has_asked { backoff.pause() } else { POLL }).await;
+            } else {
+                backoff.reset();
+                // All at once, so that they share a sync.
+                join_all(done.into_iter().map(|job| self.finish(job))).await;
+            }
+        }
+    }
+
+    /// None when all is done: the queue is then removed.
+    fn take_new(&self) -> Option<Vec<Job>> {
+        let mut queues = self.delivery.key_queues.queues.lock();
+        let new = std::mem::take(&mut queues.get_mut(&(self.node, self.ledger))?.new);
+        if new.is_empty() && self.jobs.is_empty() {
+            queues.remove(&(self.node, self.ledger));
+            return None;
+        }
+        Some(new)
+    }
+
+    async fn admit(&mut self, new: Vec<Job>) {
+        let stored = self.delivery.keyring.read(new.iter().map(|job| job.seal.slot).collect()).await;
+        for (mut job, key) in new.into_iter().zip(stored) {
+            if let Some(outcome) = key.map_err(DeliverError::InboxUnavailable).transpose() {
+                (job.in_keyring, job.awaits_receipt) = (outcome.is_ok(), false);
+                job.resolve(outcome);
+            }
+            self.jobs.push(job);
+        }
+        self.jobs.sort_by_key(Job::id);
+    }
+
+    /// Receipts mostly come in order, and each look-up costs: it ends at the first one that is missing.
+    fn look_for_receipts(&mut self) {
+        let Delivery { ledgers, org, .. } = &*self.delivery;
+        for job in self.jobs.iter_mut().filter(|job| job.awaits_receipt) {
+            job.awaits_receipt = !ledgers.received_by(self.ledger, job.seal.batch.first).contains(org);
+            if job.awaits_receipt {
+                break;
+            }
+        }
+    }
+
+    async fn repeat_receipts(&self) {
+        let Delivery { ledgers, org, inbox, .. } = &*self.delivery;
+        let mut overdue: Vec<&Seal> = Vec::new();
+        for job in &self.jobs {
+            if job.awaits_receipt
+                && job.since.elapsed() >= RECEIPT_PATIENCE
+                && overdue.len() < KEYS_MAX
+                && inbox.has(job.seal.commitment).await == Ok(true)
+            {
+                overdue.push(&job.seal);
+            }
+        }
+        let mut receipts = Vec::new();
+        for run in overdue.chunk_by(|left, right| left.batch.last + 1 == right.batch.first) {
+            let (first, last) = (run[0].batch.first, run[run.len() - 1].batch.last);
+            let salts = receive_digest(org, run.iter().map(|seal| &seal.salt));
+            receipts.push((self.ledger, Transaction::Receive(Receive { first, last, salts })));
+        }
+        ledgers.report(receipts).await;
+    }
+
+    /// False if there is nothing to ask for yet.
+    async fn ask_for_next(&self) -> bool {
+        if self.jobs.iter().all(Job::is_done) {
+            return false;
+        }
+        let recipient = self.delivery.keyring.published().await;
+        let jobs: Vec<_> =
+            self.jobs.iter().filter(|job| !job.is_done() && !job.awaits_receipt).take(KEYS_MAX).collect();
+        let Some(recipient) = recipient.filter(|_| !jobs.is_empty()) else { return false };
+        if self.node == self.delivery.node {
+            self.restore(recipient, jobs).await;
+            return true;
+        }
+        let node = self.node;
+        for (job, reply) in jobs.iter().zip(self.ask(node, recipient, &jobs).await) {
+            job.resolve(match reply {
+                KeyReply::Key(key) => Ok(key),
+                KeyReply::NoKey(NoKey::NotYet) => continue,
+                KeyReply::NoKey(NoKey::Refused) => Err(PullError::PeerRefused { node, reason: "key-refused" }.into()),
+                KeyReply::NoKey(NoKey::Replaced) => Err(PullError::Rewritten { node }.into()),
+                KeyReply::NoKey(NoKey::Lost) => Err(PullError::KeyLost { node }.into()),
+            });
+        }
+        true
+    }
+
+    /// Asks all who have copies of these batches of ours.
+    async fn restore(&self, recipient: &Recipient, jobs: Vec<&Job>) {
+        let holders: BTreeSet<_> =
+            jobs.iter().flat_map(|job| self.delivery.holders_of_copies(&job.seal.batch)).collect();
+        let answers = join_all(holders.into_iter().map(|node| self.ask(node, recipient, &jobs))).await;
+        for (at, job) in jobs.iter().enumerate() {
+            let mut may_come = false;
+            for reply in answers.iter().filter_map(|replies| replies.get(at)) {
+                match reply {
+                    KeyReply::Key(key) => job.resolve(Ok(*key)),
+                    KeyReply::NoKey(reason) => may_come |= *reason == NoKey::NotYet,
+                }
+            }
+            if job.is_done() {
+                counter!("waybill_connector_restored_keys_total").increment(1);
+            } else if !may_come || job.since.elapsed() >= RESTORE_PATIENCE {
+                job.resolve(Err(DeliverError::KeyLost));
+            }
+        }
+    }
+
+    /// One reply for each job. Every key in them matches the hash in its payload.
+    async fn ask(&self, node: NodeId, recipient: &Recipient, jobs: &[&Job]) -> Vec<KeyReply> {
+        let request = KeyRequest { recipient: recipient.public, payloads: jobs.iter().map(|job| job.id()).collect() };
+        let all = |reason| vec![KeyReply::NoKey(reason); jobs.len()];
+        let answer = match self.delivery.puller.ask_for_keys(node, self.ledger, &request).await {
+            Ok(answer) => answer,
+            Err(error) => {
+                tracing::debug!(%node, ledger = %self.ledger, %error, "a request for keys has failed");
+                return all(if error.is_retriable() { NoKey::NotYet } else { NoKey::Refused });
+            }
+        };
+        let Some(mut replies) = recipient.open(&request, &answer) else {
+            wrong_key(node);
+            return all(NoKey::Lost);
+        };
+        for (reply, job) in replies.iter_mut().zip(jobs) {
+            if matches!(reply, KeyReply::Key(key) if Some(key.hash()) != job.seal.key_hash) {
+                wrong_key(node);
+                *reply = KeyReply::NoKey(NoKey::Lost);
+            }
+        }
+        replies
+    }
+
+    /// Whoever waited has the outcome already. With `key-on-pull` a batch is acknowledged here, once payload and key are both durable.
+    async fn finish(&self, job: Job) {
+        let (delivery, Seal { batch, commitment, salt, .. }) = (&self.delivery, &job.seal);
+        let is_kept = self.settle(&job).await.unwrap_or_else(|error| {
+            tracing::debug!(%error, ledger = %self.ledger, offset = batch.first, "a key will have to be fetched again");
+            false
+        });
+        // Removed before the inbox is asked: a payload that becomes durable later starts a new flight.
+        let flight = (delivery.key_queues.queues.lock().get_mut(&(self.node, self.ledger)))
+            .and_then(|queue| queue.flights.remove(&job.id()));
+        if is_kept
+            && batch.sealing == Some(Sealing::KeyOnPull)
+            && batch.sender != delivery.org
+            && (flight.is_some_and(|flight| flight.in_inbox) || delivery.inbox.has(*commitment).await == Ok(true))
+        {
+            let (ledger, sender, first, last) = (batch.ledger, batch.sender.clone(), batch.first, batch.last);
+            delivery.evidence.note(Event::Received { ledger, sender, first, last, salt: *salt }).await;
+        }
+    }
+
+    /// Brings the stores in line with a job's outcome. True if the key was stored.
+    async fn settle(&self, job: &Job) -> Result<bool, StoreError> {
+        let (delivery, batch) = (&self.delivery, &job.seal.batch);
+        let Seal { commitment, slot, .. } = job.seal;
+        let outcome = job.outcome.borrow().clone();
+        match outcome {
+            Some(Ok(_)) if job.in_keyring => return Ok(true),
+            Some(Ok(key)) => {
+                delivery.keyring.keep(slot, key).await?;
+                // The payload may have been removed while its key was on the way.
+                let (ledger, first, last, revision) = (batch.ledger, batch.first, batch.last, batch.revision());
+                match delivery.ledgers.fate(BatchCopy { ledger, first, last, revision, commitment }) {
+                    Fate::Erased => delivery.keyring.destroy(vec![slot]).await?,
+                    Fate::Deleted => delivery.keyring.remove(vec![slot]).await?,
+                    Fate::Rewritten if !delivery.inbox.has(commitment).await? => {
+                        delivery.keyring.remove(vec![slot]).await?
+                    }
+                    Fate::Rewritten | Fate::Kept => {}
+                }
+                return Ok(true);
+            }
+            // An earlier copy that can never be opened is no use for checking the rewrite, and would hide the current payload.
+            Some(Err(DeliverError::Pull(PullError::Rewritten { .. }))) if commitment != batch.commitment => {
+                delivery.remove(vec![Gone { sender: batch.sender.clone(), commitment }]).await?;
+            }
+            Some(Err(error)) if error.is_key_lost() => {
+                counter!("waybill_connector_lost_keys_total", "node" => self.node.to_string()).increment(1);
+                if delivery.key_queues.is_loss_news() {
+                    tracing::error!(ledger = %self.ledger, offset = batch.first, %error, "sealed batches cannot be opened");
+                }
+            }
+            _ => {}
+        }
+        Ok(false)
+    }
+}

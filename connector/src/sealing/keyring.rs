@@ -1,0 +1,154 @@
+//! The data keys of all sealed payloads that a node has, sent or received, encrypted under its secret.
+
+use super::cipher::DataKey;
+use super::messages::Recipient;
+use super::secret::Secret;
+use crate::evidence::NodeLedgers;
+use crate::store::{Reading, Store, StoreError};
+use metrics::counter;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::sync::{Arc, Once};
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+use waybill_ledger::identity::Identity;
+use waybill_types::digest::Hasher;
+use waybill_types::transaction::SystemChange;
+use waybill_types::{Codec, Commitment, LedgerId, NodeId, OrgId, Transaction};
+
+/// Keys in each of the cache's two generations: about 1 MB.
+const CACHED_MAX: usize = 14_000;
+const REPUBLISH_AFTER: Duration = Duration::from_secs(3);
+
+/// Where a payload's key is filed. It includes the sender, because a partner can put somebody else's commitment into a batch of its own,
+/// and must neither get nor delete the key in that way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Slot(pub(super) Commitment);
+
+impl Slot {
+    pub fn new(sender: &OrgId, payload: Commitment) -> Self {
+        let mut hasher = Hasher::new(b"waybill-key-slot-v1");
+        hasher.update(&payload.0.0);
+        hasher.update(&sender.to_bytes());
+        Slot(Commitment(hasher.finish()))
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Keyring {
+    node: NodeId,
+    /// An error only stops sealed topics.
+    secret: Result<Secret, String>,
+    store: Arc<dyn Store>,
+    ledgers: Arc<dyn NodeLedgers>,
+    /// Recently stored keys, the younger generation first.
+    cache: Mutex<[HashMap<Slot, DataKey>; 2]>,
+    published_at: Mutex<Option<Instant>>,
+    unreadable: Once,
+}
+
+impl Keyring {
+    pub fn new(identity: &Identity, store: Arc<dyn Store>, ledgers: Arc<dyn NodeLedgers>) -> Self {
+        let secret = identity.dir().map_or_else(Secret::ephemeral, Secret::load);
+        if let Err(error) = &secret {
+            tracing::warn!(%error, "this node cannot use sealed topics until it is restarted with a sealing secret");
+        }
+        let (cache, published_at) = Default::default();
+        Keyring { node: identity.node, secret, store, ledgers, cache, published_at, unreadable: Once::new() }
+    }
+
+    /// Resolves when the key is durable.
+    pub async fn keep(&self, slot: Slot, key: DataKey) -> Result<(), StoreError> {
+        let record = self.secret()?.protect(slot, key);
+        self.store
+            .keep(record.ok_or_else(|| StoreError::Unavailable("the system gives no random bytes".into()))?)
+            .await?;
+        let mut cache = self.cache.lock();
+        if cache[0].len() >= CACHED_MAX {
+            cache.swap(0, 1);
+            cache[0].clear();
+        }
+        cache[0].insert(slot, key);
+        counter!("waybill_connector_kept_keys_total").increment(1);
+        Ok(())
+    }
+
+    /// A key that cannot be decrypted counts as missing, so that it is fetched again.
+    pub async fn read(&self, slots: Vec<Slot>) -> Vec<Result<Option<DataKey>, StoreError>> {
+        let cached = |slot| self.cache.lock().iter().find_map(|generation| generation.get(slot).copied());
+        let mut keys: Vec<_> = slots.iter().map(cached).map(Ok).collect();
+        let missing: Vec<usize> = (0..keys.len()).filter(|at| keys[*at] == Ok(None)).collect();
+        if !missing.is_empty() {
+            let readings = self.store.read(missing.iter().map(|at| slots[*at].0).collect()).await;
+            for (at, reading) in missing.into_iter().zip(readings) {
+                keys[at] = self.recover(slots[at], reading);
+            }
+        }
+        keys
+    }
+
+    fn recover(&self, slot: Slot, reading: Reading) -> Result<Option<DataKey>, StoreError> {
+        let secret = self.secret()?;
+        let key = match reading {
+            Ok(None) => return Ok(None),
+            Ok(Some(kept)) => secret.recover(slot, &kept),
+            Err(StoreError::Corrupt(_)) => None,
+            Err(error) => return Err(error),
+        };
+        if key.is_none() {
+            counter!("waybill_connector_unreadable_keys_total").increment(1);
+            self.unreadable
+                .call_once(|| tracing::error!("data keys are damaged, or were stored under another sealing.key"));
+        }
+        Ok(key)
+    }
+
+    /// See [`Store::remove`].
+    pub async fn remove(&self, slots: Vec<Slot>) -> Result<(), StoreError> {
+        let removed = self.store.remove(slots.iter().map(|slot| slot.0).collect()).await?;
+        self.forget(&slots, removed.payloads);
+        Ok(())
+    }
+
+    /// See [`Store::destroy`].
+    pub async fn destroy(&self, slots: Vec<Slot>) -> Result<(), StoreError> {
+        let removed = self.store.destroy(slots.iter().map(|slot| slot.0).collect()).await?;
+        self.forget(&slots, removed.payloads);
+        Ok(())
+    }
+
+    fn forget(&self, slots: &[Slot], removed: u64) {
+        for generation in self.cache.lock().iter_mut() {
+            slots.iter().for_each(|slot| _ = generation.remove(slot));
+        }
+        counter!("waybill_connector_removed_keys_total").increment(removed);
+    }
+
+    /// Our key pair, once the system ledger has its public half. Until then that is submitted.
+    pub async fn published(&self) -> Option<&Recipient> {
+        let recipient = self.secret().ok()?.recipient();
+        if self.ledgers.sealing_key(self.node) == Some(recipient.public) {
+            return Some(recipient);
+        }
+        {
+            let mut published_at = self.published_at.lock();
+            if published_at.is_some_and(|at| at.elapsed() < REPUBLISH_AFTER) {
+                return None;
+            }
+            *published_at = Some(Instant::now());
+        }
+        tracing::info!("publishing this node's key for sealed topics");
+        let publish = Transaction::System(SystemChange::PublishSealingKey(recipient.public));
+        // If the ledger's queue stays full, a later call tries again.
+        let _ = timeout(REPUBLISH_AFTER, self.ledgers.report(vec![(LedgerId::SYSTEM, publish)])).await;
+        None
+    }
+
+    pub async fn close(&self) {
+        self.store.close().await;
+    }
+
+    fn secret(&self) -> Result<&Secret, StoreError> {
+        self.secret.as_ref().map_err(|error| StoreError::Unavailable(error.clone()))
+    }
+}

@@ -1,0 +1,180 @@
+//! Hands out the keys of sealed batches, and stores those that our own gateways hand over.
+
+use super::Server;
+use super::answer::Caller;
+use super::body::AnswerBody;
+use super::limits::try_take;
+use crate::consignment::Consignment;
+use crate::deliver::DeliverError;
+use crate::evidence::{BatchCopy, Event, Fate};
+use crate::permissions::Refusal;
+use crate::sealing::cipher::DataKey;
+use crate::sealing::messages::{KEYS_MAX, KeyReply, KeyRequest, MESSAGE_BYTES_MAX, NoKey};
+use crate::sealing::{Seal, Slot};
+use crate::shelf::read_groups;
+use crate::wire::ErrorCode;
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use http_body_util::{BodyExt, Limited};
+use hyper::Response;
+use hyper::body::Incoming;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+use waybill_ledger::contract::RefuseReason;
+use waybill_ledger::identity::Peer;
+use waybill_types::conditions::Sealing;
+use waybill_types::{Codec, Commitment, LedgerId, Offset};
+
+/// How long a caller waits for keys that we have to fetch first.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// A key that the caller may have.
+struct Allowed {
+    /// Its index in the request.
+    place: usize,
+    batch: Consignment,
+    commitment: Commitment,
+}
+
+/// Answers once all the keys are durable.
+pub(super) async fn keep(server: &Server, body: Incoming) -> Result<Response<AnswerBody>, ErrorCode> {
+    let keys: Vec<(Commitment, DataKey)> = read(server, body).await?;
+    let keep = |(payload, key)| server.delivery.keyring.keep(Slot::new(&server.identity.org, payload), key);
+    try_join_all(keys.into_iter().map(keep)).await.map_err(|error| {
+        tracing::error!(%error, "keys that a gateway hands over cannot be stored");
+        ErrorCode::Unavailable
+    })?;
+    Ok(Response::new(AnswerBody::Whole(Bytes::new())))
+}
+
+/// Wraps what the caller may have for the key that it has published.
+pub(super) async fn release(
+    server: &Server,
+    caller: &Caller,
+    ledger: LedgerId,
+    body: Incoming,
+) -> Result<Response<AnswerBody>, ErrorCode> {
+    let (delivery, peer) = (&server.delivery, &*caller.peer);
+    let _turn = try_take(&caller.share.pulls).ok_or(ErrorCode::Busy)?;
+    let request: KeyRequest = read(server, body).await?;
+    if request.payloads.len() > KEYS_MAX {
+        return Err(ErrorCode::BadRequest);
+    }
+    if delivery.ledgers.sealing_key(peer.node) != Some(request.recipient) {
+        return Err(ErrorCode::Refused(Refusal::NotReached));
+    }
+    let mut replies = vec![KeyReply::NoKey(NoKey::NotYet); request.payloads.len()];
+    let (mut allowed, mut missing) = (Vec::new(), Vec::new());
+    for (place, &(offset, commitment)) in request.payloads.iter().enumerate() {
+        match permitted(server, peer, ledger, offset, commitment) {
+            Ok(batch) => allowed.push(Allowed { place, batch, commitment }),
+            Err(reason) => replies[place] = KeyReply::NoKey(reason),
+        }
+    }
+    let stored =
+        delivery.keyring.read(allowed.iter().map(|one| Slot::new(&one.batch.sender, one.commitment)).collect()).await;
+    for (one, key) in allowed.into_iter().zip(stored) {
+        match key.map_err(|_| ErrorCode::Unavailable)? {
+            Some(key) => replies[one.place] = KeyReply::Key(key),
+            // We could only ask the caller itself.
+            None if holds(peer, &one.batch) => replies[one.place] = KeyReply::NoKey(NoKey::Lost),
+            None => missing.push(one),
+        }
+    }
+    fetch(server, caller, missing, &mut replies).await;
+    for (reply, (offset, _)) in replies.iter_mut().zip(&request.payloads) {
+        // Access may have ended meanwhile.
+        if matches!(reply, KeyReply::Key(_)) && !server.permissions.still_allows(&peer.org, ledger, *offset) {
+            *reply = KeyReply::NoKey(NoKey::Refused);
+        }
+    }
+    Ok(Response::new(AnswerBody::Whole(request.wrap(replies).ok_or(ErrorCode::BadRequest)?)))
+}
+
+/// A key goes to those who could pull its payload from here.
+fn permitted(
+    server: &Server,
+    peer: &Peer,
+    ledger: LedgerId,
+    offset: Offset,
+    commitment: Commitment,
+) -> Result<Consignment, NoKey> {
+    let delivery = &server.delivery;
+    let grant = server.permissions.authorise(&peer.org, ledger, offset).map_err(|refusal| match refusal {
+        Refusal::UnknownLedger | Refusal::NotReached => NoKey::NotYet,
+        _ => NoKey::Refused,
+    })?;
+    let batch = delivery.consignment(&grant);
+    let is_partner = peer.org != delivery.org && !holds(peer, &batch);
+    if batch.sealing.is_none() || is_partner && batch.connector != delivery.node {
+        return Err(NoKey::Refused);
+    }
+    if commitment != batch.commitment {
+        if !batch.former.iter().any(|version| version.commitment == commitment) {
+            return Err(NoKey::NotYet);
+        }
+        let copy = BatchCopy { ledger, first: batch.first, last: batch.last, revision: batch.revision(), commitment };
+        if peer.org != delivery.org && delivery.ledgers.fate(copy) == Fate::Erased {
+            return Err(NoKey::Replaced);
+        }
+    }
+    let needs_receipt = is_partner && batch.sealing == Some(Sealing::KeyOnReceipt);
+    if needs_receipt && !delivery.ledgers.received_by(ledger, offset).contains(&peer.org) {
+        return Err(NoKey::NotYet);
+    }
+    Ok(batch)
+}
+
+/// Whether the peer is the sender's connector for this batch, and so asks for a key that it has lost.
+fn holds(peer: &Peer, batch: &Consignment) -> bool {
+    batch.connector == peer.node && batch.sender == peer.org
+}
+
+/// Gets keys that are not here. Their payloads are read for the hashes to check them against.
+async fn fetch(server: &Server, caller: &Caller, missing: Vec<Allowed>, replies: &mut [KeyReply]) {
+    let (delivery, deadline) = (&server.delivery, Instant::now() + PATIENCE);
+    let (mut wanted, mut seals) = (Vec::new(), Vec::new());
+    for group in read_groups(missing, |one| one.batch.size_bytes) {
+        let _memory = caller.share.bytes.take(group.iter().map(|one| u64::from(one.batch.size_bytes)).sum()).await;
+        let payloads = delivery.payloads(group.iter().map(|one| one.batch.clone()).collect(), deadline).await;
+        for (one, payload) in group.into_iter().zip(payloads) {
+            match payload {
+                Ok(payload) if payload.commitment() == one.commitment => {
+                    seals.push(Seal::new(&one.batch.sender, &one.batch, &payload));
+                    wanted.push(one);
+                }
+                Ok(_) => replies[one.place] = KeyReply::NoKey(NoKey::Replaced),
+                Err(error) => replies[one.place] = no_key(server, &caller.peer, &one, &error),
+            }
+        }
+        if Instant::now() >= deadline {
+            break;
+        }
+    }
+    for (one, key) in wanted.iter().zip(delivery.keys(&seals, deadline).await) {
+        replies[one.place] = key.map_or_else(|error| no_key(server, &caller.peer, one, &error), KeyReply::Key);
+    }
+}
+
+fn no_key(server: &Server, peer: &Peer, one: &Allowed, error: &DeliverError) -> KeyReply {
+    let (ledger, offset) = (one.batch.ledger, one.batch.first);
+    // If the batch was deleted or rewritten meanwhile, nothing is lost.
+    let has_changed = permitted(server, peer, ledger, offset, one.commitment).as_ref() != Ok(&one.batch);
+    KeyReply::NoKey(match error {
+        _ if has_changed || error.is_retriable() => NoKey::NotYet,
+        DeliverError::Pull(_) if !error.is_key_lost() => NoKey::Refused,
+        _ => {
+            if peer.org != server.identity.org {
+                let refused = Event::Refused { ledger, to: peer.org.clone(), offset, reason: RefuseReason::KeyLost };
+                server.delivery.evidence.note_if_room(refused);
+            }
+            NoKey::Lost
+        }
+    })
+}
+
+async fn read<T: Codec>(server: &Server, body: Incoming) -> Result<T, ErrorCode> {
+    let body = timeout(server.options.request_timeout, Limited::new(body, MESSAGE_BYTES_MAX).collect()).await;
+    let body = body.ok().and_then(Result::ok).ok_or(ErrorCode::BadRequest)?;
+    T::from_bytes(&body.to_bytes()).map_err(|_| ErrorCode::BadRequest)
+}

@@ -1,0 +1,173 @@
+//! Who gets the key of a sealed batch, and when. Each node has its own view of the ledgers, so a test can let one believe a lie.
+
+use crate::network::*;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+use waybill_connector::pull::PullError;
+use waybill_connector::retention::Progress;
+use waybill_connector::store::{Store, memory::MemoryStore};
+use waybill_connector::{DeliverError, Gone, Stored, Stores};
+use waybill_ledger::contract::RefuseReason;
+use waybill_ledger::partition::Entry;
+use waybill_types::conditions::Sealing::{self, KeyOnPull, KeyOnReceipt};
+use waybill_types::transaction::Send;
+use waybill_types::{Offset, Transaction};
+
+const BATCH: &str = "a batch that is long enough to be taken for a sealed one";
+
+struct Pair {
+    sender: Site,
+    receiver: Site,
+    keys: [Arc<MemoryStore>; 2],
+}
+
+impl Pair {
+    fn new() -> Self {
+        let (members, keys) = (network(["acme", "globex"]), <[Arc<MemoryStore>; 2]>::default());
+        let [sender, receiver] = [0, 1].map(|at| {
+            let (memory, progress) = (|| Arc::new(MemoryStore::default()), Progress::temporary().unwrap());
+            let stores =
+                Stores { outbox: memory(), inbox: memory(), keys: keys[at].clone(), requests: memory(), progress };
+            let site = Site::on(stores, &members[at], &["acme", "globex"], quick());
+            site.connector.serve(members[at].listener(), site.view.clone());
+            site
+        });
+        Pair { sender, receiver, keys }
+    }
+
+    async fn send(&self, offset: Offset, sealing: Sealing) -> Arc<Entry> {
+        self.announce(offset, sealing, &self.sender.connector.keep_sealed(vec![BATCH.into()]).await.unwrap())
+    }
+
+    fn announce(&self, offset: Offset, sealing: Sealing, stored: &Stored) -> Arc<Entry> {
+        let entry =
+            Arc::new(entry(&self.sender.org, offset, Send { attributes: sealing.attributes(), ..metadata(stored, 1) }));
+        self.append(&entry);
+        self.receiver.connector.announce(&self.receiver.grant(offset));
+        entry
+    }
+
+    fn append(&self, entry: &Arc<Entry>) {
+        [&self.sender, &self.receiver].iter().for_each(|site| site.view.append(entry.clone()));
+    }
+
+    async fn publish(&self, of: &Site) {
+        publish(of, &self.sender).await;
+        publish(of, &self.receiver).await;
+    }
+}
+
+/// Waits until a node submits its key, and shows it on another one's ledger.
+async fn publish(of: &Site, to: &Site) {
+    let key = timeout(PATIENCE, of.reports.submitted_key.subscribe().wait_for(Option::is_some))
+        .await
+        .unwrap()
+        .unwrap()
+        .unwrap();
+    to.reports.sealing_keys.write().insert(of.node, key);
+}
+
+async fn read(site: &Site, offset: Offset, deadline: Instant) -> Result<String, DeliverError> {
+    let payload = site.connector.payload(&site.grant(offset), deadline).await?;
+    Ok(String::from_utf8_lossy(payload.plaintext().unwrap()).into())
+}
+
+async fn receipts(site: &Site, count: usize) {
+    site.reports.wait(|all| all.iter().filter(|one| matches!(one, Transaction::Receive(_))).count() >= count).await;
+}
+
+#[tokio::test]
+async fn a_key_is_wrapped_only_for_a_published_key_and_goes_with_its_payload() {
+    let pair @ Pair { sender, receiver, keys } = &Pair::new();
+    let first = pair.send(0, KeyOnPull).await;
+    publish(receiver, receiver).await;
+    assert_eq!(
+        read(receiver, 0, Instant::now() + Duration::from_millis(500)).await,
+        Err(DeliverError::Late { node: sender.node })
+    );
+    assert_eq!(receiver.reports.now(), [], "no receipt for what cannot be opened");
+    publish(receiver, sender).await;
+    receipts(receiver, 1).await;
+    let second = pair.send(1, KeyOnPull).await;
+    receipts(receiver, 2).await;
+    for (site, keys) in [sender, receiver].into_iter().zip(keys) {
+        let both = keys.used_bytes();
+        site.connector.remove(LEDGER, Gone::all_of(&first).collect(), 1).await.unwrap();
+        assert!(both > 0 && keys.used_bytes() == both / 2);
+        assert_eq!(read(site, 1, soon()).await.unwrap(), BATCH);
+        site.connector.erase(Gone::all_of(&second).collect()).await.unwrap();
+        assert_eq!(keys.used_bytes(), 0);
+    }
+}
+
+#[tokio::test]
+async fn the_sender_waits_for_the_receipt_and_the_receiver_repeats_one_that_is_lost() {
+    let pair @ Pair { sender, receiver, .. } = &Pair::new();
+    pair.send(0, KeyOnReceipt).await;
+    pair.publish(receiver).await;
+    receipts(receiver, 2).await;
+    assert_eq!(receiver.reports.now()[0], receiver.reports.now()[1]);
+    let asked = sender.view.questions();
+    receiver.reports.received_by("globex");
+    let asks_in_vain = async {
+        while sender.view.questions() < asked + 3 {
+            sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::select! {
+        () = asks_in_vain => {}
+        read = read(receiver, 0, soon()) => panic!("{read:?} without a receipt on the sender's ledger"),
+    }
+    sender.reports.received_by("globex");
+    assert_eq!(read(receiver, 0, soon()).await.unwrap(), BATCH);
+}
+
+#[tokio::test]
+async fn a_former_reader_gets_no_key_even_if_it_claims_the_ciphertext_as_its_own() {
+    let pair @ Pair { sender, receiver, .. } = &Pair::new();
+    let sent = pair.send(0, KeyOnPull).await;
+    publish(receiver, receiver).await;
+    sender.view.revoke("globex");
+    publish(receiver, sender).await;
+    assert!(matches!(read(receiver, 0, soon()).await, Err(DeliverError::Pull(PullError::PeerRefused { .. }))));
+
+    let claimed = Arc::new(entry(&receiver.org, 1, Send { connector: receiver.node, ..sent.send.clone() }));
+    pair.append(&claimed);
+    receiver.reports.received_by("acme");
+    assert!(read(receiver, 1, soon()).await.is_err());
+    sender.connector.erase(Gone::all_of(&claimed).collect()).await.unwrap();
+    assert_eq!(read(sender, 0, soon()).await.unwrap(), BATCH);
+}
+
+#[tokio::test]
+async fn a_copy_whose_key_was_replaced_first_gives_way_to_the_rewritten_batch() {
+    let pair @ Pair { sender, receiver, .. } = &Pair::new();
+    let sent = pair.send(0, KeyOnPull).await;
+    publish(receiver, sender).await;
+    let stored = sender.connector.keep_sealed(vec!["fewer records".into()]).await.unwrap();
+    let mut rewritten = entry(&sender.org, 0, Send { attributes: sent.send.attributes, ..metadata(&stored, 1) });
+    rewritten.versions = Some([sent.version(), rewritten.version()].into());
+    let rewritten = Arc::new(rewritten);
+    pair.append(&rewritten);
+    sender.connector.remove_former(&[rewritten]).await.unwrap();
+    publish(receiver, receiver).await;
+    let deadline = soon();
+    while let Err(error) = read(receiver, 0, deadline).await {
+        assert!(error.is_retriable() && Instant::now() < deadline, "{error}");
+    }
+    assert_eq!(read(receiver, 0, deadline).await.unwrap(), "fewer records");
+}
+
+#[tokio::test]
+async fn a_batch_without_a_key_is_a_named_error_on_both_sides_and_on_the_ledger() {
+    let pair @ Pair { sender, receiver, .. } = &Pair::new();
+    pair.announce(0, KeyOnPull, &sender.connector.outbox().keep(vec![BATCH.into()]).await.unwrap());
+    pair.publish(receiver).await;
+    pair.publish(sender).await;
+    assert_eq!(read(sender, 0, soon()).await, Err(DeliverError::KeyLost));
+    assert_eq!(read(receiver, 0, soon()).await, Err(PullError::KeyLost { node: sender.node }.into()));
+    let says_so =
+        |one: &Transaction| matches!(one, Transaction::Refuse(refuse) if refuse.reason == RefuseReason::KeyLost as u16);
+    sender.reports.wait(|all| all.iter().any(says_so)).await;
+}

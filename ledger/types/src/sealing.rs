@@ -1,0 +1,44 @@
+//! What ledgers know of sealing: which batches are encrypted, and for which public keys their data keys are wrapped.
+
+use crate::codec_struct;
+use crate::conditions::Sealing;
+use crate::transaction::Send;
+
+/// How much longer a sealed payload is than its batch: the hash of the data key, and the cipher's tag.
+pub const SEAL_BYTES: u32 = 32 + 16;
+
+/// The public key for which senders wrap the data keys that a node asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SealingKey {
+    /// For DHKEM(X25519, HKDF-SHA256) of RFC 9180.
+    pub x25519: [u8; 32],
+}
+codec_struct!(SealingKey { x25519 });
+
+impl Send {
+    /// In `attributes`: the payload is encrypted. Kafka assigns its bits from the low end.
+    pub const SEALED: i16 = 1 << 14;
+    /// In `attributes`, beside [`SEALED`](Self::SEALED): a reader gets the key only after its `Receive`.
+    pub const KEY_ON_RECEIPT: i16 = 1 << 13;
+
+    /// How the batch was sealed. Later changes of the topic's setting do not affect it.
+    pub fn sealing(&self) -> Option<Sealing> {
+        let is_set = |sealing: &Sealing| self.attributes & sealing.attributes() == sealing.attributes();
+        [Sealing::KeyOnReceipt, Sealing::KeyOnPull].into_iter().find(is_set)
+    }
+
+    /// The size of the batch that consumers get.
+    pub fn plain_bytes(&self) -> u32 {
+        self.size_bytes.saturating_sub(self.sealing().map_or(0, |_| SEAL_BYTES))
+    }
+}
+
+impl Sealing {
+    /// The bits that a batch sealed in this way has in [`Send::attributes`].
+    pub const fn attributes(self) -> i16 {
+        match self {
+            Sealing::KeyOnPull => Send::SEALED,
+            Sealing::KeyOnReceipt => Send::SEALED | Send::KEY_ON_RECEIPT,
+        }
+    }
+}
