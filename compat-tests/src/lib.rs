@@ -18,6 +18,7 @@
 //! - [`command`] runs any command to its end; [`wait`] waits for conditions.
 //! - [`kcat`] installs and runs Debian's kcat; [`librdkafka`] holds what the stories share of its Rust client.
 //! - [`transactions`] begins and ends Kafka's transactions, and asks for their state.
+//! - [`contracts`] builds the example contracts.
 //! - [`client`] installs the programs of the client matrix and gives them tasks; [`records`] are what they carry.
 //! - [`suite`] holds what a client's own test suite came to against what is expected of it.
 //! - [`wire`] speaks the Kafka protocol byte by byte, for what no client would send.
@@ -31,6 +32,7 @@ pub mod binary;
 pub mod client;
 pub mod clock;
 pub mod command;
+pub mod contracts;
 pub mod detour;
 pub mod disk;
 pub mod fixture;

@@ -9,6 +9,7 @@ macro_rules! println {
 
 mod access;
 mod client;
+mod contract;
 mod dev;
 mod evidence;
 mod network;
@@ -54,6 +55,9 @@ enum Command {
     Network(NetworkCommand),
     /// Show what partners offer and who asks for access; offer, ask, approve and decline.
     Access(access::AccessArguments),
+    /// Write, test and install a topic's rules; release or reject the batches that they hold.
+    #[command(subcommand)]
+    Contract(contract::ContractCommand),
     /// Erase what must not stay.
     #[command(subcommand)]
     Payload(payload::PayloadCommand),
@@ -386,6 +390,7 @@ pub fn run() -> ExitCode {
         Command::Network(NetworkCommand::Sync { genesis, node }) => network::sync(&genesis, &node),
         Command::Network(NetworkCommand::Rules(arguments)) => network::rules(&arguments),
         Command::Access(arguments) => access::run(arguments),
+        Command::Contract(command) => contract::run(command),
         Command::Payload(command) => payload::run(command),
         Command::Dev(arguments) => dev::run(arguments),
         Command::Receipt(ReceiptCommand::Export { topic, partition, offset, output, node }) => {

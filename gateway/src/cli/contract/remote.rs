@@ -15,7 +15,7 @@ use waybill_sandbox::Module;
 pub(in crate::cli) enum RemoteCommand {
     /// Publish a contract to the network, and print the topic setting that names it.
     Install {
-        /// The .wasm file.
+        /// A .wasm file, or a contract's directory, which is built first.
         path: PathBuf,
         /// Its name, by default that of the file. A module under the same name takes over the contract's state.
         #[arg(long)]
@@ -67,6 +67,7 @@ pub(in crate::cli) struct Decision {
 pub(in crate::cli) fn run(command: RemoteCommand) -> Result<(), Reason> {
     match command {
         RemoteCommand::Install { path, name, topics, node } => {
+            let path = super::project::module_file(path)?;
             let module = std::fs::read(&path).map_err(|error| format!("{}: {error}", path.display()))?;
             Module::load(Default::default(), &module).map_err(|error| format!("{}: {error}", path.display()))?;
             let name = name.unwrap_or_else(|| path.file_stem().unwrap_or_default().to_string_lossy().into_owned());

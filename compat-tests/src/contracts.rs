@@ -1,0 +1,64 @@
+//! The example contracts, made and built as their users do it.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use crate::binary;
+use crate::command::{self, Finished};
+
+const TARGET: &str = "wasm32-unknown-unknown";
+const LIMIT: Duration = Duration::from_secs(600);
+
+/// The module of `schema`, `volume` or `second-person`, which has passed its own cases.
+pub fn example(name: &str) -> PathBuf {
+    let scratch = tempfile::tempdir_in(directory()).expect("a directory");
+    run(scratch.path(), &["new", name, "--example", name]).expect_success("contract new");
+    run(scratch.path(), &["test", name]).expect_success("contract test");
+    // Renamed, because another test may be reading it.
+    let file = format!("{name}.wasm");
+    let module = directory().join(&file);
+    fs::rename(scratch.path().join(name).join(file), &module).expect("a built module");
+    module
+}
+
+/// Runs `waybill contract` in `directory`, with a compiler for WebAssembly on its path.
+pub fn run(directory: &Path, arguments: &[&str]) -> Finished {
+    static PATH: OnceLock<String> = OnceLock::new();
+    let mut waybill = Command::new(fs::canonicalize(binary::waybill()).expect("the binary"));
+    waybill.arg("contract").args(arguments).current_dir(directory).env("PATH", PATH.get_or_init(toolchain));
+    command::run(waybill.env_remove("LD_LIBRARY_PATH"), b"", LIMIT)
+}
+
+fn directory() -> PathBuf {
+    let directory = binary::target_directory().join("contracts");
+    fs::create_dir_all(&directory).expect("a directory in target/");
+    directory
+}
+
+/// Installs the target by rustup, or else Debian's compiler. Returns the search path that finds it.
+fn toolchain() -> String {
+    let lock = File::create(directory().join("lock")).expect("a lock file");
+    lock.lock().expect("a lock");
+    let path = std::env::var("PATH").expect("a search path");
+    let add = || Command::new("rustup").args(["target", "add", TARGET]).output();
+    if has_target("rustc") || (add().is_ok() && has_target("rustc")) {
+        return path;
+    }
+    if !has_target("/usr/bin/rustc") {
+        for arguments in ["update", "install --no-install-recommends cargo rustc libstd-rust-dev-wasm32 lld"] {
+            let mut apt = Command::new("apt-get");
+            apt.args(["-qy", "-o", "DPkg::Lock::Timeout=300"]).args(arguments.split(' '));
+            command::run(apt.env("DEBIAN_FRONTEND", "noninteractive"), b"", LIMIT)
+                .expect_success("installing Debian's Rust, since rustup cannot add the WebAssembly target");
+        }
+    }
+    format!("/usr/bin:{path}")
+}
+
+fn has_target(rustc: &str) -> bool {
+    let printed = Command::new(rustc).args(["--print", "target-libdir", "--target", TARGET]).output();
+    printed.is_ok_and(|printed| Path::new(String::from_utf8_lossy(&printed.stdout).trim()).is_dir())
+}

@@ -1,0 +1,26 @@
+//! `waybill contract`: write, test and install contracts, and decide on the batches that they hold.
+
+mod cases;
+mod project;
+mod remote;
+mod trial;
+
+use super::Reason;
+
+#[derive(Debug, clap::Subcommand)]
+pub(super) enum ContractCommand {
+    /// Create a contract in Rust, with test cases.
+    New(project::NewArguments),
+    /// Build a contract and run its cases. Needs no node.
+    Test(trial::TestArguments),
+    #[command(flatten)]
+    Remote(remote::RemoteCommand),
+}
+
+pub(super) fn run(command: ContractCommand) -> Result<(), Reason> {
+    match command {
+        ContractCommand::New(arguments) => project::create(arguments),
+        ContractCommand::Test(arguments) => trial::run(arguments),
+        ContractCommand::Remote(command) => remote::run(command),
+    }
+}

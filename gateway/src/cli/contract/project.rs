@@ -1,0 +1,107 @@
+//! A contract's project: creating it from the embedded sources, and building it.
+
+use crate::cli::Reason;
+use serde_json::Value;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+/// The file with a contract's test cases.
+pub const CASES: &str = "cases.toml";
+const TOOLCHAIN: &str = "Contracts need Rust 1.63 or later for WebAssembly: `rustup target add wasm32-unknown-unknown`, \
+    or Debian's cargo, libstd-rust-dev-wasm32 and lld";
+
+macro_rules! embedded {
+    ($file:literal) => {
+        include_str!(concat!("../../../../contracts/", $file))
+    };
+}
+
+#[derive(Debug, clap::Args)]
+pub struct NewArguments {
+    /// The directory to create.
+    #[arg(value_name = "DIR")]
+    directory: PathBuf,
+    /// Start from an example instead of the minimal template.
+    #[arg(long, value_enum)]
+    example: Option<Example>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum)]
+enum Example {
+    /// Only records that fit a schema; masks a field and drops a header.
+    Schema,
+    /// A daily volume and business hours.
+    Volume,
+    /// Holds each batch until a second person releases it.
+    SecondPerson,
+}
+
+pub fn create(NewArguments { directory, example }: NewArguments) -> Result<(), Reason> {
+    let shown = directory.display();
+    if fs::read_dir(&directory).is_ok_and(|mut entries| entries.next().is_some()) {
+        return Err(format!("{shown} is not empty: name a new directory"));
+    }
+    let (source, cases) = match example {
+        None => (embedded!("template.rs"), embedded!("cases/template.toml")),
+        Some(Example::Schema) => (embedded!("schema.rs"), embedded!("cases/schema.toml")),
+        Some(Example::Volume) => (embedded!("volume.rs"), embedded!("cases/volume.toml")),
+        Some(Example::SecondPerson) => (embedded!("second-person.rs"), embedded!("cases/second-person.toml")),
+    };
+    let mut files = vec![
+        ("Cargo.toml", embedded!("project.toml")),
+        (".gitignore", "/target\n"),
+        (CASES, cases),
+        ("src/lib.rs", source),
+        ("src/waybill.rs", embedded!("waybill.rs")),
+    ];
+    if example == Some(Example::Schema) {
+        files.push(("src/json.rs", embedded!("json.rs")));
+    }
+    fs::create_dir_all(directory.join("src"))
+        .and_then(|()| files.iter().try_for_each(|(name, text)| fs::write(directory.join(name), text)))
+        .map_err(|error| format!("{shown} cannot be written: {error}"))?;
+    println!("Created {shown}. Edit src/lib.rs and {CASES} there, then run: waybill contract test {shown}");
+    Ok(())
+}
+
+/// The module that `path` names: itself, or what the project in that directory builds.
+pub fn module_file(path: PathBuf) -> Result<PathBuf, Reason> {
+    if path.is_dir() { build(&path) } else { Ok(path) }
+}
+
+/// The compiler's messages go to standard error.
+fn build(directory: &Path) -> Result<PathBuf, Reason> {
+    let shown = directory.display();
+    if !directory.join("Cargo.toml").is_file() || !directory.join("src").is_dir() {
+        return Err(format!(
+            "{shown} is not a contract's project: name one from `waybill contract new`, or a .wasm file"
+        ));
+    }
+    let built = Command::new("cargo")
+        .args(["rustc", "--quiet", "--lib", "--release", "--target", "wasm32-unknown-unknown"])
+        // All projects have the same package name, and would overwrite each other in a shared target directory.
+        .args(["--target-dir", "target", "--message-format", "json-render-diagnostics"])
+        // Memory is cleared for every call. With this stack, instead of 1 MiB, it starts as one page.
+        .args(["--", "-C", "link-arg=-zstack-size=16384"])
+        .current_dir(directory)
+        .stderr(Stdio::inherit())
+        .output()
+        .map_err(|error| format!("cargo cannot be run: {error}. {TOOLCHAIN}"))?;
+    if !built.status.success() {
+        return Err(format!("{shown} does not compile: see the messages above. {TOOLCHAIN}"));
+    }
+    let artifact = String::from_utf8_lossy(&built.stdout).lines().rev().find_map(wasm_artifact);
+    let artifact = artifact.ok_or("cargo built no module: Cargo.toml needs crate-type = [\"cdylib\"] under [lib]")?;
+    // `install` names a contract after its file.
+    let whole_path = directory.canonicalize().map_err(|error| format!("{shown}: {error}"))?;
+    let module = directory.join(format!("{}.wasm", whole_path.file_name().unwrap_or("contract".as_ref()).display()));
+    fs::copy(artifact, &module).map_err(|error| format!("{} cannot be written: {error}", module.display()))?;
+    Ok(module)
+}
+
+fn wasm_artifact(message: &str) -> Option<PathBuf> {
+    let message: Value = serde_json::from_str(message).ok()?;
+    let mut files = message["filenames"].as_array()?.iter().filter_map(Value::as_str);
+    files.find(|file| file.ends_with(".wasm")).map(PathBuf::from)
+}
