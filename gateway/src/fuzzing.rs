@@ -1,7 +1,7 @@
 //! The fuzz target of this crate. Only with the feature `fuzzing`, and no part of the interface.
 
 use crate::batch::build::{Builder, Compress, every_codec};
-use crate::batch::{Canonical, first_at_or_after, taken_out, without};
+use crate::batch::{Canonical, RecordsError, edited, first_at_or_after, inspect, taken_out, without};
 use bytes::Bytes;
 use waybill_types::fuzzing::Target;
 
@@ -20,6 +20,13 @@ fn run_batch(input: &[u8]) -> bool {
     let Ok(batch) = Canonical::from_stored(Bytes::copy_from_slice(batch)) else { return false };
     if let Ok(Some(thinned)) = without(&batch, |record| (time_ms >> (record.offset_delta & 63)) & 1 == 1) {
         assert!(matches!(taken_out(&batch, &thinned), Ok(Some(removed)) if !removed.is_empty()));
+    }
+    let swapped = edited::<RecordsError>(&batch, |_, record| {
+        std::mem::swap(&mut record.key, &mut record.value);
+        Ok(())
+    });
+    if let Ok(swapped) = swapped {
+        assert!(inspect::<RecordsError>(&swapped, |_, _| Ok(())).is_ok(), "an edited batch can be read");
     }
     let Ok(found) = first_at_or_after(&batch, time_ms) else { return false };
     let places = 0..=batch.header().last_offset_delta;

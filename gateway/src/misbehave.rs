@@ -21,7 +21,7 @@ const VARIABLE: &str = "WAYBILL_MISBEHAVE";
 const READ_EVERY: Duration = Duration::from_millis(50);
 
 /// What can be done wrong, by name.
-const MISDEEDS: [(&str, &AtomicBool); 8] = [
+const MISDEEDS: [(&str, &AtomicBool); 9] = [
     ("equivocate", &consensus::EQUIVOCATE),
     ("censor", &consensus::CENSOR),
     ("forge", &consensus::FORGE),
@@ -30,6 +30,7 @@ const MISDEEDS: [(&str, &AtomicBool); 8] = [
     ("refuse-pulls", &connector::REFUSE_PULLS),
     ("seize-topics", &SEIZE_TOPICS),
     ("compact-too-much", &COMPACT_TOO_MUCH),
+    ("skip-checks", &SKIP_CHECKS),
 ];
 
 /// Deletes others' topics, and gives itself the right to read them.
@@ -40,6 +41,13 @@ static COMPACT_TOO_MUCH: AtomicBool = AtomicBool::new(false);
 
 pub(crate) fn compacts_too_much() -> bool {
     COMPACT_TOO_MUCH.load(Ordering::Relaxed)
+}
+
+/// Declares that batches have passed `transform` and `check`, and runs neither.
+static SKIP_CHECKS: AtomicBool = AtomicBool::new(false);
+
+pub(crate) fn skips_checks() -> bool {
+    SKIP_CHECKS.load(Ordering::Relaxed)
 }
 
 /// Does what the file says, until the node stops.

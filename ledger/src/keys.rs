@@ -106,6 +106,8 @@ pub enum DeliveryKind {
     Committed = 3,
     /// The reader claims that it did not come in time.
     NotServed = 4,
+    /// The receiver refused it, because it fails the contract's `check`.
+    FailedCheck = 5,
 }
 
 /// The first bytes of the keys' kinds.

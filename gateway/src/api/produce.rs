@@ -147,6 +147,12 @@ impl From<Refusal> for Refused {
     }
 }
 
+impl From<Failure> for Refused {
+    fn from(Failure { refusal, reason }: Failure) -> Self {
+        Refused { refusal, reason, faults: Vec::new() }
+    }
+}
+
 impl From<BatchError> for Refused {
     fn from(error: BatchError) -> Self {
         Refused::because(error.into(), error.to_string())
@@ -221,14 +227,22 @@ async fn take(
         Some(batch::Producer { id, epoch, .. }) => Some(txn.number(session, ProducerEpoch { id, epoch }).await?),
         None => return Err(Refused::because(Refusal::InvalidRecord, "a transactional batch needs a producer id")),
     };
-    let room = exchange.room_for_batch(facts.size_bytes).await?;
+    // The topic's rules for records apply to what `transform` leaves.
+    let (canonical, declaration) = match partition.replica.reader.contract() {
+        None => (canonical, None),
+        Some(module) => {
+            let preparing =
+                contracts::payloads::prepare(&exchange.ledgers, &partition, module, &context.principal, canonical);
+            let (canonical, declared) = Box::pin(preparing).await?;
+            (canonical, Some(declared))
+        }
+    };
+    let room = exchange.room_for_batch(canonical.facts().size_bytes).await?;
     check_records(exchange.ledgers.now_ms() as i64, &partition, config.log_append_time, &canonical).await?;
     let canonical = dated(canonical).await?;
     metrics::counter!("waybill_produced_bytes_total").increment(u64::from(facts.size_bytes));
     metrics::counter!("waybill_produced_records_total").increment(u64::from(facts.record_count));
-    let reader = &partition.replica.reader;
-    let declare = |module| contracts::declare(&exchange.ledgers, &partition, &module, &context.principal);
-    let (declaration, after) = (reader.contract().map(declare).transpose()?, reader.executed_height());
+    let after = partition.replica.reader.executed_height();
     let publication = exchange.publisher(&partition)?.publish(canonical, txn_number, declaration, room)?;
     Ok(Taken { publication, partition, after })
 }

@@ -8,14 +8,15 @@
 //! The header is held apart from the records, which stay a slice of the frame, the file or the pull that brought
 //! them: hashing, storing and sending take [`Canonical::chunks`] and [`Stamped::chunks`] as they are.
 //!
-//! Records are read in four places only, all bounded: [`first_at_or_after`], for ListOffsets by timestamp,
+//! Records are read in these places only, all bounded: [`first_at_or_after`], for ListOffsets by timestamp,
 //! [`RecordRules`], to see that they can be read and are what the topic demands, [`max_timestamp_ms`], for
-//! clients that leave this field of the header to the broker, and [`without`], for compaction.
+//! clients that leave this field of the header to the broker, [`without`], for compaction, and [`inspect`] and [`edited`], for contracts.
 
 pub mod build;
 mod compress;
 mod dated;
 mod decompress;
+mod edit;
 mod header;
 mod records;
 mod rules;
@@ -30,6 +31,7 @@ use thiserror::Error;
 use header::{CHECKED_FROM, LENGTH_END};
 
 pub use dated::max_timestamp_ms;
+pub use edit::{edited, inspect};
 pub use header::{Codec, HEADER_BYTES, Header};
 pub use records::{DECOMPRESSED_BYTES_LIMIT, RecordsError};
 pub use rules::{FAULTS_NAMED_MAX, Fault, FaultKind, RecordRules};

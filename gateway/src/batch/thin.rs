@@ -20,7 +20,7 @@ pub struct WholeRecord {
     /// Whether it has a value. One without deletes its key.
     pub has_value: bool,
     /// What follows its length.
-    bytes: Vec<u8>,
+    pub(super) bytes: Vec<u8>,
     key: Option<Range<usize>>,
 }
 
@@ -64,6 +64,11 @@ impl<'a> WholeRecords<'a> {
         let codec = if batch.records.is_empty() { Codec::None } else { codec };
         let plain = reader(codec, &batch.records).map_err(|reason| RecordsError::Unreadable { codec, reason })?;
         Ok(Self { from: Limited::new(plain, DECOMPRESSED_BYTES_LIMIT), codec, left: header.record_count })
+    }
+
+    /// Whether nothing follows what has been read.
+    pub(super) fn is_at_end(&mut self) -> bool {
+        matches!(self.from.read(&mut [0]), Ok(0))
     }
 
     fn read(&mut self) -> io::Result<WholeRecord> {
@@ -120,7 +125,7 @@ pub fn without(
 }
 
 /// A batch of these records, with its length and checksum.
-fn sealed(mut header: Header, records: Bytes) -> Result<Canonical, BatchError> {
+pub(super) fn sealed(mut header: Header, records: Bytes) -> Result<Canonical, BatchError> {
     let length = HEADER_BYTES - LENGTH_END + records.len();
     header.batch_length = i32::try_from(length).map_err(|_| BatchError::Length(i32::MAX))?;
     header.crc = crc32c_append(crc32c(&header.write()[CHECKED_FROM..]), &records);
@@ -144,7 +149,7 @@ pub fn taken_out(older: &Canonical, newer: &Canonical) -> Result<Option<Vec<Whol
         }
     }
     // Some clients read on to the end of a batch, whatever its header counts.
-    let has_more = next.is_some() || !matches!(left.from.read(&mut [0]), Ok(0));
+    let has_more = next.is_some() || !left.is_at_end();
     Ok((!has_more).then_some(gone))
 }
 

@@ -204,6 +204,7 @@ impl Broker {
         let stop = watch::Sender::new(false);
         let mut tasks = Vec::new();
         let who = Who { identity: identity.clone(), directory, network: genesis.network_id() };
+        let checker = contracts::payloads::Checker::new(consensus.clone());
         let connector = match (connector_listener, settings.connector) {
             (None, None) => None,
             (None, Some(node)) => {
@@ -216,6 +217,13 @@ impl Broker {
                 connector.serve(listener, Arc::new(OwnLedgers(consensus.clone())));
                 let announcing = evidence::announce_all(consensus.clone(), connector.clone(), stop.subscribe());
                 tasks.push(tokio::spawn(announcing));
+                let checking = contracts::payloads::follow(
+                    consensus.clone(),
+                    connector.clone(),
+                    checker.clone(),
+                    stop.subscribe(),
+                );
+                tasks.push(tokio::spawn(checking));
                 let (keeps, backoff) = (&settings.keeps_erased, settings.cleaner_backoff);
                 tasks.extend([
                     tokio::spawn(forgetting::follow(consensus.clone(), connector.clone(), stop.subscribe())),
@@ -281,7 +289,7 @@ impl Broker {
         Ok(Arc::new(Broker {
             dir,
             topics: Arc::new(Topics::new(ledgers.clone(), settings.clone())),
-            exchange: Exchange::new(ledgers.clone(), connector, settings.batches_in_flight_bytes),
+            exchange: Exchange::new(ledgers.clone(), connector, checker, settings.batches_in_flight_bytes),
             quotas: Quotas::new(ledgers.clone()),
             producer_ids: ProducerIds::new(ledgers.clone()),
             settings,

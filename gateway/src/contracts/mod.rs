@@ -5,10 +5,12 @@
 //! | this one | prepares a producer's batch for the contract, and finds out why it was denied |
 //! | [`install`] | publishes a module, and binds topics to it |
 //! | [`holds`] | releases and rejects held batches |
+//! | [`payloads`] | runs `transform` and `check` |
 //! | [`upkeep`] | brings partitions their modules, and ends holds at their deadlines |
 
 pub mod holds;
 pub mod install;
+pub mod payloads;
 pub mod upkeep;
 
 use crate::broker::{Ledgers, Partition};
@@ -38,7 +40,7 @@ pub async fn await_conditions(partition: &Partition) -> bool {
 }
 
 /// What goes on the ledger with a batch of this user.
-pub fn declare(
+fn declare(
     ledgers: &Ledgers,
     partition: &Partition,
     module: &Module,

@@ -7,13 +7,13 @@ use crate::error::Refusal;
 use crate::telemetry::Seldom;
 use std::ops::Range;
 use std::sync::Arc;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 use waybill_connector::outbox::OutboxError;
 use waybill_connector::pull::PullError;
 use waybill_connector::{DeliverError, Verified};
 use waybill_ledger::contract::{Erasures, FetchDenied, authorise};
 use waybill_ledger::partition::{Entry, Reader};
-use waybill_types::{Offset, OrgId};
+use waybill_types::{Commitment, Offset, OrgId};
 
 /// How many entries are looked up, and asked of the connector, at a time.
 const ENTRIES_AT_ONCE: usize = 256;
@@ -223,12 +223,20 @@ async fn payloads(
         let batch = canonical(&verified).map_err(|error| refused(&error))?;
         // More records than were announced would take the offsets of the batches behind.
         if batch.facts().record_count == entry.send.record_count {
-            Ok(batch)
+            Ok((batch, verified.commitment()))
         } else {
             Err(refused(&"the number of records differs"))
         }
     };
-    let mut batches: Vec<_> = entries.iter().zip(payloads).map(batch).collect();
+    let mut batches = Vec::with_capacity(entries.len());
+    for (entry, payload) in entries.iter().zip(payloads) {
+        batches.push(match batch((entry, payload)) {
+            Ok((batch, payload)) if entry.send.declaration.is_some() => {
+                Box::pin(checked(exchange, entry, payload, batch, deadline)).await
+            }
+            other => other.map(|(batch, _)| batch),
+        });
+    }
     // Read after the payloads, which may have taken long.
     let erasures = partition.replica.reader.erasures();
     for (entry, batch) in entries.iter().zip(&mut batches) {
@@ -239,6 +247,18 @@ async fn payloads(
         }
     }
     Ok(batches)
+}
+
+/// A batch that fails its contract's `check` loses all its records, so consumers go past it.
+async fn checked(
+    exchange: &Exchange,
+    entry: &Arc<Entry>,
+    payload: Commitment,
+    batch: Canonical,
+    deadline: Instant,
+) -> Result<Canonical, Refusal> {
+    let passes = timeout_at(deadline, exchange.checker.passes(entry, payload, &batch)).await;
+    Ok(if passes.map_err(|_| Refusal::PayloadUnreachable)?? { batch } else { batch.emptied() })
 }
 
 /// Erased records are left out at once, also while our copy of the batch still has them.

@@ -258,7 +258,7 @@ fn kept(reader: &Reader, mut offsets: Range<Offset>) -> impl Iterator<Item = Arc
 
 /// Where this organisation's receipts end, looking back from the newest batch: what came after it and was stored just
 /// before a crash is announced again, and then acknowledged.
-fn first_unacknowledged(node: &Node, replica: &ReplicaHandle) -> Offset {
+pub(crate) fn first_unacknowledged(node: &Node, replica: &ReplicaHandle) -> Offset {
     let reader = &replica.reader;
     let mut offset = reader.high_watermark();
     for _ in 0..UNACKNOWLEDGED_ENTRIES_MAX {

@@ -13,6 +13,7 @@ mod retrieves;
 use crate::access::Authorised;
 use crate::access::names::NamedTopic;
 use crate::broker::{Ledgers, Partition};
+use crate::contracts::payloads::Checker;
 use crate::error::Refusal;
 use dashmap::DashMap;
 use deliver::Undelivered;
@@ -38,6 +39,7 @@ pub struct Exchange {
     pub ledgers: Ledgers,
     /// None for a witness.
     connector: Option<Payloads>,
+    checker: Arc<Checker>,
     publishers: DashMap<LedgerId, Publisher>,
     /// Bytes of batches that are received and not yet stored.
     room: Arc<Semaphore>,
@@ -51,10 +53,11 @@ pub struct Exchange {
 
 impl Exchange {
     /// With room for so many bytes of batches on their way to the store.
-    pub fn new(ledgers: Ledgers, connector: Option<Payloads>, room_bytes: usize) -> Self {
+    pub fn new(ledgers: Ledgers, connector: Option<Payloads>, checker: Arc<Checker>, room_bytes: usize) -> Self {
         Exchange {
             ledgers,
             connector,
+            checker,
             publishers: DashMap::new(),
             room: Arc::new(Semaphore::new(room_bytes)),
             room_bytes,

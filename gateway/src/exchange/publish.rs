@@ -4,6 +4,7 @@
 //! the order in which their requests arrived, which is what an idempotent producer's sequence numbers rely on.
 
 use crate::batch::{Canonical, Facts, HEADER_BYTES};
+use crate::contracts::payloads::Declared;
 use crate::error::Refusal;
 use crate::exchange::payloads::Payloads;
 use crate::telemetry::Seldom;
@@ -19,7 +20,7 @@ use waybill_connector::store::StoreError;
 use waybill_connector::{Connector, KeepError, Stored};
 use waybill_consensus::replica::{Executed, ReplicaHandle, SubmitError};
 use waybill_ledger::partition::Reader;
-use waybill_types::conditions::{Declaration, Sealing};
+use waybill_types::conditions::Sealing;
 use waybill_types::transaction::{Producer, Send};
 use waybill_types::{Commitment, LedgerId, Outcome, Rejection, Transaction};
 
@@ -84,7 +85,7 @@ enum Orders {
 struct Queued {
     canonical: Canonical,
     txn_number: Option<u64>,
-    declaration: Option<Box<Declaration>>,
+    declaration: Option<Declared>,
     submitted: oneshot::Sender<Result<Submitted, Refusal>>,
     /// The share of the node's memory for batches under way; given back when the batch is stored.
     _room: OwnedSemaphorePermit,
@@ -117,7 +118,7 @@ impl Publisher {
         &self,
         canonical: Canonical,
         txn_number: Option<u64>,
-        declaration: Option<Box<Declaration>>,
+        declaration: Option<Declared>,
         room: OwnedSemaphorePermit,
     ) -> Result<Publication, Refusal> {
         let (submitted, receiver) = oneshot::channel();
@@ -261,7 +262,7 @@ fn metadata(
     sealing: Option<Sealing>,
     facts: &Facts,
     txn_number: Option<u64>,
-    declaration: Option<Box<Declaration>>,
+    declaration: Option<Declared>,
 ) -> Send {
     Send {
         connector: stored.connector(),
@@ -279,6 +280,6 @@ fn metadata(
             base_sequence: producer.base_sequence,
             txn_number,
         }),
-        declaration,
+        declaration: declaration.map(|declared| declared.finish(stored.commitment())),
     }
 }

@@ -130,7 +130,7 @@ impl fmt::Debug for Module {
     }
 }
 
-/// One hook's pass over the records of one batch. They share its memory and its unused fuel.
+/// One hook's pass over the records of one batch. They share its memory and a reserve of fuel.
 pub struct Pass(Option<Instance>);
 
 enum Instance {

@@ -5,7 +5,7 @@ use super::overlay::Delivery;
 use super::rows::{TimedEntry, Totals};
 use super::txns::control_batch;
 use super::{Entry, InTxn};
-use crate::contract::{Call, Contract, Notice, SystemEvent};
+use crate::contract::{Call, Contract, Notice, RefuseReason, SystemEvent};
 use crate::keys::DeliveryKind;
 use crate::versions::Recorded;
 use std::collections::BTreeMap;
@@ -213,6 +213,9 @@ impl<'a> Executing<'a> {
             }
             (Transaction::NotServed(claim), Outcome::Recorded) => {
                 (DeliveryKind::NotServed, None, org(), claim.first, claim.last)
+            }
+            (Transaction::Refuse(refuse), Outcome::Recorded) if refuse.reason == RefuseReason::FailedCheck as u16 => {
+                (DeliveryKind::FailedCheck, None, org(), refuse.offset, refuse.offset)
             }
             // Only the offsets that no group of the organisation had passed before: the first evidence counts.
             (Transaction::Commit(commit), Outcome::Recorded) if commit.offset > self.committed_before => {

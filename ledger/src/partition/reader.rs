@@ -516,6 +516,11 @@ impl Reader {
         self.delivered(DeliveryKind::NotServed, None, offset)
     }
 
+    /// Who has refused the batch that begins at `offset`, because it fails the contract's `check`.
+    pub fn failed_checks(&self, offset: Offset) -> Result<BTreeMap<OrgId, u64>, ReadError> {
+        self.delivered(DeliveryKind::FailedCheck, None, offset)
+    }
+
     /// What readers are waiting for.
     pub fn demands(&self) -> Demands {
         self.shared.overlay.read().demands.clone()

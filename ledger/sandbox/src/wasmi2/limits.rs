@@ -3,7 +3,7 @@
 use wasmi::ResourceLimiter;
 use wasmi_core::{LimiterError, MemoryError, TableError};
 
-/// For a hook on a ledger, and to start a pass over a batch.
+/// For a hook on a ledger, and the reserve of a pass over a batch.
 pub const FUEL: u64 = 200_000;
 pub const FUEL_PER_RECORD: u64 = 10_000;
 pub const FUEL_PER_RECORD_BYTE: u64 = 500;

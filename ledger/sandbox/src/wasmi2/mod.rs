@@ -113,11 +113,14 @@ impl Instance {
             return Run::free(Err(Fault::Limit("headers")));
         }
         let size = record.size_bytes();
+        let reserve = self.fuel;
         self.fuel += limits::FUEL_PER_RECORD + limits::FUEL_PER_RECORD_BYTE * size as u64;
         let host = self.store.data_mut();
         host.limiter.make_room_for(size);
         host.fields = Fields::of_record(record);
         let run = self.call();
+        // No record lives on what others have left: compaction may remove those before a receiver checks the batch.
+        self.fuel = self.fuel.min(reserve);
         let host = self.store.data_mut();
         if host.hook == Hook::Transform && run.result == Ok(Verdict::Allow) {
             *record = mem::take(&mut host.fields).into_record();
