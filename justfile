@@ -70,6 +70,10 @@ bench *options:
 cluster-bench *options:
     cargo run --release -p waybill-consensus --example cluster_bench -- {{options}}
 
+# How long a receipt takes to verify; one of your own: `just receipt-bench FILE GENESIS`.
+receipt-bench *files:
+    cargo run --release -p waybill-ledger --example receipt_bench -- {{files}}
+
 # The instructions of the hot paths against their baseline; `just instructions --record` writes a new one. Needs Valgrind.
 instructions *options:
     cargo run --example instructions -- {{options}}

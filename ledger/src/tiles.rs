@@ -96,7 +96,7 @@ pub fn root<T: Tiles>(tiles: &T, tree_size: u64) -> Result<Digest, T::Error> {
 
 /// The root over `size` leaves from `start` on, where `start` is a multiple of a power of two not below `size`: so it
 /// is for all subtrees of RFC 6962.
-fn subtree_root<T: Tiles>(tiles: &T, start: u64, size: u64) -> Result<Digest, T::Error> {
+pub(crate) fn subtree_root<T: Tiles>(tiles: &T, start: u64, size: u64) -> Result<Digest, T::Error> {
     if size.is_power_of_two() {
         return perfect_root(tiles, start, size.trailing_zeros());
     }

@@ -6,4 +6,5 @@ mod evidence;
 mod groups;
 mod kcat;
 mod rdkafka;
+mod receipts;
 mod wire;

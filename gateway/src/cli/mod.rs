@@ -15,6 +15,7 @@ mod evidence;
 mod network;
 mod node;
 mod payload;
+mod receipt;
 
 use clap::{Parser, Subcommand};
 use node::Kind;
@@ -66,7 +67,7 @@ enum Command {
     Config(ConfigCommand),
     /// Proofs of delivery that verify offline.
     #[command(subcommand)]
-    Receipt(ReceiptCommand),
+    Receipt(receipt::ReceiptCommand),
     /// Tell the story of a topic's offsets from the global ledger, or which replicas were caught signing two contents.
     Audit(AuditArguments),
 }
@@ -288,35 +289,6 @@ struct NodeArguments {
     data_dir: PathBuf,
 }
 
-#[derive(Debug, Subcommand)]
-enum ReceiptCommand {
-    /// Ask a running node for the receipt of one offset.
-    Export {
-        /// The topic.
-        #[arg(long)]
-        topic: String,
-        /// The partition.
-        #[arg(long)]
-        partition: u32,
-        /// The offset of a record.
-        #[arg(long)]
-        offset: i64,
-        /// The file to write.
-        #[arg(short, long, value_name = "FILE")]
-        output: PathBuf,
-        #[command(flatten)]
-        node: NodeArguments,
-    },
-    /// Verify a receipt, offline, and say in plain words what it proves.
-    Verify {
-        /// The receipt.
-        file: PathBuf,
-        /// The network's genesis file.
-        #[arg(long, value_name = "FILE")]
-        genesis: PathBuf,
-    },
-}
-
 /// Which batches an audit tells of.
 #[derive(Debug, clap::Args)]
 struct NarrowedArguments {
@@ -393,10 +365,7 @@ pub fn run() -> ExitCode {
         Command::Contract(command) => contract::run(command),
         Command::Payload(command) => payload::run(command),
         Command::Dev(arguments) => dev::run(arguments),
-        Command::Receipt(ReceiptCommand::Export { topic, partition, offset, output, node }) => {
-            evidence::export(&topic, partition, offset, &output, &node)
-        }
-        Command::Receipt(ReceiptCommand::Verify { file, genesis }) => evidence::verify(&file, &genesis),
+        Command::Receipt(command) => receipt::run(&command),
         Command::Audit(arguments) => evidence::audit(&arguments),
     };
     end(done.map_err(Failure::Failed))

@@ -174,7 +174,7 @@ pub(super) fn pairs(query: &str) -> impl Iterator<Item = (&str, Cow<'_, str>)> {
     pairs.map(|(name, value)| (name, percent_decode_str(value).decode_utf8_lossy()))
 }
 
-fn number<N: std::str::FromStr>(name: &str, value: &str) -> Result<N, String> {
+pub(super) fn number<N: std::str::FromStr>(name: &str, value: &str) -> Result<N, String> {
     value.parse().map_err(|_| format!("{name}={value}: not a number that it can have"))
 }
 

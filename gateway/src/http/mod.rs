@@ -9,6 +9,7 @@ mod audit;
 mod contracts;
 mod erasures;
 mod network;
+mod receipts;
 mod rules;
 
 use crate::broker::{Broker, Ledgers};
@@ -40,7 +41,6 @@ use tokio::task::JoinSet;
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::Progress;
 use waybill_ledger::contract::Visibility;
-use waybill_ledger::receipt::{self, ExportError};
 use waybill_types::LedgerId;
 
 /// Operators and scrapers are few.
@@ -121,8 +121,9 @@ async fn answer(
             )
         }
         ["v1", "receipts", topic, partition, offset] => {
-            receipt(&broker.ledgers, &meant(&broker.topics, topic), partition, offset).await
+            receipts::of_offset(&broker.ledgers, meant(&broker.topics, topic), (partition, offset), query).await
         }
+        ["v1", "receipts", topic] => receipts::of_range(&broker.ledgers, meant(&broker.topics, topic), query).await,
         ["v1", "audit"] => audit::answer(&broker.ledgers, Asked::deliveries(None, query)).await,
         ["v1", "audit", topic] => {
             audit::answer(&broker.ledgers, Asked::deliveries(Some(&meant(&broker.topics, topic)), query)).await
@@ -142,7 +143,7 @@ async fn answer(
         }
         _ => text(
             StatusCode::NOT_FOUND,
-            "try /livez, /readyz, /metrics, /v1/receipts/TOPIC/PARTITION/OFFSET, /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/permissions, /v1/access, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/network, /v1/rules",
+            "try /livez, /readyz, /metrics, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/permissions, /v1/access, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/network, /v1/rules",
         ),
     })
 }
@@ -250,34 +251,4 @@ fn withheld(ledgers: &Ledgers, topic: &str, partition: Option<u32>) -> Option<An
     let reason =
         format!("what happens in topic {} is for its parties: ask a node of one of them ({parties})", topic.name);
     Some(text(StatusCode::FORBIDDEN, reason))
-}
-
-/// 425 says that asking again in a moment helps: the evidence is not certified yet.
-async fn receipt(ledgers: &Ledgers, topic: &str, partition: &str, offset: &str) -> Answer {
-    let (Ok(partition), Ok(offset)) = (partition.parse::<u32>(), offset.parse::<i64>()) else {
-        return text(StatusCode::BAD_REQUEST, "partition and offset are numbers");
-    };
-    if let Some(answer) = withheld(ledgers, topic, Some(partition)) {
-        return answer;
-    }
-    let global = ledgers.consensus.global().clone();
-    let topic = topic.to_string();
-    let exported = tokio::task::spawn_blocking(move || {
-        let known = global.topic(&topic).ok_or_else(|| ExportError::UnknownTopic(topic.clone()))?;
-        let (system, ledger) = (global.view(LedgerId::SYSTEM), global.view(LedgerId::new(known.topic.id, partition)));
-        receipt::export(global.genesis(), &system, &ledger, &topic, offset).map(|receipt| receipt.to_text())
-    })
-    .await;
-    match exported {
-        Ok(Ok(receipt)) => text(StatusCode::OK, receipt),
-        Ok(Err(error @ (ExportError::UnknownOffset(_) | ExportError::NotCertified(_)))) => {
-            text(StatusCode::TOO_EARLY, error.to_string())
-        }
-        Ok(Err(error @ ExportError::CutOff(_))) => text(StatusCode::GONE, error.to_string()),
-        Ok(Err(error @ (ExportError::UnknownTopic(_) | ExportError::UnknownPartition { .. }))) => {
-            text(StatusCode::NOT_FOUND, error.to_string())
-        }
-        Ok(Err(error)) => text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
-        Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
-    }
 }

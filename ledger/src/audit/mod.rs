@@ -16,7 +16,7 @@ pub use render::{write_json, write_table};
 
 use crate::contract::SystemState;
 use crate::global::{Covered, GlobalLedger, SentBatch, StoreError};
-use crate::receipt::{Level, refusal, utc};
+use crate::receipt::{Level, reconcile, refusal, utc};
 use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
@@ -150,6 +150,38 @@ pub struct Delivery {
     /// The organisation, which sent it, has removed records from it: the first time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rewritten: Option<Event>,
+    /// The sender disputes the organisation's `Receive`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disputed: Option<Event>,
+    /// The organisation claims that it was not served in time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub not_served: Option<Event>,
+    /// The sender has answered that claim.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub answered: Option<Event>,
+    /// The organisation refused it, because it failed the contract's `check` there.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failed_check: Option<Event>,
+    /// The organisation released it from a hold.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub released: Option<Event>,
+    /// The organisation rejected it while it was held, or reported that the hold had expired.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rejected: Option<Event>,
+}
+
+impl Delivery {
+    /// As in receipts. Events about a part of the batch may be about different records, and stay as they were recorded.
+    fn reconcile_times(&mut self) {
+        let steps = [&mut self.retrieved, &mut self.received, &mut self.committed];
+        let steps = steps.map(|step| step.as_mut().filter(|event| event.complete));
+        let recorded = steps.each_ref().map(|step| step.as_ref().map(|event| event.time_ms));
+        for (step, time_ms) in steps.into_iter().zip(reconcile(recorded, self.disputed.is_some())) {
+            if let Some((event, time_ms)) = step.zip(time_ms) {
+                (event.time_ms, event.time) = (time_ms, utc(time_ms));
+            }
+        }
+    }
 }
 
 /// When something happened to a batch.
@@ -254,7 +286,7 @@ impl Rows<'_> {
                 let reports = self.global.covered(ledger, batch, level, org, REPORTS_PER_BATCH_MAX)?;
                 Ok(summary(batch, level, &reports))
             };
-            let delivery = Delivery {
+            let mut delivery = Delivery {
                 retrieved: event(Level::Retrieved)?,
                 received: event(Level::Received)?,
                 committed: event(Level::Committed)?,
@@ -263,7 +295,14 @@ impl Rows<'_> {
                 destroyed: event(Level::Destroyed)?,
                 kept: event(Level::Kept)?,
                 rewritten: event(Level::Rewritten)?,
+                disputed: event(Level::Disputed)?,
+                not_served: event(Level::NotServed)?,
+                answered: event(Level::Answered)?,
+                failed_check: event(Level::FailedCheck)?,
+                released: event(Level::Released)?,
+                rejected: event(Level::Rejected)?,
             };
+            delivery.reconcile_times();
             if delivery != Delivery::default() {
                 organisations.insert(org.to_string(), delivery);
             }

@@ -77,6 +77,12 @@ fn told(delivery: &Delivery) -> impl Iterator<Item = (&'static str, &Event)> {
         ("destroyed by", &delivery.destroyed),
         ("kept by", &delivery.kept),
         ("rewritten by", &delivery.rewritten),
+        ("disputed: the sender denies that it was received by", &delivery.disputed),
+        ("not served in time, claims", &delivery.not_served),
+        ("answered: the sender has replied to the claim of", &delivery.answered),
+        ("failed the contract's check, and refused by", &delivery.failed_check),
+        ("released by", &delivery.released),
+        ("rejected, as reported by", &delivery.rejected),
     ];
     events.into_iter().filter_map(|(verb, event)| Some((verb, event.as_ref()?)))
 }

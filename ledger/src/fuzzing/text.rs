@@ -1,14 +1,14 @@
 //! Fuzzing the files that one organisation is given by another.
 
-use super::STORY;
+use super::{STORY, with_archive};
 use crate::genesis::Genesis;
-use crate::receipt::fixture::{Chain, four};
-use crate::receipt::{Receipt, export, verify};
+use crate::receipt::fixture::{Chain, anchored, bundle, four, handed_over};
+use crate::receipt::{Receipt, Summary, export, stories, verify, with_checksums};
 use waybill_types::digest::Hasher;
 use waybill_types::fuzzing::{Target, canonical};
 use waybill_types::{Codec, Offset};
 
-/// A receipt. Where the first byte is `1`, the digest in its last line is put right.
+/// A receipt. Where the first byte is `1`, the digest in its last line is put right; where it is `2`, a bundle's checksums are.
 pub(super) const RECEIPT: Target =
     Target { name: "ledger_receipt", run: run_receipt, seeds: receipt_seeds, memory_bytes: (1 << 20, 256) };
 
@@ -18,6 +18,9 @@ pub(super) const GENESIS: Target =
 
 fn run_receipt(input: &[u8]) -> bool {
     let Some((mode, text)) = input.split_first() else { return false };
+    if *mode == b'2' {
+        return run_bundle(&with_checksums(text));
+    }
     let Ok(text) = std::str::from_utf8(text) else { return false };
     let repaired = match text.rsplit_once("\ndigest ") {
         Some((before, _)) if *mode == b'1' => {
@@ -40,15 +43,27 @@ fn run_receipt(input: &[u8]) -> bool {
     true
 }
 
+fn run_bundle(file: &[u8]) -> bool {
+    let mut summary = Summary::default();
+    for story in stories(file, &STORY.0.genesis).into_iter().flatten().flatten() {
+        assert!(story.explain().contains("of topic orders") && story.last_offset < 20, "only what was sent is proved");
+        summary.add(story);
+    }
+    !summary.to_string().is_empty()
+}
+
 fn receipt_seeds() -> Vec<Vec<u8>> {
     let (system, orders): &(Chain, Chain) = &STORY;
     let exported = |offset: Offset| export(&four(), system, orders, "orders", offset).ok();
     let receipts: Vec<Receipt> = [0, 5, 7].into_iter().filter_map(exported).collect();
     assert_eq!(receipts.len(), 3, "the story has these offsets");
+    let (_, later) = handed_over(&four());
+    let bundle = with_archive(|archive| bundle(&anchored(archive, &[system, &later]), 0..=Offset::MAX));
     receipts
         .iter()
         .zip([b'0', b'1', b'1'])
         .map(|(receipt, mode)| [&[mode], receipt.to_text().as_bytes()].concat())
+        .chain([[b"2", &bundle[..]].concat()])
         .collect()
 }
 

@@ -8,7 +8,7 @@ use super::stage::{Stage, stored};
 use super::{GlobalLedger, StoreError};
 use crate::contract::SystemState;
 use crate::epochs::Terms;
-use crate::receipt::Level;
+use crate::receipt::{About, Level, Report};
 use crate::versions::{Claims, Recorded};
 use std::ops::RangeInclusive;
 use waybill_types::codec::Reader;
@@ -120,34 +120,6 @@ impl<'a> Indexer<'a> {
                 self.add(stage, &batch);
                 Ok(())
             }
-            (Transaction::Retrieve(retrieve), Outcome::Recorded) => {
-                let track = Track { level: Level::Retrieved, org: &retrieve.receiver, by: Some(actor) };
-                self.cover(stage, track, covered(retrieve.first..=retrieve.last, 0))
-            }
-            (Transaction::Receive(receive), Outcome::Recorded) => {
-                let track = Track { level: Level::Received, org: actor, by: None };
-                self.cover(stage, track, covered(receive.first..=receive.last, 0))
-            }
-            (Transaction::Commit(commit), Outcome::Recorded) => {
-                let track = Track { level: Level::Committed, org: actor, by: None };
-                self.commit(stage, track, covered(0..=commit.offset.saturating_sub(1), 0))
-            }
-            (Transaction::Refuse(refuse), Outcome::Recorded) => {
-                // A batch is refused as a whole, by whichever of its offsets it was asked for.
-                let batch = sent_at(stage, self.ledger, refuse.offset)?;
-                let offsets = batch.map_or(refuse.offset..=refuse.offset, |batch| batch.offsets());
-                let track = Track { level: Level::Refused, org: &refuse.to, by: Some(actor) };
-                self.cover(stage, track, covered(offsets, refuse.reason))
-            }
-            (Transaction::Erase(erase), Outcome::Recorded) => {
-                let track = Track { level: Level::Erased, org: actor, by: erase.records_only.then_some(actor) };
-                self.cover(stage, track, covered(erase.first..=erase.last, 0))
-            }
-            (Transaction::Destroy(destroy), Outcome::Recorded) => {
-                let level = if destroy.kept.is_some() { Level::Kept } else { Level::Destroyed };
-                let track = Track { level, org: actor, by: None };
-                self.cover(stage, track, covered(destroy.first..=destroy.last, 0))
-            }
             (Transaction::Rewrite(rewrite), Outcome::Recorded) => {
                 let (org, node, rewrite) = (actor.clone(), header.origin, rewrite.clone());
                 let track = Track { level: Level::Rewritten, org: actor, by: Some(actor) };
@@ -157,7 +129,21 @@ impl<'a> Indexer<'a> {
                 }
                 Ok(())
             }
-            _ => Ok(()),
+            (transaction, _) => {
+                let Some(Report { level, org, about, is_senders_word }) = Report::of(leaf, actor) else {
+                    return Ok(());
+                };
+                let offsets = match about {
+                    About::Offsets(first, last) => first..=last,
+                    About::Batch(at) => sent_at(stage, self.ledger, at)?.map_or(at..=at, |batch| batch.offsets()),
+                };
+                let track = Track { level, org, by: is_senders_word.then_some(actor) };
+                match transaction {
+                    Transaction::Commit(_) => self.commit(stage, track, covered(offsets, 0)),
+                    Transaction::Refuse(refuse) => self.cover(stage, track, covered(offsets, refuse.reason)),
+                    _ => self.cover(stage, track, covered(offsets, 0)),
+                }
+            }
         }
     }
 

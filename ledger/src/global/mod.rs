@@ -27,6 +27,7 @@ mod parties;
 mod rows;
 mod sift;
 mod snapshot;
+mod spans;
 mod stage;
 mod view;
 
@@ -39,6 +40,7 @@ pub use epochs::KnownEpoch;
 pub use equivocations::RecordedEquivocation;
 pub use rows::KnownTopic;
 pub use snapshot::SnapshotError;
+pub(crate) use spans::Span;
 pub use view::LedgerView;
 
 use crate::archive::Archive;

@@ -9,7 +9,7 @@ use super::rows::Gap;
 use super::stage::{Stage, decode, stored};
 use super::{GlobalLedger, StoreError};
 use crate::partition::{BlockRow, Boundary, Excerpt};
-use crate::receipt::Level;
+use crate::receipt::{About, Level, Report};
 use crate::tiles::TILE_WIDTH;
 use std::collections::{BTreeMap, BTreeSet};
 use waybill_types::{Codec, Digest, Leaf, LedgerId, Offset, OrgId, Outcome, Transaction};
@@ -119,7 +119,7 @@ impl Sift<'_> {
                     match actor.and_then(|actor| Level::of_txn(&leaf, actor)) {
                         Some((txn, _)) if stage.has(&Key::OwnTxn(self.ledger, &txn))? => is_kept = true,
                         Some((txn, _)) => archive.write([(Key::TxnEnd(self.ledger, &txn, index).encode(), None)]),
-                        None => is_kept = is_kept || self.is_evidence(index, &leaf)?,
+                        None => is_kept = is_kept || self.is_evidence(index, &leaf, actor)?,
                     }
                 }
                 if is_kept {
@@ -131,31 +131,27 @@ impl Sift<'_> {
         Ok(())
     }
 
-    fn is_evidence(&self, index: u64, leaf: &Leaf) -> Result<bool, StoreError> {
+    fn is_evidence(&self, index: u64, leaf: &Leaf, actor: Option<&OrgId>) -> Result<bool, StoreError> {
+        let Some(org) = actor else { return Ok(true) };
         let (first, last) = match (&leaf.transaction, leaf.outcome) {
             (_, Outcome::Appended { base_offset }) => (base_offset, base_offset),
-            (Transaction::Retrieve(retrieve), Outcome::Recorded) => (retrieve.first, retrieve.last),
-            (Transaction::Receive(receive), Outcome::Recorded) => (receive.first, receive.last),
-            (Transaction::Refuse(refuse), Outcome::Recorded) => (refuse.offset, refuse.offset),
-            (Transaction::Erase(erase), Outcome::Recorded) => (erase.first, erase.last),
-            (Transaction::Destroy(destroy), Outcome::Recorded) => (destroy.first, destroy.last),
             (Transaction::Rewrite(rewrite), Outcome::Recorded) => {
                 let batches = rewrite.batches.first().zip(rewrite.batches.last());
                 batches.map_or((0, 0), |(first, last)| (first.first, last.last))
             }
             // Only an organisation's first commit of an offset is in its receipt.
             (Transaction::Commit(commit), Outcome::Recorded) if commit.offset > 0 => {
-                let system = self.global.system();
-                let Some(org) = leaf.origin.and_then(|(header, _)| system.org_of(header.origin)) else {
-                    return Ok(true);
-                };
                 let (track, passed) = (Track { level: Level::Committed, org, by: None }, commit.offset - 1);
                 match self.global.ranges(self.ledger, track, passed..=passed, 1)?.first() {
                     Some(covered) if covered.leaf_index == index => (covered.first, covered.last),
                     _ => return Ok(false),
                 }
             }
-            _ => return Ok(false),
+            _ => match Report::of(leaf, org).map(|report| report.about) {
+                Some(About::Offsets(first, last)) if first <= last => (first, last),
+                Some(About::Batch(offset)) => (offset, offset),
+                _ => return Ok(false),
+            },
         };
         self.is_own(first, last)
     }

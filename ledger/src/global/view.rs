@@ -1,26 +1,74 @@
 //! One ledger of the global ledger, as receipts ask for it.
 
-use super::deliveries::sent_at;
 use super::hashes::StoredTiles;
 use super::keys::Key;
 use super::rows::Gap;
 use super::stage::Stage;
 use super::{GlobalLedger, StoreError};
 use crate::partition::{Excerpt, Proved, SignedLeaf};
-use crate::receipt::{Deliveries, LedgerSource, Level, SourceError, SystemSource};
-use crate::tiles::inclusion_path;
+use crate::receipt::{Deliveries, LedgerSource, Level, SourceError, SystemSource, shared_path};
+use crate::tiles::{inclusion_path, subtree_root};
+use std::ops::Range;
 use waybill_types::{Certificate, Digest, Epoch, Height, LedgerId, Offset, OrgId};
 
 /// One ledger's certified blocks.
 #[derive(Clone, Copy, Debug)]
 pub struct LedgerView<'a> {
-    global: &'a GlobalLedger,
-    ledger: LedgerId,
+    pub(super) global: &'a GlobalLedger,
+    pub(super) ledger: LedgerId,
 }
 
 impl<'a> LedgerView<'a> {
     pub(super) fn new(global: &'a GlobalLedger, ledger: LedgerId) -> Self {
         LedgerView { global, ledger }
+    }
+
+    /// Applies `keep` to each envelope that has one of these ascending leaves, reading each block once. None if a leaf is not here.
+    pub(crate) fn map_excerpts<T>(
+        &self,
+        mut leaves: &[u64],
+        keep: impl Fn(Excerpt) -> T,
+    ) -> Result<Option<Vec<T>>, SourceError> {
+        let mut kept = Vec::new();
+        while let Some(&index) = leaves.first() {
+            for excerpt in self.excerpts_around(index)? {
+                let indices = excerpt.indices();
+                if leaves.first().is_some_and(|index| indices.contains(index)) {
+                    leaves = &leaves[leaves.partition_point(|index| *index < indices.end)..];
+                    kept.push(keep(excerpt));
+                }
+            }
+            if leaves.first() == Some(&index) {
+                return Ok(None);
+            }
+        }
+        Ok(Some(kept))
+    }
+
+    /// One path for ascending leaves that no gap separates.
+    pub(crate) fn shared_path(&self, leaves: &[u64], tree_size: u64) -> Result<Vec<Digest>, SourceError> {
+        let stage = Stage::new(&self.global.archive);
+        let tiles = self.tiles(&stage, leaves.first().copied().unwrap_or_default())?;
+        let root = |subtree: Range<u64>| Ok(subtree_root(&tiles, subtree.start, subtree.end - subtree.start)?);
+        shared_path(leaves, tree_size).into_iter().map(root).collect()
+    }
+
+    /// The envelopes of a leaf's block, or the nearest that a cut has left.
+    fn excerpts_around(&self, index: u64) -> Result<Vec<Excerpt>, SourceError> {
+        // The block first: an excerpt is written before its block is removed.
+        if let Some((_, height)) = self.block_of_leaf(index)?
+            && let Some(row) = self.global.block_row(self.ledger, height)?
+        {
+            return Ok(row.parts()?.1);
+        }
+        let excerpt = Stage::new(&self.global.archive).at_or_before(&Key::Excerpt(self.ledger, index))?;
+        Ok(excerpt.into_iter().map(|(_, excerpt)| excerpt).collect())
+    }
+
+    /// The tree's hashes from the last gap before a leaf on.
+    fn tiles<'s>(&self, stage: &'s Stage<'s>, index: u64) -> Result<StoredTiles<'s>, StoreError> {
+        let gap = stage.at_or_before::<Gap>(&Key::Gap(self.ledger, index))?;
+        Ok(StoredTiles { stage, ledger: self.ledger, base: gap.map(|(_, gap)| gap.tree).unwrap_or_default() })
     }
 
     fn is_cut_off(&self, index: u64) -> bool {
@@ -34,7 +82,7 @@ impl<'a> LedgerView<'a> {
     }
 
     /// The first gap that ends behind a leaf.
-    fn gap_after(&self, index: u64) -> Result<Option<Gap>, StoreError> {
+    pub(super) fn gap_after(&self, index: u64) -> Result<Option<Gap>, StoreError> {
         let next = Key::Gap(self.ledger, index.saturating_add(1));
         Ok(Stage::new(&self.global.archive).at_or_after(&next)?.map(|(_, gap)| gap))
     }
@@ -72,9 +120,7 @@ impl LedgerSource for LedgerView<'_> {
             return Ok((end.certificate.checkpoint.tree_size == tree_size).then_some(end.path));
         }
         let stage = Stage::new(&self.global.archive);
-        let base =
-            stage.at_or_before::<Gap>(&Key::Gap(self.ledger, index))?.map(|(_, gap)| gap.tree).unwrap_or_default();
-        Ok(inclusion_path(&StoredTiles { stage: &stage, ledger: self.ledger, base }, index, tree_size)?)
+        Ok(inclusion_path(&self.tiles(&stage, index)?, index, tree_size)?)
     }
 
     fn certificate_covering(&self, index: u64) -> Result<Option<Certificate>, SourceError> {
@@ -107,31 +153,7 @@ impl SystemSource for LedgerView<'_> {
 
 impl Deliveries for LedgerView<'_> {
     fn deliveries(&self, offset: Offset) -> Result<Vec<(Level, OrgId, u64)>, SourceError> {
-        let sent = sent_at(&Stage::new(&self.global.archive), self.ledger, offset)?;
-        let Some(batch) = sent else { return Ok(Vec::new()) };
-        let mut found = vec![(Level::Sent, batch.sender.clone(), batch.leaf_index)];
-        found.extend(
-            self.global
-                .txn_end(self.ledger, &batch)?
-                .into_iter()
-                .map(|(level, index)| (level, batch.sender.clone(), index)),
-        );
-        let system = self.global.system();
-        // One record's evidence is asked for, not the batch's.
-        let mut record = batch;
-        record.base_offset = offset;
-        record.send.record_count = 1;
-        for org in system.roster().organisations_ever() {
-            for level in Level::ALL.into_iter().filter(|level| *level != Level::Sent && !level.is_of_txn()) {
-                let covered = self.global.covered(self.ledger, &record, level, org, 1)?;
-                found.extend(covered.first().map(|covered| (level, org.clone(), covered.leaf_index)));
-            }
-        }
-        // One certificate has to prove all of it.
-        if let Some(gap) = self.gap_after(record.leaf_index)? {
-            found.retain(|(.., index)| *index < gap.tree.size());
-        }
-        Ok(found)
+        Ok(self.spans(offset..=offset, 1)?.pop().map(|span| span.evidence).unwrap_or_default())
     }
 
     fn cut_before(&self) -> Offset {

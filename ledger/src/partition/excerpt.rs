@@ -10,11 +10,11 @@ const MISFIT: ReadError = ReadError::Corrupt("a block's outcomes");
 /// One executed envelope: the least of a block from which its leaves can be shown with their origin's signature.
 #[derive(Clone, Debug)]
 pub(crate) struct Excerpt {
-    height: Height,
-    time_ms: u64,
-    first_leaf: u64,
-    envelope: Envelope,
-    outcomes: Vec<Outcome>,
+    pub height: Height,
+    pub time_ms: u64,
+    pub first_leaf: u64,
+    pub envelope: Envelope,
+    pub outcomes: Vec<Outcome>,
 }
 codec_struct!(Excerpt { height, time_ms, first_leaf, envelope, outcomes });
 

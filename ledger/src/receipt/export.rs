@@ -60,6 +60,9 @@ pub enum ExportError {
     /// Nothing was sent at this offset.
     #[error("offset {0} is not on the ledger, or is a transaction's marker")]
     UnknownOffset(Offset),
+    /// None of the offsets that were asked for has evidence here.
+    #[error("no batch of topic {0} is certified at these offsets")]
+    Empty(String),
     /// The ledger is cut here, and this offset's evidence was not kept.
     #[error("offset {0} lies before the cut of this node's ledger: ask a node of its sender or of a receiver")]
     CutOff(Offset),
@@ -82,7 +85,7 @@ pub enum ExportError {
     DoesNotVerify(#[from] VerifyError),
 }
 
-/// Makes the receipt for one offset, and verifies it before it is handed out.
+/// Makes the receipt for one offset in format 1, and verifies it before it is handed out.
 pub fn export(
     genesis: &Genesis,
     system: &dyn SystemSource,

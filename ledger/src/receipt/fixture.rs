@@ -1,8 +1,10 @@
 //! A network in memory for tests: keys, chains that the real contracts execute, certificates by chosen replicas.
 
-use super::{Deliveries, LedgerSource, Level, SourceError, SystemSource};
+use super::{Deliveries, LedgerSource, Level, Selection, SourceError, SystemSource, export_bundle};
+use crate::archive::Archive;
 use crate::contract::{Call, Cluster, Contract, SystemState};
 use crate::genesis::Genesis;
+use crate::global::{Anchor, Answer, Command, GlobalLedger};
 use crate::partition::SignedLeaf;
 use bytes::Bytes;
 use ring::signature::{Ed25519KeyPair, KeyPair};
@@ -10,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use waybill_types::merkle::{self, Frontier};
 use waybill_types::network::{NodeEntry, OrgEntry};
-use waybill_types::request::Request;
+use waybill_types::request::{PullRequest, Request};
 use waybill_types::transaction::{
     Advance, Commit, CreateTopic, Destroy, Erase, Producer, Receive, Refuse, Retrieve, Send, SystemChange,
 };
@@ -149,8 +151,9 @@ impl Chain {
     /// Executes one envelope per group, and returns the outcomes.
     pub(crate) fn execute(&mut self, time_ms: u64, groups: Vec<(u32, Vec<Transaction>)>) -> Vec<Outcome> {
         let origins = self.contract.origins();
-        let envelopes = groups.into_iter().map(|(node, transactions)| {
+        let envelopes = groups.into_iter().map(|(node, mut transactions)| {
             let node = NodeId(node);
+            transactions.iter_mut().for_each(|transaction| self.sign_request(node, transaction));
             let number = self.numbers.entry(node).or_default();
             *number += 1;
             let key = origins.get(&node).copied();
@@ -158,6 +161,24 @@ impl Chain {
         });
         let body = Body { proposed_time_ms: time_ms, checkpoint: true, config: None, envelopes: envelopes.collect() };
         self.execute_body(body)
+    }
+
+    /// Gives a `Retrieve` the receiver's signed request, where the rules demand one.
+    fn sign_request(&self, connector: NodeId, transaction: &mut Transaction) {
+        let Transaction::Retrieve(Retrieve { receiver, first, last, request: Request::Digest(_) }) =
+            transaction.clone()
+        else {
+            return;
+        };
+        if self.contract.terms().rules(self.genesis.rules) == Rules::FIRST {
+            return;
+        }
+        let signer = self.genesis.nodes.iter().find(|node| node.org == receiver).unwrap().id;
+        let (network, ledger, time_ms) = (self.genesis.network_id(), self.ledger, START_MS);
+        let request =
+            PullRequest { network, ledger, receiver, signer, connector, first, last, time_ms, nonce: [4; 16] };
+        *transaction =
+            Transaction::Retrieve(Retrieve::requested(first, last, &request.sign(|bytes| sign(signer, bytes))));
     }
 
     fn execute_body(&mut self, body: Body) -> Vec<Outcome> {
@@ -327,6 +348,31 @@ impl Deliveries for Chain {
         }
         Ok(found.into_iter().map(|((level, org), index)| (level, org, index)).collect())
     }
+}
+
+/// A global ledger with all that is certified of these chains, the system ledger's first.
+pub(crate) fn anchored(archive: Archive, chains: &[&Chain]) -> GlobalLedger {
+    let global = GlobalLedger::open(archive, Arc::new(chains[0].genesis.clone())).unwrap();
+    for chain in chains {
+        for certificate in chain.certificates.iter().cloned() {
+            let (ledger, height) = (chain.ledger, certificate.checkpoint.height);
+            let blocks = chain.blocks[global.height(ledger) as usize..height as usize].to_vec();
+            let answer = global.apply(&[], &Command::Anchor(Anchor { ledger, blocks, certificate }).to_bytes());
+            assert_eq!(Answer::from_bytes(&answer.unwrap()), Ok(Answer::Anchored(height)));
+        }
+    }
+    global
+}
+
+/// The bundle of these offsets of all partitions of `orders`.
+pub(crate) fn bundle(global: &GlobalLedger, offsets: std::ops::RangeInclusive<Offset>) -> Vec<u8> {
+    let mut file = Vec::new();
+    let write = |piece| {
+        file.extend(piece);
+        Ok(())
+    };
+    export_bundle(global, &Selection { topic: "orders".into(), partition: None, offsets }, write).unwrap();
+    file
 }
 
 pub(crate) fn create_orders(replicas: &[u32]) -> Transaction {

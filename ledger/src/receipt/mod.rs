@@ -1,88 +1,65 @@
-//! Receipts: one file that proves what happened to one offset, and verifies offline against the genesis alone.
+//! Receipts: files that prove what happened to offsets, and verify offline against the genesis alone.
 //!
-//! # Format
-//! UTF-8 text, each line ended by a newline, in the spirit of C2SP `tlog-proof`:
+//! `docs/receipt-format.md` specifies both formats, and `compat-tests/receipt/verify.py` implements it independently. A change of what is
+//! accepted here belongs in all three.
 //!
-//! ```text
-//! waybill-receipt@v1
-//! network <name> <digest of the genesis>
-//! topic <name> <topic id>
-//! partition <index>
-//! offset <offset>
-//!
-//! created <owner>             the transaction that created the topic, on the system ledger, or that gave it more partitions
-//! entry <base64>              the encoded Merkle leaf: time, transaction, outcome, the envelope's header
-//! signature <base64>          the actor's Ed25519 signature over the envelope's header
-//! branch <base64>             from the transaction to the envelope's root; no line where it is alone in it
-//! index <index>               the leaf's index in the ledger's tree,
-//! <base64>                    and its inclusion path, as in a tlog-proof
-//!
-//! waybill/...                 the system ledger's checkpoint: a C2SP signed note under the genesis' replicas
-//!
-//! sent <organisation>         then retrieved, received, committed, refused, erased, destroyed, kept, rewritten, txn-committed,
-//! ...                         txn-aborted, txn-contradicted, each like `created`, by level, then by name of organisation
-//!
-//! waybill/...                 the partition's checkpoint, under the replicas that the topic's creation names
-//!
-//! digest <hex>                over all bytes before this line
-//! ```
-//!
-//! A section's `index` line and path, an empty line and the note after it are the body of a C2SP `tlog-proof`.
-//!
-//! # Epochs
-//! Where a ledger's replicas have changed, its checkpoint is by others than its first. Then there is a step for each epoch
-//! behind the first: before `created` for the system ledger, before `sent` for the partition.
-//!
-//! ```text
-//! epoch <number>              the vote that decided on this epoch's replicas, like `created`
-//! entry <base64>
-//! ...
-//!
-//! waybill/...                 the checkpoint of the last block of the epoch before, under the replicas of that one
-//!
-//! ```
+//! | format | holds | written by | read by |
+//! |---|---|---|---|
+//! | 1, text | one offset, with a Merkle path for each entry | [`export()`] | [`verify()`], [`stories`] |
+//! | 2, binary | any offsets of a topic, whose entries share their paths | [`export_bundle`] | [`stories`] |
 //!
 //! # What rests on what
 //! Genesis -> system ledger's certificate -> topic's creation -> partition's replicas and first body -> cluster ->
-//! (certificate -> the next epoch's replicas ->) partition's certificate -> leaf -> envelope's signature by the actor's own key. The digest line at the end rests on
-//! nothing: it only tells a damaged file from a forged one. Parsing is strict, and rendering what was parsed must give
-//! the file back, so that no bit has a second spelling.
+//! (certificate -> the next epoch's replicas ->) partition's certificate -> leaf -> envelope's signature by the actor's own key.
+//! Checksums only tell a damaged file from a forged one.
 //!
 //! # What can grow
-//! Asking twice gives the same bytes while the evidence is the same. When something further happens to the offset, a section is
-//! added; the checkpoint is then the first one that covers the newest section. An
-//! organisation's evidence at a level, once there, stays the earliest one. Where a node has cut its ledger behind
-//! the newest section, the checkpoint is that of the cut.
+//! Asking twice gives the same bytes while the evidence is the same. When more happens to an offset, an entry is added, and the
+//! checkpoint is the first that covers it. An organisation's earliest evidence of a level stays the one that is shown. Where a node has
+//! cut its ledger behind the newest entry, the checkpoint is that of the cut.
 
+mod bundle;
+mod explain;
 mod export;
+mod json;
 mod note;
 mod proof;
 mod reader;
+mod report;
 mod step;
 mod story;
+mod summary;
 mod text;
+mod times;
 mod utc;
 mod verify;
 
+pub use bundle::{Selection, Stories, export_bundle, stories};
 pub use export::{Deliveries, ExportError, LedgerSource, SourceError, SystemSource, export};
 pub use note::{Cosignature, Note};
 pub use proof::Proof;
 pub use step::Step;
 pub use story::{Event, Handover, Story};
+pub use summary::Summary;
 pub use text::ParseError;
 pub use verify::{VerifyError, verify};
 
+pub(crate) use bundle::shared_path;
+#[cfg(feature = "fuzzing")]
+pub(crate) use bundle::with_checksums;
+pub(crate) use report::{About, Report};
 pub(crate) use story::refusal;
+pub(crate) use times::reconcile;
 pub use utc::{parse_utc, utc};
 
 use core::fmt;
 use waybill_types::txn::{Ending, TxnId};
 use waybill_types::{Leaf, NetworkId, Offset, OrgId, Outcome, Rejection, TopicId, Transaction};
 
-/// The largest receipt that is read, in bytes.
+/// The largest receipt of format 1 that is read, in bytes.
 pub const RECEIPT_BYTES_MAX: usize = 1 << 20;
 
-/// Everything that a receipt file holds. Nothing in it is proved before [`verify`] has said so.
+/// Everything that a file of format 1 holds. Nothing in it is proved before [`verify`] has said so.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Receipt {
     /// The network's name, for people.
@@ -152,11 +129,23 @@ pub enum Level {
     TxnAborted = 11,
     /// The sender has committed it after the contract had aborted it. It stays aborted on this partition.
     TxnContradicted = 12,
+    /// The sender says that the organisation's `Receive` does not match the salts that it served.
+    Disputed = 13,
+    /// The organisation demanded it, and claims that the deadline passed without it.
+    NotServed = 14,
+    /// The sender has answered that claim.
+    Answered = 15,
+    /// The organisation refused it, because it failed the contract's `check` there.
+    FailedCheck = 16,
+    /// The contract held it, and the organisation released it.
+    Released = 17,
+    /// The contract held it, and the organisation rejected it or reported that its deadline had passed.
+    Rejected = 18,
 }
 
 impl Level {
     /// All levels, in the order in which receipts list them.
-    pub const ALL: [Level; 12] = [
+    pub const ALL: [Level; 18] = [
         Level::Sent,
         Level::Retrieved,
         Level::Received,
@@ -169,6 +158,12 @@ impl Level {
         Level::TxnCommitted,
         Level::TxnAborted,
         Level::TxnContradicted,
+        Level::Disputed,
+        Level::NotServed,
+        Level::Answered,
+        Level::FailedCheck,
+        Level::Released,
+        Level::Rejected,
     ];
 
     /// The transaction whose end a leaf by this organisation proves, and how it has ended.
@@ -196,7 +191,7 @@ impl Level {
 
     /// Whether evidence of this level counts only if the batch's sender gives it.
     pub(crate) const fn is_senders_word(self) -> bool {
-        matches!(self, Level::Retrieved | Level::Refused | Level::Rewritten)
+        matches!(self, Level::Retrieved | Level::Refused | Level::Rewritten | Level::Disputed | Level::Answered)
     }
 
     /// The word for it, in receipts and in audits.
@@ -214,6 +209,12 @@ impl Level {
             Level::TxnCommitted => "txn-committed",
             Level::TxnAborted => "txn-aborted",
             Level::TxnContradicted => "txn-contradicted",
+            Level::Disputed => "disputed",
+            Level::NotServed => "not-served",
+            Level::Answered => "answered",
+            Level::FailedCheck => "failed-check",
+            Level::Released => "released",
+            Level::Rejected => "rejected",
         }
     }
 }

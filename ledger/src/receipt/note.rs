@@ -39,6 +39,10 @@ impl Note {
     /// The certificate that this note is, if it is one under `membership`: a quorum of its replicas' signatures, of
     /// enough different organisations.
     pub(super) fn certificate(&self, membership: &Membership) -> Result<Certificate, CertificateError> {
+        // Before the names, which are those of another epoch's replicas then.
+        if self.checkpoint.epoch != membership.epoch {
+            return Err(CertificateError::WrongEpoch);
+        }
         let mut signatures = Vec::with_capacity(self.cosignatures.len());
         for (place, cosignature) in self.cosignatures.iter().enumerate() {
             let unknown = CertificateError::UnknownSigner(place as u8);

@@ -1,8 +1,10 @@
 //! One transaction with its place in a ledger's tree and its actor's signature.
 
 use super::text::{Lines, ParseError, base64, line};
+use super::verify::{BAD_SIGNATURE, NOT_IN_ENVELOPE, NOT_IN_TREE};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
+use waybill_types::envelope::EnvelopeHeader;
 use waybill_types::merkle::{leaf_hash, verify_inclusion};
 use waybill_types::{Certificate, Codec, Digest, Leaf, Member, Signature};
 
@@ -30,7 +32,7 @@ impl Proof {
         let checkpoint = &certificate.checkpoint;
         let hash = leaf_hash(&self.leaf);
         if !verify_inclusion(&hash, self.index, checkpoint.tree_size, &self.path, &checkpoint.tree_root) {
-            return Err("the entry is not in the checkpoint's tree");
+            return Err(NOT_IN_TREE);
         }
         let leaf = Leaf::from_bytes(&self.leaf).map_err(|_| "the entry is not a ledger's")?;
         let (header, place) = leaf.origin.as_ref().ok_or("the entry has no actor")?;
@@ -40,14 +42,9 @@ impl Proof {
         let transaction = leaf_hash(&leaf.transaction.to_bytes());
         let count = u64::from(header.count);
         if !verify_inclusion(&transaction, u64::from(*place), count, &self.branch, &header.root) {
-            return Err("the transaction is not in the envelope that the actor signed");
+            return Err(NOT_IN_ENVELOPE);
         }
-        // A node that has lost its key came back with another one, in a later epoch.
-        let mut actors = members.iter().filter(|member| member.node == header.origin).peekable();
-        actors.peek().ok_or("the actor is no node of the network")?;
-        let preimage = header.preimage();
-        let actor = actors.find(|actor| actor.key.verifies(&preimage, &self.signature));
-        let actor = actor.ok_or("the actor's signature does not verify")?.clone();
+        let actor = signer(members, header, &self.signature)?.clone();
         Ok((leaf, actor))
     }
 
@@ -82,4 +79,15 @@ impl Proof {
         lines.empty()?;
         Ok(Proof { leaf, signature, branch, index, path })
     }
+}
+
+/// The node that has signed an envelope. A node that has lost its key is among `members` once with each of its keys.
+pub(super) fn signer<'a>(
+    members: &'a [Member],
+    header: &EnvelopeHeader,
+    signature: &Signature,
+) -> Result<&'a Member, &'static str> {
+    let preimage = header.preimage();
+    let has_signed = |member: &&Member| member.node == header.origin && member.key.verifies(&preimage, signature);
+    members.iter().find(has_signed).ok_or(BAD_SIGNATURE)
 }

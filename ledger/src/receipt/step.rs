@@ -7,7 +7,7 @@ use super::story::{Handover, Witnesses};
 use super::text::{Lines, ParseError, line};
 use super::verify::{Trusted, VerifyError};
 use crate::epochs::{self, may_follow};
-use waybill_types::{Certificate, Epoch, Leaf, Membership, Reconfiguration};
+use waybill_types::{Certificate, Epoch, Leaf, Member, Membership, Reconfiguration};
 
 /// More epochs than any honest ledger has; a file cannot make us work for longer.
 const STEPS_MAX: usize = 1024;
@@ -52,31 +52,42 @@ impl Step {
 }
 
 /// Follows a ledger from its first replicas through all steps. What is trusted ends with those of the last epoch.
-pub(super) fn follow(steps: &[Step], trusted: &mut Trusted) -> Result<Vec<Handover>, VerifyError> {
-    steps.iter().map(|step| take(step, trusted)).collect()
+pub(super) fn follow(steps: &[Step], trusted: &mut Trusted) -> Result<(), VerifyError> {
+    steps.iter().try_for_each(|step| take(step, trusted))
 }
 
-fn take(step: &Step, trusted: &mut Trusted) -> Result<Handover, VerifyError> {
+fn take(step: &Step, trusted: &mut Trusted) -> Result<(), VerifyError> {
     let error = |reason| VerifyError::Evidence { section: format!("{LABEL} {}", step.epoch), reason };
     let certificate = trusted.certified(&step.note)?;
     let (leaf, actor) = step.proof.verify(&certificate, &trusted.members).map_err(error)?;
-    let Reconfiguration { membership: next, origins, .. } =
-        decided(&leaf, &certificate, &trusted.membership).map_err(error)?;
-    if next.epoch != step.epoch {
+    hand_over(trusted, &leaf, actor, &certificate).map_err(error)?;
+    if trusted.membership.epoch != step.epoch {
         return Err(error("the entry begins another epoch"));
     }
+    Ok(())
+}
+
+/// Moves on to the epoch that a proved leaf has decided on.
+pub(super) fn hand_over(
+    trusted: &mut Trusted,
+    leaf: &Leaf,
+    actor: Member,
+    certificate: &Certificate,
+) -> Result<(), &'static str> {
+    let Reconfiguration { membership: next, origins, .. } = decided(leaf, certificate, &trusted.membership)?;
     let handover = Handover {
         ledger: trusted.ledger,
         members: next.members.clone(),
         actor,
         time_ms: leaf.time_ms,
         height: leaf.height,
-        witnesses: Witnesses::new(&certificate, &trusted.membership),
+        witnesses: Witnesses::new(certificate, &trusted.membership),
     };
     // Newer keys first: a node that came back with another one speaks with either.
     trusted.members.splice(0..0, next.members.iter().cloned().chain(origins));
     trusted.membership = next;
-    Ok(handover)
+    trusted.handovers.push(handover);
+    Ok(())
 }
 
 /// What follows `current`, if the leaf decided on it in the last block that `current` has certified.

@@ -5,12 +5,15 @@ use crate::contract::RefuseReason;
 use core::fmt;
 use core::ops::RangeInclusive;
 use std::collections::BTreeSet;
+use waybill_types::conditions::Ruling;
+use waybill_types::request::Request;
 use waybill_types::txn::TxnId;
 use waybill_types::{
-    Certificate, Checkpoint, Height, Leaf, LedgerId, Member, Membership, NetworkId, Offset, OrgId, TopicId, Transaction,
+    Certificate, Checkpoint, Height, Leaf, LedgerId, Member, Membership, NetworkId, NodeId, Offset, OrgId, TopicId,
+    Transaction,
 };
 
-/// What a receipt proves. Only [`verify`](super::verify) makes one.
+/// What a receipt proves. Only verification makes one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Story {
@@ -24,8 +27,10 @@ pub struct Story {
     pub topic_id: TopicId,
     /// The partition's index.
     pub partition: u32,
-    /// The offset.
+    /// The first offset that this is about.
     pub offset: Offset,
+    /// The last. All are of one batch, and each event holds for all of them.
+    pub last_offset: Offset,
     /// Who created the topic.
     pub owner: OrgId,
     /// When the topic was created, in milliseconds since 1970.
@@ -68,7 +73,7 @@ pub struct Event {
     pub org: OrgId,
     /// The node that signed the transaction.
     pub actor: Member,
-    /// When the ledger recorded it, in milliseconds since 1970.
+    /// By when it had happened, in milliseconds since 1970. The leaf has the time at which it was recorded.
     pub time_ms: u64,
     /// In which block.
     pub height: Height,
@@ -79,6 +84,12 @@ pub struct Event {
 }
 
 impl Event {
+    /// The receiver's node whose signed request a retrieval has. Under rules 0.1 it has none.
+    pub fn requested_by(&self) -> Option<NodeId> {
+        let Transaction::Retrieve(retrieve) = &self.leaf.transaction else { return None };
+        if let Request::Signed(request) = &retrieve.request { Some(request.signer) } else { None }
+    }
+
     /// The batch's transaction, if this event is its sending.
     pub(super) fn txn(&self) -> Option<TxnId> {
         if let Transaction::Send(send) = &self.leaf.transaction { send.txn(&self.org) } else { None }
@@ -128,7 +139,7 @@ impl fmt::Display for Witnesses {
 
 impl fmt::Display for Story {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "Offset {} of topic {}, partition {}", self.offset, self.topic, self.partition)?;
+        writeln!(f, "{}", self.title())?;
         writeln!(f, "in network {} ({})\n", self.network, self.network_id.0)?;
         for event in &self.events {
             writeln!(f, "{:9}  {}  {event}", event.level.word(), utc(event.time_ms))?;
@@ -139,32 +150,44 @@ impl fmt::Display for Story {
         writeln!(f, "The topic was created by {} at {},", self.owner, utc(self.created_ms))?;
         writeln!(f, "    witnessed by {}", self.system_witnesses)?;
         self.handovers.iter().try_for_each(|handover| write!(f, "{handover}"))?;
-        self.warnings(f)?;
+        self.warnings().try_for_each(|warning| writeln!(f, "{warning}"))?;
         self.meaning(f)
     }
 }
 
 impl Story {
+    pub(super) fn title(&self) -> String {
+        let Story { offset, last_offset, topic, partition, .. } = self;
+        match offset == last_offset {
+            true => format!("Offset {offset} of topic {topic}, partition {partition}"),
+            false => format!("Offsets {offset} to {last_offset} of topic {topic}, partition {partition}"),
+        }
+    }
+
+    /// Whether the batch is part of a transaction whose end is not shown.
+    pub(super) fn is_undecided(&self) -> bool {
+        self.events.iter().any(|event| event.txn().is_some())
+            && !self.events.iter().any(|event| event.level.is_of_txn())
+    }
+
     /// Says where fewer parties were involved than a reader would think.
-    fn warnings(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
         let before = self.handovers.iter().map(|handover| (handover.ledger_name(), &handover.witnesses));
         let now = [("partition", &self.witnesses), ("system ledger", &self.system_witnesses)];
-        for (what, witnesses) in now.into_iter().chain(before) {
+        now.into_iter().chain(before).filter_map(|(what, witnesses)| {
+            let Witnesses { replicas, replica_organisations: orgs, .. } = *witnesses;
             if witnesses.shared_trust() {
-                writeln!(
-                    f,
-                    "SHARED TRUST: the {} replicas of the {what} belong to {} organisation(s) only.",
-                    witnesses.replicas, witnesses.replica_organisations
-                )?;
-            } else if witnesses.replicas < 4 {
-                let replicas = witnesses.replicas;
-                writeln!(
-                    f,
+                Some(format!(
+                    "SHARED TRUST: the {replicas} replicas of the {what} belong to {orgs} organisation(s) only."
+                ))
+            } else if replicas < 4 {
+                Some(format!(
                     "NOT FAULT TOLERANT: the {what} has {replicas} replica(s); one dishonest signer is enough."
-                )?;
+                ))
+            } else {
+                None
             }
-        }
-        Ok(())
+        })
     }
 
     fn meaning(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -173,6 +196,9 @@ impl Story {
         writeln!(f, "  - who sent it: the batch with this commitment got these offsets, signed by the sender's node.")?;
         if has(Level::Retrieved) {
             writeln!(f, "  - retrieved: the sender's node signed that it served the bytes to that organisation.")?;
+        }
+        if self.events.iter().any(|event| event.requested_by().is_some()) {
+            writeln!(f, "  - the receiver asked for it: its own node signed the request.")?;
         }
         if has(Level::Received) {
             writeln!(f, "  - received: the receiver's node signed that its connector verified the bytes against the")?;
@@ -199,11 +225,18 @@ impl Story {
         if has(Level::TxnAborted) || has(Level::TxnContradicted) {
             writeln!(f, "  - the batch's transaction is aborted: consumers with read_committed do not get it.")?;
         }
+        if has(Level::NotServed) {
+            writeln!(f, "  - not-served: the reader demanded it, and signed after the deadline that it had not come.")?;
+        }
+        if has(Level::FailedCheck) {
+            writeln!(f, "  - failed-check: the receiver's node signed that the batch fails the contract's check.")?;
+        }
+        if has(Level::Released) || has(Level::Rejected) {
+            writeln!(f, "  - released, rejected: the topic's contract held the batch, and this ended the hold.")?;
+        }
         writeln!(f, "  - when: the ledger's time, agreed on by the replicas; not the clock of one party alone.")?;
         writeln!(f, "Not proved:")?;
-        if self.events.iter().any(|event| event.txn().is_some())
-            && !self.events.iter().any(|event| event.level.is_of_txn())
-        {
+        if self.is_undecided() {
             writeln!(f, "  - that the batch's TRANSACTION was committed: this receipt does not show its end.")?;
         }
         writeln!(f, "  - what the payload says: only whoever holds the bytes and the salt can match the commitment.")?;
@@ -215,6 +248,9 @@ impl Story {
         }
         if has(Level::Rewritten) {
             writeln!(f, "  - that this record was in what was retrieved or received after the batch was rewritten.")?;
+        }
+        if [Level::Disputed, Level::NotServed, Level::Answered, Level::FailedCheck].into_iter().any(has) {
+            writeln!(f, "  - who is right: a claim, an answer, a dispute or a failed check is its signer's word.")?;
         }
         writeln!(f, "  - that anything did not happen: what is not listed here may have happened later or elsewhere.")
     }
@@ -249,11 +285,18 @@ impl fmt::Display for Event {
                 let (first, last) = (self.offsets.start(), self.offsets.end());
                 let (count, size) = (send.record_count, send.size_bytes);
                 write!(f, "by {org} (node {}): offsets {first} to {last}, ", actor.node)?;
-                write!(f, "{count} record(s), {size} bytes,\n{:39}commitment {}", "", send.commitment)
+                write!(f, "{count} record(s), {size} bytes,\n{:39}commitment {}", "", send.commitment)?;
+                if send.sealing().is_some() {
+                    write!(f, ", sealed")?;
+                }
+                let Some(declared) = &send.declaration else { return Ok(()) };
+                write!(f, "\n{:39}contract {} ({})", "", declared.module, declared.runtime.name())?;
+                declared.input.iter().try_for_each(|input| write!(f, "\n{:39}transformed from {input}", ""))
             }
             Transaction::Retrieve(retrieve) => {
                 let (first, last) = (retrieve.first, retrieve.last);
-                write!(f, "by {org}: offsets {first} to {last}, served by {} (node {})", actor.org, actor.node)
+                write!(f, "by {org}: offsets {first} to {last}, served by {} (node {})", actor.org, actor.node)?;
+                self.requested_by().iter().try_for_each(|node| write!(f, " on the signed request of node {node}"))
             }
             Transaction::Receive(receive) => {
                 write!(f, "by {org} (node {}): offsets {} to {}", actor.node, receive.first, receive.last)
@@ -261,6 +304,9 @@ impl fmt::Display for Event {
             Transaction::Commit(commit) => {
                 let (node, next) = (actor.node, commit.offset);
                 write!(f, "by {org} (node {node}): a consumer group will read offset {next} next")
+            }
+            Transaction::Refuse(_) if self.level == Level::FailedCheck => {
+                write!(f, "by {org} (node {}): refused, because it fails the contract's check", actor.node)
             }
             Transaction::Refuse(refuse) => {
                 write!(f, "to {org}, by {} (node {}): {}", actor.org, actor.node, refusal(refuse.reason))
@@ -296,6 +342,20 @@ impl fmt::Display for Event {
                     txn.number, txn.producer_id
                 )
             }
+            Transaction::Dispute(_) => {
+                write!(f, "by {} (node {}): what {org} signed for does not match the salts", actor.org, actor.node)
+            }
+            Transaction::NotServed(claim) => {
+                let (node, demanded) = (actor.node, utc(claim.demanded_ms));
+                write!(f, "claimed by {org} (node {node}): demanded at {demanded}, due within {} ms", claim.deadline_ms)
+            }
+            Transaction::Answer(answer) => {
+                write!(f, "to {org}, by {} (node {}): {:?}", actor.org, actor.node, answer.text)
+            }
+            Transaction::Decide(decide) if decide.ruling == Ruling::Expire => {
+                write!(f, "by the contract: nobody released it before its deadline")
+            }
+            Transaction::Decide(decide) => write!(f, "by {org} (node {}): {:?}", actor.node, decide.reason),
             // `verify` makes no event of anything else.
             other => write!(f, "{org}: {other:?}"),
         }

@@ -1,6 +1,8 @@
 //! One standard story, exported and verified; then everything that must not verify.
 
+mod bundles;
 mod epochs;
+mod vectors;
 
 use super::fixture::{self, Chain, START_MS, four, org, receive, retrieve, send, story};
 use super::*;
@@ -348,18 +350,6 @@ fn golden_words() {
     assert_eq!(
         words,
         "sent      |retrieved |received  |committed |refused   |erased    |destroyed |kept      |rewritten |\
-         txn-committed|txn-aborted|txn-contradicted|"
+         txn-committed|txn-aborted|txn-contradicted|disputed  |not-served|answered  |failed-check|released  |rejected  |"
     );
-}
-
-#[test]
-#[ignore = "a measurement: run it alone, in a release build"]
-fn how_long_a_verification_takes() {
-    let (genesis, receipt) = receipt(5);
-    let text = receipt.to_text();
-    let start = std::time::Instant::now();
-    for _ in 0..1000 {
-        verify(&text, &genesis).unwrap();
-    }
-    println!("{} us", start.elapsed().as_micros() / 1000);
 }

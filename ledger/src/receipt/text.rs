@@ -8,13 +8,13 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use core::fmt::{self, Write};
 use core::str::FromStr;
 use waybill_types::digest::Hasher;
-use waybill_types::{Digest, NetworkId, OrgId, TopicId};
+use waybill_types::{DecodeError, Digest, NetworkId, OrgId, TopicId};
 
 const TITLE: &str = "waybill-receipt@v1";
 /// More than any honest receipt has; a file cannot make us work for longer.
 const EVIDENCE_MAX: usize = 1024;
 
-/// Where and why a text is not a receipt.
+/// Where and why a file is not a receipt.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ParseError {
     /// More bytes than a receipt can have.
@@ -34,6 +34,9 @@ pub enum ParseError {
     /// The content is spelled in a way that no receipt is.
     #[error("the file is not in the canonical form of a receipt")]
     NotCanonical,
+    /// A file of format 2 breaks its encoding.
+    #[error("{0}")]
+    Encoding(#[from] DecodeError),
 }
 
 impl Receipt {
@@ -112,7 +115,7 @@ fn parse_lines(lines: &mut Lines<'_>) -> Result<Receipt, ParseError> {
     while !lines.peek()?.starts_with("waybill/") {
         let (word, org) = label(lines)?;
         let level = Level::ALL.into_iter().find(|level| level.word() == word);
-        let level = level.ok_or_else(|| lines.expected("sent, retrieved, received, committed or refused"))?;
+        let level = level.ok_or_else(|| lines.expected("a level, such as sent or received"))?;
         if evidence.len() == EVIDENCE_MAX {
             return Err(ParseError::TooLarge);
         }

@@ -1,22 +1,32 @@
 //! From a receipt's text to its story, trusting the genesis alone.
 
 use super::step::follow;
-use super::story::{Event, Story, Witnesses};
+use super::story::{Event, Handover, Story, Witnesses};
 use super::text::ParseError;
-use super::{Evidence, Level, Note, Receipt};
+use super::times::reconcile_events;
+use super::{About, Evidence, Level, Note, Receipt, Report};
 use crate::contract::Topic;
 use crate::genesis::Genesis;
 use core::ops::RangeInclusive;
 use waybill_types::checkpoint::CertificateError;
-use waybill_types::transaction::Send;
+use waybill_types::transaction::{Founders, Retrieve, Send};
 use waybill_types::{
     Certificate, ClusterId, Leaf, LedgerId, Member, Membership, NetworkId, Offset, OrgId, Outcome, Transaction,
 };
 
-/// Why a text proves nothing.
+pub(super) const NOT_IN_TREE: &str = "the entry is not in the checkpoint's tree";
+pub(super) const NOT_IN_ENVELOPE: &str = "the transaction is not in the envelope that the actor signed";
+pub(super) const BAD_SIGNATURE: &str = "the actor's signature does not verify";
+const BAD_REQUEST: &str = "the receiver has not signed a request for these offsets";
+const ONE_SENDER: &str = "a receipt starts with one sender";
+
+/// Why a file proves nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VerifyError {
-    /// The text is no receipt, or was altered.
+    /// Reading it failed.
+    #[error("it cannot be read: {0}")]
+    Unreadable(String),
+    /// The file is no receipt, or was altered.
     #[error("not a receipt: {0}")]
     Text(#[from] ParseError),
     /// The receipt is of another network than the genesis.
@@ -41,14 +51,37 @@ pub enum VerifyError {
     /// An entry's proof does not hold, or the entry does not say what its section says.
     #[error("{section}: {reason}")]
     Evidence {
-        /// The section's first line.
+        /// Which part of the file.
         section: String,
         /// What is wrong.
         reason: &'static str,
     },
 }
 
-/// Checks a receipt and tells its story. `genesis` is all that is trusted.
+impl VerifyError {
+    /// The reason as one word, as `docs/receipt-format.md` lists them.
+    pub fn code(&self) -> &'static str {
+        match self {
+            VerifyError::Unreadable(_) => "unreadable",
+            VerifyError::Text(_) => "malformed",
+            VerifyError::OtherNetwork { .. } => "network",
+            VerifyError::OtherLedger(_) => "ledger",
+            VerifyError::Certificate { reason, .. } => match reason {
+                CertificateError::WrongEpoch => "epoch",
+                CertificateError::NoQuorum => "quorum",
+                CertificateError::UnknownSigner(_) => "signer",
+                CertificateError::BadSignature(_) => "cosignature",
+                CertificateError::TooFewOrganisations => "organisations",
+            },
+            VerifyError::Evidence { reason: NOT_IN_TREE | NOT_IN_ENVELOPE, .. } => "tree",
+            VerifyError::Evidence { reason: BAD_SIGNATURE, .. } => "signature",
+            VerifyError::Evidence { reason: BAD_REQUEST, .. } => "request",
+            VerifyError::Evidence { .. } => "statement",
+        }
+    }
+}
+
+/// Checks a receipt of format 1 and tells its story. `genesis` is all that is trusted.
 pub fn verify(text: &str, genesis: &Genesis) -> Result<Story, VerifyError> {
     let receipt = Receipt::parse(text)?;
     let network = genesis.network_id();
@@ -58,80 +91,135 @@ pub fn verify(text: &str, genesis: &Genesis) -> Result<Story, VerifyError> {
         return Err(VerifyError::OtherNetwork { expected, found });
     }
 
-    let mut system_trusted = Trusted::new(
-        network,
-        LedgerId::SYSTEM,
-        genesis.system_cluster(),
-        genesis.system_membership(),
-        genesis.members(),
-    );
-    let mut handovers = follow(&receipt.system_steps, &mut system_trusted)?;
+    let mut system_trusted = Trusted::system(genesis);
+    follow(&receipt.system_steps, &mut system_trusted)?;
     let system = system_trusted.certified(&receipt.system_note)?;
     let created_error = |reason| evidence_error("created", &receipt.owner, reason);
     let (leaf, creator) = receipt.created.verify(&system, &system_trusted.members).map_err(created_error)?;
     let topic = Topic::said_by(&creator.org, &leaf).ok_or_else(|| created_error("the entry creates no topic"))?;
     check_topic(&receipt, &topic).map_err(created_error)?;
 
-    let (ledger, founders) = (LedgerId::new(topic.id, receipt.partition), genesis.founders());
-    let membership = topic.first_membership(receipt.partition, &founders);
-    let membership = membership.ok_or_else(|| created_error("the topic has no such partition"))?;
-    let cluster = topic.cluster(network, receipt.partition, &founders);
-    let members = topic.founders(receipt.partition, &founders).nodes.clone();
-    let mut trusted = Trusted::new(network, ledger, cluster, membership, members);
-    handovers.extend(follow(&receipt.partition_steps, &mut trusted)?);
+    let created = Created::new(genesis, topic, system_trusted, &system);
+    let mut trusted = created.partition(receipt.partition)?;
+    follow(&receipt.partition_steps, &mut trusted)?;
     let partition = trusted.certified(&receipt.partition_note)?;
 
     let place = |evidence: &Evidence| (evidence.level, evidence.org.clone());
     if !receipt.evidence.is_sorted_by(|left, right| place(left) < place(right)) {
         return Err(ParseError::NotCanonical.into());
     }
+    let offsets = receipt.offset..=receipt.offset;
     let mut events = Vec::with_capacity(receipt.evidence.len());
     for evidence in &receipt.evidence {
         let error = |reason| evidence_error(evidence.level.word(), &evidence.org, reason);
         let (leaf, actor) = evidence.proof.verify(&partition, &trusted.members).map_err(error)?;
-        events.push(event(evidence, leaf, actor, events.first(), receipt.offset).map_err(error)?);
+        trusted.check_request(&leaf, &actor).map_err(error)?;
+        let event = event(leaf, actor, events.first(), &offsets).map_err(error)?;
+        if (event.level, &event.org) != (evidence.level, &evidence.org) {
+            return Err(error("the entry is of another kind, or about another organisation"));
+        }
+        events.push(event);
     }
-    if events.is_empty() {
-        return Err(evidence_error("sent", &receipt.owner, "the receipt has no sender"));
+    created.story(&trusted, &partition, offsets, events)
+}
+
+/// A topic whose creation is proved.
+#[derive(Debug)]
+pub(super) struct Created {
+    topic: Topic,
+    network_name: String,
+    founders: Founders,
+    system: Trusted,
+    witnesses: Witnesses,
+}
+
+impl Created {
+    pub(super) fn new(genesis: &Genesis, topic: Topic, system: Trusted, certificate: &Certificate) -> Self {
+        let witnesses = Witnesses::new(certificate, &system.membership);
+        Created { topic, network_name: genesis.name.clone(), founders: genesis.founders(), system, witnesses }
     }
-    Ok(Story {
-        network: genesis.name.clone(),
-        network_id: network,
-        topic: receipt.topic.clone(),
-        topic_id: receipt.topic_id,
-        partition: receipt.partition,
-        offset: receipt.offset,
-        owner: topic.owner.clone(),
-        created_ms: topic.created_ms,
-        events,
-        checkpoint: partition.checkpoint.clone(),
-        witnesses: Witnesses::new(&partition, &trusted.membership),
-        system_witnesses: Witnesses::new(&system, &system_trusted.membership),
-        handovers,
-    })
+
+    /// One of its partitions in its first epoch.
+    pub(super) fn partition(&self, partition: u32) -> Result<Trusted, VerifyError> {
+        let Created { topic, founders, system, .. } = self;
+        let unknown = || evidence_error("created", &topic.owner, "the topic has no such partition");
+        Ok(Trusted {
+            ledger: LedgerId::new(topic.id, partition),
+            network: system.network,
+            membership: topic.first_membership(partition, founders).ok_or_else(unknown)?,
+            cluster: topic.cluster(system.network, partition, founders),
+            members: topic.founders(partition, founders).nodes.clone(),
+            handovers: system.handovers.clone(),
+        })
+    }
+
+    /// The story that proved events tell. They are sorted by level and organisation.
+    pub(super) fn story(
+        &self,
+        partition: &Trusted,
+        certificate: &Certificate,
+        offsets: RangeInclusive<Offset>,
+        mut events: Vec<Event>,
+    ) -> Result<Story, VerifyError> {
+        if events.is_empty() {
+            return Err(evidence_error("sent", &self.topic.owner, ONE_SENDER));
+        }
+        reconcile_events(&mut events);
+        Ok(Story {
+            network: self.network_name.clone(),
+            network_id: partition.network,
+            topic: self.topic.name.clone(),
+            topic_id: self.topic.id,
+            partition: partition.ledger.partition,
+            offset: *offsets.start(),
+            last_offset: *offsets.end(),
+            owner: self.topic.owner.clone(),
+            created_ms: self.topic.created_ms,
+            events,
+            checkpoint: certificate.checkpoint.clone(),
+            witnesses: Witnesses::new(certificate, &partition.membership),
+            system_witnesses: self.witnesses.clone(),
+            handovers: partition.handovers.clone(),
+        })
+    }
 }
 
 /// What is believed of one ledger, by all that was verified so far.
+#[derive(Debug)]
 pub(super) struct Trusted {
     pub(super) ledger: LedgerId,
-    network: NetworkId,
-    cluster: ClusterId,
+    pub(super) network: NetworkId,
+    pub(super) cluster: ClusterId,
     /// Who orders it in the epoch that we have come to.
     pub(super) membership: Membership,
     /// Every node that may have signed a transaction, with its keys.
     pub(super) members: Vec<Member>,
+    /// The changes of replicas that lead here from the genesis.
+    pub(super) handovers: Vec<Handover>,
 }
 
 impl Trusted {
-    /// Before any step: a ledger's first replicas, and the network's nodes at that time.
-    fn new(
-        network: NetworkId,
-        ledger: LedgerId,
-        cluster: ClusterId,
-        membership: Membership,
-        members: Vec<Member>,
-    ) -> Self {
-        Trusted { ledger, network, cluster, membership, members }
+    /// The system ledger in its first epoch.
+    pub(super) fn system(genesis: &Genesis) -> Self {
+        Trusted {
+            ledger: LedgerId::SYSTEM,
+            network: genesis.network_id(),
+            cluster: genesis.system_cluster(),
+            membership: genesis.system_membership(),
+            members: genesis.members(),
+            handovers: Vec::new(),
+        }
+    }
+
+    /// Checks the receiver's request in a `Retrieve`, if it has one. The contract has done so too, but that is the replicas' word.
+    pub(super) fn check_request(&self, leaf: &Leaf, actor: &Member) -> Result<(), &'static str> {
+        let Transaction::Retrieve(retrieve) = &leaf.transaction else { return Ok(()) };
+        let Some(signed) = retrieve.signed_request(self.network, self.ledger, actor.node) else { return Ok(()) };
+        let (Retrieve { receiver, first, last, .. }, asked) = (retrieve, &signed.request);
+        let has_signed =
+            |member: &Member| member.node == asked.signer && member.org == *receiver && signed.verifies(&member.key);
+        let holds = asked.first <= *first && *last <= asked.last && self.members.iter().any(has_signed);
+        if holds { Ok(()) } else { Err(BAD_REQUEST) }
     }
 
     /// The certificate that a note is, of this ledger and by its replicas.
@@ -154,60 +242,44 @@ fn check_topic(receipt: &Receipt, topic: &Topic) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// Whether a proved entry says what its section says of the offset. The first event must be the sending.
-fn event(
-    evidence: &Evidence,
+/// What a proved entry says of all these offsets. The first event must be the sending.
+pub(super) fn event(
     leaf: Leaf,
     actor: Member,
     sent: Option<&Event>,
-    offset: Offset,
+    asked: &RangeInclusive<Offset>,
 ) -> Result<Event, &'static str> {
-    if (evidence.level == Level::Sent) == sent.is_some() {
-        return Err("a receipt starts with one sender");
-    }
+    const NO_EVIDENCE: &str = "the entry was rejected, or is of another kind";
     let offsets = match (sent, &leaf.transaction, leaf.outcome) {
-        (Some(sent), Transaction::Marker(_), _) | (Some(sent), _, Outcome::Recorded) => sent.offsets.clone(),
+        (Some(sent), ..) => sent.offsets.clone(),
         (None, Transaction::Send(send), Outcome::Appended { base_offset }) => batch_offsets(base_offset, send)?,
-        _ => return Err("the entry was rejected, or is of another kind"),
+        _ => return Err(ONE_SENDER),
     };
-    // Whoever may report something of somebody else's batch has said nothing about this one.
-    let by_sender = sent.is_none_or(|sent| sent.org == actor.org);
-    let (org, fits) = match (evidence.level, &leaf.transaction) {
-        (Level::Sent, Transaction::Send(_)) => (&actor.org, offsets.contains(&offset)),
-        (Level::Retrieved, Transaction::Retrieve(retrieve)) => {
-            (&retrieve.receiver, by_sender && (retrieve.first..=retrieve.last).contains(&offset))
+    let covers = |first, last| first <= *asked.start() && *asked.end() <= last;
+    let (level, org, fits) = match (sent, &leaf.transaction, leaf.outcome) {
+        (None, ..) => (Level::Sent, &actor.org, covers(*offsets.start(), *offsets.end())),
+        (Some(sent), Transaction::Rewrite(rewrite), Outcome::Recorded) => {
+            let names_it = rewrite.batches.iter().any(|batch| covers(batch.first, batch.last));
+            (Level::Rewritten, &actor.org, names_it && sent.org == actor.org)
         }
-        (Level::Received, Transaction::Receive(receive)) => {
-            (&actor.org, (receive.first..=receive.last).contains(&offset))
+        (Some(sent), Transaction::Marker(_) | Transaction::Expired(_), _) => {
+            let (txn, level) = Level::of_txn(&leaf, &actor.org).ok_or(NO_EVIDENCE)?;
+            (level, &sent.org, sent.txn() == Some(txn))
         }
-        (Level::Committed, Transaction::Commit(commit)) => (&actor.org, commit.offset > offset),
-        (Level::Refused, Transaction::Refuse(refuse)) => (&refuse.to, by_sender && offsets.contains(&refuse.offset)),
-        // The contract lets only the topic's owner erase whole batches.
-        (Level::Erased, Transaction::Erase(erase)) => {
-            (&actor.org, (by_sender || !erase.records_only) && (erase.first..=erase.last).contains(&offset))
+        (Some(sent), ..) => {
+            let report = Report::of(&leaf, &actor.org).ok_or(NO_EVIDENCE)?;
+            let names_it = match report.about {
+                About::Offsets(first, last) => covers(first, last),
+                About::Batch(offset) => offsets.contains(&offset),
+            };
+            (report.level, report.org, names_it && (sent.org == actor.org || !report.is_senders_word))
         }
-        (Level::Rewritten, Transaction::Rewrite(rewrite)) => {
-            (&actor.org, by_sender && rewrite.batches.iter().any(|batch| (batch.first..=batch.last).contains(&offset)))
-        }
-        (Level::Destroyed | Level::Kept, Transaction::Destroy(destroy)) => {
-            let fits = destroy.kept.is_some() == (evidence.level == Level::Kept);
-            (&actor.org, fits && (destroy.first..=destroy.last).contains(&offset))
-        }
-        (level, Transaction::Marker(_) | Transaction::Expired(_)) => {
-            let sent = sent.ok_or("a receipt starts with one sender")?;
-            let is_its_end = sent.txn().is_some_and(|txn| Level::of_txn(&leaf, &actor.org) == Some((txn, level)));
-            (&sent.org, is_its_end)
-        }
-        _ => return Err("the entry is of another kind"),
     };
     if !fits {
         return Err("the entry is not about this offset, or not by whom it must be");
     }
-    if *org != evidence.org {
-        return Err("the entry is about another organisation");
-    }
     let org = org.clone();
-    Ok(Event { level: evidence.level, org, actor, time_ms: leaf.time_ms, height: leaf.height, offsets, leaf })
+    Ok(Event { level, org, actor, time_ms: leaf.time_ms, height: leaf.height, offsets, leaf })
 }
 
 /// The offsets that a batch took.

@@ -1,0 +1,212 @@
+"""The chain of trust: from the genesis through epochs and a topic's creation to signed leaves."""
+
+from __future__ import annotations
+
+import re
+from base64 import b64encode
+from typing import NamedTuple
+
+from crypto import tagged, verifies
+from transactions import RECONFIGURED, RECORDED, CreateTopic, Entry, Outcome, Reconfigure, Report, Transaction
+from wire import FIRST_RULES, Invalid, Json, Member, Reader, blob, listing, option, require, string, u32, u64
+
+SYSTEM = b"waybill-system\0\0"
+MESSAGE_BYTES_DEFAULT = 1_048_588
+
+
+class Checkpoint(NamedTuple):
+    epoch: int
+    height: int
+    head: bytes
+    time_ms: int
+    tree_size: int
+    tree_root: bytes
+    state_root: bytes
+
+
+class Leaf(NamedTuple):
+    """One that is proved."""
+
+    height: int
+    time_ms: int
+    signer: Member
+    transaction: Transaction
+    outcome: Outcome
+
+
+def quorum(count: int) -> int:
+    return (count + (count - 1) // 3 + 2) // 2
+
+
+def organisations(members: list[Member]) -> set[str]:
+    return {member.org for member in members}
+
+
+def tolerates_a_fault(replicas: list[Member]) -> bool:
+    return len(organisations(replicas)) == len(replicas) >= 4
+
+
+class Ledger:
+    """What is believed of one ledger, in the epoch that the steps so far have led to."""
+
+    def __init__(self, network: bytes, ledger_id: bytes, body: bytes, nodes: list[Member], placed: list[int]) -> None:
+        self.network, self.id = network, ledger_id
+        self.partition = Reader(ledger_id[16:]).u32()
+        self.cluster = tagged("waybill-cluster-v1", network + ledger_id + tagged("waybill-body-v1", body))
+        name = "__system" if ledger_id == SYSTEM + u32(0) else f"{ledger_id[:16].hex()}-{self.partition}"
+        self.origin = f"waybill/{network.hex()}/{name}/{self.cluster.hex()}"
+        by_id = {member.node: member for member in nodes}
+        require(by_id.keys() >= set(placed), "statement", "a replica is no node of the network")
+        self.epoch, self.signers, self.replicas = 1, nodes, [by_id[node] for node in placed]
+        self.fault_tolerant = tolerates_a_fault(self.replicas)
+
+    def check_epoch(self, checkpoint: Checkpoint) -> None:
+        message = f"a checkpoint is of epoch {checkpoint.epoch}, and the chain leads to epoch {self.epoch}"
+        require(checkpoint.epoch == self.epoch, "epoch", message)
+
+    def witnesses(self, checkpoint: Checkpoint, signatures: list[tuple[int, bytes]]) -> list[str]:
+        """Checks a certificate, and names the organisations that signed it."""
+        self.check_epoch(checkpoint)
+        require(len(signatures) >= quorum(len(self.replicas)), "quorum", "too few replicas signed a checkpoint")
+        digests = checkpoint.tree_root, checkpoint.head, checkpoint.state_root
+        root, head, state = (b64encode(digest).decode() for digest in digests)
+        note = (
+            f"{self.origin}/{self.epoch}\n{checkpoint.tree_size}\n{root}\n"
+            f"height {checkpoint.height}\nhead {head}\ntime {checkpoint.time_ms}\nstate {state}\n"
+        ).encode()
+        previous = -1
+        for index, signature in signatures:
+            require(previous < index < len(self.replicas), "signer", f"replica {index} is unknown or out of order")
+            require(verifies(self.replicas[index].key, note, signature), "cosignature", f"replica {index} did not sign")
+            previous = index
+        signed = {self.replicas[index].org for index, _ in signatures}
+        needed = quorum(len(organisations(self.replicas)))
+        require(len(signed) >= needed, "organisations", "too few different organisations signed a checkpoint")
+        return sorted(signed)
+
+    def signer(self, header: bytes, signature: bytes) -> Member:
+        """Who signed an envelope."""
+        node = Reader(header[32:]).u32()
+        for member in self.signers:
+            if member.node == node and verifies(member.key, b"waybill-envelope-v1\0" + header, signature):
+                return member
+        raise Invalid("signature", f"node {node} did not sign an entry")
+
+    def leaf(self, height: int, time_ms: int, signer: Member, entry: Entry) -> Leaf:
+        """Accepts an entry whose paths and envelope are proved, if the receiver's request in it holds too."""
+        report = entry.transaction
+        if isinstance(report, Report) and report.org and (request := report.request):
+            parties = string(report.org) + u32(request.signer) + u32(signer.node)
+            message = b"waybill-pull-request-v1\0" + self.network + self.id + parties + request.signed_fields
+            keys = {key for node, org, key in self.signers if (node, org) == (request.signer, report.org)}
+            is_signed = any(verifies(key, message, request.signature) for key in keys)
+            is_asked = all(request.asked[0] <= first and last <= request.asked[1] for first, last in report.ranges)
+            require(is_signed and is_asked, "request", "the receiver has not signed a request for these offsets")
+        return Leaf(height, time_ms, signer, entry.transaction, entry.outcome)
+
+    def step(self, checkpoint: Checkpoint, leaf: Leaf) -> None:
+        """Moves on to the epoch that a leaf decided on."""
+        vote = leaf.transaction
+        if not isinstance(vote, Reconfigure) or leaf.outcome.kind != RECONFIGURED or leaf.height != checkpoint.height:
+            raise Invalid("statement", "a step does not end its epoch")
+        count = len(vote.replicas)
+        may_follow = (
+            vote.epoch == self.epoch + 1
+            and count in (1, 4, 7)
+            and len({each.node for each in vote.replicas}) == len({each.key for each in vote.replicas}) == count
+            and (len(organisations(vote.replicas)) == count or len(organisations(self.replicas)) < len(self.replicas))
+        )
+        require(may_follow, "statement", "these replicas cannot follow those before them")
+        self.epoch, self.replicas = vote.epoch, vote.replicas
+        self.signers = vote.replicas + vote.origins + self.signers
+        self.fault_tolerant &= tolerates_a_fault(self.replicas)
+
+
+def first_body(created_ms: int, *config: bytes) -> bytes:
+    return u64(created_ms) + b"\1\1" + u32(1) + b"".join(config) + u32(0)
+
+
+class Genesis:
+    """The root of trust, from its JSON file."""
+
+    def __init__(self, file: Json) -> None:
+        def org_entry(org: Json) -> bytes:
+            return string(org["id"]) + blob(bytes.fromhex(org["ca_certificate"])) + bytes.fromhex(org["root_key"])
+
+        def member(node: Json) -> Member:
+            return Member(node["id"], node["org"], bytes.fromhex(node["key"]))
+
+        def node_entry(node: Json) -> bytes:
+            connector = string(node["connector_address"]) if node.get("connector_address") else None
+            return member(node).encode() + string(node["peer_address"]) + option(connector)
+
+        orgs, nodes, approval = file["organisations"], file["nodes"], bytes([file.get("approval_percent", 50)])
+        self.name: str = file["name"]
+        self.rules = bytes(map(int, file.get("rules", "0.1").split(".")))
+        self.nodes = [member(node) for node in nodes]
+        self.system_replicas: list[int] = file["system_replicas"]
+        encoded = string(self.name) + u64(file["created_ms"]) + listing(map(org_entry, orgs))
+        encoded += listing(map(node_entry, nodes), self.rules) + listing(map(u32, self.system_replicas)) + approval
+        self.network = tagged("waybill-genesis-v1", encoded)
+        everyone = listing(string(org["id"]) for org in orgs)
+        parts = (
+            org_entry(org) + listing(node_entry(node) for node in nodes if node["org"] == org["id"]) for org in orgs
+        )
+        self.system_body = first_body(
+            file["created_ms"],
+            SYSTEM + u32(0) + string("__system") + string(orgs[0]["id"]),
+            everyone + everyone,
+            listing(map(Member.encode, self.nodes), self.rules),
+            u32(0) + b"\0",
+            option(listing(parts) + approval),
+        )
+
+    def system(self) -> Ledger:
+        return Ledger(self.network, SYSTEM + u32(0), self.system_body, self.nodes, self.system_replicas)
+
+
+class Topic:
+    """One whose creation is proved."""
+
+    def __init__(self, genesis: Genesis, system: Ledger, leaf: Leaf) -> None:
+        if not isinstance(leaf.transaction, CreateTopic) or leaf.outcome.kind != RECORDED:
+            raise Invalid("statement", "the entry creates no topic")
+        self.genesis, self.system, self.owner, self.created = genesis, system, leaf.signer.org, leaf.transaction
+        self.created_ms = leaf.time_ms if self.created.created_ms is None else self.created.created_ms
+
+    def partition(self, partition: int) -> Ledger:
+        require(partition < len(self.created.placements), "statement", "the topic has no such partition")
+        nodes, rules, policy = self.genesis.nodes, self.genesis.rules, self.created.policy
+        for beginning in self.created.beginnings:
+            if beginning.partition <= partition:
+                nodes, rules, policy = beginning.nodes, beginning.rules, beginning.policy or policy
+        ledger_id, settings = self.created.id + u32(partition), policy.settings
+        limit = parse_unsigned(settings.get("max.message.bytes", ""), 31)
+        conditions = b"" if rules == FIRST_RULES else encode_conditions(settings)
+        flags = (1 if settings.get("message.timestamp.type") == "LogAppendTime" else 0) | (4 if conditions else 0)
+        body = first_body(
+            self.created_ms,
+            ledger_id + string(self.created.name) + string(self.owner),
+            listing(map(string, policy.readers)) + listing(map(string, policy.writers)),
+            listing(map(Member.encode, nodes), rules),
+            u32(MESSAGE_BYTES_DEFAULT if limit is None else limit) + bytes([flags]) + conditions,
+            option(None),
+        )
+        return Ledger(self.genesis.network, ledger_id, body, nodes, self.created.placements[partition])
+
+
+def parse_unsigned(text: str, bits: int) -> int | None:
+    digits = re.fullmatch(r"\+?0*([0-9]{1,20})", text)
+    return int(digits[1]) if digits and int(digits[1]) < 2**bits else None
+
+
+def encode_conditions(settings: dict[str, str]) -> bytes:
+    """Empty if the settings make none."""
+    contract = None
+    binding = re.fullmatch("([A-Za-z0-9._-]{1,249})@([0-9a-fA-F]{64})", settings.get("waybill.contract", ""))
+    if binding and not re.fullmatch(r"\.\.?|[._]{2}system", binding[1]):
+        contract = string(binding[1]) + bytes.fromhex(binding[2]) + b"\1"
+    sealing = {"key-on-pull": b"\1", "key-on-receipt": b"\2"}.get(settings.get("waybill.sealing", ""))
+    deadline_ms = parse_unsigned(settings.get("waybill.delivery.deadline.ms", ""), 64)
+    parts = contract, sealing, None if deadline_ms is None else u64(deadline_ms)
+    return b"".join(map(option, parts)) if any(parts) else b""

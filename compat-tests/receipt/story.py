@@ -1,0 +1,115 @@
+"""What proved leaves say about offsets."""
+
+from __future__ import annotations
+
+from ledger import Leaf, Ledger, Topic
+from transactions import APPENDED, RECORDED, REJECTED, Expired, Marker, Outcome, Report, Send
+from wire import Invalid, Json, require
+
+LEVELS = [
+    "sent",
+    "retrieved",
+    "received",
+    "committed",
+    "refused",
+    "erased",
+    "destroyed",
+    "kept",
+    "rewritten",
+    "txn-committed",
+    "txn-aborted",
+    "txn-contradicted",
+    "disputed",
+    "not-served",
+    "answered",
+    "failed-check",
+    "released",
+    "rejected",
+]
+FAILED_CHECK = 5
+TXN_EXPIRED = Outcome(REJECTED, 14)
+
+
+class Story:
+    """The events of offsets `first` to `last`, which lie in the batch that `sent` has."""
+
+    def __init__(self, first: int, last: int, sent: Leaf) -> None:
+        if not isinstance(sent.transaction, Send) or sent.outcome.kind != APPENDED:
+            raise Invalid("statement", "a story starts with the sending")
+        self.first, self.last, self.sender, self.txn = first, last, sent.signer.org, sent.transaction.txn
+        self.batch = range(sent.outcome.number, sent.outcome.number + sent.transaction.details["record_count"])
+        require(first in self.batch and last in self.batch, "statement", "the batch does not have these offsets")
+        self.events: dict[tuple[str, str], Leaf] = {("sent", self.sender): sent}
+
+    def add(self, leaf: Leaf) -> None:
+        label = self.label(leaf)
+        require(rank(next(reversed(self.events))) < rank(label), "malformed", "events are repeated or out of order")
+        self.events[label] = leaf
+
+    def label(self, leaf: Leaf) -> tuple[str, str]:
+        """Level and organisation of a leaf, if it is evidence about all of the offsets."""
+        said, signer, outcome = leaf.transaction, leaf.signer.org, leaf.outcome
+        if isinstance(said, Marker) and (signer, said.txn) == (self.sender, self.txn):
+            if outcome.kind == APPENDED:
+                return "txn-committed" if said.commits else "txn-aborted", signer
+            if outcome == TXN_EXPIRED:
+                return "txn-contradicted" if said.commits else "txn-aborted", signer
+        if isinstance(said, Expired) and outcome.kind == RECORDED and (said.org, said.txn) == (self.sender, self.txn):
+            return "txn-aborted", self.sender
+        if isinstance(said, Report) and outcome.kind == RECORDED and self.is_named_by(said):
+            if said.level == "refused" and said.details["reason"] == FAILED_CHECK and said.org == signer:
+                return "failed-check", signer
+            if signer == self.sender or not said.senders_word:
+                return said.level, said.org or signer
+        raise Invalid("statement", "an entry was rejected, is about other offsets, or is not by whom it must be")
+
+    def is_named_by(self, report: Report) -> bool:
+        if report.batch is not None:
+            return report.batch in self.batch
+        return any(first <= self.first and self.last <= last for first, last in report.ranges)
+
+    def time_ms(self, level: str, org: str) -> int:
+        """By when an event had happened."""
+        recorded_ms = self.events[level, org].time_ms
+        if level == "retrieved" and ("received", org) in self.events and ("disputed", org) not in self.events:
+            return min(recorded_ms, self.events["received", org].time_ms)
+        earlier = {"received": ["retrieved"], "committed": ["retrieved", "received"]}.get(level, [])
+        return max([recorded_ms, *(self.time_ms(step, org) for step in earlier if (step, org) in self.events)])
+
+    def to_json(self, topic: Topic, ledger: Ledger, witnesses: list[str]) -> Json:
+        return {
+            "network": topic.genesis.name,
+            "topic": topic.created.name,
+            "topic_id": topic.created.id.hex(),
+            "owner": topic.owner,
+            "partition": ledger.partition,
+            "first_offset": self.first,
+            "last_offset": self.last,
+            "epoch": ledger.epoch,
+            "witnesses": witnesses,
+            "fault_tolerant": ledger.fault_tolerant and topic.system.fault_tolerant,
+            "events": [
+                {
+                    "level": level,
+                    "organisation": org,
+                    "signed_by": leaf.signer.org,
+                    "node": leaf.signer.node,
+                    "time_ms": self.time_ms(level, org),
+                    "recorded_ms": leaf.time_ms,
+                    "details": leaf.transaction.details if isinstance(leaf.transaction, (Send, Report)) else {},
+                }
+                for (level, org), leaf in self.events.items()
+            ],
+        }
+
+
+def rank(label: tuple[str, str]) -> tuple[int, str]:
+    return LEVELS.index(label[0]), label[1]
+
+
+def tell(first: int, last: int, leaves: list[Leaf]) -> Story:
+    require(leaves, "statement", "a story starts with the sending")
+    story = Story(first, last, leaves[0])
+    for leaf in leaves[1:]:
+        story.add(leaf)
+    return story

@@ -1,0 +1,227 @@
+"""The transactions that a receipt can hold."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import NamedTuple, Union
+
+from wire import FIRST_RULES, Json, Member, Reader
+
+APPENDED, DUPLICATE, RECORDED, REJECTED, RECONFIGURED = range(1, 6)
+SEALED = 1 << 14
+
+
+class Outcome(NamedTuple):
+    kind: int
+    number: int = 0  # The base offset, or why it was rejected.
+
+
+class Send(NamedTuple):
+    txn: tuple[int, int] | None  # Producer and number.
+    details: Json
+
+
+class Request(NamedTuple):
+    signer: int
+    asked: tuple[int, int]
+    signed_fields: bytes
+    signature: bytes
+
+
+@dataclass
+class Report:
+    """A statement about ranges of offsets, or about the whole batch that has one offset."""
+
+    level: str
+    org: str | None = None  # None: the signer's own.
+    ranges: list[tuple[int, int]] = field(default_factory=list)
+    batch: int | None = None
+    senders_word: bool = False
+    details: Json = field(default_factory=dict)
+    request: Request | None = None
+
+
+class Marker(NamedTuple):
+    txn: tuple[int, int]
+    commits: bool
+
+
+class Expired(NamedTuple):
+    org: str
+    txn: tuple[int, int]
+
+
+class Reconfigure(NamedTuple):
+    epoch: int
+    replicas: list[Member]
+    origins: list[Member]
+    left: list[int]
+
+
+class Policy(NamedTuple):
+    readers: list[str]
+    writers: list[str]
+    settings: dict[str, str]
+
+
+class Beginning(NamedTuple):
+    partition: int
+    rules: bytes
+    nodes: list[Member]
+    policy: Policy | None
+
+
+class CreateTopic(NamedTuple):
+    name: str
+    id: bytes
+    placements: list[list[int]]
+    policy: Policy
+    beginnings: list[Beginning]
+    created_ms: int | None = None  # None: the leaf's time.
+
+
+Transaction = Union[Send, Report, Marker, Expired, Reconfigure, CreateTopic]
+
+
+def read_send(data: Reader) -> Send:
+    data.u32()  # Connector.
+    details: Json = {"commitment": data.digest().hex(), "size_bytes": data.u32(), "record_count": data.u32()}
+    details.update(sealed=bool(data.unsigned(2) & SEALED), module=None, input=None)
+    data.take(8 + 8)  # Timestamps.
+    is_declared, producer_kind = divmod(data.tag(0, 1, 2, 0x80, 0x81, 0x82), 0x80)
+    if is_declared:
+        module, _runtime, _principal = data.digest(), data.tag(1), data.digest()
+        details.update(module=module.hex(), input=data.digest().hex() if data.boolean() else None)
+    txn = None
+    if producer_kind:
+        producer, _epoch, _sequence = data.i64(), data.take(2), data.take(4)
+        txn = (producer, data.u64()) if producer_kind == 2 else None
+    return Send(txn, {**details, "transactional": txn is not None})
+
+
+def read_retrieve(data: Reader) -> Report:
+    is_signed, length = data.flagged()
+    report = Report("retrieved", data.org(length), [data.offsets()], senders_word=True)
+    if is_signed:
+        signer, fields = data.u32(), data.take(8 + 8 + 8 + 16)
+        report.request = Request(signer, Reader(fields).offsets(), fields, data.take(64))
+    else:
+        data.digest()
+    report.details["requested_by_node"] = report.request.signer if report.request else None
+    return report
+
+
+def read_receive(data: Reader) -> Report:
+    offsets, _salts = data.offsets(), data.digest()
+    return Report("received", ranges=[offsets])
+
+
+def read_commit(data: Reader) -> Report:
+    _group, position = data.digest(), data.i64()
+    return Report("committed", ranges=[(0, position - 1)])
+
+
+def read_refuse(data: Reader) -> Report:
+    return Report("refused", data.org(), batch=data.i64(), senders_word=True, details={"reason": data.unsigned(2)})
+
+
+def read_topic(data: Reader) -> CreateTopic:
+    def policy() -> Policy:
+        return Policy(data.many(data.org), data.many(data.org), dict(data.many(lambda: (data.string(), data.string()))))
+
+    def beginning() -> Beginning:
+        (has_policy, partition), (has_rules, count) = data.flagged(), data.flagged()
+        rules = data.take(2) if has_rules else FIRST_RULES
+        return Beginning(partition, rules, [data.member() for _ in range(count)], policy() if has_policy else None)
+
+    adds_partitions = data.tag(1, 3) == 3
+    name, topic_id, placements = data.string(), data.take(16), data.many(lambda: data.many(data.u32))
+    topic = CreateTopic(name, topic_id, placements, policy(), data.many(beginning))
+    if not adds_partitions:
+        return topic
+    created_ms, _height = data.u64(), data.u64()
+    return topic._replace(created_ms=created_ms)
+
+
+def read_reconfigure(data: Reader) -> Reconfigure:
+    return Reconfigure(data.u32(), data.many(data.member), data.many(data.member), data.many(data.u32))
+
+
+def read_erase(data: Reader) -> Report:
+    return Report("erased", ranges=[data.offsets()], details={"text": data.string()}, senders_word=data.boolean())
+
+
+def read_destroy(data: Reader) -> Report:
+    offsets, kept = data.offsets(), data.string() if data.boolean() else None
+    return Report("destroyed" if kept is None else "kept", ranges=[offsets], details={"text": kept})
+
+
+def read_rewrite(data: Reader) -> Report:
+    _height, batches = data.u64(), data.many(lambda: (data.offsets(), data.take(32 + 32 + 4)))
+    return Report("rewritten", ranges=[offsets for offsets, _ in batches], senders_word=True)
+
+
+def read_marker(data: Reader) -> Marker:
+    producer, _epoch, number = data.i64(), data.take(2), data.u64()
+    return Marker((producer, number), data.boolean())
+
+
+def read_expired(data: Reader) -> Expired:
+    return Expired(data.org(), (data.i64(), data.u64()))
+
+
+def read_decide(data: Reader) -> Report:
+    release, reject, expire = 1, 2, 3
+    offset, ruling, _principal = data.i64(), data.tag(release, reject, expire), data.digest()
+    details = {"text": data.string(), "expired": ruling == expire}
+    return Report("released" if ruling == release else "rejected", batch=offset, details=details)
+
+
+def read_dispute(data: Reader) -> Report:
+    receiver, offsets, _salts = data.org(), data.offsets(), data.digest()
+    return Report("disputed", receiver, [offsets], senders_word=True)
+
+
+def read_not_served(data: Reader) -> Report:
+    return Report("not-served", ranges=[data.offsets()], details={"demanded_ms": data.u64(), "deadline_ms": data.u64()})
+
+
+def read_answer(data: Reader) -> Report:
+    return Report("answered", data.org(), [data.offsets()], senders_word=True, details={"text": data.string()})
+
+
+READERS: dict[int, Callable[[Reader], Transaction]] = {
+    1: read_send,
+    2: read_retrieve,
+    3: read_receive,
+    4: read_commit,
+    5: read_refuse,
+    7: read_topic,
+    9: read_reconfigure,
+    11: read_erase,
+    12: read_destroy,
+    13: read_rewrite,
+    14: read_marker,
+    15: read_expired,
+    17: read_decide,
+    20: read_dispute,
+    22: read_not_served,
+    23: read_answer,
+}
+
+
+class Entry:
+    """A transaction with its place in its envelope and its outcome: the end of every leaf."""
+
+    def __init__(self, data: Reader) -> None:
+        start = data.position
+        self.place = data.u32()
+        self.transaction = READERS[data.tag(*READERS)](data)
+        self.encoded_transaction = data.since(start + 4)
+        kind = data.tag(APPENDED, DUPLICATE, RECORDED, REJECTED, RECONFIGURED)
+        if kind in (APPENDED, DUPLICATE):
+            self.outcome = Outcome(kind, data.i64())
+        else:
+            self.outcome = Outcome(kind, data.unsigned(2) if kind == REJECTED else 0)
+        self.encoded = data.since(start)

@@ -1,0 +1,76 @@
+#!/usr/bin/env python3
+"""Verifies a Waybill receipt offline, as docs/receipt-format.md specifies.
+
+It shares no code with Waybill, and needs only Python 3.9 or later. The exit status is 0 for a valid receipt, 1 for an
+invalid one, and 2 if a file cannot be used.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import BinaryIO
+
+import formats
+from ledger import Genesis
+from wire import Invalid, Json
+
+
+def stories(file: BinaryIO, genesis: Genesis) -> Iterator[Json]:
+    """Yields each story once it is proved."""
+    title = file.read(len(formats.TITLE_1))
+    if title == formats.TITLE_1:
+        yield formats.read_text(title + file.read(formats.TEXT_BYTES_MAX), genesis)
+    elif title == formats.TITLE_2:
+        yield from formats.read_bundle(file, genesis)
+    else:
+        raise Invalid("malformed", "its first line is neither waybill-receipt@v1 nor waybill-receipt@v2")
+
+
+def print_text(proved: Iterator[Json]) -> None:
+    for story in proved:
+        print("Topic {topic}, partition {partition}, offsets {first_offset} to {last_offset}".format_map(story))
+        for event in story["events"]:
+            print("  {level:16} {organisation}, by {time_ms} ms since 1970, signed by {signed_by}".format_map(event))
+        warning = "" if story["fault_tolerant"] else " (NOT FAULT TOLERANT)"
+        print(f"  witnessed by {', '.join(story['witnesses'])}{warning}")
+    print("The receipt is valid.")
+
+
+def print_json(proved: Iterator[Json]) -> None:
+    print('{"stories":[', end="")
+    try:
+        for number, story in enumerate(proved):
+            print("," if number else "", json.dumps(story), sep="\n", end="")
+    except Invalid as error:
+        print(f'],"valid":false,"reason":"{error.reason}","message":{json.dumps(str(error))}}}')
+        raise
+    print('],"valid":true}')
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("file", type=Path, help="the receipt")
+    parser.add_argument("--genesis", type=Path, required=True, help="the network's genesis file")
+    parser.add_argument("--json", action="store_true", help="print what `waybill receipt verify --json` prints")
+    arguments = parser.parse_args()
+    try:
+        genesis = Genesis(json.loads(arguments.genesis.read_text(encoding="utf-8-sig")))
+    except (OSError, ValueError, LookupError, TypeError, AttributeError, OverflowError) as error:
+        parser.error(f"{arguments.genesis} is not a readable genesis file ({type(error).__name__}: {error})")
+    try:
+        with arguments.file.open("rb") as file:
+            (print_json if arguments.json else print_text)(stories(file, genesis))
+    except OSError as error:
+        parser.error(str(error))
+    except Invalid as error:
+        print(f"{arguments.file} proves nothing: {error} ({error.reason})", file=sys.stderr)
+        return 1
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,141 @@
+//! `waybill receipt` and the verifier in Python agree: on the test vectors, and on what a running network exports.
+
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use waybill_compat_tests::librdkafka::{commit, create_shared_topic, keyed, produce_together, read_all};
+use waybill_compat_tests::organisations::Organisations;
+use waybill_compat_tests::records::Record;
+use waybill_compat_tests::wait::{LIMIT, eventually};
+use waybill_compat_tests::{binary, command, http};
+
+const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/receipt");
+
+/// What both verifiers say of a receipt that lies beside its genesis.
+fn agreed(receipt: &Path) -> Value {
+    let mut python = Command::new("python3");
+    // Without site packages, as on a fresh machine.
+    python.arg("-S").arg(Path::new(FOLDER).join("verify.py"));
+    let [first, second] = [binary::command(&["receipt", "verify"]), python].map(|mut verifier| {
+        verifier.arg(receipt).arg("--genesis").arg(receipt.with_file_name("genesis.json")).arg("--json");
+        let ended = command::run(&mut verifier, b"", LIMIT);
+        let mut said: Value = serde_json::from_slice(&ended.stdout).expect(&ended.stderr);
+        assert_eq!(ended.status.code(), Some(i32::from(said["valid"] != true)), "{verifier:?}: {}", ended.stderr);
+        // Each has its own words, and may notice damage after more or fewer stories.
+        if said["valid"] == false {
+            (said["message"], said["stories"]) = Default::default();
+        }
+        said
+    });
+    assert_eq!(first, second, "{}", receipt.display());
+    first
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+fn entries(folder: &Path) -> Vec<PathBuf> {
+    fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("an entry").path()).collect()
+}
+
+#[test]
+fn both_verifiers_give_each_vector_the_verdict_that_the_specification_lists() {
+    let specification = include_str!("../../../docs/receipt-format.md");
+    let networks = entries(&Path::new(FOLDER).join("vectors")).into_iter().filter(|path| path.is_dir());
+    let mut seen = BTreeSet::new();
+    for file in networks.flat_map(|network| entries(&network)).filter(|file| !file.ends_with("genesis.json")) {
+        let name: Vec<_> = file.file_name().and_then(|name| name.to_str()).expect("a name").split('.').collect();
+        assert_eq!(agreed(&file)["reason"].as_str().unwrap_or("valid"), name[0], "{}", file.display());
+        seen.insert(name[..2].join("."));
+    }
+    let (_, vectors) = specification.split_once("## Test vectors").expect("a heading");
+    let listed = vectors.lines().filter_map(|row| Some(row.strip_prefix("| `")?.split_once('`')?.0.to_owned()));
+    assert_eq!(seen, listed.collect());
+
+    let example =
+        fs::read_to_string(Path::new(FOLDER).join("vectors/test/valid.second-epoch.v1.receipt")).expect("a vector");
+    let (_, note) = vectors.split_once("```text\n").expect("an example");
+    assert!(example.contains(note.split_once("```").expect("its end").0));
+}
+
+#[test]
+fn an_offset_a_range_and_a_topic_are_exported_across_epochs_and_verified_by_both() {
+    let organisations = Organisations::new();
+    let nodes = organisations.start();
+    let (acme, globex, node) =
+        (organisations.kafka("acme"), organisations.kafka("globex"), organisations.http("globex"));
+    let waybill = |line: &str| organisations.try_waybill(&line.split_whitespace().collect::<Vec<_>>());
+    let export = |what: &str| waybill(&format!("receipt export --topic {what} -o r.receipt --node {node}"));
+    let words =
+        |verb: &str| waybill(&format!("receipt {verb} r.receipt --genesis genesis.json")).expect_success(verb).text();
+    let file = organisations.path().join("r.receipt");
+    let stories = |what: &str| {
+        export(what).expect_success(what);
+        agreed(&file)["stories"].take()
+    };
+    let produce = |topic, partition| {
+        produce_together(&acme, topic, &[], &vec![Record { partition, ..keyed("key", Some("value")) }; 3]);
+    };
+    create_shared_topic(&acme, "orders", 2, &[]);
+    [0, 0, 1].into_iter().for_each(|partition| produce("orders", partition));
+    read_all(&globex, "orders", &[0, 1], 9);
+    // A new key begins a new epoch on every ledger.
+    organisations.renew_running(&nodes[0]);
+    commit(&globex, "billing", "orders", &[4, 3]);
+    let mut next = 3;
+    eventually("evidence of the second epoch", LIMIT, || {
+        produce("orders", 1);
+        next += 3;
+        (stories(&format!("orders --partition 1 --offset {}", next - 1))[0]["epoch"] != 1).then_some(())
+    });
+
+    let delivered = |story: &Value| {
+        items(&story["events"]).map(|event| &event["level"]).eq(["sent", "retrieved", "received", "committed"].iter())
+    };
+    let all = eventually("the whole delivery", LIMIT, || Some(stories("orders")).filter(|all| delivered(&all[1])));
+    for story in items(&all) {
+        assert!(items(&story["events"]).map(|event| event["time_ms"].as_u64()).is_sorted(), "{story}");
+    }
+    assert_eq!(all[1]["events"][1]["details"]["requested_by_node"], 2);
+    let summary = words("verify");
+    assert!(
+        summary.contains(&format!("0: offsets 0 to 5, all of them\npartition 1: offsets 0 to {}, all", next - 1)),
+        "{summary}"
+    );
+
+    let range = stories("orders --partition 0 --from 2 --to 4");
+    let outline = items(&range).map(|story| format!("{}-{}", story["first_offset"], story["last_offset"]));
+    assert_eq!(outline.collect::<Vec<_>>(), ["2-2", "3-3", "4-4"], "the commit splits the second batch");
+    for (option, title) in [("--format 1", b"waybill-receipt@v1"), ("", b"waybill-receipt@v2")] {
+        assert_eq!(stories(&format!("orders --partition 0 --offset 3 {option}"))[0]["events"], all[1]["events"]);
+        assert!(fs::read(&file).expect("a receipt").starts_with(title));
+    }
+    for (what, reason) in [
+        ("never-was", "unknown topic never-was"),
+        ("orders --partition 2", "has no partition 2"),
+        ("orders --from 5 --to 4", "is no range of offsets"),
+        ("orders --offset 1", "--partition"),
+    ] {
+        let refused = export(what);
+        assert!(!refused.status.success() && refused.stderr.contains(reason), "{what}: {}", refused.stderr);
+    }
+    assert_eq!(http::get(&node, "/v1/receipts/orders?from=9000").expect("an answer").0, 425);
+    let explained = words("explain");
+    for said in ["Offset 3 of topic orders", "acme had sent it", "globex signed the request", "globex had received it"]
+    {
+        assert!(explained.contains(said), "{explained}");
+    }
+
+    // This one is created in the system ledger's second epoch, and begins with the new key.
+    create_shared_topic(&acme, "later", 1, &[]);
+    produce("later", 0);
+    read_all(&globex, "later", &[0], 3);
+    for what in ["later", "later --partition 0 --offset 2 --format 1"] {
+        assert_eq!(stories(what)[0]["last_offset"], 2);
+        assert!(words("verify").contains("of the system ledger on, its replicas were"));
+    }
+    nodes.into_iter().for_each(|node| node.terminate());
+}

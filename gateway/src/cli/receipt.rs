@@ -1,0 +1,187 @@
+//! `waybill receipt`.
+
+use super::client::{Preferred, get};
+use super::{NodeArguments, Reason, runtime, say, unwritten};
+use hyper::StatusCode;
+use serde_json::json;
+use std::fs::File;
+use std::io::{self, BufReader, BufWriter, Write};
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+use waybill_ledger::genesis::Genesis;
+use waybill_ledger::receipt::{self, Story, Summary, VerifyError};
+
+/// How long an export waits for evidence to come under a certificate.
+const EXPORT_PATIENCE: Duration = Duration::from_secs(10);
+const EXPORT_PAUSE: Duration = Duration::from_millis(200);
+
+const CLOSING_WORDS: &str = "\
+The receipt is genuine: every signature in it leads back to the genesis file that you gave.
+It does not show what the data says. What it does not mention may have happened all the same.";
+
+#[derive(Debug, clap::Subcommand)]
+pub(super) enum ReceiptCommand {
+    /// Ask a running node for the receipt of one offset, of a range, or of a whole topic.
+    Export(ExportArguments),
+    /// Verify a receipt, offline, and list what it proves.
+    Verify(VerifyArguments),
+    /// Verify a receipt, offline, and tell in plain words what happened to each batch.
+    Explain(VerifyArguments),
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct ExportArguments {
+    /// The topic.
+    #[arg(long)]
+    topic: String,
+    /// One partition; all, unless one is named.
+    #[arg(long)]
+    partition: Option<u32>,
+    /// The offset of one record.
+    #[arg(long, requires = "partition", conflicts_with_all = ["from", "to"])]
+    offset: Option<i64>,
+    /// From this offset on.
+    #[arg(long, value_name = "OFFSET")]
+    from: Option<u64>,
+    /// Up to and including this offset.
+    #[arg(long, value_name = "OFFSET")]
+    to: Option<u64>,
+    /// For one offset: 1 is text, 2 is binary and smaller. The default is 2, or 1 while the network follows rules 0.1.
+    #[arg(long, requires = "offset", conflicts_with_all = ["from", "to"], value_parser = ["1", "2"])]
+    format: Option<String>,
+    /// The file to write.
+    #[arg(short, long, value_name = "FILE")]
+    output: PathBuf,
+    #[command(flatten)]
+    node: NodeArguments,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct VerifyArguments {
+    /// The receipt.
+    file: PathBuf,
+    /// The network's genesis file. It is all that is trusted, so use your own copy.
+    #[arg(long, value_name = "FILE")]
+    genesis: PathBuf,
+    /// As one JSON object, for programs.
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) fn run(command: &ReceiptCommand) -> Result<(), Reason> {
+    let (arguments, explains) = match command {
+        ReceiptCommand::Export(arguments) => return export(arguments),
+        ReceiptCommand::Verify(arguments) => (arguments, false),
+        ReceiptCommand::Explain(arguments) => (arguments, true),
+    };
+    let name = arguments.file.display();
+    let file = BufReader::new(File::open(&arguments.file).map_err(|error| format!("{name}: {error}"))?);
+    let genesis = Genesis::load(&arguments.genesis).map_err(|error| error.to_string())?;
+    let mut out = BufWriter::new(io::stdout().lock());
+    let print = match (arguments.json, explains) {
+        (true, _) => print_json,
+        (false, true) => print_explanation,
+        (false, false) => print_summary,
+    };
+    let verdict = match receipt::stories(file, &genesis) {
+        Ok(mut stories) => print(&mut stories, &mut out),
+        Err(error) => print(&mut std::iter::once(Err(error)), &mut out),
+    };
+    let verdict = out.flush().and(verdict).map_err(unwritten)?;
+    verdict.map_err(|error| format!("{name} proves nothing: {error}"))
+}
+
+type Stories<'a> = &'a mut dyn Iterator<Item = Result<Story, VerifyError>>;
+type Verdict = Result<(), VerifyError>;
+
+/// Hands over each story up to the first error.
+fn each(stories: Stories<'_>, mut take: impl FnMut(Story) -> io::Result<()>) -> io::Result<Verdict> {
+    for story in stories {
+        match story {
+            Ok(story) => take(story)?,
+            Err(error) => return Ok(Err(error)),
+        }
+    }
+    Ok(Ok(()))
+}
+
+fn print_summary(stories: Stories<'_>, out: &mut dyn Write) -> io::Result<Verdict> {
+    let mut summary = Summary::default();
+    let verdict = each(stories, |story| {
+        summary.add(story);
+        Ok(())
+    })?;
+    if verdict.is_ok() {
+        writeln!(out, "{summary}")?;
+    }
+    Ok(verdict)
+}
+
+fn print_explanation(stories: Stories<'_>, out: &mut dyn Write) -> io::Result<Verdict> {
+    let verdict = each(stories, |story| writeln!(out, "{}\n", story.explain()))?;
+    if verdict.is_ok() {
+        writeln!(out, "{CLOSING_WORDS}")?;
+    }
+    Ok(verdict)
+}
+
+/// Stories are written as they are proved, so the verdict comes last.
+fn print_json(stories: Stories<'_>, out: &mut dyn Write) -> io::Result<Verdict> {
+    write!(out, r#"{{"stories":["#)?;
+    let mut separator = "";
+    let verdict =
+        each(stories, |story| write!(out, "{}\n{}", std::mem::replace(&mut separator, ","), story.to_json()))?;
+    match &verdict {
+        Ok(()) => writeln!(out, r#"],"valid":true}}"#)?,
+        Err(error) => {
+            let (reason, message) = (error.code(), json!(error.to_string()));
+            writeln!(out, r#"],"valid":false,"reason":"{reason}","message":{message}}}"#)?;
+        }
+    }
+    Ok(verdict)
+}
+
+/// The file is created with the first bytes, so a refusal leaves an earlier one as it was.
+fn export(arguments: &ExportArguments) -> Result<(), Reason> {
+    let address = arguments.node.address(Preferred::Trader)?;
+    let ((path, what), name) = (arguments.request(), arguments.output.display());
+    let (mut file, mut size) = (None, 0);
+    let mut write = |bytes: &[u8]| {
+        let file = match &mut file {
+            Some(file) => file,
+            none => none.insert(File::create(&arguments.output)?),
+        };
+        size += bytes.len();
+        file.write_all(bytes)
+    };
+    let (runtime, deadline) = (runtime()?, Instant::now() + EXPORT_PATIENCE);
+    loop {
+        match runtime.block_on(get(&address, &path, |bytes| write(bytes).map_err(|error| format!("{name}: {error}")))) {
+            Ok(Ok(())) => return say(format_args!("receipt for {what}: {size} bytes in {name}")),
+            Ok(Err((StatusCode::TOO_EARLY, _))) if Instant::now() < deadline => std::thread::sleep(EXPORT_PAUSE),
+            Ok(Err((_, reason))) => return Err(reason),
+            Err(reason) => return Err(if size > 0 { format!("{reason}; {name} is incomplete") } else { reason }),
+        }
+    }
+}
+
+impl ExportArguments {
+    /// The path to ask for, and what it is in words.
+    fn request(&self) -> (String, String) {
+        let topic = &self.topic;
+        if let Some((partition, offset)) = self.partition.zip(self.offset) {
+            // A node of release 0.1 ignores the query, and answers in format 1.
+            let format = self.format.as_deref().unwrap_or("auto");
+            let path = format!("/v1/receipts/{topic}/{partition}/{offset}?format={format}");
+            return (path, format!("{topic}-{partition} offset {offset}"));
+        }
+        let (mut path, mut what) = (format!("/v1/receipts/{topic}?"), topic.clone());
+        for (name, value) in [("partition", self.partition.map(u64::from)), ("from", self.from), ("to", self.to)] {
+            if let Some(value) = value {
+                path += &format!("&{name}={value}");
+                what += &format!(" {name} {value}");
+            }
+        }
+        (path, what)
+    }
+}

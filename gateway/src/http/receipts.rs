@@ -1,0 +1,120 @@
+//! `/v1/receipts/TOPIC/PARTITION/OFFSET?format=1|2|auto` is the receipt of one offset, and `/v1/receipts/TOPIC?partition=P&from=O&to=O`
+//! a bundle.
+
+use super::audit::{number, pairs};
+use super::{Answer, text, withheld};
+use crate::broker::Ledgers;
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::Frame;
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::{Response, StatusCode};
+use std::io;
+use tokio::sync::mpsc;
+use waybill_ledger::receipt::{self, ExportError, Selection};
+use waybill_types::{LedgerId, Offset, Rules};
+
+/// Sections that wait for a slow reader.
+const SECTIONS_WAITING: usize = 2;
+
+/// In format 1 unless the query asks for another.
+pub(super) async fn of_offset(
+    ledgers: &Ledgers,
+    topic: String,
+    (partition, offset): (&str, &str),
+    query: &str,
+) -> Answer {
+    let (Ok(partition), Ok(offset)) = (partition.parse::<u32>(), offset.parse::<Offset>()) else {
+        return text(StatusCode::BAD_REQUEST, "partition and offset are numbers");
+    };
+    let global = ledgers.consensus.global().clone();
+    let format = pairs(query).find(|(name, _)| *name == "format").map(|(_, value)| value);
+    let is_text = match format.as_deref() {
+        None | Some("1") => true,
+        Some("2") => false,
+        // Until the network leaves the first rules, a partner may run a release that reads format 1 only.
+        Some("auto") => global.system().rules() == Rules::FIRST,
+        Some(other) => return text(StatusCode::BAD_REQUEST, format!("format={other}: known are 1, 2 and auto")),
+    };
+    if !is_text {
+        return bundle(ledgers, Selection { topic, partition: Some(partition), offsets: offset..=offset }).await;
+    }
+    if let Some(answer) = withheld(ledgers, &topic, Some(partition)) {
+        return answer;
+    }
+    let exported = tokio::task::spawn_blocking(move || {
+        let known = global.topic(&topic).ok_or_else(|| ExportError::UnknownTopic(topic.clone()))?;
+        let (system, ledger) = (global.view(LedgerId::SYSTEM), global.view(LedgerId::new(known.topic.id, partition)));
+        receipt::export(global.genesis(), &system, &ledger, &topic, offset).map(|receipt| receipt.to_text())
+    });
+    match exported.await {
+        Ok(Ok(receipt)) => text(StatusCode::OK, receipt),
+        Ok(Err(error)) => refusal(&error),
+        Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+    }
+}
+
+pub(super) async fn of_range(ledgers: &Ledgers, topic: String, query: &str) -> Answer {
+    match selection(topic, query) {
+        Ok(selection) => bundle(ledgers, selection).await,
+        Err(reason) => text(StatusCode::BAD_REQUEST, reason),
+    }
+}
+
+fn selection(topic: String, query: &str) -> Result<Selection, String> {
+    let (mut partition, mut from, mut to) = (None, 0, Offset::MAX);
+    for (name, value) in pairs(query) {
+        match name {
+            "partition" => partition = Some(number(name, &value)?),
+            "from" => from = number(name, &value)?,
+            "to" => to = number(name, &value)?,
+            _ => return Err(format!("{name}: known are partition, from and to")),
+        }
+    }
+    if !(0..=to).contains(&from) {
+        return Err(format!("from {from} to {to} is no range of offsets: the first must lie between 0 and the last"));
+    }
+    Ok(Selection { topic, partition, offsets: from..=to })
+}
+
+/// The first section decides the status. An error after it breaks the answer off.
+async fn bundle(ledgers: &Ledgers, selection: Selection) -> Answer {
+    if let Some(answer) = withheld(ledgers, &selection.topic, selection.partition) {
+        return answer;
+    }
+    let global = ledgers.consensus.global().clone();
+    let (sender, mut pieces) = mpsc::channel(SECTIONS_WAITING);
+    tokio::task::spawn_blocking(move || {
+        let send = |piece| sender.blocking_send(Ok(Bytes::from(piece))).map_err(|_| "the reader has gone".into());
+        if let Err(error) = receipt::export_bundle(&global, &selection, send) {
+            let _ = sender.blocking_send(Err(error));
+        }
+    });
+    let first = match pieces.recv().await {
+        Some(Ok(first)) => first,
+        Some(Err(error)) => return refusal(&error),
+        None => return text(StatusCode::INTERNAL_SERVER_ERROR, "the export has failed: see the node's log"),
+    };
+    let frames =
+        stream::iter([Ok(first)]).chain(stream::poll_fn(move |context| pieces.poll_recv(context))).map(|piece| {
+            piece
+                .map(Frame::data)
+                .inspect_err(|error| tracing::warn!(%error, "a bundle breaks off"))
+                .map_err(io::Error::other)
+        });
+    let mut response = Response::new(BodyExt::boxed(StreamBody::new(frames)));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
+    response
+}
+
+/// 425 says that asking again in a moment may help: the evidence is not certified yet.
+fn refusal(error: &ExportError) -> Answer {
+    let status = match error {
+        ExportError::UnknownOffset(_) | ExportError::NotCertified(_) | ExportError::Empty(_) => StatusCode::TOO_EARLY,
+        ExportError::CutOff(_) => StatusCode::GONE,
+        ExportError::UnknownTopic(_) | ExportError::UnknownPartition { .. } => StatusCode::NOT_FOUND,
+        _ => StatusCode::INTERNAL_SERVER_ERROR,
+    };
+    text(status, error.to_string())
+}

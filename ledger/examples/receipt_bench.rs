@@ -1,0 +1,30 @@
+//! How long a receipt takes to verify: `receipt_bench [FILE GENESIS]`. Without arguments it takes the test vector with four levels among
+//! a million entries.
+
+use std::error::Error;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use waybill_ledger::genesis::Genesis;
+use waybill_ledger::receipt;
+
+const DURATION: Duration = Duration::from_secs(3);
+
+fn main() -> Result<(), Box<dyn Error>> {
+    let vectors = Path::new(env!("CARGO_MANIFEST_DIR")).join("../compat-tests/receipt/vectors/test");
+    let (file, genesis) = match &std::env::args_os().skip(1).map(PathBuf::from).collect::<Vec<_>>()[..] {
+        [] => (vectors.join("valid.million.v2.receipt"), vectors.join("genesis.json")),
+        [file, genesis] => (file.clone(), genesis.clone()),
+        _ => return Err("usage: receipt_bench [FILE GENESIS]".into()),
+    };
+    let (file, genesis) = (std::fs::read(file)?, Genesis::load(&genesis)?);
+    let (end, mut times, mut stories) = (Instant::now() + DURATION, Vec::new(), 0);
+    while times.is_empty() || Instant::now() < end {
+        let start = Instant::now();
+        stories = receipt::stories(&file[..], &genesis)?.try_fold(0, |count, story| story.map(|_| count + 1))?;
+        times.push(start.elapsed());
+    }
+    times.sort();
+    println!("bytes: {}, stories: {stories}, runs: {}", file.len(), times.len());
+    println!("fastest: {:.1?}, median: {:.1?}", times[0], times[times.len() / 2]);
+    Ok(())
+}

@@ -1,0 +1,102 @@
+//! Walks a ledger's batches and all its tracks side by side. A track is searched again only once its range is passed.
+
+use super::keys::Track;
+use super::{Covered, LedgerView, SentBatch, StoreError};
+use crate::receipt::{Level, SourceError};
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use waybill_types::{Offset, OrgId};
+
+/// Consecutive offsets of one batch that have the same evidence.
+pub(crate) struct Span {
+    pub first: Offset,
+    pub last: Offset,
+    /// For each level and organisation, in that order, the first leaf that says it. None is older than the sending.
+    pub evidence: Vec<(Level, OrgId, u64)>,
+}
+
+impl Span {
+    pub fn leaves(&self) -> impl Iterator<Item = u64> {
+        self.evidence.iter().map(|(.., index)| *index)
+    }
+}
+
+/// A track, and its first range that has not been passed.
+type Position<'a> = (Track<'a>, Option<Covered>);
+
+impl LedgerView<'_> {
+    /// The first spans among these offsets: at most `count`, and only as many as one certificate can prove.
+    pub(crate) fn spans(&self, offsets: RangeInclusive<Offset>, count: usize) -> Result<Vec<Span>, SourceError> {
+        let (mut next, last) = offsets.into_inner();
+        let batches = self.global.row_sent_from(self.ledger, next, count)?;
+        let Some(first) = batches.first() else { return Ok(Vec::new()) };
+        // No path leads across a gap.
+        let leaves_end = self.gap_after(first.leaf_index)?.map_or(u64::MAX, |gap| gap.tree.size());
+        let system = self.global.system();
+        let (mut spans, mut by_sender) = (Vec::new(), BTreeMap::new());
+        for batch in batches.iter().take_while(|batch| batch.leaf_index < leaves_end) {
+            next = next.max(batch.base_offset);
+            while next <= last.min(*batch.offsets().end()) && spans.len() < count {
+                let mut positions = match by_sender.remove(&batch.sender) {
+                    Some(positions) => positions,
+                    None => self.positions(system.roster().organisations_ever(), &batch.sender, next..=last)?,
+                };
+                let mut span = self.span(batch, &mut positions, next..=last)?;
+                by_sender.insert(&batch.sender, positions);
+                span.evidence.retain(|(.., index)| (batch.leaf_index..leaves_end).contains(index));
+                next = span.last + 1;
+                spans.push(span);
+            }
+        }
+        Ok(spans)
+    }
+
+    /// The tracks that count for a sender's batches and have any of these offsets.
+    fn positions<'a>(
+        &self,
+        orgs: impl Iterator<Item = &'a OrgId>,
+        sender: &'a OrgId,
+        offsets: RangeInclusive<Offset>,
+    ) -> Result<Vec<Position<'a>>, StoreError> {
+        let tracks = orgs
+            .flat_map(|org| Level::ALL.map(|level| Track { level, org, by: level.is_senders_word().then_some(sender) }))
+            .filter(|track| track.level != Level::Sent && !track.level.is_of_txn());
+        // The owner erases whole batches, a sender its own records.
+        let own_erasures = Track { level: Level::Erased, org: sender, by: Some(sender) };
+        let mut positions = Vec::new();
+        for track in tracks.chain([own_erasures]) {
+            let range = self.global.ranges(self.ledger, track, offsets.clone(), 1)?.pop();
+            positions.extend(range.is_some().then_some((track, range)));
+        }
+        Ok(positions)
+    }
+
+    /// The span of a batch that begins with the first of `offsets`.
+    fn span(
+        &self,
+        batch: &SentBatch,
+        positions: &mut [Position<'_>],
+        offsets: RangeInclusive<Offset>,
+    ) -> Result<Span, StoreError> {
+        let (first, mut last) = (*offsets.start(), *offsets.end().min(batch.offsets().end()));
+        let mut evidence = BTreeMap::from([((Level::Sent, &batch.sender), batch.leaf_index)]);
+        for (level, index) in self.global.txn_end(self.ledger, batch)? {
+            evidence.insert((level, &batch.sender), index);
+        }
+        for (track, range) in positions {
+            if range.as_ref().is_some_and(|range| range.last < first) {
+                *range = self.global.ranges(self.ledger, *track, offsets.clone(), 1)?.pop();
+            }
+            match range {
+                Some(range) if range.first <= first => {
+                    evidence.entry((track.level, track.org)).or_insert(range.leaf_index);
+                    last = last.min(range.last);
+                }
+                Some(later) => last = last.min(later.first - 1),
+                None => {}
+            }
+        }
+        let evidence = evidence.into_iter().map(|((level, org), index)| (level, org.clone(), index)).collect();
+        Ok(Span { first, last, evidence })
+    }
+}

@@ -1,0 +1,151 @@
+//! Leaves of one ledger with the certificate and the signatures that prove them.
+
+use super::path::{self, shared_path};
+use crate::partition::{Excerpt, SignedLeaf};
+use crate::receipt::VerifyError;
+use crate::receipt::proof::signer;
+use crate::receipt::verify::{NOT_IN_ENVELOPE, NOT_IN_TREE, Trusted};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use waybill_types::envelope::EnvelopeHeader;
+use waybill_types::{
+    Certificate, Checkpoint, ClusterId, Codec, Digest, Epoch, Height, Leaf, Member, NodeId, Outcome, Signature,
+    Transaction, codec_struct, merkle,
+};
+
+/// Leaves by their index, each with the node that signed it.
+pub(super) type Leaves = BTreeMap<u64, (Leaf, Member)>;
+
+/// A [`Certificate`] without its ledger's identity, and leaves of its tree.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Certified {
+    pub epoch: Epoch,
+    pub height: Height,
+    pub head: Digest,
+    pub time_ms: u64,
+    pub tree_size: u64,
+    pub tree_root: Digest,
+    pub state_root: Digest,
+    pub signatures: Vec<(u8, Signature)>,
+    pub extracts: Vec<Extract>,
+    /// From the leaves of all extracts to `tree_root`.
+    pub path: Vec<Digest>,
+}
+codec_struct!(Certified { epoch, height, head, time_ms, tree_size, tree_root, state_root, signatures, extracts, path });
+
+/// Some transactions of one executed envelope.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Extract {
+    pub height: Height,
+    pub time_ms: u64,
+    /// The index of the envelope's first transaction in the ledger's tree.
+    pub first_leaf: u64,
+    pub origin: NodeId,
+    pub incarnation: u64,
+    pub number: u64,
+    pub count: u32,
+    pub signature: Signature,
+    pub entries: Vec<Entry>,
+    /// From the entries' transactions to the root that the origin has signed.
+    pub branch: Vec<Digest>,
+}
+codec_struct!(Extract { height, time_ms, first_leaf, origin, incarnation, number, count, signature, entries, branch });
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Entry {
+    /// In its envelope, from 0.
+    pub place: u32,
+    pub transaction: Transaction,
+    pub outcome: Outcome,
+}
+codec_struct!(Entry { place, transaction, outcome });
+
+impl Certified {
+    pub fn new(certificate: Certificate, extracts: Vec<Extract>, path: Vec<Digest>) -> Self {
+        let Certificate { checkpoint, signatures } = certificate;
+        let Checkpoint { epoch, height, head, time_ms, tree_size, tree_root, state_root, .. } = checkpoint;
+        Certified { epoch, height, head, time_ms, tree_size, tree_root, state_root, signatures, extracts, path }
+    }
+
+    /// Checks the certificate, the paths and all signatures. Errors name `section`.
+    pub(super) fn verify(&self, trusted: &Trusted, section: &str) -> Result<(Certificate, Leaves), VerifyError> {
+        let Certified { epoch, height, head, time_ms, tree_size, tree_root, state_root, .. } = *self;
+        let Trusted { network, ledger, cluster, .. } = *trusted;
+        let checkpoint =
+            Checkpoint { network, ledger, cluster, epoch, height, head, time_ms, tree_size, tree_root, state_root };
+        let certificate = Certificate { checkpoint, signatures: self.signatures.clone() };
+        certificate.verify(&trusted.membership).map_err(|reason| VerifyError::Certificate { ledger, reason })?;
+        let leaves =
+            self.leaves(trusted).map_err(|reason| VerifyError::Evidence { section: section.into(), reason })?;
+        Ok((certificate, leaves))
+    }
+
+    fn leaves(&self, trusted: &Trusted) -> Result<Leaves, &'static str> {
+        let (mut headers, mut hashes) = (Vec::new(), Vec::new());
+        for extract in &self.extracts {
+            let header = extract.header(trusted.cluster).ok_or(NOT_IN_ENVELOPE)?;
+            hashes.extend(extract.leaves(header).map(|(index, leaf)| (index, leaf.hash())));
+            headers.push(header);
+        }
+        if path::root(&hashes, self.tree_size, &self.path) != Some(self.tree_root) {
+            return Err(NOT_IN_TREE);
+        }
+        let mut leaves = Leaves::new();
+        for (extract, header) in self.extracts.iter().zip(headers) {
+            let actor = signer(&trusted.members, &header, &extract.signature)?;
+            for (index, leaf) in extract.leaves(header) {
+                trusted.check_request(&leaf, actor)?;
+                leaves.insert(index, (leaf, actor.clone()));
+            }
+        }
+        Ok(leaves)
+    }
+}
+
+impl Extract {
+    /// Of the leaf with this index alone; none if it was in no envelope.
+    pub fn of_leaf(index: u64, SignedLeaf { leaf, signed }: SignedLeaf) -> Option<Self> {
+        let Leaf { height, time_ms, origin, transaction, outcome } = leaf;
+        let ((EnvelopeHeader { origin, incarnation, number, count, .. }, place), (signature, branch)) =
+            (origin?, signed?);
+        let (first_leaf, entries) = (index.checked_sub(place.into())?, vec![Entry { place, transaction, outcome }]);
+        Some(Extract { height, time_ms, first_leaf, origin, incarnation, number, count, signature, entries, branch })
+    }
+
+    /// Of those among ascending leaves that an excerpt has.
+    pub fn of_excerpt(excerpt: Excerpt, wanted: &[u64]) -> Self {
+        let Excerpt { height, time_ms, first_leaf, envelope, outcomes } = excerpt;
+        let (EnvelopeHeader { origin, incarnation, number, count, .. }, signature) =
+            (envelope.header, envelope.signature);
+        let hashes: Vec<_> = envelope.transactions.iter().map(hash).collect();
+        let entries: Vec<_> = (0..)
+            .zip(envelope.transactions.into_iter().zip(outcomes))
+            .map(|(place, (transaction, outcome))| Entry { place, transaction, outcome })
+            .filter(|entry| wanted.binary_search(&(first_leaf + u64::from(entry.place))).is_ok())
+            .collect();
+        let places: Vec<_> = entries.iter().map(|entry| u64::from(entry.place)).collect();
+        let subtree = |range: Range<u64>| merkle::root(&hashes[range.start as usize..range.end as usize]);
+        let branch = shared_path(&places, hashes.len() as u64).into_iter().map(subtree).collect();
+        Extract { height, time_ms, first_leaf, origin, incarnation, number, count, signature, entries, branch }
+    }
+
+    fn header(&self, cluster: ClusterId) -> Option<EnvelopeHeader> {
+        let Extract { origin, incarnation, number, count, .. } = *self;
+        let hashes: Vec<_> = self.entries.iter().map(|entry| (entry.place.into(), hash(&entry.transaction))).collect();
+        let root = path::root(&hashes, count.into(), &self.branch)?;
+        Some(EnvelopeHeader { cluster, origin, incarnation, number, count, root })
+    }
+
+    fn leaves(&self, header: EnvelopeHeader) -> impl Iterator<Item = (u64, Leaf)> {
+        let Extract { height, time_ms, first_leaf, .. } = *self;
+        self.entries.iter().cloned().map(move |Entry { place, transaction, outcome }| {
+            let leaf = Leaf { height, time_ms, origin: Some((header, place)), transaction, outcome };
+            // No tree has a leaf at the largest index.
+            (first_leaf.saturating_add(place.into()), leaf)
+        })
+    }
+}
+
+fn hash(transaction: &Transaction) -> Digest {
+    merkle::leaf_hash(&transaction.to_bytes())
+}

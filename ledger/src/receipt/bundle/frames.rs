@@ -1,0 +1,108 @@
+//! A bundle's outer form: a title, then frames of length, body and checksum. An empty body ends the file.
+
+use crate::receipt::{ParseError, VerifyError};
+use bytes::Bytes;
+use std::io::Read;
+use waybill_types::digest::Hasher;
+use waybill_types::{Codec, DecodeError};
+
+pub(crate) const TITLE: &[u8] = b"waybill-receipt@v2\n";
+/// The largest body. It bounds a verifier's memory.
+pub(super) const FRAME_BYTES_MAX: usize = 4 << 20;
+
+/// Each covers the one before, so that a lost frame is noticed. It guards against damage only.
+type Checksum = [u8; 8];
+
+fn checksum(previous: Checksum, body: &[u8]) -> Checksum {
+    let mut hasher = Hasher::new(b"waybill-receipt-v2");
+    hasher.update(&previous);
+    hasher.update(body);
+    let digest = hasher.finish();
+    std::array::from_fn(|index| digest.0[index])
+}
+
+pub(crate) struct FrameWriter {
+    pending: Vec<u8>,
+    checksum: Checksum,
+}
+
+impl FrameWriter {
+    pub fn new() -> Self {
+        FrameWriter { pending: TITLE.to_vec(), checksum: Checksum::default() }
+    }
+
+    pub fn push(&mut self, body: &Bytes) {
+        self.checksum = checksum(self.checksum, body);
+        body.encode(&mut self.pending);
+        self.checksum.encode(&mut self.pending);
+    }
+
+    /// The bytes since the last call.
+    pub fn take(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.pending)
+    }
+
+    pub fn finish(mut self) -> Vec<u8> {
+        self.push(&Bytes::new());
+        self.pending
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct FrameReader<R> {
+    input: R,
+    checksum: Checksum,
+}
+
+impl<R: Read> FrameReader<R> {
+    /// `input` stands behind the title.
+    pub fn new(input: R) -> Self {
+        FrameReader { input, checksum: Checksum::default() }
+    }
+
+    /// The next body; none at the end of the file.
+    pub fn read(&mut self) -> Result<Option<Bytes>, VerifyError> {
+        let length = decode::<u32>(&self.exactly(size_of::<u32>())?)? as usize;
+        if length > FRAME_BYTES_MAX {
+            return Err(ParseError::TooLarge.into());
+        }
+        let body = self.exactly(length)?;
+        self.checksum = checksum(self.checksum, &body);
+        if self.exactly(size_of::<Checksum>())? != self.checksum[..] {
+            return Err(ParseError::Altered.into());
+        }
+        if length == 0 && !read_up_to(&mut self.input, 1)?.is_empty() {
+            return Err(ParseError::Encoding(DecodeError::Invalid("the file goes on after its end")).into());
+        }
+        Ok((length > 0).then_some(body))
+    }
+
+    fn exactly(&mut self, count: usize) -> Result<Bytes, VerifyError> {
+        let bytes = read_up_to(&mut self.input, count)?;
+        if bytes.len() < count {
+            return Err(ParseError::Encoding(DecodeError::Invalid("the file is cut short")).into());
+        }
+        Ok(bytes.into())
+    }
+}
+
+pub(super) fn read_up_to(input: impl Read, count: usize) -> Result<Vec<u8>, VerifyError> {
+    let mut bytes = Vec::new();
+    input.take(count as u64).read_to_end(&mut bytes).map_err(|error| VerifyError::Unreadable(error.to_string()))?;
+    Ok(bytes)
+}
+
+pub(super) fn decode<T: Codec>(bytes: &Bytes) -> Result<T, ParseError> {
+    Ok(T::from_bytes(bytes)?)
+}
+
+/// An altered bundle with the checksums that a forger would give it.
+#[cfg(feature = "fuzzing")]
+pub(crate) fn with_checksums(file: &[u8]) -> Vec<u8> {
+    let frames = Bytes::copy_from_slice(file.get(TITLE.len()..).unwrap_or_default());
+    let (mut input, mut writer) = (waybill_types::codec::Reader::new(frames), FrameWriter::new());
+    while let Ok((body, _)) = <(Bytes, Checksum)>::decode(&mut input) {
+        writer.push(&body);
+    }
+    writer.take()
+}

@@ -1,0 +1,149 @@
+//! From a file of either format to its stories.
+
+use super::frames::{FrameReader, TITLE, decode, read_up_to};
+use super::{Certified, Claim, Head, Section};
+use crate::contract::Topic;
+use crate::genesis::Genesis;
+use crate::receipt::step::hand_over;
+use crate::receipt::verify::{Created, Trusted, event};
+use crate::receipt::{Event, ParseError, RECEIPT_BYTES_MAX, Story, VerifyError, verify};
+use bytes::Bytes;
+use std::io::Read;
+use waybill_types::{Certificate, DecodeError, Epoch, Leaf, Member, Offset};
+
+/// The most claims of one section.
+pub(super) const CLAIMS_MAX: usize = 256;
+
+/// Verifies a receipt of any format while it is read. `genesis` is all that is trusted.
+pub fn stories<R: Read>(mut input: R, genesis: &Genesis) -> Result<Stories<R>, VerifyError> {
+    let malformed = |what| ParseError::Encoding(DecodeError::Invalid(what));
+    let mut start = read_up_to(&mut input, TITLE.len())?;
+    if start == b"waybill-receipt@v1\n" {
+        start.extend(read_up_to(input, RECEIPT_BYTES_MAX)?);
+        let story = verify(&String::from_utf8(start).map_err(|_| malformed("it is not text"))?, genesis)?;
+        return Ok(Stories { ready: vec![story].into_iter(), rest: None });
+    }
+    if start != TITLE {
+        return Err(malformed("its first line is neither waybill-receipt@v1 nor waybill-receipt@v2").into());
+    }
+    let mut frames = FrameReader::new(input);
+    let verifier = Verifier::new(&decode(&frames.read()?.unwrap_or_default())?, genesis)?;
+    let next = frames.read()?.ok_or(malformed("it has no evidence"))?;
+    Ok(Stories { ready: Vec::new().into_iter(), rest: Some(Rest { frames, verifier, next }) })
+}
+
+/// The stories of a receipt, by partition and offset. Each is proved when it is yielded; the file is whole only if no error follows.
+#[derive(Debug)]
+pub struct Stories<R> {
+    ready: std::vec::IntoIter<Story>,
+    rest: Option<Rest<R>>,
+}
+
+#[derive(Debug)]
+struct Rest<R> {
+    frames: FrameReader<R>,
+    verifier: Verifier,
+    /// Read ahead, so that a file of one section tells nothing unless it is whole.
+    next: Bytes,
+}
+
+impl<R: Read> Stories<R> {
+    fn try_next(&mut self) -> Result<Option<Story>, VerifyError> {
+        if self.ready.as_slice().is_empty()
+            && let Some(Rest { mut frames, mut verifier, next }) = self.rest.take()
+        {
+            let stories = verifier.section(&decode(&next)?)?;
+            self.rest = frames.read()?.map(|next| Rest { frames, verifier, next });
+            self.ready = stories.into_iter();
+        }
+        Ok(self.ready.next())
+    }
+}
+
+impl<R: Read> Iterator for Stories<R> {
+    type Item = Result<Story, VerifyError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.try_next().transpose()
+    }
+}
+
+/// What the frames so far have proved.
+#[derive(Debug)]
+pub(super) struct Verifier {
+    created: Created,
+    /// That of the previous section.
+    partition: Option<Trusted>,
+    /// Partition and last offset of the previous claim.
+    reached: Option<(u32, Offset)>,
+}
+
+impl Verifier {
+    pub fn new(head: &Head, genesis: &Genesis) -> Result<Self, VerifyError> {
+        const SECTION: &str = "the topic's creation";
+        let mut system = Trusted::system(genesis);
+        if head.network != system.network {
+            let expected = format!("{} {}", genesis.name, system.network.0);
+            return Err(VerifyError::OtherNetwork { expected, found: head.network.0.to_string() });
+        }
+        follow(&head.steps, &mut system)?;
+        let (certificate, leaf, creator) = only_leaf(&head.created, &system, SECTION)?;
+        let topic = Topic::said_by(&creator.org, &leaf).ok_or_else(|| error(SECTION, "the entry creates no topic"))?;
+        Ok(Verifier { created: Created::new(genesis, topic, system, &certificate), partition: None, reached: None })
+    }
+
+    /// The epoch that a partition's next section starts from.
+    pub fn epoch_of(&self, partition: u32) -> Epoch {
+        let current = self.partition.as_ref().filter(|trusted| trusted.ledger.partition == partition);
+        current.map_or(1, |trusted| trusted.membership.epoch)
+    }
+
+    /// At least one story.
+    pub fn section(&mut self, section: &Section) -> Result<Vec<Story>, VerifyError> {
+        let partition = section.partition;
+        if !(1..=CLAIMS_MAX).contains(&section.claims.len()) {
+            return Err(ParseError::NotCanonical.into());
+        }
+        let current = self.partition.take().filter(|trusted| trusted.ledger.partition == partition);
+        let mut trusted = current.map_or_else(|| self.created.partition(partition), Ok)?;
+        follow(&section.steps, &mut trusted)?;
+        let (certificate, proved) = section.evidence.verify(&trusted, &format!("partition {partition}"))?;
+        let mut stories = Vec::with_capacity(section.claims.len());
+        for &Claim { first, last, ref leaves } in &section.claims {
+            if first > last || self.reached.replace((partition, last)) >= Some((partition, first)) {
+                return Err(ParseError::NotCanonical.into());
+            }
+            let error = |reason| error(&format!("partition {partition}, offset {first}"), reason);
+            let mut events: Vec<Event> = Vec::new();
+            for index in leaves {
+                let (leaf, actor) = proved.get(index).cloned().ok_or_else(|| error("an entry is missing"))?;
+                let event = event(leaf, actor, events.first(), &(first..=last)).map_err(error)?;
+                if events.last().is_some_and(|before| (before.level, &before.org) >= (event.level, &event.org)) {
+                    return Err(ParseError::NotCanonical.into());
+                }
+                events.push(event);
+            }
+            stories.push(self.created.story(&trusted, &certificate, first..=last, events)?);
+        }
+        self.partition = Some(trusted);
+        Ok(stories)
+    }
+}
+
+fn follow(steps: &[Certified], trusted: &mut Trusted) -> Result<(), VerifyError> {
+    steps.iter().try_for_each(|step| {
+        let section = format!("the end of epoch {}", step.epoch);
+        let (certificate, leaf, actor) = only_leaf(step, trusted, &section)?;
+        hand_over(trusted, &leaf, actor, &certificate).map_err(|reason| error(&section, reason))
+    })
+}
+
+fn only_leaf(proof: &Certified, trusted: &Trusted, section: &str) -> Result<(Certificate, Leaf, Member), VerifyError> {
+    let (certificate, mut leaves) = proof.verify(trusted, section)?;
+    let (_, (leaf, actor)) = leaves.pop_first().filter(|_| leaves.is_empty()).ok_or(ParseError::NotCanonical)?;
+    Ok((certificate, leaf, actor))
+}
+
+fn error(section: &str, reason: &'static str) -> VerifyError {
+    VerifyError::Evidence { section: section.to_owned(), reason }
+}

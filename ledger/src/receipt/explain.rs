@@ -1,0 +1,107 @@
+//! A story in sentences, for readers who know nothing of ledgers.
+
+use super::{Event, Level, Story, refusal, utc};
+use waybill_types::Transaction;
+use waybill_types::conditions::Ruling;
+use waybill_types::transaction::Send;
+
+impl Story {
+    /// What happened, in the order of time, and whose word each part is.
+    pub fn explain(&self) -> String {
+        let mut events: Vec<_> = self.events.iter().collect();
+        events.sort_by_key(|event| event.time_ms);
+        let mut lines = vec![format!("{}, which belongs to {}:", self.title(), self.owner)];
+        lines.extend(
+            events.iter().map(|event| format!("- By {}, {}", utc(event.time_ms), sentences(event).join("\n  "))),
+        );
+        if self.is_undecided() {
+            lines.push("The batch is part of a transaction. This receipt does not show that it was committed.".into());
+        }
+        lines.push(format!("That all this is on record is confirmed by {}.", self.witnesses));
+        lines.extend(self.warnings());
+        lines.join("\n")
+    }
+}
+
+/// The first goes on from "By that time,". What others wrote is quoted and escaped.
+fn sentences(event: &Event) -> Vec<String> {
+    let (org, actor) = (&event.org, &event.actor.org);
+    let signers_word = || format!("This rests on the word of {actor}.");
+    match (&event.leaf.transaction, event.level) {
+        (Transaction::Send(send), _) => sending(event, send),
+        (Transaction::Retrieve(_), _) if event.requested_by().is_some() => vec![
+            format!("{org} had retrieved it from {actor}."),
+            format!("{org} signed the request, and {actor} signed that it served the data."),
+        ],
+        (Transaction::Retrieve(_), _) => vec![format!("{org} had retrieved it from {actor}."), signers_word()],
+        (Transaction::Receive(_), _) => {
+            vec![format!("{org} had received it, and signed that the data is what was sent.")]
+        }
+        (Transaction::Commit(_), _) => vec![
+            format!("a consumer group of {org} had committed a position past it."),
+            "That does not prove that anyone processed it.".into(),
+        ],
+        (_, Level::FailedCheck) => {
+            vec![format!("{org} had refused it, because it fails the check of the topic's contract."), signers_word()]
+        }
+        (Transaction::Refuse(refuse), _) => {
+            vec![format!("{actor} had refused it to {org}: {}.", refusal(refuse.reason))]
+        }
+        (Transaction::Erase(erase), _) => vec![format!("{org} had ordered it erased: {:?}.", erase.reason)],
+        (Transaction::Destroy(destroy), _) => match &destroy.kept {
+            Some(reason) => vec![format!("{org} had declared that it keeps its copies: {reason:?}.")],
+            None => vec![format!("{org} had destroyed its copies."), signers_word()],
+        },
+        (Transaction::Rewrite(_), _) => vec![
+            format!("{org} had removed records from the batch."),
+            "Whoever fetched it later may not have got this one.".into(),
+        ],
+        (Transaction::Dispute(_), _) => {
+            vec![format!("{actor} had disputed that {org} got the data that it signed for."), signers_word()]
+        }
+        (Transaction::NotServed(claim), _) => vec![
+            format!("{org} had claimed that it was not served in time."),
+            format!(
+                "It demanded the batch at {}, and the sender had {} ms.",
+                utc(claim.demanded_ms),
+                claim.deadline_ms
+            ),
+            format!("That nothing came rests on the word of {org}."),
+        ],
+        (Transaction::Answer(answer), _) => {
+            vec![format!("{actor} had answered the claim of {org}: {:?}.", answer.text)]
+        }
+        (Transaction::Decide(decide), _) if decide.ruling == Ruling::Expire => {
+            vec!["it was rejected: the topic's contract held it, and nobody released it in time.".into()]
+        }
+        (Transaction::Decide(decide), level) => {
+            vec![format!("{org} had {level} it, after the topic's contract held it: {:?}.", decide.reason)]
+        }
+        (_, Level::TxnCommitted) => vec![format!("{org} had committed the batch's transaction.")],
+        (_, Level::TxnAborted) => {
+            vec!["its transaction was aborted: consumers with read_committed do not get it.".into()]
+        }
+        (_, Level::TxnContradicted) => {
+            vec![format!("{org} had committed the transaction too late. It stays aborted here.")]
+        }
+        (_, level) => vec![format!("it was {level} {event}.")],
+    }
+}
+
+fn sending(event: &Event, send: &Send) -> Vec<String> {
+    let (org, count, size) = (&event.org, send.record_count, send.size_bytes);
+    let mut sentences = vec![
+        format!("{org} had sent it, in a batch of {count} record(s) and {size} bytes."),
+        format!("{org} signed the batch's fingerprint, {}.", send.commitment),
+    ];
+    if send.sealing().is_some() {
+        sentences.push("The batch is sealed: receiving it does not prove having the key to read it.".into());
+    }
+    if let Some(declared) = &send.declaration {
+        sentences.push(format!("It was sent under the contract {}.", declared.module));
+        sentences.extend(
+            declared.input.map(|input| format!("Before the contract transformed it, its fingerprint was {input}.")),
+        );
+    }
+    sentences
+}

@@ -1,0 +1,59 @@
+//! A story for programs. `docs/receipts.md` lists the fields.
+
+use super::{Event, Story};
+use serde_json::{Value, json};
+use waybill_types::conditions::Ruling;
+use waybill_types::{OrgId, Transaction};
+
+impl Story {
+    /// The story as a JSON object.
+    pub fn to_json(&self) -> Value {
+        json!({
+            "network": self.network,
+            "topic": self.topic,
+            "topic_id": self.topic_id.to_string(),
+            "owner": self.owner.as_str(),
+            "partition": self.partition,
+            "first_offset": self.offset,
+            "last_offset": self.last_offset,
+            "epoch": self.checkpoint.epoch,
+            "witnesses": self.witnesses.organisations.iter().map(OrgId::as_str).collect::<Vec<_>>(),
+            "fault_tolerant": self.warnings().next().is_none(),
+            "events": self.events.iter().map(event).collect::<Vec<_>>(),
+        })
+    }
+}
+
+fn event(event: &Event) -> Value {
+    json!({
+        "level": event.level.word(),
+        "organisation": event.org.as_str(),
+        "signed_by": event.actor.org.as_str(),
+        "node": event.actor.node.0,
+        "time_ms": event.time_ms,
+        "recorded_ms": event.leaf.time_ms,
+        "details": details(event),
+    })
+}
+
+fn details(event: &Event) -> Value {
+    match &event.leaf.transaction {
+        Transaction::Send(send) => json!({
+            "commitment": send.commitment.to_string(),
+            "size_bytes": send.size_bytes,
+            "record_count": send.record_count,
+            "transactional": send.txn_number().is_some(),
+            "sealed": send.sealing().is_some(),
+            "module": send.declaration.as_ref().map(|declared| declared.module.to_string()),
+            "input": send.declaration.as_ref().and_then(|declared| declared.input).map(|input| input.to_string()),
+        }),
+        Transaction::Retrieve(_) => json!({ "requested_by_node": event.requested_by().map(|node| node.0) }),
+        Transaction::Refuse(refuse) => json!({ "reason": refuse.reason }),
+        Transaction::Erase(erase) => json!({ "text": erase.reason }),
+        Transaction::Destroy(destroy) => json!({ "text": destroy.kept }),
+        Transaction::NotServed(claim) => json!({ "demanded_ms": claim.demanded_ms, "deadline_ms": claim.deadline_ms }),
+        Transaction::Answer(answer) => json!({ "text": answer.text }),
+        Transaction::Decide(decide) => json!({ "text": decide.reason, "expired": decide.ruling == Ruling::Expire }),
+        _ => json!({}),
+    }
+}

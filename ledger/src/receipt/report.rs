@@ -1,0 +1,58 @@
+//! What a leaf says about offsets. The index, the cut and the verifier must agree on that.
+
+use super::Level;
+use crate::contract::RefuseReason;
+use waybill_types::conditions::Ruling;
+use waybill_types::{Leaf, Offset, OrgId, Outcome, Transaction};
+
+/// Evidence of one level about one organisation.
+pub(crate) struct Report<'a> {
+    pub level: Level,
+    pub org: &'a OrgId,
+    pub about: About,
+    /// It counts only for batches that the reporting organisation has sent.
+    pub is_senders_word: bool,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum About {
+    /// From the first through the last.
+    Offsets(Offset, Offset),
+    /// The whole batch that has this offset.
+    Batch(Offset),
+}
+
+impl<'a> Report<'a> {
+    /// What a leaf by `actor` reports. Sends, rewrites and the ends of transactions do not have this shape.
+    pub fn of(leaf: &'a Leaf, actor: &'a OrgId) -> Option<Self> {
+        use About::{Batch, Offsets};
+        if leaf.outcome != Outcome::Recorded {
+            return None;
+        }
+        let (level, org, about) = match &leaf.transaction {
+            Transaction::Retrieve(served) => (Level::Retrieved, &served.receiver, Offsets(served.first, served.last)),
+            Transaction::Receive(receive) => (Level::Received, actor, Offsets(receive.first, receive.last)),
+            Transaction::Commit(commit) => (Level::Committed, actor, Offsets(0, commit.offset.saturating_sub(1))),
+            Transaction::Refuse(refuse) => {
+                let by_receiver = refuse.reason == RefuseReason::FailedCheck as u16 && refuse.to == *actor;
+                (if by_receiver { Level::FailedCheck } else { Level::Refused }, &refuse.to, Batch(refuse.offset))
+            }
+            Transaction::Erase(erase) => (Level::Erased, actor, Offsets(erase.first, erase.last)),
+            Transaction::Destroy(destroy) => {
+                let level = if destroy.kept.is_some() { Level::Kept } else { Level::Destroyed };
+                (level, actor, Offsets(destroy.first, destroy.last))
+            }
+            Transaction::Dispute(dispute) => (Level::Disputed, &dispute.receiver, Offsets(dispute.first, dispute.last)),
+            Transaction::NotServed(claim) => (Level::NotServed, actor, Offsets(claim.first, claim.last)),
+            Transaction::Answer(answer) => (Level::Answered, &answer.reader, Offsets(answer.first, answer.last)),
+            Transaction::Decide(decide) => {
+                let level = if decide.ruling == Ruling::Release { Level::Released } else { Level::Rejected };
+                (level, actor, Batch(decide.offset))
+            }
+            _ => return None,
+        };
+        // The owner erases whole batches, a sender its own records.
+        let erases_own = matches!(&leaf.transaction, Transaction::Erase(erase) if erase.records_only);
+        Some(Report { level, org, about, is_senders_word: level.is_senders_word() || erases_own })
+    }
+}

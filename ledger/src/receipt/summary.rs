@@ -1,0 +1,68 @@
+//! What a whole receipt proves, on one screen.
+
+use super::{Level, Story};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use waybill_types::{Offset, OrgId};
+
+/// The stories of one receipt, counted. A single story is shown whole.
+#[derive(Debug, Default)]
+pub struct Summary {
+    first: Option<Story>,
+    stories: u64,
+    /// The first and the last offset of each partition, and how many are proved.
+    partitions: BTreeMap<u32, (Offset, Offset, u64)>,
+    /// How many offsets have this evidence.
+    levels: BTreeMap<(Level, OrgId), u64>,
+    witnesses: BTreeSet<String>,
+    warnings: BTreeSet<String>,
+}
+
+impl Summary {
+    /// Counts the receipt's next story.
+    pub fn add(&mut self, story: Story) {
+        let count = story.last_offset.abs_diff(story.offset) + 1;
+        let (_, last, proved) = self.partitions.entry(story.partition).or_insert((story.offset, 0, 0));
+        (*last, *proved) = (story.last_offset, *proved + count);
+        for event in &story.events {
+            *self.levels.entry((event.level, event.org.clone())).or_default() += count;
+        }
+        self.witnesses.insert(story.witnesses.to_string());
+        self.warnings.extend(story.warnings());
+        if story.is_undecided() {
+            self.warnings.insert("Some batches are part of a TRANSACTION whose end is not shown.".into());
+        }
+        self.stories += 1;
+        self.first.get_or_insert(story);
+    }
+}
+
+impl fmt::Display for Summary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Some(story) = &self.first else { return Ok(()) };
+        if self.stories == 1 {
+            return story.fmt(f);
+        }
+        writeln!(
+            f,
+            "Topic {} of {}\nin network {} ({})\n",
+            story.topic, story.owner, story.network, story.network_id.0
+        )?;
+        for (partition, (first, last, proved)) in &self.partitions {
+            write!(f, "partition {partition}: offsets {first} to {last}")?;
+            match last.abs_diff(*first) - (proved - 1) {
+                0 => writeln!(f, ", all of them")?,
+                missing => writeln!(f, ", WITHOUT {missing} of them (transaction markers, cut off, or left out)")?,
+            }
+        }
+        writeln!(f, "\n{:16}  {:>12}  ORGANISATION", "LEVEL", "OFFSETS")?;
+        for ((level, org), count) in &self.levels {
+            writeln!(f, "{level:16}  {count:12}  {org}")?;
+        }
+        writeln!(f)?;
+        self.witnesses.iter().try_for_each(|witnesses| writeln!(f, "Witnessed by {witnesses}"))?;
+        self.warnings.iter().try_for_each(|warning| writeln!(f, "{warning}"))?;
+        writeln!(f, "Not proved: that the topic has no other offsets, or that anything not listed did not happen.")?;
+        writeln!(f, "`waybill receipt explain` tells of each batch.")
+    }
+}
