@@ -173,13 +173,22 @@ pub fn new_producer(broker: &str) -> (i64, i16) {
 
 /// Creates or deletes the ACL that lets a principal write to a topic: librdkafka's Rust client has no call for it.
 pub fn set_write_acl(broker: &str, principal: &str, topic: &str, allowed: bool) {
+    set_acl(broker, principal, topic, 4, allowed);
+}
+
+/// The same for reading.
+pub fn set_read_acl(broker: &str, principal: &str, topic: &str, allowed: bool) {
+    set_acl(broker, principal, topic, 3, allowed);
+}
+
+fn set_acl(broker: &str, principal: &str, topic: &str, operation: u8, allowed: bool) {
     let mut body = 1_i32.to_be_bytes().to_vec();
     body.push(2); // a topic
     put_string(&mut body, topic);
     body.push(3); // by its literal name
     put_string(&mut body, principal);
     put_string(&mut body, "*");
-    body.extend([4, 3]); // Write, Allow
+    body.extend([operation, 3]); // Allow
     let response = Wire::ask(broker, &request(if allowed { api::CREATE_ACLS } else { api::DELETE_ACLS }, 1, 1, &body));
     let mut fields = Fields(&response);
     fields.take(4 + 4); // correlation id, throttle time

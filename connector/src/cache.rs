@@ -46,16 +46,15 @@ impl PayloadCache {
     }
 
     /// Keeps a payload in memory, unless it would take more than a quarter of the room.
-    pub fn keep(&self, payload: Verified) {
+    pub fn keep(&self, key: Commitment, payload: Verified) {
         let size = payload.size_bytes();
         if cost(size) > self.bytes_limit / 4 {
             return;
         }
         let payload = if size < COMPACT_BELOW_BYTES { payload.compact() } else { payload };
-        let commitment = payload.commitment();
         let mut held = self.held.lock();
-        if held.entries.insert(commitment, Entry { payload, used: false }).is_none() {
-            held.order.push_back(commitment);
+        if held.entries.insert(key, Entry { payload, used: false }).is_none() {
+            held.order.push_back(key);
             held.bytes += cost(size);
         }
         while held.bytes > self.bytes_limit {
@@ -107,12 +106,16 @@ mod tests {
         Payload::hash_here(vec![Bytes::from(vec![fill; size])], Salt([0; 32])).into_own()
     }
 
+    fn keep(cache: &PayloadCache, payload: Verified) {
+        cache.keep(payload.commitment(), payload);
+    }
+
     #[test]
     fn stays_within_its_limit_and_prefers_what_is_used() {
         let cache = PayloadCache::new(10 * cost(1000));
         let payloads: Vec<_> = (0..30).map(|fill| payload(fill, 1000)).collect();
         for payload in &payloads {
-            cache.keep(payload.clone());
+            keep(&cache, payload.clone());
             cache.read(&payloads[0].commitment());
             assert!(cache.held.lock().bytes <= 10 * cost(1000));
         }
@@ -125,7 +128,7 @@ mod tests {
     #[test]
     fn a_payload_that_would_push_out_most_others_is_not_kept() {
         let cache = PayloadCache::new(4000);
-        cache.keep(payload(1, 2000));
+        keep(&cache, payload(1, 2000));
         assert!(cache.read(&payload(1, 2000).commitment()).is_none());
     }
 
@@ -133,8 +136,8 @@ mod tests {
     fn what_is_kept_twice_counts_once() {
         let cache = PayloadCache::new(100_000);
         let payload = payload(1, 100);
-        cache.keep(payload.clone());
-        cache.keep(payload.clone());
+        keep(&cache, payload.clone());
+        keep(&cache, payload.clone());
         assert_eq!(cache.held.lock().bytes, cost(100));
     }
 }

@@ -1,7 +1,7 @@
 //! A connector put together: what the node's gateway holds.
 
 use crate::deliver::{DeliverError, Delivery};
-use crate::evidence::{Evidence, NodeLedgers, Reporter, receive_digest};
+use crate::evidence::{BATCHES_PER_RECEIVE_MAX, Evidence, NodeLedgers, Reporter, receive_digest};
 use crate::inbox::Inbox;
 use crate::options::Options;
 use crate::outbox::{Outbox, OutboxError};
@@ -135,7 +135,7 @@ impl Connector {
             ledgers: ledgers.clone(),
             requests: stores.requests.clone(),
             linger: options.evidence.linger,
-            batch_limit: options.evidence.batch_limit.max(1),
+            batch_limit: options.evidence.batch_limit.clamp(1, BATCHES_PER_RECEIVE_MAX),
         };
         let reporter = tokio::spawn(reporter.drive(events, reporting));
         let keyring = Keyring::new(&who.identity, stores.keys, ledgers.clone());

@@ -4,7 +4,7 @@ use crate::connector::Who;
 use crate::consignment::Consignment;
 use crate::evidence::{Event, Evidence, Fate, NodeLedgers};
 use crate::flights::{Flights, Landing, Waiting};
-use crate::inbox::Inbox;
+use crate::inbox::{Inbox, Lookup};
 use crate::options::Options;
 use crate::outbox::{Outbox, OutboxError};
 use crate::payload::Verified;
@@ -136,6 +136,12 @@ impl Delivery {
         Consignment { connector: self.puller.directory.holder(batch.connector, &batch.sender), ..batch }
     }
 
+    /// Where the inbox has one of a batch's payloads.
+    pub fn lookup<'a>(&self, batch: &'a Consignment, commitment: Commitment) -> Lookup<'a> {
+        let is_old = self.ledgers.sent_under_first_rules(batch.ledger, batch.first) == Some(commitment);
+        Lookup { sender: &batch.sender, commitment, is_old }
+    }
+
     /// The payloads, in the order asked for, or why each is not there by the deadline. Of a batch that another organisation has
     /// rewritten, our earlier copy is served for as long as it is here: it is removed only after the rewrite was checked.
     pub async fn payloads(
@@ -159,13 +165,13 @@ impl Delivery {
         batches: &[Consignment],
         wanted: impl Fn(&Consignment) -> bool,
     ) -> Vec<Result<Option<Verified>, DeliverError>> {
-        let (mut places, mut commitments) = (Vec::new(), Vec::new());
+        let (mut places, mut lookups) = (Vec::new(), Vec::new());
         for (place, batch) in batches.iter().enumerate().filter(|(_, batch)| wanted(batch)) {
-            commitments.extend(batch.former.iter().map(|version| version.commitment));
-            places.resize(commitments.len(), place);
+            lookups.extend(batch.former.iter().map(|version| self.lookup(batch, version.commitment)));
+            places.resize(lookups.len(), place);
         }
         let mut oldest = vec![Ok(None); batches.len()];
-        for (place, copy) in places.into_iter().zip(self.inbox.read_committed(commitments).await) {
+        for (place, copy) in places.into_iter().zip(self.inbox.read_all(lookups).await) {
             if matches!(oldest[place], Ok(None)) {
                 oldest[place] = copy.map_err(DeliverError::InboxUnavailable);
             }
@@ -180,7 +186,7 @@ impl Delivery {
         deadline: Instant,
     ) -> Vec<Result<Verified, DeliverError>> {
         let (own, others): (Vec<_>, Vec<_>) = batches.iter().partition(|batch| self.is_ours(batch));
-        let cached: Vec<_> = others.iter().map(|batch| self.inbox.cached(&batch.commitment)).collect();
+        let cached: Vec<_> = others.iter().map(|batch| self.inbox.cached(&batch.sender, batch.commitment)).collect();
         let missing = others.iter().zip(&cached).filter(|(_, cached)| cached.is_none());
         let missing: Vec<Consignment> = missing.map(|(batch, _)| (*batch).clone()).collect();
         // Everything is on its way before the first is waited for.
@@ -263,8 +269,8 @@ impl Delivery {
     async fn fetch_group(self: Arc<Self>, group: Vec<(Consignment, Landing)>, deadline: Instant, cause: Cause) {
         let mut missing = Vec::new();
         for group in read_groups(group, |(batch, _)| batch.size_bytes) {
-            let commitments = group.iter().map(|(batch, _)| batch.commitment).collect();
-            let payloads = self.inbox.read_committed(commitments).await;
+            let lookups = group.iter().map(|(batch, _)| self.lookup(batch, batch.commitment)).collect();
+            let payloads = self.inbox.read_all(lookups).await;
             for ((batch, landing), payload) in group.into_iter().zip(payloads) {
                 match payload {
                     Ok(Some(payload)) => {
@@ -308,10 +314,10 @@ impl Delivery {
     async fn keep(self: Arc<Self>, batch: Consignment, pulled: Pulled, landing: Landing) {
         counter!("waybill_connector_pulled_payloads_total").increment(1);
         // A sender must not get our earlier copy removed, unchecked, by delivering it again.
-        if !batch.former.is_empty() && self.inbox.has(pulled.payload.commitment()).await != Ok(false) {
+        if !batch.former.is_empty() && self.inbox.has(&batch.sender, pulled.payload.commitment()).await != Ok(false) {
             return;
         }
-        let kept = self.inbox.keep(&pulled.payload).await;
+        let kept = self.inbox.keep(&batch.sender, &pulled.payload).await;
         drop(landing);
         let fate = self.remove_if_deleted(&batch, &pulled.payload).await;
         match kept {
@@ -349,14 +355,14 @@ impl Delivery {
     pub(crate) async fn remove(&self, payloads: Vec<Gone>) -> Result<Removed, StoreError> {
         self.keyring.remove(slots(&payloads)).await?;
         let sent = self.outbox.remove(self.sent_by_us(&payloads)).await?;
-        Ok(sent + self.inbox.remove(payloads.into_iter().map(|gone| gone.commitment).collect()).await?)
+        Ok(sent + self.inbox.remove(&payloads).await?)
     }
 
     /// The same with their bytes, before it resolves.
     pub(crate) async fn destroy(&self, payloads: Vec<Gone>) -> Result<Removed, StoreError> {
         self.keyring.destroy(slots(&payloads)).await?;
         let sent = self.outbox.destroy(self.sent_by_us(&payloads)).await?;
-        Ok(sent + self.inbox.destroy(payloads.into_iter().map(|gone| gone.commitment).collect()).await?)
+        Ok(sent + self.inbox.destroy(&payloads).await?)
     }
 
     /// A partner can name our commitments in a batch of its own. Deleting that batch must not touch our outbox.

@@ -21,10 +21,14 @@ use waybill_types::transaction::{Receive, Refuse, Retrieve};
 use waybill_types::{Commitment, Digest, LedgerId, NodeId, Offset, OrgId, Salt, Transaction};
 
 mod acknowledged;
+mod check;
 mod refusals;
 
 use acknowledged::Acknowledged;
 use refusals::RecentRefusals;
+
+/// No connector signs for more batches with one `Receive`.
+pub const BATCHES_PER_RECEIVE_MAX: usize = 4096;
 
 /// A copy of a batch that a connector has obtained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +79,11 @@ pub trait NodeLedgers: Send + Sync + 'static {
         None
     }
 
+    /// The commitment that the batch at this offset was sent with, if that was under rules 0.1.
+    fn sent_under_first_rules(&self, _ledger: LedgerId, _offset: Offset) -> Option<Commitment> {
+        None
+    }
+
     /// What the ledger says of a copy now.
     fn fate(&self, copy: BatchCopy) -> Fate;
 }
@@ -108,25 +117,34 @@ pub(crate) enum Event {
 
 /// Where events are handed in.
 #[derive(Clone, Debug)]
-pub(crate) struct Evidence(mpsc::Sender<Event>);
+pub(crate) struct Evidence(Option<mpsc::Sender<Event>>);
 
 impl Evidence {
     /// A queue for events, and what the [`Reporter`] takes out of it.
     pub fn queue(limit: usize) -> (Self, mpsc::Receiver<Event>) {
         let (sender, receiver) = mpsc::channel(limit.max(1));
-        (Evidence(sender), receiver)
+        (Evidence(Some(sender)), receiver)
+    }
+
+    /// Drops all events: for a gateway whose connector is another process.
+    pub fn none() -> Self {
+        Evidence(None)
     }
 
     /// Hands in an event; waits while the queue is full.
     pub async fn note(&self, event: Event) {
-        if self.0.send(event).await.is_err() {
+        if let Some(queue) = &self.0
+            && queue.send(event).await.is_err()
+        {
             tracing::warn!("the connector is shutting down: an event is not reported to the ledger");
         }
     }
 
     /// Hands in an event unless the queue is full: for what a stranger can cause at will.
     pub fn note_if_room(&self, event: Event) {
-        if self.0.try_send(event).is_err() {
+        if let Some(queue) = &self.0
+            && queue.try_send(event).is_err()
+        {
             counter!("waybill_connector_evidence_dropped_total").increment(1);
         }
     }

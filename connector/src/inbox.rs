@@ -1,16 +1,35 @@
 //! What other organisations sent and this connector has pulled and verified.
+//!
+//! Commitments are public, so a sender can name another's in a batch of its own. Copies are therefore filed by sender and commitment: such a
+//! batch can neither read nor delete the other's. Release 0.1 filed them by commitment alone.
 
 use crate::payload::Verified;
+use crate::retention::Gone;
 use crate::shelf::Shelf;
 use crate::store::{Removed, Store, StoreError};
 use std::sync::Arc;
 use waybill_ledger::contract::Grant;
-use waybill_types::Commitment;
+use waybill_types::digest::Hasher;
+use waybill_types::{Codec, Commitment, OrgId};
+
+/// Marks every key. Anybody can compute a key, and one that is announced as a commitment must not pass for a key of release 0.1.
+const MARK: &[u8] = b"filed";
+/// The disk store tells keys apart by their first 16 bytes.
+const MARK_AT: std::ops::Range<usize> = 11..16;
 
 /// Keeps what was received. Losing any of it costs another pull.
 #[derive(Debug)]
 pub struct Inbox {
     shelf: Shelf,
+}
+
+/// A copy that is looked for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Lookup<'a> {
+    pub sender: &'a OrgId,
+    pub commitment: Commitment,
+    /// Whether release 0.1 may have stored it.
+    pub is_old: bool,
 }
 
 impl Inbox {
@@ -20,27 +39,32 @@ impl Inbox {
     }
 
     /// Resolves when the payload is durable; only then may it be acknowledged on the ledger.
-    pub async fn keep(&self, verified: &Verified) -> Result<(), StoreError> {
-        self.shelf.keep(verified.clone()).await
+    pub async fn keep(&self, sender: &OrgId, verified: &Verified) -> Result<(), StoreError> {
+        self.shelf.keep_under(key(sender, verified.commitment()), verified.clone()).await
     }
 
-    /// The batch that the contract allows us, if it is here and whole. A damaged one counts as absent: it is pulled
+    /// The batch that the contract allows us, if it is filed under its sender, and whole. A damaged one counts as absent: it is pulled
     /// again.
     pub async fn read(&self, grant: &Grant) -> Result<Option<Verified>, StoreError> {
-        self.read_committed(vec![grant.entry().send.commitment]).await.pop().unwrap_or(Ok(None))
+        let lookup = Lookup { sender: &grant.entry().sender, commitment: grant.entry().send.commitment, is_old: false };
+        self.read_all(vec![lookup]).await.pop().unwrap_or(Ok(None))
     }
 
     /// The payload, if it is in memory.
-    pub(crate) fn cached(&self, commitment: &Commitment) -> Option<Verified> {
-        self.shelf.cached(commitment)
+    pub(crate) fn cached(&self, sender: &OrgId, commitment: Commitment) -> Option<Verified> {
+        self.shelf.cached(&key(sender, commitment))
     }
 
     /// Several batches at once, in the order asked for.
-    pub(crate) async fn read_committed(
-        &self,
-        commitments: Vec<Commitment>,
-    ) -> Vec<Result<Option<Verified>, StoreError>> {
-        let mut payloads = self.shelf.read(commitments).await;
+    pub(crate) async fn read_all(&self, wanted: Vec<Lookup<'_>>) -> Vec<Result<Option<Verified>, StoreError>> {
+        let filed = wanted.iter().map(|copy| (key(copy.sender, copy.commitment), copy.commitment)).collect();
+        let mut payloads = self.shelf.read_under(filed).await;
+        let absent = wanted.iter().enumerate().filter(|(at, copy)| copy.is_old && matches!(payloads[*at], Ok(None)));
+        let (old, commitments): (Vec<_>, Vec<_>) =
+            absent.filter_map(|(at, copy)| Some((at, old_key(copy.commitment)?))).unzip();
+        for (at, payload) in old.into_iter().zip(self.shelf.read(commitments).await) {
+            payloads[at] = payload;
+        }
         for payload in &mut payloads {
             if matches!(payload, Err(StoreError::Corrupt(_))) {
                 *payload = Ok(None);
@@ -49,20 +73,72 @@ impl Inbox {
         payloads
     }
 
-    pub(crate) async fn has(&self, commitment: Commitment) -> Result<bool, StoreError> {
-        self.shelf.has(commitment).await
+    pub(crate) async fn has(&self, sender: &OrgId, commitment: Commitment) -> Result<bool, StoreError> {
+        Ok(self.shelf.has(key(sender, commitment)).await?
+            || old_key(commitment).is_some() && self.shelf.has(commitment).await?)
     }
 
     /// Removes those payloads that are here, for good.
-    pub(crate) async fn remove(&self, commitments: Vec<Commitment>) -> Result<Removed, StoreError> {
-        self.shelf.remove(commitments).await
+    pub(crate) async fn remove(&self, payloads: &[Gone]) -> Result<Removed, StoreError> {
+        self.shelf.remove(all_keys(payloads)).await
     }
 
-    pub(crate) async fn destroy(&self, commitments: Vec<Commitment>) -> Result<Removed, StoreError> {
-        self.shelf.destroy(commitments).await
+    pub(crate) async fn destroy(&self, payloads: &[Gone]) -> Result<Removed, StoreError> {
+        self.shelf.destroy(all_keys(payloads)).await
     }
 
     pub(crate) async fn close(&self) {
         self.shelf.close().await;
+    }
+}
+
+fn key(sender: &OrgId, commitment: Commitment) -> Commitment {
+    let mut key = Hasher::digest(b"waybill-inbox-key-v1", &(commitment, sender.clone()).to_bytes());
+    key.0[MARK_AT].copy_from_slice(MARK);
+    Commitment(key)
+}
+
+/// Where release 0.1 would have filed a copy.
+fn old_key(commitment: Commitment) -> Option<Commitment> {
+    (commitment.0.0[MARK_AT] != *MARK).then_some(commitment)
+}
+
+/// An erasure must also reach a copy of release 0.1.
+fn all_keys(payloads: &[Gone]) -> Vec<Commitment> {
+    payloads
+        .iter()
+        .flat_map(|gone| old_key(gone.commitment).into_iter().chain([key(&gone.sender, gone.commitment)]))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::payload::Payload;
+    use crate::store::memory::MemoryStore;
+    use waybill_types::Salt;
+
+    #[tokio::test]
+    async fn a_copy_is_found_and_removed_only_for_its_sender_and_one_of_the_first_release_only_for_an_old_batch() {
+        let inbox = Inbox::new(Arc::new(MemoryStore::default()), 1 << 20);
+        let payload = Payload::hash_here(vec!["a batch".into()], Salt([1; 32])).into_own();
+        let (commitment, [acme, liar]) = (payload.commitment(), ["acme", "liar"].map(|name| OrgId::new(name).unwrap()));
+        let finds = async |sender: &OrgId, is_old| {
+            matches!(inbox.read_all(vec![Lookup { sender, commitment, is_old }]).await[..], [Ok(Some(_))])
+        };
+        let destroy = async |sender: &OrgId| {
+            inbox.destroy(&[Gone { sender: sender.clone(), commitment }]).await.unwrap().payloads
+        };
+
+        inbox.keep(&acme, &payload).await.unwrap();
+        assert_eq!([finds(&acme, false).await, finds(&liar, true).await], [true, false]);
+        let disguised = Lookup { sender: &liar, commitment: key(&acme, commitment), is_old: true };
+        assert!(matches!(inbox.read_all(vec![disguised]).await[..], [Ok(None)]));
+        inbox.destroy(&[Gone { sender: liar.clone(), commitment: disguised.commitment }]).await.unwrap();
+        assert_eq!([destroy(&liar).await, destroy(&acme).await], [0, 1]);
+
+        inbox.shelf.keep(payload).await.unwrap();
+        assert_eq!([finds(&acme, true).await, finds(&liar, false).await], [true, false]);
+        assert_eq!(destroy(&acme).await, 1);
     }
 }

@@ -426,6 +426,8 @@ impl Puller {
             let start = self.runs.extend(node, ledger, first.first, last.last);
             SignedPullRequest::sign(identity, self.network, node, ledger, start, last.last)
         });
+        #[cfg(feature = "misbehave")]
+        let signed = crate::misbehave::replayed().or(signed);
         let signed = signed.ok_or_else(|| own_fault(node, "the system gives no random bytes"))?;
         let mut builder = Request::builder().method(method).uri(route.path());
         if batches.iter().any(|batch| batch.revision() > 0) {

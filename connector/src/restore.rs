@@ -103,7 +103,7 @@ impl Delivery {
             let kept = if payload.commitment() == lost.batch.commitment {
                 self.outbox.keep_committed(payload.clone()).await
             } else {
-                self.inbox.keep(&payload).await.map_err(Into::into)
+                self.inbox.keep(&lost.batch.sender, &payload).await.map_err(Into::into)
             };
             if let Err(error) = kept {
                 tracing::error!(%error, ledger = %lost.batch.ledger, offset = lost.batch.first, "a restored payload is not kept");
@@ -115,7 +115,7 @@ impl Delivery {
 
     /// Copies of batches that were lost where they were sent. Nobody else is asked for them.
     pub(crate) async fn copies(&self, batches: &[Consignment]) -> Vec<Option<Verified>> {
-        let now = self.inbox.read_committed(batches.iter().map(|batch| batch.commitment).collect()).await;
+        let now = self.inbox.read_all(batches.iter().map(|batch| self.lookup(batch, batch.commitment)).collect()).await;
         let former = self.former_payloads(batches, |_| true).await;
         now.into_iter().zip(former).map(|(now, former)| now.ok().flatten().or(former.ok().flatten())).collect()
     }

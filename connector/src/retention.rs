@@ -23,6 +23,10 @@ pub struct Progress {
     pub(crate) cleaned: Notes,
     /// The rewrite that is on its way to the ledger.
     pub(crate) rewriting: Notes,
+    /// The last block whose receipts are checked.
+    pub(crate) checked: Notes,
+    /// The first offset that may be neither received nor claimed as not served.
+    pub(crate) awaited: Notes,
 }
 
 /// One value for each ledger.
@@ -50,7 +54,13 @@ impl Progress {
 
     fn trees(notes: &sled::Db) -> Result<Self, sled::Error> {
         let open = |name| notes.open_tree(name).map(Notes);
-        Ok(Progress { removed: open("removed")?, cleaned: open("cleaned")?, rewriting: open("rewriting")? })
+        Ok(Progress {
+            removed: open("removed")?,
+            cleaned: open("cleaned")?,
+            rewriting: open("rewriting")?,
+            checked: open("checked")?,
+            awaited: open("awaited")?,
+        })
     }
 }
 

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use waybill_ledger::contract::Grant;
 use waybill_ledger::partition::Entry;
 use waybill_types::transaction::{Rewrite, Rewritten};
-use waybill_types::{Codec, Commitment, Height, LedgerId};
+use waybill_types::{Codec, Commitment, Height, LedgerId, OrgId};
 
 /// Our copy of a partner's batch, and the payload that is to replace it.
 #[derive(Debug)]
@@ -36,9 +36,10 @@ impl Connector {
             && delivery.puller.directory.holder(entry.send.connector, &entry.sender) == delivery.node
     }
 
-    /// Whether a payload is durable in the outbox or the inbox.
-    pub async fn has(&self, payload: Commitment) -> Result<bool, StoreError> {
-        Ok(self.inbox().has(payload).await? || self.outbox().has(payload).await?)
+    /// Whether a sender's payload is durable in the outbox or the inbox.
+    pub async fn has(&self, sender: &OrgId, payload: Commitment) -> Result<bool, StoreError> {
+        Ok(self.inbox().has(sender, payload).await?
+            || *sender == self.delivery.org && self.outbox().has(payload).await?)
     }
 
     /// Stores new payloads for batches of one ledger, as its [pending rewrite](Self::pending_rewrite). There must be no other.

@@ -99,7 +99,7 @@ impl SeparateConnector {
         let outbox = Arc::new(Outbox::new(connector, Arc::new(Nowhere), 0, options.batch_bytes_limit));
         let inbox = Arc::new(Inbox::new(Arc::new(Nowhere), options.cache_bytes_limit));
         // Nothing is ever noted: see `payloads`.
-        let (evidence, _) = Evidence::queue(1);
+        let evidence = Evidence::none();
         let keyring = Keyring::new(&who.identity, Arc::new(Nowhere), ledgers);
         let delivery = Delivery::new(who, outbox, inbox, keyring, evidence, Arc::new(Nowhere), &options);
         let (queue, waiting) = mpsc::channel(QUEUE_MAX);
@@ -136,7 +136,7 @@ impl SeparateConnector {
             .map_err(|_| stopped())?;
         answer.await.map_err(|_| stopped())??;
         // Whoever reads the newest finds it in memory.
-        self.delivery.inbox.keep(&batch).await?;
+        self.delivery.inbox.keep(&self.org, &batch).await?;
         Ok(stored)
     }
 
@@ -193,10 +193,8 @@ impl SeparateConnector {
 
     /// The batches that the contract allows us, in the order asked for, verified against our own ledger.
     pub async fn payloads(&self, grants: &[Grant], deadline: Instant) -> Vec<Result<Verified, DeliverError>> {
-        // Whoever sent them, the connector has them or gets them, and sees to the receipt: to us they come from our own
-        // organisation.
+        // Whoever sent them, the connector has them or gets them, and sees to the receipt.
         let from_connector = |grant: &Grant| Consignment {
-            sender: self.org.clone(),
             connector: self.connector,
             // Keys are not fetched ahead here, and need no receipt.
             sealing: None,

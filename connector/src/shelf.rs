@@ -44,15 +44,20 @@ impl Shelf {
 
     /// Resolves when the payload is durable.
     pub async fn keep(&self, payload: Verified) -> Result<(), StoreError> {
-        let (commitment, salt, size_bytes) = (payload.commitment(), payload.salt(), payload.size_bytes());
+        self.keep_under(payload.commitment(), payload).await
+    }
+
+    /// The same under another key than its commitment.
+    pub async fn keep_under(&self, key: Commitment, payload: Verified) -> Result<(), StoreError> {
+        let (salt, size_bytes) = (payload.salt(), payload.size_bytes());
         // The store puts a part of its own behind these.
         let mut parts = Vec::with_capacity(payload.parts().len() + 1);
         parts.extend_from_slice(payload.parts());
-        self.store.keep(Record { commitment, parts, salt }).await?;
+        self.store.keep(Record { commitment: key, parts, salt }).await?;
         self.kept.increment(1);
         self.kept_bytes.increment(size_bytes as u64);
         self.stored_bytes.increment(size_bytes as f64);
-        self.cache.keep(payload);
+        self.cache.keep(key, payload);
         Ok(())
     }
 
@@ -87,10 +92,15 @@ impl Shelf {
 
     /// The payloads, each proven to be the committed bytes, in the order asked for. All at once: see [`cut`].
     pub async fn read(&self, commitments: Vec<Commitment>) -> Vec<Result<Option<Verified>, StoreError>> {
-        let cached: Vec<_> = commitments.iter().map(|commitment| self.cached(commitment)).collect();
-        let missing = commitments.iter().zip(&cached).filter(|(_, cached)| cached.is_none());
-        let missing: Vec<_> = missing.map(|(commitment, _)| *commitment).collect();
-        let mut read = self.read_from_store(missing).await.into_iter();
+        self.read_under(commitments.into_iter().map(|commitment| (commitment, commitment)).collect()).await
+    }
+
+    /// The same for pairs of a key and the commitment that its payload must make.
+    pub async fn read_under(&self, wanted: Vec<(Commitment, Commitment)>) -> Vec<Result<Option<Verified>, StoreError>> {
+        let cached: Vec<_> = wanted.iter().map(|(key, _)| self.cached(key)).collect();
+        let missing = wanted.iter().zip(&cached).filter(|(_, cached)| cached.is_none());
+        let (keys, commitments) = missing.map(|(wanted, _)| *wanted).unzip();
+        let mut read = self.read_from_store(keys, commitments).await.into_iter();
         let payload = |cached: Option<Verified>| match cached {
             Some(payload) => Ok(Some(payload)),
             None => read.next().unwrap_or(Ok(None)),
@@ -98,16 +108,20 @@ impl Shelf {
         cached.into_iter().map(payload).collect()
     }
 
-    async fn read_from_store(&self, commitments: Vec<Commitment>) -> Vec<Result<Option<Verified>, StoreError>> {
+    async fn read_from_store(
+        &self,
+        keys: Vec<Commitment>,
+        commitments: Vec<Commitment>,
+    ) -> Vec<Result<Option<Verified>, StoreError>> {
         if commitments.is_empty() {
             return Vec::new();
         }
         self.store_reads.increment(commitments.len() as u64);
-        let readings = self.store.read(commitments.clone()).await;
+        let readings = self.store.read(keys.clone()).await;
         let verified = verify_all(commitments.into_iter().zip(readings).collect()).await;
-        for (commitment, verified) in &verified {
+        for (key, (commitment, verified)) in keys.into_iter().zip(&verified) {
             match verified {
-                Ok(Some(payload)) => self.cache.keep(payload.clone()),
+                Ok(Some(payload)) => self.cache.keep(key, payload.clone()),
                 Err(StoreError::Corrupt(what)) => {
                     self.corrupt.increment(1);
                     let store = self.name;

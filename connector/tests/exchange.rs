@@ -67,7 +67,10 @@ async fn a_rewritten_batch_is_served_to_those_who_know_of_it_and_a_copy_counts_u
     let (whole, thinned) = (bytes(1, 3000), bytes(2, 1000));
     let sent = sender.send(0, 10, whole.clone(), &[&early, &late]).await;
     read(&early).await.unwrap();
-    early.reports.wait(|reports| !reports.is_empty()).await;
+    let reports = early.reports.wait(|reports| !reports.is_empty()).await;
+    let [Transaction::Receive(Receive { salts, .. })] = &reports[..] else { panic!("{reports:?}") };
+    let check = async |name| sender.connector.check_receive(&org(name), &[sender.grant(0)], salts, soon()).await;
+    assert_eq!([check("globex").await, check("initech").await], [Some(true), Some(false)]);
 
     sender.connector.begin_rewrite(LEDGER, 0, vec![(sent.clone(), vec![thinned.clone().into()])]).await.unwrap();
     let commitment = sender.connector.pending_rewrite(LEDGER).unwrap().unwrap().batches[0].after;
@@ -75,6 +78,7 @@ async fn a_rewritten_batch_is_served_to_those_who_know_of_it_and_a_copy_counts_u
     let send = Send { commitment, size_bytes: 1000, ..sent.send.clone() };
     let rewritten = Arc::new(Entry { send, versions, ..(*sent).clone() });
     sender.view.append(rewritten.clone());
+    assert_eq!(check("globex").await, None, "a receipt for the earlier payload is not called false");
     assert_eq!(pull_error(read(&late).await), PullError::Rewritten { node: acme.node() }, "nobody has misbehaved");
 
     early.view.append(rewritten.clone());
@@ -296,7 +300,7 @@ async fn a_batch_in_the_inbox_that_was_never_acknowledged_is_when_it_is_announce
     let (sender, receiver) = (Site::serve(&acme, &["globex"], quick()), Site::start(&globex, &["globex"], quick()));
     sender.send(0, 1, bytes(1, 500), &[&receiver]).await;
     let payload = sender.connector.payload(&sender.grant(0), soon()).await.unwrap();
-    receiver.connector.inbox().keep(&payload).await.unwrap();
+    receiver.connector.inbox().keep(&org("acme"), &payload).await.unwrap();
     receiver.connector.payload(&receiver.grant(0), soon()).await.unwrap();
     assert!(receiver.reports.now().is_empty());
     receiver.connector.announce(&receiver.grant(0));

@@ -2,10 +2,14 @@
 //!
 //! `WAYBILL_MISBEHAVE` names a file with the names of misdeeds. It is read again all the time, so that a node can begin when it
 //! leads something, and become honest again, without a restart.
+//! A file that begins with `once` names a single attempt instead: the module `attempts` lists them.
 
 #[cfg(not(debug_assertions))]
 compile_error!("the feature `misbehave` is for tests, without `--release`");
 
+mod attempts;
+
+use crate::exchange::payloads::Payloads;
 use crate::server::stopped;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,13 +25,14 @@ const VARIABLE: &str = "WAYBILL_MISBEHAVE";
 const READ_EVERY: Duration = Duration::from_millis(50);
 
 /// What can be done wrong, by name.
-const MISDEEDS: [(&str, &AtomicBool); 9] = [
+const MISDEEDS: &[(&str, &AtomicBool)] = &[
     ("equivocate", &consensus::EQUIVOCATE),
     ("censor", &consensus::CENSOR),
     ("forge", &consensus::FORGE),
     ("foresee", &consensus::FORESEE),
     ("serve-wrong-bytes", &connector::SERVE_WRONG_BYTES),
     ("refuse-pulls", &connector::REFUSE_PULLS),
+    ("withhold-keys", &connector::WITHHOLD_KEYS),
     ("seize-topics", &SEIZE_TOPICS),
     ("compact-too-much", &COMPACT_TOO_MUCH),
     ("skip-checks", &SKIP_CHECKS),
@@ -51,23 +56,26 @@ pub(crate) fn skips_checks() -> bool {
 }
 
 /// Does what the file says, until the node stops.
-pub async fn follow(node: Node, mut stop: watch::Receiver<bool>) {
+pub async fn follow(node: Node, payloads: Option<Payloads>, mut stop: watch::Receiver<bool>) {
     tracing::warn!("this build is for tests: it lies and cheats when {VARIABLE} tells it to");
     let Some(file) = std::env::var_os(VARIABLE).map(PathBuf::from) else { return };
     tokio::select! {
-        () = obey(&node, &file) => {}
+        () = obey(&node, payloads, &file) => {}
         () = stopped(&mut stop) => {}
     }
 }
 
-async fn obey(node: &Node, file: &Path) {
+async fn obey(node: &Node, payloads: Option<Payloads>, file: &Path) {
     let mut last = String::new();
     loop {
         // There may be none yet.
         let told = tokio::fs::read_to_string(file).await.unwrap_or_default();
         if told != last {
             tracing::error!(misdeeds = told, "THIS NODE MISBEHAVES from now on as it is told");
-            begin(&told);
+            match (told.strip_prefix("once "), &payloads) {
+                (Some(attempt), Some(Payloads::Embedded(connector))) => attempts::make(node, connector, attempt).await,
+                _ => begin(&told),
+            }
             last = told;
         }
         if SEIZE_TOPICS.load(Ordering::Relaxed) {
@@ -83,7 +91,7 @@ fn begin(told: &str) {
         tracing::error!(unknown, "there is no such misdeed");
     }
     for (name, switch) in MISDEEDS {
-        switch.store(told.split_whitespace().any(|told| told == name), Ordering::Relaxed);
+        switch.store(told.split_whitespace().any(|told| told == *name), Ordering::Relaxed);
     }
 }
 

@@ -112,6 +112,8 @@ pub fn over(
     });
     expect_one_story(organisations, topic, sent);
     expect_receipts(organisations, (sender, receiver), topic, &ends);
+    let disputed = crate::misbehaving::total(organisations, sender, "waybill_receipts_checked_total{result=\"false\"}");
+    assert_eq!(disputed, 0.0, "an honest receiver was accused");
     assert!(
         halted(organisations) <= halted_before,
         "a replica has executed something else than the others, or forgotten"

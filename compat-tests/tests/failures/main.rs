@@ -1,6 +1,7 @@
 //! What a network survives: processes killed, nodes stopped, files deleted, bytes flipped.
 
 mod amnesia;
+mod attacks;
 mod away;
 mod certificates;
 mod corruption;

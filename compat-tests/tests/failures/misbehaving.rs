@@ -236,7 +236,7 @@ fn number_of(name: &str) -> usize {
 }
 
 /// The sum of an organisation's metrics whose names and labels begin so.
-fn total(organisations: &Organisations, name: &str, begin: &str) -> f64 {
+pub fn total(organisations: &Organisations, name: &str, begin: &str) -> f64 {
     // A node that has just been started does not answer yet.
     let (_, page) = http::get(&organisations.http(name), "/metrics").unwrap_or_default();
     let samples = page.lines().filter(|line| line.starts_with(begin));

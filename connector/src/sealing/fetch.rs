@@ -206,7 +206,7 @@ impl Fetcher {
             if job.awaits_receipt
                 && job.since.elapsed() >= RECEIPT_PATIENCE
                 && overdue.len() < KEYS_MAX
-                && inbox.has(job.seal.commitment).await == Ok(true)
+                && inbox.has(&job.seal.batch.sender, job.seal.commitment).await == Ok(true)
             {
                 overdue.push(&job.seal);
             }
@@ -304,7 +304,8 @@ impl Fetcher {
         if is_kept
             && batch.sealing == Some(Sealing::KeyOnPull)
             && batch.sender != delivery.org
-            && (flight.is_some_and(|flight| flight.in_inbox) || delivery.inbox.has(*commitment).await == Ok(true))
+            && (flight.is_some_and(|flight| flight.in_inbox)
+                || delivery.inbox.has(&batch.sender, *commitment).await == Ok(true))
         {
             let (ledger, sender, first, last) = (batch.ledger, batch.sender.clone(), batch.first, batch.last);
             delivery.evidence.note(Event::Received { ledger, sender, first, last, salt: *salt }).await;
@@ -325,7 +326,7 @@ impl Fetcher {
                 match delivery.ledgers.fate(BatchCopy { ledger, first, last, revision, commitment }) {
                     Fate::Erased => delivery.keyring.destroy(vec![slot]).await?,
                     Fate::Deleted => delivery.keyring.remove(vec![slot]).await?,
-                    Fate::Rewritten if !delivery.inbox.has(commitment).await? => {
+                    Fate::Rewritten if !delivery.inbox.has(&batch.sender, commitment).await? => {
                         delivery.keyring.remove(vec![slot]).await?
                     }
                     Fate::Rewritten | Fate::Kept => {}

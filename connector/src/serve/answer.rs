@@ -69,6 +69,8 @@ async fn try_answer(
         _ if head.method != Method::POST => return Err(ErrorCode::BadRequest),
         Route::Outbox => return handover::keep(server, peer, body).await,
         Route::OutboxKeys => return keys::keep(&server, body).await,
+        #[cfg(feature = "misbehave")]
+        Route::Keys(_) if crate::misbehave::withholds_key() => return Err(ErrorCode::Refused(Refusal::Denied)),
         Route::Keys(ledger) => return keys::release(&server, &caller, ledger, body).await,
         Route::Sends(ledger) => return handover::order(&server, &caller, ledger, body).await,
     };

@@ -109,6 +109,7 @@ async fn alter(
     match resource {
         Configured::Group(_) => groups::settings::check(&settings, &topics.settings.groups).map_err(invalid)?,
         Configured::Broker(_) => check_for_broker(&settings)?,
+        Configured::Reading(_) => return Err(Refusal::InvalidRequest.into()),
     }
     if !ledgers.system().rules().know_consumer_groups() {
         return Err(Failure::new(

@@ -37,7 +37,7 @@ pub use records::{DECOMPRESSED_BYTES_LIMIT, RecordsError};
 pub use rules::{FAULTS_NAMED_MAX, Fault, FaultKind, RecordRules};
 pub use search::{Found, first_at_or_after};
 pub use stamp::Stamped;
-pub use thin::{WholeRecord, WholeRecords, taken_out, without};
+pub use thin::{WholeRecord, WholeRecords, empty, taken_out, without};
 
 /// The least that a record takes: length, attributes, two deltas, key and value lengths, number of headers.
 const RECORD_BYTES_MIN: usize = 7;

@@ -6,6 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use crc32c::{crc32c, crc32c_append};
 
+use super::build::Builder;
 use super::compress::compress;
 use super::decompress::{Limited, reader};
 use super::header::{CHECKED_FROM, Codec, HEADER_BYTES, Header, LENGTH_END};
@@ -122,6 +123,11 @@ pub fn without(
     let records = if count == 0 { Ok(Vec::new()) } else { compress(codec, &plain) };
     let records = Bytes::from(records.map_err(|reason| RecordsError::Unreadable { codec, reason })?);
     Ok(Some(sealed(Header { record_count: count, ..*old }, records)?))
+}
+
+/// A batch without records, in the place of one that consumers pass.
+pub fn empty() -> Result<Canonical, BatchError> {
+    Canonical::from_stored(Builder::new(0).header(|header| header.last_offset_delta = 0).build())
 }
 
 /// A batch of these records, with its length and checksum.

@@ -245,7 +245,7 @@ impl Broker {
             }
         };
         #[cfg(feature = "misbehave")]
-        tasks.push(tokio::spawn(crate::misbehave::follow(consensus.clone(), stop.subscribe())));
+        tasks.push(tokio::spawn(crate::misbehave::follow(consensus.clone(), connector.clone(), stop.subscribe())));
         tasks.push(tokio::spawn(policies::follow(consensus.clone(), stop.subscribe())));
         tasks.push(tokio::spawn(contracts::upkeep::follow(consensus.clone(), stop.subscribe())));
         let checks = settings.retention_check_interval;

@@ -151,7 +151,7 @@ impl Replacing<'_> {
         for entry in entries {
             // In order: a tombstone must not go before the value that it deletes. Earlier copies of our own batches are never served.
             is_stored = (is_stored || entry.sender == *self.log.node.org())
-                && self.log.connector.has(entry.send.commitment).await?;
+                && self.log.connector.has(&entry.sender, entry.send.commitment).await?;
             if is_stored {
                 stored.push(entry);
             } else {

@@ -78,7 +78,7 @@ impl Log<'_> {
         let Some(pending) = self.connector.pending_rewrite(self.replica.ledger)? else { return Ok(()) };
         let mut batches = Vec::new();
         for batch in &pending.batches {
-            if self.connector.has(batch.after).await? {
+            if self.connector.has(self.node.org(), batch.after).await? {
                 batches.push(batch.clone());
             }
         }

@@ -10,6 +10,7 @@ macro_rules! println {
 mod access;
 mod client;
 mod contract;
+mod delivery;
 mod dev;
 mod evidence;
 mod network;
@@ -59,6 +60,9 @@ enum Command {
     /// Write, test and install a topic's rules; release or reject the batches that they hold.
     #[command(subcommand)]
     Contract(contract::ContractCommand),
+    /// Batches that were not served in time: show claims, answer one, wait or skip.
+    #[command(subcommand)]
+    Delivery(delivery::DeliveryCommand),
     /// Erase what must not stay.
     #[command(subcommand)]
     Payload(payload::PayloadCommand),
@@ -363,6 +367,7 @@ pub fn run() -> ExitCode {
         Command::Network(NetworkCommand::Rules(arguments)) => network::rules(&arguments),
         Command::Access(arguments) => access::run(arguments),
         Command::Contract(command) => contract::run(command),
+        Command::Delivery(command) => delivery::run(command),
         Command::Payload(command) => payload::run(command),
         Command::Dev(arguments) => dev::run(arguments),
         Command::Receipt(command) => receipt::run(&command),

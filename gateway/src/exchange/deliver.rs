@@ -1,7 +1,8 @@
 //! The second walk: entries of the ledger, permission, payload, and the batch as a consumer is to see it.
 
+use super::claims::skip;
 use super::{Exchange, records};
-use crate::batch::{BatchError, Canonical, HEADER_BYTES, Stamped, without};
+use crate::batch::{BatchError, Canonical, HEADER_BYTES, Stamped, empty, without};
 use crate::broker::Partition;
 use crate::error::Refusal;
 use crate::telemetry::Seldom;
@@ -230,6 +231,11 @@ async fn payloads(
     };
     let mut batches = Vec::with_capacity(entries.len());
     for (entry, payload) in entries.iter().zip(payloads) {
+        if payload.as_ref().is_err_and(|error| skip::passes(&exchange.ledgers, &partition.replica.reader, entry, error))
+        {
+            batches.push(empty().map_err(|_| Refusal::Internal));
+            continue;
+        }
         batches.push(match batch((entry, payload)) {
             Ok((batch, payload)) if entry.send.declaration.is_some() => {
                 Box::pin(checked(exchange, entry, payload, batch, deadline)).await

@@ -158,11 +158,11 @@ impl Erasing {
             return Ok(false);
         }
         for former in entry.former() {
-            if self.connector.has(former.commitment).await? {
+            if self.connector.has(&entry.sender, former.commitment).await? {
                 return Ok(false);
             }
         }
-        if !self.connector.has(entry.send.commitment).await? {
+        if !self.connector.has(&entry.sender, entry.send.commitment).await? {
             return Ok(true);
         }
         // We sign for it, so the sender's word is not enough.

@@ -1,6 +1,6 @@
 //! Between the node's ledgers and its connector: what may be handed out, what is new, and what is to be ledgered.
 
-use super::retrieves;
+use super::{claims, retrieves};
 use crate::server::stopped;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,7 +17,7 @@ use waybill_ledger::partition::{Entry, Reader, Withheld};
 use waybill_types::access::PartnerOperation;
 use waybill_types::sealing::SealingKey;
 use waybill_types::transaction::{Config, Send};
-use waybill_types::{Height, LedgerId, NodeId, Offset, OrgId, Transaction};
+use waybill_types::{Commitment, Height, LedgerId, NodeId, Offset, OrgId, Rules, Transaction};
 
 /// How soon a report is tried again that found its partition's queue full.
 pub(super) const BUSY_PAUSE: Duration = Duration::from_millis(50);
@@ -160,6 +160,14 @@ impl NodeLedgers for Ledgered {
         self.0.replica(ledger).is_some_and(|replica| retrieves::records_requests(&replica.reader))
     }
 
+    fn sent_under_first_rules(&self, ledger: LedgerId, offset: Offset) -> Option<Commitment> {
+        let reader = self.0.replica(ledger)?.reader;
+        reader.config().filter(|config| config.rules == Rules::FIRST)?;
+        let entry = reader.entry_at(offset).ok()??;
+        let sent = entry.former().first().map_or(entry.send.commitment, |version| version.commitment);
+        (reader.terms().rules_at(entry.height, Rules::FIRST) == Rules::FIRST).then_some(sent)
+    }
+
     fn received_by(&self, ledger: LedgerId, offset: Offset) -> Vec<OrgId> {
         let Some(replica) = self.0.replica(ledger) else { return Vec::new() };
         let receives = replica.reader.receives(offset).unwrap_or_else(|error| {
@@ -192,7 +200,7 @@ fn fate_on(reader: &Reader, copy: BatchCopy) -> Fate {
     }
 }
 
-/// Tells the connector of every new batch that it is to pull, on every partition of this node, until the node stops.
+/// Tells the connector of every new batch that it is to pull, and watches the deliveries, on every partition of this node, until the node stops.
 pub async fn announce_all(node: Node, connector: std::sync::Arc<Connector>, mut stop: watch::Receiver<bool>) {
     let mut followed = std::collections::HashSet::new();
     let mut events = node.topic_events();
@@ -205,6 +213,7 @@ pub async fn announce_all(node: Node, connector: std::sync::Arc<Connector>, mut 
         };
         for replica in changed.replicas(&node) {
             if replica.ledger != LedgerId::SYSTEM && followed.insert(replica.cluster) {
+                tasks.spawn(claims::follow(node.clone(), connector.clone(), replica.clone()));
                 tasks.spawn(announce(node.clone(), connector.clone(), replica));
             }
         }

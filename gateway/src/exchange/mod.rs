@@ -1,6 +1,7 @@
 //! How batches get to partners and back: what is produced is kept by the connector and announced on its partition's ledger
 //! ([`publish`]); what is fetched is pulled from its sender and checked against the ledger ([`deliver`]).
 
+pub mod claims;
 pub mod deliver;
 pub mod erasing;
 pub mod evidence;

@@ -7,6 +7,7 @@
 mod access;
 mod audit;
 mod contracts;
+mod delivery;
 mod erasures;
 mod network;
 mod receipts;
@@ -19,6 +20,7 @@ pub use access::AccessChange;
 use audit::Asked;
 use bytes::Bytes;
 pub use contracts::{Deciding, Installing};
+pub use delivery::DeliveryOrder;
 pub use erasures::Erasing;
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt, Full, Limited};
@@ -135,6 +137,7 @@ async fn answer(
         ["v1", "access"] => access::tell(&broker.ledgers, query, is_local),
         ["v1", "erasures", topic] => erasures::tell(&broker.ledgers, &meant(&broker.topics, topic), query),
         ["v1", "holds", topic] => contracts::holds(&broker.ledgers, &meant(&broker.topics, topic), query),
+        ["v1", "delivery", topic] => delivery::tell(&broker.topics, topic),
         ["v1", "network"] => network::tell(&broker.ledgers).await,
         ["v1", "rules"] => rules::tell(&broker.ledgers.consensus, query),
         ["v1", "evidence"] => audit::answer(&broker.ledgers, Asked::evidence(None, query)).await,
@@ -143,7 +146,7 @@ async fn answer(
         }
         _ => text(
             StatusCode::NOT_FOUND,
-            "try /livez, /readyz, /metrics, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/permissions, /v1/access, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/network, /v1/rules",
+            "try /livez, /readyz, /metrics, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/permissions, /v1/access, /v1/delivery/TOPIC, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/network, /v1/rules",
         ),
     })
 }
@@ -165,6 +168,7 @@ async fn take(broker: &Broker, is_local: bool, request: Request<Incoming>) -> An
         rules::PATH => rules::leave_out(&broker.ledgers.consensus, body).await,
         Installing::PATH => obey(body, |wanted| contracts::install(&broker.topics, wanted)).await,
         Deciding::PATH => obey(body, |wanted| contracts::decide(broker, wanted)).await,
+        delivery::PATH => obey(body, |order| delivery::order(&broker.topics, order)).await,
         access::PATH => obey(body, |change| access::apply(&broker.topics, change)).await,
         erasures::PATH => obey(body, |wanted| erasures::order(&broker.topics, wanted)).await,
         _ => text(StatusCode::METHOD_NOT_ALLOWED, "only GET is answered here"),

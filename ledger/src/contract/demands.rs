@@ -9,7 +9,7 @@ use waybill_types::claims::{Answer, Demand, NotServed};
 use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::{Offset, OrgId, Rejection, codec_struct};
 
-/// Open demands per reader and partition. A further one displaces the reader's oldest.
+/// Demands that are remembered per reader and partition. A further one displaces the reader's oldest.
 pub const DEMANDS_PER_READER_MAX: usize = 64;
 /// Disjoint ranges of received offsets that are remembered per reader. The lowest is forgotten first.
 const RECEIVED_RANGES_MAX: usize = 64;
@@ -20,25 +20,24 @@ pub struct Demands(Arc<BTreeMap<OrgId, Account>>);
 
 #[derive(Clone, Debug, Default)]
 struct Account {
-    /// Each open demand as the claim that it will allow. Disjoint, oldest first.
-    open: Vec<NotServed>,
+    /// Each demand as the widest claim that it will allow. Disjoint, oldest first.
+    demands: Vec<NotServed>,
     /// Inclusive ranges, ascending.
     received: Vec<(Offset, Offset)>,
     /// The lowest and the highest offset ever claimed.
     claimed: Option<(Offset, Offset)>,
 }
-codec_struct!(Account { open, received, claimed });
+codec_struct!(Account { demands, received, claimed });
 
 impl Demands {
-    /// A reader's open demands, oldest first, each as the claim that it allows after its deadline.
-    pub fn open(&self, reader: &OrgId) -> &[NotServed] {
-        self.0.get(reader).map_or(&[], |account| &account.open)
+    /// A reader's demands, oldest first, each as the widest claim that it allows after its deadline.
+    pub fn of(&self, reader: &OrgId) -> &[NotServed] {
+        self.0.get(reader).map_or(&[], |account| &account.demands)
     }
 
-    /// Whether these offsets lie between the lowest and the highest that the reader has claimed.
-    pub fn may_have_claimed(&self, reader: &OrgId, first: Offset, last: Offset) -> bool {
-        let claimed = self.0.get(reader).and_then(|account| account.claimed);
-        claimed.is_some_and(|(lowest, highest)| lowest <= first && last <= highest)
+    /// Each reader that has made claims, with the lowest and the highest offset in them.
+    pub fn claimed(&self) -> impl Iterator<Item = (&OrgId, (Offset, Offset))> {
+        self.0.iter().filter_map(|(reader, account)| Some((reader, account.claimed?)))
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -53,43 +52,42 @@ impl Demands {
         deadline_ms: u64,
     ) -> Result<(), Rejection> {
         let Demand { first, last } = demand;
-        self.check_not_received(reader, first, last)?;
-        if self.open(reader).iter().any(|open| open.first <= last && first <= open.last) {
+        if self.of(reader).iter().any(|known| known.first <= last && first <= known.last) {
             return Err(Rejection::AlreadyRecorded);
         }
-        let open = &mut self.account(reader).open;
-        open.push(NotServed { first, last, demanded_ms: now_ms, deadline_ms });
-        keep_last(open, DEMANDS_PER_READER_MAX);
+        let demands = &mut self.account(reader).demands;
+        demands.push(NotServed { first, last, demanded_ms: now_ms, deadline_ms });
+        keep_last(demands, DEMANDS_PER_READER_MAX);
         Ok(())
     }
 
-    /// A claim may cover part of a demand; the rest stays open.
+    /// A claim covers all or part of one demand.
     pub(super) fn claim(&mut self, reader: &OrgId, claim: NotServed, now_ms: u64) -> Result<(), Rejection> {
-        let NotServed { first, last, demanded_ms, deadline_ms } = claim;
-        self.check_not_received(reader, first, last)?;
-        let allows =
-            |open: &NotServed| open.first <= first && last <= open.last && claim == NotServed { first, last, ..*open };
-        if !self.open(reader).iter().any(allows) || now_ms < demanded_ms.saturating_add(deadline_ms) {
+        let NotServed { first, last, .. } = claim;
+        let mut received = self.0.get(reader).into_iter().flat_map(|account| &account.received);
+        if received.any(|(start, end)| *start <= last && first <= *end) {
+            return Err(Rejection::AlreadyReceived);
+        }
+        if now_ms < claim.due_ms() || !self.of(reader).iter().any(|demand| demand.narrowed(first, last) == Some(claim))
+        {
             return Err(Rejection::NotOverdue);
         }
         let account = self.account(reader);
-        account.close(first, last);
         let (lowest, highest) = account.claimed.unwrap_or((first, last));
         account.claimed = Some((lowest.min(first), highest.max(last)));
         Ok(())
     }
 
     pub(super) fn check_answer(&self, answer: &Answer) -> Result<(), Rejection> {
+        let claimed = self.0.get(&answer.reader).and_then(|account| account.claimed);
         let is_valid = (1..=Answer::TEXT_BYTES_MAX).contains(&answer.text.len())
-            && self.may_have_claimed(&answer.reader, answer.first, answer.last);
+            && claimed.is_some_and(|(lowest, highest)| lowest <= answer.first && answer.last <= highest);
         if is_valid { Ok(()) } else { Err(Rejection::Invalid) }
     }
 
-    /// A receipt settles the demands for its offsets, and bars new ones.
+    /// A receipt bars claims for its offsets.
     pub(super) fn receive(&mut self, reader: &OrgId, first: Offset, last: Offset) {
-        let account = self.account(reader);
-        account.close(first, last);
-        let ranges = &mut account.received;
+        let ranges = &mut self.account(reader).received;
         let touching = ranges.partition_point(|(_, end)| *end < first - 1)
             ..ranges.partition_point(|(start, _)| *start <= last + 1);
         let place = touching.start;
@@ -99,31 +97,8 @@ impl Demands {
         keep_last(ranges, RECEIVED_RANGES_MAX);
     }
 
-    fn check_not_received(&self, reader: &OrgId, first: Offset, last: Offset) -> Result<(), Rejection> {
-        let mut received = self.0.get(reader).into_iter().flat_map(|account| &account.received);
-        if received.any(|(start, end)| *start <= last && first <= *end) {
-            Err(Rejection::AlreadyReceived)
-        } else {
-            Ok(())
-        }
-    }
-
     fn account(&mut self, reader: &OrgId) -> &mut Account {
         Arc::make_mut(&mut self.0).entry(reader.clone()).or_default()
-    }
-}
-
-impl Account {
-    /// Takes existing offsets out of the open demands.
-    fn close(&mut self, first: Offset, last: Offset) {
-        let around = |open: &NotServed| {
-            [
-                NotServed { last: open.last.min(first - 1), ..*open },
-                NotServed { first: open.first.max(last + 1), ..*open },
-            ]
-        };
-        self.open = self.open.iter().flat_map(around).filter(|rest| rest.first <= rest.last).collect();
-        keep_last(&mut self.open, DEMANDS_PER_READER_MAX);
     }
 }
 

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use waybill_types::claims::{Answer, Demand, Dispute, NotServed};
 use waybill_types::codec::{Codec, DecodeError, Reader};
+use waybill_types::conditions::Sealing;
 use waybill_types::digest::Hasher;
 use waybill_types::transaction::{Advance, Commit, Config, Destroy, Erase, Receive, Refuse, Retrieve, Rewrite, Send};
 use waybill_types::txn::Marker;
@@ -368,9 +369,9 @@ impl Exchange {
         }
         check_range(call, receive.first, receive.last)?;
         self.hooks(call, rights).deliver(receive.first, receive.last);
-        // The receipt for a sealed batch settles nothing: its key may still be withheld.
+        // A receipt that is signed before the key is handed out settles nothing: the key may still be withheld.
         let conditions = &self.config.conditions;
-        if conditions.delivery_deadline_ms.is_some() && conditions.sealing.is_none() {
+        if conditions.delivery_deadline_ms.is_some() && conditions.sealing != Some(Sealing::KeyOnReceipt) {
             self.demands.receive(&rights.org, receive.first, receive.last);
         }
         Ok(())
@@ -381,30 +382,31 @@ impl Exchange {
     }
 
     fn demand(&mut self, call: &Call, rights: &Rights, demand: Demand) -> Result<(), Rejection> {
-        self.check_owed(call, rights, demand.first, demand.last)?;
-        let deadline_ms = self.config.conditions.delivery_deadline_ms.ok_or(Rejection::Invalid)?;
+        let deadline_ms = self.deadline_for(rights)?;
+        check_range(call, demand.first, demand.last)?;
+        // No deadline runs for what is held back.
+        if self.holds().first().is_some_and(|held| held <= demand.last) {
+            return Err(Rejection::OffsetOutOfRange);
+        }
         self.demands.demand(&rights.org, demand, call.time_ms, deadline_ms)
     }
 
     fn claim(&mut self, call: &Call, rights: &Rights, claim: NotServed) -> Result<(), Rejection> {
-        self.check_owed(call, rights, claim.first, claim.last)?;
-        self.config.conditions.delivery_deadline_ms.ok_or(Rejection::Invalid)?;
+        self.deadline_for(rights)?;
+        check_range(call, claim.first, claim.last)?;
+        // Nobody may serve what is deleted or erased.
+        if claim.first < self.log_start || self.erasures.touch(claim.first, claim.last) {
+            return Err(Rejection::OffsetOutOfRange);
+        }
         self.demands.claim(&rights.org, claim, call.time_ms)
     }
 
-    /// Senders owe nothing to those who may not read, and nothing that is deleted, erased or beyond the high watermark.
-    fn check_owed(&self, call: &Call, rights: &Rights, first: Offset, last: Offset) -> Result<(), Rejection> {
+    /// The topic's delivery deadline, if this origin may hold senders to it.
+    fn deadline_for(&self, rights: &Rights) -> Result<u64, Rejection> {
         if !rights.reads {
             return Err(Rejection::NotAuthorised);
         }
-        check_range(call, first, last)?;
-        if first < self.log_start
-            || self.erasures.touch(first, last)
-            || self.holds().first().is_some_and(|held| held <= last)
-        {
-            return Err(Rejection::OffsetOutOfRange);
-        }
-        Ok(())
+        self.config.conditions.delivery_deadline_ms.ok_or(Rejection::Invalid)
     }
 
     fn answer(&self, call: &Call, rights: &Rights, answer: &Answer) -> Result<(), Rejection> {

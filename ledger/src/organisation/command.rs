@@ -142,8 +142,10 @@ pub enum Configured {
     Group(String),
     /// One of our nodes, or all of them.
     Broker(Option<NodeId>),
+    /// How we read a topic, whoever owns it.
+    Reading(TopicId),
 }
-codec_enum!(Configured { 1 => Group, 2 => Broker });
+codec_enum!(Configured { 1 => Group, 2 => Broker, 3 => Reading });
 
 /// Replaces all settings of a group or broker.
 #[derive(Clone, Debug, PartialEq, Eq)]

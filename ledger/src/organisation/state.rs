@@ -217,6 +217,7 @@ impl State {
     }
 
     fn forget_topic(&mut self, topic: TopicId) -> Answer {
+        self.settings.remove(&Configured::Reading(topic));
         self.txns.drop_offsets(|_, ledger| ledger.topic == topic);
         let mut deleted = 0;
         self.groups.retain(|_, group| {

@@ -20,7 +20,7 @@ pub struct Dispute {
 }
 codec_struct!(Dispute { receiver, first, last, salts });
 
-/// The origin's organisation is waiting for `first..=last`. The topic's delivery deadline starts with this block.
+/// The origin's organisation is waiting for whatever it lacks of `first..=last`. The topic's deadline starts with this block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Demand {
     /// The first offset.
@@ -45,6 +45,18 @@ pub struct NotServed {
     pub deadline_ms: u64,
 }
 codec_struct!(NotServed { first, last, demanded_ms, deadline_ms });
+
+impl NotServed {
+    /// The ledger's time from which the claim is allowed.
+    pub fn due_ms(&self) -> u64 {
+        self.demanded_ms.saturating_add(self.deadline_ms)
+    }
+
+    /// The same claim for some of its offsets; none if these are not all among them.
+    pub fn narrowed(&self, first: Offset, last: Offset) -> Option<Self> {
+        (self.first <= first && last <= self.last).then_some(NotServed { first, last, ..*self })
+    }
+}
 
 /// A sender's reply to [`NotServed`]. It counts only for batches that the origin's organisation has sent.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,15 +10,15 @@ const NETWORK: NetworkId = NetworkId(Digest([1; 32]));
 const CLUSTER: ClusterId = ClusterId(Digest([2; 32]));
 const EPOCH: Epoch = 3;
 
-fn key(node: NodeId) -> Ed25519KeyPair {
+pub(super) fn key(node: NodeId) -> Ed25519KeyPair {
     Ed25519KeyPair::from_seed_unchecked(&[node.0 as u8; 32]).unwrap()
 }
 
-fn public_key(node: NodeId) -> PublicKey {
+pub(super) fn public_key(node: NodeId) -> PublicKey {
     PublicKey(key(node).public_key().as_ref().try_into().unwrap())
 }
 
-fn cluster() -> Cluster {
+pub(super) fn cluster() -> Cluster {
     let members = config().origins.into_iter().map(|member| Member { key: public_key(member.node), ..member });
     let membership = Membership { epoch: EPOCH, members: members.collect() };
     Cluster { network: NETWORK, id: CLUSTER, membership: Arc::new(membership) }

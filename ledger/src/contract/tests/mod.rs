@@ -1,6 +1,7 @@
 //! The contracts' rules, as tables.
 
 mod access;
+mod claims;
 mod epochs;
 mod evidence;
 mod exchange;

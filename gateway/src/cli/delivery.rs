@@ -1,0 +1,61 @@
+//! `waybill delivery`: batches that their sender has not served in time.
+
+use super::client::{Preferred, get_text, post};
+use super::payload::offsets;
+use super::{NodeArguments, Reason, runtime, say};
+use clap::Subcommand;
+use waybill_gateway::http::DeliveryOrder;
+
+const PATH: &str = "/v1/delivery";
+
+#[derive(Debug, Subcommand)]
+pub(super) enum DeliveryCommand {
+    /// Show a topic's deadline, whether this organisation waits or skips, and where readers have made claims.
+    Status(Target),
+    /// As the sender, reply to a reader's claim that batches were not served. Receipts show both.
+    Answer {
+        #[command(flatten)]
+        target: Target,
+        /// The partition.
+        #[arg(long)]
+        partition: i32,
+        /// The offset of a record, or a range like 5-9.
+        #[arg(long, value_parser = offsets)]
+        offsets: (i64, i64),
+        /// The organisation that made the claim.
+        #[arg(long)]
+        reader: String,
+        /// The reply. It stays on the ledger, where partners read it: name nobody.
+        #[arg(long)]
+        text: String,
+    },
+    /// Let this organisation's consumers pass the batches that it has claimed as not served.
+    Skip(Target),
+    /// Let them wait for these batches. This is the default.
+    Wait(Target),
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Target {
+    /// The topic.
+    #[arg(long)]
+    topic: String,
+    #[command(flatten)]
+    node: NodeArguments,
+}
+
+pub(super) fn run(command: DeliveryCommand) -> Result<(), Reason> {
+    let (node, order) = match command {
+        DeliveryCommand::Status(Target { topic, node }) => {
+            let page = runtime()?.block_on(get_text(&node.address(Preferred::Trader)?, &format!("{PATH}/{topic}")))?;
+            return say(format_args!("{}", page.map_err(|(_, reason)| reason)?));
+        }
+        DeliveryCommand::Answer { target: Target { topic, node }, partition, offsets: (first, last), reader, text } => {
+            (node, DeliveryOrder::Answer { topic, partition, first, last, reader, text })
+        }
+        DeliveryCommand::Skip(Target { topic, node }) => (node, DeliveryOrder::Skip { topic }),
+        DeliveryCommand::Wait(Target { topic, node }) => (node, DeliveryOrder::Wait { topic }),
+    };
+    let order = serde_json::to_string(&order).map_err(|error| error.to_string())?;
+    say(format_args!("{}", runtime()?.block_on(post(&node.address(Preferred::Trader)?, PATH, order))?.trim_end()))
+}

@@ -1,0 +1,124 @@
+//! Misdeeds that are done once, to the first batch of a topic's first partition. The log says what came of each.
+
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+use waybill_connector::{Connector, misbehave};
+use waybill_consensus::node::Node;
+use waybill_consensus::replica::ReplicaHandle;
+use waybill_ledger::contract::{Grant, authorise};
+use waybill_ledger::partition::Entry;
+use waybill_types::claims::Demand;
+use waybill_types::request::{PullRequest, SignedPullRequest};
+use waybill_types::transaction::{Config, Producer, Receive, Retrieve, Send};
+use waybill_types::{Commitment, LedgerId, NodeId, Salt, Signature, Transaction};
+
+const PATIENCE: Duration = Duration::from_secs(30);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// Makes an attempt as soon as this node's ledgers have what it needs.
+pub(super) async fn make(node: &Node, connector: &Connector, attempt: &str) {
+    let (liar, words) = (Liar { node, connector }, attempt.split_whitespace().collect::<Vec<_>>());
+    let made = timeout(PATIENCE, async {
+        loop {
+            match liar.attempt(&words).await {
+                Some(result) => return result,
+                None => sleep(RETRY_PAUSE).await,
+            }
+        }
+    });
+    let result = made.await.unwrap_or_else(|_| "not made".into());
+    tracing::warn!("attempt [{attempt}]: {result}");
+}
+
+struct Liar<'a> {
+    node: &'a Node,
+    connector: &'a Connector,
+}
+
+impl Liar<'_> {
+    async fn attempt(&self, words: &[&str]) -> Option<String> {
+        let [what, topic, rest @ ..] = words else { return None };
+        let (replica, grant) = (self.replica(topic)?, self.grant(topic)?);
+        let (reader, entry, me) = (&replica.reader, grant.entry(), self.node.id());
+        let (first, last) = (entry.base_offset, entry.last_offset());
+        let announced_by_us = Send { connector: me, producer: None, ..entry.send.clone() };
+        match (*what, rest) {
+            ("pull", [from]) => self.pull(&grant, NodeId(from.parse().ok()?), None).await,
+            ("replay-request", []) => self.pull(&grant, entry.origin, Some(ledgered_request(&replica, entry)?)).await,
+            ("borrow-commitment", [own]) => order(&self.replica(own)?, Transaction::Send(announced_by_us)).await,
+            ("fence", []) => {
+                let producer =
+                    entry.send.producer.map(|it| Producer { epoch: it.epoch + 1, base_sequence: 0, ..it })?;
+                order(&replica, Transaction::Send(Send { producer: Some(producer), ..announced_by_us })).await
+            }
+            ("false-receive", []) => {
+                order(&replica, Transaction::Receive(Receive { first, last, salts: entry.send.commitment.0 })).await
+            }
+            ("false-retrieve", [signer]) => {
+                let signer = NodeId(signer.parse().ok()?);
+                let receiver = self.node.global().system().org_of(signer)?.clone();
+                let (network, ledger, time_ms) = (reader.network(), entry.ledger, entry.time_ms);
+                let request = PullRequest {
+                    network,
+                    ledger,
+                    receiver,
+                    signer,
+                    connector: me,
+                    first,
+                    last,
+                    time_ms,
+                    nonce: [0; 16],
+                };
+                order(
+                    &replica,
+                    Transaction::Retrieve(Retrieve::requested(first, last, &request.sign(|_| Signature([0; 64])))),
+                )
+                .await
+            }
+            ("deny-receipt", []) => {
+                order(&replica, Transaction::Demand(Demand { first, last })).await;
+                let claim =
+                    reader.demands().of(self.node.org()).iter().find_map(|demand| demand.narrowed(first, last))?;
+                sleep(Duration::from_millis(claim.deadline_ms)).await;
+                order(&replica, Transaction::NotServed(claim)).await
+            }
+            ("guess", [own]) => {
+                let guess = self.connector.payload(&self.grant(own)?, Instant::now() + PATIENCE).await.ok()?;
+                let salts = [misbehave::salt(&guess), Salt([0; 32]), Salt(entry.send.commitment.0.0)];
+                let fits =
+                    salts.iter().any(|salt| Commitment::new(&[&guess.to_bytes()], salt) == entry.send.commitment);
+                Some(if fits { "confirmed" } else { "no match" }.into())
+            }
+            _ => Some("there is no such attempt".into()),
+        }
+    }
+
+    fn replica(&self, topic: &str) -> Option<ReplicaHandle> {
+        self.node.replica(LedgerId::new(self.node.global().system().topic_named(topic)?.id, 0))
+    }
+
+    /// The grant that we would have as a reader.
+    fn grant(&self, topic: &str) -> Option<Grant> {
+        let reader = self.replica(topic)?.reader;
+        let config = Config { readers: vec![self.node.org().clone()], ..Arc::unwrap_or_clone(reader.config()?) };
+        authorise(&config, self.node.org(), &reader.entry_at(0).ok()??).ok()
+    }
+
+    async fn pull(&self, grant: &Grant, from: NodeId, replayed: Option<SignedPullRequest>) -> Option<String> {
+        let pulled = misbehave::pull(self.connector, grant, from, replayed).await?;
+        Some(pulled.map_or_else(|error| error.to_string(), |_| "served".into()))
+    }
+}
+
+/// A reader's signed request for a batch, as its `Retrieve` shows it to everybody.
+fn ledgered_request(replica: &ReplicaHandle, entry: &Entry) -> Option<SignedPullRequest> {
+    let reader = &replica.reader;
+    let (_, index) = reader.retrieves(entry.base_offset).ok()?.pop_first()?;
+    let Transaction::Retrieve(retrieve) = reader.leaf(index).ok()??.transaction else { return None };
+    retrieve.signed_request(reader.network(), entry.ledger, entry.origin)
+}
+
+async fn order(replica: &ReplicaHandle, transaction: Transaction) -> Option<String> {
+    Some(format!("{:?}", replica.submit(transaction).ok()?.await.ok()?.outcome))
+}

@@ -1,0 +1,161 @@
+//! Signed requests, disputes, demands, claims of non-delivery and their answers.
+
+use super::super::{Contract, DEMANDS_PER_READER_MAX, Snapshot};
+use super::evidence::{cluster, key, public_key};
+use super::*;
+use Outcome::{Recorded, Rejected};
+use Rejection::*;
+use waybill_types::claims::{Answer, Demand, Dispute, NotServed};
+use waybill_types::conditions::Conditions;
+use waybill_types::request::{PullRequest, Request};
+use waybill_types::transaction::{Advance, Erase, Receive, Retrieve};
+
+/// The writer has sent offsets 0 to 999.
+fn contract(delivery_deadline_ms: Option<u64>) -> Contract {
+    let conditions = Conditions { delivery_deadline_ms, ..Conditions::default() };
+    let config = Config { rules: Rules::NEWEST, origins: cluster().membership.members.clone(), conditions, ..config() };
+    let mut contract = Contract::begin(cluster(), LEDGER, config).unwrap();
+    contract.execute(&call(WRITER, 0), &Transaction::Send(Send { record_count: 1000, ..batch(WRITER) }));
+    contract
+}
+
+/// Restarts the replica from its snapshot first.
+fn execute(contract: &mut Contract, time_ms: u64, origin: NodeId, transaction: Transaction) -> Outcome {
+    let root = contract.state_root(&Origins::default());
+    *contract = Contract::restore(cluster(), Snapshot::from_bytes(&contract.snapshot().to_bytes()).unwrap()).unwrap();
+    assert_eq!(contract.state_root(&Origins::default()), root);
+    contract.execute(&Call { time_ms, ..call(origin, 1000) }, &transaction).0
+}
+
+fn demand(first: Offset, last: Offset) -> Transaction {
+    Transaction::Demand(Demand { first, last })
+}
+
+fn claim(first: Offset, last: Offset) -> Transaction {
+    Transaction::NotServed(NotServed { first, last, demanded_ms: 1000, deadline_ms: 500 })
+}
+
+fn receive(first: Offset, last: Offset) -> Transaction {
+    Transaction::Receive(Receive { first, last, salts: Digest::ZERO })
+}
+
+fn answer(reader: &str, last: Offset, text: &str) -> Transaction {
+    Transaction::Answer(Answer { reader: org(reader), first: 10, last, text: text.into() })
+}
+
+fn request() -> PullRequest {
+    let (network, receiver) = (cluster().network, org("reader"));
+    PullRequest {
+        network,
+        ledger: LEDGER,
+        receiver,
+        signer: READER,
+        connector: WRITER,
+        first: 3,
+        last: 9,
+        time_ms: 1,
+        nonce: [0; 16],
+    }
+}
+
+fn retrieve(request: PullRequest, key_of: NodeId) -> Retrieve {
+    Retrieve::requested(3, 9, &request.sign(|bytes| Signature(key(key_of).sign(bytes).as_ref().try_into().unwrap())))
+}
+
+#[test]
+fn a_retrieve_needs_the_receivers_signature_for_these_offsets_from_this_connector() {
+    let mut contract = contract(None);
+    let mut report = |retrieve| execute(&mut contract, 1000, WRITER, Transaction::Retrieve(retrieve));
+    assert_eq!(report(retrieve(request(), READER)), Recorded);
+    for forged in [
+        retrieve(request(), WRITER),
+        retrieve(PullRequest { signer: WRITER, ..request() }, WRITER),
+        retrieve(PullRequest { connector: OWNER, ..request() }, READER),
+        retrieve(PullRequest { ledger: LedgerId { partition: 1, ..LEDGER }, ..request() }, READER),
+        retrieve(PullRequest { network: NetworkId(Digest::ZERO), ..request() }, READER),
+        retrieve(PullRequest { first: 4, ..request() }, READER),
+        retrieve(PullRequest { last: 8, ..request() }, READER),
+        Retrieve { request: Request::Digest(Digest::ZERO), ..retrieve(request(), READER) },
+    ] {
+        assert_eq!(report(forged.clone()), Rejected(NotRequested), "{forged:?}");
+    }
+}
+
+#[test]
+fn a_request_outlives_the_rotation_of_its_key() {
+    let (mut contract, mut membership) = (contract(None), Membership::clone(&cluster().membership));
+    membership.epoch += 1;
+    membership.members[1].key = public_key(STRANGER);
+    let vote = Transaction::Reconfigure(Reconfiguration { membership, origins: Vec::new(), left: Vec::new() });
+    for voter in [OWNER, WRITER, WITNESS] {
+        contract.execute(&call(voter, 1000), &vote);
+    }
+    contract.end_block(2, 1000);
+    for key_of in [READER, STRANGER] {
+        assert_eq!(execute(&mut contract, 1000, WRITER, Transaction::Retrieve(retrieve(request(), key_of))), Recorded);
+    }
+}
+
+#[test]
+fn a_claim_needs_the_readers_own_demand_and_the_deadline_by_the_ledgers_time() {
+    assert_eq!(execute(&mut contract(None), 1000, READER, demand(0, 1)), Rejected(Invalid));
+    let backdated = Transaction::NotServed(NotServed { first: 10, last: 11, demanded_ms: 0, deadline_ms: 500 });
+    let erase = Transaction::Erase(Erase { first: 40, last: 40, reason: "wrong".into(), records_only: false });
+    let dispute = |by| Transaction::Dispute(Dispute { receiver: org(by), first: 20, last: 24, salts: Digest::ZERO });
+    let mut contract = contract(Some(500));
+    for (time_ms, origin, transaction, expected) in [
+        (1000, WITNESS, demand(5, 50), Rejected(NotAuthorised)),
+        (1000, READER, demand(5, 1000), Rejected(OffsetOutOfRange)),
+        (1000, READER, demand(5, 50), Recorded),
+        (1100, READER, demand(50, 60), Rejected(AlreadyRecorded)),
+        (1100, READER, receive(28, 29), Recorded),
+        (1100, READER, receive(20, 24), Recorded),
+        (1100, READER, receive(23, 26), Recorded),
+        (1100, WRITER, dispute("reader"), Recorded),
+        (1100, WRITER, dispute("witness"), Rejected(NotAuthorised)),
+        (1100, WITNESS, dispute("reader"), Rejected(NotAuthorised)),
+        (1499, READER, claim(10, 11), Rejected(NotOverdue)),
+        (1499, READER, backdated, Rejected(NotOverdue)),
+        (1500, WRITER, answer("reader", 11, "too soon"), Rejected(Invalid)),
+        (1500, OWNER, claim(10, 11), Rejected(NotOverdue)),
+        (1500, READER, claim(50, 51), Rejected(NotOverdue)),
+        (1500, READER, claim(10, 20), Rejected(AlreadyReceived)),
+        (1500, READER, claim(26, 27), Rejected(AlreadyReceived)),
+        (1500, READER, claim(10, 11), Recorded),
+        (1500, READER, claim(27, 27), Recorded),
+        (1600, OWNER, erase, Recorded),
+        (1600, READER, claim(39, 41), Rejected(OffsetOutOfRange)),
+        (1600, OWNER, Transaction::Advance(Advance { log_start: 6 }), Recorded),
+        (1600, READER, claim(5, 6), Rejected(OffsetOutOfRange)),
+        (1600, READER, answer("reader", 11, "no sender"), Rejected(NotAuthorised)),
+        (1600, WRITER, answer("owner", 11, "no claim"), Rejected(Invalid)),
+        (1600, WRITER, answer("reader", 28, "more than was claimed"), Rejected(Invalid)),
+        (1600, WRITER, answer("reader", 11, &"x".repeat(1001)), Rejected(Invalid)),
+        (1600, WRITER, answer("reader", 11, "a power cut"), Recorded),
+        (1700, READER, receive(10, 11), Recorded),
+    ] {
+        assert_eq!(execute(&mut contract, time_ms, origin, transaction.clone()), expected, "{transaction:?}");
+    }
+}
+
+#[test]
+fn a_flood_of_demands_and_receipts_is_bounded_and_displaces_no_other_readers_demand() {
+    let mut contract = contract(Some(500));
+    execute(&mut contract, 1000, OWNER, demand(1, 1));
+    let mut sizes = Vec::new();
+    for offset in (0..400).step_by(2) {
+        assert_eq!(execute(&mut contract, 1000, READER, receive(offset, offset)), Recorded);
+        assert_eq!(execute(&mut contract, 1000, READER, demand(offset + 1, offset + 1)), Recorded);
+        sizes.push(contract.snapshot().to_bytes().len());
+    }
+    assert_eq!(sizes.last(), sizes.get(DEMANDS_PER_READER_MAX));
+    assert_eq!(execute(&mut contract, 1500, OWNER, claim(1, 1)), Recorded);
+}
+
+#[test]
+fn the_first_rules_allow_none_of_it() {
+    let signed = Transaction::Retrieve(retrieve(request(), READER));
+    for transaction in [signed, demand(0, 1), claim(0, 1), answer("reader", 11, "sorry")] {
+        assert_eq!([Rules::FIRST, Rules::NEWEST].map(|rules| rules.allow(&transaction)), [false, true]);
+    }
+}
