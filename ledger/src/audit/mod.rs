@@ -15,13 +15,14 @@ pub use permissions::{Permission, PermissionQuery, permissions, write_permission
 pub use render::{write_json, write_table};
 
 use crate::contract::SystemState;
+use crate::epochs::wanted_rules;
 use crate::global::{Covered, GlobalLedger, SentBatch, StoreError};
 use crate::receipt::{Level, reconcile, refusal, utc};
 use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use waybill_types::{LedgerId, Offset};
+use waybill_types::{LedgerId, Offset, Rules};
 
 /// How many separate reports about one batch are looked at, per organisation and level. More than that is nobody's
 /// normal use, and the row says `partly`.
@@ -279,7 +280,16 @@ impl Rows<'_> {
             && self.asked.passed.as_ref().is_none_or(passed)
     }
 
+    fn is_under_first_rules(&self, ledger: LedgerId, batch: &SentBatch) -> bool {
+        let (known, founders) = (self.global.topic_by_id(ledger.topic), self.global.genesis().founders());
+        let first = known.map(|known| known.topic.founders(ledger.partition, &founders).rules);
+        let begun = self.global.epochs_of(ledger).into_iter().filter(|epoch| epoch.leaf_index < batch.leaf_index);
+        begun.filter_map(|epoch| wanted_rules(&epoch.term.left)).chain(first).all(|rules| rules == Rules::FIRST)
+    }
+
     fn row(&self, ledger: LedgerId, batch: &SentBatch) -> Result<Row, AuditError> {
+        // Release 0.1 has shown the recorded times, and an upgrade must not change an audit.
+        let reconciles_times = !self.is_under_first_rules(ledger, batch);
         let mut organisations = BTreeMap::new();
         for org in self.system.roster().organisations_ever() {
             let event = |level| -> Result<Option<Event>, AuditError> {
@@ -302,7 +312,9 @@ impl Rows<'_> {
                 released: event(Level::Released)?,
                 rejected: event(Level::Rejected)?,
             };
-            delivery.reconcile_times();
+            if reconciles_times {
+                delivery.reconcile_times();
+            }
             if delivery != Delivery::default() {
                 organisations.insert(org.to_string(), delivery);
             }
