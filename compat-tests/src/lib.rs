@@ -22,6 +22,7 @@
 //! - [`client`] installs the programs of the client matrix and gives them tasks; [`records`] are what they carry.
 //! - [`suite`] holds what a client's own test suite came to against what is expected of it.
 //! - [`wire`] speaks the Kafka protocol byte by byte, for what no client would send.
+//! - [`events`] reads event streams, and receives webhooks.
 //! - [`fixture`] is what an earlier version has stored, with what its users saw of it.
 //! - [`http`] and [`process`] look at a running node from outside.
 //!
@@ -35,6 +36,7 @@ pub mod command;
 pub mod contracts;
 pub mod detour;
 pub mod disk;
+pub mod events;
 pub mod fixture;
 pub mod http;
 pub mod internet;

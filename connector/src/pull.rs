@@ -23,7 +23,7 @@ use waybill_ledger::identity::{Directory, Identity, complaint};
 use waybill_types::{NetworkId, NodeId};
 
 pub(crate) mod allowance;
-pub(crate) mod backoff;
+pub mod backoff;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
 pub(crate) mod handover;

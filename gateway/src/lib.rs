@@ -30,6 +30,7 @@
 //! | [`topics`] | topics come, change and go by the system ledger |
 //! | [`groups`] | consumer groups, and which node runs them |
 //! | [`txns`] | Kafka's transactions: their coordinator and their markers |
+//! | [`events`] | what happens in topics, for streams, webhooks and `__waybill_events` |
 //! | [`broker`] | one node, put together |
 //! | [`error`] | one table from our refusals to Kafka's codes |
 //! | [`http`], [`telemetry`] | health, metrics, receipts and audits over HTTP; logs |
@@ -55,6 +56,7 @@ pub mod contracts;
 pub mod credentials;
 pub mod dev;
 pub mod error;
+pub mod events;
 pub mod exchange;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]

@@ -2,6 +2,7 @@
 
 mod command_line;
 mod erasures;
+mod events;
 mod evidence;
 mod groups;
 mod kcat;

@@ -8,6 +8,7 @@ mod corruption;
 mod damaged;
 mod derived_state;
 mod earlier_versions;
+mod events;
 mod examples;
 mod exchange;
 mod forgetting;

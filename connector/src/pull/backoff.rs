@@ -4,14 +4,16 @@
 use ring::rand::{SecureRandom, SystemRandom};
 use std::time::Duration;
 
+/// The pauses of one who retries.
 #[derive(Debug)]
-pub(crate) struct Backoff {
+pub struct Backoff {
     first: Duration,
     max: Duration,
     next: Duration,
 }
 
 impl Backoff {
+    /// From `first` up to `max`.
     pub fn new(first: Duration, max: Duration) -> Self {
         Backoff { first, max, next: first }
     }

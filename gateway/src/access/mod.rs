@@ -184,6 +184,9 @@ impl Session {
 
     /// Holds a partner's topic against what its owner allows.
     fn among_partners(&self, topic: NamedTopic, operation: AclOperation) -> Result<Authorised<NamedTopic>, Failure> {
+        if !matches!(operation, AclOperation::Describe | AclOperation::DescribeConfigs | AclOperation::Read) {
+            topic.check_not_events()?;
+        }
         let (org, owner) = (&self.topics.ledgers.org, &topic.topic.owner);
         if owner == org {
             return Ok(Authorised(topic));

@@ -1,6 +1,6 @@
 //! What a topic's name means to this organisation's clients: the first of these that exists.
 //!
-//! 1. the organisation's own topic of exactly that name;
+//! 1. the organisation's own topic of exactly that name, or its [events](events::topic);
 //! 2. what its ledger has bound to that name;
 //! 3. for `acme.orders`, acme's topic `orders`, if it is shared with the organisation;
 //! 4. for `orders`, the topic of that name that a partner shares; if several do, the one that was shared first.
@@ -9,6 +9,7 @@
 //! means nothing can be *awaited*: a client has asked for it, and it shows as an empty topic until somebody writes to it.
 
 use crate::error::{Failure, Refusal};
+use crate::events;
 use crate::topics::{self, NewTopic, Topics};
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,6 +59,8 @@ enum By {
     Sharing,
     /// Clients wait for it.
     Awaiting,
+    /// It is the organisation's event log.
+    Events,
 }
 
 /// A topic, as a client knows it.
@@ -94,6 +97,21 @@ impl NamedTopic {
     /// Whether it is only awaited: it has no partitions that could be read or written.
     pub fn is_awaited(&self) -> bool {
         self.by == By::Awaiting
+    }
+
+    /// Whether it is the organisation's event log.
+    pub fn is_events(&self) -> bool {
+        self.by == By::Events
+    }
+
+    /// Refuses the event log, which nobody can change.
+    pub fn check_not_events(&self) -> Result<(), Failure> {
+        if self.is_events() { Err(events::topic::read_only(Refusal::TopicDenied)) } else { Ok(()) }
+    }
+
+    /// Whether its partitions are ledgers.
+    pub fn has_ledgers(&self) -> bool {
+        !self.is_awaited() && !self.is_events()
     }
 
     /// Whether the organisation's ledger gives it this name.
@@ -153,7 +171,7 @@ impl<'a> Names<'a> {
     /// The topic that a name means.
     pub fn find(&self, name: &str) -> Result<NamedTopic, Unfound> {
         let (topic, by) = self.resolve(name)?;
-        let is_own = by == By::Owner || by == By::Awaiting;
+        let is_own = matches!(by, By::Owner | By::Awaiting | By::Events);
         let known_as = if is_own { name.to_owned() } else { self.known_as(&topic) };
         let full_name = (!is_own).then(|| qualified_name(&topic));
         Ok(NamedTopic { name: name.to_owned(), known_as, full_name, topic, by })
@@ -162,6 +180,10 @@ impl<'a> Names<'a> {
     fn resolve(&self, name: &str) -> Result<(Arc<Topic>, By), Unfound> {
         if let Some(own) = self.system.topic_of(self.org, name) {
             return Ok((own.clone(), By::Owner));
+        }
+        if name == events::topic::NAME && self.system.rules().know_events() {
+            let shape = AwaitedTopic { id: events::topic::ID, partitions: 1 };
+            return Ok((Arc::new(awaited_topic(self.org, name, &shape)), By::Events));
         }
         let meaning = self.organisation.meaning(name);
         if let Some(Meaning::Partner(bound)) = &meaning {
@@ -183,9 +205,10 @@ impl<'a> Names<'a> {
 
     /// Whether a partner's topic may show in answers to our clients.
     fn is_shared(&self, topic: &Topic) -> bool {
-        [PartnerOperation::Read, PartnerOperation::Write]
-            .into_iter()
-            .any(|operation| topic.allows(self.org, operation, self.now_ms))
+        topic.id != events::topic::ID
+            && [PartnerOperation::Read, PartnerOperation::Write]
+                .into_iter()
+                .any(|operation| topic.allows(self.org, operation, self.now_ms))
     }
 
     /// `acme.orders`.
@@ -226,18 +249,40 @@ impl<'a> Names<'a> {
         self.find(&name).ok().filter(|found| found.topic.id == topic.id)
     }
 
-    /// Every topic once.
+    /// What clients call a topic, or called it before it was deleted or withdrawn.
+    pub fn last_name_of(&self, topic: &Topic) -> String {
+        if topic.owner == *self.org {
+            return topic.name.clone();
+        }
+        if let Some(named) = self.named(topic) {
+            return named.name;
+        }
+        let given = self.organisation.names_of(&PartnerTopic { owner: topic.owner.clone(), name: topic.name.clone() });
+        let plain = self.plain.has(&topic.owner) && self.organisation.meaning(&topic.name).is_none();
+        let mut former = plain.then(|| topic.name.clone()).into_iter().chain(given);
+        former.find(|name| self.resolve(name).is_err()).unwrap_or_else(|| qualified_name(topic))
+    }
+
+    fn events(&self) -> Option<NamedTopic> {
+        self.find(events::topic::NAME).ok().filter(NamedTopic::is_events)
+    }
+
+    /// Every topic once. The event log is among them from its first use on.
     pub fn all(&self) -> Vec<NamedTopic> {
         let known = self.system.topics().filter(|topic| topic.owner == *self.org || self.is_shared(topic));
         let known = known.filter_map(|topic| self.named(topic));
         let names = self.organisation.names().into_iter();
         let awaited = names.filter(|(_, meaning)| matches!(meaning, Meaning::Awaited(_)));
         let awaited = awaited.filter_map(|(name, _)| self.find(&name).ok().filter(NamedTopic::is_awaited));
-        known.chain(awaited).collect()
+        let events = self.organisation.events(|log| log.started_ms()).and_then(|_| self.events());
+        known.chain(awaited).chain(events).collect()
     }
 
     /// The topic with this id, as clients know it.
     pub fn find_by_id(&self, id: TopicId) -> Option<NamedTopic> {
+        if id == events::topic::ID {
+            return self.events();
+        }
         if let Some(topic) = self.system.topic(id) {
             return self.named(topic);
         }

@@ -4,6 +4,7 @@
 use super::Session;
 use crate::broker::Ledgers;
 use crate::error::{Failure, Refusal};
+use crate::events;
 use std::collections::BTreeSet;
 use tokio::time::Instant;
 use waybill_ledger::organisation::{
@@ -236,6 +237,9 @@ pub(crate) fn replaced(ledgers: &Ledgers, added: &[PartnerRule]) -> Vec<PartnerR
 
 /// Says what is wrong with a partner, in more words than the ledger's contract has.
 pub(crate) fn check_partner(ledgers: &Ledgers, rule: &PartnerRule) -> Result<(), Failure> {
+    if matches!(&rule.topics, TopicPattern::Literal(name) if name == events::topic::NAME) {
+        return Err(events::topic::read_only(Refusal::InvalidRequest));
+    }
     let Some(partner) = &rule.partner else { return Ok(()) };
     let system = ledgers.system();
     let nodes = system.roster().nodes_of(partner);

@@ -27,7 +27,7 @@ pub fn handle(session: &Session, exchange: &Exchange, request: DescribeProducers
 }
 
 fn producers(exchange: &Exchange, topic: &Authorised<NamedTopic>, index: i32) -> Result<Vec<ProducerState>, Refusal> {
-    if topic.is_awaited() && topic.has(index) {
+    if !topic.has_ledgers() && topic.has(index) {
         return Ok(Vec::new());
     }
     let reader = exchange.partition(topic, index)?.replica.reader;

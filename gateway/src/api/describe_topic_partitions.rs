@@ -50,6 +50,7 @@ pub async fn handle(
         response.topics.push(
             answer
                 .with_topic_id(described.topic_id)
+                .with_is_internal(described.is_internal)
                 .with_partitions(partitions)
                 .with_topic_authorized_operations(operations::on_topic(session, &topic)),
         );

@@ -7,9 +7,11 @@ use crate::api::Context;
 use crate::batch::{self, Found};
 use crate::broker::Partition;
 use crate::error::Refusal;
+use crate::events;
 use crate::exchange::deliver::Isolation;
 use crate::exchange::records;
 use crate::exchange::{Exchange, deliver};
+use crate::topics::Topics;
 use crate::txns::markers;
 use crate::wire::versions::Api;
 use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
@@ -36,17 +38,23 @@ const PAYLOAD_TIMEOUT: Duration = Duration::from_secs(10);
 const LEADER_EPOCH_SINCE: i16 = 4;
 
 /// Answers for each partition.
-pub async fn handle(session: &Session, exchange: &Exchange, request: ListOffsetsRequest) -> ListOffsetsResponse {
+pub async fn handle(
+    session: &Session,
+    topics: &Topics,
+    exchange: &Exchange,
+    request: ListOffsetsRequest,
+) -> ListOffsetsResponse {
     let context = &session.context;
     let isolation = Isolation::of(request.isolation_level);
     let deadline = Instant::now() + PAYLOAD_TIMEOUT;
-    let mut topics = Vec::with_capacity(request.topics.len());
+    let mut answers = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let known = session.topic(&topic.name, AclOperation::Describe);
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for wanted in &topic.partitions {
             let found = match &known {
                 Ok(topic) if topic.is_awaited() => of_awaited(topic, wanted),
+                Ok(topic) if topic.is_events() => of_events(topics, wanted, context.version).await,
                 Ok(topic) => match exchange.partition(topic, wanted.partition_index) {
                     Ok(partition) => find(exchange, context, &partition, wanted, isolation, deadline).await,
                     Err(refusal) => Err(refusal),
@@ -65,9 +73,9 @@ pub async fn handle(session: &Session, exchange: &Exchange, request: ListOffsets
                     .with_timestamp(-1),
             });
         }
-        topics.push(ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(partitions));
+        answers.push(ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(partitions));
     }
-    ListOffsetsResponse::default().with_topics(topics)
+    ListOffsetsResponse::default().with_topics(answers)
 }
 
 /// There is nothing in it: it begins and ends at 0.
@@ -77,6 +85,29 @@ fn of_awaited(topic: &NamedTopic, wanted: &ListOffsetsPartition) -> Result<(i64,
         LATEST | EARLIEST | EARLIEST_LOCAL => Ok((0, -1, -1)),
         _ => Ok((-1, -1, -1)),
     }
+}
+
+async fn of_events(topics: &Topics, wanted: &ListOffsetsPartition, version: i16) -> Result<(i64, i64, i32), Refusal> {
+    if wanted.partition_index != 0 {
+        return Err(Refusal::UnknownTopicOrPartition);
+    }
+    if !is_known(wanted.timestamp, version) {
+        return Err(Refusal::UnsupportedVersion);
+    }
+    events::open(topics).await.map_err(|failure| match failure.refusal {
+        Refusal::GatewayBehind => Refusal::NotLeader,
+        refusal => refusal,
+    })?;
+    let found = topics.ledgers.organisation().events(|log| {
+        let mut times = log.read(log.start()).map(|(offset, event)| (offset, event.time_ms as i64));
+        match wanted.timestamp {
+            LATEST => Some((log.end(), -1)),
+            EARLIEST | EARLIEST_LOCAL => Some((log.start(), -1)),
+            MAX_TIMESTAMP => times.max_by_key(|(offset, time_ms)| (*time_ms, -offset)),
+            timestamp => times.find(|(_, time_ms)| *time_ms >= timestamp),
+        }
+    });
+    Ok(found.map_or((-1, -1, -1), |(offset, timestamp)| (offset, timestamp, -1)))
 }
 
 /// Offset, timestamp (-1 where none was asked for) and leader epoch.

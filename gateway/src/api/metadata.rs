@@ -146,5 +146,6 @@ pub(super) fn described(
     MetadataResponseTopic::default()
         .with_name(Some(TopicName(StrBytes::from_string(named.name.clone()))))
         .with_topic_id(uuid::Uuid::from_bytes(named.id().0))
+        .with_is_internal(named.is_events())
         .with_partitions(partitions.collect())
 }

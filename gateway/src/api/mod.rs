@@ -182,7 +182,9 @@ async fn handle(
             context.answer(api, &describe_log_dirs::handle(session, (ledgers, dir), &request))
         }
         Request::Fetch(request) => return fetch::handle(session, topics, exchange, quotas, request, stop).await,
-        Request::ListOffsets(request) => context.answer(api, &list_offsets::handle(session, exchange, request).await),
+        Request::ListOffsets(request) => {
+            context.answer(api, &list_offsets::handle(session, topics, exchange, request).await)
+        }
         Request::FindCoordinator(request) => {
             context.answer(api, &find_coordinator::handle(session, ledgers, groups, request).await)
         }

@@ -28,7 +28,7 @@ pub fn handle(
         let known = session.topic(&topic.topic, AclOperation::Describe);
         let partitions = topic.partitions.iter().map(|wanted| {
             let found = match &known {
-                Ok(topic) if topic.is_awaited() => Ok(UNDEFINED),
+                Ok(topic) if !topic.has_ledgers() => Ok(UNDEFINED),
                 Ok(topic) => exchange
                     .partition(topic, wanted.partition)
                     .and_then(|partition| end_of_epoch(exchange, &partition, wanted)),

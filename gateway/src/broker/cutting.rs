@@ -1,5 +1,6 @@
 //! Cuts this node's ledgers as `ledger.retention` says.
 
+use crate::events;
 use crate::server::stopped;
 use std::error::Error;
 use std::sync::Arc;
@@ -21,14 +22,19 @@ pub(super) async fn follow(
     node: Node,
     connector: Option<Arc<Connector>>,
     retention: Duration,
+    waits_for_events: bool,
     mut stop: watch::Receiver<bool>,
 ) {
     let cut_all = async {
+        // Only the organisation's ledger knows whether events are collected.
+        while waits_for_events && node.organisation_barrier(LOOK_EVERY_MIN).await.is_err() {
+            tokio::time::sleep(LOOK_EVERY_MIN).await;
+        }
         loop {
             let time_ms = node.clock().now_ms().saturating_sub(retention.as_millis() as u64);
             for (ledger, _) in node.global().ledgers() {
                 if node.global().deleted_before(ledger) > 0
-                    && let Err(error) = cut(&node, connector.as_deref(), ledger, time_ms).await
+                    && let Err(error) = cut(&node, connector.as_deref(), ledger, time_ms, waits_for_events).await
                 {
                     tracing::error!(%ledger, %error, "a ledger cannot be cut now");
                 }
@@ -47,7 +53,9 @@ async fn cut(
     connector: Option<&Connector>,
     ledger: LedgerId,
     time_ms: u64,
+    waits_for_events: bool,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
+    let time_ms = if waits_for_events { time_ms.min(events::cut_limit_ms(node, ledger)?) } else { time_ms };
     let offset = connector.map_or(Ok(Offset::MAX), |connector| connector.removed_before(ledger))?;
     loop {
         let node = node.clone();

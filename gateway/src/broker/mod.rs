@@ -14,6 +14,7 @@ use crate::access::Permissions;
 use crate::access::names::PlainNames;
 use crate::cleaner;
 use crate::contracts;
+use crate::events;
 use crate::exchange::Exchange;
 use crate::exchange::evidence::{self, Ledgered, OwnLedgers};
 use crate::exchange::payloads::Payloads;
@@ -64,6 +65,8 @@ pub struct Settings {
     pub cleaner_backoff: Duration,
     /// How long the blocks of deleted batches stay on this node, from when they were ordered; for good if none.
     pub ledger_retention: Option<Duration>,
+    /// The event log and webhooks.
+    pub events: events::Settings,
     /// Whose topics clients know under their plain names.
     pub plain_names: PlainNames,
     /// What users may do beside the organisation's ACLs.
@@ -101,6 +104,7 @@ impl Settings {
             retention_check_interval: Duration::from_secs(300),
             cleaner_backoff: Duration::from_secs(15),
             ledger_retention: None,
+            events: events::Settings::default(),
             plain_names: PlainNames::All,
             permissions: Permissions::default(),
             connections_max: 10_000,
@@ -253,7 +257,13 @@ impl Broker {
         if let Some(retention) = settings.ledger_retention {
             let embedded =
                 if let Some(Payloads::Embedded(connector)) = &connector { Some(connector.clone()) } else { None };
-            tasks.push(tokio::spawn(cutting::follow(consensus.clone(), embedded, retention, stop.subscribe())));
+            tasks.push(tokio::spawn(cutting::follow(
+                consensus.clone(),
+                embedded,
+                retention,
+                settings.events.enabled,
+                stop.subscribe(),
+            )));
         }
         tasks.push(tokio::spawn(disk::watch(dir.clone(), stop.subscribe())));
         tasks.push(tokio::spawn(coordinator::forget_deleted_topics(consensus.clone(), stop.subscribe())));
@@ -286,9 +296,11 @@ impl Broker {
             stop.subscribe(),
         );
         tasks.push(tokio::spawn(txns.clone().keep_up()));
+        let topics = Arc::new(Topics::new(ledgers.clone(), settings.clone()));
+        tasks.push(tokio::spawn(events::follow(topics.clone(), groups.office(), stop.subscribe())));
         Ok(Arc::new(Broker {
             dir,
-            topics: Arc::new(Topics::new(ledgers.clone(), settings.clone())),
+            topics,
             exchange: Exchange::new(ledgers.clone(), connector, checker, settings.batches_in_flight_bytes),
             quotas: Quotas::new(ledgers.clone()),
             producer_ids: ProducerIds::new(ledgers.clone()),

@@ -25,6 +25,7 @@ pub(super) fn run(arguments: DevArguments) -> Result<(), Reason> {
         auto_create_topics: !arguments.no_auto_create_topics,
         initial_rebalance_delay_ms: arguments.group_initial_rebalance_delay_ms,
         secure: arguments.secure,
+        webhooks: arguments.webhook,
         users: users.map_err(|error| error.to_string())?,
         ..Options::new(data_dir)
     };

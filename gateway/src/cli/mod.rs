@@ -277,6 +277,10 @@ struct DevArguments {
     /// that matter are set by kafka-configs.
     #[arg(long, value_name = "ORG:NAME:PASSWORD", requires = "secure")]
     user: Vec<String>,
+    /// Send an organisation's events to this URL, signed with the secret in DATA_DIR/ORG/webhook.secret. May be repeated for other
+    /// organisations.
+    #[arg(long, value_name = "ORG=URL")]
+    webhook: Vec<String>,
     /// How log lines look.
     #[arg(long, value_enum, default_value = "human")]
     log_format: LogFormat,

@@ -69,6 +69,7 @@ impl ConnectorConfig {
         settings.keeps_erased = self.process.keeps_erased.clone();
         settings.cleaner_backoff = self.process.cleaner_backoff;
         settings.ledger_retention = self.process.ledger_retention;
+        settings.events = self.process.events.clone();
         settings.payloads.cache_bytes_limit = self.cache_bytes;
         settings.payloads.serve.connections_limit = CONNECTIONS_MAX;
         settings.payloads.serve.handed_over_bytes_limit = self.gateways_bytes;

@@ -7,6 +7,7 @@
 //! A file is read whole, and all that is wrong with it is said at once, with its line ([`Mistakes`]).
 
 mod connector;
+mod events;
 mod groups;
 mod payload;
 mod process;
@@ -184,6 +185,7 @@ impl NodeConfig {
             keeps_erased: self.process.keeps_erased.clone(),
             cleaner_backoff: self.process.cleaner_backoff,
             ledger_retention: self.process.ledger_retention,
+            events: self.process.events.clone(),
             default_partitions: self.num_partitions,
             auto_create_topics: self.auto_create_topics,
             default_readers: self.default_readers.clone(),

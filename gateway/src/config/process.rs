@@ -38,6 +38,8 @@ pub struct ProcessConfig {
     pub(super) cleaner_backoff: Duration,
     /// How long the blocks of deleted batches stay; for good if none.
     pub(super) ledger_retention: Option<Duration>,
+    /// The event log and webhooks.
+    pub(super) events: crate::events::Settings,
     /// Where each setting is in the file.
     pub(super) lines: BTreeMap<String, usize>,
 }
@@ -73,6 +75,7 @@ impl ProcessConfig {
         let keeps_erased = values.read("payload.keep.erased", "", payload::reason);
         let backoff_ms = values.read("log.cleaner.backoff.ms", "15000", |text| number(text, 1..=WEEK_MS));
         let ledger_retention = values.read("ledger.retention", "never", duration_or_never);
+        let events = super::events::read(values, &dir);
         Some(ProcessConfig {
             file: file.to_owned(),
             genesis: genesis?,
@@ -85,6 +88,7 @@ impl ProcessConfig {
             keeps_erased: keeps_erased?,
             cleaner_backoff: Duration::from_millis(backoff_ms?.unsigned_abs()),
             ledger_retention: ledger_retention?,
+            events: events?,
             lines: values.lines(),
         })
     }

@@ -27,7 +27,7 @@ pub async fn install(
     let binding = Binding { name: name.clone(), module: loaded.hash(), runtime: loaded.runtime() };
     let own = |name: &String| {
         let found =
-            topics.names().find(name).ok().filter(|found| !found.is_awaited() && found.topic.owner == ledgers.org);
+            topics.names().find(name).ok().filter(|found| found.has_ledgers() && found.topic.owner == ledgers.org);
         found.ok_or_else(|| invalid(format!("{} owns no topic {name}: create it first, or ask its owner", ledgers.org)))
     };
     let bound = bind.iter().map(own).collect::<Result<Vec<_>, _>>()?;

@@ -10,9 +10,11 @@ mod endpoints;
 pub mod network;
 mod ports;
 mod users;
+mod webhooks;
 
 use crate::access::Permissions;
 use crate::broker::{Broker, BrokerError, BrokerParts, Settings};
+use crate::events::{self, Webhook};
 use crate::groups::group;
 use crate::security::tls::TlsError;
 use crate::server::{Door, NoCertificate};
@@ -70,6 +72,8 @@ pub struct Options {
     pub secure: bool,
     /// Users to be made, or given new passwords. They log in where there are such listeners.
     pub users: Vec<User>,
+    /// Where organisations' events are sent, each as `ORG=URL`.
+    pub webhooks: Vec<String>,
     /// How long a client may take for the TLS handshake and to log in.
     pub authentication_timeout: Duration,
     /// How long a client may be idle: Kafka's `connections.max.idle.ms`.
@@ -90,6 +94,7 @@ impl Options {
             offsets_retention: Duration::from_millis(group::Limits::default().offsets_retention_ms),
             secure: false,
             users: Vec::new(),
+            webhooks: Vec::new(),
             authentication_timeout: AUTHENTICATION_TIMEOUT,
             connection_idle_max: CONNECTION_IDLE_MAX,
         }
@@ -132,6 +137,9 @@ pub enum DevError {
         /// Why not.
         reason: String,
     },
+    /// A webhook cannot be used.
+    #[error("--webhook: {0}")]
+    Webhook(String),
     /// A listener's certificate.
     #[error(transparent)]
     Tls(#[from] TlsError),
@@ -212,6 +220,7 @@ impl Dev {
         if let Some(user) = users.iter().find(|user| !hosts.run(&user.organisation)) {
             return Err(DevError::UserWithoutNode(user.organisation.clone()));
         }
+        let mut urls = webhooks::parse(&options.webhooks, &hosts).map_err(DevError::Webhook)?;
         let manner = Manner {
             default_partitions: options.default_partitions,
             auto_create_topics: options.auto_create_topics,
@@ -253,7 +262,8 @@ impl Dev {
             for (node, peers, connector) in &addresses {
                 directory.set_addresses(*node, peers.clone(), connector.clone());
             }
-            starting.spawn(start_node(bound, genesis.clone(), directory, manner));
+            let webhook = urls.remove(bound.org.id.as_str()).map(|url| webhooks::open(&bound.org, url)).transpose()?;
+            starting.spawn(start_node(bound, genesis.clone(), directory, manner, webhook));
         }
         let mut nodes = Vec::new();
         while let Some(started) = starting.join_next().await {
@@ -377,6 +387,7 @@ async fn start_node(
     genesis: Arc<waybill_ledger::genesis::Genesis>,
     directory: Arc<Directory>,
     manner: Manner,
+    webhook: Option<Webhook>,
 ) -> Result<Started, DevError> {
     let Bound { org, doors, http, peers, connector } = bound;
     let address = |listener: &TcpListener| listener.local_addr().map_err(|source| file_error(&org.dir, source));
@@ -399,6 +410,7 @@ async fn start_node(
         permissions: Permissions { anyone_shares: true, ..Permissions::default() },
         default_readers: traders.filter_map(|(name, _)| OrgId::new(name).ok()).collect(),
         groups: manner.groups,
+        events: events::Settings { webhooks: Vec::from_iter(webhook), ..events::Settings::default() },
         ..Settings::new(doors.all.iter().map(|door| door.listener().clone()).collect())
     };
     let id = org.id.clone();

@@ -4,6 +4,7 @@
 //! The organisation's own ledger has the truth; what a coordinator had not put on the partitions' ledgers when it stopped is
 //! found again by the next one.
 
+use crate::events;
 use crate::groups::coordinator::Office;
 use crate::server::stopped;
 use parking_lot::Mutex;
@@ -31,6 +32,9 @@ pub struct Commits {
 impl Commits {
     /// A group has committed `offset`.
     pub fn passed(&self, group: &str, topic: TopicId, partition: u32, offset: Offset) {
+        if topic == events::topic::ID {
+            return;
+        }
         let key = (LedgerId::new(topic, partition), group.to_string());
         let mut pending = self.pending.lock();
         if pending.len() < PENDING_MAX || pending.contains_key(&key) {

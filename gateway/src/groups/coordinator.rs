@@ -13,6 +13,7 @@ pub use office::Office;
 
 use crate::access::Authorised;
 use crate::error::Refusal;
+use crate::events;
 use crate::groups::consumer::{self, Beat, Catalog, Told};
 use crate::groups::group::{
     Commit, Description, GroupError, GroupMetadata, Heartbeat, Join, JoinRefusal, Joined, Leave, Left, Limits,
@@ -83,7 +84,7 @@ pub async fn forget_deleted_topics(node: Node, mut stop: watch::Receiver<bool>) 
             () = stopped(&mut stop) => return,
         }
         let now = topics();
-        for deleted in known.difference(&now) {
+        for deleted in known.difference(&now).filter(|id| **id != events::topic::ID) {
             let command = Command::ForgetTopic(*deleted).to_bytes();
             if let Err(error) = node.write_organisation(command, ORGANISATION_PATIENCE).await {
                 // They take room and nothing else: no request finds them, for the id does not come back.

@@ -5,6 +5,7 @@ use super::audit::{is_json, pairs, time};
 use super::{Answer, text, typed};
 use crate::access::rules::{check_partner, replaced};
 use crate::broker::Ledgers;
+use crate::events;
 use crate::topics::{INTERNAL, Topics};
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
@@ -249,6 +250,9 @@ pub(super) async fn apply(names: &Topics, change: AccessChange) -> Result<String
         AccessChange::Offer { .. } if !ledgers.trades => {
             return Err(format!("{} has no connector: it only witnesses, and owns no topics", ledgers.org));
         }
+        AccessChange::Offer { topics, .. } if pattern(&topics).to_string() == events::topic::NAME => {
+            return Err(format!("{topics} has the organisation's events, and cannot be shared"));
+        }
         AccessChange::Offer { topics, description } => {
             let topics = pattern(&topics);
             (
@@ -362,7 +366,10 @@ async fn give_name(ledgers: &Ledgers, owner: OrgId, topic: String, name: String)
         return Err(format!("{topic} is a topic of {owner}'s own, and has a name"));
     }
     let meant = name.split_once('.').and_then(|(owner, _)| OrgId::new(owner).ok());
-    if meant.is_some_and(|meant| system.roster().part(&meant).is_some()) || INTERNAL.contains(&name.as_str()) {
+    if meant.is_some_and(|meant| system.roster().part(&meant).is_some())
+        || INTERNAL.contains(&name.as_str())
+        || name == events::topic::NAME
+    {
         return Err(format!("{name} means something already: choose a name without an organisation in front"));
     }
     if let Some(Meaning::Partner(bound)) = ledgers.organisation().meaning(&name) {

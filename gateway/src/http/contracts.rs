@@ -92,7 +92,7 @@ pub(super) async fn install(topics: &Topics, wanted: Installing) -> Result<Strin
 pub(super) async fn decide(broker: &Broker, wanted: Deciding) -> Result<String, String> {
     let Deciding { topic: name, partition: index, first, last, release, reason, user, password } = wanted;
     let unknown = || format!("there is no partition {index} of a topic {name}");
-    let topic = broker.topics.names().find(&name).ok().filter(|found| !found.is_awaited()).ok_or_else(unknown)?;
+    let topic = broker.topics.names().find(&name).ok().filter(|found| found.has_ledgers()).ok_or_else(unknown)?;
     let partition = broker.ledgers.partition(&topic.topic, index).map_err(|_| unknown())?;
     let mut principal = Principal::Anonymous;
     if let Some(user) = user {

@@ -48,7 +48,7 @@ struct Erased {
 pub(super) async fn order(topics: &Topics, wanted: Erasing) -> Result<String, String> {
     let Erasing { topic: name, partition: index, first, last, reason } = &wanted;
     let (ledgers, unknown) = (&topics.ledgers, || format!("there is no partition {index} of a topic {name}"));
-    let found = topics.names().find(name).ok().filter(|found| !found.is_awaited()).ok_or_else(unknown)?;
+    let found = topics.names().find(name).ok().filter(|found| found.has_ledgers()).ok_or_else(unknown)?;
     let partition = ledgers.partition(&found.topic, *index).map_err(|_| unknown())?;
     let erased = erase::erase(&partition, &ledgers.org, *first..=*last, reason, Instant::now() + PATIENCE).await?;
     let (first, last) = erased.into_inner();

@@ -1,4 +1,4 @@
-//! A node's HTTP port: `/livez`, `/readyz`, `/metrics`, receipts and audits for `waybill receipt` and `waybill audit`, and the
+//! A node's HTTP port: `/livez`, `/readyz`, `/metrics`, `/events`, receipts and audits for `waybill receipt` and `waybill audit`, and the
 //! network's changes and rules for `waybill network`, what partners offer and ask for, for `waybill access`, and
 //! what is erased, for `waybill payload`.
 //!
@@ -9,6 +9,7 @@ mod audit;
 mod contracts;
 mod delivery;
 mod erasures;
+mod events;
 mod network;
 mod receipts;
 mod rules;
@@ -38,7 +39,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::Progress;
@@ -61,6 +62,7 @@ pub async fn serve(
     mut stop: watch::Receiver<bool>,
 ) {
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let streams = Arc::new(Semaphore::new(events::STREAMS_MAX));
     let mut connections = JoinSet::new();
     let mut count = tokio::time::interval(COUNT_EVERY);
     loop {
@@ -81,13 +83,19 @@ pub async fn serve(
         let Ok(slot) = slots.clone().try_acquire_owned() else { continue };
         let (broker, metrics) = (broker.clone(), metrics.clone());
         let is_local = address.ip().to_canonical().is_loopback();
+        let connection = Arc::new(events::Connection { streams: streams.clone(), close: Notify::new() });
         connections.spawn(async move {
-            let service = service_fn(|request| answer(broker.clone(), metrics.clone(), is_local, request));
+            let service =
+                service_fn(|request| answer(broker.clone(), metrics.clone(), connection.clone(), is_local, request));
             let served = hyper::server::conn::http1::Builder::new()
                 .timer(TokioTimer::new())
                 .header_read_timeout(HEADER_TIMEOUT)
                 .serve_connection(TokioIo::new(stream), service);
-            if let Err(error) = served.await {
+            let served = tokio::select! {
+                served = served => served,
+                () = connection.close.notified() => Ok(()),
+            };
+            if let Err(error) = served {
                 tracing::debug!(%error, "an HTTP connection broke");
             }
             drop(slot);
@@ -100,6 +108,7 @@ type Answer = Response<BoxBody<Bytes, io::Error>>;
 async fn answer(
     broker: Arc<Broker>,
     metrics: PrometheusHandle,
+    connection: Arc<events::Connection>,
     is_local: bool,
     request: Request<Incoming>,
 ) -> Result<Answer, Infallible> {
@@ -115,11 +124,14 @@ async fn answer(
         ["livez"] => text(StatusCode::OK, "ok"),
         ["readyz"] if broker.is_ready() => text(StatusCode::OK, "ok"),
         ["readyz"] => text(StatusCode::SERVICE_UNAVAILABLE, "the node has not joined its clusters yet"),
+        ["events"] => events::answer(broker.topics.clone(), connection, query, request.headers()).await,
         ["metrics"] => {
             let page = tokio::task::spawn_blocking(move || metrics.render()).await.unwrap_or_default();
             text(
                 StatusCode::OK,
-                page + &replicas(&broker.ledgers.consensus) + &rules::metrics(&broker.ledgers.consensus),
+                page + &replicas(&broker.ledgers.consensus)
+                    + &rules::metrics(&broker.ledgers.consensus)
+                    + &events::metrics(&broker.ledgers),
             )
         }
         ["v1", "receipts", topic, partition, offset] => {
@@ -146,7 +158,7 @@ async fn answer(
         }
         _ => text(
             StatusCode::NOT_FOUND,
-            "try /livez, /readyz, /metrics, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/permissions, /v1/access, /v1/delivery/TOPIC, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/network, /v1/rules",
+            "try /livez, /readyz, /metrics, /events, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/permissions, /v1/access, /v1/delivery/TOPIC, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/network, /v1/rules",
         ),
     })
 }
@@ -227,7 +239,7 @@ fn replicas(node: &Node) -> String {
 
 /// How the global ledger knows the topic that clients of this organisation mean by a name.
 fn meant(topics: &Topics, name: &str) -> String {
-    let meant = topics.names().find(name).ok().filter(|found| !found.is_awaited()).map(|found| found.topic.id);
+    let meant = topics.names().find(name).ok().filter(|found| found.has_ledgers()).map(|found| found.topic.id);
     let known = topics.ledgers.consensus.global().topic(name).map(|known| known.topic.id);
     match meant {
         Some(id) if known != Some(id) => id.to_string(),

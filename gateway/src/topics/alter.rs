@@ -14,6 +14,7 @@ use waybill_types::{NodeId, Outcome, Rejection, Rules};
 
 /// The topic, unless it is only awaited.
 fn created(topic: &NamedTopic) -> Result<&Topic, Failure> {
+    topic.check_not_events()?;
     if topic.is_awaited() {
         let reason = format!("there is no topic '{}' yet", topic.name);
         return Err(Failure::new(Refusal::UnknownTopicOrPartition, reason));

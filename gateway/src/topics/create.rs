@@ -3,6 +3,7 @@
 use super::placement::place;
 use super::{INTERNAL, NewTopic, PARTITIONS_MAX, Topics, check_name, is_own_state, random_id, settings};
 use crate::error::{Failure, Refusal};
+use crate::events;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,6 +78,9 @@ impl Topics {
             // It could not be written to.
             let reason = format!("{} has no connector: it only witnesses, and owns no topics", self.ledgers.org);
             return Err(Failure::new(Refusal::TopicDenied, reason));
+        }
+        if name == events::topic::NAME {
+            return Err(events::topic::read_only(Refusal::InvalidTopic));
         }
         if INTERNAL.contains(&name) {
             let reason =

@@ -47,6 +47,7 @@ mod compaction;
 mod configs;
 mod connection;
 mod consumer_groups;
+mod events;
 mod fetch;
 mod fetch_sessions;
 mod groups;

@@ -314,6 +314,12 @@ impl GlobalLedger {
         Stage::new(&self.archive).get(&Key::Block(ledger, height))
     }
 
+    /// The leaves of a block, in order.
+    pub fn leaves(&self, ledger: LedgerId, height: Height) -> Result<Option<Vec<waybill_types::Leaf>>, StoreError> {
+        let leaves = self.block_row(ledger, height)?.map(|row| row.leaves());
+        leaves.transpose().map_err(|_| StoreError::missing(ledger, height))
+    }
+
     /// The whole blocks from a height on, in order, read as the iterator advances.
     pub fn blocks(&self, ledger: LedgerId, from: Height) -> impl Iterator<Item = Result<Block, StoreError>> + '_ {
         let end = self.whole_height(ledger);

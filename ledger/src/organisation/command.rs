@@ -1,6 +1,7 @@
 //! What can be asked of the organisation ledger, and its answers.
 
 use super::acls::AlterAcls;
+use super::events::EventCommand;
 use super::gateways::Registration;
 use super::names::NameChange;
 use super::quotas::QuotaChange;
@@ -48,6 +49,8 @@ pub enum Command {
     Txn(TxnCommand),
     /// A group or broker gets other settings.
     Configure(Configure),
+    /// The event log changes.
+    Events(EventCommand),
 }
 codec_enum!(Command {
     1 => CommitOffsets,
@@ -67,6 +70,7 @@ codec_enum!(Command {
     15 => AlterAcls,
     16 => Txn,
     17 => Configure,
+    18 => Events,
 });
 
 /// A coordinator's command.
@@ -192,6 +196,8 @@ pub enum Answer {
     TxnRefused(TxnError),
     /// Whether it had settings before.
     Configured(bool),
+    /// False if the command was outdated.
+    Events(bool),
 }
 codec_enum!(Answer {
     1 => OffsetsCommitted,
@@ -210,6 +216,7 @@ codec_enum!(Answer {
     14 => Txn,
     15 => TxnRefused,
     16 => Configured,
+    18 => Events,
 });
 
 /// A contiguous range of producer ids.

@@ -1,5 +1,5 @@
 //! What is one organisation's own business: consumer groups, committed offsets, producer ids, transactions, users and what they may do, quotas,
-//! names of topics, and its gateways.
+//! names of topics, events, and its gateways.
 //!
 //! A deterministic state machine under a Raft group of the organisation's own nodes. Commands and answers are
 //! [`Codec`] values; the state lives in memory and is small, so that a snapshot is one encoded value.
@@ -8,6 +8,7 @@
 
 mod acls;
 mod command;
+pub mod events;
 mod gateways;
 mod names;
 mod quotas;
@@ -145,6 +146,11 @@ impl Organisation {
     /// Reads the transactional ids. `read` runs under the ledger's lock, and must not ask the ledger anything else.
     pub fn txns<T>(&self, read: impl FnOnce(&Txns) -> T) -> T {
         read(&self.state.read().txns)
+    }
+
+    /// Reads the event log. `read` runs under the ledger's lock, and must not ask the ledger anything else.
+    pub fn events<T>(&self, read: impl FnOnce(&events::EventLog) -> T) -> T {
+        read(&self.state.read().events)
     }
 
     /// The organisation's nodes with their listeners, in the order of their ids.

@@ -5,6 +5,7 @@ use super::command::{
     Answer, Command, CommitOffsets, CommittedOffset, Configure, Configured, DeleteOffsets, OffsetCommit, OffsetOutcome,
     ProducerIds, Refusal, SaveGroup,
 };
+use super::events::EventLog;
 use super::gateways::{Gateways, StoredGateways};
 use super::names::Names;
 use super::quotas::Quotas;
@@ -29,6 +30,7 @@ const WITH_GATEWAYS: u8 = 3;
 const WITH_QUOTAS: u8 = 4;
 const WITH_NAMES_AND_ACLS: u8 = 5;
 const WITH_TXNS_AND_SETTINGS: u8 = 6;
+const WITH_EVENTS: u8 = 7;
 
 /// How much an organisation may keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +77,7 @@ pub(super) struct State {
     pub(super) names: Names,
     pub(super) acls: Acls,
     pub(super) txns: Txns,
+    pub(super) events: EventLog,
     pub(super) settings: BTreeMap<Configured, Vec<(String, String)>>,
 }
 
@@ -92,12 +95,15 @@ impl State {
             names: Names::default(),
             acls: Acls::default(),
             txns: Txns::default(),
+            events: EventLog::default(),
             settings: BTreeMap::new(),
         }
     }
 
     fn snapshot_version(&self) -> u8 {
-        if self.txns != Txns::default() || !self.settings.is_empty() {
+        if self.events != EventLog::default() {
+            WITH_EVENTS
+        } else if self.txns != Txns::default() || !self.settings.is_empty() {
             WITH_TXNS_AND_SETTINGS
         } else if !self.names.is_empty() || !self.acls.is_empty() {
             WITH_NAMES_AND_ACLS
@@ -140,6 +146,7 @@ impl State {
             Command::AlterAcls(change) => self.acls.alter(change),
             Command::Txn(command) => Ok(self.txn(command).map_or_else(Answer::TxnRefused, Answer::Txn)),
             Command::Configure(configure) => self.configure(configure),
+            Command::Events(command) => Ok(Answer::Events(self.events.apply(command))),
             Command::AlterUsers(changes) => {
                 self.users.alter(changes, self.limits.credentials_max).map(Answer::UsersAltered)
             }
@@ -325,12 +332,15 @@ impl Codec for State {
             self.txns.encode(out);
             self.settings.encode(out);
         }
+        if version >= WITH_EVENTS {
+            self.events.encode(out);
+        }
     }
 
     /// The limits are not in a snapshot: they come from where it is installed.
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let (magic, version) = <([u8; 7], u8)>::decode(input)?;
-        if magic != MAGIC || !(1..=WITH_TXNS_AND_SETTINGS).contains(&version) {
+        if magic != MAGIC || !(1..=WITH_EVENTS).contains(&version) {
             return Err(DecodeError::Invalid("not a snapshot of an organisation ledger, or of another version"));
         }
         let mut state = State::new(u16::decode(input)?, Limits::default());
@@ -367,6 +377,9 @@ impl Codec for State {
         }
         if version >= WITH_TXNS_AND_SETTINGS {
             (state.txns, state.settings) = Codec::decode(input)?;
+        }
+        if version >= WITH_EVENTS {
+            state.events = EventLog::decode(input)?;
         }
         Ok(state)
     }

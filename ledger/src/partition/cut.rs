@@ -88,6 +88,11 @@ impl Cut {
         self.tip.height
     }
 
+    /// That block's time, in milliseconds since 1970.
+    pub fn time_ms(&self) -> u64 {
+        self.tip.time_ms
+    }
+
     /// Checks it against what is known of a ledger without any of its blocks.
     pub(crate) fn verify(
         self,

@@ -48,7 +48,7 @@ pub(crate) use bundle::shared_path;
 #[cfg(feature = "fuzzing")]
 pub(crate) use bundle::with_checksums;
 pub(crate) use report::{About, Report};
-pub(crate) use story::refusal;
+pub use story::refusal;
 pub(crate) use times::reconcile;
 pub use utc::{parse_utc, utc};
 

@@ -363,7 +363,7 @@ impl fmt::Display for Event {
 }
 
 /// The reason of a refusal, in words.
-pub(crate) fn refusal(reason: u16) -> String {
+pub fn refusal(reason: u16) -> String {
     let words = match RefuseReason::from_number(reason) {
         Some(RefuseReason::NotAReader) => "the organisation may not read this topic",
         Some(RefuseReason::UnknownBatch) => "the request named no batch of this ledger",

@@ -7,7 +7,7 @@
 //! | rules | add |
 //! |---|---|
 //! | 0.1 | what every program knows |
-//! | 0.2 | two organisations may own topics of the same name; who may use a topic, and its settings, can change, and who is shut out can still tell what it got before; partitions can delete what is older than their owner wants, erase batches, and be compacted; nodes can cut their ledgers; origins whose transactions are rejected wait; checkpoints may wait; Kafka's transactions, and groups of KIP-848; contracts, sealing, and deadlines for deliveries; signed requests in `Retrieve`, and disputes; a ledger's first block says by which rules it begins |
+//! | 0.2 | two organisations may own topics of the same name; who may use a topic, and its settings, can change, and who is shut out can still tell what it got before; partitions can delete what is older than their owner wants, erase batches, and be compacted; nodes can cut their ledgers; origins whose transactions are rejected wait; checkpoints may wait; Kafka's transactions, and groups of KIP-848; contracts, events, sealing, and deadlines for deliveries; signed requests in `Retrieve`, and disputes; a ledger's first block says by which rules it begins |
 //!
 //! # How a ledger comes to newer rules
 //! Its replicas [vote](crate::Reconfiguration) for an epoch with newer rules, as they do for other members, and these begin with
@@ -84,6 +84,11 @@ impl Rules {
 
     /// A `Retrieve` must contain the receiver's signed request, and senders can dispute a `Receive`.
     pub fn evidence_is_checked(self) -> bool {
+        self >= Rules::SECOND
+    }
+
+    /// Organisations' ledgers can have an event log.
+    pub fn know_events(self) -> bool {
         self >= Rules::SECOND
     }
 

@@ -17,12 +17,14 @@ use crate::batch::Stamped;
 use crate::broker::Partition;
 use crate::broker::quotas::{Quotas, answer_bytes_max};
 use crate::error::Refusal;
+use crate::events;
 use crate::exchange::{Exchange, deliver};
 use crate::server::connection::ConnectionError;
 use crate::server::stopped;
 use crate::topics::Topics;
 use crate::wire::response::Response;
 use encode::{FetchedPartition, FetchedTopic};
+use futures_util::future::OptionFuture;
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
 use kafka_protocol::messages::FetchRequest;
 use plan::{Plan, PlannedPartition};
@@ -70,11 +72,14 @@ pub async fn handle(
         .filter_map(|topic| session.topic_by_name_or_id(&topic.topic, topic.topic_id, AclOperation::Read).ok())
         .collect();
     topics.bind_names(named.iter().map(|topic| &**topic)).await;
+    let mut new_events = named.iter().any(|topic| topic.is_events()).then(|| events::Changes::of(&topics.ledgers));
+    let events_opened =
+        if new_events.is_some() { open_events(topics, &request).await } else { Err(Refusal::GatewayBehind) };
     loop {
         // Subscribed before the look, so that nothing that comes between look and wait is missed.
         let mut system = topics.ledgers.consensus.system_changed();
         let mut progress = subscriptions(session, exchange, &request);
-        let plan = Plan::make(session, exchange, &request);
+        let plan = Plan::make(session, exchange, &request, events_opened);
         let at_once = plan.is_empty() || plan.refused || *stop.borrow();
         if at_once || plan.bytes >= min_bytes || Instant::now() >= deadline {
             let mut answer = read(exchange, context.version, plan, deadline.max(started + PULL_WAIT_MIN)).await;
@@ -95,12 +100,21 @@ pub async fn handle(
         let mut changes: FuturesUnordered<_> = progress.iter_mut().map(next_change).collect();
         tokio::select! {
             Some(()) = changes.next(), if !changes.is_empty() => {}
+            Some(()) = OptionFuture::from(new_events.as_mut().map(events::Changes::next)) => {}
             // A topic that is deleted meanwhile is to be told of at once.
             Ok(()) = system.changed() => {}
             () = tokio::time::sleep_until(deadline) => {}
             () = stopped(&mut stop) => {}
         }
     }
+}
+
+async fn open_events(topics: &Topics, request: &FetchRequest) -> Result<(), Refusal> {
+    use events::topic::{ID, NAME, open_at};
+    let asked =
+        request.topics.iter().filter(|topic| topic.topic.as_str() == NAME || topic.topic_id.into_bytes() == ID.0);
+    let offset = asked.flat_map(|topic| &topic.partitions).map(|partition| partition.fetch_offset).max();
+    open_at(topics, offset.unwrap_or(0)).await
 }
 
 struct Answer {
@@ -160,7 +174,12 @@ async fn read_partition(
     if version < ZSTD_SINCE && found.batches.as_ref().is_some_and(|(partition, _)| is_zstd(partition)) {
         return FetchedPartition::refused(planned.index, Refusal::UnsupportedCompression);
     }
-    let mut fetched = FetchedPartition { index: planned.index, refusal: None, ends: found.ends, batches: Vec::new() };
+    let mut fetched = FetchedPartition {
+        index: planned.index,
+        refusal: None,
+        ends: found.ends,
+        batches: Vec::from_iter(found.events),
+    };
     let Some((partition, wanted)) = found.batches.filter(|(_, wanted)| wanted.bytes_max > 0) else { return fetched };
     match deliver::read(exchange, &partition, wanted, deadline).await {
         Ok(batches) => fetched.batches = batches,

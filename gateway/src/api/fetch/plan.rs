@@ -4,8 +4,10 @@
 use super::encode::Ends;
 use crate::access::Session;
 use crate::access::names::NamedTopic;
+use crate::batch::Stamped;
 use crate::broker::Partition;
 use crate::error::Refusal;
+use crate::events;
 use crate::exchange::Exchange;
 use crate::exchange::deliver::{Isolation, Wanted};
 use kafka_protocol::messages::fetch_request::FetchPartition;
@@ -45,6 +47,8 @@ pub(super) struct Found {
     pub(super) ends: Ends,
     /// The batches that fit, all of them whole. None of a topic that is only awaited.
     pub(super) batches: Option<(Partition, Wanted)>,
+    /// Of the event log, which is in memory: the batch itself.
+    pub(super) events: Option<Stamped>,
 }
 
 /// The most that the answer may carry, but for a first batch that is larger.
@@ -54,7 +58,12 @@ pub(super) fn bytes_max(request: &FetchRequest) -> usize {
 
 impl Plan {
     /// Goes through the partitions in the client's order until the answer is full.
-    pub(super) fn make(session: &Session, exchange: &Exchange, request: &FetchRequest) -> Self {
+    pub(super) fn make(
+        session: &Session,
+        exchange: &Exchange,
+        request: &FetchRequest,
+        events_opened: Result<(), Refusal>,
+    ) -> Self {
         let mut plan = Plan { topics: Vec::with_capacity(request.topics.len()), bytes: 0, refused: false };
         let (bytes_max, isolation) = (bytes_max(request), Isolation::of(request.isolation_level));
         for topic in &request.topics {
@@ -63,12 +72,17 @@ impl Plan {
                 let left = limit(wanted.partition_max_bytes).min(bytes_max.saturating_sub(plan.bytes));
                 let found = match &known {
                     Ok(topic) if topic.is_awaited() => nothing_yet(topic, wanted),
+                    Ok(topic) if topic.is_events() => topic
+                        .ledger(wanted.partition)
+                        .and(events_opened)
+                        .and_then(|()| find_events(exchange, wanted, left, plan.bytes == 0)),
                     Ok(topic) => exchange
                         .partition(topic, wanted.partition)
                         .and_then(|partition| find(exchange, partition, wanted, isolation, left, plan.bytes == 0)),
                     Err(failure) => Err(failure.refusal),
                 };
                 match &found {
+                    Ok(Found { events: Some(batch), .. }) => plan.bytes += batch.size_bytes(),
                     Ok(found) => plan.bytes += found.batches.as_ref().map_or(0, |(_, wanted)| wanted.bytes_max),
                     Err(refusal) => plan.refused |= !may_pass(*refusal),
                 }
@@ -103,6 +117,21 @@ fn nothing_yet(topic: &NamedTopic, wanted: &FetchPartition) -> Result<Found, Ref
         0 => Ok(Found::default()),
         _ => Err(Refusal::OffsetOutOfRange),
     }
+}
+
+fn find_events(
+    exchange: &Exchange,
+    wanted: &FetchPartition,
+    bytes_max: usize,
+    first_whole: bool,
+) -> Result<Found, Refusal> {
+    exchange.ledgers.organisation().events(|log| {
+        Ok(Found {
+            ends: Ends { log_start_offset: log.start(), last_stable_offset: log.end(), high_watermark: log.end() },
+            batches: None,
+            events: events::topic::batch(log, wanted.fetch_offset, bytes_max, first_whole)?,
+        })
+    })
 }
 
 fn find(
@@ -141,6 +170,7 @@ fn find(
     Ok(Found {
         ends: Ends { log_start_offset, last_stable_offset, high_watermark },
         batches: Some((partition, wanted)),
+        events: None,
     })
 }
 

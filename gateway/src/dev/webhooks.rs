@@ -1,0 +1,31 @@
+//! `waybill dev --webhook ORG=URL`.
+
+use super::network::DevOrg;
+use super::{DevError, Hosts, file_error};
+use crate::events::{Secrets, Webhook};
+use reqwest::Url;
+use std::collections::BTreeMap;
+
+/// The URLs, by organisation.
+pub(super) fn parse(given: &[String], hosts: &Hosts) -> Result<BTreeMap<String, Url>, String> {
+    let mut urls = BTreeMap::new();
+    for text in given {
+        let (org, url) = text.split_once('=').ok_or("write ORG=URL")?;
+        if !super::ORGANISATIONS.iter().any(|(known, _)| *known == org) || !hosts.run(org) {
+            return Err(format!("this process runs no node of {org}"));
+        }
+        if urls.insert(org.to_owned(), Webhook::url(url)?).is_some() {
+            return Err(format!("{org} can have only one here; a node.toml can have more"));
+        }
+    }
+    Ok(urls)
+}
+
+/// An organisation's webhook. Its secret is made at the first start.
+pub(super) fn open(org: &DevOrg, url: Url) -> Result<Webhook, DevError> {
+    let file = org.dir.join("webhook.secret");
+    if !file.exists() {
+        Secrets::create(&file).map_err(|source| file_error(&file, source))?;
+    }
+    Secrets::load(&file).and_then(|secrets| Webhook::new("dev", url, secrets, Vec::new())).map_err(DevError::Webhook)
+}

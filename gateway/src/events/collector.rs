@@ -1,0 +1,209 @@
+//! Copies events from the ledgers to the log.
+//!
+//! One node of the organisation does this. If two believe that it is their turn, the log takes only one's [`Append`].
+
+use super::source::Source;
+use super::{Changes, RETRY_PAUSE, wait_for, write};
+use crate::error::Refusal;
+use crate::groups::coordinator::Office;
+use crate::topics::Topics;
+use futures_util::FutureExt;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use std::collections::{BTreeSet, HashSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
+use waybill_consensus::node::Changed;
+use waybill_consensus::replica::Progress;
+use waybill_ledger::organisation::events::{Append, EventCommand, EventLog};
+use waybill_types::LedgerId;
+
+/// Events gather for so long after a round, since each round costs every node of the organisation a sync.
+const LINGER: Duration = Duration::from_millis(25);
+/// The most that one round appends, but for its last event.
+const ROUND_BYTES_MAX: u64 = 512 << 10;
+/// When to look again at ledgers that wake nobody: those that could not be read, and those of deleted topics, whose last blocks may
+/// reach the global ledger late.
+const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(15);
+
+/// Collects whenever it is this node's turn. Never returns.
+pub(super) async fn follow(topics: &Arc<Topics>, mut office: watch::Receiver<Office>) {
+    let started_ms = wait_for(&topics.ledgers, EventLog::started_ms).await;
+    loop {
+        wait_for_turn(topics, &mut office, true).await;
+        tokio::select! {
+            () = wait_for_turn(topics, &mut office, false) => {}
+            outcome = collect(topics, started_ms) => {
+                tracing::debug!(?outcome, "collecting events starts over from the log's cursors");
+                sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+}
+
+/// It is the turn of the groups' coordinator, whose settings say what clients call topics; without any gateway, of Raft's leader.
+async fn wait_for_turn(topics: &Topics, office: &mut watch::Receiver<Office>, wanted: bool) {
+    let (ledgers, mut changes) = (&topics.ledgers, Changes::of(&topics.ledgers));
+    loop {
+        let coordinates = matches!(*office.borrow_and_update(), Office::Held(_));
+        let leads = ledgers.consensus.organisation_status().is_some_and(|status| status.current().leads());
+        if wanted == (coordinates || leads && ledgers.organisation().coordinator().is_none()) {
+            return;
+        }
+        tokio::select! {
+            Ok(()) = office.changed() => {}
+            () = changes.next() => {}
+        }
+    }
+}
+
+/// Returns when the log has not taken a round.
+async fn collect(topics: &Arc<Topics>, started_ms: u64) -> Result<(), Refusal> {
+    let (ledgers, node) = (&topics.ledgers, &topics.ledgers.consensus);
+    ledgers.organisation_loaded().await?;
+    let (mut changes, mut watched, mut blocks) = (node.topic_events(), HashSet::new(), FuturesUnordered::new());
+    let (mut due, mut look_again_at) = (Due::default(), None);
+    loop {
+        let mut woken = None;
+        tokio::select! {
+            biased;
+            changed = changes.next() => {
+                for replica in changed.replicas(node) {
+                    if Source::of(node, replica.ledger).is_some() && watched.insert(replica.ledger) {
+                        blocks.push(next_block(replica.ledger, replica.progress()));
+                        due.push(replica.ledger);
+                    }
+                }
+                if changed == Changed::Anything {
+                    let deleted = node.global().deleted_topics();
+                    due.later.extend(deleted.iter().flat_map(|known| known.topic.ledgers()));
+                    due.later.clone().into_iter().for_each(|ledger| due.push(ledger));
+                    look_again_at = None;
+                }
+            }
+            () = sleep_until(look_again_at.unwrap_or_else(Instant::now)), if look_again_at.is_some() => {
+                std::mem::take(&mut due.later).into_iter().for_each(|ledger| due.push(ledger));
+                look_again_at = None;
+            }
+            Some(next) = blocks.next() => woken = Some(next),
+            () = std::future::ready(()), if !due.queue.is_empty() => {}
+        }
+        wait_for_room(topics).await?;
+        let woken: Vec<_> =
+            woken.into_iter().chain(std::iter::from_fn(|| blocks.next().now_or_never().flatten())).collect();
+        for (ledger, progress) in woken {
+            due.push(ledger);
+            match progress {
+                Some(progress) => blocks.push(next_block(ledger, progress)),
+                None => drop(watched.remove(&ledger)),
+            }
+        }
+        let topics = topics.clone();
+        let reading = tokio::task::spawn_blocking(move || (read_round(&topics, started_ms, &mut due), due));
+        let (append, left) = reading.await.map_err(|_| Refusal::Internal)?;
+        due = left;
+        if let Some(append) = append
+            && !write(ledgers, EventCommand::Append(append)).await?
+        {
+            return Ok(());
+        }
+        if !due.later.is_empty() {
+            look_again_at.get_or_insert(Instant::now() + LOOK_AGAIN_AFTER);
+        }
+        if due.queue.is_empty() {
+            sleep(LINGER).await;
+        }
+    }
+}
+
+/// Gives the receiver back unless the replica has stopped.
+async fn next_block(
+    ledger: LedgerId,
+    mut progress: watch::Receiver<Progress>,
+) -> (LedgerId, Option<watch::Receiver<Progress>>) {
+    (ledger, progress.changed().await.ok().map(|()| progress))
+}
+
+/// Waits while webhooks keep the log full. Those of nodes that have left the network are given up.
+async fn wait_for_room(topics: &Topics) -> Result<(), Refusal> {
+    let ledgers = &topics.ledgers;
+    let (mut changes, mut system_changes) = (Changes::of(ledgers), ledgers.consensus.system_changed());
+    // The setting may have been raised since the last round.
+    while ledgers
+        .organisation()
+        .events(|log| log.is_full() && log.size_bytes() > topics.settings.events.retention_bytes)
+    {
+        let system = ledgers.system();
+        let gone = ledgers.organisation().events(|log| {
+            let mut nodes = log.webhooks().values().flat_map(|webhook| &webhook.nodes).copied();
+            nodes.find(|node| system.node(*node).is_none() && system.org_of(*node).is_some())
+        });
+        if let Some(node) = gone {
+            tracing::warn!(%node, "events no longer wait for the webhooks of a node that has left");
+            write(ledgers, EventCommand::SetWebhooks((node, BTreeSet::new()))).await?;
+        }
+        tokio::select! {
+            () = changes.next() => {}
+            Ok(()) = system_changes.changed() => {}
+        }
+    }
+    Ok(())
+}
+
+/// Reads ledgers in turn until the budget is spent. None if there is nothing to tell the log.
+fn read_round(topics: &Topics, started_ms: u64, due: &mut Due) -> Option<Append> {
+    let (organisation, names) = (topics.ledgers.organisation(), topics.names());
+    let (revision, has_caught_up) = organisation.events(|log| (log.revision(), log.has_caught_up()));
+    let retention_bytes = topics.settings.events.retention_bytes;
+    let mut append = Append { revision, retention_bytes, ..Append::default() };
+    // Readers need the time of a few rounds before an event is pushed out.
+    let mut budget_bytes = ROUND_BYTES_MAX.min(retention_bytes / 8);
+    while budget_bytes > 0
+        && let Some(ledger) = due.pop()
+    {
+        let Some(source) = Source::of(&topics.ledgers.consensus, ledger) else { continue };
+        let cursor = organisation.events(|log| log.cursor(ledger));
+        if cursor.map_or(0, |cursor| cursor.height) >= source.height() {
+            continue;
+        }
+        let cursor = cursor.map_or_else(|| source.first_cursor(started_ms), Ok);
+        match cursor.and_then(|cursor| source.read(&names, cursor, &mut budget_bytes)) {
+            Ok((events, cursor)) => {
+                append.events.extend(events);
+                append.cursors.insert(ledger, cursor);
+                budget_bytes = budget_bytes.saturating_sub(size_of_val(&(ledger, cursor)) as u64);
+                if budget_bytes == 0 {
+                    due.push(ledger);
+                }
+            }
+            Err(error) => {
+                tracing::warn!(%ledger, %error, "a ledger's events cannot be read now");
+                due.later.insert(ledger);
+            }
+        }
+    }
+    append.is_complete = due.queue.is_empty();
+    (!append.cursors.is_empty() || !has_caught_up).then_some(append)
+}
+
+/// The ledgers that may have unread blocks, each once, in the order in which they came.
+#[derive(Default)]
+struct Due {
+    queue: VecDeque<LedgerId>,
+    queued: HashSet<LedgerId>,
+    /// See [`LOOK_AGAIN_AFTER`].
+    later: BTreeSet<LedgerId>,
+}
+
+impl Due {
+    fn push(&mut self, ledger: LedgerId) {
+        if self.queued.insert(ledger) {
+            self.queue.push_back(ledger);
+        }
+    }
+
+    fn pop(&mut self) -> Option<LedgerId> {
+        self.queued.take(&self.queue.pop_front()?)
+    }
+}

@@ -1,0 +1,126 @@
+//! Turns what a ledger has recorded into events. `docs/events.md` lists their types and fields.
+
+use super::format::TYPES;
+use serde_json::{Value, json};
+use waybill_ledger::contract::{Notice, NoticeKind};
+use waybill_ledger::organisation::events::Event;
+use waybill_ledger::receipt::{refusal, utc};
+use waybill_types::access::PartnerOperation;
+use waybill_types::transaction::SystemChange;
+use waybill_types::{Leaf, Offset, OrgId, Outcome, Transaction};
+
+/// What events are about.
+pub(super) struct Subject {
+    pub topic: String,
+    pub full_name: String,
+    pub partition: Option<u32>,
+}
+
+impl Subject {
+    pub fn event(&self, kind: &str, time_ms: u64, mut data: Value) -> Event {
+        debug_assert!(TYPES.contains(&kind), "{kind}");
+        data["topic"] = self.topic.as_str().into();
+        if let Some(partition) = self.partition {
+            data["partition"] = partition.into();
+        }
+        Event {
+            kind: kind.to_owned(),
+            time_ms,
+            topic: self.topic.clone(),
+            full_name: self.full_name.clone(),
+            data: data.to_string(),
+        }
+    }
+
+    /// The event of something that the topic's contract has said.
+    pub fn of_notice(&self, notice: &Notice) -> Event {
+        let batch = |first, last, reason| json!({ "first_offset": first, "last_offset": last, "reason": reason });
+        let (kind, mut data) = match &notice.kind {
+            NoticeKind::Denied { reason, .. } => ("denied", json!({ "reason": reason })),
+            NoticeKind::Held { first, last, reason, deadline_ms } => {
+                let mut data = batch(first, last, reason);
+                data["deadline"] = utc(*deadline_ms).into();
+                ("held", data)
+            }
+            NoticeKind::Released { first, last, reason } => ("released", batch(first, last, reason)),
+            NoticeKind::Rejected { first, last, reason } => ("rejected", batch(first, last, reason)),
+            NoticeKind::DecisionDenied { first, reason } => {
+                ("decision_denied", json!({ "first_offset": first, "reason": reason }))
+            }
+            NoticeKind::Emitted(event) => ("emitted", json!({ "name": event.name, "text": event.data })),
+            NoticeKind::Failed { reason } => ("contract_failed", json!({ "reason": reason })),
+        };
+        data["organisation"] = notice.org.as_str().into();
+        self.event(kind, notice.time_ms, data)
+    }
+
+    /// The event of a partition's leaf, which a node of `actor` has signed.
+    pub fn of_leaf(&self, leaf: &Leaf, actor: &OrgId) -> Option<Event> {
+        let (kind, first, last, mut data) = match (&leaf.transaction, leaf.outcome) {
+            (Transaction::Send(send), Outcome::Appended { base_offset }) => {
+                let data = json!({ "bytes": send.plain_bytes(), "transactional": send.txn_number().is_some() });
+                ("sent", base_offset, base_offset + Offset::from(send.record_count) - 1, data)
+            }
+            (transaction, Outcome::Recorded) => recorded(transaction)?,
+            _ => return None,
+        };
+        data["first_offset"] = first.into();
+        data["last_offset"] = last.into();
+        data["organisation"] = actor.as_str().into();
+        Some(self.event(kind, leaf.time_ms, data))
+    }
+}
+
+/// The type, the first and last offset, and further fields.
+fn recorded(transaction: &Transaction) -> Option<(&'static str, Offset, Offset, Value)> {
+    Some(match transaction {
+        Transaction::Receive(receive) => ("delivered", receive.first, receive.last, json!({})),
+        Transaction::Refuse(refuse) => (
+            "refused",
+            refuse.offset,
+            refuse.offset,
+            json!({ "reader": refuse.to.as_str(), "reason": refusal(refuse.reason) }),
+        ),
+        Transaction::Demand(demand) => ("demanded", demand.first, demand.last, json!({})),
+        Transaction::NotServed(claim) => {
+            ("not_served", claim.first, claim.last, json!({ "demanded": utc(claim.demanded_ms) }))
+        }
+        Transaction::Answer(answer) => {
+            ("answered", answer.first, answer.last, json!({ "reader": answer.reader.as_str(), "text": answer.text }))
+        }
+        Transaction::Dispute(dispute) => {
+            ("disputed", dispute.first, dispute.last, json!({ "reader": dispute.receiver.as_str() }))
+        }
+        Transaction::Erase(erase) => ("erased", erase.first, erase.last, json!({ "reason": erase.reason })),
+        Transaction::Destroy(destroy) => match &destroy.kept {
+            None => ("destroyed", destroy.first, destroy.last, json!({})),
+            Some(reason) => ("kept", destroy.first, destroy.last, json!({ "reason": reason })),
+        },
+        _ => return None,
+    })
+}
+
+/// The event of a leaf of the system ledger, if it concerns `us`.
+pub(super) fn of_system_leaf(leaf: &Leaf, actor: &OrgId, us: &OrgId) -> Option<Event> {
+    let (Transaction::System(change), Outcome::Recorded) = (&leaf.transaction, leaf.outcome) else { return None };
+    let (kind, owner, partner, topics, operation, mut data) = match change {
+        SystemChange::AskAccess(ask) => {
+            let (kind, data) = match &ask.purpose {
+                Some(purpose) => ("access_asked", json!({ "purpose": purpose })),
+                None => ("access_withdrawn", json!({})),
+            };
+            (kind, &ask.request.owner, actor, &ask.request.topics, ask.request.operation, data)
+        }
+        SystemChange::DeclineAccess(decline) => {
+            let data = json!({ "partner": decline.partner.as_str(), "reason": decline.reason });
+            ("access_declined", actor, &decline.partner, &decline.topics, decline.operation, data)
+        }
+        _ => return None,
+    };
+    data["organisation"] = actor.as_str().into();
+    data["operation"] = if operation == PartnerOperation::Read { "read" } else { "write" }.into();
+    let full_name = format!("{owner}.{topics}");
+    let topic = if owner == us { topics.to_string() } else { full_name.clone() };
+    (owner == us || partner == us)
+        .then(|| Subject { topic, full_name, partition: None }.event(kind, leaf.time_ms, data))
+}

@@ -1,0 +1,125 @@
+//! Events: what happens in the topics that the organisation is a party to, in one order.
+//!
+//! ```text
+//!                                                              /--> server-sent events (`http::events`)
+//! ledgers -> collector -> log on the organisation's ledger ---+---> webhooks
+//!                                                              \--> the topic `__waybill_events`
+//! ```
+//!
+//! # Invariants
+//! - **No ledger is read and nothing is written until somebody asks for events** ([`open`]).
+//! - **An event has the same offset and bytes on every node**, since outlets read nothing but the log. They need not know where an event
+//!   came from, and it need not be about a topic.
+//! - **No loss is silent.** The log waits for webhooks, and cuts of ledgers wait for the collector ([`cut_limit_ms`]). What is
+//!   lost all the same becomes an event of type `gap`, or Kafka's OFFSET_OUT_OF_RANGE.
+
+mod collector;
+mod describe;
+mod endpoint;
+mod format;
+mod source;
+pub mod topic;
+mod webhooks;
+
+pub use endpoint::{Secrets, Webhook};
+pub use format::{EventId, Filter, GAP, to_json};
+pub use source::cut_limit_ms;
+
+use crate::broker::Ledgers;
+use crate::error::{Failure, Refusal};
+use crate::groups::coordinator::Office;
+use crate::server::stopped;
+use crate::topics::Topics;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use waybill_consensus::raft::StatusWatch;
+use waybill_ledger::organisation::events::{EventCommand, EventLog};
+use waybill_ledger::organisation::{Answer, Command};
+
+/// How long the first readers wait for the events from before the log's start.
+const CATCH_UP_PATIENCE: Duration = Duration::from_secs(3);
+/// The pause after the organisation's ledger has not answered.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// What a node's configuration says about events.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// Whether the node collects and serves them when asked.
+    pub enabled: bool,
+    /// How much the log keeps. It is in the memory of each node.
+    pub retention_bytes: u64,
+    /// The webhooks that this node can call.
+    pub webhooks: Vec<Webhook>,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Settings { enabled: true, retention_bytes: 32 << 20, webhooks: Vec::new() }
+    }
+}
+
+/// Collects events and calls webhooks, whenever it is this node's turn, until it stops.
+pub async fn follow(topics: Arc<Topics>, office: watch::Receiver<Office>, mut stop: watch::Receiver<bool>) {
+    tokio::select! {
+        () = collector::follow(&topics, office), if topics.settings.events.enabled => {}
+        () = webhooks::follow(&topics) => {}
+        () = stopped(&mut stop) => {}
+    }
+}
+
+/// Starts the log if it has not started, and waits until this node has all that another one may have shown.
+pub async fn open(topics: &Topics) -> Result<(), Failure> {
+    let ledgers = &topics.ledgers;
+    if !topics.settings.events.enabled {
+        return Err(Failure::new(Refusal::TopicDenied, "this node's configuration has events.enable = false"));
+    }
+    if !ledgers.system().rules().know_events() {
+        return Err(Failure::new(Refusal::GatewayBehind, "events need rules 0.2: see `waybill network rules`"));
+    }
+    let unavailable = |_| Failure::new(Refusal::GatewayBehind, "too few of the organisation's nodes answer: try again");
+    ledgers.organisation_loaded().await.map_err(unavailable)?;
+    if ledgers.organisation().events(EventLog::started_ms).is_none() {
+        write(ledgers, EventCommand::Start(ledgers.now_ms())).await.map_err(unavailable)?;
+    }
+    let caught_up = wait_for(ledgers, |log| (log.has_caught_up() || log.is_full()).then_some(()));
+    // The rest follows while the reader reads.
+    let _ = tokio::time::timeout(CATCH_UP_PATIENCE, caught_up).await;
+    Ok(())
+}
+
+/// Waits until `found` finds something in the log. It runs under the lock of the organisation's ledger.
+pub async fn wait_for<T>(ledgers: &Ledgers, found: impl Fn(&EventLog) -> Option<T>) -> T {
+    let mut changes = Changes::of(ledgers);
+    loop {
+        if let Some(found) = ledgers.organisation().events(&found) {
+            return found;
+        }
+        changes.next().await;
+    }
+}
+
+/// Wakes whenever the log may have changed.
+pub struct Changes(Option<StatusWatch>);
+
+impl Changes {
+    /// Subscribes.
+    pub fn of(ledgers: &Ledgers) -> Self {
+        Changes(ledgers.consensus.organisation_status())
+    }
+
+    /// Never resolves once the node has stopped.
+    pub async fn next(&mut self) {
+        let changed = async { self.0.as_mut()?.changed().await };
+        if changed.await.is_none() {
+            std::future::pending().await
+        }
+    }
+}
+
+/// Orders a command, and waits until this node has applied it. False if it was outdated.
+async fn write(ledgers: &Ledgers, command: EventCommand) -> Result<bool, Refusal> {
+    let answer = ledgers.write_organisation(Command::Events(command)).await?;
+    ledgers.organisation_loaded().await?;
+    Ok(answer == Answer::Events(true))
+}

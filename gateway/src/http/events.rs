@@ -1,0 +1,162 @@
+//! `/events?topic=NAME&type=TYPE&from=start`: the organisation's events as server-sent events.
+//!
+//! A stream has a place in the log and no queue, so a slow reader costs no memory and holds up nobody.
+
+use super::audit::pairs;
+use super::{Answer, CONNECTIONS_MAX, text, typed};
+use crate::broker::Ledgers;
+use crate::error::Refusal;
+use crate::events::{self, EventId, Filter, GAP, to_json};
+use crate::topics::Topics;
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::Frame;
+use hyper::header::{CACHE_CONTROL, HeaderValue};
+use hyper::{HeaderMap, StatusCode};
+use serde_json::json;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, Semaphore, mpsc};
+use waybill_ledger::organisation::events::{Event, EventLog};
+
+/// Half of the port's connections stay free for health checks and operators.
+pub(super) const STREAMS_MAX: usize = CONNECTIONS_MAX / 2;
+const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(10);
+/// A reader that takes nothing for so long loses its connection.
+const STALLED_AFTER: Duration = Duration::from_secs(60);
+const EVENTS_PER_CHUNK: usize = 256;
+
+/// What a stream needs of its connection.
+pub(super) struct Connection {
+    /// Shared by all connections of the port.
+    pub streams: Arc<Semaphore>,
+    /// Closes the connection. Ending the body would not, while the socket takes nothing.
+    pub close: Notify,
+}
+
+#[derive(Default)]
+struct Asked {
+    filter: Filter,
+    from_start: bool,
+    after: Option<EventId>,
+}
+
+impl Asked {
+    fn parse(query: &str, headers: &HeaderMap) -> Result<Self, String> {
+        let mut asked = Asked::default();
+        for (name, value) in pairs(query) {
+            match name {
+                "topic" => asked.filter.add_topics(&value)?,
+                "type" => asked.filter.add_types(&value)?,
+                "from" if value == "start" => asked.from_start = true,
+                _ => return Err(format!("{name}={value}: known are topic=NAME, type=TYPE and from=start")),
+            }
+        }
+        let last = headers.get("last-event-id").filter(|id| !id.is_empty());
+        let last = last.map(|id| String::from_utf8_lossy(id.as_bytes()).parse());
+        Ok(Asked { after: last.transpose().map_err(|reason| format!("Last-Event-ID: {reason}"))?, ..asked })
+    }
+}
+
+pub(super) async fn answer(
+    topics: Arc<Topics>,
+    connection: Arc<Connection>,
+    query: &str,
+    headers: &HeaderMap,
+) -> Answer {
+    let Asked { filter, from_start, after } = match Asked::parse(query, headers) {
+        Ok(asked) => asked,
+        Err(reason) => return text(StatusCode::BAD_REQUEST, reason),
+    };
+    let Ok(slot) = connection.streams.clone().try_acquire_owned() else {
+        let reason = format!(
+            "this node serves {STREAMS_MAX} streams already: try later, or read the topic {}",
+            events::topic::NAME
+        );
+        return text(StatusCode::TOO_MANY_REQUESTS, reason);
+    };
+    if let Err(failure) = events::open(&topics).await {
+        let status = if failure.refusal == Refusal::TopicDenied {
+            StatusCode::FORBIDDEN
+        } else {
+            StatusCode::SERVICE_UNAVAILABLE
+        };
+        return text(status, failure.reason.unwrap_or_default());
+    }
+    let first = |log: &EventLog| EventId::new(log, if from_start { log.start() } else { log.end() } - 1);
+    let mut last = after.unwrap_or_else(|| topics.ledgers.organisation().events(first));
+    let (chunks, mut body) = mpsc::channel(1);
+    tokio::spawn(async move {
+        let (_slot, mut chunk) = (slot, keep_alive(last));
+        while chunks.send_timeout(Bytes::from(chunk), STALLED_AFTER).await.is_ok() {
+            let next = tokio::select! {
+                next = tokio::time::timeout(KEEP_ALIVE_EVERY, next_chunk(&topics, &filter, &mut last)) => next,
+                () = chunks.closed() => return,
+            };
+            chunk = next.unwrap_or_else(|_| keep_alive(last));
+        }
+        connection.close.notify_one();
+    });
+    let frames = stream::poll_fn(move |context| body.poll_recv(context)).map(|chunk| Ok(Frame::data(chunk)));
+    let mut response = typed(StatusCode::OK, "text/event-stream", "").map(|_| BodyExt::boxed(StreamBody::new(frames)));
+    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
+}
+
+/// An id without data is no event, but moves the place from which the reader resumes.
+fn keep_alive(last: EventId) -> String {
+    format!(": keep-alive\nid: {last}\n\n")
+}
+
+/// Waits for events behind `last` that pass the filter. Cancelling it loses none.
+async fn next_chunk(topics: &Topics, filter: &Filter, last: &mut EventId) -> String {
+    let ledgers = &topics.ledgers;
+    loop {
+        events::wait_for(ledgers, |log| (*last != EventId::new(log, log.end() - 1)).then_some(())).await;
+        let filter = filter.resolved(&topics.names());
+        let chunk = ledgers.organisation().events(|log| read(log, &filter, last, ledgers.now_ms()));
+        if !chunk.is_empty() {
+            return chunk;
+        }
+        tokio::task::yield_now().await;
+    }
+}
+
+fn read(log: &EventLog, filter: &Filter, last: &mut EventId, now_ms: u64) -> String {
+    let message = |id, event: &Event| format!("id: {id}\ndata: {}\n\n", to_json(id, event));
+    let next = last.offset + 1;
+    let gap = if Some(last.started_ms) != log.started_ms() || next > log.end() {
+        Some(json!({ "reason": "unknown_id" }))
+    } else {
+        (next < log.start()).then(|| json!({ "reason": "expired", "missed": log.start() - next }))
+    };
+    let mut chunk = String::new();
+    if let Some(data) = gap {
+        *last = EventId::new(log, log.start() - 1);
+        chunk =
+            message(*last, &Event { kind: GAP.into(), time_ms: now_ms, data: data.to_string(), ..Event::default() });
+    }
+    for (offset, event) in log.read(last.offset + 1).take(EVENTS_PER_CHUNK) {
+        last.offset = offset;
+        if filter.matches(event) {
+            chunk += &message(*last, event);
+        }
+    }
+    chunk
+}
+
+/// The log's gauges, once it has started.
+pub(super) fn metrics(ledgers: &Ledgers) -> String {
+    let page = ledgers.organisation().events(|log| {
+        log.started_ms()?;
+        let mut page = format!("# TYPE waybill_events_total counter\nwaybill_events_total {}\n", log.end());
+        page += &format!("# TYPE waybill_events_log_full gauge\nwaybill_events_log_full {}\n", u8::from(log.is_full()));
+        page += "# TYPE waybill_webhook_pending_events gauge\n";
+        for (name, webhook) in log.webhooks() {
+            page += &format!("waybill_webhook_pending_events{{webhook=\"{name}\"}} {}\n", log.end() - webhook.next);
+        }
+        Some(page)
+    });
+    page.unwrap_or_default()
+}
