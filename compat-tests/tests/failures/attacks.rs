@@ -3,6 +3,7 @@
 //! `transactions.rs` has the other way to freeze a topic: a transaction that is left open.
 
 use std::fs;
+use waybill_compat_tests::events;
 
 use waybill_compat_tests::http;
 use waybill_compat_tests::librdkafka::{create_topic, read_all, texts};
@@ -37,6 +38,7 @@ fn every_attack_of_a_dishonest_partner_fails() {
     story.freezing_a_topic();
     story.serving_altered_bytes();
     story.withholding_a_key();
+    story.events_tell_of_it();
 
     organisations.leave("initech", &NAMES[..3]);
     take(&mut nodes, "initech").kill();
@@ -173,6 +175,15 @@ impl Story<'_> {
     fn withholding_a_key(&self) {
         self.publish("initech", "sealed", &[DEADLINE, ("waybill.sealing", "key-on-receipt")]);
         assert!(self.receipt("sealed", 0, "not-served globex").contains("\nreceived globex\n"));
+    }
+
+    fn events_tell_of_it(&self) {
+        let told = |topic, kind| events::first(&self.0.http("acme"), topic, kind);
+        assert_eq!(told("secret", "refused")["reader"], "initech");
+        assert_eq!(told("unseen", "disputed")["reader"], "initech");
+        assert!(told("shared", "demanded")["first_offset"].is_i64());
+        assert!(told("shared", "not_served")["demanded"].is_string());
+        assert_eq!(told("shared", "answered")["text"], "flooded");
     }
 
     fn create(&self, owner: &str, topic: &str, settings: &[(&str, &str)]) {
