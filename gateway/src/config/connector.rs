@@ -95,7 +95,7 @@ mod tests {
         all.process.lines.clear();
         assert_eq!(format!("{all:?}"), format!("{none:?}"));
         let values = Values::parse(Path::new("x"), &given, |_| None).unwrap();
-        assert_eq!(values.names().len(), 15, "{:?}", values.names());
+        assert_eq!(values.names().len(), 17, "{:?}", values.names());
         let (ours, mut defaults) = (none.settings().payloads, waybill_connector::Options::default());
         defaults.serve.connections_limit = CONNECTIONS_MAX;
         assert_eq!(format!("{ours:?}"), format!("{defaults:?}"));
