@@ -13,17 +13,25 @@ use waybill_compat_tests::wire::{self, Producer, Wire};
 
 use crate::misbehaving::total;
 
-/// Nodes 1 to 4.
-const NAMES: [&str; 4] = ["acme", "globex", "notary", "initech"];
+/// Globex runs its connector as a process of its own.
+const STORE: &str = "globex-store";
+/// Nodes 1 to 5, with their organisations.
+const NODES: [(&str, &str); 5] =
+    [("acme", "acme"), ("globex", "globex"), ("notary", "notary"), ("initech", "initech"), (STORE, "globex")];
+const HOLDS_ALL: &str = r#"(module
+    (import "waybill" "hold" (func $hold (param i32 i32 i64)))
+    (memory (export "memory") 1)
+    (data (i32.const 0) "review")
+    (func (export "on_produce") (call $hold (i32.const 0) (i32.const 6) (i64.const 3600000))))"#;
 const DEADLINE: (&str, &str) = ("waybill.delivery.deadline.ms", "1000");
 
 #[test]
 fn every_attack_of_a_dishonest_partner_fails() {
-    let organisations = Organisations::with_nodes(&NAMES.map(|name| (name, name)));
+    let organisations = Organisations::with_connectors(&NODES, &[STORE]);
     let config = fs::read_to_string(organisations.config("acme")).expect("its configuration");
     fs::write(organisations.config("acme"), config.replace(", \"initech\"", "")).expect("a file of ours");
     organisations.configure("acme", "super.users = \"User:ANONYMOUS\"");
-    let mut nodes: Vec<_> = NAMES.map(|name| organisations.spawn_corruptible(name)).into();
+    let mut nodes: Vec<_> = NODES.map(|(name, _)| organisations.spawn_corruptible(name)).into();
     nodes.iter().for_each(Process::wait_until_open);
     let story = Story(&organisations);
 
@@ -40,7 +48,7 @@ fn every_attack_of_a_dishonest_partner_fails() {
     story.withholding_a_key();
     story.events_tell_of_it();
 
-    organisations.leave("initech", &NAMES[..3]);
+    organisations.leave("initech", &["acme", "globex", "notary"]);
     take(&mut nodes, "initech").kill();
     assert_eq!(story.read("acme", "shared", 2), ["before", "after"], "nobody waits for an organisation that has left");
     assert_eq!(story.read("globex", "guesses", 1), ["yes"], "what it has served stays");
@@ -80,7 +88,7 @@ impl Story<'_> {
         self.receipt("secret", 0, "received globex");
         self.create("initech", "bait", &[DEADLINE]);
         assert_eq!(self.attempt("borrow-commitment secret bait"), "Appended { base_offset: 0 }");
-        for node in [1, 2] {
+        for node in [1, 5] {
             assert_eq!(
                 self.attempt(&format!("pull bait {node}")),
                 format!("node {node} cannot serve what it sent: missing")
@@ -91,7 +99,7 @@ impl Story<'_> {
     /// Sender and receiver each ask their own ledger, whatever initech's node has granted itself.
     fn reading_without_permission(&self) {
         assert_eq!(self.attempt("pull secret 1"), "node 1 refuses: denied");
-        assert_eq!(self.attempt("pull secret 2"), "node 2 refuses: denied");
+        assert_eq!(self.attempt("pull secret 5"), "node 5 refuses: denied");
         self.receipt("secret", 0, "refused initech");
     }
 
@@ -110,7 +118,7 @@ impl Story<'_> {
 
     /// As a sender initech lacks the receiver's signature, and as a receiver the salts.
     fn claiming_a_receipt(&self) {
-        assert_eq!(self.attempt("false-retrieve bait 2"), "Rejected(NotRequested)");
+        assert_eq!(self.attempt("false-retrieve bait 5"), "Rejected(NotRequested)");
         self.begin("acme", "refuse-pulls");
         self.publish("acme", "unseen", &[]);
         wire::set_read_acl(&self.0.kafka("acme"), "Org:initech", "unseen", true);
@@ -124,7 +132,7 @@ impl Story<'_> {
         self.operate("initech", "payload erase --topic bait --partition 0 --offsets 0 --reason none")
             .expect("its own topic");
         eventually("globex has carried out the erasure", LIMIT, || {
-            self.log("globex").contains("erased payloads are destroyed").then_some(())
+            self.log(STORE).contains("erased payloads are destroyed").then_some(())
         });
         assert_eq!(self.read("globex", "secret", 1), ["yes"]);
         self.begin("acme", "");
@@ -164,9 +172,24 @@ impl Story<'_> {
     /// They do not make the commitment, so nobody gets or signs for them. The right ones can still be served after the claim.
     fn serving_altered_bytes(&self) {
         self.begin("initech", "serve-wrong-bytes");
-        self.publish("initech", "altered", &[DEADLINE]);
-        assert!(!self.receipt("altered", 0, "not-served globex").contains("\nreceived "));
-        assert!(self.log("globex").contains("a connector sent wrong bytes"));
+        self.create("initech", "altered", &[DEADLINE]);
+        fs::write(self.0.path().join("review.wasm"), wat::parse_str(HOLDS_ALL).expect("a module"))
+            .expect("a file of ours");
+        self.operate("initech", "contract install review.wasm --topic altered").expect("a contract");
+        for text in ["rejected", "news", "held"] {
+            self.send("initech", "altered", &wire::record_batch(Producer::NONE, &[text]));
+        }
+        for decision in ["reject --offsets 0", "release --offsets 1"] {
+            self.operate("initech", &format!("contract {decision} --topic altered --partition 0")).expect("a decision");
+        }
+        assert!(!self.receipt("altered", 1, "not-served globex").contains("\nreceived "));
+        for withheld in [0, 2] {
+            assert!(
+                !self.receipt("altered", withheld, "sent initech").contains("\nnot-served "),
+                "offset {withheld} is not owed"
+            );
+        }
+        assert!(self.log(STORE).contains("a connector sent wrong bytes"));
         self.begin("initech", "withhold-keys");
         assert_eq!(self.read("globex", "altered", 1), ["news"]);
     }
