@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use waybill_compat_tests::fixture::{self, Known, TRADERS};
+use waybill_compat_tests::http;
 use waybill_compat_tests::librdkafka::{Record, create_topic, produce, read_all, texts};
 use waybill_compat_tests::network::{Data, ORGANISATIONS};
 
@@ -16,6 +17,8 @@ fn opens_whole(prepare: fn(&Data)) {
         let network = data.start_secured(&[]);
         known.expect_all(&network);
         known.expect_receipts(&network, &data);
+        let pulled = http::metric(network.http("globex"), "waybill_connector_pulled_payloads_total");
+        assert_eq!(pulled, None, "the inboxes' copies are found");
         known.go_on(&network);
         network.kill();
         let network = data.start_secured(&[]);
