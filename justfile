@@ -74,6 +74,12 @@ cluster-bench *options:
 receipt-bench *files:
     cargo run --release -p waybill-ledger --example receipt_bench -- {{files}}
 
+# What the example contracts cost per batch and per record.
+contract-bench:
+    rm -rf target/contract-bench
+    for name in volume second-person schema; do cargo run --release -- contract new target/contract-bench/$name --example $name && cargo run --release -- contract test target/contract-bench/$name || exit; done
+    cargo run --release -p waybill-sandbox --example contract_bench -- target/contract-bench/*/*.wasm
+
 # The instructions of the hot paths against their baseline; `just instructions --record` writes a new one. Needs Valgrind.
 instructions *options:
     cargo run --example instructions -- {{options}}

@@ -64,6 +64,11 @@ impl Data {
         self.clock = Some(library);
     }
 
+    /// Tells a test build which misdeeds to commit. Only processes that start after the first call listen.
+    pub fn misbehave(&self, misdeeds: &str) {
+        fs::write(self.beside("misdeeds"), misdeeds).expect("a file");
+    }
+
     /// What is given to `--data-dir`.
     pub fn path(&self) -> PathBuf {
         self.directory.path().join("data")
@@ -174,6 +179,8 @@ impl Data {
         let mut command = Command::new(self.binary());
         command.args(["dev", "--port", "0", "--data-dir"]);
         command.arg(self.path()).args(options).envs(self.clock.iter().map(|library| ("LD_PRELOAD", library)));
+        let misdeeds = self.beside("misdeeds");
+        command.envs(misdeeds.exists().then_some(("WAYBILL_MISBEHAVE", misdeeds)));
         let child = command
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("a second handle"))

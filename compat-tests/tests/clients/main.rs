@@ -1,6 +1,7 @@
 //! What a newcomer and their clients see of a healthy network.
 
 mod command_line;
+mod contract_examples;
 mod erasures;
 mod events;
 mod evidence;

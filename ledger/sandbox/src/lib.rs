@@ -17,6 +17,8 @@ mod hook;
 mod module;
 mod outcome;
 mod state;
+#[cfg(test)]
+mod tests;
 mod wasmi2;
 
 pub use hook::{Batch, Call, Decision, Delivery, Hook, Record};

@@ -5,7 +5,8 @@ use wasmi_core::{LimiterError, MemoryError, TableError};
 
 /// For a hook on a ledger, and the reserve of a pass over a batch.
 pub const FUEL: u64 = 200_000;
-pub const FUEL_PER_RECORD: u64 = 10_000;
+pub const FUEL_PER_RECORD: u64 = 25_000;
+pub const FUEL_PER_HEADER: u64 = 5_000;
 pub const FUEL_PER_RECORD_BYTE: u64 = 500;
 pub const FUEL_PER_HOST_CALL: u64 = 100;
 /// Bytes that a host function copies for one unit.

@@ -41,8 +41,9 @@ impl Code {
         }
         let first = *hooks.first().ok_or(LoadError::NoHook)?;
         let code = Code { module, imports, hooks };
-        // Finds imports of the wrong type, and segments that do not fit.
-        code.instantiate(first).map_err(invalid)?;
+        // wasmi's own message contains identifiers that differ between processes.
+        let misfit = "an import has the wrong type, or a segment does not fit its memory or table";
+        code.instantiate(first).map_err(|_| invalid(misfit))?;
         Ok(code)
     }
 
@@ -115,6 +116,7 @@ impl Instance {
         let size = record.size_bytes();
         let reserve = self.fuel;
         self.fuel += limits::FUEL_PER_RECORD + limits::FUEL_PER_RECORD_BYTE * size as u64;
+        self.fuel += limits::FUEL_PER_HEADER * record.headers.len() as u64;
         let host = self.store.data_mut();
         host.limiter.make_room_for(size);
         host.fields = Fields::of_record(record);
