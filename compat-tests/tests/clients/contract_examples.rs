@@ -126,6 +126,10 @@ fn the_receiver_refuses_what_the_sender_did_not_check(data: &Data, network: &Net
     }
     data.misbehave("");
     eventually("a refusal, without any consumer", LIMIT, || (refusals(network) > 0.0).then_some(()));
+    eventually("the refusal in the sender's receipt", LIMIT, || {
+        let (_, receipt) = http::get(network.http("acme"), "/v1/receipts/cheated/0/1")?;
+        receipt.contains("\nfailed-check globex\n").then_some(())
+    });
     assert_eq!(offsets_at_the_receiver(network), [0, 2]);
     assert!(texts(&read_all(network.kafka("acme"), "cheated", &[0], 3))[1].contains(CARD));
     assert_eq!(refusals(network), 1.0);
