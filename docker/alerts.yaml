@@ -1,4 +1,4 @@
-# Alerts for Prometheus. What each means, and what to do, is in docs/operations.md, "What to watch".
+# Alerts for Prometheus. What each means, and what to do, is in docs/operations/monitoring.md.
 groups:
   - name: waybill
     rules:
