@@ -33,7 +33,7 @@ const INDEX_CACHE_BYTES: u64 = 8 << 20;
 
 /// Who this connector is, and whom it knows.
 #[derive(Clone, Debug)]
-pub struct Who {
+pub struct NetworkContext {
     /// Its node's keys.
     pub identity: Arc<Identity>,
     /// The network's nodes.
@@ -96,7 +96,7 @@ fn remove_common_index(dir: &Path) {
 /// The connector of one node.
 #[derive(Debug)]
 pub struct Connector {
-    who: Who,
+    context: NetworkContext,
     options: Options,
     outbox: Arc<Outbox>,
     inbox: Arc<Inbox>,
@@ -114,35 +114,35 @@ impl Connector {
     /// Opens the connector whose files are below `dir`. Needs a tokio runtime.
     pub async fn open(
         dir: &Path,
-        who: Who,
+        context: NetworkContext,
         ledgers: Arc<dyn NodeLedgers>,
         options: Options,
     ) -> Result<Arc<Self>, OpenError> {
-        let options = Options { store: options.store.of_network(&who.network), ..options };
-        let stores = Stores::open(dir, who.identity.node, &options).await?;
-        Ok(Self::new(stores, who, ledgers, options))
+        let options = Options { store: options.store.of_network(&context.network), ..options };
+        let stores = Stores::open(dir, context.identity.node, &options).await?;
+        Ok(Self::new(stores, context, ledgers, options))
     }
 
     /// A connector on stores of any kind. Needs a tokio runtime.
-    pub fn new(stores: Stores, who: Who, ledgers: Arc<dyn NodeLedgers>, options: Options) -> Arc<Self> {
+    pub fn new(stores: Stores, context: NetworkContext, ledgers: Arc<dyn NodeLedgers>, options: Options) -> Arc<Self> {
         let outbox =
-            Outbox::new(who.identity.node, stores.outbox, options.cache_bytes_limit, options.batch_bytes_limit);
+            Outbox::new(context.identity.node, stores.outbox, options.cache_bytes_limit, options.batch_bytes_limit);
         let (outbox, inbox) = (Arc::new(outbox), Arc::new(Inbox::new(stores.inbox, options.cache_bytes_limit)));
         let (evidence, events) = Evidence::queue(options.evidence.queue_limit);
         let (stop_reporting, reporting) = watch::channel(false);
         let reporter = Reporter {
-            receiver: who.identity.org.clone(),
+            receiver: context.identity.org.clone(),
             ledgers: ledgers.clone(),
             requests: stores.requests.clone(),
             linger: options.evidence.linger,
             batch_limit: options.evidence.batch_limit.clamp(1, BATCHES_PER_RECEIVE_MAX),
         };
         let reporter = tokio::spawn(reporter.drive(events, reporting));
-        let keyring = Keyring::new(&who.identity, stores.keys, ledgers.clone());
-        let delivery = Delivery::new(&who, outbox.clone(), inbox.clone(), keyring, evidence, ledgers, &options);
+        let keyring = Keyring::new(&context.identity, stores.keys, ledgers.clone());
+        let delivery = Delivery::new(&context, outbox.clone(), inbox.clone(), keyring, evidence, ledgers, &options);
         Arc::new(Connector {
             prefetch: Prefetch::new(delivery.clone(), options.prefetch.clone()),
-            who,
+            context,
             options,
             outbox,
             inbox,
@@ -169,7 +169,7 @@ impl Connector {
     /// Serves pulls on `listener` until [`shutdown`](Self::shutdown), to whom `permissions` allows it, and our organisation's
     /// gateways that have no connector in their process.
     pub fn serve(&self, listener: TcpListener, permissions: Arc<dyn Permissions>) {
-        let server = Server::new(self.who.clone(), self.delivery.clone(), permissions, self.options.serve.clone());
+        let server = Server::new(self.context.clone(), self.delivery.clone(), permissions, self.options.serve.clone());
         self.servers.lock().push(tokio::spawn(server.drive(listener, self.stop_serving.subscribe())));
     }
 

@@ -1,15 +1,15 @@
 //! From a grant to the bytes: our own outbox, the inbox, or a pull from the sender's connector.
 
-use crate::connector::Who;
+use crate::connector::NetworkContext;
 use crate::consignment::Consignment;
 use crate::evidence::{Event, Evidence, Fate, NodeLedgers};
-use crate::flights::{Flights, Landing, Waiting};
+use crate::flights::{FlightGuard, Flights, Waiting};
 use crate::inbox::{Inbox, Lookup};
 use crate::options::Options;
 use crate::outbox::{Outbox, OutboxError};
 use crate::payload::Verified;
 use crate::pull::{PullError, Pulled, Puller};
-use crate::retention::Gone;
+use crate::retention::Removal;
 use crate::sealing::{KeyQueues, Keyring, Seal, Slot};
 use crate::shelf::read_groups;
 use crate::store::{Removed, StoreError};
@@ -104,7 +104,7 @@ pub(crate) struct Delivery {
 
 impl Delivery {
     pub fn new(
-        who: &Who,
+        context: &NetworkContext,
         outbox: Arc<Outbox>,
         inbox: Arc<Inbox>,
         keyring: Keyring,
@@ -112,7 +112,7 @@ impl Delivery {
         ledgers: Arc<dyn NodeLedgers>,
         options: &Options,
     ) -> Arc<Self> {
-        let Who { identity, directory, network } = who.clone();
+        let NetworkContext { identity, directory, network } = context.clone();
         Arc::new(Delivery {
             org: identity.org.clone(),
             node: identity.node,
@@ -249,7 +249,7 @@ impl Delivery {
 
     /// Starts to fetch what nobody fetches yet, from the inbox or from the senders; tells where to wait for each.
     pub fn fetch(self: &Arc<Self>, batches: Vec<Consignment>, deadline: Instant, cause: Cause) -> Vec<Waiting> {
-        let mut groups: BTreeMap<(NodeId, LedgerId), Vec<(Consignment, Landing)>> = BTreeMap::new();
+        let mut groups: BTreeMap<(NodeId, LedgerId), Vec<(Consignment, FlightGuard)>> = BTreeMap::new();
         let mut waiting = Vec::with_capacity(batches.len());
         for batch in batches {
             let (wait, landing) = self.flights.join(batch.ledger, batch.first);
@@ -266,7 +266,7 @@ impl Delivery {
     }
 
     /// Batches of one ledger and one connector: what is in the inbox lands at once, the rest is pulled.
-    async fn fetch_group(self: Arc<Self>, group: Vec<(Consignment, Landing)>, deadline: Instant, cause: Cause) {
+    async fn fetch_group(self: Arc<Self>, group: Vec<(Consignment, FlightGuard)>, deadline: Instant, cause: Cause) {
         let mut missing = Vec::new();
         for group in read_groups(group, |(batch, _)| batch.size_bytes) {
             let lookups = group.iter().map(|(batch, _)| self.lookup(batch, batch.commitment)).collect();
@@ -293,7 +293,7 @@ impl Delivery {
         }
     }
 
-    async fn pull(self: Arc<Self>, request: Vec<(Consignment, Landing)>, deadline: Instant) {
+    async fn pull(self: Arc<Self>, request: Vec<(Consignment, FlightGuard)>, deadline: Instant) {
         let (wanted, landings): (Vec<_>, Vec<_>) = request.into_iter().unzip();
         let mut landings: Vec<_> = landings.into_iter().map(Some).collect();
         let hand_over = |index: usize, outcome: Result<Pulled, PullError>| {
@@ -311,7 +311,7 @@ impl Delivery {
 
     /// Whoever waited has the payload already. The flight ends when the inbox has it too, so that nobody pulls it again;
     /// and only what is durable is acknowledged. The hold ends last: while reports wait, no more is pulled.
-    async fn keep(self: Arc<Self>, batch: Consignment, pulled: Pulled, landing: Landing) {
+    async fn keep(self: Arc<Self>, batch: Consignment, pulled: Pulled, landing: FlightGuard) {
         counter!("waybill_connector_pulled_payloads_total").increment(1);
         // A sender must not get our earlier copy removed, unchecked, by delivering it again.
         if !batch.former.is_empty() && self.inbox.has(&batch.sender, pulled.payload.commitment()).await != Ok(false) {
@@ -338,7 +338,7 @@ impl Delivery {
 
     /// Payloads are removed some time after their ledger has deleted them. One that arrives later must not stay.
     pub(crate) async fn remove_if_deleted(&self, batch: &Consignment, payload: &Verified) -> Fate {
-        let gone = || vec![Gone { sender: batch.sender.clone(), commitment: payload.commitment() }];
+        let gone = || vec![Removal { sender: batch.sender.clone(), commitment: payload.commitment() }];
         let fate = self.ledgers.fate(batch.copy(payload));
         let removed = match fate {
             Fate::Kept => return fate,
@@ -352,21 +352,21 @@ impl Delivery {
     }
 
     /// Removes payloads from outbox and inbox, and their keys.
-    pub(crate) async fn remove(&self, payloads: Vec<Gone>) -> Result<Removed, StoreError> {
+    pub(crate) async fn remove(&self, payloads: Vec<Removal>) -> Result<Removed, StoreError> {
         self.keyring.remove(slots(&payloads)).await?;
         let sent = self.outbox.remove(self.sent_by_us(&payloads)).await?;
         Ok(sent + self.inbox.remove(&payloads).await?)
     }
 
     /// The same with their bytes, before it resolves.
-    pub(crate) async fn destroy(&self, payloads: Vec<Gone>) -> Result<Removed, StoreError> {
+    pub(crate) async fn destroy(&self, payloads: Vec<Removal>) -> Result<Removed, StoreError> {
         self.keyring.destroy(slots(&payloads)).await?;
         let sent = self.outbox.destroy(self.sent_by_us(&payloads)).await?;
         Ok(sent + self.inbox.destroy(&payloads).await?)
     }
 
     /// A partner can name our commitments in a batch of its own. Deleting that batch must not touch our outbox.
-    fn sent_by_us(&self, payloads: &[Gone]) -> Vec<Commitment> {
+    fn sent_by_us(&self, payloads: &[Removal]) -> Vec<Commitment> {
         payloads.iter().filter(|gone| gone.sender == self.org).map(|gone| gone.commitment).collect()
     }
 
@@ -382,7 +382,7 @@ impl Delivery {
     }
 }
 
-fn slots(payloads: &[Gone]) -> Vec<Slot> {
+fn slots(payloads: &[Removal]) -> Vec<Slot> {
     payloads.iter().map(|gone| Slot::new(&gone.sender, gone.commitment)).collect()
 }
 

@@ -17,7 +17,7 @@ pub(crate) struct Flights(Arc<DashMap<Key, watch::Receiver<Option<Outcome>>>>);
 
 /// What the one who fetches holds. Dropping it ends the flight: whoever asks later starts another.
 #[derive(Debug)]
-pub(crate) struct Landing {
+pub(crate) struct FlightGuard {
     flights: Flights,
     key: Key,
     outcome: watch::Sender<Option<Outcome>>,
@@ -29,27 +29,27 @@ pub(crate) struct Waiting(watch::Receiver<Option<Outcome>>);
 
 impl Flights {
     /// Joins the batch's flight. The first gets a landing too, and must see to it.
-    pub fn join(&self, ledger: LedgerId, offset: Offset) -> (Waiting, Option<Landing>) {
+    pub fn join(&self, ledger: LedgerId, offset: Offset) -> (Waiting, Option<FlightGuard>) {
         let key = (ledger, offset);
         match self.0.entry(key) {
             Entry::Occupied(flight) => (Waiting(flight.get().clone()), None),
             Entry::Vacant(place) => {
                 let (outcome, waiting) = watch::channel(None);
                 place.insert(waiting.clone());
-                (Waiting(waiting), Some(Landing { flights: self.clone(), key, outcome }))
+                (Waiting(waiting), Some(FlightGuard { flights: self.clone(), key, outcome }))
             }
         }
     }
 }
 
-impl Landing {
+impl FlightGuard {
     /// Tells everybody who waits, and everybody who asks until this is dropped.
     pub fn resolve(&self, outcome: Outcome) {
         self.outcome.send_replace(Some(outcome));
     }
 }
 
-impl Drop for Landing {
+impl Drop for FlightGuard {
     fn drop(&mut self) {
         self.flights.0.remove(&self.key);
     }

@@ -4,7 +4,7 @@
 //! batch can neither read nor delete the other's. Release 0.1 filed them by commitment alone.
 
 use crate::payload::Verified;
-use crate::retention::Gone;
+use crate::retention::Removal;
 use crate::shelf::Shelf;
 use crate::store::{Removed, Store, StoreError};
 use std::sync::Arc;
@@ -79,11 +79,11 @@ impl Inbox {
     }
 
     /// Removes those payloads that are here, for good.
-    pub(crate) async fn remove(&self, payloads: &[Gone]) -> Result<Removed, StoreError> {
+    pub(crate) async fn remove(&self, payloads: &[Removal]) -> Result<Removed, StoreError> {
         self.shelf.remove(all_keys(payloads)).await
     }
 
-    pub(crate) async fn destroy(&self, payloads: &[Gone]) -> Result<Removed, StoreError> {
+    pub(crate) async fn destroy(&self, payloads: &[Removal]) -> Result<Removed, StoreError> {
         self.shelf.destroy(all_keys(payloads)).await
     }
 
@@ -104,7 +104,7 @@ fn old_key(commitment: Commitment) -> Option<Commitment> {
 }
 
 /// An erasure must also reach a copy of release 0.1.
-fn all_keys(payloads: &[Gone]) -> Vec<Commitment> {
+fn all_keys(payloads: &[Removal]) -> Vec<Commitment> {
     payloads
         .iter()
         .flat_map(|gone| old_key(gone.commitment).into_iter().chain([key(&gone.sender, gone.commitment)]))
@@ -127,14 +127,14 @@ mod tests {
             matches!(inbox.read_all(vec![Lookup { sender, commitment, is_old }]).await[..], [Ok(Some(_))])
         };
         let destroy = async |sender: &OrgId| {
-            inbox.destroy(&[Gone { sender: sender.clone(), commitment }]).await.unwrap().payloads
+            inbox.destroy(&[Removal { sender: sender.clone(), commitment }]).await.unwrap().payloads
         };
 
         inbox.keep(&acme, &payload).await.unwrap();
         assert_eq!([finds(&acme, false).await, finds(&liar, true).await], [true, false]);
         let disguised = Lookup { sender: &liar, commitment: key(&acme, commitment), is_old: true };
         assert!(matches!(inbox.read_all(vec![disguised]).await[..], [Ok(None)]));
-        inbox.destroy(&[Gone { sender: liar.clone(), commitment: disguised.commitment }]).await.unwrap();
+        inbox.destroy(&[Removal { sender: liar.clone(), commitment: disguised.commitment }]).await.unwrap();
         assert_eq!([destroy(&liar).await, destroy(&acme).await], [0, 1]);
 
         inbox.shelf.keep(payload).await.unwrap();

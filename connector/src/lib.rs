@@ -68,7 +68,7 @@ pub mod store;
 mod tasks;
 mod wire;
 
-pub use connector::{Connector, Stores, Who};
+pub use connector::{Connector, NetworkContext, Stores};
 pub use deliver::DeliverError;
 pub use evidence::{BatchCopy, Fate, NodeLedgers};
 pub use options::Options;
@@ -76,6 +76,6 @@ pub use outbox::{KeepError, Outbox, Stored};
 pub use payload::{Payload, Verified};
 pub use permissions::{Ordered, Permissions, Refusal, Submitted};
 pub use prefetch::Announced;
-pub use retention::Gone;
+pub use retention::Removal;
 pub use rewrite::Replacement;
 pub use separate::{OrderError, Ordering, SeparateConnector};

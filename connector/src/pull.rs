@@ -8,7 +8,7 @@ use crate::consignment::Consignment;
 use crate::options::PullOptions;
 use crate::payload::{Incoming, Verified};
 use crate::permissions::Refusal;
-use crate::request::{PULL_HEADER, Runs, SignedPullRequest, Travelling};
+use crate::request::{HeaderEncoding, PULL_HEADER, Runs, SignedPullRequest};
 use crate::shelf::cut;
 use crate::wire::{ERROR_HEADER, ErrorCode, REVISIONS_HEADER, Route, SALT_BYTES, etag};
 use bytes::{BufMut, BytesMut};

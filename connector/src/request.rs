@@ -47,7 +47,7 @@ pub enum RequestError {
 }
 
 /// How a signed request gets from a receiver's connector to a sender's.
-pub trait Travelling: Sized {
+pub trait HeaderEncoding: Sized {
     /// Asks `connector` for the batches from `first` to `last`; none if the system gives no random bytes.
     fn sign(
         identity: &Identity,
@@ -75,7 +75,7 @@ pub trait Travelling: Sized {
     ) -> Result<(), RequestError>;
 }
 
-impl Travelling for SignedPullRequest {
+impl HeaderEncoding for SignedPullRequest {
     fn sign(
         identity: &Identity,
         network: NetworkId,

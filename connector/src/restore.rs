@@ -4,7 +4,7 @@
 
 use crate::consignment::Consignment;
 use crate::deliver::{DeliverError, Delivery};
-use crate::flights::{Landing, Waiting};
+use crate::flights::{FlightGuard, Waiting};
 use crate::outbox::OutboxError;
 use crate::payload::Verified;
 use crate::pull::Pulled;
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use waybill_types::{LedgerId, NodeId};
 
 /// How long one connector is waited for before the next is asked.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A payload that is to come back.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ struct Lost {
     error: OutboxError,
     /// Connectors that may have a copy and were not asked yet, the likeliest last.
     holders: Vec<NodeId>,
-    landing: Landing,
+    landing: FlightGuard,
 }
 
 impl Delivery {
@@ -89,7 +89,7 @@ impl Delivery {
         let wanted: Vec<_> = lost.iter().map(at_holder).collect();
         let mut copies: Vec<Option<Pulled>> = wanted.iter().map(|_| None).collect();
         let take = |index: usize, pulled: Result<Pulled, _>| copies[index] = pulled.ok();
-        self.puller.pull(&wanted, Instant::now() + PATIENCE, take).await;
+        self.puller.pull(&wanted, Instant::now() + TIMEOUT, take).await;
         let mut still_lost = Vec::new();
         for (lost, copy) in lost.into_iter().zip(copies) {
             let Some(Pulled { payload, .. }) = copy else {

@@ -93,29 +93,29 @@ fn unavailable(error: sled::Error) -> StoreError {
 
 /// A payload that is to go.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Gone {
+pub struct Removal {
     /// Who sent its batch.
     pub sender: OrgId,
     /// The ledger's commitment to it.
     pub commitment: Commitment,
 }
 
-impl Gone {
+impl Removal {
     /// Every payload that a batch has had.
-    pub fn all_of(entry: &Entry) -> impl Iterator<Item = Gone> {
-        Gone::former_of(entry).chain([Gone::of(entry, &entry.version())])
+    pub fn all_of(entry: &Entry) -> impl Iterator<Item = Removal> {
+        Removal::former_of(entry).chain([Removal::of(entry, &entry.version())])
     }
 
     /// Those that were replaced.
-    pub fn former_of(entry: &Entry) -> impl Iterator<Item = Gone> {
+    pub fn former_of(entry: &Entry) -> impl Iterator<Item = Removal> {
         // A dishonest sender can name an earlier payload as the current one.
         let replaced = entry.former().iter().filter(|version| version.commitment != entry.send.commitment);
-        replaced.map(|version| Gone::of(entry, version))
+        replaced.map(|version| Removal::of(entry, version))
     }
 
     /// One of them.
-    pub fn of(entry: &Entry, version: &Version) -> Gone {
-        Gone { sender: entry.sender.clone(), commitment: version.commitment }
+    pub fn of(entry: &Entry, version: &Version) -> Removal {
+        Removal { sender: entry.sender.clone(), commitment: version.commitment }
     }
 }
 
@@ -126,7 +126,7 @@ impl Connector {
     }
 
     /// Removes these payloads of a ledger, which are all up to offset `next`, from outbox and inbox.
-    pub async fn remove(&self, ledger: LedgerId, payloads: Vec<Gone>, next: Offset) -> Result<Removed, StoreError> {
+    pub async fn remove(&self, ledger: LedgerId, payloads: Vec<Removal>, next: Offset) -> Result<Removed, StoreError> {
         let removed = self.delivery.remove(payloads).await?;
         self.progress.removed.write(ledger, &next)?;
         Ok(removed)
@@ -139,7 +139,7 @@ impl Connector {
     }
 
     /// Destroys payloads in outbox and inbox: when it resolves, their bytes are gone.
-    pub async fn erase(&self, payloads: Vec<Gone>) -> Result<Removed, StoreError> {
+    pub async fn erase(&self, payloads: Vec<Removal>) -> Result<Removed, StoreError> {
         self.delivery.destroy(payloads).await
     }
 }

@@ -7,7 +7,7 @@ use crate::connector::Connector;
 use crate::deliver::DeliverError;
 use crate::outbox::KeepError;
 use crate::payload::Verified;
-use crate::retention::Gone;
+use crate::retention::Removal;
 use crate::sealing::{Slot, cipher};
 use crate::store::{Removed, StoreError};
 use bytes::Bytes;
@@ -117,7 +117,7 @@ impl Connector {
 
     /// Removes all payloads of these batches but the current ones.
     pub async fn remove_former(&self, batches: &[Arc<Entry>]) -> Result<Removed, StoreError> {
-        self.delivery.remove(batches.iter().flat_map(|entry| Gone::former_of(entry)).collect()).await
+        self.delivery.remove(batches.iter().flat_map(|entry| Removal::former_of(entry)).collect()).await
     }
 
     /// What was last [noted](Self::note_cleaned) for a ledger.

@@ -8,7 +8,7 @@
 //!
 //! Nothing is kept here but recent payloads in memory, and nothing is reported to the ledgers: the connector does that.
 
-use crate::connector::Who;
+use crate::connector::NetworkContext;
 use crate::consignment::Consignment;
 use crate::deliver::{DeliverError, Delivery};
 use crate::evidence::{Evidence, NodeLedgers};
@@ -92,7 +92,12 @@ struct Waiting {
 impl SeparateConnector {
     /// The connector of node `connector`, of the same organisation. `ledgers` is where this node publishes its key for sealed topics.
     /// Needs a tokio runtime.
-    pub fn new(who: &Who, connector: NodeId, ledgers: Arc<dyn NodeLedgers>, mut options: Options) -> Arc<Self> {
+    pub fn new(
+        context: &NetworkContext,
+        connector: NodeId,
+        ledgers: Arc<dyn NodeLedgers>,
+        mut options: Options,
+    ) -> Arc<Self> {
         options.pull.requests_per_peer_limit = PULLS_AT_ONCE;
         options.pull.in_flight_bytes_per_peer_limit = options.pull.in_flight_bytes_limit;
         // It salts and commits to batches in the connector's name, and keeps none.
@@ -100,12 +105,12 @@ impl SeparateConnector {
         let inbox = Arc::new(Inbox::new(Arc::new(Nowhere), options.cache_bytes_limit));
         // Nothing is ever noted: see `payloads`.
         let evidence = Evidence::none();
-        let keyring = Keyring::new(&who.identity, Arc::new(Nowhere), ledgers);
-        let delivery = Delivery::new(who, outbox, inbox, keyring, evidence, Arc::new(Nowhere), &options);
+        let keyring = Keyring::new(&context.identity, Arc::new(Nowhere), ledgers);
+        let delivery = Delivery::new(context, outbox, inbox, keyring, evidence, Arc::new(Nowhere), &options);
         let (queue, waiting) = mpsc::channel(QUEUE_MAX);
         delivery.tasks.spawn(drive(delivery.clone(), connector, waiting, options.pull.handover_deadline));
         Arc::new(SeparateConnector {
-            org: who.identity.org.clone(),
+            org: context.identity.org.clone(),
             connector,
             delivery,
             queue,

@@ -5,7 +5,7 @@
 //! HTTP/1.1 over mutual TLS. The peer's certificate says who asks; nothing else is believed. Paths and frames are in
 //! [`wire`](crate::wire).
 
-use crate::connector::Who;
+use crate::connector::NetworkContext;
 use crate::deliver::Delivery;
 use crate::options::ServeOptions;
 use crate::permissions::Permissions;
@@ -68,13 +68,13 @@ pub(crate) struct Server {
 
 impl Server {
     pub fn new(
-        who: Who,
+        context: NetworkContext,
         delivery: Arc<Delivery>,
         permissions: Arc<dyn Permissions>,
         options: ServeOptions,
     ) -> Arc<Self> {
-        let limits = Limits::new(&options, &who.identity.org);
-        let Who { identity, directory, network } = who;
+        let limits = Limits::new(&options, &context.identity.org);
+        let NetworkContext { identity, directory, network } = context;
         Arc::new(Server { identity, directory, network, delivery, permissions, options, limits })
     }
 

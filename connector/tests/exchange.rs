@@ -47,7 +47,7 @@ async fn what_one_organisation_sends_another_receives_and_both_can_prove_it() {
     let served = sender.reports.wait(|reports| !reports.is_empty()).await;
     let [Transaction::Retrieve(retrieve)] = &served[..] else { panic!("{served:?}") };
     assert_eq!((&retrieve.receiver, retrieve.first, retrieve.last), (&theirs, 0, 9));
-    let signed = retrieve.signed_request(acme.who.network, LEDGER, acme.node()).unwrap();
+    let signed = retrieve.signed_request(acme.context.network, LEDGER, acme.node()).unwrap();
     let request = sender.connector.pull_request(&signed.digest()).await.unwrap().unwrap();
     assert_eq!((request.request.signer, request.request.connector), (globex.node(), acme.node()));
 
@@ -323,7 +323,7 @@ async fn a_node_that_lags_is_asked_again_until_it_has_the_batch() {
 #[tokio::test]
 async fn who_is_refused_for_its_certificate_is_told_why() {
     let [acme, mut globex] = network(["acme", "globex"]);
-    globex.who.identity = Arc::new(stranger("globex", globex.node()));
+    globex.context.identity = Arc::new(stranger("globex", globex.node()));
     let mut options = quick();
     options.pull.deadline = Duration::from_secs(2);
     let (sender, receiver) = (Site::serve(&acme, &["globex"], quick()), Site::start(&globex, &["globex"], options));
@@ -510,8 +510,8 @@ async fn a_connector_that_was_killed_has_what_it_kept_whatever_became_of_its_ind
     let [acme] = network(["acme"]);
     let (dir, killed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let open = |dir: &std::path::Path| {
-        let (dir, who) = (dir.to_owned(), acme.who.clone());
-        async move { waybill_connector::Connector::open(&dir, who, Reports::new(), quick()).await }
+        let (dir, context) = (dir.to_owned(), acme.context.clone());
+        async move { waybill_connector::Connector::open(&dir, context, Reports::new(), quick()).await }
     };
     let connector = open(dir.path()).await.unwrap();
     let mut stored = Vec::new();

@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use waybill_connector::Options;
-use waybill_connector::request::{PULL_HEADER, SignedPullRequest, Travelling};
+use waybill_connector::request::{HeaderEncoding, PULL_HEADER, SignedPullRequest};
 use waybill_types::{Commitment, Salt};
 
 async fn sites(options: Options) -> (Member, Member, Site) {
@@ -117,13 +117,13 @@ async fn a_pull_request_counts_for_its_signer_its_connector_its_ledger_and_its_o
     let mut forged = good.clone();
     forged.replace_range(good.len() - 2.., if good.ends_with("00") { "01" } else { "00" });
     let other_ledger = {
-        let (identity, network) = (&globex.who.identity, globex.who.network);
+        let (identity, network) = (&globex.context.identity, globex.context.network);
         let other = waybill_types::LedgerId::SYSTEM;
         SignedPullRequest::sign(identity, network, acme.node(), other, 0, 0).unwrap().to_header()
     };
     let other_network = {
         let network = waybill_types::NetworkId(waybill_types::Digest([9; 32]));
-        SignedPullRequest::sign(&globex.who.identity, network, acme.node(), LEDGER, 0, 0).unwrap().to_header()
+        SignedPullRequest::sign(&globex.context.identity, network, acme.node(), LEDGER, 0, 0).unwrap().to_header()
     };
     for (what, headers) in [
         ("none", String::new()),
@@ -163,8 +163,8 @@ async fn a_certificate_of_an_unknown_ca_gets_no_connection_and_others_do() {
     let (acme, globex, sender) = sites(quick()).await;
     sender.send(0, 1, bytes(1, 10), &[]).await;
     let impostor = stranger("globex", globex.node());
-    let config = globex.who.directory.client_config(&impostor, acme.node()).unwrap().config;
-    let name = globex.who.directory.server_name(acme.node()).unwrap();
+    let config = globex.context.directory.client_config(&impostor, acme.node()).unwrap().config;
+    let name = globex.context.directory.server_name(acme.node()).unwrap();
     let tcp = TcpStream::connect(&acme.address).await.unwrap();
     let mut tls = tokio_rustls::TlsConnector::from(config).connect(name, tcp).await.unwrap();
     // With TLS 1.3 the client is done before the server has looked at its certificate.
@@ -184,9 +184,9 @@ async fn who_leaves_the_network_gets_nothing_more_on_the_connection_that_it_has(
     let request = signed_get(&globex, &acme, 0, "");
     assert_eq!(client.ask(&request, b"").await.status(), 200);
     // Another address is no reason.
-    acme.who.directory.set_addresses(globex.node(), "127.0.0.1:1".into(), None);
+    acme.context.directory.set_addresses(globex.node(), "127.0.0.1:1".into(), None);
     assert_eq!(client.ask(&request, b"").await.status(), 200);
-    acme.who.directory.update(&[]);
+    acme.context.directory.update(&[]);
     let answer = client.ask(&request, b"").await;
     assert!(answer.head.is_empty() && !answer.whole, "{}", answer.head);
 }
@@ -195,15 +195,15 @@ async fn who_leaves_the_network_gets_nothing_more_on_the_connection_that_it_has(
 async fn a_connector_that_is_not_the_sender_is_not_believed_to_be() {
     let (acme, globex, _sender) = sites(quick()).await;
     let impostor = stranger("acme", acme.node());
-    let config = acme.who.directory.server_config(&impostor).unwrap().config;
+    let config = acme.context.directory.server_config(&impostor).unwrap().config;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     tokio::spawn(async move {
         let (tcp, _) = listener.accept().await.unwrap();
         let _ = tokio_rustls::TlsAcceptor::from(config).accept(tcp).await;
     });
-    let config = globex.who.directory.client_config(&globex.who.identity, acme.node()).unwrap().config;
-    let name = globex.who.directory.server_name(acme.node()).unwrap();
+    let config = globex.context.directory.client_config(&globex.context.identity, acme.node()).unwrap().config;
+    let name = globex.context.directory.server_name(acme.node()).unwrap();
     let tcp = TcpStream::connect(address).await.unwrap();
     assert!(tokio_rustls::TlsConnector::from(config).connect(name, tcp).await.is_err());
 }

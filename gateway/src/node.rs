@@ -12,7 +12,7 @@ use crate::broker::{Broker, BrokerError, BrokerParts, Settings};
 use crate::config::{ConnectorConfig, Mistakes, NodeConfig, Prepared, ProcessConfig};
 use crate::credentials::certificates::Certificates;
 use crate::security::{Address, Listener};
-use crate::server::{Door, NoCertificate};
+use crate::server::{BoundListener, NoCertificate};
 use crate::{http, server};
 use metrics_exporter_prometheus::PrometheusHandle;
 use std::io;
@@ -48,7 +48,7 @@ pub enum NodeError {
 /// A running node.
 pub struct Node {
     broker: Arc<Broker>,
-    doors: Vec<Door>,
+    doors: Vec<BoundListener>,
     certificates: Arc<Certificates>,
     serving: JoinSet<()>,
     stop: watch::Sender<bool>,
@@ -63,7 +63,7 @@ impl Node {
             let socket = bind("listeners", &listener.bind).await?;
             let tls = prepared.tls.as_ref().map(|keystore| keystore.config.clone());
             let told = Listener::new(listener.protocol, listener.advertised.clone());
-            doors.push(Door::new(socket, Arc::new(told), tls)?);
+            doors.push(BoundListener::new(socket, Arc::new(told), tls)?);
         }
         let settings = config.settings(doors.iter().map(|door| door.listener().clone()).collect());
         Self::start_process(&config.process, prepared, settings, doors, metrics).await
@@ -78,7 +78,7 @@ impl Node {
         config: &ProcessConfig,
         prepared: Prepared,
         settings: Settings,
-        doors: Vec<Door>,
+        doors: Vec<BoundListener>,
         metrics: PrometheusHandle,
     ) -> Result<Self, NodeError> {
         let Prepared { identity, genesis, roster, directory, tls, has_connector } = prepared;

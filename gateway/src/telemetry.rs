@@ -67,7 +67,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Lets what happens again and again into the log at a limited rate, by what it is about.
 #[derive(Debug)]
-pub struct Seldom<K: Eq + Hash>(DashMap<K, Report>);
+pub struct LogLimiter<K: Eq + Hash>(DashMap<K, Report>);
 
 #[derive(Debug, Default)]
 struct Report {
@@ -75,13 +75,13 @@ struct Report {
     untold: u64,
 }
 
-impl<K: Eq + Hash> Default for Seldom<K> {
+impl<K: Eq + Hash> Default for LogLimiter<K> {
     fn default() -> Self {
-        Seldom(DashMap::new())
+        LogLimiter(DashMap::new())
     }
 }
 
-impl<K: Eq + Hash> Seldom<K> {
+impl<K: Eq + Hash> LogLimiter<K> {
     /// Whether it is to be told of now; then how often it has happened since it last was, this time included.
     pub fn due(&self, about: K, now: Instant) -> Option<u64> {
         let mut report = self.0.entry(about).or_default();
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn what_happens_often_is_told_of_once_in_a_while_with_its_number() {
-        let (seldom, start) = (Seldom::default(), Instant::now());
+        let (seldom, start) = (LogLimiter::default(), Instant::now());
         let due = |about, after| seldom.due(about, start + Duration::from_secs(after));
         assert_eq!(due("globex is away", 0), Some(1));
         for _ in 0..3 {

@@ -18,7 +18,7 @@ pub(super) struct RecentRefusals {
 
 impl RecentRefusals {
     /// Whether this refusal was not reported lately; if so, it is now.
-    pub fn is_news(&mut self, ledger: LedgerId, to: &OrgId, reason: u16, now: Instant) -> bool {
+    pub fn is_new(&mut self, ledger: LedgerId, to: &OrgId, reason: u16, now: Instant) -> bool {
         if self.reported.len() >= REMEMBERED_MAX {
             self.reported.clear();
         }
@@ -39,9 +39,9 @@ mod tests {
     fn a_refusal_is_reported_once_a_minute() {
         let mut recent = RecentRefusals::default();
         let (org, now) = (OrgId::new("globex").unwrap(), Instant::now());
-        assert!(recent.is_news(LedgerId::SYSTEM, &org, 1, now));
-        assert!(!recent.is_news(LedgerId::SYSTEM, &org, 1, now + REPEATED_AFTER / 2));
-        assert!(recent.is_news(LedgerId::SYSTEM, &org, 2, now), "another reason");
-        assert!(recent.is_news(LedgerId::SYSTEM, &org, 1, now + REPEATED_AFTER));
+        assert!(recent.is_new(LedgerId::SYSTEM, &org, 1, now));
+        assert!(!recent.is_new(LedgerId::SYSTEM, &org, 1, now + REPEATED_AFTER / 2));
+        assert!(recent.is_new(LedgerId::SYSTEM, &org, 2, now), "another reason");
+        assert!(recent.is_new(LedgerId::SYSTEM, &org, 1, now + REPEATED_AFTER));
     }
 }

@@ -23,7 +23,7 @@ use waybill_types::{Codec, Commitment, LedgerId, NodeId};
 /// Pieces below this are copied together: one write for many small batches.
 const COPY_BELOW_BYTES: usize = 16 << 10;
 /// How long an order may take. A connector answers before, whatever its node knows by then.
-const ORDER_PATIENCE: Duration = Duration::from_secs(20);
+const ORDER_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Puller {
     /// Resolves when all batches are durable at `node`. Said twice, because an answer was lost, they are kept twice there,
@@ -109,7 +109,7 @@ impl Puller {
         let count = count.filter(|count| *count <= sends.len());
         let count = count.ok_or_else(|| NotOrdered::Unanswered(broken_off(node, "its answer is none")))?;
         let outcomes = Box::pin(async move {
-            let body = timeout(ORDER_PATIENCE, answer.body_mut().collect()).await.ok().and_then(Result::ok);
+            let body = timeout(ORDER_TIMEOUT, answer.body_mut().collect()).await.ok().and_then(Result::ok);
             let ordered = body.and_then(|body| Vec::<Ordered>::from_bytes(&body.to_bytes()).ok());
             if ordered.is_some() {
                 pool.give_back(connection);
@@ -136,7 +136,7 @@ impl Puller {
                     connected.map_err(NotOrdered::Unsent)?
                 }
             };
-            let answered = timeout(ORDER_PATIENCE, connection.send_once(request)).await;
+            let answered = timeout(ORDER_TIMEOUT, connection.send_once(request)).await;
             match answered.map_err(|_| NotOrdered::Unanswered(failed("it fell silent")))? {
                 Ok(answer) => return Ok((connection, answer)),
                 // The other side had closed it while it idled.

@@ -9,7 +9,7 @@ use crate::deliver::{DeliverError, Delivery};
 use crate::evidence::{BatchCopy, Event, Fate, receive_digest};
 use crate::pull::PullError;
 use crate::pull::backoff::Backoff;
-use crate::retention::Gone;
+use crate::retention::Removal;
 use crate::store::StoreError;
 use futures_util::future::join_all;
 use metrics::counter;
@@ -29,9 +29,9 @@ const QUEUED_MAX: usize = 16 * KEYS_MAX;
 const POLL: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// A `Receive` can get lost in a crash, and then no key would ever come. After this time it is submitted again.
-const RECEIPT_PATIENCE: Duration = Duration::from_secs(3);
+const RECEIPT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long receivers may fail to answer before a key of our own is reported as lost.
-const RESTORE_PATIENCE: Duration = Duration::from_secs(10);
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Consumers ask for a lost key again and again.
 const LOG_LOSS_EVERY: Duration = Duration::from_secs(60);
 
@@ -47,11 +47,11 @@ pub(crate) struct KeyQueues {
 impl KeyQueues {
     fn is_loss_news(&self) -> bool {
         let mut logged_at = self.loss_logged_at.lock();
-        let is_news = logged_at.is_none_or(|at| at.elapsed() >= LOG_LOSS_EVERY);
-        if is_news {
+        let is_new = logged_at.is_none_or(|at| at.elapsed() >= LOG_LOSS_EVERY);
+        if is_new {
             *logged_at = Some(Instant::now());
         }
-        is_news
+        is_new
     }
 }
 
@@ -144,7 +144,7 @@ impl Fetcher {
         while let Some(new) = self.take_new() {
             self.admit(new).await;
             self.look_for_receipts();
-            if receipts_at.elapsed() >= RECEIPT_PATIENCE {
+            if receipts_at.elapsed() >= RECEIPT_TIMEOUT {
                 self.repeat_receipts().await;
                 receipts_at = Instant::now();
             }
@@ -204,7 +204,7 @@ impl Fetcher {
         let mut overdue: Vec<&Seal> = Vec::new();
         for job in &self.jobs {
             if job.awaits_receipt
-                && job.since.elapsed() >= RECEIPT_PATIENCE
+                && job.since.elapsed() >= RECEIPT_TIMEOUT
                 && overdue.len() < KEYS_MAX
                 && inbox.has(&job.seal.batch.sender, job.seal.commitment).await == Ok(true)
             {
@@ -261,7 +261,7 @@ impl Fetcher {
             }
             if job.is_done() {
                 counter!("waybill_connector_restored_keys_total").increment(1);
-            } else if !may_come || job.since.elapsed() >= RESTORE_PATIENCE {
+            } else if !may_come || job.since.elapsed() >= RESTORE_TIMEOUT {
                 job.resolve(Err(DeliverError::KeyLost));
             }
         }
@@ -335,7 +335,7 @@ impl Fetcher {
             }
             // An earlier copy that can never be opened is no use for checking the rewrite, and would hide the current payload.
             Some(Err(DeliverError::Pull(PullError::Rewritten { .. }))) if commitment != batch.commitment => {
-                delivery.remove(vec![Gone { sender: batch.sender.clone(), commitment }]).await?;
+                delivery.remove(vec![Removal { sender: batch.sender.clone(), commitment }]).await?;
             }
             Some(Err(error)) if error.is_key_lost() => {
                 counter!("waybill_connector_lost_keys_total", "node" => self.node.to_string()).increment(1);

@@ -13,7 +13,7 @@ use crate::outbox::OutboxError;
 use crate::payload::Verified;
 use crate::permissions::Refusal;
 use crate::pull::PullError;
-use crate::request::{PULL_HEADER, RequestError, SignedPullRequest, Travelling};
+use crate::request::{HeaderEncoding, PULL_HEADER, RequestError, SignedPullRequest};
 use crate::wire::{ERROR_HEADER, ErrorCode, FRAME_HEAD_BYTES, REVISIONS_HEADER, Route, SALT_BYTES, etag};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http_body_util::{BodyExt, Limited};
@@ -151,7 +151,7 @@ const FETCH_BYTES_LIMIT: u64 = 1 << 20;
 const FETCH_COUNT_LIMIT: usize = 256;
 
 /// How long one of our own gateways is kept waiting for what another connector holds.
-const SENDER_PATIENCE: Duration = Duration::from_secs(2);
+const SENDER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Pull {
     /// Asks our own node for the batches at the front of `offsets`, then the outbox, all in one go. Ends before the first
@@ -200,7 +200,7 @@ impl Pull {
             let copies = delivery.copies(batches).await;
             return copies.into_iter().map(|copy| copy.ok_or(ErrorCode::Missing)).collect();
         }
-        let payloads = delivery.payloads(batches.to_vec(), Instant::now() + SENDER_PATIENCE).await;
+        let payloads = delivery.payloads(batches.to_vec(), Instant::now() + SENDER_TIMEOUT).await;
         let outcome = |(batch, payload): (&Consignment, Result<_, _>)| {
             payload.map_err(|error| self.not_delivered(batch.first, error))
         };

@@ -4,14 +4,14 @@ use super::answer::{Caller, answer};
 use super::gate::{Gate, Gated};
 use super::range::{self, Wanted};
 use super::{HEAD_BYTES_MIN, Server};
-use crate::connector::Who;
+use crate::connector::NetworkContext;
 use crate::deliver::Delivery;
 use crate::evidence::Evidence;
 use crate::inbox::Inbox;
 use crate::options::{Options, ServeOptions};
 use crate::outbox::Outbox;
 use crate::permissions::{Permissions, Refusal};
-use crate::request::{PULL_HEADER, SignedPullRequest, Travelling};
+use crate::request::{HeaderEncoding, PULL_HEADER, SignedPullRequest};
 use crate::sealing::Keyring;
 use crate::sealing::messages::{self, KeyReply, KeyRequest};
 use crate::store::memory::MemoryStore;
@@ -61,9 +61,9 @@ fn run_request(input: &[u8]) -> bool {
         Some((b'h', header)) => SignedPullRequest::from_header(header).is_ok_and(|signed| {
             assert_eq!(signed.to_header().as_bytes(), header, "one request has one header");
             let world = &*WORLD;
-            let who = &world.who;
+            let context = &world.context;
             let skew = ServeOptions::default().clock_skew_limit;
-            let checked = signed.check(&world.peer, &who.directory, who.network, who.identity.node, skew);
+            let checked = signed.check(&world.peer, &context.directory, context.network, context.identity.node, skew);
             assert!(checked.is_err(), "nobody has signed that just now");
             true
         }),
@@ -96,7 +96,7 @@ const BATCHES: [&[u8]; 3] = [b"first", b"x", b"third batch"];
 
 /// A connector that serves three batches, and who asks it.
 struct World {
-    who: Who,
+    context: NetworkContext,
     peer: Arc<Peer>,
     asker: Identity,
     server: Arc<Server>,
@@ -131,26 +131,27 @@ impl World {
         };
         let (directory, network) = (Directory::from_genesis(&genesis), genesis.network_id());
         let peer = Arc::new(Peer { org: asker.org.clone(), node: asker.node });
-        let who = Who { identity: Arc::new(identity), directory, network };
+        let context = NetworkContext { identity: Arc::new(identity), directory, network };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.unwrap_or_else(|error| unreachable!("{error}"));
-        let outbox = Arc::new(Outbox::new(who.identity.node, Arc::new(MemoryStore::default()), 1 << 20, 1 << 20));
-        let entries = runtime.block_on(keep(&outbox, &who.identity));
+        let outbox = Arc::new(Outbox::new(context.identity.node, Arc::new(MemoryStore::default()), 1 << 20, 1 << 20));
+        let entries = runtime.block_on(keep(&outbox, &context.identity));
         // Nobody takes the events: the queue is full, or closed, and pulls are answered all the same.
         let (evidence, _) = Evidence::queue(1);
         let inbox = Arc::new(Inbox::new(Arc::new(MemoryStore::default()), 0));
-        let keyring = Keyring::new(&who.identity, Arc::new(Nowhere), Arc::new(Nowhere));
-        let delivery = Delivery::new(&who, outbox, inbox, keyring, evidence, Arc::new(Nowhere), &Options::default());
-        let server = Server::new(who.clone(), delivery, Arc::new(View(entries)), ServeOptions::default());
-        World { who, peer, asker, server, runtime }
+        let keyring = Keyring::new(&context.identity, Arc::new(Nowhere), Arc::new(Nowhere));
+        let delivery =
+            Delivery::new(&context, outbox, inbox, keyring, evidence, Arc::new(Nowhere), &Options::default());
+        let server = Server::new(context.clone(), delivery, Arc::new(View(entries)), ServeOptions::default());
+        World { context, peer, asker, server, runtime }
     }
 
     /// The peer's request for all there is.
     fn pull(&self) -> SignedPullRequest {
         let signed = SignedPullRequest::sign(
             &self.asker,
-            self.who.network,
-            self.who.identity.node,
+            self.context.network,
+            self.context.identity.node,
             LEDGER,
             0,
             BATCHES.len() as i64,

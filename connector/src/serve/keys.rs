@@ -26,7 +26,7 @@ use waybill_types::conditions::Sealing;
 use waybill_types::{Codec, Commitment, LedgerId, Offset};
 
 /// How long a caller waits for keys that we have to fetch first.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A key that the caller may have.
 struct Allowed {
@@ -132,7 +132,7 @@ fn holds(peer: &Peer, batch: &Consignment) -> bool {
 
 /// Gets keys that are not here. Their payloads are read for the hashes to check them against.
 async fn fetch(server: &Server, caller: &Caller, missing: Vec<Allowed>, replies: &mut [KeyReply]) {
-    let (delivery, deadline) = (&server.delivery, Instant::now() + PATIENCE);
+    let (delivery, deadline) = (&server.delivery, Instant::now() + TIMEOUT);
     let (mut wanted, mut seals) = (Vec::new(), Vec::new());
     for group in read_groups(missing, |one| one.batch.size_bytes) {
         let _memory = caller.share.bytes.take(group.iter().map(|one| u64::from(one.batch.size_bytes)).sum()).await;

@@ -18,7 +18,8 @@ use tokio::time::{Instant, timeout};
 use waybill_connector::retention::Progress;
 use waybill_connector::store::{Pending, memory::MemoryStore};
 use waybill_connector::{
-    BatchCopy, Connector, Fate, NodeLedgers, Options, Ordered, Permissions, Refusal, Stored, Stores, Submitted, Who,
+    BatchCopy, Connector, Fate, NetworkContext, NodeLedgers, Options, Ordered, Permissions, Refusal, Stored, Stores,
+    Submitted,
 };
 use waybill_ledger::contract::{Grant, authorise};
 use waybill_ledger::genesis::Genesis;
@@ -45,7 +46,7 @@ pub fn soon() -> Instant {
 
 /// A node of an organisation.
 pub struct Member {
-    pub who: Who,
+    pub context: NetworkContext,
     pub address: String,
     listener: Mutex<Option<std::net::TcpListener>>,
 }
@@ -58,7 +59,7 @@ impl Member {
     }
 
     pub fn node(&self) -> NodeId {
-        self.who.identity.node
+        self.context.identity.node
     }
 }
 
@@ -101,8 +102,8 @@ pub fn network<const N: usize>(names: [&str; N]) -> [Member; N] {
     std::array::from_fn(|_| {
         let (identity, listener, address) = parts.next().unwrap();
         let network = genesis.network_id();
-        let who = Who { identity: Arc::new(identity), directory: directory.clone(), network };
-        Member { who, address, listener: Mutex::new(Some(listener)) }
+        let context = NetworkContext { identity: Arc::new(identity), directory: directory.clone(), network };
+        Member { context, address, listener: Mutex::new(Some(listener)) }
     })
 }
 
@@ -347,8 +348,8 @@ impl Site {
 
     pub fn on(stores: Stores, member: &Member, readers: &[&str], options: Options) -> Self {
         let reports = Reports::new();
-        let connector = Connector::new(stores, member.who.clone(), reports.clone(), options);
-        let (node, org) = (member.node(), member.who.identity.org.clone());
+        let connector = Connector::new(stores, member.context.clone(), reports.clone(), options);
+        let (node, org) = (member.node(), member.context.identity.org.clone());
         Site { connector, view: View::new(readers), reports, node, org }
     }
 

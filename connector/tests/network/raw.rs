@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client};
-use waybill_connector::request::{PULL_HEADER, SignedPullRequest, Travelling};
+use waybill_connector::request::{HeaderEncoding, PULL_HEADER, SignedPullRequest};
 use waybill_types::Offset;
 
 /// A connection to another member's connector.
@@ -41,8 +41,8 @@ impl RawClient {
     }
 
     pub async fn over(tcp: TcpStream, from: &Member, to: &Member) -> std::io::Result<Self> {
-        let config = from.who.directory.client_config(&from.who.identity, to.node()).unwrap().config;
-        let name = from.who.directory.server_name(to.node()).unwrap();
+        let config = from.context.directory.client_config(&from.context.identity, to.node()).unwrap().config;
+        let name = from.context.directory.server_name(to.node()).unwrap();
         Ok(RawClient(TlsConnector::from(config).connect(name, tcp).await?))
     }
 
@@ -115,7 +115,7 @@ fn dechunk(mut bytes: &[u8]) -> (Vec<u8>, bool) {
 }
 
 pub fn signed(from: &Member, to: &Member, first: Offset, last: Offset) -> String {
-    let (identity, network) = (&from.who.identity, from.who.network);
+    let (identity, network) = (&from.context.identity, from.context.network);
     SignedPullRequest::sign(identity, network, to.node(), LEDGER, first, last).unwrap().to_header()
 }
 
@@ -155,7 +155,7 @@ pub struct Scripted {
 impl Scripted {
     pub fn start(member: &Member, answers: Vec<Vec<u8>>) -> Self {
         let listener = member.listener();
-        let config = member.who.directory.server_config(&member.who.identity).unwrap().config;
+        let config = member.context.directory.server_config(&member.context.identity).unwrap().config;
         let requests = Arc::new(Mutex::new(Vec::new()));
         let seen = requests.clone();
         tokio::spawn(async move {

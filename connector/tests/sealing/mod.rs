@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep, timeout};
 use waybill_connector::pull::PullError;
 use waybill_connector::retention::Progress;
 use waybill_connector::store::{Store, memory::MemoryStore};
-use waybill_connector::{DeliverError, Gone, Stored, Stores};
+use waybill_connector::{DeliverError, Removal, Stored, Stores};
 use waybill_ledger::contract::RefuseReason;
 use waybill_ledger::partition::Entry;
 use waybill_types::conditions::Sealing::{self, KeyOnPull, KeyOnReceipt};
@@ -93,10 +93,10 @@ async fn a_key_is_wrapped_only_for_a_published_key_and_goes_with_its_payload() {
     receipts(receiver, 2).await;
     for (site, keys) in [sender, receiver].into_iter().zip(keys) {
         let both = keys.used_bytes();
-        site.connector.remove(LEDGER, Gone::all_of(&first).collect(), 1).await.unwrap();
+        site.connector.remove(LEDGER, Removal::all_of(&first).collect(), 1).await.unwrap();
         assert!(both > 0 && keys.used_bytes() == both / 2);
         assert_eq!(read(site, 1, soon()).await.unwrap(), BATCH);
-        site.connector.erase(Gone::all_of(&second).collect()).await.unwrap();
+        site.connector.erase(Removal::all_of(&second).collect()).await.unwrap();
         assert_eq!(keys.used_bytes(), 0);
     }
 }
@@ -136,7 +136,7 @@ async fn a_former_reader_gets_no_key_even_if_it_claims_the_ciphertext_as_its_own
     pair.append(&claimed);
     receiver.reports.received_by("acme");
     assert!(read(receiver, 1, soon()).await.is_err());
-    sender.connector.erase(Gone::all_of(&claimed).collect()).await.unwrap();
+    sender.connector.erase(Removal::all_of(&claimed).collect()).await.unwrap();
     assert_eq!(read(sender, 0, soon()).await.unwrap(), BATCH);
 }
 

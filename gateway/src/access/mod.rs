@@ -19,7 +19,7 @@ use crate::api::Context;
 use crate::error::{Failure, Refusal};
 use crate::topics::{self, NewTopic, Topics};
 use kafka_protocol::messages::{GroupId, TransactionalId};
-use names::{NamedTopic, Names, Unfound};
+use names::{NamedTopic, Names, UnresolvedName};
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
@@ -116,10 +116,10 @@ impl Session {
         }
         match found {
             Ok(topic) => self.among_partners(topic, operation),
-            Err(Unfound::Unknown) => {
+            Err(UnresolvedName::Unknown) => {
                 Err(Failure::new(Refusal::UnknownTopicOrPartition, format!("there is no topic '{name}'")))
             }
-            Err(Unfound::Withdrawn(owner)) => {
+            Err(UnresolvedName::Withdrawn(owner)) => {
                 Err(Failure::new(Refusal::TopicDenied, format!("{owner} shares topic '{name}' no longer")))
             }
         }

@@ -25,7 +25,7 @@ use waybill_types::transaction::CreateTopic;
 use waybill_types::{Codec, OrgId, TopicId};
 
 /// How long a Fetch waits for the names that it binds. It goes on without, and the next one tries again.
-const BINDING_PATIENCE: Duration = Duration::from_millis(500);
+const BINDING_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long nothing is bound after that has failed.
 const BINDING_PAUSE: Duration = Duration::from_secs(10);
@@ -141,7 +141,7 @@ fn id_under(topic: TopicId, name: &str) -> TopicId {
 
 /// Why a name means no topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Unfound {
+pub enum UnresolvedName {
     /// Nothing is known of it.
     Unknown,
     /// It is bound to a topic of this partner, who does not share it any more.
@@ -169,7 +169,7 @@ impl<'a> Names<'a> {
     }
 
     /// The topic that a name means.
-    pub fn find(&self, name: &str) -> Result<NamedTopic, Unfound> {
+    pub fn find(&self, name: &str) -> Result<NamedTopic, UnresolvedName> {
         let (topic, by) = self.resolve(name)?;
         let is_own = matches!(by, By::Owner | By::Awaiting | By::Events);
         let known_as = if is_own { name.to_owned() } else { self.known_as(&topic) };
@@ -177,7 +177,7 @@ impl<'a> Names<'a> {
         Ok(NamedTopic { name: name.to_owned(), known_as, full_name, topic, by })
     }
 
-    fn resolve(&self, name: &str) -> Result<(Arc<Topic>, By), Unfound> {
+    fn resolve(&self, name: &str) -> Result<(Arc<Topic>, By), UnresolvedName> {
         if let Some(own) = self.system.topic_of(self.org, name) {
             return Ok((own.clone(), By::Owner));
         }
@@ -189,9 +189,9 @@ impl<'a> Names<'a> {
         if let Some(Meaning::Partner(bound)) = &meaning {
             return match self.system.topic_of(&bound.owner, &bound.name) {
                 Some(topic) if self.is_shared(topic) => Ok((topic.clone(), By::Binding)),
-                Some(topic) => Err(Unfound::Withdrawn(topic.owner.clone())),
+                Some(topic) => Err(UnresolvedName::Withdrawn(topic.owner.clone())),
                 // It may come again.
-                None => Err(Unfound::Unknown),
+                None => Err(UnresolvedName::Unknown),
             };
         }
         if let Some(topic) = self.qualified(name).or_else(|| self.first_shared(name)) {
@@ -199,7 +199,7 @@ impl<'a> Names<'a> {
         }
         match meaning {
             Some(Meaning::Awaited(awaited)) => Ok((Arc::new(awaited_topic(self.org, name, &awaited)), By::Awaiting)),
-            _ => Err(Unfound::Unknown),
+            _ => Err(UnresolvedName::Unknown),
         }
     }
 
@@ -333,7 +333,7 @@ impl Topics {
             return;
         }
         let bound = self.ledgers.write_organisation(Command::AlterNames(changes));
-        match tokio::time::timeout(BINDING_PATIENCE, bound).await {
+        match tokio::time::timeout(BINDING_TIMEOUT, bound).await {
             Ok(Ok(Answer::NamesAltered(_))) => {}
             other => {
                 tracing::warn!(answer = ?other, "names of partners' topics are not bound yet");

@@ -24,7 +24,7 @@ const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
 /// The requests have no time-out of their own; this is the Java client's default.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 type Settings = Vec<(String, String)>;
 
@@ -159,7 +159,7 @@ async fn alter_topic(
         return Ok(());
     }
     let topic = session.created(topic, AclOperation::AlterConfigs).await?;
-    topics.alter_settings(&topic, settings, Instant::now() + PATIENCE).await
+    topics.alter_settings(&topic, settings, Instant::now() + TIMEOUT).await
 }
 
 /// What changes make of settings. As in Kafka, only the result is checked for unknown names.

@@ -23,7 +23,7 @@ pub async fn handle(
     topics: &Topics,
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
-    let timeout = topics::patience(request.timeout_ms);
+    let timeout = topics::clamp_timeout(request.timeout_ms);
     let mut responses = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         responses.push(of_topic(session, topics, topic, timeout).await);

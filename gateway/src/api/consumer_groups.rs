@@ -5,7 +5,7 @@
 use crate::access::Session;
 use crate::api::{operations, random_id};
 use crate::error::{Failure, Refusal};
-use crate::groups::consumer::{AWAY, Assignor, Beat, JOINING, Member, Partitions, State};
+use crate::groups::consumer::{AWAY, Assignor, ConsumerHeartbeat, JOINING, Member, Partitions, State};
 use crate::groups::coordinator::Coordinator;
 use crate::wire::pattern;
 use kafka_protocol::messages::{
@@ -46,7 +46,7 @@ async fn answer(
     check(session.context.version, &request).map_err(|reason| Failure::new(Refusal::InvalidRequest, reason))?;
     may_describe(session, request.subscribed_topic_names.iter().flatten().map(|name| name.as_str()))?;
     let timing = groups.timing(&group);
-    let beat = Beat { session_timeout_ms: timing.session_timeout_ms as u32, ..beat_of(session, request)? };
+    let beat = ConsumerHeartbeat { session_timeout_ms: timing.session_timeout_ms as u32, ..beat_of(session, request)? };
     let member_id = beat.member_id.clone();
     let told = groups.beat(&group, beat, Box::new(session.clone())).await.map_err(|refusal| match refusal {
         Refusal::UnknownGroup => {
@@ -94,7 +94,7 @@ fn may_describe<'a>(session: &Session, names: impl Iterator<Item = &'a str>) -> 
     failures.find(|failure| failure.refusal == Refusal::TopicDenied).map_or(Ok(()), Err)
 }
 
-fn beat_of(session: &Session, request: ConsumerGroupHeartbeatRequest) -> Result<Beat, Failure> {
+fn beat_of(session: &Session, request: ConsumerGroupHeartbeatRequest) -> Result<ConsumerHeartbeat, Failure> {
     request.subscribed_topic_regex.as_deref().map(pattern::compile).transpose()?;
     let unknown = || Failure::new(Refusal::UnknownAssignor, "group.remote.assignor must be uniform or range");
     let owned = request.topic_partitions.or((request.member_epoch == JOINING).then(Vec::new)).map(|topics| {
@@ -104,7 +104,7 @@ fn beat_of(session: &Session, request: ConsumerGroupHeartbeatRequest) -> Result<
         partitions.collect()
     });
     let text = |text: StrBytes| text.to_string();
-    Ok(Beat {
+    Ok(ConsumerHeartbeat {
         member_id: if request.member_id.is_empty() { random_id()?.to_string() } else { text(request.member_id) },
         epoch: request.member_epoch,
         instance_id: request.instance_id.map(text),
@@ -116,7 +116,7 @@ fn beat_of(session: &Session, request: ConsumerGroupHeartbeatRequest) -> Result<
         pattern: request.subscribed_topic_regex.map(text),
         assignor: request.server_assignor.map(|name| Assignor::named(&name).ok_or_else(unknown)).transpose()?,
         owned,
-        ..Beat::default()
+        ..ConsumerHeartbeat::default()
     })
 }
 

@@ -11,11 +11,11 @@ use tokio::time::Instant;
 use waybill_ledger::organisation::{Acl, AclOperation, PatternKind, ResourceKind};
 
 /// The request has no time-out of its own; this is the Java client's default.
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Each rule stands for itself: one that is refused does not touch the others.
 pub async fn handle(session: &Session, request: CreateAclsRequest) -> CreateAclsResponse {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let mut results = Vec::with_capacity(request.creations.len());
     for creation in &request.creations {
         let wanted =

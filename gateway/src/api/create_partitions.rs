@@ -13,13 +13,13 @@ use waybill_ledger::organisation::AclOperation;
 
 /// Enlarges, or only checks, the topics. A topic that is named more than once is refused once.
 pub async fn handle(session: &Session, topics: &Topics, request: CreatePartitionsRequest) -> CreatePartitionsResponse {
-    let timeout = topics::patience(request.timeout_ms);
+    let timeout = topics::clamp_timeout(request.timeout_ms);
     let wanted = distinct(request.topics, |topic| topic.name.clone());
     let results = together(wanted, |(topic, is_repeated)| async move {
         let outcome = if is_repeated {
             Err(Failure::new(Refusal::InvalidRequest, "Duplicate topic name."))
         } else {
-            enlarge(session, topics, &topic, request.validate_only, timeout).await
+            add_partitions(session, topics, &topic, request.validate_only, timeout).await
         };
         let result = CreatePartitionsTopicResult::default().with_name(topic.name).with_error_message(None);
         match outcome {
@@ -32,7 +32,7 @@ pub async fn handle(session: &Session, topics: &Topics, request: CreatePartition
     CreatePartitionsResponse::default().with_results(results.await)
 }
 
-async fn enlarge(
+async fn add_partitions(
     session: &Session,
     topics: &Topics,
     wanted: &CreatePartitionsTopic,
@@ -46,9 +46,9 @@ async fn enlarge(
         let replicas = assignments.iter().map(|assignment| assignment.broker_ids.iter().map(|id| id.0).collect());
         topics::assigned(&topics.ledgers, first, (first as i32..).zip(replicas))
     });
-    let planned = topics.plan_further(&topic, wanted.count, assigned.transpose()?)?;
+    let planned = topics.plan_partitions(&topic, wanted.count, assigned.transpose()?)?;
     if validate_only {
         return Ok(());
     }
-    topics.enlarge(planned, timeout).await
+    topics.add_partitions(planned, timeout).await
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// Creates, or only checks, the topics. A topic that is named more than once is refused once.
 pub async fn handle(session: &Session, topics: &Topics, request: CreateTopicsRequest) -> CreateTopicsResponse {
-    let timeout = topics::patience(request.timeout_ms);
+    let timeout = topics::clamp_timeout(request.timeout_ms);
     let wanted = distinct(request.topics, |topic| topic.name.clone());
     let results = together(wanted, |(topic, is_repeated)| async move {
         let outcome = if is_repeated {

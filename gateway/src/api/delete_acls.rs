@@ -1,6 +1,6 @@
 //! DeleteAcls, versions 1 to 3 (KIP-290): the rules that filters find go.
 
-use super::create_acls::PATIENCE;
+use super::create_acls::TIMEOUT;
 use crate::access::Session;
 use crate::access::rules::{Filter, Rule, permission_code};
 use crate::error::Failure;
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 /// Each filter stands for itself. One that also finds rules for partners, which the user may not change, deletes nothing.
 pub async fn handle(session: &Session, request: DeleteAclsRequest) -> DeleteAclsResponse {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let mut results = Vec::with_capacity(request.filters.len());
     for filter in request.filters {
         results.push(match delete(session, filter, deadline).await {

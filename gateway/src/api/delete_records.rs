@@ -20,7 +20,7 @@ const NONE: Offset = -1;
 
 /// Shortens all partitions at the same time, and says where each begins then.
 pub async fn handle(session: &Session, exchange: &Exchange, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
-    let deadline = Instant::now() + topics::patience(request.timeout_ms);
+    let deadline = Instant::now() + topics::clamp_timeout(request.timeout_ms);
     let topics = request.topics.into_iter().map(|topic| async move {
         let known = &shortenable(session, exchange, &topic.name);
         let partitions = topic.partitions.into_iter().map(|wanted| async move {

@@ -14,7 +14,7 @@ use waybill_ledger::organisation::AclOperation;
 
 /// Deletes the topics. A topic that is named more than once is refused once.
 pub async fn handle(session: &Session, topics: &Topics, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
-    let timeout = topics::patience(request.timeout_ms);
+    let timeout = topics::clamp_timeout(request.timeout_ms);
     let by_name = request.topic_names.into_iter().map(|name| DeleteTopicState::default().with_name(Some(name)));
     let wanted: Vec<_> = request.topics.into_iter().chain(by_name).collect();
     let results = together(distinct(wanted, key), |(topic, is_repeated)| async move {

@@ -3,7 +3,7 @@
 use crate::access::Session;
 use crate::broker::Ledgers;
 use crate::error::Refusal;
-use crate::groups::coordinator::{self, Office};
+use crate::groups::coordinator::{self, CoordinatorState};
 use crate::security::{Address, Listener};
 use crate::txns;
 use crate::wire::versions::Api;
@@ -21,7 +21,7 @@ const TRANSACTION: i8 = 1;
 const SEVERAL_SINCE: i16 = 4;
 /// How long an answer waits during an election. After three errors in a row, librdkafka's `send_offsets_to_transaction` asks again only
 /// when one of its connections opens or closes.
-const ELECTION_PATIENCE: Duration = Duration::from_secs(8);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Names that node.
 pub async fn handle(
@@ -41,7 +41,7 @@ pub async fn handle(
         _ => Some((Refusal::InvalidRequest, StrBytes::from_static_str("no such kind of coordinator"))),
     };
     let there =
-        tokio::time::timeout(ELECTION_PATIENCE, elected(ledgers, groups, &context.listener)).await.ok().flatten();
+        tokio::time::timeout(ELECTION_TIMEOUT, elected(ledgers, groups, &context.listener)).await.ok().flatten();
     let unavailable =
         || (Refusal::CoordinatorUnavailable, StrBytes::from_static_str("the organisation's nodes have no leader now"));
     let found = match refused.map_or_else(|| there.ok_or_else(unavailable), Err) {
@@ -88,18 +88,18 @@ async fn elected(
     groups: &coordinator::Coordinator,
     listener: &Listener,
 ) -> Option<(NodeId, Address)> {
-    let (mut office, mut siblings) = (groups.office(), ledgers.consensus.siblings());
+    let (mut coordinator_state, mut siblings) = (groups.state(), ledgers.consensus.siblings());
     loop {
-        let coordinator = match *office.borrow_and_update() {
-            Office::Vacant => None,
-            Office::Elsewhere(node) => Some(node),
-            Office::Entering | Office::Held(_) => Some(ledgers.node),
+        let coordinator = match *coordinator_state.borrow_and_update() {
+            CoordinatorState::Unknown => None,
+            CoordinatorState::Elsewhere(node) => Some(node),
+            CoordinatorState::Loading | CoordinatorState::Active(_) => Some(ledgers.node),
         };
         if let Some(found) = ledgers.gateways(listener).into_iter().find(|(node, _)| Some(*node) == coordinator) {
             return Some(found);
         }
         tokio::select! {
-            changed = office.changed() => changed.ok()?,
+            changed = coordinator_state.changed() => changed.ok()?,
             changed = siblings.changed() => changed.ok()?,
         }
     }

@@ -210,7 +210,7 @@ async fn locate(
     if batch.is_empty() {
         return Ok(None);
     }
-    Ok(match records::look_into(&batch, move |batch| batch::first_at_or_after(batch, timestamp_ms)).await? {
+    Ok(match records::with_records(&batch, move |batch| batch::first_at_or_after(batch, timestamp_ms)).await? {
         Ok(Some(Found { offset_delta, timestamp_ms })) => {
             Some((entry.base_offset + i64::from(offset_delta), timestamp_ms))
         }

@@ -84,7 +84,7 @@ pub struct Context {
     /// Who it is.
     pub principal: Principal,
     /// How long the client is to be quiet after this request.
-    pub pause: Duration,
+    pub throttle_time: Duration,
     /// That of its connection.
     pub fetch_session: fetch::FetchSession,
 }
@@ -99,7 +99,7 @@ impl Context {
             address: caller.address,
             listener: caller.listener.clone(),
             principal: caller.principal.clone(),
-            pause: Duration::ZERO,
+            throttle_time: Duration::ZERO,
             fetch_session: caller.fetch_session.clone(),
         }
     }

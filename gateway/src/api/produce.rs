@@ -256,7 +256,7 @@ async fn check_records(
 ) -> Result<(), Refused> {
     let rules = record_rules(&partition.topic.policy.settings, log_append_time, now_ms);
     let needed = rules.need_records(canonical.header());
-    match records::look_into(canonical, move |batch| rules.faults(batch)).await? {
+    match records::with_records(canonical, move |batch| rules.faults(batch)).await? {
         Ok(faults) if faults.is_empty() => Ok(()),
         Ok(faults) => Err(Refused::for_records(faults)),
         // Consumers may spend more on a batch than a gateway does on everybody's.
@@ -270,7 +270,7 @@ async fn dated(canonical: Canonical) -> Result<Canonical, Refused> {
     if canonical.header().has_max_timestamp() {
         return Ok(canonical);
     }
-    match records::look_into(&canonical, batch::max_timestamp_ms).await? {
+    match records::with_records(&canonical, batch::max_timestamp_ms).await? {
         Ok(max_timestamp_ms) => Ok(canonical.dated(max_timestamp_ms)),
         Err(error) => Err(Refused::because(Refusal::InvalidRecord, error.to_string())),
     }
@@ -284,7 +284,7 @@ async fn finish(
     answers: Answers,
     deadline: Instant,
 ) -> Result<Option<Response>, ConnectionError> {
-    let mut body = ProduceResponse::default().with_throttle_time_ms(throttle_time_ms(context.pause));
+    let mut body = ProduceResponse::default().with_throttle_time_ms(throttle_time_ms(context.throttle_time));
     let mut failed = None;
     for (mut answered, partitions) in answers {
         for (index, taken) in partitions {

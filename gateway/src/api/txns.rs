@@ -5,7 +5,7 @@
 use crate::access::Session;
 use crate::api::{offsets, produce};
 use crate::error::Refusal;
-use crate::error::codes::Outlook;
+use crate::error::codes::Retriability;
 use crate::groups::coordinator::{Coordinator, NO_TOKEN};
 use crate::groups::group::{Commit, GroupError, Identity};
 use crate::topics::Topics;
@@ -51,7 +51,7 @@ pub async fn add_partitions(
         };
         // The topic is being created. After this code every client asks again.
         let known = known.as_ref().map_err(|refusal| {
-            if refusal.outlook() == Outlook::Passes { Refusal::CoordinatorLoading } else { *refusal }
+            if refusal.retriability() == Retriability::Retriable { Refusal::CoordinatorLoading } else { *refusal }
         });
         ledgers.extend(topic.partitions.iter().map(|index| known?.ledger(*index)));
     }

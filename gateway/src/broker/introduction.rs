@@ -11,7 +11,7 @@ use waybill_consensus::node::Node;
 use waybill_ledger::organisation::{AdvertisedListener, Answer, Command, Registration};
 use waybill_types::{Codec, NodeId};
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Registers the node, and offers its key for the names of groups: the first that any node has offered is the organisation's. False if
@@ -47,7 +47,7 @@ pub async fn replace_group_key(node: &Node, key: Bytes) {
 /// Tries until the organisation's ledger answers: alone, a node of several cannot write to it.
 async fn order(node: &Node, command: Command) -> Answer {
     loop {
-        let answered = node.write_organisation(command.to_bytes(), PATIENCE).await;
+        let answered = node.write_organisation(command.to_bytes(), TIMEOUT).await;
         match answered.map(|answer| Answer::from_bytes(&answer)) {
             Ok(Ok(answer)) => return answer,
             other => tracing::debug!(?other, "the organisation's ledger does not answer yet"),

@@ -16,7 +16,7 @@ use waybill_types::{Codec, LedgerId, NodeId, OrgId, Outcome, Transaction};
 
 const ORGANISATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a question waits, after a start, for what the organisation has stored.
-const LOADING_PATIENCE: Duration = Duration::from_secs(2);
+const LOADING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The network's ledgers and the organisation's own, as one node keeps them.
 #[derive(Clone)]
@@ -161,7 +161,7 @@ impl Ledgers {
 
     /// Waits until the organisation's ledger is here as far as it was when this was asked.
     pub async fn organisation_loaded(&self) -> Result<(), Refusal> {
-        let here = self.consensus.organisation_barrier(LOADING_PATIENCE).await;
+        let here = self.consensus.organisation_barrier(LOADING_TIMEOUT).await;
         here.map_err(|_| Refusal::CoordinatorLoading)
     }
 

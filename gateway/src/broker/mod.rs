@@ -16,7 +16,7 @@ use crate::cleaner;
 use crate::contracts;
 use crate::events;
 use crate::exchange::Exchange;
-use crate::exchange::evidence::{self, Ledgered, OwnLedgers};
+use crate::exchange::evidence::{self, EvidenceLedgers, OwnLedgers};
 use crate::exchange::payloads::Payloads;
 use crate::exchange::{erasing, forgetting};
 use crate::groups::commits::Commits;
@@ -32,7 +32,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
-use waybill_connector::{Connector, SeparateConnector, Who};
+use waybill_connector::{Connector, NetworkContext, SeparateConnector};
 use waybill_consensus::node::{METADATA_LOG_BYTES, Node, NodeError, NodeParts};
 use waybill_consensus::peers::Limits as LinkLimits;
 use waybill_ledger::genesis::Genesis;
@@ -207,17 +207,17 @@ impl Broker {
         .await?;
         let stop = watch::Sender::new(false);
         let mut tasks = Vec::new();
-        let who = Who { identity: identity.clone(), directory, network: genesis.network_id() };
+        let context = NetworkContext { identity: identity.clone(), directory, network: genesis.network_id() };
         let checker = contracts::payloads::Checker::new(consensus.clone());
         let connector = match (connector_listener, settings.connector) {
             (None, None) => None,
             (None, Some(node)) => {
-                let ledgers = Arc::new(Ledgered(consensus.clone()));
-                Some(Payloads::Separate(SeparateConnector::new(&who, node, ledgers, settings.payloads.clone())))
+                let ledgers = Arc::new(EvidenceLedgers(consensus.clone()));
+                Some(Payloads::Separate(SeparateConnector::new(&context, node, ledgers, settings.payloads.clone())))
             }
             (Some(listener), _) => {
-                let sink = Arc::new(Ledgered(consensus.clone()));
-                let connector = Connector::open(&dir, who, sink, settings.payloads.clone()).await?;
+                let sink = Arc::new(EvidenceLedgers(consensus.clone()));
+                let connector = Connector::open(&dir, context, sink, settings.payloads.clone()).await?;
                 connector.serve(listener, Arc::new(OwnLedgers(consensus.clone())));
                 let announcing = evidence::announce_all(consensus.clone(), connector.clone(), stop.subscribe());
                 tasks.push(tokio::spawn(announcing));
@@ -276,11 +276,12 @@ impl Broker {
         tasks.push(tokio::spawn(groups.clone().expire(stop.subscribe())));
         let commits = Arc::new(Commits::default());
         let driven = {
-            let (commits, node, id, office) = (commits.clone(), consensus.clone(), identity.node, groups.office());
+            let (commits, node, id, coordinator_state) =
+                (commits.clone(), consensus.clone(), identity.node, groups.state());
             let (listeners, stop) = (settings.listeners.clone(), stop.subscribe());
             async move {
                 if introduction::introduce(&node, id, &listeners, secret, stop.clone()).await {
-                    commits.drive(node, office, stop).await;
+                    commits.drive(node, coordinator_state, stop).await;
                 }
             }
         };
@@ -295,9 +296,9 @@ impl Broker {
             settings.txn_timeout_ms_max,
             stop.subscribe(),
         );
-        tasks.push(tokio::spawn(txns.clone().keep_up()));
+        tasks.push(tokio::spawn(txns.clone().run_upkeep()));
         let topics = Arc::new(Topics::new(ledgers.clone(), settings.clone()));
-        tasks.push(tokio::spawn(events::follow(topics.clone(), groups.office(), stop.subscribe())));
+        tasks.push(tokio::spawn(events::follow(topics.clone(), groups.state(), stop.subscribe())));
         Ok(Arc::new(Broker {
             dir,
             topics,

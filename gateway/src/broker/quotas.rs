@@ -69,17 +69,17 @@ impl Usage {
         }
         let until = busy_until.entry(share).or_insert(now);
         *until = ((*until).max(now) + takes).min(now + BURST + PAUSE_MAX);
-        let pause = until.duration_since(now).saturating_sub(BURST);
-        if !pause.is_zero() {
+        let throttle_time = until.duration_since(now).saturating_sub(BURST);
+        if !throttle_time.is_zero() {
             metrics::counter!("waybill_quota_pauses_total").increment(1);
         }
-        pause
+        throttle_time
     }
 }
 
 /// As answers say it.
-pub fn throttle_time_ms(pause: Duration) -> i32 {
-    i32::try_from(pause.as_millis()).unwrap_or(i32::MAX)
+pub fn throttle_time_ms(throttle_time: Duration) -> i32 {
+    i32::try_from(throttle_time.as_millis()).unwrap_or(i32::MAX)
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ pub(super) const KEYS_MAX: usize = 800_000;
 /// Entries that are looked up at a time.
 pub(super) const ENTRIES_AT_ONCE: usize = 256;
 /// How long another connector is waited for, once in each walk.
-pub(super) const PATIENCE: Duration = Duration::from_secs(5);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Stands for a record's key. Partners choose keys, too, so the hash is a cryptographic one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -142,7 +142,7 @@ impl<Wanted: Fn(&Entry) -> bool> Batches<'_, Wanted> {
         let reachable = entries.iter().enumerate().filter(|(_, entry)| !self.away.contains(&entry.send.connector));
         let (places, grants): (Vec<_>, Vec<_>) =
             reachable.filter_map(|(place, entry)| Some((place, self.log.grant(entry)?))).unzip();
-        let payloads = self.log.connector.payloads(&grants, Instant::now() + PATIENCE).await;
+        let payloads = self.log.connector.payloads(&grants, Instant::now() + TIMEOUT).await;
         let mut opened: Vec<_> = entries.into_iter().map(|entry| Opened { entry, batch: None }).collect();
         for (place, payload) in places.into_iter().zip(payloads) {
             let Opened { entry, batch } = &mut opened[place];

@@ -1,7 +1,7 @@
 //! Replaces our copies of rewritten batches. A copy of a partner's batch goes only if the new payload passes the [check](super::check);
 //! otherwise it stays, and is what our consumers get.
 
-use super::batches::{ENTRIES_AT_ONCE, PATIENCE};
+use super::batches::{ENTRIES_AT_ONCE, TIMEOUT};
 use super::check::{Check, Verdict};
 use super::{CleanError, Log};
 use crate::exchange::deliver::{at_once, canonical};
@@ -89,8 +89,7 @@ impl Replacing<'_> {
     async fn compare(&mut self, grants: Vec<Grant>) -> Result<(), CleanError> {
         let Log { node, connector, replica, .. } = self.log;
         let mut pairs = Vec::new();
-        for (grant, replacement) in grants.iter().zip(connector.replacements(&grants, Instant::now() + PATIENCE).await)
-        {
+        for (grant, replacement) in grants.iter().zip(connector.replacements(&grants, Instant::now() + TIMEOUT).await) {
             let entry = grant.entry();
             match replacement {
                 Ok(Some(pair)) if pair.current.commitment() == entry.send.commitment => {

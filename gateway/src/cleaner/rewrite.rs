@@ -7,7 +7,7 @@ use bytes::Bytes;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
-use waybill_connector::Gone;
+use waybill_connector::Removal;
 use waybill_ledger::contract::{BATCHES_PER_REWRITE_MAX, Erasures};
 use waybill_ledger::partition::Entry;
 use waybill_types::transaction::Rewrite;
@@ -87,7 +87,7 @@ impl Log<'_> {
         let (mut rewritten, mut unused) = (Vec::new(), Vec::new());
         for batch in pending.batches {
             let counts = |entry: &Entry| {
-                self.is_live(entry) && Gone::all_of(entry).any(|payload| payload.commitment == batch.after)
+                self.is_live(entry) && Removal::all_of(entry).any(|payload| payload.commitment == batch.after)
             };
             match self.replica.reader.entry_at(batch.first)?.filter(|entry| counts(entry)) {
                 Some(entry) => rewritten.push(entry),

@@ -12,7 +12,7 @@ use waybill_ledger::genesis::Genesis;
 use waybill_ledger::receipt::{self, Story, Summary, VerifyError};
 
 /// How long an export waits for evidence to come under a certificate.
-const EXPORT_PATIENCE: Duration = Duration::from_secs(10);
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 const EXPORT_PAUSE: Duration = Duration::from_millis(200);
 
 const CLOSING_WORDS: &str = "\
@@ -154,7 +154,7 @@ fn export(arguments: &ExportArguments) -> Result<(), Reason> {
         size += bytes.len();
         file.write_all(bytes)
     };
-    let (runtime, deadline) = (runtime()?, Instant::now() + EXPORT_PATIENCE);
+    let (runtime, deadline) = (runtime()?, Instant::now() + EXPORT_TIMEOUT);
     loop {
         match runtime.block_on(get(&address, &path, |bytes| write(bytes).map_err(|error| format!("{name}: {error}")))) {
             Ok(Ok(())) => return say(format_args!("receipt for {what}: {size} bytes in {name}")),

@@ -5,14 +5,14 @@ use super::endpoints::Secured;
 use super::network::DevOrg;
 use super::{DevError, file_error};
 use crate::security::{Address, Listener, SecurityProtocol};
-use crate::server::Door;
+use crate::server::BoundListener;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 
 /// What clients come in by.
 pub(super) struct Doors {
-    pub(super) all: Vec<Door>,
+    pub(super) all: Vec<BoundListener>,
     /// Where the plain one is.
     pub(super) plain: SocketAddr,
     /// Where the others are.
@@ -41,7 +41,7 @@ impl Doors {
         let mut all = Vec::with_capacity(1 + secured.len());
         for (protocol, socket) in std::iter::once((SecurityProtocol::Plaintext, plain)).chain(secured) {
             let listener = Listener::new(protocol, Address::from(bound(&socket)?));
-            all.push(Door::new(socket, Arc::new(listener), tls.clone())?);
+            all.push(BoundListener::new(socket, Arc::new(listener), tls.clone())?);
         }
         Ok(Doors { all, plain: plain_address, secured: described })
     }

@@ -17,7 +17,7 @@ use crate::broker::{Broker, BrokerError, BrokerParts, Settings};
 use crate::events::{self, Webhook};
 use crate::groups::group;
 use crate::security::tls::TlsError;
-use crate::server::{Door, NoCertificate};
+use crate::server::{BoundListener, NoCertificate};
 use crate::{http, server};
 use doors::Doors;
 pub use endpoints::{Endpoint, Endpoints, Secured};
@@ -368,7 +368,7 @@ impl Dev {
 struct Started {
     broker: Arc<Broker>,
     endpoint: Endpoint,
-    doors: Vec<Door>,
+    doors: Vec<BoundListener>,
     http: Option<TcpListener>,
 }
 

@@ -5,7 +5,7 @@
 //! are of 2.x. "Asks again" includes looking for the leader or coordinator first. Whoever does not ask again tells the
 //! application, by an exception, an error event or a failed delivery.
 
-use super::codes::{ANY_VERSION, Outlook};
+use super::codes::{ANY_VERSION, Retriability};
 use super::*;
 use crate::wire::versions::{Api, TABLE};
 use ResponseError as Kafka;
@@ -297,10 +297,10 @@ fn clients_ask_again_exactly_when_the_cause_passes() {
             refusals.iter().flat_map(|refusal| versions(*api).map(move |version| (refusal, version)))
         {
             let code = refusal.kafka_for(*api, version);
-            let passes = match refusal.outlook() {
-                Outlook::Passes => true,
-                Outlook::Stays => false,
-                Outlook::Defined => panic!("{refusal:?} has no rule to be held against"),
+            let passes = match refusal.retriability() {
+                Retriability::Retriable => true,
+                Retriability::Fatal => false,
+                Retriability::Defined => panic!("{refusal:?} has no rule to be held against"),
             };
             let known = |(of, late, since): &(Api, Kafka, i16)| (of, late) != (api, &code) || version >= *since;
             assert!(!passes || SINCE.iter().all(known), "{api:?} {version}: old clients do not know {code:?}");
@@ -342,7 +342,7 @@ fn exceptions_for_administrators_are_retriable_when_the_cause_passes() {
         Refusal::OnlyCompacted,
         Refusal::GatewayBehind,
     ] {
-        let passes = refusal.outlook() == Outlook::Passes;
+        let passes = refusal.retriability() == Retriability::Retriable;
         assert_eq!(RETRIABLE.contains(&refusal.kafka()), passes, "{refusal:?}: {:?}", refusal.kafka());
     }
 }

@@ -20,11 +20,11 @@ pub const ANY_VERSION: i16 = 0;
 
 /// What becomes of a refusal's cause.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Outlook {
+pub enum Retriability {
     /// It passes, or the client finds its way around it: it is to ask again.
-    Passes,
+    Retriable,
     /// It stays: the client is to give up and tell the application.
-    Stays,
+    Fatal,
     /// The code itself says what to do next, as the protocol defines it, or nobody knows more than it says.
     Defined,
 }
@@ -78,13 +78,13 @@ impl Refusal {
             // As in Kafka, for a topic that the client may not create. Any other code leaves it waiting for the topic.
             (Api::Metadata, Kafka::ClusterAuthorizationFailed) => Kafka::TopicAuthorizationFailed,
             // A topic that is being created, or will be when the client asks again, as it does with Kafka.
-            (Api::Metadata, _) if matches!(self.outlook(), Outlook::Passes) => Kafka::LeaderNotAvailable,
+            (Api::Metadata, _) if matches!(self.retriability(), Retriability::Retriable) => Kafka::LeaderNotAvailable,
             _ => usual,
         }
     }
 
     /// What becomes of the cause.
-    pub const fn outlook(self) -> Outlook {
+    pub const fn retriability(self) -> Retriability {
         match self {
             // Sent again, the batch may arrive whole.
             Self::CorruptBatch
@@ -101,7 +101,7 @@ impl Refusal {
             | Self::CoordinatorUnavailable
             | Self::TxnEnding
             | Self::UnstableOffset
-            | Self::Group(GroupError::Unavailable | GroupError::Gone) => Outlook::Passes,
+            | Self::Group(GroupError::Unavailable | GroupError::Gone) => Retriability::Retriable,
 
             // The name may be wrong, or not known here yet: Java's clients ask again, librdkafka tells the application.
             Self::UnknownTopicOrPartition
@@ -126,7 +126,7 @@ impl Refusal {
                 | GroupError::StaleEpoch
                 | GroupError::NotCoordinator,
             )
-            | Self::Internal => Outlook::Defined,
+            | Self::Internal => Retriability::Defined,
 
             Self::InvalidTopic
             | Self::TopicExists
@@ -182,7 +182,7 @@ impl Refusal {
             | Self::UnknownCredential
             | Self::DuplicateUser
             | Self::UnacceptableCredential
-            | Self::LimitReached => Outlook::Stays,
+            | Self::LimitReached => Retriability::Fatal,
         }
     }
 }

@@ -5,7 +5,7 @@
 use super::source::Source;
 use super::{Changes, RETRY_PAUSE, wait_for, write};
 use crate::error::Refusal;
-use crate::groups::coordinator::Office;
+use crate::groups::coordinator::CoordinatorState;
 use crate::topics::Topics;
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -28,12 +28,12 @@ const ROUND_BYTES_MAX: u64 = 512 << 10;
 const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(15);
 
 /// Collects whenever it is this node's turn. Never returns.
-pub(super) async fn follow(topics: &Arc<Topics>, mut office: watch::Receiver<Office>) {
+pub(super) async fn follow(topics: &Arc<Topics>, mut coordinator_state: watch::Receiver<CoordinatorState>) {
     let started_ms = wait_for(&topics.ledgers, EventLog::started_ms).await;
     loop {
-        wait_for_turn(topics, &mut office, true).await;
+        wait_for_turn(topics, &mut coordinator_state, true).await;
         tokio::select! {
-            () = wait_for_turn(topics, &mut office, false) => {}
+            () = wait_for_turn(topics, &mut coordinator_state, false) => {}
             outcome = collect(topics, started_ms) => {
                 tracing::debug!(?outcome, "collecting events starts over from the log's cursors");
                 sleep(RETRY_PAUSE).await;
@@ -43,16 +43,16 @@ pub(super) async fn follow(topics: &Arc<Topics>, mut office: watch::Receiver<Off
 }
 
 /// It is the turn of the groups' coordinator, whose settings say what clients call topics; without any gateway, of Raft's leader.
-async fn wait_for_turn(topics: &Topics, office: &mut watch::Receiver<Office>, wanted: bool) {
+async fn wait_for_turn(topics: &Topics, coordinator_state: &mut watch::Receiver<CoordinatorState>, wanted: bool) {
     let (ledgers, mut changes) = (&topics.ledgers, Changes::of(&topics.ledgers));
     loop {
-        let coordinates = matches!(*office.borrow_and_update(), Office::Held(_));
+        let coordinates = matches!(*coordinator_state.borrow_and_update(), CoordinatorState::Active(_));
         let leads = ledgers.consensus.organisation_status().is_some_and(|status| status.current().leads());
         if wanted == (coordinates || leads && ledgers.organisation().coordinator().is_none()) {
             return;
         }
         tokio::select! {
-            Ok(()) = office.changed() => {}
+            Ok(()) = coordinator_state.changed() => {}
             () = changes.next() => {}
         }
     }

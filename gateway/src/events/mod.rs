@@ -27,7 +27,7 @@ pub use source::cut_limit_ms;
 
 use crate::broker::Ledgers;
 use crate::error::{Failure, Refusal};
-use crate::groups::coordinator::Office;
+use crate::groups::coordinator::CoordinatorState;
 use crate::server::stopped;
 use crate::topics::Topics;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ use waybill_ledger::organisation::events::{EventCommand, EventLog};
 use waybill_ledger::organisation::{Answer, Command};
 
 /// How long the first readers wait for the events from before the log's start.
-const CATCH_UP_PATIENCE: Duration = Duration::from_secs(3);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause after the organisation's ledger has not answered.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
@@ -60,9 +60,13 @@ impl Default for Settings {
 }
 
 /// Collects events and calls webhooks, whenever it is this node's turn, until it stops.
-pub async fn follow(topics: Arc<Topics>, office: watch::Receiver<Office>, mut stop: watch::Receiver<bool>) {
+pub async fn follow(
+    topics: Arc<Topics>,
+    coordinator_state: watch::Receiver<CoordinatorState>,
+    mut stop: watch::Receiver<bool>,
+) {
     tokio::select! {
-        () = collector::follow(&topics, office), if topics.settings.events.enabled => {}
+        () = collector::follow(&topics, coordinator_state), if topics.settings.events.enabled => {}
         () = webhooks::follow(&topics) => {}
         () = stopped(&mut stop) => {}
     }
@@ -84,7 +88,7 @@ pub async fn open(topics: &Topics) -> Result<(), Failure> {
     }
     let caught_up = wait_for(ledgers, |log| (log.has_caught_up() || log.is_full()).then_some(()));
     // The rest follows while the reader reads.
-    let _ = tokio::time::timeout(CATCH_UP_PATIENCE, caught_up).await;
+    let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, caught_up).await;
     Ok(())
 }
 

@@ -5,7 +5,7 @@ use super::{Exchange, records};
 use crate::batch::{BatchError, Canonical, HEADER_BYTES, Stamped, empty, without};
 use crate::broker::Partition;
 use crate::error::Refusal;
-use crate::telemetry::Seldom;
+use crate::telemetry::LogLimiter;
 use std::ops::Range;
 use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
@@ -272,7 +272,7 @@ async fn without_erased(entry: Arc<Entry>, batch: &Canonical, erasures: Erasures
     let all = erasures.touch(entry.base_offset, entry.last_offset());
     let thin =
         move |batch: &Canonical| without(batch, |record| all || erasures.have_record(&entry, record.offset_delta));
-    let thinned = records::look_into(batch, thin).await?.map_err(|_| Refusal::PayloadDamaged)?;
+    let thinned = records::with_records(batch, thin).await?.map_err(|_| Refusal::PayloadDamaged)?;
     Ok(thinned.unwrap_or_else(|| batch.clone()))
 }
 
@@ -331,7 +331,7 @@ fn refusal(undelivered: &Undelivered, partition: &Partition, entry: &Entry, erro
 
 /// What was said of payloads that cannot be delivered, by sender and reason: consumers ask again and again for each batch of a partner
 /// that is away.
-pub type Undelivered = Seldom<(OrgId, Refusal)>;
+pub type Undelivered = LogLimiter<(OrgId, Refusal)>;
 
 /// Logs that the ledger cannot be read.
 pub fn internal(error: impl std::fmt::Display) -> Refusal {

@@ -3,7 +3,7 @@
 //! Whole batches go at once. A batch that loses single records is first replaced by the [cleaner](crate::cleaner).
 
 use super::deliver::canonical;
-use super::records::look_into;
+use super::records::with_records;
 use crate::batch::{Canonical, WholeRecords};
 use crate::server::stopped;
 use std::collections::{HashMap, HashSet};
@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use waybill_connector::store::StoreError;
-use waybill_connector::{Connector, Gone};
+use waybill_connector::{Connector, Removal};
 use waybill_consensus::node::{Node, Selection};
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::audit::{self, Copies};
@@ -138,9 +138,9 @@ impl Erasing {
                 if reader.erasures().touch(entry.base_offset, entry.last_offset())
                     || entry.last_offset() < reader.log_start_offset()
                 {
-                    payloads.extend(Gone::all_of(entry));
+                    payloads.extend(Removal::all_of(entry));
                 } else if self.is_replaced(reader, entry).await? {
-                    payloads.extend(Gone::former_of(entry));
+                    payloads.extend(Removal::former_of(entry));
                 } else {
                     return Ok(None);
                 }
@@ -175,7 +175,7 @@ impl Erasing {
             let Ok(mut records) = WholeRecords::of(batch) else { return false };
             records.all(|record| record.is_ok_and(|record| !erasures.have_record(grant.entry(), record.offset_delta)))
         };
-        Ok(look_into(&batch, is_clean).await.unwrap_or(false))
+        Ok(with_records(&batch, is_clean).await.unwrap_or(false))
     }
 
     fn has_answered(&self, ledger: LedgerId, erasure: &Erasure) -> Result<bool, EraseError> {

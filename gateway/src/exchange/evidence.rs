@@ -22,7 +22,7 @@ use waybill_types::{Commitment, Height, LedgerId, NodeId, Offset, OrgId, Rules, 
 /// How soon a report is tried again that found its partition's queue full.
 pub(super) const BUSY_PAUSE: Duration = Duration::from_millis(50);
 /// How long a gateway waits at most to hear what became of its batches.
-const ORDER_PATIENCE: Duration = Duration::from_secs(10);
+const ORDER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How far back a restarted node looks for batches that it has not acknowledged.
 const UNACKNOWLEDGED_ENTRIES_MAX: usize = 10_000;
 const ENTRIES_PER_LOOKUP: usize = 256;
@@ -118,7 +118,7 @@ impl Permissions for OwnLedgers {
         // What does not fit now is not passed by what comes after it.
         let submitted = sends.into_iter().map_while(|send| replica.submit(Transaction::Send(send)).ok());
         let submitted: Vec<_> = submitted.collect();
-        let (count, deadline) = (submitted.len(), Instant::now() + ORDER_PATIENCE);
+        let (count, deadline) = (submitted.len(), Instant::now() + ORDER_TIMEOUT);
         let outcomes = Box::pin(async move {
             let mut ordered = Vec::with_capacity(count);
             for executed in submitted {
@@ -132,9 +132,9 @@ impl Permissions for OwnLedgers {
 }
 
 /// The connector's evidence goes on the node's ledgers, and is looked up there.
-pub struct Ledgered(pub Node);
+pub struct EvidenceLedgers(pub Node);
 
-impl NodeLedgers for Ledgered {
+impl NodeLedgers for EvidenceLedgers {
     fn report(&self, transactions: Vec<(LedgerId, Transaction)>) -> Pending<'_, ()> {
         Box::pin(async move {
             let mut served = BTreeMap::<_, Vec<_>>::new();

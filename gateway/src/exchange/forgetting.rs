@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use waybill_connector::store::StoreError;
-use waybill_connector::{Connector, Gone};
+use waybill_connector::{Connector, Removal};
 use waybill_consensus::node::{Node, TopicEvents};
 use waybill_ledger::global::StoreError as GlobalError;
 use waybill_ledger::partition::{ReadError, Reader};
@@ -104,7 +104,7 @@ impl Forgetting {
                 entries.retain(|entry| entry.last_offset() < end);
                 (
                     entries.last().map(|entry| entry.last_offset()),
-                    entries.iter().flat_map(|entry| Gone::all_of(entry)).collect(),
+                    entries.iter().flat_map(|entry| Removal::all_of(entry)).collect(),
                 )
             } else {
                 let mut batches = global.row_sent_from(ledger, next, AT_ONCE)?;
@@ -112,7 +112,7 @@ impl Forgetting {
                 let payloads = global.payloads_of(ledger, &batches)?.into_iter();
                 (
                     batches.last().map(|batch| *batch.offsets().end()),
-                    payloads.map(|(sender, commitment)| Gone { sender, commitment }).collect(),
+                    payloads.map(|(sender, commitment)| Removal { sender, commitment }).collect(),
                 )
             };
             next = last.map_or(end, |last| last + 1);

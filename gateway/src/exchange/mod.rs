@@ -19,7 +19,7 @@ use crate::error::Refusal;
 use dashmap::DashMap;
 use deliver::Undelivered;
 use payloads::Payloads;
-use publish::{Publisher, Unkept};
+use publish::{NotStored, Publisher};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -48,7 +48,7 @@ pub struct Exchange {
     pipeline: Arc<Semaphore>,
     /// What was said of payloads that could not be had.
     undelivered: Undelivered,
-    unkept: Arc<Unkept>,
+    unkept: Arc<NotStored>,
     started: Instant,
 }
 

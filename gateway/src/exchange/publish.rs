@@ -7,7 +7,7 @@ use crate::batch::{Canonical, Facts, HEADER_BYTES};
 use crate::contracts::payloads::Declared;
 use crate::error::Refusal;
 use crate::exchange::payloads::Payloads;
-use crate::telemetry::Seldom;
+use crate::telemetry::LogLimiter;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
@@ -92,7 +92,7 @@ struct Queued {
 }
 
 /// What was said of batches that cannot be kept, for all partitions: while a store is away, clients try each of them again and again.
-pub type Unkept = Seldom<()>;
+pub type NotStored = LogLimiter<()>;
 
 /// The queue of one partition.
 #[derive(Clone, Debug)]
@@ -102,7 +102,7 @@ pub struct Publisher {
 
 impl Publisher {
     /// Starts the partition's task; it ends when the last handle is gone.
-    pub fn start(payloads: Payloads, replica: ReplicaHandle, unkept: Arc<Unkept>) -> Self {
+    pub fn start(payloads: Payloads, replica: ReplicaHandle, unkept: Arc<NotStored>) -> Self {
         let (queue, queued) = mpsc::channel(QUEUE_MAX);
         tokio::spawn(drive(payloads, replica, queued, unkept));
         Publisher { queue }
@@ -183,7 +183,7 @@ pub fn acknowledge(outcome: Outcome) -> Result<i64, Refusal> {
     }
 }
 
-async fn drive(payloads: Payloads, replica: ReplicaHandle, mut queue: mpsc::Receiver<Queued>, unkept: Arc<Unkept>) {
+async fn drive(payloads: Payloads, replica: ReplicaHandle, mut queue: mpsc::Receiver<Queued>, unkept: Arc<NotStored>) {
     let (ledger, reader) = (replica.ledger, replica.reader.clone());
     let orders = match &payloads {
         Payloads::Embedded(connector) => Orders::Here(replica, connector.clone()),
@@ -226,7 +226,7 @@ fn submit(
     ledger: LedgerId,
     orders: &Orders,
     send: Result<Send, KeepError>,
-    unkept: &Unkept,
+    unkept: &NotStored,
 ) -> Result<Submitted, Refusal> {
     let send = send.map_err(|error| match error {
         KeepError::ClientSent { .. } | KeepError::Store(StoreError::TooLarge { .. }) => Refusal::BatchTooLarge,

@@ -15,7 +15,7 @@ static LOOKING: LazyLock<Semaphore> = LazyLock::new(|| {
 });
 
 /// Reads the records of a batch.
-pub(crate) async fn look_into<T: Send + 'static>(
+pub(crate) async fn with_records<T: Send + 'static>(
     batch: &Canonical,
     look: impl FnOnce(&Canonical) -> T + Send + 'static,
 ) -> Result<T, Refusal> {

@@ -5,7 +5,7 @@
 //! found again by the next one.
 
 use crate::events;
-use crate::groups::coordinator::Office;
+use crate::groups::coordinator::CoordinatorState;
 use crate::server::stopped;
 use parking_lot::Mutex;
 use ring::hmac;
@@ -50,15 +50,15 @@ impl Commits {
     pub async fn drive(
         self: Arc<Self>,
         node: Node,
-        mut office: watch::Receiver<Office>,
+        mut coordinator_state: watch::Receiver<CoordinatorState>,
         mut stop: watch::Receiver<bool>,
     ) {
-        office.mark_changed();
+        coordinator_state.mark_changed();
         loop {
             tokio::select! {
                 () = self.some.notified() => {}
-                Ok(()) = office.changed() => {
-                    if let Office::Held(_) = *office.borrow_and_update() {
+                Ok(()) = coordinator_state.changed() => {
+                    if let CoordinatorState::Active(_) = *coordinator_state.borrow_and_update() {
                         self.remember_unledgered(&node);
                     }
                 }

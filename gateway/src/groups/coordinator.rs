@@ -1,20 +1,20 @@
 //! The shell around groups: one task per group, its timers, and its persisted form in the organisation's own ledger.
 //!
-//! One of the organisation's nodes coordinates all its groups ([`office`]). A task's requests are answered in their own time:
+//! One of the organisation's nodes coordinates all its groups ([`appointment`]). A task's requests are answered in their own time:
 //! joins and syncs wait for others. What must be persisted is written one after the other, in order, while the group goes on
 //! ([`task`]). A group without members, timers and requests ends its task; the ledger keeps it, and another node goes on from
 //! there if this one is gone.
 
+mod appointment;
 mod expiry;
-mod office;
 mod task;
 
-pub use office::Office;
+pub use appointment::CoordinatorState;
 
 use crate::access::Authorised;
 use crate::error::Refusal;
 use crate::events;
-use crate::groups::consumer::{self, Beat, Catalog, Told};
+use crate::groups::consumer::{self, Catalog, ConsumerHeartbeat, HeartbeatReply};
 use crate::groups::group::{
     Commit, Description, GroupError, GroupMetadata, Heartbeat, Join, JoinRefusal, Joined, Leave, Left, Limits,
     MetadataError, Sync, Synced, Token,
@@ -39,10 +39,10 @@ const QUEUE_MAX: usize = 4096;
 /// Groups in memory at a time.
 const GROUPS_MAX: usize = 100_000;
 /// How long a write to the organisation's ledger may take.
-const ORGANISATION_PATIENCE: Duration = Duration::from_secs(10);
+const ORGANISATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a request waits, after a start or a change of coordinators, for what groups have stored; then the client is
 /// told to ask again.
-const LOADING_PATIENCE: Duration = Duration::from_secs(2);
+const LOADING_TIMEOUT: Duration = Duration::from_secs(2);
 /// Kafka's name for the state of a group without members.
 const EMPTY: &str = "Empty";
 
@@ -51,7 +51,7 @@ pub struct Coordinator {
     node: Node,
     clock: Clock,
     limits: Limits,
-    office: watch::Receiver<Office>,
+    state: watch::Receiver<CoordinatorState>,
     groups: Arc<Tasks>,
 }
 
@@ -86,7 +86,7 @@ pub async fn forget_deleted_topics(node: Node, mut stop: watch::Receiver<bool>) 
         let now = topics();
         for deleted in known.difference(&now).filter(|id| **id != events::topic::ID) {
             let command = Command::ForgetTopic(*deleted).to_bytes();
-            if let Err(error) = node.write_organisation(command, ORGANISATION_PATIENCE).await {
+            if let Err(error) = node.write_organisation(command, ORGANISATION_TIMEOUT).await {
                 // They take room and nothing else: no request finds them, for the id does not come back.
                 tracing::warn!(topic = %deleted, %error, "offsets on a deleted topic are kept");
             }
@@ -97,7 +97,7 @@ pub async fn forget_deleted_topics(node: Node, mut stop: watch::Receiver<bool>) 
 
 /// A request without its token; the task gives it one.
 enum Request {
-    Beat(Box<Beat>, Box<dyn Catalog>, oneshot::Sender<Result<Told, Refusal>>),
+    ConsumerHeartbeat(Box<ConsumerHeartbeat>, Box<dyn Catalog>, oneshot::Sender<Result<HeartbeatReply, Refusal>>),
     /// Answered with none by a classic group.
     DescribeConsumers(oneshot::Sender<Option<consumer::State>>),
     Join(Join, Box<dyn Catalog>, oneshot::Sender<Result<Joined, JoinRefusal>>),
@@ -120,9 +120,9 @@ pub const NO_TOKEN: Token = Token(0);
 impl Coordinator {
     /// Coordinates whenever it is this node's turn, until the node stops. `reached` says whether clients reach it.
     pub fn start(node: Node, (me, reached): (NodeId, bool), limits: Limits, stop: watch::Receiver<bool>) -> Self {
-        let (taken, office) = watch::channel(Office::Entering);
-        tokio::spawn(office::follow(node.clone(), (me, reached), taken, stop));
-        Coordinator { clock: node.clock(), node, limits, office, groups: Arc::new(DashMap::new()) }
+        let (taken, state) = watch::channel(CoordinatorState::Loading);
+        tokio::spawn(appointment::follow(node.clone(), (me, reached), taken, stop));
+        Coordinator { clock: node.clock(), node, limits, state, groups: Arc::new(DashMap::new()) }
     }
 
     /// Where groups and what they have committed are stored.
@@ -136,20 +136,20 @@ impl Coordinator {
     }
 
     /// Who coordinates.
-    pub fn office(&self) -> watch::Receiver<Office> {
-        self.office.clone()
+    pub fn state(&self) -> watch::Receiver<CoordinatorState> {
+        self.state.clone()
     }
 
     /// The epoch in which we coordinate. Waits until what groups have stored is here: before that a group of many
     /// generations would look new, and its positions would be missing.
     async fn epoch(&self) -> Result<u64, Refusal> {
-        let mut office = self.office.clone();
-        let settled = office.wait_for(|office| *office != Office::Entering);
-        match tokio::time::timeout(LOADING_PATIENCE, settled).await {
-            Ok(Ok(office)) => match *office {
-                Office::Held(epoch) => Ok(epoch),
-                Office::Vacant => Err(Refusal::CoordinatorUnavailable),
-                Office::Elsewhere(_) | Office::Entering => Err(Refusal::NotCoordinator),
+        let mut state = self.state.clone();
+        let settled = state.wait_for(|state| *state != CoordinatorState::Loading);
+        match tokio::time::timeout(LOADING_TIMEOUT, settled).await {
+            Ok(Ok(state)) => match *state {
+                CoordinatorState::Active(epoch) => Ok(epoch),
+                CoordinatorState::Unknown => Err(Refusal::CoordinatorUnavailable),
+                CoordinatorState::Elsewhere(_) | CoordinatorState::Loading => Err(Refusal::NotCoordinator),
             },
             Ok(Err(_)) => Err(Refusal::NotCoordinator),
             Err(_) => {
@@ -181,10 +181,10 @@ impl Coordinator {
     pub async fn beat(
         &self,
         group: &Authorised<GroupId>,
-        beat: Beat,
+        beat: ConsumerHeartbeat,
         catalog: Box<dyn Catalog>,
-    ) -> Result<Told, Refusal> {
-        self.ask(group, |answer| Request::Beat(Box::new(beat), catalog, answer)).await?
+    ) -> Result<HeartbeatReply, Refusal> {
+        self.ask(group, |answer| Request::ConsumerHeartbeat(Box::new(beat), catalog, answer)).await?
     }
 
     /// A group of the consumer protocol; none if there is no such group, or it is a classic one.

@@ -23,7 +23,7 @@ use waybill_types::{OrgId, Outcome};
 
 /// Where offers and requests are.
 pub(super) const PATH: &str = "/v1/access";
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What an operator wants. Topics are written as `orders`, `lab-*` for all that begin so, or `*`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -346,7 +346,7 @@ pub(super) async fn apply(names: &Topics, change: AccessChange) -> Result<String
     if !ledgers.system().rules().policies_can_change() {
         return Err("the network does not follow the rules yet that this needs: see `waybill network rules`".into());
     }
-    let (deadline, before) = (Instant::now() + PATIENCE, ledgers.consensus.global().system_version());
+    let (deadline, before) = (Instant::now() + TIMEOUT, ledgers.consensus.global().system_version());
     let outcome = ledgers.order(change, deadline).await;
     if let Outcome::Rejected(_) = outcome.map_err(|failure| failure.reason.unwrap_or_default())? {
         return Err(refused);

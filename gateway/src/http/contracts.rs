@@ -20,7 +20,7 @@ use waybill_ledger::organisation::AclOperation;
 use waybill_ledger::receipt::utc;
 use waybill_types::conditions::Ruling;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A contract that an operator installs.
 #[derive(Debug, Serialize, Deserialize)]
@@ -83,7 +83,7 @@ struct Held {
 pub(super) async fn install(topics: &Topics, wanted: Installing) -> Result<String, String> {
     let module = STANDARD.decode(&wanted.module).map_err(|error| format!("the module is not Base64: {error}"))?;
     let installed =
-        install::install(topics, wanted.name, module.into(), &wanted.topics, Instant::now() + PATIENCE).await;
+        install::install(topics, wanted.name, module.into(), &wanted.topics, Instant::now() + TIMEOUT).await;
     let unanswered = || "the system ledger does not answer: try again".into();
     Ok(format!("waybill.contract={}", installed.map_err(|failure| failure.reason.unwrap_or_else(unanswered))?))
 }

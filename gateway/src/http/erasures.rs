@@ -15,7 +15,7 @@ use waybill_ledger::receipt::utc;
 
 /// Where erasures are taken.
 pub(super) const PATH: &str = "/v1/erasures";
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What an operator wants to have erased.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -50,7 +50,7 @@ pub(super) async fn order(topics: &Topics, wanted: Erasing) -> Result<String, St
     let (ledgers, unknown) = (&topics.ledgers, || format!("there is no partition {index} of a topic {name}"));
     let found = topics.names().find(name).ok().filter(|found| found.has_ledgers()).ok_or_else(unknown)?;
     let partition = ledgers.partition(&found.topic, *index).map_err(|_| unknown())?;
-    let erased = erase::erase(&partition, &ledgers.org, *first..=*last, reason, Instant::now() + PATIENCE).await?;
+    let erased = erase::erase(&partition, &ledgers.org, *first..=*last, reason, Instant::now() + TIMEOUT).await?;
     let (first, last) = erased.into_inner();
     Ok(format!("offsets {first} to {last} are erased: nodes serve them no longer, and remove their copies"))
 }

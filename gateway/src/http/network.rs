@@ -15,7 +15,7 @@ use waybill_types::{NetworkChange, Outcome, Rejection};
 /// Where they are.
 pub(super) const PATH: &str = "/v1/network";
 const BODY_BYTES_MAX: usize = 16 << 20;
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Every change so far, with its signatures.
 pub(super) async fn tell(ledgers: &Ledgers) -> Answer {
@@ -57,7 +57,7 @@ pub(super) async fn take(ledgers: &Ledgers, body: Incoming) -> Answer {
 }
 
 async fn apply(ledgers: &Ledgers, change: NetworkChange) -> Result<(), String> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let before = ledgers.system().roster().clone();
     before.check(&change).map_err(|error| error.to_string())?;
     let unavailable = || "the system ledger did not take it in time: try again".to_owned();

@@ -13,13 +13,13 @@ use waybill_types::request::{PullRequest, SignedPullRequest};
 use waybill_types::transaction::{Config, Producer, Receive, Retrieve, Send};
 use waybill_types::{Commitment, LedgerId, NodeId, Salt, Signature, Transaction};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Makes an attempt as soon as this node's ledgers have what it needs.
 pub(super) async fn make(node: &Node, connector: &Connector, attempt: &str) {
     let (liar, words) = (Liar { node, connector }, attempt.split_whitespace().collect::<Vec<_>>());
-    let made = timeout(PATIENCE, async {
+    let made = timeout(TIMEOUT, async {
         loop {
             match liar.attempt(&words).await {
                 Some(result) => return result,
@@ -84,7 +84,7 @@ impl Liar<'_> {
                 order(&replica, Transaction::NotServed(claim)).await
             }
             ("guess", [own]) => {
-                let guess = self.connector.payload(&self.grant(own)?, Instant::now() + PATIENCE).await.ok()?;
+                let guess = self.connector.payload(&self.grant(own)?, Instant::now() + TIMEOUT).await.ok()?;
                 let salts = [misbehave::salt(&guess), Salt([0; 32]), Salt(entry.send.commitment.0.0)];
                 let fits =
                     salts.iter().any(|salt| Commitment::new(&[&guess.to_bytes()], salt) == entry.send.commitment);

@@ -56,7 +56,7 @@ where
 }
 
 /// What one step of SASL comes to: an answer in any case, and a user, nobody yet, or a reason to close.
-pub(crate) struct Stepped {
+pub(crate) struct SaslStep {
     pub(crate) response: Response,
     pub(crate) outcome: Result<Option<Authenticated>, AuthenticationError>,
 }
@@ -66,7 +66,7 @@ pub(crate) async fn step(
     dialogue: &mut Dialogue,
     context: &Context,
     request: &Request,
-) -> Result<Option<Stepped>, ConnectionError> {
+) -> Result<Option<SaslStep>, ConnectionError> {
     let api = request.api();
     let (response, outcome) = match request {
         Request::SaslHandshake(request) => {
@@ -83,7 +83,7 @@ pub(crate) async fn step(
         }
         _ => return Ok(None),
     };
-    Ok(Some(Stepped { response, outcome }))
+    Ok(Some(SaslStep { response, outcome }))
 }
 
 async fn request<W: AsyncWrite + Unpin>(

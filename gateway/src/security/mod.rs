@@ -1,7 +1,7 @@
 //! Who is at the other end of a client's connection, and over what: listeners, TLS, log-in by SASL.
 //!
 //! A node has several [`Listener`]s, each with a [`SecurityProtocol`] as in Kafka. Behind each is a socket, a
-//! [`crate::server::Door`]. What passes one with SASL has come by [`authenticate`]:
+//! [`crate::server::BoundListener`]. What passes one with SASL has come by [`authenticate`]:
 //!
 //! ```text
 //! socket -> TLS handshake -> authenticate: ApiVersions, SaslHandshake, tokens -> Authenticated -> requests

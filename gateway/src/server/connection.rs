@@ -79,7 +79,7 @@ struct Connection<R, W> {
     stop: watch::Receiver<bool>,
     times: Times,
     /// The client has used up its quota: until then it is not heard.
-    quiet_until: Option<tokio::time::Instant>,
+    muted_until: Option<tokio::time::Instant>,
 }
 
 /// How long the requests take that carry records.
@@ -115,7 +115,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
         let mut stop = self.stop.clone();
         let idle_max = self.broker.settings.connection_idle_max;
         loop {
-            let quiet_until = self.quiet_until;
+            let muted_until = self.muted_until;
             let has_room = self.has_room();
             tokio::select! {
                 biased;
@@ -125,13 +125,13 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
                 () = stopped(&mut stop) => {
                     return self.drain(&mut in_flight).await;
                 }
-                () = tokio::time::sleep_until(quiet_until.unwrap_or_else(tokio::time::Instant::now)),
-                    if quiet_until.is_some() =>
+                () = tokio::time::sleep_until(muted_until.unwrap_or_else(tokio::time::Instant::now)),
+                    if muted_until.is_some() =>
                 {
-                    self.quiet_until = None;
+                    self.muted_until = None;
                 }
                 frame = unless_idle(idle_max, self.incoming.next()),
-                    if has_room && quiet_until.is_none() =>
+                    if has_room && muted_until.is_none() =>
                 {
                     // The frame has its place until the request is answered, or its batches have room of their own.
                     let Some((frame, _place)) = frame? else { return self.drain(&mut in_flight).await };
@@ -178,8 +178,8 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
         }
         let api = request.api();
         if api == Api::Produce {
-            context.pause = self.broker.quotas.charge(&context, QuotaKey::ProducerByteRate, frame.len());
-            self.be_quiet(context.pause);
+            context.throttle_time = self.broker.quotas.charge(&context, QuotaKey::ProducerByteRate, frame.len());
+            self.mute(context.throttle_time);
         }
         match api::begin(&self.broker, context, request).await {
             Begun::Produce(answer) => {
@@ -191,9 +191,9 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
                 self.drain(in_flight).await?;
                 let stopped = self.stop.clone();
                 let response = answer(stopped).await?;
-                let pause = response.pause;
+                let throttle_time = response.throttle_time;
                 self.write(vec![response]).await?;
-                self.be_quiet(pause);
+                self.mute(throttle_time);
                 if api == Api::Fetch {
                     self.times.fetch_seconds.record(since.elapsed());
                 }
@@ -202,9 +202,9 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
         Ok(())
     }
 
-    fn be_quiet(&mut self, pause: Duration) {
-        if !pause.is_zero() {
-            self.quiet_until = self.quiet_until.max(Some(tokio::time::Instant::now() + pause));
+    fn mute(&mut self, throttle_time: Duration) {
+        if !throttle_time.is_zero() {
+            self.muted_until = self.muted_until.max(Some(tokio::time::Instant::now() + throttle_time));
         }
     }
 

@@ -20,22 +20,22 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A listener's socket at this node.
 #[derive(Debug)]
-pub struct Door {
+pub struct BoundListener {
     socket: TcpListener,
-    way: Way,
+    acceptor: Acceptor,
 }
 
 /// What a connection goes through before its first request.
 #[derive(Clone)]
-pub(crate) struct Way {
+pub(crate) struct Acceptor {
     pub(crate) listener: Arc<Listener>,
     /// There exactly where the listener's protocol asks for it.
     pub(crate) tls: Option<TlsAcceptor>,
 }
 
-impl std::fmt::Debug for Way {
+impl std::fmt::Debug for Acceptor {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Way({})", self.listener.protocol)
+        write!(f, "Acceptor({})", self.listener.protocol)
     }
 }
 
@@ -44,7 +44,7 @@ impl std::fmt::Debug for Way {
 #[error("a {0} listener needs a certificate")]
 pub struct NoCertificate(SecurityProtocol);
 
-impl Door {
+impl BoundListener {
     /// A socket of this listener. A certificate is used only where the listener's protocol asks for one.
     pub fn new(
         socket: TcpListener,
@@ -56,18 +56,18 @@ impl Door {
             (true, Some(config)) => Some(TlsAcceptor::from(config)),
             (true, None) => return Err(NoCertificate(listener.protocol)),
         };
-        Ok(Door { socket, way: Way { listener, tls } })
+        Ok(BoundListener { socket, acceptor: Acceptor { listener, tls } })
     }
 
     /// Whose socket it is.
     pub fn listener(&self) -> &Arc<Listener> {
-        &self.way.listener
+        &self.acceptor.listener
     }
 }
 
 /// Serves clients at all doors until `stop` says so, then lets what is in flight be answered. The limits of connections and
 /// of what they send are the node's, whichever doors they come through; and all nodes of a process share its file descriptors.
-pub async fn serve(broker: Arc<Broker>, doors: Vec<Door>, stop: watch::Receiver<bool>) {
+pub async fn serve(broker: Arc<Broker>, doors: Vec<BoundListener>, stop: watch::Receiver<bool>) {
     let slots = Arc::new(Semaphore::new(broker.settings.connections_max));
     let budget = Budget::new(broker.settings.queued_requests_bytes_max);
     let mut open = JoinSet::new();
@@ -80,7 +80,7 @@ pub async fn serve(broker: Arc<Broker>, doors: Vec<Door>, stop: watch::Receiver<
 
 async fn serve_door(
     broker: Arc<Broker>,
-    door: Door,
+    door: BoundListener,
     (slots, budget): (Arc<Semaphore>, Arc<Budget>),
     mut stop: watch::Receiver<bool>,
 ) {
@@ -106,9 +106,9 @@ async fn serve_door(
             metrics::counter!("waybill_kafka_connections_refused_total").increment(1);
             continue;
         };
-        let (broker, way, budget, stop) = (broker.clone(), door.way.clone(), budget.clone(), stop.clone());
+        let (broker, acceptor, budget, stop) = (broker.clone(), door.acceptor.clone(), budget.clone(), stop.clone());
         connections.spawn(async move {
-            connection::drive(broker, way, stream, address, &budget, stop).await;
+            connection::drive(broker, acceptor, stream, address, &budget, stop).await;
             drop((slot, descriptor));
         });
     }

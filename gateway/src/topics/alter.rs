@@ -47,7 +47,7 @@ impl Topics {
     }
 
     /// What would be ordered so that a topic of ours has so many partitions in all.
-    pub fn plan_further(
+    pub fn plan_partitions(
         &self,
         topic: &Authorised<NamedTopic>,
         count: i32,
@@ -90,7 +90,7 @@ impl Topics {
     }
 
     /// Adds partitions to a topic of ours and waits until they answer here.
-    pub async fn enlarge(&self, planned: AddPartitions, timeout: Duration) -> Result<(), Failure> {
+    pub async fn add_partitions(&self, planned: AddPartitions, timeout: Duration) -> Result<(), Failure> {
         let deadline = Instant::now() + timeout;
         let (id, count) = (planned.topic.id, planned.topic.partitions.len());
         match self.ledgers.order(SystemChange::AddPartitions(planned), deadline).await? {

@@ -12,7 +12,7 @@ pub use placement::{Moving, assigned, assigned_to, default_replication_factor, r
 
 use crate::broker::{self, Ledgers};
 use crate::error::{Failure, Refusal};
-use crate::telemetry::Seldom;
+use crate::telemetry::LogLimiter;
 use dashmap::DashMap;
 use ring::rand::{SecureRandom, SystemRandom};
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub struct Topics {
     /// Until then no names of partners' topics are bound: that has just failed.
     pub(crate) unbound_until: parking_lot::Mutex<Option<Instant>>,
     /// What was said of partners' topics that clients tried to write to, by their names.
-    pub(crate) unwritable: Seldom<String>,
+    pub(crate) unwritable: LogLimiter<String>,
     /// The names that topic ids had when clients last used them. Finding one anew may take a walk over all topics.
     pub(crate) names_by_id: DashMap<uuid::Uuid, String>,
 }
@@ -42,7 +42,7 @@ impl Topics {
             ledgers,
             settings,
             unbound_until: parking_lot::Mutex::default(),
-            unwritable: Seldom::default(),
+            unwritable: LogLimiter::default(),
             names_by_id: DashMap::new(),
         }
     }
@@ -52,7 +52,7 @@ impl Topics {
 pub const PARTITIONS_MAX: i32 = 10_000;
 
 /// How long a client that changes topics waits, within what makes sense: a second to two minutes.
-pub fn patience(timeout_ms: i32) -> Duration {
+pub fn clamp_timeout(timeout_ms: i32) -> Duration {
     Duration::from_millis(timeout_ms.clamp(1_000, 120_000) as u64)
 }
 

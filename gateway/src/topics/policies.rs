@@ -18,7 +18,7 @@ use waybill_types::transaction::Config;
 use waybill_types::{LedgerId, OrgId, Outcome, TopicId, Transaction};
 
 /// How long a configuration may take until it is submitted again.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// Partitions that are configured at a time: one whose cluster does not answer holds up few others.
 const AT_ONCE: usize = 256;
 /// How often it is looked for configurations that another node should have brought, and for access that has ended.
@@ -95,7 +95,7 @@ async fn configure(node: &Node, topic: &Topic, ledger: LedgerId) {
     let Some(config) = next_config(topic, &replica, node.clock().now_ms()) else { return };
     let version = config.version;
     let Ok(executed) = replica.submit(Transaction::Config(config)) else { return };
-    match timeout(PATIENCE, executed).await.map(|executed| executed.map(|executed| executed.outcome)) {
+    match timeout(TIMEOUT, executed).await.map(|executed| executed.map(|executed| executed.outcome)) {
         Ok(Ok(Outcome::Recorded)) => {
             tracing::info!(topic = %topic.name, %ledger, version, "the partition has the topic's policy")
         }

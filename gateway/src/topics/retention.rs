@@ -17,7 +17,7 @@ use waybill_types::{Offset, Outcome, Rejection, Rules, Transaction};
 /// Partitions that are shortened at a time: one whose cluster does not answer holds up few others.
 const AT_ONCE: usize = 256;
 /// How long one may take. It is looked at again.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Looks after all partitions of this node, until it stops.
 pub async fn follow(node: Node, check_every: Duration, mut stop: watch::Receiver<bool>) {
@@ -67,7 +67,7 @@ fn due(node: &Node, replica: &ReplicaHandle, check_every: Duration) -> Option<Of
 }
 
 async fn shorten(replica: ReplicaHandle, log_start: Offset) {
-    match delete_before(&replica, log_start, Instant::now() + PATIENCE).await {
+    match delete_before(&replica, log_start, Instant::now() + TIMEOUT).await {
         Ok(()) => {
             tracing::debug!(ledger = %replica.ledger, log_start, "the partition begins later, as its retention says")
         }

@@ -31,7 +31,7 @@ use waybill_types::LedgerId;
 use waybill_types::txn::Ending;
 
 /// How long a request waits for markers. After that they are written in the background.
-const MARKERS_PATIENCE: Duration = Duration::from_secs(2);
+const MARKERS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Markers of one transaction that are under way at a time.
 const MARKERS_AT_ONCE: usize = 1024;
 
@@ -161,7 +161,7 @@ impl TxnCoordinator {
     async fn await_markers(self: &Arc<Self>, id: &str) {
         if let Ok(Some(txn)) = self.read(id, |txn| txn.filter(|txn| txn.phase == TxnPhase::Prepare).cloned()).await {
             // The decision stands either way.
-            let _ = tokio::time::timeout(MARKERS_PATIENCE, self.start_finishing(id, txn).changed()).await;
+            let _ = tokio::time::timeout(MARKERS_TIMEOUT, self.start_finishing(id, txn).changed()).await;
         }
     }
 

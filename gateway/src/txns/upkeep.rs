@@ -1,7 +1,7 @@
 //! Ends the transactions that no client ends: our own at their time-out, and partners' when their partition's contract allows it.
 
 use super::{TxnCoordinator, markers};
-use crate::groups::coordinator::Office;
+use crate::groups::coordinator::CoordinatorState;
 use crate::server::stopped;
 use futures_util::stream::{self, StreamExt};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ const AT_ONCE: usize = 256;
 
 impl TxnCoordinator {
     /// Runs until the node stops.
-    pub async fn keep_up(self: Arc<Self>) {
+    pub async fn run_upkeep(self: Arc<Self>) {
         // Prometheus sees no increase in a counter that begins at 1.
         metrics::counter!("waybill_txn_contradictions_total").increment(0);
         let mut stop = self.stop.clone();
@@ -63,7 +63,7 @@ impl TxnCoordinator {
     async fn next_turn(&self, pause: Duration) {
         tokio::time::sleep(pause).await;
         // It fails only when the node stops.
-        let _ = self.groups.office().wait_for(|office| matches!(office, Office::Held(_))).await;
+        let _ = self.groups.state().wait_for(|state| matches!(state, CoordinatorState::Active(_))).await;
     }
 
     fn expired<'a>(&self, txns: impl Iterator<Item = (&'a String, &'a Txn)>) -> Vec<(String, TxnStep)> {

@@ -13,7 +13,7 @@ use crate::wire::versions::{self, Api};
 pub struct Response {
     parts: Vec<Bytes>,
     /// How long the client is not heard after this.
-    pub pause: Duration,
+    pub throttle_time: Duration,
 }
 
 /// An answer that this version cannot express: a defect of ours, never the client's.
@@ -53,7 +53,7 @@ impl Response {
         let mut parts = Vec::with_capacity(1 + rest.len());
         parts.push(first.freeze());
         parts.extend(rest);
-        Response { parts, pause: Duration::ZERO }
+        Response { parts, throttle_time: Duration::ZERO }
     }
 
     /// How many bytes go over the wire.

@@ -139,7 +139,7 @@ fn replicas_are_placed_as_the_client_wants_if_one_fault_does_not_count_twice() {
 }
 
 /// The codes of enlarging topics, in the order of the answer.
-fn enlarge(client: &mut Client, topics: Vec<CreatePartitionsTopic>) -> Vec<i16> {
+fn add_partitions(client: &mut Client, topics: Vec<CreatePartitionsTopic>) -> Vec<i16> {
     let request = CreatePartitionsRequest::default().with_timeout_ms(30_000).with_topics(topics);
     client.ask(3, &request).results.iter().map(|topic| topic.error_code).collect()
 }
@@ -150,9 +150,9 @@ fn only_more_partitions_can_be_had_each_with_replicas_if_any_are_named() {
     let mut client = Client::connect(acme());
     assert_eq!(create(&mut client, creatable(name).with_num_partitions(2)).error_code, 0);
     for count in [2, 1, 0, -1, i32::MIN, 10_001, i32::MAX] {
-        assert_eq!(enlarge(&mut client, vec![enlarged(name, count)]), [code::INVALID_PARTITIONS], "{count}");
+        assert_eq!(add_partitions(&mut client, vec![enlarged(name, count)]), [code::INVALID_PARTITIONS], "{count}");
     }
-    let unknown = enlarge(&mut client, vec![enlarged("topics-enlarged-unknown", 2), enlarged("no/name", 2)]);
+    let unknown = add_partitions(&mut client, vec![enlarged("topics-enlarged-unknown", 2), enlarged("no/name", 2)]);
     assert_eq!(unknown, [code::UNKNOWN_TOPIC_OR_PARTITION; 2]);
     let placed = |count, nodes: &[i32]| {
         let nodes = nodes.iter().copied().map(BrokerId).collect();
@@ -160,12 +160,12 @@ fn only_more_partitions_can_be_had_each_with_replicas_if_any_are_named() {
         enlarged(name, count).with_assignments(Some(vec![assignment]))
     };
     for refused in [placed(4, &[1]), placed(3, &[1, 2])] {
-        assert_eq!(enlarge(&mut client, vec![refused]), [code::INVALID_REPLICA_ASSIGNMENT]);
+        assert_eq!(add_partitions(&mut client, vec![refused]), [code::INVALID_REPLICA_ASSIGNMENT]);
     }
     let twice = vec![enlarged(name, 3), enlarged(name, 4)];
-    assert_eq!(enlarge(&mut client, twice), [code::INVALID_REQUEST]);
+    assert_eq!(add_partitions(&mut client, twice), [code::INVALID_REQUEST]);
     assert_eq!(described(&mut client, name).partitions.len(), 2);
-    assert_eq!(enlarge(&mut client, vec![placed(3, &[4, 1, 2, 3])]), [0]);
+    assert_eq!(add_partitions(&mut client, vec![placed(3, &[4, 1, 2, 3])]), [0]);
     assert_eq!(described(&mut client, name).partitions.len(), 3);
 }
 
@@ -175,7 +175,7 @@ fn a_further_partition_carries_records_and_the_first_keeps_its_own() {
     let (mut owner, mut reader) = (acme_with_topic(name), Client::connect(globex()));
     let kept = batch(&["kept"]);
     assert_eq!(append(&mut owner, name, kept.clone()), 0);
-    assert_eq!(enlarge(&mut owner, vec![enlarged(name, 3)]), [0]);
+    assert_eq!(add_partitions(&mut owner, vec![enlarged(name, 3)]), [0]);
     let new = batch(&["new"]);
     let produced = owner.ask(9, &produce_request(name, 2, new.clone()));
     let partition = produced.responses[0].partition_responses[0].clone();

@@ -170,7 +170,7 @@ fn a_bound_name_keeps_its_meaning_whatever_partners_do() {
     };
     network.change("globex", SystemChange::AlterAccess(AlterAccess { removed: vec![rule], added: Vec::new() }));
     let found = network.with_names(|names| names.find("orders").map(drop));
-    assert_eq!(found, Err(Unfound::Withdrawn(org("globex"))));
+    assert_eq!(found, Err(UnresolvedName::Withdrawn(org("globex"))));
     network.alter_names(vec![NameChange::Free("orders".into())]);
     assert_eq!(network.meaning("orders"), Some(2));
 }

@@ -66,9 +66,9 @@ pub(super) fn refused(context: &Context, refusal: Refusal) -> Response {
 }
 
 /// The answer with every partition's part, after which the client is to be quiet for a while.
-pub fn response(context: &Context, session_id: i32, topics: Vec<FetchedTopic>, pause: Duration) -> Response {
-    let mut response = encode(context, 0, session_id, topics, pause);
-    response.pause = pause;
+pub fn response(context: &Context, session_id: i32, topics: Vec<FetchedTopic>, throttle_time: Duration) -> Response {
+    let mut response = encode(context, 0, session_id, topics, throttle_time);
+    response.throttle_time = throttle_time;
     response
 }
 
@@ -80,12 +80,18 @@ struct Writer {
     rest: Vec<Bytes>,
 }
 
-fn encode(context: &Context, error_code: i16, session_id: i32, topics: Vec<FetchedTopic>, pause: Duration) -> Response {
+fn encode(
+    context: &Context,
+    error_code: i16,
+    session_id: i32,
+    topics: Vec<FetchedTopic>,
+    throttle_time: Duration,
+) -> Response {
     let version = context.version;
     let buffer = Response::start(Api::Fetch, version, context.correlation_id, 256);
     let flexible = versions::is_flexible(Api::Fetch, version);
     let mut out = Writer { flexible, buffer, first: None, rest: Vec::new() };
-    out.buffer.put_i32(throttle_time_ms(pause));
+    out.buffer.put_i32(throttle_time_ms(throttle_time));
     if version >= 7 {
         out.buffer.put_i16(error_code);
         out.buffer.put_i32(session_id);
@@ -204,7 +210,7 @@ mod tests {
             address: "127.0.0.1:1".parse().unwrap(),
             listener: Listener::new(SecurityProtocol::Plaintext, Address { host: String::new(), port: 0 }).into(),
             principal: Principal::Anonymous,
-            pause: Duration::ZERO,
+            throttle_time: Duration::ZERO,
             fetch_session: Default::default(),
         };
         let mut wire = Vec::new();

@@ -92,9 +92,9 @@ pub async fn handle(
                     .for_each(|partition| partition.batches.clear());
             }
             if at_once || answer.bytes >= min_bytes || answer.refused || Instant::now() >= deadline {
-                let pause = quotas.charge(context, QuotaKey::ConsumerByteRate, answer.bytes);
+                let throttle_time = quotas.charge(context, QuotaKey::ConsumerByteRate, answer.bytes);
                 let session_id = context.fetch_session.reduce(&mut answer.topics);
-                return Ok(encode::response(context, session_id, answer.topics, pause));
+                return Ok(encode::response(context, session_id, answer.topics, throttle_time));
             }
         }
         let mut changes: FuturesUnordered<_> = progress.iter_mut().map(next_change).collect();

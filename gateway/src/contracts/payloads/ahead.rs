@@ -21,7 +21,7 @@ const ENTRIES_AT_ONCE: usize = 256;
 /// Lets the connector pull new batches in groups first.
 const PAUSE: Duration = Duration::from_millis(200);
 /// How long a payload is waited for, and how often missed ones are looked for.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 const MISSED_MAX: usize = 1024;
 /// Batches that may have been received, but not checked, when a node stopped.
 const RECHECKED_BATCHES: usize = 64;
@@ -78,11 +78,11 @@ impl Follower {
                 self.check(entries).await;
                 tokio::task::yield_now().await;
             }
-            if retried.elapsed() >= PATIENCE {
+            if retried.elapsed() >= TIMEOUT {
                 self.retry().await;
                 retried = Instant::now();
             }
-            if let Ok(Err(_)) = timeout(PATIENCE, progress.changed()).await {
+            if let Ok(Err(_)) = timeout(TIMEOUT, progress.changed()).await {
                 return;
             }
         }
@@ -124,7 +124,7 @@ impl Follower {
                 _ => self.missed.push(first),
             }
         }
-        for (entry, payload) in wanted.iter().zip(self.connector.payloads(&grants, Instant::now() + PATIENCE).await) {
+        for (entry, payload) in wanted.iter().zip(self.connector.payloads(&grants, Instant::now() + TIMEOUT).await) {
             let is_done = match payload.map(|payload| (payload.commitment(), canonical(&payload))) {
                 Ok((payload, Ok(batch))) => self.checker.passes(entry, payload, &batch).await.is_ok(),
                 // No consumer gets what is not a batch.

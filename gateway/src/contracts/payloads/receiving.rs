@@ -3,7 +3,7 @@
 use super::{Violation, check, in_turn};
 use crate::batch::Canonical;
 use crate::error::Refusal;
-use crate::telemetry::Seldom;
+use crate::telemetry::LogLimiter;
 use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub struct Checker {
     verdicts: Mutex<HashMap<(LedgerId, Offset, Commitment), bool>>,
     modules: Mutex<VecDeque<Module>>,
     refusing: Mutex<HashSet<(LedgerId, Offset)>>,
-    logged: Seldom<OrgId>,
+    logged: LogLimiter<OrgId>,
 }
 
 impl Checker {

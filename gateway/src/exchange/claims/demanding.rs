@@ -22,7 +22,7 @@ const ENTRIES_AT_ONCE: usize = 1024;
 const AGE_MIN_MS: u64 = 1000;
 /// How long a pull is waited for. It is longer than the longest pause between a pull's attempts, so a sender that has just come back is
 /// tried before a claim is made.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Watch {
     pub(super) async fn await_batches(&self) -> Result<Next, WatchError> {
@@ -107,7 +107,7 @@ impl Watch {
             return Vec::new();
         }
         let _turn = READING.acquire().await;
-        let payloads = self.connector.payloads(owed, Instant::now() + PATIENCE).await;
+        let payloads = self.connector.payloads(owed, Instant::now() + TIMEOUT).await;
         owed.iter().zip(payloads).filter_map(|(grant, payload)| Some((grant.entry().clone(), payload.err()?))).collect()
     }
 

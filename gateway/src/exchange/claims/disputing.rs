@@ -18,7 +18,7 @@ use waybill_types::{Height, Leaf, Offset, OrgId, Outcome, Transaction};
 const BLOCKS_AT_ONCE: Height = 64;
 const ENTRIES_PER_LOOKUP: Offset = 64;
 /// How long payloads that another of our nodes holds are waited for.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Watch {
     pub(super) async fn check_receipts(&self) -> Result<Next, WatchError> {
@@ -93,7 +93,7 @@ impl Watch {
         let grants =
             entries.iter().map(|entry| authorise_sender(&config, org, entry).ok()).collect::<Option<Vec<_>>>()?;
         let _turn = READING.acquire().await;
-        self.connector.check_receive(receiver, &grants, &receive.salts, Instant::now() + PATIENCE).await
+        self.connector.check_receive(receiver, &grants, &receive.salts, Instant::now() + TIMEOUT).await
     }
 
     /// The entries in a range, up to as many as a receipt can cover, if this node holds the first of our batches among them.

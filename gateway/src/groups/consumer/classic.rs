@@ -3,7 +3,7 @@
 //! Such a member takes its epoch for the generation, and is never the leader. JoinGroup is its step towards its target, SyncGroup tells it
 //! the result, and Heartbeat asks it to join again when there is another step to take.
 
-use super::{Beat, Catalog, Classic, ConsumerGroup, Held, Interest, JOINING, Member, Partitions, State};
+use super::{Catalog, Classic, ConsumerGroup, ConsumerHeartbeat, Held, Interest, JOINING, Member, Partitions, State};
 use crate::groups::group::{
     CONSUMER, Description, GroupError, GroupMetadata, Identity, Join, JoinRefusal, Joined, Leave, Left, Limits,
     MemberDescription, MemberMetadata, Protocol, Synced, make_member_id,
@@ -80,7 +80,7 @@ impl ConsumerGroup {
         let protocol = self
             .common_protocol(&member_id, &join.protocols)
             .ok_or_else(|| refused(GroupError::InconsistentProtocol))?;
-        let beat = Beat {
+        let beat = ConsumerHeartbeat {
             member_id: member_id.clone(),
             epoch: JOINING,
             instance_id: join.instance_id,
@@ -90,7 +90,7 @@ impl ConsumerGroup {
             rebalance_timeout_ms: Some(u32::try_from(join.rebalance_timeout_ms).unwrap_or(session_timeout_ms)),
             names: Some(names),
             owned: Some(owned),
-            ..Beat::default()
+            ..ConsumerHeartbeat::default()
         };
         let told =
             self.enter(now_ms, beat, Some(Classic::new(protocol.clone(), join.protocols)), catalog).map_err(refused)?;

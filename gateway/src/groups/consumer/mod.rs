@@ -44,7 +44,7 @@ const FULL_BYTES: usize = GROUP_METADATA_BYTES_MAX / 4 * 3;
 
 /// A ConsumerGroupHeartbeat request. What is none has not changed since the last one.
 #[derive(Clone, Debug, Default)]
-pub struct Beat {
+pub struct ConsumerHeartbeat {
     /// Who sends it.
     pub member_id: String,
     /// The epoch that it is in, or [`JOINING`], [`LEAVING`] or [`AWAY`].
@@ -71,9 +71,9 @@ pub struct Beat {
     pub owned: Option<Partitions>,
 }
 
-/// The answer to a [`Beat`].
+/// The answer to a [`ConsumerHeartbeat`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Told {
+pub struct HeartbeatReply {
     /// The member's epoch from now on.
     pub epoch: i32,
     /// What it is to read; none if it knows.
@@ -217,7 +217,12 @@ impl ConsumerGroup {
     }
 
     /// ConsumerGroupHeartbeat.
-    pub fn beat(&mut self, now_ms: u64, beat: Beat, catalog: &dyn Catalog) -> Result<Told, GroupError> {
+    pub fn beat(
+        &mut self,
+        now_ms: u64,
+        beat: ConsumerHeartbeat,
+        catalog: &dyn Catalog,
+    ) -> Result<HeartbeatReply, GroupError> {
         if beat.epoch == JOINING {
             return self.enter(now_ms, beat, None, catalog);
         }
@@ -234,7 +239,7 @@ impl ConsumerGroup {
             epoch if epoch == member.epoch || has_missed_one => return self.serve(now_ms, beat, catalog),
             _ => return Err(GroupError::FencedEpoch),
         }
-        Ok(Told { epoch: beat.epoch, assignment: None })
+        Ok(HeartbeatReply { epoch: beat.epoch, assignment: None })
     }
 
     /// Whether offsets may be committed in this name.
@@ -266,10 +271,10 @@ impl ConsumerGroup {
     fn enter(
         &mut self,
         now_ms: u64,
-        beat: Beat,
+        beat: ConsumerHeartbeat,
         classic: Option<Classic>,
         catalog: &dyn Catalog,
-    ) -> Result<Told, GroupError> {
+    ) -> Result<HeartbeatReply, GroupError> {
         let id = beat.member_id.clone();
         let former = match self.state.with_instance(beat.instance_id.as_deref()).filter(|(former, _)| **former != id) {
             // Only members of the consumer protocol say when they go away.
@@ -295,12 +300,20 @@ impl ConsumerGroup {
         self.saved_bytes += id.len() + member.to_bytes().len();
         self.state.members.insert(id.clone(), member);
         self.is_unsaved = true;
-        let whole =
-            Beat { names: beat.names.or(Some(BTreeSet::new())), pattern: beat.pattern.or(Some(String::new())), ..beat };
+        let whole = ConsumerHeartbeat {
+            names: beat.names.or(Some(BTreeSet::new())),
+            pattern: beat.pattern.or(Some(String::new())),
+            ..beat
+        };
         self.serve(now_ms, whole, catalog).inspect_err(|_| self.remove(&id))
     }
 
-    fn serve(&mut self, now_ms: u64, beat: Beat, catalog: &dyn Catalog) -> Result<Told, GroupError> {
+    fn serve(
+        &mut self,
+        now_ms: u64,
+        beat: ConsumerHeartbeat,
+        catalog: &dyn Catalog,
+    ) -> Result<HeartbeatReply, GroupError> {
         // After an error or a lost answer a client says everything again, and is told everything.
         let is_whole = beat.epoch == JOINING || beat.rebalance_timeout_ms.is_some() && beat.owned.is_some();
         let has_other_wishes = self.take_wishes(&beat, catalog)?;
@@ -323,12 +336,12 @@ impl ConsumerGroup {
             member.reconcile(now_ms, self.state.epoch, &mut self.held);
         }
         self.is_unsaved |= *member != before;
-        let is_news = is_whole || member.assigned != before.assigned || beat.epoch != before.epoch;
-        Ok(Told { epoch: member.epoch, assignment: is_news.then(|| member.assigned.clone()) })
+        let is_new = is_whole || member.assigned != before.assigned || beat.epoch != before.epoch;
+        Ok(HeartbeatReply { epoch: member.epoch, assignment: is_new.then(|| member.assigned.clone()) })
     }
 
     /// Takes a member's subscription and assignor. True if they have changed.
-    fn take_wishes(&mut self, beat: &Beat, catalog: &dyn Catalog) -> Result<bool, GroupError> {
+    fn take_wishes(&mut self, beat: &ConsumerHeartbeat, catalog: &dyn Catalog) -> Result<bool, GroupError> {
         if beat.names.is_none() && beat.pattern.is_none() && beat.assignor.is_none() {
             return Ok(false);
         }

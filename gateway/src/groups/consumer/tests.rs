@@ -24,22 +24,22 @@ impl Catalog for Numbers {
 /// A group, and each client's next heartbeat.
 struct World {
     group: ConsumerGroup,
-    clients: BTreeMap<u8, Beat>,
+    clients: BTreeMap<u8, ConsumerHeartbeat>,
 }
 
-fn joining(client: u8, topics: &[u32]) -> Beat {
-    Beat {
+fn joining(client: u8, topics: &[u32]) -> ConsumerHeartbeat {
+    ConsumerHeartbeat {
         member_id: client.to_string(),
         session_timeout_ms: SESSION_MS,
         rebalance_timeout_ms: Some(REBALANCE_MS),
         names: Some(topics.iter().map(u32::to_string).collect()),
         owned: Some(Partitions::new()),
-        ..Beat::default()
+        ..ConsumerHeartbeat::default()
     }
 }
 
 impl World {
-    fn of(clients: impl IntoIterator<Item = Beat>) -> Self {
+    fn of(clients: impl IntoIterator<Item = ConsumerHeartbeat>) -> Self {
         let mut world = World {
             group: ConsumerGroup::restore(Limits::default(), 0, State::default()),
             clients: (0..).zip(clients).collect(),
@@ -88,7 +88,9 @@ fn uniform_moves_only_what_a_new_member_needs() {
 
 #[test]
 fn range_gives_each_member_a_run_of_each_topic() {
-    let world = World::of([0, 1, 2].map(|client| Beat { assignor: Some(Assignor::Range), ..joining(client, &[2, 7]) }));
+    let world = World::of(
+        [0, 1, 2].map(|client| ConsumerHeartbeat { assignor: Some(Assignor::Range), ..joining(client, &[2, 7]) }),
+    );
     let indexes = |owned: &Vec<LedgerId>| Vec::from_iter(owned.iter().map(|ledger| ledger.partition));
     assert_eq!(Vec::from_iter(world.owned().iter().map(indexes)), [vec![0, 0, 1, 2], vec![1, 3, 4], vec![5, 6]]);
 }
@@ -108,12 +110,15 @@ fn a_member_is_removed_when_it_keeps_what_it_has_to_give_up_or_falls_silent() {
 
 #[test]
 fn a_static_member_comes_back_to_its_partitions_without_a_new_epoch() {
-    let named = |client| Beat { instance_id: Some("desk".into()), ..joining(client, &[4]) };
+    let named = |client| ConsumerHeartbeat { instance_id: Some("desk".into()), ..joining(client, &[4]) };
     let World { mut group, clients } = World::of([named(0), joining(1, &[4])]);
     let first = clients[&0].clone();
     assert_eq!(group.beat(0, named(2), &Numbers), Err(GroupError::UnreleasedInstance));
-    group.beat(0, Beat { epoch: AWAY, ..first.clone() }, &Numbers).unwrap();
-    assert_eq!(group.beat(0, named(2), &Numbers), Ok(Told { epoch: first.epoch, assignment: first.owned.clone() }));
+    group.beat(0, ConsumerHeartbeat { epoch: AWAY, ..first.clone() }, &Numbers).unwrap();
+    assert_eq!(
+        group.beat(0, named(2), &Numbers),
+        Ok(HeartbeatReply { epoch: first.epoch, assignment: first.owned.clone() })
+    );
     assert_eq!(group.beat(0, first, &Numbers), Err(GroupError::FencedInstance));
 }
 
@@ -134,7 +139,7 @@ proptest! {
         for (step, client, topics) in steps {
             match step {
                 0 | 1 => world.clients.entry(client).or_insert(joining(client, &[])).names = joining(client, &topics).names,
-                2 => _ = world.clients.remove(&client).map(|beat| world.group.beat(0, Beat { epoch: LEAVING, ..beat }, &Numbers)),
+                2 => _ = world.clients.remove(&client).map(|beat| world.group.beat(0, ConsumerHeartbeat { epoch: LEAVING, ..beat }, &Numbers)),
                 3 => world.group = ConsumerGroup::restore(Limits::default(), 0, saved.clone()),
                 _ => world.beat(client, step > 4),
             }

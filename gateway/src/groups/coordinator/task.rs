@@ -3,7 +3,7 @@
 mod consumers;
 
 use super::expiry::{self, Fate};
-use super::{Coordinator, Deleted, ORGANISATION_PATIENCE, Office, Request, Tasks};
+use super::{Coordinator, CoordinatorState, Deleted, ORGANISATION_TIMEOUT, Request, Tasks};
 use crate::error::Refusal;
 use crate::groups::consumer::{self, ConsumerGroup};
 use crate::groups::group::{
@@ -48,7 +48,7 @@ pub(super) struct GroupTask {
     name: String,
     /// In which it was loaded. It ends with it.
     epoch: u64,
-    office: watch::Receiver<Office>,
+    coordinator_state: watch::Receiver<CoordinatorState>,
     /// Empty while there are `consumers`.
     group: Group,
     /// The group while it speaks the consumer protocol.
@@ -91,7 +91,7 @@ impl GroupTask {
         GroupTask {
             name: name.to_string(),
             epoch,
-            office: coordinator.office.clone(),
+            coordinator_state: coordinator.state.clone(),
             group: Group::restore(limits, now_ms, completed.clone()),
             consumers: consumers.map(|state| ConsumerGroup::restore(limits, now_ms, state)),
             replies: Vec::new(),
@@ -114,7 +114,7 @@ impl GroupTask {
     }
 
     pub(super) async fn drive(mut self, mut requests: mpsc::Receiver<Request>) {
-        let (mut office, held) = (self.office.clone(), Office::Held(self.epoch));
+        let (mut coordinator_state, held) = (self.coordinator_state.clone(), CoordinatorState::Active(self.epoch));
         loop {
             self.save_consumers();
             let timeout =
@@ -127,7 +127,7 @@ impl GroupTask {
                     None => return,
                 },
                 // Another node may have the group by now: whoever waits is told to ask who.
-                _ = office.wait_for(|office| *office != held) => {
+                _ = coordinator_state.wait_for(|state| *state != held) => {
                     requests.close();
                     if let Some(tasks) = self.tasks.upgrade() {
                         tasks.remove_if(&self.name, |_, task| task.is_closed());
@@ -162,7 +162,7 @@ impl GroupTask {
         let token = Token(self.next_token);
         self.next_token += 1;
         match request {
-            Request::Beat(beat, catalog, answer) => self.upgrade(beat, catalog, answer),
+            Request::ConsumerHeartbeat(beat, catalog, answer) => self.upgrade(beat, catalog, answer),
             Request::DescribeConsumers(answer) => drop(answer.send(None)),
             Request::Join(join, _, answer) => {
                 self.joins.insert(token, answer);
@@ -300,7 +300,7 @@ impl GroupTask {
 /// Has the organisation's ledger do something, if no coordinator of a later epoch has begun.
 pub(super) async fn write(node: &Node, epoch: u64, command: &Command) -> Result<Answer, String> {
     let command = Command::AsCoordinator(AsCoordinator { epoch, command: command.to_bytes() });
-    let answer = node.write_organisation(command.to_bytes(), ORGANISATION_PATIENCE).await;
+    let answer = node.write_organisation(command.to_bytes(), ORGANISATION_TIMEOUT).await;
     Answer::from_bytes(&answer.map_err(|error| error.to_string())?).map_err(|error| error.to_string())
 }
 

@@ -4,7 +4,7 @@ use super::{Caller, Connection, ConnectionError, Incoming, Times};
 use crate::broker::Broker;
 use crate::security::Principal;
 use crate::security::authenticate::authenticate;
-use crate::server::{Way, stopped};
+use crate::server::{Acceptor, stopped};
 use crate::wire::frame::Budget;
 use std::future::Future;
 use std::net::SocketAddr;
@@ -21,7 +21,7 @@ const FAREWELL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Serves one client until either side ends it. One log line says why, if it was not the client's wish.
 pub(crate) async fn drive(
     broker: Arc<Broker>,
-    way: Way,
+    acceptor: Acceptor,
     stream: TcpStream,
     address: SocketAddr,
     budget: &Arc<Budget>,
@@ -30,11 +30,15 @@ pub(crate) async fn drive(
     // Responses leave at once: a client waits for each.
     let _ = stream.set_nodelay(true);
     metrics::gauge!("waybill_kafka_connections").increment(1);
-    let caller =
-        Caller { address, listener: way.listener, principal: Principal::Anonymous, fetch_session: Default::default() };
+    let caller = Caller {
+        address,
+        listener: acceptor.listener,
+        principal: Principal::Anonymous,
+        fetch_session: Default::default(),
+    };
     let share = budget.share_of(caller.host());
     let deadline = Instant::now() + broker.settings.authentication_timeout;
-    let served = match way.tls {
+    let served = match acceptor.tls {
         None => {
             let (reader, writer) = stream.into_split();
             serve(broker, caller, (Incoming::new(reader, share), writer), deadline, stop).await
@@ -93,8 +97,8 @@ where
             }
         }
     }
-    let (times, quiet_until) = (Times::default(), None);
-    let mut connection = Connection { broker, incoming, writer, caller, dialogue, stop, times, quiet_until };
+    let (times, muted_until) = (Times::default(), None);
+    let mut connection = Connection { broker, incoming, writer, caller, dialogue, stop, times, muted_until };
     let served = connection.serve().await;
     farewell(&mut connection.writer).await;
     served

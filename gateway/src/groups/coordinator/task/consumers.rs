@@ -4,7 +4,7 @@
 
 use super::{GroupTask, Request, Then};
 use crate::error::Refusal;
-use crate::groups::consumer::{Beat, Catalog, ConsumerGroup, JOINING, Told};
+use crate::groups::consumer::{Catalog, ConsumerGroup, ConsumerHeartbeat, HeartbeatReply, JOINING};
 use crate::groups::group::{CONSUMER, GroupError, GroupMetadata, Input};
 use std::collections::HashSet;
 use tokio::sync::oneshot;
@@ -28,7 +28,9 @@ impl GroupTask {
         }
         let (Some(group), now_ms) = (&mut self.consumers, self.clock.now_ms()) else { return Some(request) };
         self.replies.push(match request {
-            Request::Beat(beat, catalog, to) => reply(to, group.beat(now_ms, *beat, &*catalog).map_err(Refusal::from)),
+            Request::ConsumerHeartbeat(beat, catalog, to) => {
+                reply(to, group.beat(now_ms, *beat, &*catalog).map_err(Refusal::from))
+            }
             Request::Join(join, catalog, to) => reply(to, group.join(now_ms, join, &*catalog)),
             Request::Sync(sync, to) => reply(to, group.sync(&sync.identity)),
             Request::Heartbeat(heartbeat, to) => reply(to, group.heartbeat(now_ms, &heartbeat.identity)),
@@ -57,9 +59,9 @@ impl GroupTask {
     /// A member of the consumer protocol comes to a classic group, or to a new one.
     pub(super) fn upgrade(
         &mut self,
-        beat: Box<Beat>,
+        beat: Box<ConsumerHeartbeat>,
         catalog: Box<dyn Catalog>,
-        to: oneshot::Sender<Result<Told, Refusal>>,
+        to: oneshot::Sender<Result<HeartbeatReply, Refusal>>,
     ) {
         match self.upgraded(&beat, &*catalog) {
             Ok(group) => {
@@ -67,13 +69,13 @@ impl GroupTask {
                 self.handle(Input::Unload);
                 self.begin_anew(GroupMetadata::default());
                 self.consumers = Some(group);
-                self.on_request(Request::Beat(beat, catalog, to));
+                self.on_request(Request::ConsumerHeartbeat(beat, catalog, to));
             }
             Err(refusal) => drop(to.send(Err(refusal))),
         }
     }
 
-    fn upgraded(&self, beat: &Beat, catalog: &dyn Catalog) -> Result<ConsumerGroup, Refusal> {
+    fn upgraded(&self, beat: &ConsumerHeartbeat, catalog: &dyn Catalog) -> Result<ConsumerGroup, Refusal> {
         if beat.epoch != JOINING {
             return Err(GroupError::UnknownMember.into());
         }

@@ -8,7 +8,7 @@
 //! Whoever finds itself appointed has all that coordinators before it have written, and what they still send is refused by the
 //! ledger. So a node that does not know yet that another one has been appointed can keep clients waiting, and can spoil nothing.
 
-use super::ORGANISATION_PATIENCE;
+use super::ORGANISATION_TIMEOUT;
 use crate::server::stopped;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -21,22 +21,22 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Who coordinates, as far as this node knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Office {
+pub enum CoordinatorState {
     /// Nobody that we know of.
-    Vacant,
+    Unknown,
     /// Another node.
     Elsewhere(NodeId),
     /// We do, as soon as what was stored before is here.
-    Entering,
+    Loading,
     /// We do, in this epoch.
-    Held(u64),
+    Active(u64),
 }
 
 /// Follows who coordinates until the node stops. `reached` says whether clients reach this node.
 pub(super) async fn follow(
     node: Node,
     (me, reached): (NodeId, bool),
-    office: watch::Sender<Office>,
+    state: watch::Sender<CoordinatorState>,
     mut stop: watch::Receiver<bool>,
 ) {
     let Some(mut status) = node.organisation_status() else { return };
@@ -52,18 +52,18 @@ pub(super) async fn follow(
         }
         let appointed = node.organisation().coordinator().filter(|_| in_contact);
         let next = match (appointed, former) {
-            (Some(appointed), _) if appointed.node != me => Office::Elsewhere(appointed.node),
-            (Some(appointed), Some(former)) if appointed.epoch > former => Office::Held(appointed.epoch),
-            (Some(_), _) => Office::Entering,
+            (Some(appointed), _) if appointed.node != me => CoordinatorState::Elsewhere(appointed.node),
+            (Some(appointed), Some(former)) if appointed.epoch > former => CoordinatorState::Active(appointed.epoch),
+            (Some(_), _) => CoordinatorState::Loading,
             // Alone in its organisation, a node will be appointed.
-            (None, _) if node.organisation_size() == 1 => Office::Entering,
-            (None, _) => Office::Vacant,
+            (None, _) if node.organisation_size() == 1 => CoordinatorState::Loading,
+            (None, _) => CoordinatorState::Unknown,
         };
-        if office.send_if_modified(|office| std::mem::replace(office, next) != next) {
+        if state.send_if_modified(|state| std::mem::replace(state, next) != next) {
             tracing::debug!(?next, "who coordinates the organisation's groups");
         }
         let leads = status.current().leads() && in_contact && former.is_some();
-        let wanted = if next == Office::Entering && former.is_some() && appointed.is_some() {
+        let wanted = if next == CoordinatorState::Loading && former.is_some() && appointed.is_some() {
             Some(me)
         } else if leads {
             choose(&node, (me, reached), appointed, &there)
@@ -101,9 +101,9 @@ fn choose(
 
 async fn appoint(node: &Node, wanted: NodeId) {
     let command = Command::Appoint(wanted).to_bytes();
-    let written = node.write_organisation(command, ORGANISATION_PATIENCE).await;
+    let written = node.write_organisation(command, ORGANISATION_TIMEOUT).await;
     // Applied by the leader, it is not here yet: looked at too soon, it would be done again.
-    if written.is_err() || node.organisation_barrier(ORGANISATION_PATIENCE).await.is_err() {
+    if written.is_err() || node.organisation_barrier(ORGANISATION_TIMEOUT).await.is_err() {
         tracing::debug!("no coordinator can be appointed now");
         tokio::time::sleep(RETRY_PAUSE).await;
     }
