@@ -21,7 +21,7 @@ pub use rules::{LeaveOutError, NodeStatus, RulesStatus};
 use crate::anchor;
 use crate::catch_up;
 use crate::clock::Clock;
-use crate::peers::{BoxFuture, Handler, Limits, Peers, Room, Service};
+use crate::peers::{BoxFuture, Handler, Limits, Peers, QueuePermit, Service};
 use crate::raft::machines::{GlobalMachine, OrganisationMachine};
 use crate::raft::{self, Group, GroupId, LogRecovery, Transport, Unreachable};
 use crate::replica::{self, Recovered, ReplicaHandle, ReplicaParts, Turns, stream_of};
@@ -215,9 +215,11 @@ impl Node {
         let (journal, recovery) =
             recovery::open_journal(&dir.join("journal"), &identity, &applied_by_stream(applied), &experiment)?;
         let founders: Vec<OrgId> = genesis.organisations.iter().map(|org| org.id.clone()).collect();
-        let organisation =
-            Organisation::anew(network::prefix(&founders, &identity.org), network::beginnings(&roster, &identity.org))
-                .map_err(|error| NodeError::Raft { group: "organisation", reason: error.to_string() })?;
+        let organisation = Organisation::after_total_loss(
+            network::prefix(&founders, &identity.org),
+            network::beginnings(&roster, &identity.org),
+        )
+        .map_err(|error| NodeError::Raft { group: "organisation", reason: error.to_string() })?;
         let (stable, stable_out) = mpsc::unbounded_channel();
         let shared = Arc::new(Shared {
             network: genesis.network_id(),
@@ -282,8 +284,8 @@ impl Node {
 
     /// Takes the network as an operator's file has it, if that is ahead of what has come here: a node that the others let in no
     /// more, because its organisation has another CA, would hear of that from nobody else.
-    pub fn tell_network(&self, roster: Roster) {
-        self.shared.tell_network(roster);
+    pub fn adopt_roster(&self, roster: Roster) {
+        self.shared.adopt_roster(roster);
     }
 
     /// The replica of a ledger on this node.
@@ -674,7 +676,7 @@ async fn watch_group(shared: Arc<Shared>, mut status: raft::StatusWatch) {
 }
 
 impl Handler for Shared {
-    fn on_message(&self, from: NodeId, cluster: ClusterId, message: Bytes, room: Room) {
+    fn on_message(&self, from: NodeId, cluster: ClusterId, message: Bytes, room: QueuePermit) {
         self.on_heard(from, cluster);
         // A cluster that is not here yet, or no more: summaries repeat what matters once it is.
         let Some(replica) = self.by_cluster.get(&cluster) else { return };
@@ -727,7 +729,7 @@ impl Handler for Shared {
     }
 
     fn on_connected(&self, peer: NodeId) {
-        self.patience.lock().excuse(peer);
+        self.patience.lock().exempt(peer);
         self.count_again(peer);
         for running in &self.replicas {
             if running.handle.concerns(peer) {

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use waybill_consensus::node::{METADATA_LOG_BYTES, Node, NodeParts};
-use waybill_consensus::peers::{BoxFuture, Handler, Limits, Peers, Room, Service};
+use waybill_consensus::peers::{BoxFuture, Handler, Limits, Peers, QueuePermit, Service};
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::audit::{self, EvidenceQuery};
 use waybill_ledger::identity::{Directory, Identity, Peer};
@@ -38,7 +38,7 @@ const LED_BY_ANOTHER: LedgerId = LedgerId::new(TopicId([7; 16]), 0);
 struct Ears(mpsc::UnboundedSender<(NodeId, ClusterId, Bytes)>);
 
 impl Handler for Ears {
-    fn on_message(&self, from: NodeId, cluster: ClusterId, message: Bytes, _: Room) {
+    fn on_message(&self, from: NodeId, cluster: ClusterId, message: Bytes, _: QueuePermit) {
         // The test is over.
         let _ = self.0.send((from, cluster, message));
     }

@@ -14,7 +14,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
-use waybill_consensus::peers::{BoxFuture, Handler, Limits, Peers, Received, Room, Service, Traffic};
+use waybill_consensus::peers::{BoxFuture, Handler, Limits, Peers, QueuePermit, Received, Service, Traffic};
 use waybill_ledger::identity::{Directory, Identity, Peer};
 use waybill_types::{ClusterId, Digest, NodeId};
 
@@ -27,10 +27,10 @@ const ROGUE: NodeId = NodeId(3);
 const LIMITS: Limits = Limits { frame_bytes: 1 << 20, queue_bytes: 4 << 20, inbound_bytes: 1 << 20, calls_per_peer: 4 };
 
 /// Hands messages on, with the room that they hold.
-struct Heard(mpsc::UnboundedSender<(NodeId, Bytes, Room)>);
+struct Heard(mpsc::UnboundedSender<(NodeId, Bytes, QueuePermit)>);
 
 impl Handler for Heard {
-    fn on_message(&self, from: NodeId, _: ClusterId, message: Bytes, room: Room) {
+    fn on_message(&self, from: NodeId, _: ClusterId, message: Bytes, room: QueuePermit) {
         // The test is over.
         let _ = self.0.send((from, message, room));
     }
@@ -44,7 +44,7 @@ impl Handler for Heard {
 struct World {
     directory: Arc<Directory>,
     peers: Peers,
-    heard: mpsc::UnboundedReceiver<(NodeId, Bytes, Room)>,
+    heard: mpsc::UnboundedReceiver<(NodeId, Bytes, QueuePermit)>,
     good: Option<(Arc<Identity>, TcpListener)>,
     rogue: Arc<Identity>,
     listener: TcpListener,
@@ -69,7 +69,7 @@ impl World {
     }
 
     /// Starts the node that behaves. What it hears.
-    async fn start_good(&mut self) -> (Peers, mpsc::UnboundedReceiver<(NodeId, Bytes, Room)>) {
+    async fn start_good(&mut self) -> (Peers, mpsc::UnboundedReceiver<(NodeId, Bytes, QueuePermit)>) {
         let (identity, listener) = self.good.take().unwrap();
         let (sender, heard) = mpsc::unbounded_channel();
         let handler = Arc::new(Heard(sender));

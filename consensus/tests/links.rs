@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
-use waybill_consensus::peers::{BoxFuture, CallError, Handler, Limits, Peers, Room, Service};
+use waybill_consensus::peers::{BoxFuture, CallError, Handler, Limits, Peers, QueuePermit, Service};
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::identity::{Directory, Identity, Peer};
 use waybill_types::{ClusterId, Digest, NodeId, OrgId};
@@ -30,7 +30,7 @@ struct Recorder {
 }
 
 impl Handler for Recorder {
-    fn on_message(&self, from: NodeId, cluster: ClusterId, message: Bytes, _: Room) {
+    fn on_message(&self, from: NodeId, cluster: ClusterId, message: Bytes, _: QueuePermit) {
         assert_eq!(cluster, CLUSTER);
         self.seen.send(Seen::Message(from, message)).unwrap();
     }

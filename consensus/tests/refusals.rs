@@ -15,10 +15,10 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tracing::subscriber::DefaultGuard;
-use waybill_consensus::peers::{BoxFuture, Handler, Limits, Peers, Room, Service};
+use waybill_consensus::peers::{BoxFuture, Handler, Limits, Peers, QueuePermit, Service};
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::identity::{Directory, Identity, IdentityError, Peer, node_name};
-use waybill_types::network::{NodeEntry, OrgEntry, Part};
+use waybill_types::network::{NodeEntry, OrgEntry, OrganisationNodes};
 use waybill_types::{ClusterId, NodeId, OrgId, PublicKey, Rules};
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -69,7 +69,7 @@ async fn eventually(what: &str, mut so: impl FnMut() -> bool, instead: impl Fn()
 struct Deaf;
 
 impl Handler for Deaf {
-    fn on_message(&self, _: NodeId, _: ClusterId, _: Bytes, _: Room) {}
+    fn on_message(&self, _: NodeId, _: ClusterId, _: Bytes, _: QueuePermit) {}
     fn on_call(&self, _: Peer, _: Service, request: Bytes) -> BoxFuture<'_, Option<Bytes>> {
         Box::pin(async move { Some(request) })
     }
@@ -81,7 +81,7 @@ struct Member {
     org: OrgId,
     node: NodeId,
     issuer: Issuer<'static, KeyPair>,
-    part: Part,
+    part: OrganisationNodes,
     keys: TempDir,
     tls_key: KeyPair,
     listener: Option<TcpListener>,
@@ -101,7 +101,8 @@ impl Member {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let peer_address = listener.local_addr().unwrap().to_string();
         let entry = NodeEntry { id: node, org: org.clone(), key, peer_address, connector_address: None };
-        let part = Part { org: OrgEntry { id: org.clone(), ca_certificate, root_key: key }, nodes: vec![entry] };
+        let part =
+            OrganisationNodes { org: OrgEntry { id: org.clone(), ca_certificate, root_key: key }, nodes: vec![entry] };
         let listener = Some(listener);
         let member = Member { org, node, issuer, part, keys, tls_key, listener, peers: None, identity: None };
         member.renew();

@@ -12,7 +12,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio_rustls::server::TlsStream;
-use waybill_consensus::peers::{About, BoxFuture, CallError, Handler, Limits, Peers, Room, Service};
+use waybill_consensus::peers::{About, BoxFuture, CallError, Handler, Limits, Peers, QueuePermit, Service};
 use waybill_ledger::identity::{Directory, Identity, Peer};
 use waybill_types::{ClusterId, Digest, NodeId, Rules};
 
@@ -31,7 +31,7 @@ const ABOUT: u8 = 7;
 struct Heard(mpsc::UnboundedSender<Bytes>);
 
 impl Handler for Heard {
-    fn on_message(&self, _: NodeId, _: ClusterId, message: Bytes, _: Room) {
+    fn on_message(&self, _: NodeId, _: ClusterId, message: Bytes, _: QueuePermit) {
         // The test is over.
         let _ = self.0.send(message);
     }

@@ -35,19 +35,19 @@ pub fn replace(path: &Path, bytes: &[u8], readers: Readers) -> io::Result<()> {
 
 /// The room on a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Room {
+pub struct DiskSpace {
     /// What the disk holds in all.
     pub total_bytes: u64,
     /// What may still be written, by who is not root.
     pub usable_bytes: u64,
 }
 
-impl Room {
+impl DiskSpace {
     /// On the disk that has this directory.
     pub fn of(dir: &Path) -> io::Result<Self> {
         let disk = rustix::fs::statvfs(dir)?;
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
-        Ok(Room { total_bytes: bytes(disk.f_blocks), usable_bytes: bytes(disk.f_bavail) })
+        Ok(DiskSpace { total_bytes: bytes(disk.f_blocks), usable_bytes: bytes(disk.f_bavail) })
     }
 }
 

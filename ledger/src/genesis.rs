@@ -3,7 +3,7 @@
 
 mod agreement;
 
-pub use agreement::{Agreement, is_same, load_part, parse_changes, render_changes, save_part};
+pub use agreement::{Agreement, is_same_change, load_part, parse_changes, render_changes, save_part};
 
 use crate::files::{self, Readers};
 use crate::placement::is_certifiable;
@@ -17,8 +17,8 @@ use waybill_types::network::Founding;
 use waybill_types::rules::{decode_with_rules, encode_with_rules};
 use waybill_types::transaction::{Config, Founders};
 use waybill_types::{
-    Body, ClusterId, LedgerId, Member, Membership, NetworkId, NodeEntry, NodeId, OrgEntry, OrgId, Part, PublicKey,
-    Rules,
+    Body, ClusterId, LedgerId, Member, Membership, NetworkId, NodeEntry, NodeId, OrgEntry, OrgId, OrganisationNodes,
+    PublicKey, Rules,
 };
 
 /// Everything that all nodes of a network must agree on before they talk.
@@ -120,7 +120,7 @@ impl Genesis {
 
     /// The organisations with their nodes, as the system ledger begins with them.
     pub fn founding(&self) -> Founding {
-        let part = |org: &OrgEntry| Part {
+        let part = |org: &OrgEntry| OrganisationNodes {
             org: org.clone(),
             nodes: self.nodes.iter().filter(|node| node.org == org.id).cloned().collect(),
         };

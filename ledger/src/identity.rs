@@ -16,8 +16,8 @@ mod handshake;
 mod refusal;
 
 pub use binding::BindingError;
-pub use certificate::{Shown, expiry_unix_s};
-pub use directory::{Admitted, Directory, Footing, Watcher};
+pub use certificate::{OwnCertificate, expiry_unix_s};
+pub use directory::{Admitted, Directory, LinkTarget, Watcher};
 pub use handshake::Handshake;
 pub use refusal::{Complaint, HandshakeError, Refusal, complaint};
 
@@ -38,7 +38,7 @@ pub struct Identity {
     /// The node.
     pub node: NodeId,
     keys: RwLock<Keys>,
-    shown: Arc<Shown>,
+    shown: Arc<OwnCertificate>,
     /// Where it was loaded from.
     dir: Option<PathBuf>,
 }
@@ -153,7 +153,7 @@ impl Identity {
     }
 
     fn of(org: OrgId, node: NodeId, key: Key) -> Self {
-        let shown = Shown::new(key.certified.clone());
+        let shown = OwnCertificate::new(key.certified.clone());
         let keys = RwLock::new(Keys { now: Arc::new(key), others: Vec::new(), journal: None });
         Identity { org, node, keys, shown, dir: None }
     }

@@ -9,7 +9,7 @@ use waybill_types::membership::quorum;
 /// How many replicas a ledger has: 3f + 1, or one alone.
 pub const REPLICATION_FACTORS: [usize; 3] = [7, 4, 1];
 /// The fewest replicas of which one can fail or lie.
-pub const FACTOR_LEAST: usize = 4;
+pub const BFT_FACTOR_MIN: usize = 4;
 
 /// Whether each quorum of the replicas is of as many organisations as a certificate needs, by how many replicas each organisation has.
 pub fn is_certifiable(replicas: impl IntoIterator<Item = usize>) -> bool {

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::network::Founding;
-use waybill_types::{Digest, Member, NetworkChange, NodeEntry, NodeId, OrgId, Part, PublicKey};
+use waybill_types::{Digest, Member, NetworkChange, NodeEntry, NodeId, OrgId, OrganisationNodes, PublicKey};
 
 /// How many organisations a network can have.
 pub const ORGANISATIONS_MAX: usize = 1024;
@@ -69,7 +69,7 @@ pub struct Roster {
     /// How many were an organisation's own business.
     own: BTreeMap<OrgId, u64>,
     /// Every organisation that ever was; one without nodes has left.
-    parts: BTreeMap<OrgId, Arc<Part>>,
+    parts: BTreeMap<OrgId, Arc<OrganisationNodes>>,
     /// Whose each node is or was.
     owners: BTreeMap<NodeId, OrgId>,
     /// The nodes after each change that brought or took some; the first are the founders'.
@@ -102,7 +102,7 @@ impl Roster {
     }
 
     /// The organisations with their nodes, in ascending order.
-    pub fn parts(&self) -> impl Iterator<Item = &Part> {
+    pub fn parts(&self) -> impl Iterator<Item = &OrganisationNodes> {
         self.parts.values().map(Arc::as_ref).filter(|part| !part.nodes.is_empty())
     }
 
@@ -117,7 +117,7 @@ impl Roster {
     }
 
     /// An organisation with its nodes.
-    pub fn part(&self, org: &OrgId) -> Option<&Part> {
+    pub fn part(&self, org: &OrgId) -> Option<&OrganisationNodes> {
         self.parts.get(org).map(Arc::as_ref).filter(|part| !part.nodes.is_empty())
     }
 
@@ -153,23 +153,23 @@ impl Roster {
     }
 
     /// A change after which the organisation is as it says itself; nobody has signed it yet.
-    pub fn change_to(&self, part: Part) -> NetworkChange {
+    pub fn change_to(&self, part: OrganisationNodes) -> NetworkChange {
         NetworkChange { revision: self.next_of(&part), part, consents: Vec::new() }
     }
 
     /// A change after which the organisation is gone; nobody has signed it yet.
     pub fn change_without(&self, org: &OrgId) -> Option<NetworkChange> {
-        let part = Part { nodes: Vec::new(), ..self.part(org)?.clone() };
+        let part = OrganisationNodes { nodes: Vec::new(), ..self.part(org)?.clone() };
         Some(self.change_to(part))
     }
 
     /// Whether an organisation alone decides on this.
-    fn is_own(&self, part: &Part) -> bool {
+    fn is_own(&self, part: &OrganisationNodes) -> bool {
         let before = self.part(&part.org.id).map_or(0, |before| before.nodes.len());
         (1..=before).contains(&part.nodes.len())
     }
 
-    fn next_of(&self, part: &Part) -> u64 {
+    fn next_of(&self, part: &OrganisationNodes) -> u64 {
         let before = if self.is_own(part) { self.own.get(&part.org.id).copied() } else { Some(self.approved) };
         before.unwrap_or(0) + 1
     }
@@ -302,7 +302,7 @@ impl Roster {
         if self.revision > 0 {
             self.approved.encode(out);
             self.own.iter().map(|(org, count)| (org.clone(), *count)).collect::<Vec<_>>().encode(out);
-            self.parts.values().map(|part| part.as_ref().clone()).collect::<Vec<Part>>().encode(out);
+            self.parts.values().map(|part| part.as_ref().clone()).collect::<Vec<OrganisationNodes>>().encode(out);
             self.owners.iter().map(|(node, org)| (*node, org.clone())).collect::<Vec<_>>().encode(out);
             self.generations.encode(out);
         }
@@ -317,7 +317,8 @@ impl Roster {
         }
         roster.approved = Codec::decode(input)?;
         let own: Vec<(OrgId, u64)> = Codec::decode(input)?;
-        let (parts, owners): (Vec<Part>, Vec<(NodeId, OrgId)>) = (Codec::decode(input)?, Codec::decode(input)?);
+        let (parts, owners): (Vec<OrganisationNodes>, Vec<(NodeId, OrgId)>) =
+            (Codec::decode(input)?, Codec::decode(input)?);
         roster.generations = Codec::decode(input)?;
         if !parts.is_sorted_by(|left, right| left.org.id < right.org.id)
             || !owners.is_sorted_by(|left, right| left.0 < right.0)
@@ -354,7 +355,7 @@ pub(crate) mod tests {
         Ed25519KeyPair::from_seed_unchecked(&seed).unwrap()
     }
 
-    pub(crate) fn part(name: &str, nodes: &[u32]) -> Part {
+    pub(crate) fn part(name: &str, nodes: &[u32]) -> OrganisationNodes {
         let root_key = PublicKey(root(name, 0).public_key().as_ref().try_into().unwrap());
         let node = |id: &u32| NodeEntry {
             id: NodeId(*id),
@@ -364,7 +365,7 @@ pub(crate) mod tests {
             connector_address: None,
         };
         let entry = OrgEntry { id: org(name), ca_certificate: b"der"[..].into(), root_key };
-        Part { org: entry, nodes: nodes.iter().map(node).collect() }
+        OrganisationNodes { org: entry, nodes: nodes.iter().map(node).collect() }
     }
 
     pub(crate) fn founding() -> Founding {
@@ -481,7 +482,7 @@ pub(crate) mod tests {
     #[test]
     fn what_cannot_be_is_refused_whoever_signs() {
         let roster = Roster::new(&founding());
-        let refused = |alter: &dyn Fn(&mut Part)| {
+        let refused = |alter: &dyn Fn(&mut OrganisationNodes)| {
             let mut own = part("a", &[1, 5]);
             alter(&mut own);
             match roster.check(&signed(&roster, roster.change_to(own), &["a"])) {

@@ -64,7 +64,7 @@ impl Patience {
     }
 
     /// A peer's silence means nothing: it may run a release without pings.
-    pub fn excuse(&mut self, peer: NodeId) {
+    pub fn exempt(&mut self, peer: NodeId) {
         self.heard.remove(&peer);
     }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use waybill_ledger::roster::Roster;
 use waybill_types::digest::Hasher;
-use waybill_types::{Member, NodeId, OrgId, Part, PublicKey};
+use waybill_types::{Member, NodeId, OrgId, OrganisationNodes, PublicKey};
 
 /// Organisations that came later have a prefix from here on, by their name.
 const LATER_PREFIXES: u16 = 0x4000;
@@ -104,7 +104,7 @@ impl Shared {
         if ledgered.revision() >= told.revision() { ledgered } else { told }
     }
 
-    pub(super) fn tell_network(&self, roster: Roster) {
+    pub(super) fn adopt_roster(&self, roster: Roster) {
         {
             let mut told = self.told.lock();
             if roster.revision() <= told.revision() {
@@ -128,7 +128,7 @@ impl Shared {
         if *followed == roster {
             return is_passing;
         }
-        let parts: Vec<Part> = roster.parts().cloned().collect();
+        let parts: Vec<OrganisationNodes> = roster.parts().cloned().collect();
         self.directory.update(&parts);
         self.identity.follow(&self.directory);
         self.generations.follow(&roster, &self.identity.org);
@@ -198,7 +198,7 @@ mod tests {
             connector_address: None,
         };
         let org = OrgEntry { id: id.clone(), ca_certificate: Default::default(), root_key: PublicKey([0; 32]) };
-        let part = |nodes: &[u32]| Part { org: org.clone(), nodes: nodes.iter().map(node).collect() };
+        let part = |nodes: &[u32]| OrganisationNodes { org: org.clone(), nodes: nodes.iter().map(node).collect() };
         let mut roster = Roster::new(&Founding { parts: vec![part(&[1])], approval_percent: 50 });
         let mut groups = |nodes: &[u32]| {
             // As if its root had signed it.

@@ -5,7 +5,7 @@ use super::{Handler, Limits, Peers, Shared, stopped};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::watch;
-use waybill_ledger::identity::{Directory, Footing, Identity};
+use waybill_ledger::identity::{Directory, Identity, LinkTarget};
 use waybill_types::NodeId;
 
 /// Opens and ends the links that we dial.
@@ -16,7 +16,7 @@ pub(super) struct Follower {
     limits: Limits,
     handler: Arc<dyn Handler>,
     /// A link ends when it is dropped here.
-    footings: BTreeMap<NodeId, watch::Sender<Footing>>,
+    link_targets: BTreeMap<NodeId, watch::Sender<LinkTarget>>,
 }
 
 impl Follower {
@@ -27,7 +27,7 @@ impl Follower {
         limits: Limits,
         handler: Arc<dyn Handler>,
     ) -> Self {
-        Follower { shared, identity, directory, limits, handler, footings: BTreeMap::new() }
+        Follower { shared, identity, directory, limits, handler, link_targets: BTreeMap::new() }
     }
 
     pub(super) async fn drive(mut self, mut changed: watch::Receiver<()>, mut stop: watch::Receiver<bool>) {
@@ -42,9 +42,9 @@ impl Follower {
 
     /// Brings the links to what the directory says now.
     pub(super) fn follow(&mut self) {
-        let mut listed = self.directory.footings();
+        let mut listed = self.directory.link_targets();
         listed.remove(&self.identity.node);
-        self.footings.retain(|node, _| {
+        self.link_targets.retain(|node, _| {
             let stays = listed.contains_key(node);
             if !stays {
                 tracing::info!(peer = %node, "the node is no longer in the network: its links end");
@@ -53,26 +53,26 @@ impl Follower {
         });
         self.shared.outbound.write().retain(|node, _| listed.contains_key(node));
         self.shared.dialled.retain(|node, _| listed.contains_key(node));
-        for (node, footing) in listed {
-            match self.footings.get(&node) {
+        for (node, target) in listed {
+            match self.link_targets.get(&node) {
                 Some(known) => drop(known.send_if_modified(|known| {
-                    let changed = *known != footing;
-                    *known = footing;
+                    let changed = *known != target;
+                    *known = target;
                     changed
                 })),
-                None => self.open(node, footing),
+                None => self.open(node, target),
             }
         }
     }
 
-    fn open(&mut self, node: NodeId, footing: Footing) {
+    fn open(&mut self, node: NodeId, target: LinkTarget) {
         let (link, queue) = Outbound::new(node, self.limits.queue_bytes);
-        let (sender, footing) = watch::channel(footing);
-        self.footings.insert(node, sender);
+        let (sender, target) = watch::channel(target);
+        self.link_targets.insert(node, sender);
         // Before anybody dials: the dialler looks for it.
         self.shared.outbound.write().insert(node, Arc::new(link));
         let (identity, directory, handler) = (self.identity.clone(), self.directory.clone(), self.handler.clone());
         let peers = Peers { shared: self.shared.clone() };
-        tokio::spawn(Dialler { node, identity, directory, handler, peers }.drive(queue, footing));
+        tokio::spawn(Dialler { node, identity, directory, handler, peers }.drive(queue, target));
     }
 }

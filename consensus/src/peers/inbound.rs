@@ -5,7 +5,7 @@
 
 use super::frame::Frame;
 use super::protocol::Protocol;
-use super::room::{Room, Rooms};
+use super::room::{QueuePermit, Rooms};
 use super::{About, Handler, Limits, REFUSAL_INTERVAL, Service, Shared, Tasks, WELCOME, stopped, take_leave};
 use bytes::{Bytes, BytesMut};
 use std::collections::VecDeque;
@@ -227,7 +227,7 @@ impl Acceptor {
         }
     }
 
-    async fn answer(&self, peer: Peer, id: u64, service: u8, request: Bytes, _room: Room) {
+    async fn answer(&self, peer: Peer, id: u64, service: u8, request: Bytes, _room: QueuePermit) {
         let node = peer.node;
         let service = Service::from_number(service);
         let answer = match service {

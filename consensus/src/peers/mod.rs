@@ -39,7 +39,7 @@ pub use about::About;
 pub use inbound::Received;
 pub use outbound::Traffic;
 pub use protocol::Service;
-pub use room::Room;
+pub use room::QueuePermit;
 
 use bytes::Bytes;
 use dashmap::DashMap;
@@ -64,7 +64,7 @@ use waybill_types::{ClusterId, NodeId};
 pub trait Handler: Send + Sync + 'static {
     /// Takes a PBFT message of `from` for a cluster. Its `room` is held as long as the message waits: it is what bounds how
     /// much of one peer's can wait in this node.
-    fn on_message(&self, from: NodeId, cluster: ClusterId, message: Bytes, room: Room);
+    fn on_message(&self, from: NodeId, cluster: ClusterId, message: Bytes, room: QueuePermit);
     /// Answers a call; none means that this node cannot. [`Service::About`] does not come here.
     fn on_call(&self, from: Peer, service: Service, request: Bytes) -> BoxFuture<'_, Option<Bytes>>;
     /// The link towards `peer` is new: what was sent before may be lost.

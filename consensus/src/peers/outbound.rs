@@ -17,7 +17,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use waybill_ledger::identity::{Directory, Footing, HandshakeError, Identity};
+use waybill_ledger::identity::{Directory, HandshakeError, Identity, LinkTarget};
 use waybill_types::NodeId;
 
 /// One write takes at most about this much.
@@ -245,12 +245,12 @@ pub(super) struct Dialler {
 }
 
 impl Dialler {
-    /// Until `footing` has no sender any more.
-    pub(super) async fn drive(self, mut queue: Queue, mut footing: watch::Receiver<Footing>) {
+    /// Until `target` has no sender any more.
+    pub(super) async fn drive(self, mut queue: Queue, mut target: watch::Receiver<LinkTarget>) {
         loop {
-            let now = footing.borrow_and_update().clone();
+            let now = target.borrow_and_update().clone();
             tokio::select! {
-                changed = footing.changed() => if changed.is_err() { return },
+                changed = target.changed() => if changed.is_err() { return },
                 () = self.keep_up(&now, &mut queue) => {}
             }
             tracing::info!(peer = %self.node, "the network has another key or address for the peer: its link starts over");
@@ -258,10 +258,10 @@ impl Dialler {
         }
     }
 
-    async fn keep_up(&self, footing: &Footing, queue: &mut Queue) {
+    async fn keep_up(&self, target: &LinkTarget, queue: &mut Queue) {
         let mut pause = REDIAL_FIRST;
         let mut reports = Reports::default();
-        let address = &footing.address;
+        let address = &target.address;
         loop {
             let dialled = tokio::time::timeout(DIAL_TIMEOUT, self.dial(address)).await;
             match dialled.unwrap_or_else(|_| Err(io::Error::other("no connection in time").into())) {
@@ -288,7 +288,7 @@ impl Dialler {
                         pause = REDIAL_FIRST;
                     }
                 }
-                Err(error) => reports.failed(self.node, footing, &error),
+                Err(error) => reports.failed(self.node, target, &error),
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(REDIAL_MAX);
@@ -322,7 +322,7 @@ struct Reports {
 }
 
 impl Reports {
-    fn failed(&mut self, node: NodeId, footing: &Footing, error: &HandshakeError) {
+    fn failed(&mut self, node: NodeId, target: &LinkTarget, error: &HandshakeError) {
         let reason = error.to_string();
         let mended_by_itself = matches!(error, HandshakeError::Broken(_));
         if let Some((last, at)) = &self.last
@@ -331,7 +331,7 @@ impl Reports {
         {
             return;
         }
-        let Footing { org, address, .. } = footing;
+        let LinkTarget { org, address, .. } = target;
         match error {
             HandshakeError::Broken(_) => {
                 tracing::info!(peer = %node, %address, %reason, "cannot reach the peer yet");

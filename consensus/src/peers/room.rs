@@ -9,15 +9,15 @@ const MESSAGE_BYTES: usize = 256;
 
 /// A waiting message's share of its peer's room; dropping it gives it back.
 #[derive(Debug)]
-pub struct Room {
+pub struct QueuePermit {
     _share: Option<OwnedSemaphorePermit>,
 }
 
-impl Room {
+impl QueuePermit {
     /// A share of nothing.
     #[cfg(test)]
     pub(crate) fn none() -> Self {
-        Room { _share: None }
+        QueuePermit { _share: None }
     }
 }
 
@@ -36,10 +36,10 @@ impl Rooms {
     }
 
     /// Waits until there is room for this many bytes. What is larger than all of it waits for all of it.
-    pub(super) async fn take(&self, bytes: usize) -> Room {
+    pub(super) async fn take(&self, bytes: usize) -> QueuePermit {
         let wanted = u32::try_from(bytes + MESSAGE_BYTES).unwrap_or(u32::MAX).min(self.bytes);
         // Nobody closes the semaphore.
-        let room = Room { _share: self.free.clone().acquire_many_owned(wanted).await.ok() };
+        let room = QueuePermit { _share: self.free.clone().acquire_many_owned(wanted).await.ok() };
         self.taken_max.fetch_max(self.taken(), Ordering::Relaxed);
         room
     }
@@ -69,7 +69,7 @@ mod tests {
     #[test]
     fn who_has_taken_all_the_room_waits_until_some_is_given_back() {
         let rooms = Rooms::new(4 * MESSAGE_BYTES);
-        let mut taken: Vec<Room> = Vec::new();
+        let mut taken: Vec<QueuePermit> = Vec::new();
         while let Poll::Ready(room) = poll(pin!(rooms.take(1))) {
             taken.push(room);
         }

@@ -92,7 +92,7 @@ impl Execution {
     /// Begins a flush if enough derived state has gathered. Returns whether it did: then the certificates must become durable
     /// before [`Execution::flush`], since the archive must never hold more than a durable certificate covers.
     pub(super) fn begin_flush(&mut self) -> bool {
-        self.begin_flush_if(Partition::is_worth_a_flush)
+        self.begin_flush_if(Partition::should_flush)
     }
 
     /// The same, however little has gathered.

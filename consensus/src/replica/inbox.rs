@@ -1,11 +1,11 @@
 //! Peers' messages on their way to the replica's task: a queue for each peer, emptied in turns. So a peer that floods
 //! delays the others by one of its messages at a time, and not by all that it has sent.
 //!
-//! The queues have no limit of their own: each message holds [`Room`] of its peer's link until the task has taken it, and
+//! The queues have no limit of their own: each message holds [`QueuePermit`] of its peer's link until the task has taken it, and
 //! there is only so much of that.
 
 use super::Placement;
-use crate::peers::Room;
+use crate::peers::QueuePermit;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
@@ -59,7 +59,7 @@ struct Queues {
 #[derive(Debug, Default)]
 struct Queue {
     connected: bool,
-    messages: VecDeque<(Bytes, Room)>,
+    messages: VecDeque<(Bytes, QueuePermit)>,
 }
 
 impl Inbox {
@@ -70,7 +70,7 @@ impl Inbox {
     }
 
     /// A peer's message.
-    pub(crate) fn put(&self, from: NodeId, bytes: Bytes, room: Room) {
+    pub(crate) fn put(&self, from: NodeId, bytes: Bytes, room: QueuePermit) {
         self.change(|queues| queues.peers.entry(from).or_default().messages.push_back((bytes, room)));
     }
 
@@ -178,10 +178,10 @@ mod tests {
     fn a_flood_of_one_peer_delays_another_by_one_message() {
         let (inbox, reader) = Inbox::new();
         for byte in 0..200 {
-            inbox.put(NodeId(1), Bytes::from(vec![byte]), Room::none());
+            inbox.put(NodeId(1), Bytes::from(vec![byte]), QueuePermit::none());
         }
-        inbox.put(NodeId(3), Bytes::from(vec![7]), Room::none());
-        inbox.put(NodeId(3), Bytes::from(vec![8]), Room::none());
+        inbox.put(NodeId(3), Bytes::from(vec![7]), QueuePermit::none());
+        inbox.put(NodeId(3), Bytes::from(vec![8]), QueuePermit::none());
         let taken: Vec<_> = std::iter::from_fn(|| reader.take()).take(5).collect();
         assert_eq!(taken, [message(1, 0), message(3, 7), message(1, 1), message(3, 8), message(1, 2)]);
         assert_eq!(std::iter::from_fn(|| reader.take()).count(), 197);
@@ -190,7 +190,7 @@ mod tests {
     #[test]
     fn a_link_that_comes_up_again_and_again_is_told_once_and_before_its_messages() {
         let (inbox, reader) = Inbox::new();
-        inbox.put(NodeId(2), Bytes::from(vec![1]), Room::none());
+        inbox.put(NodeId(2), Bytes::from(vec![1]), QueuePermit::none());
         inbox.connected(NodeId(2));
         inbox.connected(NodeId(2));
         let taken: Vec<_> = std::iter::from_fn(|| reader.take()).collect();
@@ -200,7 +200,7 @@ mod tests {
     #[tokio::test]
     async fn whoever_waits_is_woken_by_what_came_before_and_after() {
         let (inbox, reader) = Inbox::new();
-        inbox.put(NodeId(1), Bytes::new(), Room::none());
+        inbox.put(NodeId(1), Bytes::new(), QueuePermit::none());
         reader.filled().await;
         assert!(reader.take().is_some() && reader.take().is_none());
         let woken = tokio::spawn(async move {
@@ -214,10 +214,10 @@ mod tests {
     #[test]
     fn an_inbox_whose_task_has_ended_keeps_nothing_and_takes_nothing() {
         let (inbox, reader) = Inbox::new();
-        inbox.put(NodeId(1), Bytes::from(vec![1]), Room::none());
+        inbox.put(NodeId(1), Bytes::from(vec![1]), QueuePermit::none());
         drop(reader);
-        inbox.put(NodeId(2), Bytes::from(vec![2]), Room::none());
-        inbox.put(NodeId(9), Bytes::from(vec![2]), Room::none());
+        inbox.put(NodeId(2), Bytes::from(vec![2]), QueuePermit::none());
+        inbox.put(NodeId(9), Bytes::from(vec![2]), QueuePermit::none());
         assert!(inbox.queues.lock().peers.is_empty());
     }
 }

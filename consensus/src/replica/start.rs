@@ -217,7 +217,7 @@ fn replay(partition: &mut Partition, recovered: &Recovered, bodies: &JournalBodi
         while let Some(certificate) = certificates.next_if(|next| next.checkpoint.height <= height) {
             partition.certified(certificate).map_err(|error| error.to_string())?;
         }
-        if partition.is_worth_a_flush()
+        if partition.should_flush()
             && let Some(flush) = partition.take_flush()
         {
             let flushed = flush.write().map_err(|error| error.to_string())?;

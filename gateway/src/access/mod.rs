@@ -24,7 +24,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_ledger::organisation::{AclOperation, Meaning, ResourceKind};
+use waybill_ledger::organisation::{AclOperation, NameTarget, ResourceKind};
 use waybill_types::TopicId;
 use waybill_types::access::PartnerOperation;
 
@@ -99,7 +99,7 @@ impl Session {
     /// Whether the client may take a name from a partner's topic that is not there, or not shared any more.
     pub fn may_free(&self, name: &str) -> bool {
         let ledgers = &self.topics.ledgers;
-        matches!(ledgers.organisation().meaning(name), Some(Meaning::Partner(bound)) if bound.owner != ledgers.org)
+        matches!(ledgers.organisation().meaning(name), Some(NameTarget::Partner(bound)) if bound.owner != ledgers.org)
             && self.names().find(name).is_err()
             && self.acls.may(AclOperation::Delete, ResourceKind::Topic, name)
     }

@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use waybill_ledger::contract::{SystemState, Topic};
 use waybill_ledger::organisation::{
-    Answer, AwaitName, AwaitedTopic, BindName, Command, Meaning, NameChange, Organisation, PartnerTopic,
+    Answer, AwaitName, AwaitedTopic, BindName, Command, NameChange, NameTarget, Organisation, PartnerTopic,
 };
 use waybill_types::LedgerId;
 use waybill_types::access::PartnerOperation;
@@ -186,7 +186,7 @@ impl<'a> Names<'a> {
             return Ok((Arc::new(awaited_topic(self.org, name, &shape)), By::Events));
         }
         let meaning = self.organisation.meaning(name);
-        if let Some(Meaning::Partner(bound)) = &meaning {
+        if let Some(NameTarget::Partner(bound)) = &meaning {
             return match self.system.topic_of(&bound.owner, &bound.name) {
                 Some(topic) if self.is_shared(topic) => Ok((topic.clone(), By::Binding)),
                 Some(topic) => Err(UnresolvedName::Withdrawn(topic.owner.clone())),
@@ -198,7 +198,7 @@ impl<'a> Names<'a> {
             return Ok((topic.clone(), By::Sharing));
         }
         match meaning {
-            Some(Meaning::Awaited(awaited)) => Ok((Arc::new(awaited_topic(self.org, name, &awaited)), By::Awaiting)),
+            Some(NameTarget::Awaited(awaited)) => Ok((Arc::new(awaited_topic(self.org, name, &awaited)), By::Awaiting)),
             _ => Err(UnresolvedName::Unknown),
         }
     }
@@ -272,7 +272,7 @@ impl<'a> Names<'a> {
         let known = self.system.topics().filter(|topic| topic.owner == *self.org || self.is_shared(topic));
         let known = known.filter_map(|topic| self.named(topic));
         let names = self.organisation.names().into_iter();
-        let awaited = names.filter(|(_, meaning)| matches!(meaning, Meaning::Awaited(_)));
+        let awaited = names.filter(|(_, meaning)| matches!(meaning, NameTarget::Awaited(_)));
         let awaited = awaited.filter_map(|(name, _)| self.find(&name).ok().filter(NamedTopic::is_awaited));
         let events = self.organisation.events(|log| log.started_ms()).and_then(|_| self.events());
         known.chain(awaited).chain(events).collect()
@@ -370,7 +370,7 @@ impl Topics {
     /// Whether a name means a topic of our own, also while there is none.
     pub fn is_own_name(&self, name: &str) -> bool {
         let meaning = self.ledgers.organisation().meaning(name);
-        matches!(meaning, Some(Meaning::Partner(PartnerTopic { owner, .. })) if owner == self.ledgers.org)
+        matches!(meaning, Some(NameTarget::Partner(PartnerTopic { owner, .. })) if owner == self.ledgers.org)
     }
 
     /// Keeps the name of a topic of ours that is about to be deleted from meaning the one that a partner shares: consumers would go

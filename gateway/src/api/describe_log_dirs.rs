@@ -12,7 +12,7 @@ use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse, 
 use std::path::Path;
 use std::sync::Arc;
 use waybill_ledger::contract::Topic;
-use waybill_ledger::files::Room;
+use waybill_ledger::files::DiskSpace;
 use waybill_ledger::organisation::AclOperation;
 
 /// The first version whose answer has an error of its own.
@@ -41,7 +41,7 @@ pub fn handle(
     });
     let result =
         DescribeLogDirsResult::default().with_log_dir(dir.display().to_string().into()).with_topics(topics.collect());
-    let result = match Room::of(dir) {
+    let result = match DiskSpace::of(dir) {
         Ok(room) => result.with_total_bytes(signed(room.total_bytes)).with_usable_bytes(signed(room.usable_bytes)),
         Err(error) => {
             tracing::error!(dir = %dir.display(), %error, "the room on the disk is not known");

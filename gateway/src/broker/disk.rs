@@ -4,7 +4,7 @@ use crate::server::stopped;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::watch;
-use waybill_ledger::files::Room;
+use waybill_ledger::files::DiskSpace;
 
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 /// With less than this part of the disk left, the log warns.
@@ -15,8 +15,8 @@ pub async fn watch(dir: PathBuf, mut stop: watch::Receiver<bool>) {
     let (total, usable) = (metrics::gauge!("waybill_disk_total_bytes"), metrics::gauge!("waybill_disk_usable_bytes"));
     let mut was_low = false;
     loop {
-        match Room::of(&dir) {
-            Ok(Room { total_bytes, usable_bytes }) => {
+        match DiskSpace::of(&dir) {
+            Ok(DiskSpace { total_bytes, usable_bytes }) => {
                 total.set(total_bytes as f64);
                 usable.set(usable_bytes as f64);
                 let is_low = (usable_bytes as f64) < LOW * total_bytes as f64;

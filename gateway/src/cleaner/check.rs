@@ -66,7 +66,7 @@ impl Check {
     }
 
     fn note_removed(&mut self, entry: &Entry, former: &Canonical, current: &Canonical) -> Option<()> {
-        let is_erased = |offset_delta| self.erasures.have_record(entry, offset_delta);
+        let is_erased = |offset_delta| self.erasures.covers_record(entry, offset_delta);
         let has_erasures = self.erasures.newest_in(entry) > 0;
         let removed = taken_out(former, current).ok()??;
         // The contract has allowed a rewrite without erasures only on a compacted topic.
@@ -110,7 +110,7 @@ impl Check {
         for (key, offset, record) in opened.keyed() {
             match self.open.get_mut(&key) {
                 Some(last) if offset > last.offset => _ = self.open.remove(&key),
-                Some(last) if !self.erasures.have_record(&opened.entry, record.offset_delta) => last.surviving += 1,
+                Some(last) if !self.erasures.covers_record(&opened.entry, record.offset_delta) => last.surviving += 1,
                 _ => {}
             }
         }

@@ -33,7 +33,7 @@ impl Latest {
         if opened.batch.is_none() {
             self.done.redo_from.get_or_insert(entry.base_offset);
         }
-        let kept = opened.keyed().filter(|(.., record)| !self.erasures.have_record(entry, record.offset_delta));
+        let kept = opened.keyed().filter(|(.., record)| !self.erasures.covers_record(entry, record.offset_delta));
         self.offsets.extend(kept.map(|(key, offset, _)| (key, offset)));
         true
     }

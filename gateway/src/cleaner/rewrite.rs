@@ -114,7 +114,7 @@ fn thinned(
     erasures: &Erasures,
     mut goes: impl FnMut(&WholeRecord) -> bool,
 ) -> Result<Option<Canonical>, RecordsError> {
-    Ok(match without(&batch, |record| erasures.have_record(entry, record.offset_delta) || goes(record))? {
+    Ok(match without(&batch, |record| erasures.covers_record(entry, record.offset_delta) || goes(record))? {
         // It will replace the only copy, so what was compressed again is read back.
         Some(thinned) => taken_out(&batch, &thinned)?.map(|_| thinned),
         // The erased records were compacted away before. Only a rewrite tells the others so.

@@ -56,7 +56,7 @@ impl Certificates {
     fn read_network(&self) {
         match Agreement::load(&self.genesis) {
             Ok(agreement) if agreement.genesis.network_id() == self.consensus.network() => {
-                self.consensus.tell_network(agreement.roster().clone());
+                self.consensus.adopt_roster(agreement.roster().clone());
             }
             Ok(_) => tracing::error!(file = %self.genesis.display(), "the file is of another network"),
             Err(error) => tracing::error!(%error, "the network's file was not loaded again"),

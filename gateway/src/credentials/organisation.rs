@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use waybill_ledger::files::{self, Readers};
 use waybill_ledger::genesis::{array_from_hex, load_part, save_part, to_hex};
 use waybill_types::digest::Hasher;
-use waybill_types::network::{NodeEntry, OrgEntry, Part};
+use waybill_types::network::{NodeEntry, OrgEntry, OrganisationNodes};
 use waybill_types::{Codec, NodeId, OrgId, PublicKey, Signature};
 
 /// What a node asks its organisation's root for. It is signed with the node's own key.
@@ -96,7 +96,7 @@ pub struct Root {
     dir: PathBuf,
     key: SigningKey,
     authority: Authority,
-    part: Part,
+    part: OrganisationNodes,
 }
 
 impl Root {
@@ -110,7 +110,10 @@ impl Root {
         let (key, authority) = (SigningKey::make()?, Authority::make(&org)?);
         write_private(&dir.join("ca.key.der"), &authority.issuer.key().serialize_der())?;
         let ca_certificate = authority.certificate.clone().into();
-        let part = Part { org: OrgEntry { id: org, ca_certificate, root_key: key.public_key() }, nodes: Vec::new() };
+        let part = OrganisationNodes {
+            org: OrgEntry { id: org, ca_certificate, root_key: key.public_key() },
+            nodes: Vec::new(),
+        };
         let root = Root { dir: dir.to_owned(), key, authority, part };
         root.save()?;
         // Last: without it the root is made anew.
@@ -129,7 +132,7 @@ impl Root {
     }
 
     /// What the others are told of the organisation.
-    pub fn part(&self) -> &Part {
+    pub fn part(&self) -> &OrganisationNodes {
         &self.part
     }
 

@@ -271,7 +271,7 @@ async fn checked(
 async fn without_erased(entry: Arc<Entry>, batch: &Canonical, erasures: Erasures) -> Result<Canonical, Refusal> {
     let all = erasures.touch(entry.base_offset, entry.last_offset());
     let thin =
-        move |batch: &Canonical| without(batch, |record| all || erasures.have_record(&entry, record.offset_delta));
+        move |batch: &Canonical| without(batch, |record| all || erasures.covers_record(&entry, record.offset_delta));
     let thinned = records::with_records(batch, thin).await?.map_err(|_| Refusal::PayloadDamaged)?;
     Ok(thinned.unwrap_or_else(|| batch.clone()))
 }

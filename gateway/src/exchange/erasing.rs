@@ -173,7 +173,7 @@ impl Erasing {
         let Ok(Ok(batch)) = payload.map(|payload| canonical(&payload)) else { return Ok(false) };
         let is_clean = move |batch: &Canonical| {
             let Ok(mut records) = WholeRecords::of(batch) else { return false };
-            records.all(|record| record.is_ok_and(|record| !erasures.have_record(grant.entry(), record.offset_delta)))
+            records.all(|record| record.is_ok_and(|record| !erasures.covers_record(grant.entry(), record.offset_delta)))
         };
         Ok(with_records(&batch, is_clean).await.unwrap_or(false))
     }

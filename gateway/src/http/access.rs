@@ -13,7 +13,7 @@ use std::fmt::Write;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_ledger::audit::{self, PermissionQuery};
-use waybill_ledger::organisation::{Answer as Told, BindName, Command, Meaning, NameChange, PartnerTopic};
+use waybill_ledger::organisation::{Answer as Told, BindName, Command, NameChange, NameTarget, PartnerTopic};
 use waybill_ledger::receipt::{parse_utc, utc};
 use waybill_types::access::{
     AccessRequest, AlterAccess, AskAccess, DeclineAccess, OfferTopics, PartnerOperation, PartnerRule, TopicPattern,
@@ -158,7 +158,7 @@ fn listed(ledgers: &Ledgers) -> Listed {
         declined: made.declined.clone(),
     });
     let names = ledgers.organisation().names().into_iter().filter_map(|(name, meaning)| match meaning {
-        Meaning::Partner(topic) if topic.owner != ledgers.org => {
+        NameTarget::Partner(topic) if topic.owner != ledgers.org => {
             Some(Name { name, topic: format!("{}.{}", topic.owner, topic.name) })
         }
         _ => None,
@@ -372,7 +372,7 @@ async fn give_name(ledgers: &Ledgers, owner: OrgId, topic: String, name: String)
     {
         return Err(format!("{name} means something already: choose a name without an organisation in front"));
     }
-    if let Some(Meaning::Partner(bound)) = ledgers.organisation().meaning(&name) {
+    if let Some(NameTarget::Partner(bound)) = ledgers.organisation().meaning(&name) {
         let (owner, topic) = (bound.owner, bound.name);
         return Err(format!("{name} stands for {owner}.{topic}: `waybill access free {name}` takes it away"));
     }

@@ -8,7 +8,7 @@ use hyper::StatusCode;
 use hyper::body::Incoming;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_ledger::genesis::{is_same, parse_changes, render_changes};
+use waybill_ledger::genesis::{is_same_change, parse_changes, render_changes};
 use waybill_types::transaction::SystemChange;
 use waybill_types::{NetworkChange, Outcome, Rejection};
 
@@ -44,7 +44,7 @@ pub(super) async fn take(ledgers: &Ledgers, body: Incoming) -> Answer {
         Ok(known) => known,
         Err(reason) => return text(StatusCode::INTERNAL_SERVER_ERROR, reason),
     };
-    if !known.iter().zip(&changes).all(|(known, change)| is_same(known, change)) {
+    if !known.iter().zip(&changes).all(|(known, change)| is_same_change(known, change)) {
         return text(StatusCode::CONFLICT, "the network has changed in another way: sync again");
     }
     for change in changes.into_iter().skip(known.len()) {

@@ -9,7 +9,7 @@ use rustls::sign::CertifiedKey;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use waybill_ledger::identity::{Shown, expiry_unix_s};
+use waybill_ledger::identity::{OwnCertificate, expiry_unix_s};
 
 /// Where a listener's certificate is, as an operator says it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,7 +51,7 @@ pub struct Keystore {
     /// For their connections.
     pub config: Arc<ServerConfig>,
     files: TlsFiles,
-    shown: Arc<Shown>,
+    shown: Arc<OwnCertificate>,
 }
 
 impl Keystore {
@@ -70,7 +70,7 @@ impl Keystore {
 impl TlsFiles {
     /// Reads both files.
     pub fn load(&self) -> Result<Keystore, TlsError> {
-        let shown = Shown::new(self.read()?);
+        let shown = OwnCertificate::new(self.read()?);
         let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
             .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])
             .map_err(|error| self.refused(error))?

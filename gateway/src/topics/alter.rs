@@ -76,7 +76,7 @@ impl Topics {
                 let reason = format!("{added} partitions are added, and {} are assigned", assigned.len());
                 return Err(Failure::new(Refusal::InvalidReplicaAssignment, reason));
             }
-            return Ok(topic.with_further(assigned, beginnings));
+            return Ok(topic.with_added_partitions(assigned, beginnings));
         }
         // As many replicas as its other partitions have.
         let factor = topic.partitions.first().map_or(-1, |replicas| replicas.len() as i16);
@@ -86,7 +86,7 @@ impl Topics {
             Visibility::Parties => Ok(placement::like_the_first(&self.ledgers, topic, partition)),
         };
         let placements = (now..count).map(placement).collect::<Result<Vec<_>, _>>()?;
-        Ok(topic.with_further(placements, beginnings))
+        Ok(topic.with_added_partitions(placements, beginnings))
     }
 
     /// Adds partitions to a topic of ours and waits until they answer here.

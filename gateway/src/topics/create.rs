@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_ledger::contract::{Settings, Topic, Visibility};
-use waybill_ledger::organisation::Meaning;
+use waybill_ledger::organisation::NameTarget;
 use waybill_types::transaction::{CreateTopic, SystemChange};
 use waybill_types::{OrgId, Outcome, Rejection};
 
@@ -34,7 +34,7 @@ impl Topics {
         }
         let id = match self.ledgers.organisation().meaning(&new.name) {
             // Clients know it by this id already, and their groups may have committed.
-            Some(Meaning::Awaited(awaited)) => awaited.id,
+            Some(NameTarget::Awaited(awaited)) => awaited.id,
             _ => random_id()?,
         };
         let readers: Vec<OrgId> =
@@ -99,7 +99,7 @@ impl Topics {
             return Err(collides(own));
         }
         // One that is gone, or not shared any more, keeps nobody from the name.
-        if let Some(Meaning::Partner(bound)) = self.ledgers.organisation().meaning(name)
+        if let Some(NameTarget::Partner(bound)) = self.ledgers.organisation().meaning(name)
             && self.names().find(name).is_ok()
         {
             let reason = format!(
@@ -124,7 +124,7 @@ impl Topics {
         let (id, outcome) = loop {
             let planned = self.plan(new)?;
             let id = planned.id;
-            let awaited = matches!(self.ledgers.organisation().meaning(&new.name), Some(Meaning::Awaited(_)));
+            let awaited = matches!(self.ledgers.organisation().meaning(&new.name), Some(NameTarget::Awaited(_)));
             match self.ledgers.order(SystemChange::CreateTopic(planned), deadline).await? {
                 // Another organisation may have used the id: with a fresh one it works, or the fault is another one.
                 Outcome::Rejected(Rejection::Invalid) if awaited && Instant::now() < deadline => {
@@ -164,7 +164,7 @@ impl Topics {
     /// Makes a name mean something that a client has asked for: an awaited topic, or by older rules one of our own, with the defaults.
     pub async fn ensure(&self, name: &str, timeout: Duration) -> Result<(), Failure> {
         let deadline = Instant::now() + timeout;
-        if let Some(Meaning::Partner(bound)) = self.ledgers.organisation().meaning(name)
+        if let Some(NameTarget::Partner(bound)) = self.ledgers.organisation().meaning(name)
             && bound.owner != self.ledgers.org
         {
             // It may come again, or be shared again.

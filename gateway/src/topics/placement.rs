@@ -5,7 +5,7 @@ use crate::broker::Ledgers;
 use crate::error::{Failure, Refusal};
 use std::collections::{BTreeMap, BTreeSet};
 use waybill_ledger::contract::{SystemState, Topic};
-use waybill_ledger::placement::{FACTOR_LEAST, REPLICATION_FACTORS, shared_factor_max, spread};
+use waybill_ledger::placement::{BFT_FACTOR_MIN, REPLICATION_FACTORS, shared_factor_max, spread};
 use waybill_types::{LedgerId, NodeId, OrgId};
 
 /// The replicas of a partition that does not say how many, and the least it gets: 4, where there are so many organisations.
@@ -15,12 +15,12 @@ pub fn default_replication_factor(ledgers: &Ledgers) -> usize {
 }
 
 fn default_factor(replicas_max: usize) -> usize {
-    REPLICATION_FACTORS.into_iter().find(|factor| *factor <= replicas_max.min(FACTOR_LEAST)).unwrap_or(1)
+    REPLICATION_FACTORS.into_iter().find(|factor| *factor <= replicas_max.min(BFT_FACTOR_MIN)).unwrap_or(1)
 }
 
 /// Who can fail or lie independently of the others: organisations, or nodes where trust is shared.
 fn replicas_max(system: &SystemState, organisations: &[Vec<NodeId>]) -> usize {
-    match system.shares_trust() && organisations.len() < FACTOR_LEAST {
+    match system.shares_trust() && organisations.len() < BFT_FACTOR_MIN {
         true => shared_factor_max(organisations),
         false => organisations.len(),
     }

@@ -86,7 +86,7 @@ impl Erasures {
     }
 
     /// Whether the sender has erased this record of a batch.
-    pub fn have_record(&self, batch: &Entry, offset_delta: i32) -> bool {
+    pub fn covers_record(&self, batch: &Entry, offset_delta: i32) -> bool {
         let offset = batch.base_offset.saturating_add(offset_delta.into());
         !self.overlapping(Some(&batch.sender), offset, offset).is_empty()
     }

@@ -95,7 +95,7 @@ impl Settings {
     }
 
     /// The limits that any replica may enforce in the owner's place. The contract does not know the size of a compacted partition.
-    pub fn retention_by_all(&self) -> Option<Retention> {
+    pub fn retention_for_replicas(&self) -> Option<Retention> {
         let bytes = |kept: Retention| kept.bytes.filter(|_| !self.compacted);
         let kept = self.retention.map(|kept| Retention { bytes: bytes(kept), ..kept });
         kept.filter(|kept| kept.time_ms.is_some() || kept.bytes.is_some())
@@ -154,7 +154,7 @@ mod tests {
         }
         let by_all = |policy, time_ms| {
             let retention = Some(Retention { time_ms, bytes: Some(7) });
-            Settings { retention, compacted: policy, ..Settings::default() }.retention_by_all()
+            Settings { retention, compacted: policy, ..Settings::default() }.retention_for_replicas()
         };
         assert_eq!(by_all(false, Some(5)), Some(Retention { time_ms: Some(5), bytes: Some(7) }));
         assert_eq!(by_all(true, Some(5)), Some(Retention { time_ms: Some(5), bytes: None }));

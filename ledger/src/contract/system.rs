@@ -14,7 +14,7 @@ use super::topic::Topic;
 use super::topics::{check_topic_name, collision_key};
 use super::{Call, Settings, conditions};
 use crate::epochs::wanted_rules;
-use crate::placement::{FACTOR_LEAST, is_certifiable};
+use crate::placement::{BFT_FACTOR_MIN, is_certifiable};
 use crate::roster::{ChangeError, Roster};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -565,7 +565,7 @@ impl SystemState {
 
     /// A network that began with fewer organisations than replicas shares trust, and its founders have said so.
     pub fn shares_trust(&self) -> bool {
-        self.founding_organisations() < FACTOR_LEAST
+        self.founding_organisations() < BFT_FACTOR_MIN
     }
 
     /// How many organisations the network began with.

@@ -122,7 +122,7 @@ impl Topic {
             writers: still(&self.policy.writers, PartnerOperation::Write),
             batch_bytes_limit: settings.batch_bytes_limit,
             log_append_time: settings.log_append_time,
-            retention: settings.retention_by_all().filter(|_| rules.logs_can_be_cut()),
+            retention: settings.retention_for_replicas().filter(|_| rules.logs_can_be_cut()),
             compacted: settings.compacted && rules.batches_can_be_rewritten(),
             conditions: conditions(&self.policy.settings, rules),
             ..in_force.clone()
@@ -131,7 +131,7 @@ impl Topic {
     }
 
     /// The topic that a leaf of the system ledger has created or given further partitions, by a node of `owner`.
-    pub fn said_by(owner: &OrgId, leaf: &Leaf) -> Option<Topic> {
+    pub fn from_leaf(owner: &OrgId, leaf: &Leaf) -> Option<Topic> {
         match (&leaf.transaction, leaf.outcome) {
             (Transaction::System(SystemChange::CreateTopic(create)), Outcome::Recorded) => {
                 Some(Topic::new(owner.clone(), create, leaf.time_ms, leaf.height))
@@ -204,7 +204,7 @@ impl Topic {
 
     /// What has to be ordered so that it has these partitions, too. `beginnings` are those of
     /// [`SystemState`](super::SystemState::beginnings).
-    pub fn with_further(
+    pub fn with_added_partitions(
         &self,
         placements: impl IntoIterator<Item = Vec<NodeId>>,
         beginnings: Vec<Beginning>,

@@ -12,13 +12,13 @@ use super::{
     to_hex, write,
 };
 use crate::identity;
-use crate::placement::{FACTOR_LEAST, REPLICATION_FACTORS, shared_factor_max, spread};
+use crate::placement::{BFT_FACTOR_MIN, REPLICATION_FACTORS, shared_factor_max, spread};
 use crate::roster::{ChangeError, Roster};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use waybill_types::digest::Hasher;
-use waybill_types::{Codec, NetworkChange, NodeEntry, NodeId, OrgEntry, OrgId, Part, Rules, Signature};
+use waybill_types::{Codec, NetworkChange, NodeEntry, NodeId, OrgEntry, OrgId, OrganisationNodes, Rules, Signature};
 
 /// A part's file: the same fields, and the signature of the organisation's root.
 #[derive(Serialize, Deserialize)]
@@ -30,10 +30,10 @@ struct PartJson {
 }
 
 /// Reads what an organisation says of itself, signed by its root.
-pub fn load_part(path: &Path) -> Result<Part, GenesisError> {
+pub fn load_part(path: &Path) -> Result<OrganisationNodes, GenesisError> {
     let shape = |reason: String| GenesisError::Shape { path: path.display().to_string(), reason };
     let json: PartJson = serde_json::from_str(&read(path)?).map_err(|error| shape(error.to_string()))?;
-    let part = Part {
+    let part = OrganisationNodes {
         org: json.organisation.into_org().map_err(shape)?,
         nodes: json.nodes.into_iter().map(NodeJson::into_node).collect::<Result<_, _>>().map_err(shape)?,
     };
@@ -49,7 +49,11 @@ pub fn load_part(path: &Path) -> Result<Part, GenesisError> {
 }
 
 /// Writes what an organisation says of itself, signed by its root.
-pub fn save_part(part: &Part, path: &Path, sign: impl FnOnce(&[u8]) -> Signature) -> Result<(), GenesisError> {
+pub fn save_part(
+    part: &OrganisationNodes,
+    path: &Path,
+    sign: impl FnOnce(&[u8]) -> Signature,
+) -> Result<(), GenesisError> {
     let json = PartJson {
         organisation: OrgJson::from(&part.org),
         nodes: part.nodes.iter().map(NodeJson::from).collect(),
@@ -58,7 +62,7 @@ pub fn save_part(part: &Part, path: &Path, sign: impl FnOnce(&[u8]) -> Signature
     write(path, &json)
 }
 
-fn signed(part: &Part) -> Vec<u8> {
+fn signed(part: &OrganisationNodes) -> Vec<u8> {
     Hasher::digest(b"waybill-organisation-v1", &part.to_bytes()).0.to_vec()
 }
 
@@ -69,7 +73,7 @@ impl Genesis {
     pub fn of_parts(
         name: String,
         created_ms: u64,
-        mut parts: Vec<Part>,
+        mut parts: Vec<OrganisationNodes>,
         allow_shared_trust: bool,
         approval_percent: u8,
     ) -> Result<Self, GenesisError> {
@@ -82,7 +86,7 @@ impl Genesis {
         let by_organisation: Vec<Vec<NodeId>> = by_organisation.collect();
         let mut nodes: Vec<NodeEntry> = parts.iter().flat_map(|part| part.nodes.iter().cloned()).collect();
         nodes.sort_by_key(|node| node.id);
-        let apart = REPLICATION_FACTORS.into_iter().find(|factor| (FACTOR_LEAST..=count).contains(factor));
+        let apart = REPLICATION_FACTORS.into_iter().find(|factor| (BFT_FACTOR_MIN..=count).contains(factor));
         let factor = match (apart, allow_shared_trust) {
             (Some(factor), _) => factor,
             (None, true) => shared_factor_max(&by_organisation),
@@ -194,7 +198,7 @@ impl Agreement {
     /// Takes what the network has come to. Own changes that it lacks stay behind that, as far as they still count; the others are
     /// returned: they must be made anew.
     pub fn catch_up(&mut self, known: &[NetworkChange]) -> Result<Vec<NetworkChange>, GenesisError> {
-        let same = self.changes.iter().zip(known).take_while(|(own, known)| is_same(own, known)).count();
+        let same = self.changes.iter().zip(known).take_while(|(own, known)| is_same_change(own, known)).count();
         let own: Vec<NetworkChange> = self.changes.drain(..).skip(same).chain(self.proposed.take()).collect();
         self.roster = self.genesis.roster();
         known.iter().try_for_each(|change| self.propose(change.clone()))?;
@@ -211,7 +215,7 @@ impl Agreement {
     /// change gives it another root, which its own part does not know of.
     pub fn sign(
         &mut self,
-        own: &Part,
+        own: &OrganisationNodes,
         hands_over: bool,
         sign: impl FnOnce(&[u8]) -> Signature,
     ) -> Result<(), GenesisError> {
@@ -231,7 +235,11 @@ impl Agreement {
         self.propose(change)
     }
 
-    fn sign_genesis(&mut self, own: &Part, sign: impl FnOnce(&[u8]) -> Signature) -> Result<(), GenesisError> {
+    fn sign_genesis(
+        &mut self,
+        own: &OrganisationNodes,
+        sign: impl FnOnce(&[u8]) -> Signature,
+    ) -> Result<(), GenesisError> {
         let org = &own.org.id;
         let refused = |reason: String| Err(GenesisError::Content(reason));
         let Some(member) = self.genesis.organisations.iter().find(|member| member.id == *org) else {
@@ -255,7 +263,7 @@ impl Agreement {
 }
 
 /// Whether two changes are one: others may have signed it in one copy of a file than in another.
-pub fn is_same(left: &NetworkChange, right: &NetworkChange) -> bool {
+pub fn is_same_change(left: &NetworkChange, right: &NetworkChange) -> bool {
     (left.revision, &left.part) == (right.revision, &right.part)
 }
 
@@ -291,7 +299,7 @@ impl ChangeJson {
         let nodes = self.nodes.into_iter().map(NodeJson::into_node).collect::<Result<_, _>>()?;
         Ok(NetworkChange {
             revision: self.revision,
-            part: Part { org: self.organisation.into_org()?, nodes },
+            part: OrganisationNodes { org: self.organisation.into_org()?, nodes },
             consents: self.signatures.into_iter().map(consent).collect::<Result<_, _>>()?,
         })
     }
@@ -323,7 +331,7 @@ mod tests {
             Signature(self.0.sign(bytes).as_ref().try_into().unwrap())
         }
 
-        fn part(&self, name: &str, nodes: &[u32]) -> Part {
+        fn part(&self, name: &str, nodes: &[u32]) -> OrganisationNodes {
             let id = OrgId::new(name).unwrap();
             let root_key = PublicKey(self.0.public_key().as_ref().try_into().unwrap());
             let node = |number: &u32| NodeEntry {
@@ -334,7 +342,7 @@ mod tests {
                 connector_address: None,
             };
             let nodes = nodes.iter().map(node).collect();
-            Part { org: OrgEntry { id, ca_certificate: self.1.clone().into(), root_key }, nodes }
+            OrganisationNodes { org: OrgEntry { id, ca_certificate: self.1.clone().into(), root_key }, nodes }
         }
     }
 
@@ -360,7 +368,7 @@ mod tests {
     fn a_part_that_no_node_could_use_or_that_speaks_for_others_is_refused() {
         let (dir, root) = (tempfile::tempdir().unwrap(), Root::new());
         let path = dir.path().join("acme.json");
-        let refused = |part: &Part| {
+        let refused = |part: &OrganisationNodes| {
             save_part(part, &path, |bytes| root.sign(bytes)).unwrap();
             load_part(&path).unwrap_err().to_string()
         };

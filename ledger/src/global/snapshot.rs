@@ -46,12 +46,12 @@ codec_struct!(Begin { magic, network, applied, rejected_elsewhere, ledgers });
 
 /// What heads a ledger's blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Part {
+struct LedgerHeading {
     ledger: LedgerId,
     height: Height,
     rejected: u64,
 }
-codec_struct!(Part { ledger, height, rejected });
+codec_struct!(LedgerHeading { ledger, height, rejected });
 
 /// A ledger's part through one certificate.
 struct Range {
@@ -134,7 +134,7 @@ impl GlobalLedger {
         }
         let mut parts = Vec::new();
         for _ in 0..begin.ledgers {
-            let part: Part = frames.expect(kind::LEDGER)?;
+            let part: LedgerHeading = frames.expect(kind::LEDGER)?;
             self.install_ledger(&part, &mut frames)?;
             parts.push(part);
         }
@@ -146,11 +146,15 @@ impl GlobalLedger {
     }
 
     /// What a snapshot holds, as of one moment. The blocks themselves never change, so they can be read later.
-    fn outline(&self) -> (Begin, Vec<Part>) {
+    fn outline(&self) -> (Begin, Vec<LedgerHeading>) {
         let memory = self.memory.read();
         let rows = memory.ledgers.values();
-        let part = |row: &LedgerRow| Part { ledger: row.tip.ledger, height: row.end().height, rejected: row.rejected };
-        let mut parts: Vec<Part> = rows.map(|row| part(row)).collect();
+        let part = |row: &LedgerRow| LedgerHeading {
+            ledger: row.tip.ledger,
+            height: row.end().height,
+            rejected: row.rejected,
+        };
+        let mut parts: Vec<LedgerHeading> = rows.map(|row| part(row)).collect();
         parts.sort_by_key(|part| (part.ledger != LedgerId::SYSTEM, part.ledger));
         let begin = Begin {
             magic: MAGIC,
@@ -162,7 +166,7 @@ impl GlobalLedger {
         (begin, parts)
     }
 
-    fn write_ledger(&self, part: &Part, out: &mut FrameWriter<'_>) -> Result<(), SnapshotError> {
+    fn write_ledger(&self, part: &LedgerHeading, out: &mut FrameWriter<'_>) -> Result<(), SnapshotError> {
         let stage = Stage::new(&self.archive);
         // Ours may have more of it than others may.
         let is_for_all = self.visibility(part.ledger) == Visibility::Network;
@@ -194,7 +198,7 @@ impl GlobalLedger {
         Ok(())
     }
 
-    fn install_ledger(&self, part: &Part, frames: &mut FrameReader<'_>) -> Result<(), SnapshotError> {
+    fn install_ledger(&self, part: &LedgerHeading, frames: &mut FrameReader<'_>) -> Result<(), SnapshotError> {
         let mut height = 0;
         while height < part.height {
             let first = frames.take()?;
@@ -249,7 +253,7 @@ impl GlobalLedger {
         }
     }
 
-    fn finish_install(&self, begin: Begin, parts: &[Part]) -> Result<Option<Bytes>, SnapshotError> {
+    fn finish_install(&self, begin: Begin, parts: &[LedgerHeading]) -> Result<Option<Bytes>, SnapshotError> {
         let mut stage = Stage::new(&self.archive);
         let mut memory = self.memory.write();
         for part in parts {

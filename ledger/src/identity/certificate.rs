@@ -11,12 +11,12 @@ use std::time::Duration;
 
 /// What one side of a TLS connection shows.
 #[derive(Debug)]
-pub struct Shown(RwLock<Arc<CertifiedKey>>);
+pub struct OwnCertificate(RwLock<Arc<CertifiedKey>>);
 
-impl Shown {
+impl OwnCertificate {
     /// To begin with, this.
     pub fn new(first: Arc<CertifiedKey>) -> Arc<Self> {
-        Arc::new(Shown(RwLock::new(first)))
+        Arc::new(OwnCertificate(RwLock::new(first)))
     }
 
     /// The newest.
@@ -30,13 +30,13 @@ impl Shown {
     }
 }
 
-impl ResolvesServerCert for Shown {
+impl ResolvesServerCert for OwnCertificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.newest())
     }
 }
 
-impl ResolvesClientCert for Shown {
+impl ResolvesClientCert for OwnCertificate {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         Some(self.newest())
     }

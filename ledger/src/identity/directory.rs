@@ -11,7 +11,7 @@ use rustls::{ClientConfig, ServerConfig};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use waybill_types::network::Part;
+use waybill_types::network::OrganisationNodes;
 use waybill_types::{NodeEntry, NodeId, OrgId, PublicKey, Signature};
 use webpki::{EndEntityCert, KeyUsage};
 
@@ -45,7 +45,7 @@ struct Listed {
 
 /// What a link with a node rests on: with any of it the link ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Footing {
+pub struct LinkTarget {
     /// Whose node it is.
     pub org: OrgId,
     /// Where the node is dialled.
@@ -75,9 +75,9 @@ impl Directory {
 
     /// Notes who is in the network now: all organisations with their nodes. Whoever is not among them is out. Addresses that
     /// were noted by [`set_addresses`](Self::set_addresses) stay for nodes whose entry is the same.
-    pub fn update(&self, parts: &[Part]) {
+    pub fn update(&self, parts: &[OrganisationNodes]) {
         self.change(|known| {
-            let authority = |part: &Part| (part.org.id.clone(), part.org.ca_certificate.to_vec().into());
+            let authority = |part: &OrganisationNodes| (part.org.id.clone(), part.org.ca_certificate.to_vec().into());
             let listed = |agreed: &NodeEntry| {
                 let same = known.nodes.get(&agreed.id).filter(|listed| listed.agreed == *agreed).cloned();
                 (agreed.id, same.unwrap_or_else(|| Listed { agreed: agreed.clone(), entry: agreed.clone() }))
@@ -147,13 +147,16 @@ impl Directory {
     }
 
     /// What links with the nodes rest on.
-    pub fn footings(&self) -> BTreeMap<NodeId, Footing> {
+    pub fn link_targets(&self) -> BTreeMap<NodeId, LinkTarget> {
         let known = self.known();
-        let footing = |(node, Listed { entry, .. }): (&NodeId, &Listed)| {
+        let target = |(node, Listed { entry, .. }): (&NodeId, &Listed)| {
             let authority = known.authorities.get(&entry.org).cloned();
-            (*node, Footing { org: entry.org.clone(), address: entry.peer_address.clone(), key: entry.key, authority })
+            (
+                *node,
+                LinkTarget { org: entry.org.clone(), address: entry.peer_address.clone(), key: entry.key, authority },
+            )
         };
-        known.nodes.iter().map(footing).collect()
+        known.nodes.iter().map(target).collect()
     }
 
     /// Whether a node has signed a message, with its key or one that is tolerated.
@@ -339,7 +342,7 @@ mod tests {
     use bytes::Bytes;
     use waybill_types::OrgEntry;
 
-    fn part(name: &str, nodes: &[(u32, u8, &str)]) -> Part {
+    fn part(name: &str, nodes: &[(u32, u8, &str)]) -> OrganisationNodes {
         let org = OrgId::new(name).unwrap();
         let node = |&(id, key, address): &(u32, u8, &str)| NodeEntry {
             id: NodeId(id),
@@ -350,7 +353,10 @@ mod tests {
         };
         let nodes = nodes.iter().map(node).collect();
         let root_key = PublicKey([0; 32]);
-        Part { org: OrgEntry { id: org.clone(), ca_certificate: Bytes::from_static(b"a CA"), root_key }, nodes }
+        OrganisationNodes {
+            org: OrgEntry { id: org.clone(), ca_certificate: Bytes::from_static(b"a CA"), root_key },
+            nodes,
+        }
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use super::directory::Known;
 use super::refusal::{HandshakeError, Refusal};
-use super::{Identity, IdentityError, Shown};
+use super::{Identity, IdentityError, OwnCertificate};
 use parking_lot::RwLock;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ClientConfig, Resumption};
@@ -68,7 +68,7 @@ pub(super) fn accept(
 }
 
 /// What the node shows, if its key is the certificate's.
-fn usable(identity: &Identity) -> Result<Arc<Shown>, IdentityError> {
+fn usable(identity: &Identity) -> Result<Arc<OwnCertificate>, IdentityError> {
     identity.shown.newest().keys_match().map_err(IdentityError::OwnCertificate)?;
     Ok(identity.shown.clone())
 }

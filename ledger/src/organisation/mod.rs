@@ -24,7 +24,7 @@ pub use command::{
     OffsetOutcome, ProducerIds, Refusal, SaveGroup,
 };
 pub use gateways::{AdvertisedListener, Coordination, Registration, SECRET_BYTES};
-pub use names::{AwaitName, AwaitedTopic, BindName, Meaning, NAMES_MAX, NameChange, PartnerTopic};
+pub use names::{AwaitName, AwaitedTopic, BindName, NAMES_MAX, NameChange, NameTarget, PartnerTopic};
 pub use quotas::{QUOTA_NAME_BYTES_MAX, QUOTAS_MAX, Quota, QuotaChange, QuotaEntity, QuotaKey};
 pub use state::Limits;
 pub use txns::{
@@ -69,7 +69,7 @@ pub struct Organisation {
 impl Organisation {
     /// An empty ledger of an organisation that has lost all its nodes at once so many times: producer ids that it gave out before
     /// do not come again, since partitions remember what they have had from them.
-    pub fn anew(prefix: u16, times: u16) -> Result<Self, DecodeError> {
+    pub fn after_total_loss(prefix: u16, times: u16) -> Result<Self, DecodeError> {
         let ledger = Self::new(prefix)?;
         ledger.state.write().skip_producer_ids(u64::from(times) << 32);
         Ok(ledger)
@@ -194,12 +194,12 @@ impl Organisation {
     }
 
     /// What a name of a topic has been made to mean.
-    pub fn meaning(&self, name: &str) -> Option<Meaning> {
+    pub fn meaning(&self, name: &str) -> Option<NameTarget> {
         self.state.read().names.meaning(name).cloned()
     }
 
     /// Every name that has been made to mean something, in order.
-    pub fn names(&self) -> Vec<(String, Meaning)> {
+    pub fn names(&self) -> Vec<(String, NameTarget)> {
         self.state.read().names.iter().map(|(name, meaning)| (name.clone(), meaning.clone())).collect()
     }
 

@@ -12,13 +12,13 @@ pub const NAMES_MAX: usize = 100_000;
 
 /// What a name means.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Meaning {
+pub enum NameTarget {
     /// Another organisation's topic.
     Partner(PartnerTopic),
     /// No topic yet: a client has asked for it, and it shows as an empty one.
     Awaited(AwaitedTopic),
 }
-codec_enum!(Meaning { 1 => Partner, 2 => Awaited });
+codec_enum!(NameTarget { 1 => Partner, 2 => Awaited });
 
 /// Another organisation's topic, by its name there: one that is deleted and created again is found.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -75,7 +75,7 @@ codec_struct!(AwaitName { name, topic });
 /// All names that mean something.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Names {
-    by_name: BTreeMap<String, Meaning>,
+    by_name: BTreeMap<String, NameTarget>,
     /// Derived: the names of each partner's topic.
     of_partners: BTreeMap<PartnerTopic, BTreeSet<String>>,
 }
@@ -102,22 +102,22 @@ impl Names {
     fn change(&mut self, change: NameChange) -> bool {
         match change {
             NameChange::Bind(BindName { name, topic }) => {
-                if matches!(self.by_name.get(&name), Some(Meaning::Partner(_))) {
+                if matches!(self.by_name.get(&name), Some(NameTarget::Partner(_))) {
                     return false;
                 }
-                self.insert(name, Meaning::Partner(topic));
+                self.insert(name, NameTarget::Partner(topic));
                 true
             }
             NameChange::Await(AwaitName { name, topic }) => {
                 if self.by_name.contains_key(&name) {
                     return false;
                 }
-                self.insert(name, Meaning::Awaited(topic));
+                self.insert(name, NameTarget::Awaited(topic));
                 true
             }
             NameChange::Free(name) => {
                 let freed = self.by_name.remove(&name);
-                if let Some(Meaning::Partner(topic)) = &freed
+                if let Some(NameTarget::Partner(topic)) = &freed
                     && let Some(names) = self.of_partners.get_mut(topic)
                 {
                     names.remove(&name);
@@ -130,8 +130,8 @@ impl Names {
         }
     }
 
-    fn insert(&mut self, name: String, meaning: Meaning) {
-        if let Meaning::Partner(topic) = &meaning {
+    fn insert(&mut self, name: String, meaning: NameTarget) {
+        if let NameTarget::Partner(topic) = &meaning {
             self.of_partners.entry(topic.clone()).or_default().insert(name.clone());
         }
         self.by_name.insert(name, meaning);
@@ -141,11 +141,11 @@ impl Names {
         self.by_name.is_empty()
     }
 
-    pub fn meaning(&self, name: &str) -> Option<&Meaning> {
+    pub fn meaning(&self, name: &str) -> Option<&NameTarget> {
         self.by_name.get(name)
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (&String, &Meaning)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&String, &NameTarget)> {
         self.by_name.iter()
     }
 
@@ -165,7 +165,7 @@ impl Codec for Names {
         }
     }
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let stored: Vec<(String, Meaning)> = Codec::decode(input)?;
+        let stored: Vec<(String, NameTarget)> = Codec::decode(input)?;
         if !stored.is_sorted_by(|left, right| left.0 < right.0) {
             return Err(DecodeError::Invalid("names are not in ascending order"));
         }
@@ -198,7 +198,7 @@ mod tests {
     fn a_bound_name_keeps_its_meaning_until_it_is_freed() {
         let organisation = Organisation::new(1).unwrap();
         let owner = |name: &str| match organisation.meaning(name) {
-            Some(Meaning::Partner(topic)) => Some(topic.owner.to_string()),
+            Some(NameTarget::Partner(topic)) => Some(topic.owner.to_string()),
             _ => None,
         };
         assert_eq!(alter(&organisation, vec![awaited("orders"), bind("orders", "acme")]), Answer::NamesAltered(2));

@@ -384,7 +384,7 @@ impl Partition {
     }
 
     /// Whether enough has gathered for a flush: as much as the contract's state has, which is written with it, and [`FLUSH_BYTES`] at least.
-    pub fn is_worth_a_flush(&self) -> bool {
+    pub fn should_flush(&self) -> bool {
         self.overlay_bytes() >= self.flushed_contract_bytes.max(FLUSH_BYTES)
     }
 

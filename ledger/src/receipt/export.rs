@@ -101,7 +101,7 @@ pub fn export(
     let (system_steps, system_membership) = steps(system, genesis.system_membership(), &certificate, &mut nodes)?;
     let creator = leaf.origin.as_ref().map(|(header, _)| header.origin);
     let creator = nodes.iter().find(|member| Some(member.node) == creator).ok_or_else(unknown)?;
-    let created_topic = Topic::said_by(&creator.org, &leaf).ok_or_else(unknown)?;
+    let created_topic = Topic::from_leaf(&creator.org, &leaf).ok_or_else(unknown)?;
     let ledger = partition.ledger();
     let membership = created_topic
         .first_membership(ledger.partition, &founders)

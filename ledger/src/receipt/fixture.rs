@@ -397,7 +397,7 @@ pub(crate) fn enlarge_orders(system: &Chain, replicas: &[u32]) -> Transaction {
     SystemState::replay(&mut state, &system.leaves);
     let topic = state.as_ref().and_then(|state| state.topic(ORDERS)).unwrap();
     let placement = replicas.iter().copied().map(NodeId).collect();
-    Transaction::System(SystemChange::AddPartitions(topic.with_further([placement], Vec::new())))
+    Transaction::System(SystemChange::AddPartitions(topic.with_added_partitions([placement], Vec::new())))
 }
 
 pub(crate) fn send(node: u32, records: u32) -> Transaction {

@@ -96,7 +96,7 @@ pub fn verify(text: &str, genesis: &Genesis) -> Result<Story, VerifyError> {
     let system = system_trusted.certified(&receipt.system_note)?;
     let created_error = |reason| evidence_error("created", &receipt.owner, reason);
     let (leaf, creator) = receipt.created.verify(&system, &system_trusted.members).map_err(created_error)?;
-    let topic = Topic::said_by(&creator.org, &leaf).ok_or_else(|| created_error("the entry creates no topic"))?;
+    let topic = Topic::from_leaf(&creator.org, &leaf).ok_or_else(|| created_error("the entry creates no topic"))?;
     check_topic(&receipt, &topic).map_err(created_error)?;
 
     let created = Created::new(genesis, topic, system_trusted, &system);

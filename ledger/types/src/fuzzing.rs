@@ -12,7 +12,7 @@ use crate::claims::{Answer, Demand, Dispute, NotServed};
 use crate::conditions::{Decide, InstallContract, Ruling};
 use crate::membership::{Member, Reconfiguration};
 use crate::merkle;
-use crate::network::{NetworkChange, NodeEntry, OrgEntry, Part};
+use crate::network::{NetworkChange, NodeEntry, OrgEntry, OrganisationNodes};
 use crate::request::{CompactRequest, Request};
 use crate::sealing::SealingKey;
 use crate::transaction::{
@@ -462,7 +462,7 @@ fn sample_change() -> NetworkChange {
         connector_address: None,
     };
     let hooli = OrgEntry { id: org("hooli"), ca_certificate: Bytes::from_static(b"der"), root_key: PublicKey([6; 32]) };
-    let part = Part { org: hooli, nodes: vec![node] };
+    let part = OrganisationNodes { org: hooli, nodes: vec![node] };
     NetworkChange { revision: 1, part, consents: vec![(org("acme"), Signature([7; 64]))] }
 }
 

@@ -70,7 +70,7 @@ pub use envelope::{Envelope, Origins};
 pub use ids::{ClusterId, Epoch, Height, LedgerId, NetworkId, NodeId, Offset, OrgId, TopicId};
 pub use keys::{PublicKey, Signature};
 pub use membership::{Member, Membership, Reconfiguration};
-pub use network::{NetworkChange, NodeEntry, OrgEntry, Part};
+pub use network::{NetworkChange, NodeEntry, OrgEntry, OrganisationNodes};
 pub use rules::Rules;
 pub use transaction::Transaction;
 pub use vote::Equivocation;

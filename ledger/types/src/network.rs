@@ -46,19 +46,19 @@ impl NodeEntry {
 
 /// What an organisation brings to a network: itself and its nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Part {
+pub struct OrganisationNodes {
     /// The organisation.
     pub org: OrgEntry,
     /// Its nodes, in ascending order of id.
     pub nodes: Vec<NodeEntry>,
 }
-codec_struct!(Part { org, nodes });
+codec_struct!(OrganisationNodes { org, nodes });
 
 /// How a network began.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Founding {
     /// Its organisations, in ascending order of name.
-    pub parts: Vec<Part>,
+    pub parts: Vec<OrganisationNodes>,
     /// More than this share of the organisations, in percent, must agree that one joins or leaves: 50 is the majority.
     pub approval_percent: u8,
 }
@@ -78,7 +78,7 @@ pub struct NetworkChange {
     /// is counted together, and what is an organisation's own business for itself, so that nobody can get in the others' way.
     pub revision: u64,
     /// The organisation from now on; one without nodes has left.
-    pub part: Part,
+    pub part: OrganisationNodes,
     /// Who agrees, by name: the roots' signatures over [`NetworkChange::signed`].
     pub consents: Vec<(OrgId, Signature)>,
 }

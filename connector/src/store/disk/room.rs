@@ -4,7 +4,7 @@ use crate::store::StoreError;
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
-use waybill_ledger::files::Room;
+use waybill_ledger::files::DiskSpace;
 
 /// Payloads that come within this time cannot fill what is reserved.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -32,8 +32,8 @@ impl Reserve {
     }
 
     fn look(&self) -> Result<(), StoreError> {
-        match Room::of(&self.dir) {
-            Ok(Room { usable_bytes, .. }) if usable_bytes < self.bytes => {
+        match DiskSpace::of(&self.dir) {
+            Ok(DiskSpace { usable_bytes, .. }) if usable_bytes < self.bytes => {
                 let (dir, reserved) = (self.dir.display(), self.bytes);
                 let reason =
                     format!("the disk of {dir} is full: {usable_bytes} bytes are left, and {reserved} reserved");

@@ -4,7 +4,7 @@ use super::*;
 use bytes::Bytes;
 use waybill_types::access::{AlterAccess, PartnerOperation, PartnerRule, TopicPattern};
 use waybill_types::envelope::EnvelopeHeader;
-use waybill_types::network::{Founding, NodeEntry, OrgEntry, Part};
+use waybill_types::network::{Founding, NodeEntry, OrgEntry, OrganisationNodes};
 use waybill_types::transaction::{Config, SystemChange};
 use waybill_types::{ClusterId, Digest, Leaf, LedgerId, Member, NodeId, Outcome, PublicKey, Rules, Transaction};
 
@@ -25,7 +25,7 @@ impl Network {
     fn new() -> Self {
         let key = PublicKey([0; 32]);
         let members = (1..).zip(ORGANISATIONS).map(|(node, name)| Member { node: NodeId(node), org: org(name), key });
-        let parts = members.clone().map(|member| Part {
+        let parts = members.clone().map(|member| OrganisationNodes {
             org: OrgEntry { id: member.org.clone(), ca_certificate: Bytes::new(), root_key: key },
             nodes: vec![NodeEntry {
                 id: member.node,

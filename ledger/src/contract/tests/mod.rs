@@ -43,7 +43,7 @@ fn founding(members: &[Member]) -> Founding {
         peer_address: "127.0.0.1:1".into(),
         connector_address: None,
     };
-    let part = |id: &OrgId| Part {
+    let part = |id: &OrgId| OrganisationNodes {
         org: OrgEntry { id: id.clone(), ca_certificate: Default::default(), root_key: PublicKey([0; 32]) },
         nodes: members.iter().filter(|member| member.org == *id).map(node).collect(),
     };

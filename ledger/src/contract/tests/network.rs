@@ -17,15 +17,15 @@ fn contract() -> Contract {
     Contract::begin(cluster, LedgerId::SYSTEM, config).unwrap()
 }
 
-fn change(contract: &mut Contract, part: Part, by: &[&str]) -> Outcome {
+fn change(contract: &mut Contract, part: OrganisationNodes, by: &[&str]) -> Outcome {
     let roster = contract.system().unwrap().roster().clone();
     let change = signed(&roster, roster.change_to(part), by);
     let transaction = Transaction::System(SystemChange::ChangeNetwork(change));
     contract.execute(&call(NodeId(1), 0), &transaction).0
 }
 
-fn without_nodes(name: &str) -> Part {
-    Part { nodes: Vec::new(), ..part(name, &[]) }
+fn without_nodes(name: &str) -> OrganisationNodes {
+    OrganisationNodes { nodes: Vec::new(), ..part(name, &[]) }
 }
 
 #[test]
@@ -43,7 +43,7 @@ fn nobody_leaves_whom_the_system_ledger_needs() {
 #[test]
 fn the_place_of_a_node_that_is_gone_is_its_organisations_first_then_a_newcomers() {
     let mut state = contract().system().unwrap().clone();
-    let mut change = |part: Part, by: &[&str], now: &Membership| -> Vec<u32> {
+    let mut change = |part: OrganisationNodes, by: &[&str], now: &Membership| -> Vec<u32> {
         let change = signed(state.roster(), state.roster().change_to(part), by);
         let transaction = Transaction::System(SystemChange::ChangeNetwork(change));
         assert_eq!(state.execute(&call(NodeId(1), 0), &transaction).0, Outcome::Recorded);

@@ -192,7 +192,7 @@ fn a_partition_begins_with_what_its_topic_says() {
 
 fn further(state: &SystemState, count: usize) -> AddPartitions {
     let placement = vec![NodeId(1), NodeId(2), NodeId(3), NodeId(4)];
-    state.topic(create().id).unwrap().with_further(vec![placement; count], Vec::new())
+    state.topic(create().id).unwrap().with_added_partitions(vec![placement; count], Vec::new())
 }
 
 #[test]
@@ -280,7 +280,7 @@ fn replayed_from_certified_leaves_it_is_the_same_state() {
         let mut state = state();
         apply(&mut state, 2, SystemChange::CreateTopic(second.clone()));
         let topic = state.topic(second.id).unwrap();
-        topic.with_further([vec![NodeId(3)]], Vec::new())
+        topic.with_added_partitions([vec![NodeId(3)]], Vec::new())
     };
     let changes = [
         (1, SystemChange::CreateTopic(create())),

@@ -88,7 +88,8 @@ impl Verifier {
         }
         follow(&head.steps, &mut system)?;
         let (certificate, leaf, creator) = only_leaf(&head.created, &system, SECTION)?;
-        let topic = Topic::said_by(&creator.org, &leaf).ok_or_else(|| error(SECTION, "the entry creates no topic"))?;
+        let topic =
+            Topic::from_leaf(&creator.org, &leaf).ok_or_else(|| error(SECTION, "the entry creates no topic"))?;
         Ok(Verifier { created: Created::new(genesis, topic, system, &certificate), partition: None, reached: None })
     }
 
