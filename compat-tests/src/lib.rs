@@ -29,6 +29,7 @@
 //! # Deliberately absent
 //! A mock of anything, and a way to skip: a test whose tool cannot be installed fails and says so.
 
+pub mod alerts;
 pub mod binary;
 pub mod client;
 pub mod clock;

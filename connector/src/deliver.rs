@@ -120,7 +120,7 @@ impl Delivery {
             inbox,
             keyring,
             key_queues: KeyQueues::default(),
-            puller: Puller::new(identity, directory, network, options.pull.clone()),
+            puller: Puller::new(identity, directory, network, ledgers.findings(), options.pull.clone()),
             evidence,
             ledgers,
             flights: Flights::default(),

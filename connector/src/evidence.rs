@@ -14,6 +14,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use waybill_ledger::contract::RefuseReason;
+use waybill_ledger::findings::Findings;
 use waybill_types::codec::Codec;
 use waybill_types::digest::Hasher;
 use waybill_types::sealing::SealingKey;
@@ -82,6 +83,11 @@ pub trait NodeLedgers: Send + Sync + 'static {
     /// The commitment that the batch at this offset was sent with, if that was under rules 0.1.
     fn sent_under_first_rules(&self, _ledger: LedgerId, _offset: Offset) -> Option<Commitment> {
         None
+    }
+
+    /// Where failed checks are reported.
+    fn findings(&self) -> Findings {
+        Findings::default()
     }
 
     /// What the ledger says of a copy now.

@@ -19,6 +19,7 @@ use metrics::counter;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use waybill_ledger::findings::{Check, Finding, Findings, Subject};
 use waybill_ledger::identity::{Directory, Identity, complaint};
 use waybill_types::{NetworkId, NodeId};
 
@@ -132,6 +133,7 @@ pub(crate) struct Puller {
     pub identity: Arc<Identity>,
     pub directory: Arc<Directory>,
     pub network: NetworkId,
+    pub findings: Findings,
     options: PullOptions,
     pools: Pools,
     runs: Runs,
@@ -164,13 +166,20 @@ impl Progress {
 }
 
 impl Puller {
-    pub fn new(identity: Arc<Identity>, directory: Arc<Directory>, network: NetworkId, options: PullOptions) -> Self {
+    pub fn new(
+        identity: Arc<Identity>,
+        directory: Arc<Directory>,
+        network: NetworkId,
+        findings: Findings,
+        options: PullOptions,
+    ) -> Self {
         let in_flight = ByteBudget::new(options.in_flight_bytes_limit);
         let pace = options.bytes_per_second_limit.map(Pace::new);
         Puller {
             identity,
             directory,
             network,
+            findings,
             options,
             pools: Pools::default(),
             runs: Runs::default(),
@@ -349,6 +358,9 @@ impl Puller {
                 if let Err(mismatch) = &verified {
                     counter!("waybill_connector_wrong_payloads_total", "node" => node.to_string()).increment(1);
                     tracing::error!(%node, ledger = %expected.ledger, offset = expected.first, %mismatch, "a connector sent wrong bytes");
+                    let finding = Finding::failed(Check::WrongPayload, Subject::Node(node)).on(expected.ledger);
+                    let finding = finding.with("offset", expected.first).with("commitment", expected.commitment);
+                    self.findings.raise(finding.with("mismatch", mismatch));
                 }
                 hand_over(*done, verified.map_err(|mismatch| misbehaved(mismatch.to_string())));
                 *done += 1;

@@ -29,7 +29,8 @@ use metrics::counter;
 use std::sync::Arc;
 use tokio::time::Instant;
 use waybill_ledger::contract::Grant;
-use waybill_types::{Commitment, Digest, NodeId, OrgId, Salt};
+use waybill_ledger::findings::{Check, Finding, Subject};
+use waybill_types::{Commitment, Digest, LedgerId, NodeId, OrgId, Salt};
 
 /// What it takes to find and check the key of one payload, without holding the payload in memory.
 #[derive(Clone, Debug)]
@@ -96,7 +97,8 @@ impl Delivery {
             payloads[place] = async {
                 let plain =
                     cipher::open(key?, payload.parts().to_vec()).await.map_err(|_| DeliverError::ShuttingDown)?;
-                Ok(payload.with_plaintext(plain.ok_or_else(|| wrong_key(seal.batch.connector))?))
+                Ok(payload
+                    .with_plaintext(plain.ok_or_else(|| self.wrong_key(seal.batch.connector, seal.batch.ledger))?))
             }
             .await;
         }
@@ -124,10 +126,11 @@ impl Delivery {
         }
         keys
     }
-}
 
-/// Counts that a node gave a key that does not open the payload. For consumers that is the same as a lost one.
-fn wrong_key(node: NodeId) -> DeliverError {
-    counter!("waybill_connector_wrong_keys_total", "node" => node.to_string()).increment(1);
-    PullError::KeyLost { node }.into()
+    /// Reports that a node gave a key that does not open the payload. For consumers that is the same as a lost one.
+    fn wrong_key(&self, node: NodeId, ledger: LedgerId) -> DeliverError {
+        self.puller.findings.raise(Finding::failed(Check::WrongKey, Subject::Node(node)).on(ledger));
+        counter!("waybill_connector_wrong_keys_total", "node" => node.to_string()).increment(1);
+        PullError::KeyLost { node }.into()
+    }
 }

@@ -40,6 +40,7 @@ use tokio::sync::{mpsc, watch};
 use waybill_ledger::archive::Archive;
 use waybill_ledger::contract::{Erasure, Visibility};
 use waybill_ledger::derived;
+use waybill_ledger::findings::Findings;
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::global::{GlobalLedger, StoreError};
 use waybill_ledger::identity::{Directory, Identity, Peer};
@@ -162,6 +163,7 @@ pub(crate) struct Shared {
     replicas: DashMap<LedgerId, Running>,
     by_cluster: DashMap<ClusterId, ReplicaHandle>,
     pub(crate) global: Arc<GlobalLedger>,
+    findings: Findings,
     organisation: Arc<Organisation>,
     groups: OnceLock<Groups>,
     peers: OnceLock<Peers>,
@@ -221,6 +223,7 @@ impl Node {
         )
         .map_err(|error| NodeError::Raft { group: "organisation", reason: error.to_string() })?;
         let (stable, stable_out) = mpsc::unbounded_channel();
+        let findings = Findings::default();
         let shared = Arc::new(Shared {
             network: genesis.network_id(),
             identity: identity.clone(),
@@ -240,7 +243,8 @@ impl Node {
             recovered: Mutex::new(recovery.ledgers),
             replicas: DashMap::new(),
             by_cluster: DashMap::new(),
-            global: Arc::new(global),
+            global: Arc::new(global.reporting_to(findings.clone())),
+            findings,
             organisation: Arc::new(organisation),
             groups: OnceLock::new(),
             peers: OnceLock::new(),
@@ -311,6 +315,11 @@ impl Node {
             let first = self.gateways(ledger).into_iter().find(|node| siblings.serving.contains(node));
             first == Some(self.shared.me())
         }
+    }
+
+    /// Where every part of this node reports what should become an alert.
+    pub fn findings(&self) -> &Findings {
+        &self.shared.findings
     }
 
     /// This node's number.
@@ -631,6 +640,7 @@ impl Shared {
             clock: self.clock,
             patience: self.patience.clone(),
             events: self.events.clone(),
+            findings: self.findings.clone(),
             // The system ledger does not queue behind partitions.
             turns: if ledger == LedgerId::SYSTEM { Turns::default() } else { self.turns.clone() },
             boot: self.journal.memory(),

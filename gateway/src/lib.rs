@@ -31,6 +31,7 @@
 //! | [`groups`] | consumer groups, and which node runs them |
 //! | [`txns`] | Kafka's transactions: their coordinator and their markers |
 //! | [`events`] | what happens in topics, for streams, webhooks and `__waybill_events` |
+//! | [`alerts`] | failed checks and unusual behaviour, folded, for the organisation's operators |
 //! | [`broker`] | one node, put together |
 //! | [`error`] | one table from our refusals to Kafka's codes |
 //! | [`http`], [`telemetry`] | health, metrics, receipts and audits over HTTP; logs |
@@ -47,6 +48,7 @@
 extern crate alloc;
 
 pub mod access;
+pub mod alerts;
 pub mod api;
 pub mod batch;
 pub mod broker;

@@ -30,6 +30,7 @@
 //! | [`versions`] | the payloads of a batch that its sender has rewritten |
 //! | [`global`] | the union of all ledgers: certified blocks, verified before they are applied |
 //! | [`organisation`] | what is one organisation's own business: groups, offsets, producer ids |
+//! | [`findings`] | failed checks and unusual behaviour, on their way to becoming alerts |
 //! | [`receipt`] | proofs of delivery: export and offline verification |
 //! | [`audit`] | the story of a topic's offsets, told from the global ledger |
 //!
@@ -46,6 +47,7 @@ pub mod contract;
 pub mod derived;
 pub mod epochs;
 pub mod files;
+pub mod findings;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;

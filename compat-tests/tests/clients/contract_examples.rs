@@ -3,6 +3,7 @@
 use std::fs;
 use std::time::{Duration, UNIX_EPOCH};
 
+use waybill_compat_tests::alerts;
 use waybill_compat_tests::kcat::{kcat, try_kcat};
 use waybill_compat_tests::librdkafka::{Record, create_shared_topic, keyed, produce, read_all, texts};
 use waybill_compat_tests::network::{Data, Network};
@@ -133,6 +134,8 @@ fn the_receiver_refuses_what_the_sender_did_not_check(data: &Data, network: &Net
     assert_eq!(offsets_at_the_receiver(network), [0, 2]);
     assert!(texts(&read_all(network.kafka("acme"), "cheated", &[0], 3))[1].contains(CARD));
     assert_eq!(refusals(network), 1.0);
+    let alert = alerts::expect(network.http("globex"), "failed-check", Some("acme"));
+    assert!(alert["evidence"]["offset"] == "1" && !alert.to_string().contains(CARD), "{alert}");
 }
 
 fn order(quantity: u32, card: &str) -> String {

@@ -3,13 +3,11 @@
 //! `transactions.rs` has the other way to freeze a topic: a transaction that is left open.
 
 use std::fs;
-use waybill_compat_tests::events;
-
-use waybill_compat_tests::http;
 use waybill_compat_tests::librdkafka::{create_topic, read_all, texts};
 use waybill_compat_tests::organisations::{Organisations, Process, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire::{self, Producer, Wire};
+use waybill_compat_tests::{alerts, events, http};
 
 use crate::misbehaving::total;
 
@@ -47,6 +45,7 @@ fn every_attack_of_a_dishonest_partner_fails() {
     story.serving_altered_bytes();
     story.withholding_a_key();
     story.events_tell_of_it();
+    story.alerts_tell_of_it();
 
     organisations.leave("initech", &["acme", "globex", "notary"]);
     take(&mut nodes, "initech").kill();
@@ -207,6 +206,31 @@ impl Story<'_> {
         assert!(told("shared", "demanded")["first_offset"].is_i64());
         assert!(told("shared", "not_served")["demanded"].is_string());
         assert_eq!(told("shared", "answered")["text"], "flooded");
+    }
+
+    /// Globex's connector finds the wrong bytes, and its gateway lists the alert. No honest organisation is accused.
+    fn alerts_tell_of_it(&self) {
+        let (acme, globex) = (self.0.http("acme"), self.0.http("globex"));
+        for kind in ["denied-pull", "bad-request", "false-receipt", "unrequested-delivery"] {
+            alerts::expect(&acme, kind, Some("initech"));
+        }
+        let alert = alerts::expect(&globex, "wrong-payload", Some("initech"));
+        assert_eq!((&alert["node"], &alert["evidence"]["offset"]), (&4.into(), &"1".into()), "{alert}");
+        let event = events::first(&globex, "altered", "alert");
+        assert_eq!((&event["alert"], &event["topic"]), (&alert["alert"], &"altered".into()));
+        let all = [alerts::list(&acme), alerts::list(&globex)].concat();
+        assert!(all.iter().all(|alert| alert["organisation"] == "initech"), "{all:#?}");
+        let wrong = alerts::list(&globex).into_iter().filter(|alert| alert["kind"] == "wrong-payload");
+        assert_eq!(wrong.count(), 1, "the pulls were repeated until the deadline, and are one alert");
+        assert!(self.log(STORE).contains("alert: A connector served bytes that do not match"));
+        assert_eq!(total(self.0, STORE, "waybill_alerts_total{kind=\"wrong-payload\"}"), 1.0);
+
+        self.operate("globex", &format!("alerts expect {}", alert["alert"])).expect("a mark");
+        assert!(self.operate("globex", "alerts expect 999").is_err_and(|why| why.contains("there is no alert 999")));
+        eventually("the organisation's other node shows the mark", LIMIT, || {
+            let listed = self.operate(STORE, "alerts").expect("a list");
+            (listed.contains("node 4 of initech") && listed.contains("by an operator")).then_some(())
+        });
     }
 
     fn create(&self, owner: &str, topic: &str, settings: &[(&str, &str)]) {

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use rdkafka::consumer::BaseConsumer;
-use waybill_compat_tests::http;
 use waybill_compat_tests::librdkafka::{self, Read, Record, create_topic, owned, produce, read_all, texts};
 use waybill_compat_tests::network::Data;
 use waybill_compat_tests::wait::LIMIT;
+use waybill_compat_tests::{alerts, http};
 
 /// Changes one bit.
 pub fn flip(file: &Path, at: u64) {
@@ -98,6 +98,7 @@ fn corrupted_payload(records_behind: usize) {
     }
     let counted = http::metric(network.http("acme"), "corrupt_payloads").expect("a counter of corrupt payloads");
     assert!(counted > 0.0, "the operators can see it");
+    alerts::expect(network.http("acme"), "damaged-payload", Some("acme"));
     network.terminate();
 }
 

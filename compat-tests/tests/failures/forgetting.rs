@@ -5,6 +5,7 @@
 use std::fs;
 use std::process::Command;
 
+use waybill_compat_tests::alerts;
 use waybill_compat_tests::librdkafka::{
     COMPACTED_AT_ONCE, alter_topic, create_shared_topic, keyed, produce_together, read_all,
 };
@@ -94,6 +95,7 @@ impl Story<'_> {
         eventually("globex reports it", LIMIT, || {
             (self.metric(STORE, "waybill_cleaner_refused_batches_total") > 0.0).then_some(())
         });
+        alerts::expect(&self.organisations.http(STORE), "bad-rewrite", Some("acme"));
         self.reads("acme", "promises", "");
         self.reads("globex", "promises", "0:pay=100");
     }

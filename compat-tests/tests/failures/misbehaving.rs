@@ -11,7 +11,7 @@ use waybill_compat_tests::librdkafka::{Record, create_topic, produce, read_all};
 use waybill_compat_tests::network::ORGANISATIONS;
 use waybill_compat_tests::organisations::{Organisations, Process, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{command, http};
+use waybill_compat_tests::{alerts, command, http};
 
 use crate::exchange::{Exchange, over, under_load};
 use crate::load::numbered;
@@ -69,6 +69,7 @@ fn a_node_restored_from_an_old_backup_with_its_old_keys_does_not_vote_and_the_ot
         (total(&organisations, leader, "waybill_replicas_halted_total") > 0.0).then_some(())
     });
     expect_log(&organisations, leader, &["the replica stops", "of which its journal knows nothing"]);
+    alerts::expect(&organisations.http(leader), "replica-halted", Some(leader));
     start(&organisations, &mut nodes, other);
     under_load(&organisations, "returns", PARTITIONS, |exchange| exchange.goes_on("with one that has forgotten"));
     produce(&acme, "orders", &[], &records);
@@ -151,6 +152,7 @@ impl Story<'_> {
             });
             assert!(accused.iter().all(|org| org == "\"notary\""), "{accused:?}");
             self.others_lead("notary");
+            self.somebody_is_alerted("equivocation", Some("notary"));
         });
     }
 
@@ -175,6 +177,7 @@ impl Story<'_> {
         });
         assert_eq!(global_leader(self.organisations), leader, "it led all the time");
         ORGANISATIONS.iter().for_each(|name| expect_log(self.organisations, name, &["was offered forged blocks"]));
+        self.somebody_is_alerted("forged-blocks", None);
     }
 
     fn the_sender_serves_wrong_bytes(&self) {
@@ -199,6 +202,7 @@ impl Story<'_> {
             self.globex_counts("waybill_unauthorised_transactions_total{node=\"4\"}");
         });
         expect_log(self.organisations, "globex", &["a node wanted what its organisation may not", "node=4"]);
+        self.somebody_is_alerted("denied-transaction", Some("observer"));
         let observer = self.organisations.kafka("observer");
         let read = try_kcat(&["-b", &observer, "-C", "-t", self.topic, "-o", "beginning", "-e"], b"");
         assert!(read.stdout.is_empty() && read.stderr.contains("Unknown topic or partition"), "{read:?}");
@@ -221,6 +225,13 @@ impl Story<'_> {
     fn others_lead(&self, name: &str) {
         eventually(&format!("the others order every partition without {name}"), LIMIT, || {
             (!leaders(self.organisations, self.topic).contains(&name)).then_some(())
+        });
+    }
+
+    fn somebody_is_alerted(&self, kind: &str, about: Option<&str>) {
+        eventually(&format!("an alert {kind} about {about:?}"), LIMIT, || {
+            let mut all = ORGANISATIONS.iter().flat_map(|name| alerts::list(&self.organisations.http(name)));
+            all.find(|alert| alert["kind"] == kind && alert["organisation"].as_str() == about)
         });
     }
 

@@ -11,6 +11,7 @@ use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::message::BorrowedMessage;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::{Message, Offset, TopicPartitionList};
+use waybill_compat_tests::alerts;
 use waybill_compat_tests::librdkafka::{
     Deliveries, Record, committed, config, create_topic, create_topic_on, produce, read_all, texts,
 };
@@ -148,6 +149,7 @@ fn the_contract_aborts_what_an_absent_organisation_left_open_and_a_contradicted_
     eventually("acme counts the contradiction", LIMIT, || {
         http::metric(&organisations.http("acme"), "waybill_txn_contradictions_total").filter(|count| *count >= 1.0)
     });
+    alerts::expect(&organisations.http("acme"), "txn-contradicted", None);
     let producer = transactions::producer(&acme, ID);
     begin_with(&producer, &TOPICS, "whole");
     commit(&producer);

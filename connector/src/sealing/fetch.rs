@@ -2,9 +2,9 @@
 //!
 //! One task runs for each connector and ledger while keys are wanted there. What is queued during a request goes into the next one.
 
+use super::Seal;
 use super::cipher::DataKey;
 use super::messages::{KEYS_MAX, KeyReply, KeyRequest, NoKey, Recipient};
-use super::{Seal, wrong_key};
 use crate::deliver::{DeliverError, Delivery};
 use crate::evidence::{BatchCopy, Event, Fate, receive_digest};
 use crate::pull::PullError;
@@ -279,12 +279,12 @@ impl Fetcher {
             }
         };
         let Some(mut replies) = recipient.open(&request, &answer) else {
-            wrong_key(node);
+            self.delivery.wrong_key(node, self.ledger);
             return all(NoKey::Lost);
         };
         for (reply, job) in replies.iter_mut().zip(jobs) {
             if matches!(reply, KeyReply::Key(key) if Some(key.hash()) != job.seal.key_hash) {
-                wrong_key(node);
+                self.delivery.wrong_key(node, self.ledger);
                 *reply = KeyReply::NoKey(NoKey::Lost);
             }
         }

@@ -30,6 +30,7 @@ use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
 use waybill_ledger::contract::RefuseReason;
+use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_ledger::identity::Peer;
 use waybill_types::{Height, LedgerId, Offset};
 
@@ -76,6 +77,9 @@ async fn try_answer(
     };
     let signed = signed_request(&server, peer, &head.headers).map_err(|error| {
         tracing::info!(org = %peer.org, node = %peer.node, %error, "a pull request is refused");
+        // No topic: the caller may name any, and each would be another alert.
+        let finding = Finding::failed(Check::BadRequest, Subject::Node(peer.node)).with("reason", error);
+        server.delivery.puller.findings.raise(finding);
         ErrorCode::BadPullRequest
     })?;
     if signed.request.ledger != ledger {

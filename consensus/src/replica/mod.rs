@@ -35,6 +35,7 @@
 mod accusations;
 mod ahead;
 mod announcing;
+mod checks;
 mod decided;
 mod events;
 mod execution;

@@ -2,6 +2,7 @@
 
 use super::accusations::Accusations;
 use super::announcing::Announcing;
+use super::checks::Checks;
 use super::execution::Execution;
 use super::fetching::Fetching;
 use super::inbox::Inbox;
@@ -26,6 +27,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 use waybill_ledger::archive::Archive;
+use waybill_ledger::findings::Findings;
 use waybill_ledger::identity::Identity;
 use waybill_ledger::journal::Journal;
 use waybill_ledger::partition::{self, OpenError, Partition, Reader};
@@ -52,6 +54,7 @@ pub(crate) struct ReplicaParts {
     pub(crate) clock: Clock,
     pub(crate) patience: Arc<Mutex<Patience>>,
     pub(crate) events: EventSender,
+    pub(crate) findings: Findings,
     pub(crate) turns: Turns,
     /// Which run of the machine this is.
     pub(crate) boot: [u8; 16],
@@ -133,6 +136,7 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
         fetching: Fetching::new(peers.clone(), journal, reader.clone(), waker),
         announcing: Announcing::new(parts.stable, parts.events, peers, reader.clone()),
         accusations: Accusations::new(ledger, submissions.clone()),
+        checks: Checks::new(ledger, me, parts.findings),
         clock,
         progress,
         outputs,

@@ -20,6 +20,7 @@ mod following;
 use super::accusations::Accusations;
 use super::ahead::Ahead;
 use super::announcing::Announcing;
+use super::checks::Checks;
 use super::execution::Execution;
 use super::fetching::Fetching;
 use super::inbox::InboxReader;
@@ -64,6 +65,7 @@ pub(super) struct Task {
     pub(super) fetching: Fetching,
     pub(super) announcing: Announcing,
     pub(super) accusations: Accusations,
+    pub(super) checks: Checks,
     pub(super) clock: Clock,
     pub(super) progress: watch::Sender<Progress>,
     /// What the core has asked for at the start. Empty between turns.
@@ -229,6 +231,7 @@ impl Task {
     fn halt(&self, reason: &str) {
         tracing::error!(ledger = %self.voting.config().ledger, reason, "the replica stops");
         metrics::counter!("waybill_replicas_halted_total").increment(1);
+        self.checks.on_halt(reason);
         self.progress.send_modify(|progress| progress.halted = true);
         self.note_progress();
     }

@@ -12,6 +12,7 @@ pub use producer_ids::ProducerIds;
 
 use crate::access::Permissions;
 use crate::access::names::PlainNames;
+use crate::alerts::{self, Alerts};
 use crate::cleaner;
 use crate::contracts;
 use crate::events;
@@ -183,6 +184,8 @@ pub struct Broker {
     pub quotas: Quotas,
     /// Ids for idempotent producers.
     pub producer_ids: ProducerIds,
+    /// Failed checks and unusual behaviour.
+    pub alerts: Alerts,
     group_key: GroupKey,
     stop: watch::Sender<bool>,
     tasks: parking_lot::Mutex<Vec<tokio::task::JoinHandle<()>>>,
@@ -299,12 +302,14 @@ impl Broker {
         tasks.push(tokio::spawn(txns.clone().run_upkeep()));
         let topics = Arc::new(Topics::new(ledgers.clone(), settings.clone()));
         tasks.push(tokio::spawn(events::follow(topics.clone(), groups.state(), stop.subscribe())));
+        tasks.push(tokio::spawn(alerts::follow(topics.clone(), stop.subscribe())));
         Ok(Arc::new(Broker {
             dir,
             topics,
             exchange: Exchange::new(ledgers.clone(), connector, checker, settings.batches_in_flight_bytes),
             quotas: Quotas::new(ledgers.clone()),
             producer_ids: ProducerIds::new(ledgers.clone()),
+            alerts: Alerts::new(ledgers.clone()),
             settings,
             ledgers,
             groups,

@@ -4,6 +4,7 @@
 use super::batches::{ENTRIES_AT_ONCE, TIMEOUT};
 use super::check::{Check, Verdict};
 use super::{CleanError, Log};
+use crate::alerts::{self, Finding, Subject};
 use crate::exchange::deliver::{at_once, canonical};
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -137,6 +138,8 @@ impl Replacing<'_> {
                         .increment(1);
                     tracing::error!(ledger = %entry.ledger, offset = entry.base_offset, sender = %entry.sender,
                         "a rewritten batch differs in more than replaced or erased records; our earlier copy stays, and is served here");
+                    let finding = Finding::failed(alerts::Check::BadRewrite, Subject::Partner(entry.sender.clone()));
+                    log.node.findings().raise(finding.on(entry.ledger).with("offset", entry.base_offset));
                 }
             }
         }

@@ -8,6 +8,7 @@ macro_rules! println {
 }
 
 mod access;
+mod alerts;
 mod client;
 mod contract;
 mod delivery;
@@ -57,6 +58,8 @@ enum Command {
     Network(NetworkCommand),
     /// Show what partners offer and who asks for access; offer, ask, approve and decline.
     Access(access::AccessArguments),
+    /// List failed checks and unusual behaviour; mark an alert as expected.
+    Alerts(alerts::AlertsArguments),
     /// Write, test and install a topic's rules; release or reject the batches that they hold.
     #[command(subcommand)]
     Contract(contract::ContractCommand),
@@ -370,6 +373,7 @@ pub fn run() -> ExitCode {
         Command::Network(NetworkCommand::Sync { genesis, node }) => network::sync(&genesis, &node),
         Command::Network(NetworkCommand::Rules(arguments)) => network::rules(&arguments),
         Command::Access(arguments) => access::run(arguments),
+        Command::Alerts(arguments) => alerts::run(arguments),
         Command::Contract(command) => contract::run(command),
         Command::Delivery(command) => delivery::run(command),
         Command::Payload(command) => payload::run(command),

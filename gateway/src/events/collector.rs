@@ -2,8 +2,8 @@
 //!
 //! One node of the organisation does this. If two believe that it is their turn, the log takes only one's [`Append`].
 
-use super::source::Source;
-use super::{Changes, RETRY_PAUSE, wait_for, write};
+use super::source::{LOOK_BACK_MS, Source};
+use super::{Changes, RETRY_PAUSE, alerts, wait_for, write};
 use crate::error::Refusal;
 use crate::groups::coordinator::CoordinatorState;
 use crate::topics::Topics;
@@ -87,6 +87,7 @@ async fn collect(topics: &Arc<Topics>, started_ms: u64) -> Result<(), Refusal> {
                 look_again_at = None;
             }
             Some(next) = blocks.next() => woken = Some(next),
+            () = wait_for_alerts(topics) => {}
             () = std::future::ready(()), if !due.queue.is_empty() => {}
         }
         wait_for_room(topics).await?;
@@ -114,6 +115,13 @@ async fn collect(topics: &Arc<Topics>, started_ms: u64) -> Result<(), Refusal> {
         if due.queue.is_empty() {
             sleep(LINGER).await;
         }
+    }
+}
+
+async fn wait_for_alerts(topics: &Topics) {
+    let mut changes = Changes::of(&topics.ledgers);
+    while !alerts::are_due(&topics.ledgers) {
+        changes.next().await;
     }
 }
 
@@ -156,9 +164,12 @@ fn read_round(topics: &Topics, started_ms: u64, due: &mut Due) -> Option<Append>
     let (organisation, names) = (topics.ledgers.organisation(), topics.names());
     let (revision, has_caught_up) = organisation.events(|log| (log.revision(), log.has_caught_up()));
     let retention_bytes = topics.settings.events.retention_bytes;
-    let mut append = Append { revision, retention_bytes, ..Append::default() };
     // Readers need the time of a few rounds before an event is pushed out.
     let mut budget_bytes = ROUND_BYTES_MAX.min(retention_bytes / 8);
+    let has_alerts = alerts::are_due(&topics.ledgers);
+    let (events, last_alert) =
+        alerts::read(&topics.ledgers, &names, started_ms.saturating_sub(LOOK_BACK_MS), &mut budget_bytes);
+    let mut append = Append { revision, events, last_alert, retention_bytes, ..Append::default() };
     while budget_bytes > 0
         && let Some(ledger) = due.pop()
     {
@@ -184,7 +195,7 @@ fn read_round(topics: &Topics, started_ms: u64, due: &mut Due) -> Option<Append>
         }
     }
     append.is_complete = due.queue.is_empty();
-    (!append.cursors.is_empty() || !has_caught_up).then_some(append)
+    (has_alerts || !append.cursors.is_empty() || !has_caught_up).then_some(append)
 }
 
 /// The ledgers that may have unread blocks, each once, in the order in which they came.

@@ -1,5 +1,6 @@
 //! What all outlets have in common: ids, the JSON form, and filters.
 
+use super::alerts::ALERT;
 use crate::access::names::Names;
 use std::fmt;
 use std::str::FromStr;
@@ -33,6 +34,7 @@ pub(super) const TYPES: &[&str] = &[
     "access_asked",
     "access_withdrawn",
     "access_declined",
+    ALERT,
     GAP,
 ];
 

@@ -13,6 +13,7 @@
 //! - **No loss is silent.** The log waits for webhooks, and cuts of ledgers wait for the collector ([`cut_limit_ms`]). What is
 //!   lost all the same becomes an event of type `gap`, or Kafka's OFFSET_OUT_OF_RANGE.
 
+mod alerts;
 mod collector;
 mod describe;
 mod endpoint;

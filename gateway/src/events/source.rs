@@ -13,7 +13,7 @@ use waybill_types::transaction::Config;
 use waybill_types::{Height, Leaf, LedgerId, OrgId, Outcome, Transaction};
 
 /// A new log begins with what happened within this time before its start, …
-const LOOK_BACK_MS: u64 = 3_600_000;
+pub(super) const LOOK_BACK_MS: u64 = 3_600_000;
 /// … in at most so many blocks of each ledger.
 const LOOK_BACK_BLOCKS: Height = 1000;
 /// What a block takes of a round's budget besides its events, so that a round ends even if it finds none.

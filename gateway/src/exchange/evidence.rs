@@ -12,11 +12,12 @@ use waybill_connector::store::Pending;
 use waybill_connector::{BatchCopy, Connector, Fate, NodeLedgers, Permissions, Refusal, Submitted};
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::{ReplicaHandle, SubmitError};
-use waybill_ledger::contract::{Denied, Erasures, FetchDenied, Grant, authorise_sender, may_read};
+use waybill_ledger::contract::{Denied, Erasures, FetchDenied, Grant, RefuseReason, authorise_sender, may_read};
+use waybill_ledger::findings::{Check, Finding, Findings, Subject};
 use waybill_ledger::partition::{Entry, Reader, Withheld};
 use waybill_types::access::PartnerOperation;
 use waybill_types::sealing::SealingKey;
-use waybill_types::transaction::{Config, Send};
+use waybill_types::transaction::{Config, Refuse, Send};
 use waybill_types::{Commitment, Height, LedgerId, NodeId, Offset, OrgId, Rules, Transaction};
 
 /// How soon a report is tried again that found its partition's queue full.
@@ -131,6 +132,16 @@ impl Permissions for OwnLedgers {
     }
 }
 
+/// Raises an alert if our connector has refused a pull because a check failed.
+fn raise_refusal(node: &Node, ledger: LedgerId, refuse: &Refuse) {
+    let finding = match RefuseReason::from_number(refuse.reason) {
+        Some(RefuseReason::NotAReader) => Finding::failed(Check::DeniedPull, Subject::Partner(refuse.to.clone())),
+        Some(RefuseReason::PayloadCorrupt) => Finding::failed(Check::DamagedPayload, Subject::Node(node.id())),
+        _ => return,
+    };
+    node.findings().raise(finding.on(ledger).with("offset", refuse.offset));
+}
+
 /// The connector's evidence goes on the node's ledgers, and is looked up there.
 pub struct EvidenceLedgers(pub Node);
 
@@ -143,6 +154,9 @@ impl NodeLedgers for EvidenceLedgers {
                     served.entry(ledger).or_default().push(retrieve);
                     continue;
                 }
+                if let Transaction::Refuse(refuse) = &transaction {
+                    raise_refusal(&self.0, ledger, refuse);
+                }
                 let Some(replica) = self.0.replica(ledger) else { continue };
                 // Nobody waits for the outcome: the receipt will show it.
                 while let Err(SubmitError::Busy) = replica.submit(transaction.clone()) {
@@ -154,6 +168,10 @@ impl NodeLedgers for EvidenceLedgers {
                 retrieves::report(&self.0, replica, served).await;
             }
         })
+    }
+
+    fn findings(&self) -> Findings {
+        self.0.findings().clone()
     }
 
     fn records_requests(&self, ledger: LedgerId) -> bool {

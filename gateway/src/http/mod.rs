@@ -5,6 +5,7 @@
 //! It is for the organisation's own operators: it listens on loopback unless configured otherwise.
 
 mod access;
+mod alerts;
 mod audit;
 mod contracts;
 mod delivery;
@@ -18,6 +19,7 @@ use crate::broker::{Broker, Ledgers};
 use crate::server::stopped;
 use crate::topics::Topics;
 pub use access::AccessChange;
+pub use alerts::Expecting;
 use audit::Asked;
 use bytes::Bytes;
 pub use contracts::{Deciding, Installing};
@@ -147,6 +149,7 @@ async fn answer(
             access::permissions(&broker.ledgers, Some(meant(&broker.topics, topic)), query).await
         }
         ["v1", "access"] => access::tell(&broker.ledgers, query, is_local),
+        ["v1", "alerts"] => alerts::list(&broker, query),
         ["v1", "erasures", topic] => erasures::tell(&broker.ledgers, &meant(&broker.topics, topic), query),
         ["v1", "holds", topic] => contracts::holds(&broker.ledgers, &meant(&broker.topics, topic), query),
         ["v1", "delivery", topic] => delivery::tell(&broker.topics, topic),
@@ -158,7 +161,7 @@ async fn answer(
         }
         _ => text(
             StatusCode::NOT_FOUND,
-            "try /livez, /readyz, /metrics, /events, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/permissions, /v1/access, /v1/delivery/TOPIC, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/network, /v1/rules",
+            "try /livez, /readyz, /metrics, /events, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/permissions, /v1/access, /v1/alerts, /v1/delivery/TOPIC, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/network, /v1/rules",
         ),
     })
 }
@@ -180,6 +183,7 @@ async fn take(broker: &Broker, is_local: bool, request: Request<Incoming>) -> An
         rules::PATH => rules::leave_out(&broker.ledgers.consensus, body).await,
         Installing::PATH => obey(body, |wanted| contracts::install(&broker.topics, wanted)).await,
         Deciding::PATH => obey(body, |wanted| contracts::decide(broker, wanted)).await,
+        Expecting::PATH => obey(body, |wanted| alerts::expect(broker, wanted)).await,
         delivery::PATH => obey(body, |order| delivery::order(&broker.topics, order)).await,
         access::PATH => obey(body, |change| access::apply(&broker.topics, change)).await,
         erasures::PATH => obey(body, |wanted| erasures::order(&broker.topics, wanted)).await,

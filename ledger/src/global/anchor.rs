@@ -11,6 +11,7 @@ use super::stage::Stage;
 use super::{GlobalLedger, StoreError, check_rules};
 use crate::contract::{SystemEvent, SystemState, Visibility};
 use crate::epochs::Terms;
+use crate::findings::{Check, Finding, Subject};
 use crate::partition::{BlockRow, ChainEnd, Tip, VerifiedBlock, VerifyError, verify_range};
 use bytes::Bytes;
 use std::slice;
@@ -118,6 +119,8 @@ impl GlobalLedger {
         let decided = decided.map(|()| row.end().height).map_err(|(reason, detail)| {
             if matches!(reason, Reason::Unproved | Reason::Conflict) {
                 tracing::warn!(%ledger, %detail, "the global ledger was offered forged blocks, and rejected them");
+                self.findings
+                    .raise(Finding::failed(Check::ForgedBlocks, Subject::Topic).on(ledger).with("reason", &detail));
             } else {
                 tracing::debug!(%ledger, %detail, "the global ledger rejected blocks");
             }

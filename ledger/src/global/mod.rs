@@ -46,6 +46,7 @@ pub use view::LedgerView;
 use crate::archive::Archive;
 use crate::contract::SystemState;
 use crate::epochs::wanted_rules;
+use crate::findings::Findings;
 use crate::genesis::{Genesis, array_from_hex};
 use crate::partition::{BlockRow, ReadError, Tip};
 use crate::table::TableError;
@@ -118,6 +119,7 @@ pub struct GlobalLedger {
     cutting: Mutex<()>,
     memory: RwLock<Memory>,
     watchers: Mutex<Vec<Watcher>>,
+    findings: Findings,
 }
 
 /// What is asked for all the time; all of it is in the archive, too.
@@ -179,10 +181,16 @@ impl GlobalLedger {
             cutting: Mutex::new(()),
             memory: RwLock::new(memory),
             watchers: Mutex::new(Vec::new()),
+            findings: Findings::default(),
         };
         let system = ledger.replay_system()?;
         ledger.memory.write().system = Arc::new(system);
         Ok(ledger)
+    }
+
+    /// Reports forged blocks there.
+    pub fn reporting_to(self, findings: Findings) -> Self {
+        GlobalLedger { findings, ..self }
     }
 
     /// Applies an encoded [`Command`] and returns the encoded [`Answer`]. `index` is Raft's log id, opaque here (Raft's

@@ -1,6 +1,7 @@
 //! What can be asked of the organisation ledger, and its answers.
 
 use super::acls::AlterAcls;
+use super::alerts::AlertCommand;
 use super::events::EventCommand;
 use super::gateways::Registration;
 use super::names::NameChange;
@@ -51,6 +52,8 @@ pub enum Command {
     Configure(Configure),
     /// The event log changes.
     Events(EventCommand),
+    /// Alerts are raised or marked.
+    Alerts(AlertCommand),
 }
 codec_enum!(Command {
     1 => CommitOffsets,
@@ -71,6 +74,7 @@ codec_enum!(Command {
     16 => Txn,
     17 => Configure,
     18 => Events,
+    19 => Alerts,
 });
 
 /// A coordinator's command.
@@ -198,6 +202,8 @@ pub enum Answer {
     Configured(bool),
     /// False if the command was outdated.
     Events(bool),
+    /// The alerts that were started or marked.
+    Alerts(Vec<u64>),
 }
 codec_enum!(Answer {
     1 => OffsetsCommitted,
@@ -217,6 +223,7 @@ codec_enum!(Answer {
     15 => TxnRefused,
     16 => Configured,
     18 => Events,
+    19 => Alerts,
 });
 
 /// A contiguous range of producer ids.

@@ -67,12 +67,14 @@ pub struct Append {
     pub events: Vec<Event>,
     /// Those that have moved.
     pub cursors: BTreeMap<LedgerId, Cursor>,
+    /// The id of the last alert that has its event now.
+    pub last_alert: u64,
     /// Whether no ledger had more.
     pub is_complete: bool,
     /// How much the log keeps from now on.
     pub retention_bytes: u64,
 }
-codec_struct!(Append { revision, events, cursors, is_complete, retention_bytes });
+codec_struct!(Append { revision, events, cursors, last_alert, is_complete, retention_bytes });
 
 /// What the organisation knows of a webhook. Its address and secret stay on the nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,6 +98,7 @@ pub struct EventLog {
     /// The sum of the events' sizes.
     bytes: u64,
     cursors: BTreeMap<LedgerId, Cursor>,
+    last_alert: u64,
     webhooks: BTreeMap<String, WebhookState>,
 }
 
@@ -146,6 +149,11 @@ impl EventLog {
         self.cursors.get(&ledger).copied()
     }
 
+    /// The id of the last alert that has its event; 0 if none has.
+    pub fn last_alert(&self) -> u64 {
+        self.last_alert
+    }
+
     /// The webhooks, by name.
     pub fn webhooks(&self) -> &BTreeMap<String, WebhookState> {
         &self.webhooks
@@ -163,6 +171,7 @@ impl EventLog {
                 self.bytes += append.events.iter().map(Event::size_bytes).sum::<u64>();
                 self.events.extend(append.events);
                 self.cursors.extend(append.cursors);
+                self.last_alert = append.last_alert;
             }
             EventCommand::SetWebhooks((node, names)) => {
                 self.webhooks.values_mut().for_each(|webhook| webhook.nodes.retain(|other| *other != node));
@@ -201,15 +210,27 @@ impl Codec for EventLog {
         (self.start, self.events.len() as u32).encode(out);
         self.events.iter().for_each(|event| event.encode(out));
         self.cursors.encode(out);
+        self.last_alert.encode(out);
         self.webhooks.encode(out);
     }
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let (started_ms, has_caught_up) = Codec::decode(input)?;
         let (revision, retention_bytes) = Codec::decode(input)?;
         let (start, events): (Offset, Vec<Event>) = Codec::decode(input)?;
-        let (cursors, webhooks) = Codec::decode(input)?;
+        let (cursors, (last_alert, webhooks)) = Codec::decode(input)?;
         let (bytes, events) = (events.iter().map(Event::size_bytes).sum(), events.into());
-        Ok(EventLog { started_ms, has_caught_up, revision, retention_bytes, start, events, bytes, cursors, webhooks })
+        Ok(EventLog {
+            started_ms,
+            has_caught_up,
+            revision,
+            retention_bytes,
+            start,
+            events,
+            bytes,
+            cursors,
+            last_alert,
+            webhooks,
+        })
     }
 }
 
@@ -228,6 +249,7 @@ mod tests {
                 Cursor { height: revision + 1, taken: 2, is_party: true, has_contract: false },
             )]
             .into(),
+            last_alert: revision,
             is_complete: true,
             retention_bytes: 3 * Event::default().size_bytes(),
         })

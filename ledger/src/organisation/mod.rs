@@ -7,6 +7,7 @@
 //! A group's metadata is opaque here: the group protocol's state machine belongs to the gateway.
 
 mod acls;
+pub mod alerts;
 mod command;
 pub mod events;
 mod gateways;
@@ -151,6 +152,11 @@ impl Organisation {
     /// Reads the event log. `read` runs under the ledger's lock, and must not ask the ledger anything else.
     pub fn events<T>(&self, read: impl FnOnce(&events::EventLog) -> T) -> T {
         read(&self.state.read().events)
+    }
+
+    /// Reads the alerts. `read` runs under the ledger's lock, and must not ask the ledger anything else.
+    pub fn alerts<T>(&self, read: impl FnOnce(&alerts::AlertList) -> T) -> T {
+        read(&self.state.read().alerts)
     }
 
     /// The organisation's nodes with their listeners, in the order of their ids.

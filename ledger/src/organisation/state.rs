@@ -1,6 +1,7 @@
 //! The state behind the organisation ledger: rules, limits and its encoding.
 
 use super::acls::Acls;
+use super::alerts::AlertList;
 use super::command::{
     Answer, Command, CommitOffsets, CommittedOffset, Configure, Configured, DeleteOffsets, OffsetCommit, OffsetOutcome,
     ProducerIds, Refusal, SaveGroup,
@@ -31,6 +32,7 @@ const WITH_QUOTAS: u8 = 4;
 const WITH_NAMES_AND_ACLS: u8 = 5;
 const WITH_TXNS_AND_SETTINGS: u8 = 6;
 const WITH_EVENTS: u8 = 7;
+const WITH_ALERTS: u8 = 8;
 
 /// How much an organisation may keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,6 +80,7 @@ pub(super) struct State {
     pub(super) acls: Acls,
     pub(super) txns: Txns,
     pub(super) events: EventLog,
+    pub(super) alerts: AlertList,
     pub(super) settings: BTreeMap<Configured, Vec<(String, String)>>,
 }
 
@@ -96,12 +99,15 @@ impl State {
             acls: Acls::default(),
             txns: Txns::default(),
             events: EventLog::default(),
+            alerts: AlertList::default(),
             settings: BTreeMap::new(),
         }
     }
 
     fn snapshot_version(&self) -> u8 {
-        if self.events != EventLog::default() {
+        if self.alerts != AlertList::default() {
+            WITH_ALERTS
+        } else if self.events != EventLog::default() {
             WITH_EVENTS
         } else if self.txns != Txns::default() || !self.settings.is_empty() {
             WITH_TXNS_AND_SETTINGS
@@ -147,6 +153,7 @@ impl State {
             Command::Txn(command) => Ok(self.txn(command).map_or_else(Answer::TxnRefused, Answer::Txn)),
             Command::Configure(configure) => self.configure(configure),
             Command::Events(command) => Ok(Answer::Events(self.events.apply(command))),
+            Command::Alerts(command) => Ok(Answer::Alerts(self.alerts.apply(command))),
             Command::AlterUsers(changes) => {
                 self.users.alter(changes, self.limits.credentials_max).map(Answer::UsersAltered)
             }
@@ -335,12 +342,15 @@ impl Codec for State {
         if version >= WITH_EVENTS {
             self.events.encode(out);
         }
+        if version >= WITH_ALERTS {
+            self.alerts.encode(out);
+        }
     }
 
     /// The limits are not in a snapshot: they come from where it is installed.
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let (magic, version) = <([u8; 7], u8)>::decode(input)?;
-        if magic != MAGIC || !(1..=WITH_EVENTS).contains(&version) {
+        if magic != MAGIC || !(1..=WITH_ALERTS).contains(&version) {
             return Err(DecodeError::Invalid("not a snapshot of an organisation ledger, or of another version"));
         }
         let mut state = State::new(u16::decode(input)?, Limits::default());
@@ -380,6 +390,9 @@ impl Codec for State {
         }
         if version >= WITH_EVENTS {
             state.events = EventLog::decode(input)?;
+        }
+        if version >= WITH_ALERTS {
+            state.alerts = AlertList::decode(input)?;
         }
         Ok(state)
     }

@@ -92,6 +92,11 @@ impl Rules {
         self >= Rules::SECOND
     }
 
+    /// Organisations' ledgers can have alerts.
+    pub fn know_alerts(self) -> bool {
+        self >= Rules::SECOND
+    }
+
     /// Partitions can delete batches.
     pub fn logs_can_be_cut(self) -> bool {
         self >= Rules::SECOND

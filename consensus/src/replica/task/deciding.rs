@@ -32,8 +32,16 @@ impl Task {
                     "its key has signed {what} in view {view} at {sequence}, of which its journal knows nothing"
                 ));
             }
-            Output::Evidence(evidence) => self.accusations.bring(self.voting.epoch(), evidence),
+            Output::Evidence(evidence) => {
+                for accused in self.voting.nodes(&[evidence.replica]) {
+                    self.checks.on_equivocation(accused, &evidence);
+                }
+                self.accusations.bring(self.voting.epoch(), evidence);
+            }
             Output::Event(event) => {
+                if let Event::PeerMisbehaved { peer, what } = event {
+                    self.voting.nodes(&[peer]).into_iter().for_each(|node| self.checks.on_invalid_message(node, what));
+                }
                 let is_in_another_view = matches!(event, Event::ViewEntered { .. });
                 events::report(self.voting.config(), event);
                 if is_in_another_view {
@@ -86,6 +94,7 @@ impl Task {
         let applied = self.execution.apply(height, body);
         let applied = self.or_halt(applied)?;
         self.submitting.on_applied(&applied);
+        self.checks.on_block(&applied);
         if applied.config_changed && self.ahead.is_none() {
             self.voting.tell(Input::SetOrigins(self.execution.ledger().origins()));
         }

@@ -1,6 +1,7 @@
 //! The receiver's side: runs the `check` that a partner declared, and ledgers a refusal if the batch fails it.
 
 use super::{Violation, check, in_turn};
+use crate::alerts::{Check, Finding, Subject};
 use crate::batch::Canonical;
 use crate::error::Refusal;
 use crate::telemetry::LogLimiter;
@@ -101,7 +102,7 @@ impl Checker {
         if let Some(passes) = self.verdicts.lock().get(&key) {
             return *passes;
         }
-        let passes = check(module, batch).map_err(|violation| self.log(entry, violation)).is_ok();
+        let passes = check(module, batch).map_err(|violation| self.report(entry, violation)).is_ok();
         let mut verdicts = self.verdicts.lock();
         if verdicts.len() == VERDICTS_MAX {
             verdicts.clear();
@@ -110,13 +111,15 @@ impl Checker {
         passes
     }
 
-    fn log(&self, entry: &Entry, violation: Violation) {
-        let Some(count) = self.logged.due(entry.sender.clone(), Instant::now()) else { return };
+    fn report(&self, entry: &Entry, violation: Violation) {
         // A contract's reason may quote the payload, which neither sealing nor erasure protects in a log.
         let reason = match violation {
             Violation::Denied(index, _) => format!("record {index} of the batch is denied"),
             other => other.to_string(),
         };
+        let finding = Finding::failed(Check::FailedCheck, Subject::Partner(entry.sender.clone())).on(entry.ledger);
+        self.node.findings().raise(finding.with("offset", entry.base_offset).with("reason", &reason));
+        let Some(count) = self.logged.due(entry.sender.clone(), Instant::now()) else { return };
         tracing::warn!(ledger = %entry.ledger, offset = entry.base_offset, sender = %entry.sender, reason, count,
             "a partner's batch fails the contract's check, and is not delivered");
     }

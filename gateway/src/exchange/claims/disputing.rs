@@ -3,6 +3,7 @@
 //! A receipt is disputed only if it is certainly false. The node that holds our first batch in its range is the one to check it.
 
 use super::{Next, READING, Watch, WatchError, order};
+use crate::alerts::{Check, Finding, Subject};
 use metrics::counter;
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,6 +69,8 @@ impl Watch {
                 order(&self.replica, Transaction::Dispute(Dispute { receiver: receiver.clone(), first, last, salts }))
                     .await?;
                 tracing::warn!(ledger = %self.replica.ledger, first, last, %receiver, "a partner has signed a false receipt");
+                let finding = Finding::failed(Check::FalseReceipt, Subject::Partner(receiver.clone()));
+                self.node.findings().raise(finding.on(self.replica.ledger).with("offsets", format!("{first}-{last}")));
                 "false"
             }
         };

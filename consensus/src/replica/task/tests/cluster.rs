@@ -222,6 +222,7 @@ impl<'a> Cluster<'a> {
         let parts = ReplicaParts {
             config,
             learners: Arc::default(),
+            findings: Default::default(),
             envelope_transactions_max: 1024,
             recovered,
             identity: me,

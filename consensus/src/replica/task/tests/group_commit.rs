@@ -59,6 +59,7 @@ impl Partition {
         let parts = ReplicaParts {
             config: stage.config_alone(ledger),
             learners: Arc::default(),
+            findings: Default::default(),
             envelope_transactions_max: 1024,
             recovered: Recovered::new(0),
             identity,

@@ -1,0 +1,272 @@
+//! What a node has noticed and its operators should know: a check that failed, or unusual behaviour.
+//!
+//! Any layer puts a [`Finding`] into the node's [`Findings`]. The gateway takes them out, and orders them on the organisation's
+//! ledger, where they become [alerts](crate::organisation::alerts).
+
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+use waybill_types::codec::{Codec, DecodeError, Reader};
+use waybill_types::{LedgerId, NodeId, OrgId, TopicId, codec_struct};
+
+/// The kind of all findings about behaviour. Every other kind is a [`Check`].
+pub const UNUSUAL: &str = "unusual";
+/// How many different findings wait for the organisation's ledger, and how many of them can be about one subject.
+const PENDING_MAX: usize = 1024;
+const PENDING_PER_SUBJECT_MAX: usize = 128;
+/// The limits of a finding. Its texts can quote a partner's.
+const TEXT_BYTES_MAX: usize = 400;
+const EVIDENCE_MAX: usize = 16;
+
+macro_rules! checks {
+    ($($variant:ident, $kind:literal, $summary:literal;)*) => {
+        /// An exact check, by how it fails. `docs/alerts.md` says what to do about each.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Check {
+            $(#[doc = $summary] $variant,)*
+        }
+
+        impl Check {
+            /// Every check.
+            pub const ALL: &[Check] = &[$(Check::$variant),*];
+
+            /// Its name in alerts, events and metrics.
+            pub fn kind(self) -> &'static str {
+                match self { $(Check::$variant => $kind),* }
+            }
+
+            fn summary(self) -> &'static str {
+                match self { $(Check::$variant => $summary),* }
+            }
+        }
+    };
+}
+
+checks! {
+    WrongPayload, "wrong-payload", "A connector served bytes that do not match the batch's commitment.";
+    WrongKey, "wrong-key", "A connector served a key that does not open the sealed batch.";
+    DamagedPayload, "damaged-payload", "A stored payload no longer matches its commitment.";
+    BadRewrite, "bad-rewrite", "A rewritten batch differs in more than its replaced or erased records.";
+    FalseReceipt, "false-receipt", "A partner signed a receipt that does not match what it was served.";
+    BadRequest, "bad-request", "A pull request does not carry a valid signature of its caller.";
+    DeniedPull, "denied-pull", "A partner tried to pull a batch that it may not read.";
+    DeniedTransaction, "denied-transaction", "A node submitted a transaction that its organisation may not.";
+    UnrequestedDelivery, "unrequested-delivery", "A node reported a delivery that the receiver did not request.";
+    WrongContract, "wrong-contract", "A batch was not prepared with the topic's contract or sealing.";
+    FailedCheck, "failed-check", "A partner's batch fails the contract's check, and is not delivered.";
+    InvalidMessage, "invalid-message", "A replica sent a message that is forged or breaks the protocol.";
+    Equivocation, "equivocation", "A replica signed two different votes for the same position.";
+    ForgedBlocks, "forged-blocks", "The global ledger was offered blocks that no quorum has certified.";
+    TxnContradicted, "txn-contradicted", "A transaction was committed after a partition had aborted it.";
+    ReplicaHalted, "replica-halted", "A replica has stopped for good.";
+}
+
+/// One observation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Finding {
+    /// [`UNUSUAL`], or a [`Check::kind`].
+    pub kind: String,
+    /// Who did it.
+    pub subject: Subject,
+    /// Where, unless it concerns no topic or several.
+    pub topic: Option<TopicId>,
+    /// What was unusual, if this is about behaviour.
+    pub unusual: Option<Unusual>,
+    /// One sentence.
+    pub summary: String,
+    /// Names and values. Never a payload.
+    pub evidence: Vec<(String, String)>,
+}
+codec_struct!(Finding { kind, subject, topic, unusual, summary, evidence });
+
+impl Finding {
+    /// A check that has failed.
+    pub fn failed(check: Check, subject: Subject) -> Self {
+        let (kind, summary) = (check.kind().to_owned(), check.summary().to_owned());
+        Finding { kind, subject, topic: None, unusual: None, summary, evidence: Vec::new() }
+    }
+
+    /// Says on which ledger it happened.
+    pub fn on(self, ledger: LedgerId) -> Self {
+        match ledger {
+            LedgerId::SYSTEM => self.with("ledger", "system"),
+            _ => Finding { topic: Some(ledger.topic), ..self }.with("partition", ledger.partition),
+        }
+    }
+
+    /// Adds a piece of evidence.
+    pub fn with(mut self, name: &str, value: impl fmt::Display) -> Self {
+        self.evidence.push((name.to_owned(), value.to_string()));
+        self
+    }
+
+    /// Findings with equal keys are repeats of each other.
+    pub(crate) fn key(&self) -> Key {
+        let feature = self.unusual.as_ref().map(|unusual| unusual.feature.clone());
+        (self.subject.clone(), self.kind.clone(), self.topic, feature)
+    }
+
+    fn truncate(&mut self) {
+        self.evidence.truncate(EVIDENCE_MAX);
+        for text in self.evidence.iter_mut().map(|(_, value)| value).chain([&mut self.summary]) {
+            let end = (0..=TEXT_BYTES_MAX.min(text.len())).rfind(|end| text.is_char_boundary(*end));
+            text.truncate(end.unwrap_or_default());
+        }
+    }
+}
+
+pub(crate) type Key = (Subject, String, Option<TopicId>, Option<String>);
+
+/// Whom a finding is about.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Subject {
+    /// Another organisation.
+    Partner(OrgId),
+    /// One of our users.
+    User(String),
+    /// A node of any organisation.
+    Node(NodeId),
+    /// Nobody in particular: the topic or ledger itself.
+    Topic,
+}
+
+impl Codec for Subject {
+    fn encode(&self, out: &mut Vec<u8>) {
+        match self {
+            Subject::Partner(org) => (1_u8, org.clone()).encode(out),
+            Subject::User(name) => (2_u8, name.clone()).encode(out),
+            Subject::Node(node) => (3_u8, *node).encode(out),
+            Subject::Topic => 4_u8.encode(out),
+        }
+    }
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        match u8::decode(input)? {
+            1 => Codec::decode(input).map(Subject::Partner),
+            2 => Codec::decode(input).map(Subject::User),
+            3 => Codec::decode(input).map(Subject::Node),
+            4 => Ok(Subject::Topic),
+            tag => Err(DecodeError::UnknownTag(tag)),
+        }
+    }
+}
+
+/// A measurement outside its usual range.
+#[derive(Clone, Debug)]
+pub struct Unusual {
+    /// What was measured.
+    pub feature: String,
+    /// The measurement.
+    pub value: f64,
+    /// The lower end of the usual range.
+    pub usual_low: f64,
+    /// Its upper end.
+    pub usual_high: f64,
+}
+
+/// Compares bits, so that a NaN equals itself, as ledger state must.
+impl PartialEq for Unusual {
+    fn eq(&self, other: &Self) -> bool {
+        self.to_bytes() == other.to_bytes()
+    }
+}
+
+impl Eq for Unusual {}
+
+impl Codec for Unusual {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.feature.encode(out);
+        [self.value, self.usual_low, self.usual_high].iter().for_each(|number| number.to_bits().encode(out));
+    }
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        let feature = String::decode(input)?;
+        let mut number = || u64::decode(input).map(f64::from_bits);
+        Ok(Unusual { feature, value: number()?, usual_low: number()?, usual_high: number()? })
+    }
+}
+
+/// A node's findings that are not on the organisation's ledger yet. Clones share them.
+#[derive(Clone, Default)]
+pub struct Findings(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    /// The latest finding of each key, and how many there were.
+    pending: Mutex<BTreeMap<Key, (Finding, u64)>>,
+    wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
+}
+
+impl Findings {
+    /// Adds a finding. Never blocks: at the limits it is counted and dropped.
+    pub fn raise(&self, mut finding: Finding) {
+        finding.truncate();
+        let (key, mut pending) = (finding.key(), self.0.pending.lock());
+        let same_subject = pending.keys().filter(|other| other.0 == key.0);
+        if !pending.contains_key(&key)
+            && (pending.len() >= PENDING_MAX || same_subject.count() >= PENDING_PER_SUBJECT_MAX)
+        {
+            return metrics::counter!("waybill_findings_dropped_total").increment(1);
+        }
+        let count = pending.get(&key).map_or(0, |(_, count)| *count);
+        pending.insert(key, (finding, count + 1));
+        drop(pending);
+        self.0.wake.get().inspect(|wake| wake());
+    }
+
+    /// Takes all findings, each with how often it was raised.
+    pub fn take(&self) -> Vec<(Finding, u64)> {
+        std::mem::take(&mut *self.0.pending.lock()).into_values().collect()
+    }
+
+    /// Calls `wake` after each new finding. Only the first caller is heard.
+    pub fn subscribe(&self, wake: impl Fn() + Send + Sync + 'static) {
+        let _ = self.0.wake.set(Box::new(wake));
+    }
+}
+
+impl fmt::Debug for Findings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Findings").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn denied(node: u32, topic: u8) -> Finding {
+        Finding::failed(Check::DeniedPull, Subject::Node(NodeId(node))).on(LedgerId::new(TopicId([topic; 16]), 0))
+    }
+
+    #[test]
+    fn repeats_are_counted_and_keep_the_latest_evidence() {
+        let findings = Findings::default();
+        (0..3).for_each(|offset| findings.raise(denied(1, 1).with("offset", offset)));
+        assert_eq!(findings.take(), [(denied(1, 1).with("offset", 2), 3)]);
+        assert_eq!(findings.take(), []);
+    }
+
+    #[test]
+    fn a_flood_about_one_subject_leaves_room_for_others() {
+        let findings = Findings::default();
+        (1..=u8::MAX).for_each(|topic| findings.raise(denied(1, topic)));
+        findings.raise(denied(2, 1));
+        let taken = findings.take();
+        assert_eq!((taken.len(), taken.last()), (PENDING_PER_SUBJECT_MAX + 1, Some(&(denied(2, 1), 1))));
+    }
+
+    #[test]
+    fn long_evidence_is_cut_between_characters() {
+        let findings = Findings::default();
+        findings.raise(denied(1, 1).with("reason", "€".repeat(1000)));
+        assert_eq!(findings.take()[0].0.evidence[1].1, "€".repeat(TEXT_BYTES_MAX / 3));
+    }
+
+    #[test]
+    fn every_check_is_in_the_manual() {
+        let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/alerts.md")).unwrap();
+        for check in Check::ALL {
+            assert!(manual.contains(&format!("| `{}` |", check.kind())), "{check:?}");
+        }
+    }
+}
