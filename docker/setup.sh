@@ -1,3 +1,4 @@
+#!/bin/sh
 # Makes the keys of the four organisations in compose.yaml, and the network that they agree on, with the commands that each
 # would give on machines of its own: docs/operations.md.
 set -eu
@@ -12,12 +13,12 @@ rm -rf ./*.json ./*/*
 admit() {
     node=$1 organisation=$2 id=$3
     shift 3
-    waybill node init --org $organisation --id $id --keys $node/keys --peer-address $node:9094 "$@" -o request.json
-    waybill org admit request.json --root roots/$organisation -o $node/keys/tls.crt.der
+    waybill node init --org "$organisation" --id "$id" --keys "$node/keys" --peer-address "$node:9094" "$@" -o request.json
+    waybill org admit request.json --root "roots/$organisation" -o "$node/keys/tls.crt.der"
 }
 
 for organisation in $organisations; do
-    waybill org init $organisation --root roots/$organisation
+    waybill org init "$organisation" --root "roots/$organisation"
 done
 admit acme acme 1
 admit globex globex 2
@@ -29,10 +30,10 @@ admit globex-connector globex 6 --connector-address globex-connector:9095
 
 waybill network create --name trade roots/*/organisation.json -o genesis.json
 for organisation in $organisations; do
-    waybill network sign genesis.json --root roots/$organisation
+    waybill network sign genesis.json --root "roots/$organisation"
 done
 for node in $organisations acme-connector globex-connector; do
-    cp genesis.json $node/
-    chown -R waybill: $node
+    cp genesis.json "$node/"
+    chown -R waybill: "$node"
 done
 cp genesis.json roots/
