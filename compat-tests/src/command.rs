@@ -98,3 +98,11 @@ fn read_all(from: &mut impl Read) -> Vec<u8> {
     from.read_to_end(&mut bytes).expect("a pipe of ours");
     bytes
 }
+
+/// Runs a command whose reader has gone, as `head` does. Returns its exit code and its standard error.
+pub fn into_closed_pipe(command: &mut Command) -> (Option<i32>, String) {
+    let (reader, writer) = std::io::pipe().expect("a pipe");
+    drop(reader);
+    let ended = command.stdout(writer).output().expect("the command starts");
+    (ended.status.code(), String::from_utf8_lossy(&ended.stderr).into_owned())
+}

@@ -37,6 +37,7 @@
 //! | [`http`], [`telemetry`] | health, metrics, receipts and audits over HTTP; logs |
 //! | [`credentials`] | keys and certificates: an organisation's offline root, its nodes'; their renewal while a node runs |
 //! | [`config`], [`node`] | `waybill node` and `waybill connector`: one process of an organisation from its configuration file |
+//! | [`data_dir`] | whether a data directory is free, writable, and of this network |
 //! | [`dev`] | `waybill dev`: a network of four organisations in one process |
 //!
 //! # Deliberately absent
@@ -56,6 +57,7 @@ pub mod cleaner;
 pub mod config;
 pub mod contracts;
 pub mod credentials;
+pub mod data_dir;
 pub mod dev;
 pub mod error;
 pub mod events;

@@ -28,7 +28,7 @@ pub enum NodeError {
     #[error(transparent)]
     Config(#[from] Mistakes),
     /// A socket.
-    #[error("{setting}: cannot listen on {address}: {source}")]
+    #[error("{setting}: cannot listen on {address}: {source}. {}", listen_remedy(source))]
     Listen {
         /// The setting that asks for it.
         setting: &'static str,
@@ -81,7 +81,10 @@ impl Node {
         doors: Vec<BoundListener>,
         metrics: PrometheusHandle,
     ) -> Result<Self, NodeError> {
-        let Prepared { identity, genesis, roster, directory, tls, has_connector } = prepared;
+        let Prepared { identity, genesis, roster, directory, tls, has_connector, warnings } = prepared;
+        for warning in warnings {
+            tracing::warn!("{warning}");
+        }
         let identity = Arc::new(identity);
         let http_listener = bind("http.listener", &config.http_listener).await?;
         let peer_listener = bind("peer.listener", &config.peer_listener).await?;
@@ -154,6 +157,16 @@ impl Renewal {
         let broker = self.broker.clone();
         // The organisation's other nodes may be away.
         tokio::spawn(async move { broker.renew_group_key().await });
+    }
+}
+
+fn listen_remedy(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::AddrInUse => {
+            "Stop the process that listens there, perhaps another waybill, or choose another port"
+        }
+        io::ErrorKind::PermissionDenied => "Choose a port from 1024 on",
+        _ => "Choose an address of this machine, or 0.0.0.0 for all of them",
     }
 }
 

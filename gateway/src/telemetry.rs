@@ -34,6 +34,8 @@ pub fn log(format: LogFormat) {
         EnvFilter::new("info,openraft=error,openraft::replication=off,sled=warn")
     });
     let logs = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    // It would report a closed standard error there, and panic.
+    let logs = logs.log_internal_errors(false);
     // A second call changes nothing: tests start several networks in one process.
     let _ = match format {
         LogFormat::Human => logs.with_ansi(std::io::stderr().is_terminal()).try_init().map_err(drop),

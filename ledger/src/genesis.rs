@@ -70,8 +70,16 @@ pub enum GenesisError {
         source: std::io::Error,
     },
     /// The file is not JSON of the expected shape.
-    #[error("{path}: not a genesis file: {reason}")]
+    #[error("{path} is not a valid genesis file: {reason}. Get an unchanged copy from another organisation")]
     Shape {
+        /// The file.
+        path: String,
+        /// What is wrong, with line and column where JSON knows them.
+        reason: String,
+    },
+    /// An `organisation.json` is malformed, or is not what its root has signed.
+    #[error("{path} is not a valid organisation.json: {reason}. Use an unchanged copy from the root's directory")]
+    Organisation {
         /// The file.
         path: String,
         /// What is wrong, with line and column where JSON knows them.
@@ -361,10 +369,7 @@ fn key(text: &str) -> Result<PublicKey, String> {
 }
 
 fn read(path: &Path) -> Result<String, GenesisError> {
-    let text = std::fs::read_to_string(path);
-    let text = text.map_err(|source| GenesisError::File { path: path.display().to_string(), source })?;
-    // Some editors put a byte-order mark in front.
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    crate::text_file::read(path).map_err(|source| GenesisError::File { path: path.display().to_string(), source })
 }
 
 fn write(path: &Path, json: &impl Serialize) -> Result<(), GenesisError> {

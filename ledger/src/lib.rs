@@ -26,6 +26,7 @@
 //! | [`contract`] | the deterministic rules: `exchange` for topics, `system` for the network itself |
 //! | [`epochs`] | who orders a ledger, from which height on |
 //! | [`table`] | rows in files that are searched, for what grows with history |
+//! | [`text_file`] | text files that people edit or send, however an editor saved them |
 //! | [`tiles`] | the Merkle tree of a ledger, stored in tiles, and inclusion proofs from it |
 //! | [`versions`] | the payloads of a batch that its sender has rewritten |
 //! | [`global`] | the union of all ledgers: certified blocks, verified before they are applied |
@@ -62,5 +63,6 @@ pub mod placement;
 pub mod receipt;
 pub mod roster;
 pub mod table;
+pub mod text_file;
 pub mod tiles;
 pub mod versions;

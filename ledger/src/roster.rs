@@ -54,6 +54,17 @@ pub enum ChangeError {
     },
 }
 
+/// The signatures that a change still needs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MissingSignatures {
+    /// Whether the organisation that it is about must sign.
+    pub own: bool,
+    /// How many others must sign.
+    pub others: usize,
+    /// Those that can.
+    pub of: Vec<OrgId>,
+}
+
 fn names(orgs: &[OrgId]) -> String {
     orgs.iter().map(OrgId::as_str).collect::<Vec<_>>().join(", ")
 }
@@ -196,23 +207,28 @@ impl Roster {
         if !change.consents.iter().all(valid) {
             return invalid("a signature is not that of its organisation's root");
         }
-        let signers: BTreeSet<&OrgId> = change.consents.iter().map(|(org, _)| org).collect();
-        let org = &change.part.org.id;
-        if !change.part.nodes.is_empty() && !signers.contains(org) {
-            return Err(ChangeError::NotApproved { missing: 1, of: vec![org.clone()] });
+        match self.missing_signatures(change) {
+            MissingSignatures { own: true, .. } => {
+                Err(ChangeError::NotApproved { missing: 1, of: vec![change.part.org.id.clone()] })
+            }
+            MissingSignatures { others: 0, .. } => Ok(()),
+            MissingSignatures { others, of, .. } => Err(ChangeError::NotApproved { missing: others, of }),
         }
+    }
+
+    /// Who must still sign a change. The signatures that it has are not verified here.
+    pub fn missing_signatures(&self, change: &NetworkChange) -> MissingSignatures {
+        let mut signers: BTreeSet<&OrgId> = change.consents.iter().map(|(org, _)| org).collect();
+        // The signature of a member counts towards the majority, too, so it is not asked for twice.
+        let own = !change.part.nodes.is_empty() && signers.insert(&change.part.org.id);
         if self.is_own(&change.part) {
-            return Ok(());
+            return MissingSignatures { own, others: 0, of: Vec::new() };
         }
-        let (approving, others): (Vec<&OrgId>, Vec<&OrgId>) =
-            self.organisations().partition(|org| signers.contains(org));
-        let all = approving.len() + others.len();
+        let (approving, of): (Vec<OrgId>, Vec<OrgId>) =
+            self.organisations().cloned().partition(|org| signers.contains(org));
+        let all = approving.len() + of.len();
         let needed = (all * usize::from(self.approval_percent) / 100 + 1).min(all);
-        if approving.len() < needed {
-            let of = others.into_iter().cloned().collect();
-            return Err(ChangeError::NotApproved { missing: needed - approving.len(), of });
-        }
-        Ok(())
+        MissingSignatures { own, others: needed.saturating_sub(approving.len()), of }
     }
 
     /// Takes over a change that counts.

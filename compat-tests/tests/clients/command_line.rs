@@ -2,14 +2,15 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader};
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use waybill_compat_tests::network::{Data, ORGANISATIONS, STOP_LIMIT};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{binary, command, http, kcat, process};
+use waybill_compat_tests::wire::{self, Wire};
+use waybill_compat_tests::{binary, command, http, kcat, librdkafka, process};
 
 /// Kills what a failed test would leave.
 struct Running(Child);
@@ -119,4 +120,57 @@ fn json_logs_are_json_line_by_line() {
         let entry: serde_json::Value = serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"));
         assert!(entry["level"].is_string(), "{line}");
     }
+}
+
+#[test]
+fn the_first_mistakes_with_a_running_network_are_explained() {
+    let data = Data::new();
+    let network = data.start_secured(&[("acme", "alice", "open-sesame")]);
+    let (kafka, secured) = (network.kafka("acme"), network.secured("acme"));
+    let logs = |parts: &[&str]| {
+        eventually(&format!("a line of the log has {parts:?}"), LIMIT, || {
+            network.log().lines().any(|line| parts.iter().all(|part| line.contains(part))).then_some(())
+        });
+    };
+
+    // A second `dev` leaves the files of the first alone.
+    let files = || ["ports.json", "dev.json"].map(|name| fs::read(data.path().join(name)).expect("a file"));
+    let before = files();
+    let second = command::run(binary::command(&["dev", "--port", "0", "--data-dir"]).arg(data.path()), b"", LIMIT);
+    assert!(second.stderr.contains("another `waybill dev` runs acme in"), "{}", second.stderr);
+    assert_eq!((second.status.code(), files()), (Some(1), before));
+
+    let has_ipv6 = TcpListener::bind("[::1]:0").is_ok();
+    let on_ipv6 = |address: &str| address.replace("127.0.0.1", "[::1]");
+    for address in [kafka, network.http("acme"), &secured.sasl_ssl] {
+        assert_eq!(TcpStream::connect(on_ipv6(address)).is_ok(), has_ipv6, "{address}");
+    }
+    let localhost = if has_ipv6 { on_ipv6(kafka) } else { kafka.to_owned() };
+    let settings = [("min.insync.replicas", "2")];
+    librdkafka::create_topic(&localhost, "orders", 1, &settings).expect("a new topic");
+    logs(&["WARN", "has no effect", "orders", "min.insync.replicas"]);
+
+    Wire::connect(&secured.ssl).send(&wire::metadata_request(1, "orders"));
+    logs(&[&secured.ssl, "the client does not use TLS: set its security.protocol to SSL"]);
+    Wire::connect(&secured.sasl_plaintext).send(&wire::metadata_request(1, "orders"));
+    logs(&["the client does not log in: set its security.protocol to SASL_PLAINTEXT"]);
+    Wire::connect(kafka).send_raw(&[0x16, 3, 1, 2, 0]);
+    logs(&["the client uses TLS: set its security.protocol to PLAINTEXT"]);
+    for (mechanism, user, logged) in [("SCRAM-SHA-256", "alice", r#""alice""#), ("PLAIN", "a\nb", r#""a\nb""#)] {
+        let settings = [
+            ("security.protocol", "SASL_PLAINTEXT"),
+            ("sasl.mechanisms", mechanism),
+            ("sasl.username", user),
+            ("sasl.password", "not-the-password"),
+        ];
+        let _connecting = librdkafka::producer(&secured.sasl_plaintext, &settings);
+        logs(&["invalid credentials", mechanism, &format!("user={logged}")]);
+    }
+    assert!(!network.log().contains("not-the-password"));
+
+    for arguments in [&["audit", "--json"][..], &["network", "rules"], &["access"]] {
+        let ended = command::into_closed_pipe(binary::command(arguments).arg("--data-dir").arg(data.path()));
+        assert_eq!(ended, (Some(0), String::new()), "{arguments:?}");
+    }
+    network.terminate();
 }

@@ -19,6 +19,7 @@ mod machines;
 mod misbehaving;
 mod network;
 mod one_stopped;
+mod operators;
 mod organisations;
 mod policies;
 mod restored;

@@ -23,7 +23,8 @@ const CONFIGURE: &str = "
     waybill org admit request.json --root acme -o /etc/waybill/keys/tls.crt.der
     waybill network create --name alone --allow-shared-trust acme/organisation.json -o /etc/waybill/genesis.json
     waybill network sign /etc/waybill/genesis.json --root acme
-    cp /usr/share/doc/waybill/examples/node.toml /etc/waybill/
+    waybill config example > /etc/waybill/node.toml
+    cmp /usr/share/doc/waybill/examples/node.toml /etc/waybill/node.toml
     chown -R waybill /etc/waybill/keys
     waybill config check /etc/waybill/node.toml";
 

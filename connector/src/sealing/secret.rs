@@ -12,6 +12,7 @@ use std::path::Path;
 use std::sync::OnceLock;
 use std::{fs, io};
 use waybill_ledger::files::{self, Readers};
+use waybill_ledger::text_file;
 use waybill_types::{Codec, Digest, Salt};
 
 const FILE: &str = "sealing.key";
@@ -76,8 +77,11 @@ fn key_at_rest(secret: &hmac::Key, slot: Slot, salt: Salt) -> Option<DataKey> {
 }
 
 fn read(file: &Path) -> Result<hmac::Key, String> {
-    let text = String::from_utf8_lossy(&fs::read(file).map_err(failed(file))?).to_ascii_lowercase();
-    match from_hex(text.trim_start_matches('\u{feff}').trim().as_bytes()) {
+    let text = match text_file::read(file) {
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => String::new(),
+        text => text.map_err(failed(file))?.to_ascii_lowercase(),
+    };
+    match from_hex(text.trim().as_bytes()) {
         Some(secret) if secret.len() == 32 => Ok(hmac::Key::new(hmac::HMAC_SHA256, &secret)),
         _ => Err(format!("{}: expected 64 hexadecimal digits; restore the file from its backup", file.display())),
     }

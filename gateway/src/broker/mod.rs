@@ -15,6 +15,7 @@ use crate::access::names::PlainNames;
 use crate::alerts::{self, Alerts};
 use crate::cleaner;
 use crate::contracts;
+use crate::data_dir;
 use crate::events;
 use crate::exchange::Exchange;
 use crate::exchange::evidence::{self, EvidenceLedgers, OwnLedgers};
@@ -144,6 +145,9 @@ pub struct BrokerParts {
 /// Why a node does not start.
 #[derive(Debug, thiserror::Error)]
 pub enum BrokerError {
+    /// Another process runs in its directory.
+    #[error(transparent)]
+    InUse(#[from] data_dir::InUse),
     /// Its consensus.
     #[error(transparent)]
     Node(#[from] NodeError),
@@ -196,6 +200,7 @@ impl Broker {
     pub async fn start(parts: BrokerParts) -> Result<Arc<Self>, BrokerError> {
         let BrokerParts { identity, genesis, roster, directory, dir, peer_listener, connector_listener, settings } =
             parts;
+        data_dir::check_unused(&dir)?;
         let consensus = Node::start(NodeParts {
             identity: identity.clone(),
             genesis: genesis.clone(),
@@ -208,6 +213,9 @@ impl Broker {
             metadata_log_bytes: settings.metadata_log_bytes,
         })
         .await?;
+        if let Err(error) = data_dir::record_network(&dir, &genesis) {
+            tracing::warn!(%error, dir = %dir.display(), "cannot record the network in the data directory");
+        }
         let stop = watch::Sender::new(false);
         let mut tasks = Vec::new();
         let context = NetworkContext { identity: identity.clone(), directory, network: genesis.network_id() };

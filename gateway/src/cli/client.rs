@@ -82,7 +82,10 @@ pub(super) async fn post(address: &str, path: &str, text: String) -> Result<Stri
 }
 
 async fn ask(address: &str, request: Request<Full<Bytes>>) -> Result<Response<Incoming>, Reason> {
-    let unreachable = |error: &dyn ToString| format!("{address} does not answer: {}", error.to_string());
+    let unreachable = |error: &dyn ToString| {
+        let remedy = "Check that the node runs, and that --node is the host:port of its http.listener";
+        format!("{address} does not answer: {}. {remedy}", error.to_string())
+    };
     let asked = async {
         let stream = TcpStream::connect(address).await.map_err(|error| unreachable(&error))?;
         let (mut sender, connection) =

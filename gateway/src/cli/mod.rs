@@ -16,14 +16,16 @@ mod dev;
 mod evidence;
 mod network;
 mod node;
+mod output;
 mod payload;
 mod receipt;
 
 use clap::{Parser, Subcommand};
 use node::Kind;
-use std::io::Write;
+use output::{say, unwritten};
 use std::path::PathBuf;
 use std::process::ExitCode;
+use waybill_gateway::config::Example;
 use waybill_gateway::telemetry::LogFormat;
 use waybill_ledger::genesis::split_address;
 use waybill_types::Rules;
@@ -81,7 +83,7 @@ enum Command {
 
 #[derive(Debug, clap::Args)]
 struct RunArguments {
-    /// Its configuration. One with every setting is in docs/examples, or installed in share/doc/waybill/examples.
+    /// Its configuration file. `waybill config example` prints one with every setting.
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
     /// How log lines look.
@@ -242,6 +244,12 @@ enum ConfigCommand {
         /// The file.
         file: PathBuf,
     },
+    /// Print a node.toml that explains every setting and has its default.
+    Example {
+        /// Print a connector.toml instead.
+        #[arg(long)]
+        connector: bool,
+    },
 }
 
 #[derive(Debug, clap::Args)]
@@ -259,8 +267,7 @@ struct DevArguments {
     /// Leave this organisation's node off, to see that the others go on. May be repeated.
     #[arg(long, value_name = "ORG")]
     without: Vec<String>,
-    /// Run this organisation's node alone, the others being run by other processes with the same data directory: start one,
-    /// wait for its ports.json there, then start the others. May be repeated.
+    /// Run only this organisation's node. Other processes with the same data directory run the others. May be repeated.
     #[arg(long, value_name = "ORG", conflicts_with = "ephemeral")]
     only: Vec<String>,
     /// How many partitions a topic gets that does not say, as one that a client creates by writing to it.
@@ -358,6 +365,9 @@ pub fn run() -> ExitCode {
         Command::Config(ConfigCommand::Check { connector, file }) => {
             return end(node::check(if connector { Kind::Connector } else { Kind::Node }, &file));
         }
+        Command::Config(ConfigCommand::Example { connector }) => {
+            say(format_args!("{}", if connector { Example::CONNECTOR } else { Example::NODE }.text.trim_end()))
+        }
         Command::Node { command: Some(NodeCommand::Init(arguments)), .. } => node::init(&arguments),
         Command::Node { .. } => Err("node: name its configuration with --config FILE".into()),
         Command::Org(OrgCommand::Init { org, root }) => node::found(&org, &root),
@@ -403,7 +413,7 @@ fn end(done: Result<(), Failure>) -> ExitCode {
         Err(Failure::Failed(reason)) => (reason, ExitCode::FAILURE),
         Err(Failure::Misconfigured(reason)) => (reason, ExitCode::from(MISCONFIGURED)),
     };
-    eprintln!("waybill: {reason}");
+    output::complain(&reason);
     code
 }
 
@@ -421,14 +431,4 @@ impl From<Reason> for Failure {
     fn from(reason: Reason) -> Self {
         Failure::Failed(reason)
     }
-}
-
-/// Prints a line. A reader that has gone, as `head` does, is no reason to panic.
-fn say(text: std::fmt::Arguments<'_>) -> Result<(), Reason> {
-    let mut out = std::io::stdout().lock();
-    writeln!(out, "{text}").and_then(|()| out.flush()).map_err(unwritten)
-}
-
-fn unwritten(error: std::io::Error) -> Reason {
-    format!("the output cannot be written: {error}")
 }

@@ -7,7 +7,7 @@ use hyper::StatusCode;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 use waybill_gateway::credentials::Root;
-use waybill_ledger::genesis::{Agreement, Genesis, load_part, parse_changes, render_changes};
+use waybill_ledger::genesis::{Agreement, Genesis, GenesisError, load_part, parse_changes, render_changes};
 use waybill_types::{NetworkChange, OrgId, Rules};
 
 /// Where a node tells of the network's changes, and takes new ones.
@@ -19,7 +19,10 @@ const RULES: &str = "/v1/rules";
 pub(super) fn create(arguments: super::CreateArguments) -> Result<(), Reason> {
     let super::CreateArguments { name, organisations, allow_shared_trust, approval_percent, rules, output } = arguments;
     if output.exists() {
-        return Err(format!("{} is there already: a network is made once", output.display()));
+        return Err(format!(
+            "{} already exists: name another file with -o, or delete it if no node has started from it",
+            output.display()
+        ));
     }
     let parts = organisations.iter().map(|path| load_part(path)).collect::<Result<Vec<_>, _>>();
     let parts = parts.map_err(|error| error.to_string())?;
@@ -49,7 +52,9 @@ pub(super) fn join(genesis: &Path, part: &Path) -> Result<(), Reason> {
 pub(super) fn leave(genesis: &Path, org: &str) -> Result<(), Reason> {
     let org = organisation(org)?;
     propose(genesis, |agreement| {
-        agreement.roster().change_without(&org).ok_or_else(|| format!("{org} is not in the network"))
+        agreement.roster().change_without(&org).ok_or_else(|| {
+            format!("{org} is not in the network of {}: `waybill network show` lists who is", genesis.display())
+        })
     })
 }
 
@@ -59,7 +64,7 @@ fn propose(genesis: &Path, change: impl FnOnce(&Agreement) -> Result<NetworkChan
         return Err(format!("{} is not signed by all: until it is, make it anew", genesis.display()));
     }
     let change = change(&agreement)?;
-    agreement.propose(change).map_err(|error| error.to_string())?;
+    agreement.propose(change).map_err(about(genesis))?;
     save(&agreement, genesis)
 }
 
@@ -67,8 +72,15 @@ fn propose(genesis: &Path, change: impl FnOnce(&Agreement) -> Result<NetworkChan
 pub(super) fn sign(genesis: &Path, root: &Path, hands_over: bool) -> Result<(), Reason> {
     let root = Root::load(root).map_err(|error| error.to_string())?;
     let mut agreement = load(genesis)?;
-    agreement.sign(root.part(), hands_over, |bytes| root.sign(bytes)).map_err(|error| error.to_string())?;
-    save(&agreement, genesis)
+    let (changes, was_unsigned) = (agreement.changes().len(), !agreement.missing().is_empty());
+    agreement.sign(root.part(), hands_over, |bytes| root.sign(bytes)).map_err(about(genesis))?;
+    save(&agreement, genesis)?;
+    if agreement.changes().len() > changes {
+        println!("The change has all the signatures it needs. It takes effect with: {}", sync_command(genesis));
+    } else if was_unsigned && agreement.missing().is_empty() {
+        println!("All have signed. Copy {} to every node, beside its node.toml.", genesis.display());
+    }
+    Ok(())
 }
 
 /// Shows a network to whoever is to sign it.
@@ -89,7 +101,7 @@ pub(super) fn sync(genesis: &Path, node: &NodeArguments) -> Result<(), Reason> {
     }))?;
     answered.map_err(|(_, reason)| reason)?;
     let known = parse_changes(&String::from_utf8_lossy(&known)).map_err(|error| format!("{address}: {error}"))?;
-    let overtaken = agreement.catch_up(&known).map_err(|error| error.to_string())?;
+    let overtaken = agreement.catch_up(&known).map_err(about(genesis))?;
     if agreement.changes().len() > known.len() {
         println!("{}", runtime.block_on(post(&address, PATH, render_changes(agreement.changes())))?);
     }
@@ -117,7 +129,19 @@ pub(super) fn rules(arguments: &super::RulesArguments) -> Result<(), Reason> {
 }
 
 fn load(genesis: &Path) -> Result<Agreement, Reason> {
-    Agreement::load(genesis).map_err(|error| error.to_string())
+    Agreement::load(genesis).map_err(about(genesis))
+}
+
+/// Adds the file's name to an error that lacks it.
+fn about(genesis: &Path) -> impl Fn(GenesisError) -> Reason {
+    move |error| match error {
+        GenesisError::Content(reason) => format!("{}: {reason}", genesis.display()),
+        error => error.to_string(),
+    }
+}
+
+fn sync_command(genesis: &Path) -> String {
+    format!("waybill network sync {} --node HOST:PORT", genesis.display())
 }
 
 fn save(agreement: &Agreement, path: &Path) -> Result<(), Reason> {
@@ -129,7 +153,11 @@ fn save(agreement: &Agreement, path: &Path) -> Result<(), Reason> {
 /// What somebody who signs should compare with the others.
 fn tell(agreement: &Agreement, path: &Path) {
     let (genesis, roster) = (&agreement.genesis, agreement.roster());
-    let changed = if roster.revision() > 0 { format!(", changed {} times", roster.revision()) } else { String::new() };
+    let changed = match roster.revision() {
+        0 => String::new(),
+        1 => ", changed once".into(),
+        times => format!(", changed {times} times"),
+    };
     println!("network {} ({}), begins with rules {}{changed}", genesis.name, genesis.network_id().0, genesis.rules);
     for part in roster.parts() {
         let nodes: Vec<String> =
@@ -163,7 +191,11 @@ fn tell_proposed(agreement: &Agreement, change: &NetworkChange, path: &Path) {
     if !signed.is_empty() {
         println!("  signed by {}", signed.join(", "));
     }
-    if let Some(needed) = agreement.still_needed() {
-        println!("  {needed}\n  with: waybill network sign {} --root ROOT", path.display());
-    }
+    let missing = agreement.roster().missing_signatures(change);
+    let of: Vec<&str> = missing.of.iter().map(OrgId::as_str).collect();
+    let own = missing.own.then(|| org.to_string());
+    let others = (missing.others > 0).then(|| format!("{} of {}", missing.others, of.join(", ")));
+    println!("  still to sign: {}", own.into_iter().chain(others).collect::<Vec<_>>().join(", and "));
+    println!("  each with: waybill network sign {} --root ROOT", path.display());
+    println!("  then it takes effect with: {}", sync_command(path));
 }

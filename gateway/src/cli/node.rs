@@ -96,11 +96,16 @@ fn tell_systemd(what: &[sd_notify::NotifyState<'_>]) {
 
 /// Says what is wrong with a configuration, and with what it names.
 pub(super) fn check(kind: Kind, config: &Path) -> Result<(), Failure> {
-    let (what, prepared) = match kind {
-        Kind::Node => ("node", NodeConfig::load(config).and_then(|config| config.prepare())),
-        Kind::Connector => ("connector", ConnectorConfig::load(config).and_then(|config| config.prepare())),
+    let (what, checked) = match kind {
+        Kind::Node => ("node", NodeConfig::load(config).and_then(|config| Ok((config.prepare()?, config.process)))),
+        Kind::Connector => {
+            ("connector", ConnectorConfig::load(config).and_then(|config| Ok((config.prepare()?, config.process))))
+        }
     };
-    let prepared = prepared.map_err(|mistakes| Failure::Misconfigured(mistakes.to_string()))?;
+    let (prepared, process) = checked.map_err(|mistakes| Failure::Misconfigured(mistakes.to_string()))?;
+    for warning in prepared.warnings.iter().chain(&process.doubts(&prepared)) {
+        super::output::complain(&format!("warning: {warning}"));
+    }
     println!("{what} {} of {} in network {}", prepared.identity.node, prepared.identity.org, prepared.genesis.name);
     Ok(())
 }

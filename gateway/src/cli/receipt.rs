@@ -1,11 +1,12 @@
 //! `waybill receipt`.
 
 use super::client::{Preferred, get};
+use super::output::Stdout;
 use super::{NodeArguments, Reason, runtime, say, unwritten};
 use hyper::StatusCode;
 use serde_json::json;
 use std::fs::File;
-use std::io::{self, BufReader, BufWriter, Write};
+use std::io::{self, BufRead, BufReader, BufWriter, Write};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use waybill_ledger::genesis::Genesis;
@@ -14,6 +15,9 @@ use waybill_ledger::receipt::{self, Story, Summary, VerifyError};
 /// How long an export waits for evidence to come under a certificate.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 const EXPORT_PAUSE: Duration = Duration::from_millis(200);
+
+const CONVERTED: &str = ". Its line ends or its encoding were changed, perhaps by an editor or a mail program. A receipt must \
+                         arrive byte for byte: have it sent again in an archive";
 
 const CLOSING_WORDS: &str = "\
 The receipt is genuine: every signature in it leads back to the genesis file that you gave.
@@ -75,9 +79,11 @@ pub(super) fn run(command: &ReceiptCommand) -> Result<(), Reason> {
         ReceiptCommand::Explain(arguments) => (arguments, true),
     };
     let name = arguments.file.display();
-    let file = BufReader::new(File::open(&arguments.file).map_err(|error| format!("{name}: {error}"))?);
+    let unreadable = |error| format!("{name}: {error}");
+    let mut file = BufReader::new(File::open(&arguments.file).map_err(unreadable)?);
+    let remedy = if is_converted(file.fill_buf().map_err(unreadable)?) { CONVERTED } else { "" };
     let genesis = Genesis::load(&arguments.genesis).map_err(|error| error.to_string())?;
-    let mut out = BufWriter::new(io::stdout().lock());
+    let mut out = BufWriter::new(Stdout);
     let print = match (arguments.json, explains) {
         (true, _) => print_json,
         (false, true) => print_explanation,
@@ -88,7 +94,15 @@ pub(super) fn run(command: &ReceiptCommand) -> Result<(), Reason> {
         Err(error) => print(&mut std::iter::once(Err(error)), &mut out),
     };
     let verdict = out.flush().and(verdict).map_err(unwritten)?;
-    verdict.map_err(|error| format!("{name} proves nothing: {error}"))
+    verdict.map_err(|error| format!("{name} proves nothing: {error}{remedy}"))
+}
+
+/// Whether a file begins like a receipt with other line ends or in another encoding. The format allows neither.
+fn is_converted(start: &[u8]) -> bool {
+    const TITLE: &str = "waybill-receipt@v";
+    let ascii: Vec<u8> = start.iter().take(64).copied().filter(|byte| (1..0x80).contains(byte)).collect();
+    let is_intact = start.starts_with(TITLE.as_bytes()) && start.get(TITLE.len() + 1) != Some(&b'\r');
+    ascii.starts_with(TITLE.as_bytes()) && !is_intact
 }
 
 type Stories<'a> = &'a mut dyn Iterator<Item = Result<Story, VerifyError>>;

@@ -22,26 +22,31 @@ pub struct ConnectorConfig {
 impl ConnectorConfig {
     /// Reads the file and the environment.
     pub fn load(file: &Path) -> Result<Self, Mistakes> {
-        Self::parse(file, &super::read(file)?, |name| std::env::var(name).ok())
+        Self::read(&mut Values::load(file)?)
     }
 
+    #[cfg(test)]
     fn parse(
         file: &Path,
         text: &str,
         environment: impl Fn(&str) -> Option<String> + 'static,
     ) -> Result<Self, Mistakes> {
-        let mut values = Values::parse(file, text, environment)?;
-        let process = ProcessConfig::read(&mut values, file);
+        Self::read(&mut Values::parse(file, text, environment)?)
+    }
+
+    pub(super) fn read(values: &mut Values) -> Result<Self, Mistakes> {
+        let file = &values.file().to_owned();
+        let process = ProcessConfig::read(values, file);
         let bytes = |text: &str| number(text, 0..=64 * GIBIBYTE).map(|bytes| bytes as usize);
         let cache_bytes = values.read("cache.bytes", "16777216", bytes);
         let gateways_bytes = values.read("gateways.max.bytes.in.flight", "67108864", bytes);
         let pull_bytes_per_second = values.read("pull.max.bytes.per.second", "0", |text| {
             number(text, 0..=i64::MAX).map(|bytes| u64::try_from(bytes).ok().filter(|bytes| *bytes > 0))
         });
-        values.finish()?;
+        let origins = values.finish()?;
         let read = || {
             Some(ConnectorConfig {
-                process: process?,
+                process: ProcessConfig { origins, ..process? },
                 cache_bytes: cache_bytes?,
                 gateways_bytes: gateways_bytes?,
                 pull_bytes_per_second: pull_bytes_per_second?,
@@ -53,7 +58,7 @@ impl ConnectorConfig {
 
     /// Finds what the configuration names, and whether it belongs together.
     pub fn prepare(&self) -> Result<Prepared, Mistakes> {
-        let prepared = self.process.prepare()?;
+        let prepared = self.process.prepare(&[])?;
         if !prepared.has_connector {
             let (path, id) = (self.process.genesis(), prepared.identity.node);
             let what = format!("{path} has no connector address of node {id}: `waybill node init` takes it");
@@ -80,7 +85,6 @@ impl ConnectorConfig {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::uncommented;
     use super::*;
 
     fn parse(text: &str) -> Result<ConnectorConfig, String> {
@@ -89,13 +93,8 @@ mod tests {
     }
 
     #[test]
-    fn the_example_has_every_setting_with_its_default() {
-        let given = uncommented(include_str!("../../../docs/examples/connector.toml"));
-        let (mut all, none) = (parse(&given).unwrap(), parse("").unwrap());
-        all.process.lines.clear();
-        assert_eq!(format!("{all:?}"), format!("{none:?}"));
-        let values = Values::parse(Path::new("x"), &given, |_| None).unwrap();
-        assert_eq!(values.names().len(), 17, "{:?}", values.names());
+    fn the_defaults_are_those_of_the_connector() {
+        let none = parse("").unwrap();
         let (ours, mut defaults) = (none.settings().payloads, waybill_connector::Options::default());
         defaults.serve.connections_limit = CONNECTIONS_MAX;
         assert_eq!(format!("{ours:?}"), format!("{defaults:?}"));

@@ -1,19 +1,25 @@
 //! `node.toml`: what an operator says about a node; `connector.toml` about a connector that is a process of its own. Kafka's things have Kafka's names (`listeners`, `num.partitions`).
 //!
 //! Each setting can be given in the file, or in the environment, which wins: `num.partitions` is
-//! `WAYBILL_NUM_PARTITIONS` there. Relative paths are relative to the file. `docs/examples/node.toml` has every setting
-//! with its default, and a test keeps it so.
+//! `WAYBILL_NUM_PARTITIONS` there. Relative paths are relative to the file. A new setting also goes into the [`Example`],
+//! from which `docs/configuration.md` is generated; tests check both.
 //!
 //! A file is read whole, and all that is wrong with it is said at once, with its line ([`Mistakes`]).
 
+mod checks;
 mod connector;
 mod events;
+mod example;
 mod groups;
 mod payload;
 mod process;
+#[cfg(test)]
+mod reference;
 mod values;
+mod variables;
 
 pub use connector::ConnectorConfig;
+pub use example::{Described, Example};
 pub use process::{Prepared, ProcessConfig};
 pub use values::{Mistake, Mistakes};
 
@@ -69,17 +75,22 @@ pub struct ClientListener {
 impl NodeConfig {
     /// Reads the file and the environment.
     pub fn load(file: &Path) -> Result<Self, Mistakes> {
-        Self::parse(file, &read(file)?, |name| std::env::var(name).ok())
+        Self::read(&mut Values::load(file)?)
     }
 
+    #[cfg(test)]
     fn parse(
         file: &Path,
         text: &str,
         environment: impl Fn(&str) -> Option<String> + 'static,
     ) -> Result<Self, Mistakes> {
-        let mut values = Values::parse(file, text, environment)?;
+        Self::read(&mut Values::parse(file, text, environment)?)
+    }
+
+    fn read(values: &mut Values) -> Result<Self, Mistakes> {
+        let file = &values.file().to_owned();
         let dir = file.parent().unwrap_or(Path::new("")).to_owned();
-        let process = ProcessConfig::read(&mut values, file);
+        let process = ProcessConfig::read(values, file);
         let connector = values.read("connector.node", "0", |text| {
             number(text, 0..=i64::from(i32::MAX)).map(|id| u32::try_from(id).ok().filter(|id| *id > 0).map(NodeId))
         });
@@ -101,7 +112,7 @@ impl NodeConfig {
         let connections_max = values.read("max.connections", "10000", |text| number(text, 1..=1_000_000));
         let queued_bytes = values.read("queued.max.request.bytes", "268435456", |text| number(text, 1 << 20..=1 << 40));
         let idle_ms = values.read("connections.max.idle.ms", "600000", |text| number(text, 1_000..=WEEK_MS));
-        let groups = groups::limits(&mut values);
+        let groups = groups::limits(values);
         let txn_timeout_ms =
             values.read("transaction.max.timeout.ms", "900000", |text| number(text, 1..=i32::MAX.into()));
         let check_ms = values.read("log.retention.check.interval.ms", "300000", |text| number(text, 1..=WEEK_MS));
@@ -117,10 +128,10 @@ impl NodeConfig {
             let what = format!("is missing: a PEM file with the key and the certificates of {}", secured.protocol);
             values.mistaken("ssl.keystore.location", "listeners", what);
         }
-        values.finish()?;
+        let origins = values.finish()?;
         let read = || {
             Some(NodeConfig {
-                process: process?,
+                process: ProcessConfig { origins, ..process? },
                 connector: connector?,
                 listeners: listeners?,
                 keystore: keystore?,
@@ -148,7 +159,8 @@ impl NodeConfig {
 
     /// Finds what the configuration names: keys, genesis, certificates, the connector; and whether they belong together.
     pub fn prepare(&self) -> Result<Prepared, Mistakes> {
-        let prepared = self.process.prepare().and_then(|prepared| {
+        let clients: Vec<_> = self.listeners.iter().map(|listener| ("listeners", &listener.bind)).collect();
+        let prepared = self.process.prepare(&clients).and_then(|prepared| {
             if let Some(connector) = self.connector {
                 self.check_connector(connector, &prepared)
                     .map_err(|what| self.process.wrong("connector.node", what))?;
@@ -160,7 +172,36 @@ impl NodeConfig {
         let tls = files.map(|files| files.load()).transpose();
         let tls = tls.map_err(|error| self.process.wrong("ssl.keystore.location", error));
         let (prepared, tls) = both(prepared, tls)?;
-        Ok(Prepared { tls, ..prepared })
+        let warnings = [prepared.warnings.clone(), self.warnings(&prepared)].concat();
+        Ok(Prepared { tls, warnings, ..prepared })
+    }
+
+    /// Settings of the gateway that have no effect.
+    fn warnings(&self, prepared: &Prepared) -> Vec<String> {
+        let (process, mut warnings) = (&self.process, Vec::new());
+        if !self.listeners.iter().any(|listener| listener.protocol.uses_tls()) {
+            warnings.extend(process.without_effect(&["ssl.keystore.location"], "no listener is SSL or SASL_SSL"));
+        }
+        if !prepared.has_connector && self.connector.is_none() {
+            let reason = "without a connector address or connector.node, this node is a witness and creates no topics";
+            warnings.extend(process.without_effect(&["default.readers", "num.partitions"], reason));
+        }
+        let plain_names = if let PlainNames::Of(partners) = &self.plain_names { &partners[..] } else { &[] };
+        let members: Vec<_> = prepared.roster.organisations().map(OrgId::as_str).collect();
+        for (setting, named) in
+            [("default.readers", &self.default_readers[..]), ("plain.names.of.partners", plain_names)]
+        {
+            // Not a mistake: it may be about to join, or have joined since the file was last synced.
+            for org in named.iter().filter(|org| !members.contains(&org.as_str())) {
+                let (genesis, members) = (process.genesis(), members.join(", "));
+                let what = format!(
+                    "{setting} names {org}, which is not in the network of {genesis} ({members}). It has no effect until \
+                     {org} joins: check the spelling"
+                );
+                warnings.push(process.wrong(setting, what).to_string());
+            }
+        }
+        warnings
     }
 
     fn check_connector(&self, connector: NodeId, prepared: &Prepared) -> Result<(), String> {
@@ -202,11 +243,6 @@ impl NodeConfig {
             ..Settings::new(listeners)
         }
     }
-}
-
-fn read(file: &Path) -> Result<String, Mistakes> {
-    let unread = |error| Mistakes::one(file, None, format!("the file cannot be read: {error}"));
-    std::fs::read_to_string(file).map_err(unread)
 }
 
 fn organisations(text: &str) -> Result<Vec<OrgId>, String> {
@@ -267,31 +303,18 @@ mod tests {
     use super::*;
     use waybill_connector::store::choice::Choice;
 
-    const EXAMPLE: &str = include_str!("../../../docs/examples/node.toml");
-
     fn parse(text: &str) -> Result<NodeConfig, String> {
         NodeConfig::parse(Path::new("/etc/waybill/node.toml"), text, |_| None).map_err(|mistakes| mistakes.to_string())
     }
 
-    /// What is commented out in an example is the default.
-    pub(super) fn uncommented(example: &str) -> String {
-        example.lines().map(|line| line.strip_prefix("#: ").unwrap_or(line).to_owned() + "\n").collect()
-    }
-
     #[test]
-    fn the_example_has_every_setting_with_its_default() {
-        let given = uncommented(EXAMPLE);
-        let (mut all, none) = (parse(&given).unwrap(), parse("").unwrap());
-        all.process.lines.clear();
-        assert_eq!(format!("{all:?}"), format!("{none:?}"));
-        let mut values = Values::parse(Path::new("x"), &given, |_| None).unwrap();
-        for name in values.names() {
-            values.read(&name.clone(), "", |_| Ok(()));
-        }
-        assert!(values.names().len() >= 15, "{:?}", values.names());
-        for name in ["listeners", "genesis", "num.partitions", "ssl.keystore.location", "default.readers"] {
-            assert!(values.names().iter().any(|known| known == name), "{name}");
-        }
+    fn a_key_in_the_wrong_place_is_told_where_it_belongs() {
+        let told = parse("cache.bytes = 1\n[events]\nenable = true\nnum.partitions = 3").unwrap_err();
+        assert!(
+            told.contains(":1: cache.bytes is not a setting of this process: it belongs in connector.toml"),
+            "{told}"
+        );
+        assert!(told.ends_with("if it is num.partitions, move it above the first [table]"), "{told}");
     }
 
     #[test]
@@ -321,7 +344,7 @@ mod tests {
     #[test]
     fn a_table_that_means_nothing_is_not_passed_over() {
         let told = parse("num.partitions = 3\n[[listeners]]\nprotocol = \"SSL\"\n").unwrap_err();
-        assert!(told.starts_with("/etc/waybill/node.toml:2: listeners has a value of no use"), "{told}");
+        assert!(told.starts_with("/etc/waybill/node.toml:2: listeners must be a string"), "{told}");
     }
 
     #[test]

@@ -1,27 +1,32 @@
 //! What every process of an organisation is told, a node as a connector: who it is, in which network, and where it listens.
 
 use super::WEEK_MS;
+use super::checks::Listening;
 use super::payload;
-use super::values::{Mistakes, Values, address, both, duration_or_never, number};
+use super::values::{Mistakes, Origins, Values, address, both, duration_or_never, number};
 use crate::credentials::NodeKeys;
 use crate::security::Address;
 use crate::security::tls::Keystore;
-use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use waybill_connector::store::choice::Choice;
-use waybill_ledger::genesis::{Agreement, Genesis};
-use waybill_ledger::identity::{Directory, Identity};
+use waybill_ledger::genesis::{Agreement, Genesis, GenesisError};
+use waybill_ledger::identity::{Directory, Identity, IdentityError};
 use waybill_ledger::roster::Roster;
+
+/// The remedy for a genesis that does not know a node's key.
+const ADD_NODE: &str =
+    "`waybill network sync` brings the file up to date, and `waybill network join` adds a node or a key";
 
 /// The settings that `node.toml` and `connector.toml` have in common.
 #[derive(Clone, Debug)]
 pub struct ProcessConfig {
-    file: PathBuf,
     /// The network's file.
     pub genesis: PathBuf,
-    keys: PathBuf,
+    /// The directory of the node's keys.
+    pub(super) keys: PathBuf,
     /// Where the process keeps everything.
     pub data_dir: PathBuf,
     /// Where other nodes dial in.
@@ -40,8 +45,8 @@ pub struct ProcessConfig {
     pub(super) ledger_retention: Option<Duration>,
     /// The event log and webhooks.
     pub(super) events: crate::events::Settings,
-    /// Where each setting is in the file.
-    pub(super) lines: BTreeMap<String, usize>,
+    /// Where the settings were given. Set when all of them have been read.
+    pub(super) origins: Origins,
 }
 
 /// What a process starts with: everything that the configuration names has been found, and fits together.
@@ -58,6 +63,8 @@ pub struct Prepared {
     pub tls: Option<Keystore>,
     /// Whether other organisations pull payloads here.
     pub has_connector: bool,
+    /// What the operator should know, such as settings that have no effect.
+    pub warnings: Vec<String>,
 }
 
 impl ProcessConfig {
@@ -77,7 +84,6 @@ impl ProcessConfig {
         let ledger_retention = values.read("ledger.retention", "never", duration_or_never);
         let events = super::events::read(values, &dir);
         Some(ProcessConfig {
-            file: file.to_owned(),
             genesis: genesis?,
             keys: keys?,
             data_dir: data_dir?,
@@ -89,13 +95,13 @@ impl ProcessConfig {
             cleaner_backoff: Duration::from_millis(backoff_ms?.unsigned_abs()),
             ledger_retention: ledger_retention?,
             events: events?,
-            lines: values.lines(),
+            origins: Origins::default(),
         })
     }
 
     /// Something is wrong with what a setting names.
     pub(super) fn wrong(&self, setting: &str, what: impl ToString) -> Mistakes {
-        Mistakes::one(&self.file, self.lines.get(setting).copied(), what.to_string())
+        self.origins.locate(setting, what)
     }
 
     /// The genesis, as a sentence about it begins.
@@ -103,20 +109,35 @@ impl ProcessConfig {
         self.genesis.display()
     }
 
-    /// Finds keys, genesis and certificates, and whether they belong together.
-    pub(super) fn prepare(&self) -> Result<Prepared, Mistakes> {
+    /// Finds what the settings name, and checks that the process can start with it and with the listeners for its `clients`.
+    pub(super) fn prepare(&self, clients: &[Listening<'_>]) -> Result<Prepared, Mistakes> {
+        let prepared = self.find_keys_and_network();
+        let has_connector = prepared.as_ref().is_ok_and(|prepared| prepared.has_connector);
+        let ports = self.check_ports(&[clients, &self.listeners(has_connector)].concat());
+        both(prepared, both(ports, self.check_data_dir())).map(|(prepared, _)| prepared)
+    }
+
+    /// Where the process listens, apart from Kafka's listeners.
+    fn listeners(&self, has_connector: bool) -> Vec<Listening<'_>> {
+        let mut listeners = vec![("peer.listener", &self.peer_listener), ("http.listener", &self.http_listener)];
+        listeners.extend(has_connector.then_some(("connector.listener", &self.connector_listener)));
+        listeners
+    }
+
+    fn find_keys_and_network(&self) -> Result<Prepared, Mistakes> {
         let (agreement, identity) = both(self.agreement(), self.identity())?;
         let (genesis, roster) = (agreement.genesis.clone(), agreement.roster().clone());
+        self.check_network(&genesis)?;
         let (org, id) = (identity.org.clone(), identity.node);
         let node = roster.node(id).filter(|node| node.org == org);
-        let missing = || self.wrong("genesis", format!("node {id} of {org} is not in {}", self.genesis()));
+        let missing = || self.wrong("genesis", format!("node {id} of {org} is not in {}: {ADD_NODE}", self.genesis()));
         let node = node.ok_or_else(missing)?;
         let directory = Directory::from_genesis(&genesis);
         directory.update(&roster.parts().cloned().collect::<Vec<_>>());
         identity.follow(&directory);
         if node.key != identity.public_key() {
             let (path, keys) = (self.genesis(), self.keys.display());
-            let what = format!("{path} names another key of node {id} of {org} than the one in {keys}");
+            let what = format!("{path} names another key of node {id} of {org} than the one in {keys}: {ADD_NODE}");
             return Err(self.wrong("keys", what));
         }
         // What every link will need is looked at before the key is bound to a journal.
@@ -125,12 +146,20 @@ impl ProcessConfig {
             self.wrong("keys", format!("{}: {error}", path.display()))
         })?;
         let has_connector = node.connector_address.is_some();
-        Ok(Prepared { identity, tls: None, has_connector, directory, genesis, roster })
+        let warnings = self.warnings(has_connector);
+        Ok(Prepared { identity, tls: None, has_connector, directory, genesis, roster, warnings })
     }
 
     /// What all organisations have signed.
     fn agreement(&self) -> Result<Agreement, Mistakes> {
-        let agreement = Agreement::load(&self.genesis).map_err(|error| self.wrong("genesis", error))?;
+        let agreement = Agreement::load(&self.genesis).map_err(|error| match error {
+            GenesisError::File { path, source } if source.kind() == ErrorKind::NotFound => {
+                let remedy = "put the network's signed genesis file there, or make one with `waybill network create`";
+                self.wrong("genesis", format!("{path} does not exist: {remedy}"))
+            }
+            GenesisError::Content(reason) => self.wrong("genesis", format!("{}: {reason}", self.genesis())),
+            error => self.wrong("genesis", error),
+        })?;
         let missing: Vec<String> = agreement.missing().into_iter().map(ToString::to_string).collect();
         if missing.is_empty() {
             return Ok(agreement);
@@ -141,6 +170,19 @@ impl ProcessConfig {
 
     fn identity(&self) -> Result<Identity, Mistakes> {
         let (org, id) = NodeKeys::owner(&self.keys).map_err(|error| self.wrong("keys", error))?;
-        Identity::load(&self.keys, org, id).map_err(|error| self.wrong("keys", error))
+        Identity::load(&self.keys, org, id).map_err(|error| {
+            let keys = self.keys.display();
+            let what = match &error {
+                IdentityError::File { path, source } => match source.kind() {
+                    ErrorKind::NotFound if path.ends_with(NodeKeys::CERTIFICATE) => {
+                        format!("{} does not exist: put the certificate from `waybill org admit` there", path.display())
+                    }
+                    ErrorKind::PermissionDenied => format!("{error}. {keys} must belong to the node's user"),
+                    _ => error.to_string(),
+                },
+                _ => format!("{keys}: {error}"),
+            };
+            self.wrong("keys", what)
+        })
     }
 }

@@ -1,5 +1,7 @@
 //! Settings by their names, from a TOML file and the environment, and what is wrong with them.
 
+use super::example::Example;
+use super::variables::{self, Verdict};
 use crate::security::Address;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -9,6 +11,7 @@ use std::rc::Rc;
 use std::time::Duration;
 use toml_edit::{Document, Item, TableLike, Value};
 use waybill_ledger::genesis::split_address;
+use waybill_ledger::text_file;
 
 /// Something that an operator has to mend.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,17 +34,19 @@ impl Mistakes {
     pub(super) fn one(file: &Path, line: Option<usize>, what: String) -> Self {
         Mistakes { file: file.to_owned(), found: vec![Mistake { line, what }] }
     }
+
+    pub(super) fn and(mut self, more: Self) -> Self {
+        self.found.extend(more.found);
+        self.found.sort_by_key(|mistake| mistake.line);
+        self
+    }
 }
 
 /// Both, or all that is wrong with either.
 pub(super) fn both<A, B>(one: Result<A, Mistakes>, other: Result<B, Mistakes>) -> Result<(A, B), Mistakes> {
     match (one, other) {
         (Ok(one), Ok(other)) => Ok((one, other)),
-        (Err(mut mistakes), Err(more)) => {
-            mistakes.found.extend(more.found);
-            mistakes.found.sort_by_key(|mistake| mistake.line);
-            Err(mistakes)
-        }
+        (Err(mistakes), Err(more)) => Err(mistakes.and(more)),
         (Err(mistakes), _) | (_, Err(mistakes)) => Err(mistakes),
     }
 }
@@ -64,11 +69,40 @@ pub(super) type Environment = Rc<dyn Fn(&str) -> Option<String>>;
 
 /// What was given, and what was asked for so far.
 pub(super) struct Values {
-    file: PathBuf,
     given: BTreeMap<String, Given>,
     environment: Environment,
-    asked: BTreeSet<String>,
+    /// The names of all variables in the environment.
+    variables: Vec<String>,
+    pub(super) asked: BTreeSet<String>,
+    origins: Origins,
     mistakes: Vec<Mistake>,
+}
+
+/// Where the settings that differ from their defaults were given.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Origins {
+    file: PathBuf,
+    /// The line in the file, or `None` for the environment.
+    changed: BTreeMap<String, Option<usize>>,
+    /// Warnings about variables that are not settings.
+    pub(super) ignored: Vec<String>,
+}
+
+impl Origins {
+    /// Whether the setting was given another value than its default.
+    pub(super) fn is_changed(&self, setting: &str) -> bool {
+        self.changed.contains_key(setting)
+    }
+
+    /// Puts the setting's place before a message about it.
+    pub(super) fn locate(&self, setting: &str, what: impl ToString) -> Mistakes {
+        let what = what.to_string();
+        match self.changed.get(setting) {
+            Some(None) => Mistakes::one(&self.file, None, format!("{}: {what}", variables::of(setting))),
+            Some(line) => Mistakes::one(&self.file, *line, what),
+            None => Mistakes::one(&self.file, None, format!("{}: {what}", self.file.display())),
+        }
+    }
 }
 
 struct Given {
@@ -77,6 +111,20 @@ struct Given {
 }
 
 impl Values {
+    /// Reads the file, and the environment of this process.
+    pub(super) fn load(file: &Path) -> Result<Self, Mistakes> {
+        let text = text_file::read(file).map_err(|error| {
+            let remedy = match error.kind() {
+                std::io::ErrorKind::NotFound => ". `waybill config example` prints a file to start from",
+                _ => "",
+            };
+            Mistakes::one(file, None, format!("{} cannot be read: {error}{remedy}", file.display()))
+        })?;
+        let values = Self::parse(file, &text, |name| std::env::var(name).ok())?;
+        let variables = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned()).collect();
+        Ok(Values { variables, ..values })
+    }
+
     /// `a.b = 1`, `[a] b = 1` and `a = { b = 1 }` all give `a.b`.
     pub(super) fn parse(
         file: &Path,
@@ -85,8 +133,9 @@ impl Values {
     ) -> Result<Self, Mistakes> {
         let line_at = |offset: usize| 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
         let document = Document::parse(text).map_err(|error| {
-            let line = error.span().map(|span| line_at(span.start));
-            Mistakes::one(file, line, error.message().lines().collect::<Vec<_>>().join(", "))
+            let line = error.span().map_or(1, |span| line_at(span.start));
+            let reason = error.message().lines().collect::<Vec<_>>().join(", ");
+            Mistakes::one(file, Some(line), format!("not valid TOML: {reason}"))
         })?;
         let mut given = BTreeMap::new();
         let mut mistakes = Vec::new();
@@ -94,11 +143,15 @@ impl Values {
             let line = item.span().map_or(1, |span| line_at(span.start));
             match item.as_value().and_then(text_of) {
                 Some(text) => drop(given.insert(name, Given { text, line })),
-                None => mistakes.push(Mistake { line: Some(line), what: format!("{name} has a value of no use") }),
+                None => {
+                    let what = format!("{name} must be a string, a whole number, true, false, or a list of these");
+                    mistakes.push(Mistake { line: Some(line), what });
+                }
             }
         });
         let environment = Rc::new(environment);
-        Ok(Values { file: file.to_owned(), given, environment, asked: BTreeSet::new(), mistakes })
+        let origins = Origins { file: file.to_owned(), ..Origins::default() };
+        Ok(Values { given, environment, variables: Vec::new(), asked: BTreeSet::new(), origins, mistakes })
     }
 
     /// A setting's value, or its default. None if it is mistaken.
@@ -109,14 +162,22 @@ impl Values {
         parse: impl FnOnce(&str) -> Result<T, String>,
     ) -> Option<T> {
         self.asked.insert(name.to_owned());
-        let variable = format!("WAYBILL_{}", name.to_uppercase().replace('.', "_"));
+        let variable = variables::of(name);
         let (place, line, text) = match ((self.environment)(&variable), self.given.get(name)) {
             (Some(text), _) => (variable, None, text),
             (None, Some(given)) => (name.to_owned(), Some(given.line), given.text.clone()),
             (None, None) => (name.to_owned(), None, default.to_owned()),
         };
+        if text.trim() != default {
+            self.origins.changed.insert(name.to_owned(), line);
+        }
         let parsed = parse(text.trim());
         parsed.map_err(|what| self.mistakes.push(Mistake { line, what: format!("{place} is {text:?}: {what}") })).ok()
+    }
+
+    /// The configuration file.
+    pub(super) fn file(&self) -> &Path {
+        &self.origins.file
     }
 
     /// The environment, for what other programs are told there, too.
@@ -135,25 +196,49 @@ impl Values {
         self.given.iter().map(|(name, given)| (name.clone(), given.line)).collect()
     }
 
-    /// The names that the file gives.
-    #[cfg(test)]
-    pub(super) fn names(&self) -> Vec<String> {
-        self.given.keys().cloned().collect()
+    /// To be called when all settings have been read: what is left in the file, or misspelt in the environment, is a mistake.
+    pub(super) fn finish(&self) -> Result<Origins, Mistakes> {
+        let (mut origins, mut found) = (self.origins.clone(), self.mistakes.clone());
+        for (name, given) in self.given.iter().filter(|(name, _)| !self.asked.contains(*name)) {
+            found.push(Mistake { line: Some(given.line), what: format!("{name} is not a setting{}", self.hint(name)) });
+        }
+        let mut unknown = Vec::new();
+        for variable in &self.variables {
+            match variables::judge(variable, &self.asked) {
+                Verdict::Fine => {}
+                Verdict::Misspelt(meant) => {
+                    found.push(Mistake { line: None, what: format!("{variable} is not a setting: is it {meant}?") });
+                }
+                Verdict::Unknown => unknown.push(variable.as_str()),
+            }
+        }
+        if !unknown.is_empty() {
+            unknown.sort_unstable();
+            let unknown = unknown.join(", ");
+            origins
+                .ignored
+                .push(format!("these variables are not settings of this process, and have no effect: {unknown}"));
+        }
+        found.sort_by_key(|mistake| mistake.line);
+        if found.is_empty() { Ok(origins) } else { Err(Mistakes { file: origins.file, found }) }
     }
 
-    /// All settings have been asked for: what is left is none.
-    pub(super) fn finish(mut self) -> Result<(), Mistakes> {
-        for (name, given) in self.given.iter().filter(|(name, _)| !self.asked.contains(*name)) {
-            let near = self
-                .asked
-                .iter()
-                .max_by(|left, right| strsim::jaro_winkler(left, name).total_cmp(&strsim::jaro_winkler(right, name)));
-            let near = near.filter(|near| strsim::jaro_winkler(near, name) > 0.8);
-            let meant = near.map(|near| format!(": is it {near}?")).unwrap_or_default();
-            self.mistakes.push(Mistake { line: Some(given.line), what: format!("{name} is not a setting{meant}") });
+    /// What may have been meant by a key that is not a setting here.
+    fn hint(&self, name: &str) -> String {
+        if let Some(example) = Example::ALL.iter().find(|example| example.has(name)) {
+            return format!(" of this process: it belongs in {}", example.file_name);
         }
-        self.mistakes.sort_by_key(|mistake| mistake.line);
-        if self.mistakes.is_empty() { Ok(()) } else { Err(Mistakes { file: self.file, found: self.mistakes }) }
+        // In TOML, every key below `[table]` belongs to that table.
+        if let Some(meant) =
+            self.asked.iter().filter(|known| name.ends_with(&format!(".{known}"))).max_by_key(|known| known.len())
+        {
+            return format!(": if it is {meant}, move it above the first [table]");
+        }
+        let nearness = |known: &String| strsim::jaro_winkler(known, name);
+        match self.asked.iter().max_by(|left, right| nearness(left).total_cmp(&nearness(right))) {
+            Some(near) if nearness(near) > 0.8 => format!(": is it {near}?"),
+            _ => ": `waybill config example` prints all settings".into(),
+        }
     }
 }
 
@@ -211,6 +296,20 @@ pub(super) fn duration_or_never(text: &str) -> Result<Option<Duration>, String> 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_misspelt_variable_is_a_mistake_and_an_unknown_one_a_warning() {
+        let finish = |variable: &str| {
+            let mut values = Values::parse(Path::new("node.toml"), "", |_| None).unwrap();
+            values.variables = vec!["HOME".into(), variable.into()];
+            values.read("num.partitions", "1", |_| Ok(()));
+            values.finish().map(|origins| origins.ignored).map_err(|mistakes| mistakes.to_string())
+        };
+        let mistake = "WAYBILL_NUM_PARTITION is not a setting: is it WAYBILL_NUM_PARTITIONS?";
+        assert_eq!(finish("WAYBILL_NUM_PARTITION"), Err(mistake.into()));
+        assert!(finish("WAYBILL_PORT").unwrap()[0].ends_with("have no effect: WAYBILL_PORT"));
+        assert_eq!(finish("WAYBILL_NUM_PARTITIONS"), Ok(Vec::new()));
+    }
 
     #[test]
     fn a_duration_needs_its_unit() {

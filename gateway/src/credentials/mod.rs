@@ -26,6 +26,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use waybill_ledger::files::{self, Readers};
 use waybill_ledger::genesis::GenesisError;
 use waybill_ledger::identity::node_name;
+use waybill_ledger::text_file;
 use waybill_types::{NodeId, OrgId, PublicKey, Signature};
 
 /// Why keys or certificates cannot be made or used.
@@ -42,6 +43,15 @@ pub enum CredentialsError {
     /// There are keys already, and whoever trusts them would be lost with them.
     #[error("{} has keys already: nothing was changed, take an empty directory", .0.display())]
     Exists(PathBuf),
+    /// A directory that should hold a node's keys does not.
+    #[error("{} has no keys of a node: name the right directory, or make them with `waybill node init`", .0.display())]
+    NoKeys(PathBuf),
+    /// A directory that should hold an organisation's root does not.
+    #[error("{} has no root of an organisation: give --root the directory that `waybill org init` made", .0.display())]
+    NoRoot(PathBuf),
+    /// A key file is damaged.
+    #[error("{} is not a valid key: restore the file from its backup", .0.display())]
+    InvalidKey(PathBuf),
     /// A key is refused, or cannot be made.
     #[error("keys or certificates cannot be made: {0}")]
     Make(String),
@@ -70,6 +80,11 @@ impl SigningKey {
         let key = Ed25519KeyPair::generate_pkcs8(&SystemRandom::new());
         let key = key.map_err(|_| CredentialsError::Make("the system gives no random numbers".into()))?;
         Self::from_pkcs8(key.as_ref().to_vec())
+    }
+
+    fn load(path: &Path) -> Result<Self, CredentialsError> {
+        let pkcs8 = fs::read(path).map_err(file_error(path))?;
+        Self::from_pkcs8(pkcs8).map_err(|_| CredentialsError::InvalidKey(path.to_owned()))
     }
 
     fn from_pkcs8(pkcs8: Vec<u8>) -> Result<Self, CredentialsError> {
@@ -108,8 +123,7 @@ impl Authority {
         Ok(Authority { certificate, issuer: Issuer::new(params, key) })
     }
 
-    fn from_keys(org: &OrgId, key: &[u8], certificate: Vec<u8>) -> Result<Self, CredentialsError> {
-        let key = KeyPair::try_from(key).map_err(failed)?;
+    fn from_keys(org: &OrgId, key: KeyPair, certificate: Vec<u8>) -> Result<Self, CredentialsError> {
         Ok(Authority { certificate, issuer: Issuer::new(Self::params(org)?, key) })
     }
 
@@ -190,8 +204,7 @@ impl NodeKeys {
             if Self::owner(dir)? != (org, node) {
                 return Err(CredentialsError::Exists(dir.to_owned()));
             }
-            let signing = SigningKey::from_pkcs8(fs::read(&path).map_err(file_error(&path))?)?;
-            let tls = KeyPair::try_from(fs::read(&tls_path).map_err(file_error(&tls_path))?).map_err(failed)?;
+            let (signing, tls) = (SigningKey::load(&path)?, load_key_pair(&tls_path)?);
             return Ok(NodeKeys { dir: dir.to_owned(), signing, tls: TlsKey(tls.der_bytes().to_vec()) });
         }
         fs::create_dir_all(dir).map_err(file_error(dir))?;
@@ -212,7 +225,10 @@ impl NodeKeys {
     /// Whose keys are in a directory.
     pub fn owner(dir: &Path) -> Result<(OrgId, NodeId), CredentialsError> {
         let path = dir.join("node");
-        let text = fs::read_to_string(&path).map_err(file_error(&path))?;
+        let text = text_file::read(&path).map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => CredentialsError::NoKeys(dir.to_owned()),
+            _ => file_error(&path)(error),
+        })?;
         let owner = text.trim_end().split_once(' ').and_then(|(org, node)| {
             let (org, node) = (OrgId::new(org).ok()?, node.parse().ok()?);
             Some((org, NodeId(node)))
@@ -247,6 +263,11 @@ fn make_tls_key(path: &Path) -> Result<TlsKey, CredentialsError> {
     let key = KeyPair::generate().map_err(failed)?;
     write_private(path, &key.serialize_der())?;
     Ok(TlsKey(key.der_bytes().to_vec()))
+}
+
+fn load_key_pair(path: &Path) -> Result<KeyPair, CredentialsError> {
+    let der = fs::read(path).map_err(file_error(path))?;
+    KeyPair::try_from(der).map_err(|_| CredentialsError::InvalidKey(path.to_owned()))
 }
 
 fn failed(error: rcgen::Error) -> CredentialsError {

@@ -1,12 +1,13 @@
 //! An organisation's offline root, and how it admits a node.
 
-use super::{Authority, CredentialsError, NodeKeys, SigningKey, TlsKey, file_error, write_private};
+use super::{Authority, CredentialsError, NodeKeys, SigningKey, TlsKey, file_error, load_key_pair, write_private};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::path::{Path, PathBuf};
 use waybill_ledger::files::{self, Readers};
 use waybill_ledger::genesis::{array_from_hex, load_part, save_part, to_hex};
+use waybill_ledger::text_file;
 use waybill_types::digest::Hasher;
 use waybill_types::network::{NodeEntry, OrgEntry, OrganisationNodes};
 use waybill_types::{Codec, NodeId, OrgId, PublicKey, Signature};
@@ -60,10 +61,12 @@ impl Request {
     }
 
     fn load(path: &Path) -> Result<Self, CredentialsError> {
-        let text = fs::read_to_string(path).map_err(file_error(path))?;
+        let text = text_file::read(path).map_err(file_error(path))?;
         let refused = |reason: String| CredentialsError::Request { path: path.to_owned(), reason };
-        let json: RequestJson = serde_json::from_str(&text).map_err(|error| refused(error.to_string()))?;
-        let garbled = || refused("its keys or its signature are garbled".into());
+        let damaged = |what: &str| refused(format!("{what}. Use an unchanged copy of what `waybill node init` wrote"));
+        let json: RequestJson =
+            serde_json::from_str(&text).map_err(|error| damaged(&format!("not a node's request: {error}")))?;
+        let garbled = || damaged("its keys or its signature are garbled");
         let node = NodeEntry {
             id: NodeId(json.node),
             org: OrgId::new(&json.organisation).map_err(|error| refused(error.to_string()))?,
@@ -75,7 +78,7 @@ impl Request {
             Request { node, tls_key: array_from_hex::<65>(&json.tls_key).ok_or_else(garbled)?.to_vec().into() };
         let signature = Signature(array_from_hex(&json.signature).ok_or_else(garbled)?);
         if !request.node.key.verifies(&request.signed(), &signature) {
-            return Err(refused("the node has not signed this: it was altered on its way".into()));
+            return Err(damaged("the node has not signed this: it was altered on its way"));
         }
         Ok(request)
     }
@@ -123,11 +126,14 @@ impl Root {
 
     /// Finds the root in its directory.
     pub fn load(dir: &Path) -> Result<Self, CredentialsError> {
-        let read = |name: &str| fs::read(dir.join(name)).map_err(file_error(&dir.join(name)));
-        let key = SigningKey::from_pkcs8(read("root.pk8")?)?;
+        let path = dir.join("root.pk8");
+        if path.try_exists().is_ok_and(|exists| !exists) {
+            return Err(CredentialsError::NoRoot(dir.to_owned()));
+        }
+        let key = SigningKey::load(&path)?;
         let part = load_part(&dir.join("organisation.json"))?;
         let certificate = part.org.ca_certificate.to_vec();
-        let authority = Authority::from_keys(&part.org.id, &read("ca.key.der")?, certificate)?;
+        let authority = Authority::from_keys(&part.org.id, load_key_pair(&dir.join("ca.key.der"))?, certificate)?;
         Ok(Root { dir: dir.to_owned(), key, authority, part })
     }
 

@@ -3,6 +3,7 @@
 use super::certificates::Certificates;
 use super::endpoints::Secured;
 use super::network::DevOrg;
+use super::ports::with_ipv6;
 use super::{DevError, file_error};
 use crate::security::{Address, Listener, SecurityProtocol};
 use crate::server::BoundListener;
@@ -13,6 +14,8 @@ use tokio::net::TcpListener;
 /// What clients come in by.
 pub(super) struct Doors {
     pub(super) all: Vec<BoundListener>,
+    /// Each listener once: it has a socket for IPv4, and may have one for IPv6.
+    pub(super) listeners: Vec<Arc<Listener>>,
     /// Where the plain one is.
     pub(super) plain: SocketAddr,
     /// Where the others are.
@@ -38,11 +41,14 @@ impl Doors {
             let ca = std::path::absolute(&certificates.ca).map_err(|source| file_error(&certificates.ca, source))?;
             described = Some(Secured { ssl: ssl?, sasl_plaintext: sasl_plaintext?, sasl_ssl: sasl_ssl?, ca });
         }
-        let mut all = Vec::with_capacity(1 + secured.len());
+        let (mut all, mut listeners) = (Vec::new(), Vec::new());
         for (protocol, socket) in std::iter::once((SecurityProtocol::Plaintext, plain)).chain(secured) {
-            let listener = Listener::new(protocol, Address::from(bound(&socket)?));
-            all.push(BoundListener::new(socket, Arc::new(listener), tls.clone())?);
+            let listener = Arc::new(Listener::new(protocol, Address::from(bound(&socket)?)));
+            for socket in with_ipv6(socket) {
+                all.push(BoundListener::new(socket, listener.clone(), tls.clone())?);
+            }
+            listeners.push(listener);
         }
-        Ok(Doors { all, plain: plain_address, secured: described })
+        Ok(Doors { all, listeners, plain: plain_address, secured: described })
     }
 }

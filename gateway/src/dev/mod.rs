@@ -25,7 +25,7 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use network::{DevNetwork, DevOrg, NetworkError, ORGANISATIONS};
 use ports::{NodePorts, Ports, Sockets};
 use std::fmt::Write as _;
-use std::fs;
+use std::fs::{self, TryLockError};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -112,6 +112,19 @@ pub enum DevError {
         /// What the system said.
         source: io::Error,
     },
+    /// Another `waybill dev` runs a node that this one is to run.
+    #[error(
+        "another `waybill dev` runs {org} in {dir}: stop that one, or start this one with --data-dir or --ephemeral"
+    )]
+    Running {
+        /// Whose node.
+        org: &'static str,
+        /// The data directory.
+        dir: String,
+    },
+    /// The data directory cannot be written.
+    #[error("the data directory {0}. Choose another with --data-dir, or use --ephemeral")]
+    Unwritable(String),
     /// No such organisation.
     #[error("there is no organisation {0}: they are acme, globex, notary and observer")]
     UnknownOrganisation(String),
@@ -191,6 +204,21 @@ impl Hosts {
     fn run(&self, organisation: &str) -> bool {
         self.own(organisation) && !self.without.iter().any(|name| name == organisation)
     }
+
+    /// Locks a file for each node that this process runs. A second process must fail here, before it replaces the first one's
+    /// `ports.json` and `dev.json`.
+    fn claim(&self, data_dir: &Path) -> Result<Vec<fs::File>, DevError> {
+        let claim = |org: &'static str| {
+            let path = data_dir.join(format!("{org}.lock"));
+            let file = fs::File::create(&path).map_err(|source| file_error(&path, source))?;
+            match file.try_lock() {
+                Ok(()) => Ok(file),
+                Err(TryLockError::WouldBlock) => Err(DevError::Running { org, dir: data_dir.display().to_string() }),
+                Err(TryLockError::Error(source)) => Err(file_error(&path, source)),
+            }
+        };
+        ORGANISATIONS.into_iter().map(|(org, _)| org).filter(|org| self.run(org)).map(claim).collect()
+    }
 }
 
 /// A running network.
@@ -201,6 +229,7 @@ pub struct Dev {
     brokers: Vec<Arc<Broker>>,
     serving: JoinSet<()>,
     stop: watch::Sender<bool>,
+    _claims: Vec<fs::File>,
 }
 
 /// An organisation whose sockets are bound.
@@ -232,7 +261,9 @@ impl Dev {
             authentication_timeout: options.authentication_timeout,
             connection_idle_max: options.connection_idle_max,
         };
+        crate::data_dir::check_writable(&data_dir).map_err(DevError::Unwritable)?;
         fs::create_dir_all(&data_dir).map_err(|source| file_error(&data_dir, source))?;
+        let claims = hosts.claim(&data_dir)?;
         Endpoints::withdraw(&data_dir, &hosts)?;
         let lock = Endpoints::lock(&data_dir)?;
         let DevNetwork { genesis, organisations } = DevNetwork::open(&data_dir, now_ms())?;
@@ -274,7 +305,7 @@ impl Dev {
         let mut serving = JoinSet::new();
         // Health is answered before the network has formed: `/readyz` says that it has not.
         for node in &mut nodes {
-            if let Some(listener) = node.http.take() {
+            for listener in node.http.take().into_iter().flat_map(ports::with_ipv6) {
                 serving.spawn(http::serve(node.broker.clone(), metrics.clone(), listener, stop.subscribe()));
             }
         }
@@ -291,7 +322,7 @@ impl Dev {
             serving.spawn(server::serve(node.broker, node.doors, stop.subscribe()));
         }
         let endpoints = Endpoints::announce(organisations, &data_dir, &hosts)?;
-        Ok(Dev { data_dir, hosts, endpoints, brokers, serving, stop })
+        Ok(Dev { data_dir, hosts, endpoints, brokers, serving, stop, _claims: claims })
     }
 
     /// Where everybody is.
@@ -411,7 +442,7 @@ async fn start_node(
         default_readers: traders.filter_map(|(name, _)| OrgId::new(name).ok()).collect(),
         groups: manner.groups,
         events: events::Settings { webhooks: Vec::from_iter(webhook), ..events::Settings::default() },
-        ..Settings::new(doors.all.iter().map(|door| door.listener().clone()).collect())
+        ..Settings::new(doors.listeners)
     };
     let id = org.id.clone();
     let parts = BrokerParts {

@@ -8,9 +8,9 @@ use crate::security::SecurityProtocol;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::Path;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 
 /// The second organisation's Kafka port is so many above the first's, and so on.
 const PORT_STEP: u16 = 100;
@@ -131,6 +131,24 @@ impl Ports {
     pub(super) async fn reserve(&mut self, index: usize) -> Result<(), DevError> {
         if self.of(index).peers == 0 { self.bind(index, true, false).await.map(drop) } else { Ok(()) }
     }
+}
+
+/// The socket, and one on the same port of `::1`, which `localhost` means to many clients. Without IPv6, only the first.
+pub(super) fn with_ipv6(socket: TcpListener) -> Vec<TcpListener> {
+    const BACKLOG: u32 = 1024;
+    let twin = socket.local_addr().and_then(|address| {
+        let twin = TcpSocket::new_v6()?;
+        twin.set_reuseaddr(true)?;
+        let listening = twin.bind((Ipv6Addr::LOCALHOST, address.port()).into()).and_then(|()| twin.listen(BACKLOG));
+        if listening.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse) {
+            tracing::warn!(
+                "another program listens on [::1]:{}: connect to {address}, not to localhost",
+                address.port()
+            );
+        }
+        listening
+    });
+    std::iter::once(socket).chain(twin).collect()
 }
 
 async fn bind(port: u16) -> Result<TcpListener, DevError> {

@@ -11,6 +11,7 @@ use std::error::Error;
 use std::io::{self, Write};
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
+use waybill_ledger::text_file;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 const SECRET_PREFIX: &str = "whsec_";
@@ -22,7 +23,7 @@ pub struct Secrets(Vec<hmac::Key>);
 impl Secrets {
     /// Reads a file that has a secret on each line. Errors never quote it.
     pub fn load(file: &Path) -> Result<Self, String> {
-        let text = std::fs::read_to_string(file).map_err(|error| format!("{}: {error}", file.display()))?;
+        let text = text_file::read(file).map_err(|error| format!("{}: {error}", file.display()))?;
         Self::parse(&text).ok_or_else(|| {
             format!(
                 "{} must have a secret on each line: {SECRET_PREFIX} and 24 to 64 random bytes in Base64",
@@ -46,7 +47,7 @@ impl Secrets {
             let secret = BASE64.decode(line.strip_prefix(SECRET_PREFIX)?).ok()?;
             (24..=64).contains(&secret.len()).then(|| hmac::Key::new(hmac::HMAC_SHA256, &secret))
         };
-        let keys: Vec<_> = text.trim_start_matches('\u{feff}').split_whitespace().map(key).collect::<Option<_>>()?;
+        let keys: Vec<_> = text.split_whitespace().map(key).collect::<Option<_>>()?;
         (!keys.is_empty()).then_some(Secrets(keys))
     }
 
@@ -87,8 +88,8 @@ impl Webhook {
 
     /// Reads certificate authorities from a PEM file.
     pub fn authorities(file: &Path) -> Result<Vec<Certificate>, String> {
-        let pem = std::fs::read_to_string(file).map_err(|error| format!("{}: {error}", file.display()))?;
-        let found = Certificate::from_pem_bundle(pem.trim_start_matches('\u{feff}').as_bytes()).ok();
+        let pem = text_file::read(file).map_err(|error| format!("{}: {error}", file.display()))?;
+        let found = Certificate::from_pem_bundle(pem.as_bytes()).ok();
         found
             .filter(|found| !found.is_empty())
             .ok_or_else(|| format!("{} has no certificates in PEM form", file.display()))
@@ -155,7 +156,7 @@ mod tests {
 
     #[test]
     fn each_secret_signs_as_the_standard_says() {
-        let secrets = Secrets::parse(&format!("\u{feff}whsec_{KEY}\r\nwhsec_{KEY}\r\n")).unwrap();
+        let secrets = Secrets::parse(&format!("whsec_{KEY}\r\nwhsec_{KEY}\r\n")).unwrap();
         let signatures = secrets.sign("msg_p5jXN8AQM9LWM0D4loKWxJek", 1_614_265_330, r#"{"test": 2432232314}"#);
         assert_eq!(signatures, format!("{SIGNATURE} {SIGNATURE}"));
         for wrong in ["", KEY, "whsec_c2hvcnQ=", "whsec_?"] {

@@ -113,7 +113,7 @@ async fn request<W: AsyncWrite + Unpin>(
     }
     let Some(stepped) = step(dialogue, &context, &request).await? else { return Ok(None) };
     Response::write_all(vec![stepped.response], writer).await?;
-    Ok(stepped.outcome?)
+    stepped.outcome.map_err(|error| ConnectionError::refused(dialogue, error))
 }
 
 /// A handshake of version 0 is followed by tokens behind their lengths. A refusal has no form there.
@@ -126,7 +126,7 @@ async fn raw_token<W: AsyncWrite + Unpin>(
         Ok(step) => step,
         Err(error) => {
             tokio::time::sleep(FAILURE_DELAY).await;
-            return Err(error.into());
+            return Err(ConnectionError::refused(dialogue, error));
         }
     };
     let mut reply = Vec::with_capacity(4 + step.reply.len());

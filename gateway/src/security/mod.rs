@@ -24,6 +24,7 @@
 
 pub mod authenticate;
 mod credential;
+mod keystore;
 mod listener;
 mod plain;
 mod remembered;

@@ -13,7 +13,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 use std::net::IpAddr;
 use std::sync::Arc;
 use thiserror::Error;
-use waybill_ledger::organisation::ScramMechanism;
+use waybill_ledger::organisation::{ScramMechanism, USER_NAME_BYTES_MAX};
 
 /// Half of what makes an exchange unrepeatable; without padding in Base64.
 const SERVER_NONCE_BYTES: usize = 24;
@@ -89,6 +89,7 @@ pub struct Dialogue {
     host: IpAddr,
     state: State,
     before: Option<Authenticated>,
+    claimed_user: Option<String>,
 }
 
 enum State {
@@ -105,7 +106,12 @@ enum Exchange {
 impl Dialogue {
     /// A dialogue with a client at this host, that awaits the handshake.
     pub fn new(users: Arc<Users>, host: IpAddr) -> Self {
-        Dialogue { users, host, state: State::AwaitingHandshake, before: None }
+        Dialogue { users, host, state: State::AwaitingHandshake, before: None, claimed_user: None }
+    }
+
+    /// The name that the client last tried to log in with, for the log. It is not verified.
+    pub fn claimed_user(&self) -> Option<String> {
+        self.claimed_user.as_ref().map(|user| user.chars().take(USER_NAME_BYTES_MAX).collect())
     }
 
     /// Whether the next bytes are a token behind its length, without a request header: what follows a handshake of
@@ -145,6 +151,7 @@ impl Dialogue {
             }
             Exchange::ScramFirst(scram) => {
                 let first = ClientFirst::parse(token).map_err(|error| refused(mechanism, error))?;
+                self.claimed_user = Some(first.user.clone());
                 let lookup = self.users.lookup(&first.user, scram);
                 let (waiting, reply) = first.answer(scram, lookup.credential, &server_nonce()?);
                 let exchange = Exchange::ScramFinal { exists: lookup.exists, waiting: Box::new(waiting) };
@@ -161,9 +168,10 @@ impl Dialogue {
         }
     }
 
-    async fn check_plain(&self, token: &[u8]) -> Result<String, AuthenticationError> {
+    async fn check_plain(&mut self, token: &[u8]) -> Result<String, AuthenticationError> {
         let invalid = AuthenticationError::InvalidCredentials(Mechanism::Plain);
         let plain = PlainToken::parse(token).map_err(|_| invalid)?;
+        self.claimed_user = Some(plain.user.to_owned());
         if !self.users.check_password(self.host, plain.user, plain.password).await {
             return Err(invalid);
         }

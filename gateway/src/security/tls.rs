@@ -1,10 +1,9 @@
 //! TLS for clients: 1.3 and, for older Java and Node clients, 1.2. What links between nodes use is another matter
 //! ([`waybill_ledger::identity`]).
 
+use super::keystore;
 use rustls::ServerConfig;
 use rustls::crypto::ring::default_provider;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -32,11 +31,10 @@ pub enum TlsError {
         /// What is wrong with it.
         reason: String,
     },
-    /// A file without a certificate.
-    #[error("{0} has no certificate")]
-    NoCertificate(String),
     /// Certificate and key do not fit each other, or are of a kind that is not known.
-    #[error("the certificate in {path} cannot be used with its key: {reason}")]
+    #[error(
+        "the certificate in {path} cannot be used with its key: {reason}. The first certificate must be that of the key"
+    )]
     Refused {
         /// The certificate's file.
         path: String,
@@ -80,14 +78,9 @@ impl TlsFiles {
     }
 
     fn read(&self) -> Result<Arc<CertifiedKey>, TlsError> {
-        let chain: Result<Vec<_>, _> =
-            CertificateDer::pem_file_iter(&self.certificate_chain).and_then(|certificates| certificates.collect());
-        let chain = chain.map_err(|error| file_error(&self.certificate_chain, &error))?;
-        if chain.is_empty() {
-            return Err(TlsError::NoCertificate(self.certificate_chain.display().to_string()));
-        }
-        let key =
-            PrivateKeyDer::from_pem_file(&self.private_key).map_err(|error| file_error(&self.private_key, &error))?;
+        let chain = keystore::certificates(&self.certificate_chain);
+        let chain = chain.map_err(|reason| file_error(&self.certificate_chain, reason))?;
+        let key = keystore::private_key(&self.private_key).map_err(|reason| file_error(&self.private_key, reason))?;
         let pair = CertifiedKey::from_der(chain, key, &default_provider());
         pair.map(Arc::new).map_err(|error| self.refused(error))
     }
@@ -97,8 +90,8 @@ impl TlsFiles {
     }
 }
 
-fn file_error(path: &Path, reason: &dyn ToString) -> TlsError {
-    TlsError::File { path: path.display().to_string(), reason: reason.to_string() }
+fn file_error(path: &Path, reason: String) -> TlsError {
+    TlsError::File { path: path.display().to_string(), reason }
 }
 
 #[cfg(test)]
@@ -121,7 +114,7 @@ mod tests {
         let loaded = files(dir.path(), &certificate, &key.serialize_pem()).load().unwrap();
 
         let refused = |chain: &str, key: &str| files(dir.path(), chain, key).load().unwrap_err().to_string();
-        assert!(refused("", &key.serialize_pem()).contains("chain.pem has no certificate"));
+        assert!(refused("", &key.serialize_pem()).contains("chain.pem: it is empty"));
         assert!(refused(&certificate, "").contains("key.pem"));
         let other = KeyPair::generate().unwrap().serialize_pem();
         assert!(refused(&certificate, &other).contains("cannot be used with its key"));

@@ -168,12 +168,13 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
         if let Some(dialogue) = &mut self.dialogue
             && let Some(stepped) = authenticate::step(dialogue, &context, &request).await?
         {
+            let user = dialogue.claimed_user();
             self.drain(in_flight).await?;
             self.write(vec![stepped.response]).await?;
             return match stepped.outcome {
                 // A token that nobody asked for says nothing about who sends it.
                 Ok(_) | Err(AuthenticationError::OutOfTurn) => Ok(()),
-                Err(error) => Err(error.into()),
+                Err(error) => Err(ConnectionError::Authentication { error, user }),
             };
         }
         let api = request.api();

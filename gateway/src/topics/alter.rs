@@ -200,6 +200,7 @@ impl Topics {
             }
             _ => {}
         }
+        super::settings::warn_of_no_effect(&topic.name, now, &settings);
         let in_force = || {
             let topic = self.ledgers.system().topic(change.topic).cloned()?;
             let set = |(name, value): &(String, Option<String>)| {

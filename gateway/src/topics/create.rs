@@ -158,6 +158,7 @@ impl Topics {
         // It is awaited no more. Without this the name would show as an empty topic again when the topic is deleted.
         self.free_name(&topic.name).await?;
         tracing::info!(topic = %topic.name, id = %topic.id, partitions = topic.partitions.len(), "topic created");
+        settings::warn_of_no_effect(&topic.name, &[], &new.settings);
         Ok(topic)
     }
 

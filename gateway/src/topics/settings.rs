@@ -247,6 +247,26 @@ pub fn topic_setting(name: &str) -> Option<&'static TopicSetting> {
     TOPIC_SETTINGS.iter().find(|setting| setting.name == name)
 }
 
+/// Why a setting that a topic was given changes nothing here. `None` if it has an effect, or has its default value.
+pub fn no_effect(settings: &[(String, String)], name: &str) -> Option<&'static str> {
+    let setting = topic_setting(name)?;
+    given(settings, name).filter(|value| !value.eq_ignore_ascii_case(setting.default))?;
+    if matches!(name, "segment.bytes" | "segment.ms") && compaction(settings).is_none() {
+        return Some("Partitions have no segments: it only matters for compaction.");
+    }
+    (!setting.obeyed).then_some(setting.documentation)
+}
+
+/// Logs each setting of a topic that has no effect, unless that was already so `before`.
+pub fn warn_of_no_effect(topic: &str, before: &[(String, String)], settings: &[(String, String)]) {
+    for (name, value) in settings {
+        let is_known = given(before, name) == Some(value) && no_effect(before, name).is_some();
+        if let Some(reason) = no_effect(settings, name).filter(|_| !is_known) {
+            tracing::warn!(topic, setting = name, value, reason, "a topic's setting has no effect here");
+        }
+    }
+}
+
 /// Checks the settings of a topic to be, given as key and value. The error is for people.
 pub fn check<'a>(settings: impl IntoIterator<Item = (&'a str, Option<&'a str>)>) -> Result<(), String> {
     let mut given: Vec<(&str, &str)> = Vec::new();
@@ -498,6 +518,16 @@ mod tests {
                 ["Without effect", "Best effort", "Every batch is synced"].iter().any(|words| text.starts_with(words));
             assert!(honest, "{}: {text}", setting.name);
         }
+    }
+
+    #[test]
+    fn a_setting_has_no_effect_if_it_asks_for_something_that_does_not_happen() {
+        let is_idle = |name: &str, value: &str, policy: &str| {
+            no_effect(&[(name.into(), value.into()), ("cleanup.policy".into(), policy.into())], name).is_some()
+        };
+        assert!(is_idle("min.insync.replicas", "2", "delete") && is_idle("segment.ms", "5", "delete"));
+        assert!(!is_idle("compression.type", "producer", "delete") && !is_idle("segment.ms", "5", "compact"));
+        assert!(!is_idle("retention.ms", "5", "delete"));
     }
 
     /// Every key of Kafka 4's `LogConfig`, and none that it does not know but those that begin with our name.

@@ -58,6 +58,13 @@ pub enum FrameError {
     Short(usize),
 }
 
+impl FrameError {
+    /// Whether the length prefix is the start of a TLS handshake.
+    pub fn is_tls_handshake(self) -> bool {
+        matches!(self, Self::Oversized { claimed, .. } if claimed >> 16 == 0x1603)
+    }
+}
+
 /// A frame that is larger than a connection's first buffer, and has arrived in part.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Large {

@@ -31,7 +31,7 @@ struct PartJson {
 
 /// Reads what an organisation says of itself, signed by its root.
 pub fn load_part(path: &Path) -> Result<OrganisationNodes, GenesisError> {
-    let shape = |reason: String| GenesisError::Shape { path: path.display().to_string(), reason };
+    let shape = |reason: String| GenesisError::Organisation { path: path.display().to_string(), reason };
     let json: PartJson = serde_json::from_str(&read(path)?).map_err(|error| shape(error.to_string()))?;
     let part = OrganisationNodes {
         org: json.organisation.into_org().map_err(shape)?,
@@ -203,11 +203,6 @@ impl Agreement {
         self.roster = self.genesis.roster();
         known.iter().try_for_each(|change| self.propose(change.clone()))?;
         Ok(own.into_iter().filter(|change| self.propose(change.clone()).is_err()).collect())
-    }
-
-    /// Who must still sign the proposed change, in words.
-    pub fn still_needed(&self) -> Option<ChangeError> {
-        self.roster.check(self.proposed.as_ref()?).err()
     }
 
     /// An organisation agrees to what is to be signed: the genesis, or the proposed change. What these say of it and its nodes

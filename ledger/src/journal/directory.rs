@@ -122,6 +122,16 @@ fn create_durably(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// The process id of whoever holds the directory's lock, if anybody does.
+pub(super) fn holder(dir: &Path) -> Option<String> {
+    let file = File::open(dir.join("lock")).ok()?;
+    match file.try_lock_shared() {
+        Err(TryLockError::WouldBlock) => Some(noted_holder(&file)),
+        // Closing alone could leave the lock to a child process, as with `DirectoryLock`.
+        _ => file.unlock().ok().and(None),
+    }
+}
+
 fn noted_holder(file: &File) -> String {
     let mut noted = String::new();
     match file.take(20).read_to_string(&mut noted) {

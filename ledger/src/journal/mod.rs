@@ -260,6 +260,12 @@ impl Journal {
         }
     }
 
+    /// The id of the process that has the journal in `dir` open, if there is one. Asking takes the lock for a moment, so only a
+    /// process that is about to open the journal should.
+    pub fn holder_of(dir: &Path) -> Option<String> {
+        directory::holder(dir)
+    }
+
     /// The number of the oldest segment in `dir`, if there is one. Nothing is changed.
     pub fn first_segment_in(dir: &Path) -> Result<Option<u64>, OpenError> {
         if !dir.exists() {

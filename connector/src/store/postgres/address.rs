@@ -15,6 +15,7 @@ use tokio_postgres::Config;
 use tokio_postgres::config::{Host, SslMode};
 use tokio_postgres_rustls::MakeRustlsConnect;
 use url::Url;
+use waybill_ledger::text_file;
 
 /// A database, who logs in to it, and whom it is believed to be.
 #[derive(Clone)]
@@ -118,7 +119,8 @@ fn tls(roots: Option<&Path>) -> Result<MakeRustlsConnect, String> {
         Some(path) => {
             let unread =
                 |error: &dyn fmt::Display| format!("{}, whose certificates it is to trust: {error}", path.display());
-            for certificate in CertificateDer::pem_file_iter(path).map_err(|error| unread(&error))? {
+            let pem = text_file::read(path).map_err(|error| unread(&error))?;
+            for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
                 let certificate = certificate.map_err(|error| unread(&error))?;
                 trusted.add(certificate).map_err(|error| unread(&error))?;
             }
@@ -154,7 +156,7 @@ impl PasswordFile {
         };
         let port = config.get_ports().first().copied().unwrap_or(5432).to_string();
         let wanted = [host.as_str(), &port, database, user];
-        let text = std::fs::read_to_string(path).map_err(unread)?;
+        let text = text_file::read(path).map_err(unread)?;
         let fits = |fields: &[String]| fields.iter().zip(wanted).all(|(field, wanted)| field == "*" || field == wanted);
         let mut lines = text.lines().filter(|line| !line.starts_with('#')).map(fields);
         Ok(lines.find(|fields| fields.len() == 5 && fits(&fields[..4])).and_then(|mut fields| fields.pop()))

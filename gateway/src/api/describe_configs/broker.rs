@@ -48,6 +48,19 @@ pub(super) fn describe(
         if !id.is_empty() {
             setting.override_by(&ledgers.organisation().settings(&resource), Source::ThisBroker);
         }
+        if setting.source != Source::Default {
+            setting.mark_no_effect();
+        }
+    }
+    for setting in &mut settings {
+        let is_idle = match setting.name {
+            "log.cleaner.backoff.ms" => !ledgers.trades || node.connector.is_some(),
+            "num.partitions" => !ledgers.trades,
+            _ => false,
+        };
+        if is_idle {
+            setting.mark_no_effect();
+        }
     }
     settings.retain(|setting| !id.is_empty() || setting.source == Source::AllBrokers);
     settings.sort_by_key(|setting| setting.name);

@@ -2,7 +2,7 @@
 //! comes from.
 //!
 //! A topic's settings are those that it was given; those of the broker are those the node was started with. Where a
-//! setting is best effort, or without effect here, its description says so.
+//! setting is best effort, or without effect here, its description says so, and so does the synonym `waybill.effect=none` once it is given.
 
 mod broker;
 mod group;
@@ -63,6 +63,12 @@ impl Setting {
     fn fixed(name: &'static str, kind: Kind, value: String, source: Source, documentation: &'static str) -> Self {
         let synonyms = vec![Synonym { name, value: value.clone(), source }];
         Setting { name, value, source, read_only: true, kind, documentation, synonyms }
+    }
+
+    /// Marks it as accepted without effect. `kafka-configs --describe` prints synonyms but no documentation, so the mark is a
+    /// synonym. It comes after the real default, which tools look for by its source.
+    fn mark_no_effect(&mut self) {
+        self.synonyms.push(Synonym { name: "waybill.effect", value: "none".into(), source: Source::Default });
     }
 
     /// Clients can change it, and may have.

@@ -4,7 +4,7 @@ use super::{Refused, Setting, Source, Synonym};
 use crate::access::Session;
 use crate::error::Failure;
 use crate::topics;
-use crate::topics::settings::TOPIC_SETTINGS;
+use crate::topics::settings::{TOPIC_SETTINGS, no_effect};
 use waybill_ledger::organisation::AclOperation;
 
 /// Every setting of the topic of this name.
@@ -20,9 +20,10 @@ pub(in crate::api) fn shown(given: &[(String, String)]) -> impl Iterator<Item = 
         let own = given.iter().find(|(name, _)| name == setting.name).map(|(_, value)| value.clone());
         let from_topic = own.clone().map(|value| Synonym { name: setting.name, value, source: Source::Topic });
         let default = setting.default.to_string();
-        let from_broker =
-            setting.broker_name.map(|name| Synonym { name, value: default.clone(), source: Source::Default });
-        Setting {
+        let is_idle = no_effect(given, setting.name).is_some();
+        let default_name = setting.broker_name.or(is_idle.then_some(setting.name));
+        let from_broker = default_name.map(|name| Synonym { name, value: default.clone(), source: Source::Default });
+        let mut shown = Setting {
             name: setting.name,
             source: if own.is_some() { Source::Topic } else { Source::Default },
             value: own.unwrap_or(default),
@@ -32,6 +33,10 @@ pub(in crate::api) fn shown(given: &[(String, String)]) -> impl Iterator<Item = 
             kind: setting.kind,
             documentation: setting.documentation,
             synonyms: from_topic.into_iter().chain(from_broker).collect(),
+        };
+        if is_idle {
+            shown.mark_no_effect();
         }
+        shown
     })
 }

@@ -48,7 +48,7 @@ pub struct Expected {
 }
 
 pub fn parse(text: &str) -> Result<Vec<Case>, Reason> {
-    let document = Document::parse(text.trim_start_matches('\u{feff}')).map_err(|error| error.to_string())?;
+    let document = Document::parse(text).map_err(|error| error.to_string())?;
     let tables = document.get("case").and_then(Item::as_array_of_tables).filter(|_| document.len() == 1);
     let tables = tables.ok_or("write one or more [[case]] tables, and nothing else")?;
     let numbered = |(table, number)| case(table).map_err(|reason| format!("case {number}: {reason}"));

@@ -6,6 +6,7 @@ use crate::cli::Reason;
 use std::fmt::Debug;
 use std::fs;
 use std::path::PathBuf;
+use waybill_ledger::text_file;
 use waybill_sandbox::{Batch, Call, Decision, Delivery, Hook, Module, Permission, Run, Runtime, State, Verdict};
 
 #[derive(Debug, clap::Args)]
@@ -27,7 +28,7 @@ pub fn run(TestArguments { path, cases }: TestArguments) -> Result<(), Reason> {
     println!("{shown}: {} bytes, {}\nsha256 {}\n", bytes.len(), hooks.join(", "), module.hash());
 
     let cases_file = cases.unwrap_or_else(|| file.with_file_name(project::CASES));
-    let mut cases = fs::read_to_string(&cases_file)
+    let mut cases = text_file::read(&cases_file)
         .map_err(|error| format!("{error}; name the cases with --cases"))
         .and_then(|text| cases::parse(&text))
         .map_err(|reason| format!("{}: {reason}", cases_file.display()))?;

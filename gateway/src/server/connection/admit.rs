@@ -30,9 +30,10 @@ pub(crate) async fn drive(
     // Responses leave at once: a client waits for each.
     let _ = stream.set_nodelay(true);
     metrics::gauge!("waybill_kafka_connections").increment(1);
+    let listener = acceptor.listener;
     let caller = Caller {
         address,
-        listener: acceptor.listener,
+        listener: listener.clone(),
         principal: Principal::Anonymous,
         fetch_session: Default::default(),
     };
@@ -54,7 +55,7 @@ pub(crate) async fn drive(
         },
     };
     if let Err(error) = served {
-        error.report(address);
+        error.report(address, &listener);
     }
     metrics::gauge!("waybill_kafka_connections").decrement(1);
 }

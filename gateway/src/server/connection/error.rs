@@ -1,9 +1,11 @@
 //! Why connections end.
 
-use crate::security::sasl::AuthenticationError;
+use crate::security::sasl::{AuthenticationError, Dialogue};
+use crate::security::{Listener, Mechanism};
 use crate::wire::frame::FrameError;
 use crate::wire::request::DecodeError;
 use crate::wire::response::EncodeError;
+use rustls::{AlertDescription, InvalidMessage};
 use std::net::SocketAddr;
 
 /// Why a connection ends before its client ends it.
@@ -25,8 +27,13 @@ pub enum ConnectionError {
     #[error("API key {0} was asked for before the client logged in")]
     NotLoggedIn(i16),
     /// The client did not log in.
-    #[error("not authenticated: {0}")]
-    Authentication(#[from] AuthenticationError),
+    #[error("not authenticated: {error}")]
+    Authentication {
+        /// Why not.
+        error: AuthenticationError,
+        /// The name that it gave, if it got so far.
+        user: Option<String>,
+    },
     /// The client took too long for the TLS handshake or to log in.
     #[error("the client did not log in in time")]
     TooSlow,
@@ -48,8 +55,13 @@ pub enum ConnectionError {
 }
 
 impl ConnectionError {
+    /// A failed log-in in this dialogue.
+    pub(crate) fn refused(dialogue: &Dialogue, error: AuthenticationError) -> Self {
+        Self::Authentication { error, user: dialogue.claimed_user() }
+    }
+
     /// Its one log line, and its metric.
-    pub(super) fn report(&self, client: SocketAddr) {
+    pub(super) fn report(&self, client: SocketAddr, listener: &Listener) {
         match self {
             Self::Socket(reason) => return tracing::debug!(%client, %reason, "connection broke"),
             Self::Idle => return tracing::debug!(%client, "connection closed: {self}"),
@@ -61,11 +73,41 @@ impl ConnectionError {
                 metrics::counter!("waybill_kafka_malformed_frames_total").increment(1);
             }
             Self::Tls(_) => metrics::counter!("waybill_kafka_tls_failures_total").increment(1),
-            Self::NotLoggedIn(_) | Self::Authentication(_) | Self::TooSlow => {
+            Self::NotLoggedIn(_) | Self::Authentication { .. } | Self::TooSlow => {
                 metrics::counter!("waybill_kafka_authentication_failures_total").increment(1);
             }
             Self::Stalled | Self::Unacknowledged(_) | Self::Encode(_) => {}
         }
-        tracing::warn!(%client, reason = %self, "connection closed");
+        let user = if let Self::Authentication { user, .. } = self { user.as_deref() } else { None };
+        let (remedy, listener) = (self.remedy(listener), format!("{}://{}", listener.protocol, listener.address));
+        // As a string field, the user's name is quoted and escaped: it cannot forge a line.
+        tracing::warn!(%client, %listener, user, reason = %self, remedy, "connection closed");
+    }
+
+    /// What to change in a client that is probably misconfigured.
+    fn remedy(&self, listener: &Listener) -> Option<String> {
+        let protocol =
+            |fault: &str| Some(format!("the client {fault}: set its security.protocol to {}", listener.protocol));
+        match self {
+            Self::Tls(error) => match error.get_ref()?.downcast_ref()? {
+                rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType) => protocol("does not use TLS"),
+                rustls::Error::AlertReceived(
+                    AlertDescription::UnknownCA | AlertDescription::BadCertificate | AlertDescription::CertificateUnknown,
+                ) => Some(format!(
+                    "the client rejects the certificate: it must trust its issuer, and the certificate must be valid for {}",
+                    listener.address.host
+                )),
+                _ => None,
+            },
+            Self::Frame(error) if error.is_tls_handshake() => protocol("uses TLS"),
+            Self::NotLoggedIn(_) => protocol("does not log in"),
+            Self::Authentication { error: AuthenticationError::UnsupportedMechanism, .. } => {
+                Some(format!("set the client's sasl.mechanism to one of {}", Mechanism::ALL.map(Mechanism::name).join(", ")))
+            }
+            Self::Authentication { error: AuthenticationError::InvalidCredentials(_), .. } => Some(
+                "check the password; `kafka-configs --describe --entity-type users` lists the users and their mechanisms".into(),
+            ),
+            _ => None,
+        }
     }
 }
