@@ -49,6 +49,9 @@ pub enum Refusal {
     /// The topic's own contract does not allow it now.
     #[error("the topic's contract denies it")]
     ContractDenied,
+    /// The topic's owner has paused this organisation's pulls.
+    #[error("the topic's owner has placed a hold on this organisation")]
+    PartnerHeld,
     /// The node has no such ledger. It may come.
     #[error("this node does not know the partition")]
     UnknownLedger,
@@ -72,6 +75,7 @@ impl Refusal {
         match self {
             Refusal::Denied => "denied",
             Refusal::ContractDenied => "contract-denied",
+            Refusal::PartnerHeld => "partner-held",
             Refusal::UnknownLedger => "unknown-ledger",
             Refusal::NotReached => "not-reached",
             Refusal::NoBatch => "no-batch",

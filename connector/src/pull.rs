@@ -474,6 +474,10 @@ fn setback_of<B>(node: NodeId, response: &Response<B>) -> Option<Setback> {
         }
         // It has waited already: whoever asks again does not keep others from asking for something else meanwhile.
         ErrorCode::Late => Setback::All(PullError::PeerUnavailable { node, reason: reason.into() }),
+        // A hold can last for days. Retrying here would take the turns of other topics' pulls from this connector.
+        ErrorCode::Refused(Refusal::PartnerHeld) => {
+            Setback::All(PullError::PeerUnavailable { node, reason: reason.into() })
+        }
         ErrorCode::Refused(Refusal::Rewritten) => Setback::Next(PullError::Rewritten { node }),
         ErrorCode::Refused(Refusal::NoBatch | Refusal::Gone | Refusal::ContractDenied)
         | ErrorCode::Elsewhere

@@ -127,11 +127,12 @@ pub(crate) enum ErrorCode {
 }
 
 impl ErrorCode {
-    const ALL: [ErrorCode; 16] = [
+    const ALL: [ErrorCode; 17] = [
         ErrorCode::BadRequest,
         ErrorCode::BadPullRequest,
         ErrorCode::Refused(Refusal::Denied),
         ErrorCode::Refused(Refusal::ContractDenied),
+        ErrorCode::Refused(Refusal::PartnerHeld),
         ErrorCode::Refused(Refusal::UnknownLedger),
         ErrorCode::Refused(Refusal::NotReached),
         ErrorCode::Refused(Refusal::NoBatch),
@@ -171,6 +172,7 @@ impl ErrorCode {
             ErrorCode::BadPullRequest => StatusCode::UNAUTHORIZED,
             ErrorCode::Refused(Refusal::Denied | Refusal::ContractDenied) => StatusCode::FORBIDDEN,
             ErrorCode::Refused(Refusal::UnknownLedger | Refusal::NoBatch) => StatusCode::NOT_FOUND,
+            ErrorCode::Refused(Refusal::PartnerHeld) => StatusCode::LOCKED,
             ErrorCode::Refused(Refusal::NotReached) => StatusCode::TOO_EARLY,
             ErrorCode::Refused(Refusal::Gone | Refusal::Rewritten) | ErrorCode::Missing => StatusCode::GONE,
             ErrorCode::Elsewhere => StatusCode::MISDIRECTED_REQUEST,

@@ -442,6 +442,7 @@ mod tests {
             retention: None,
             compacted: false,
             conditions: Default::default(),
+            held_partners: Default::default(),
             founding: None,
         };
         let first = Body { config: Some(config), ..Body::default() }.to_bytes();

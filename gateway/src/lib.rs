@@ -32,6 +32,7 @@
 //! | [`txns`] | Kafka's transactions: their coordinator and their markers |
 //! | [`events`] | what happens in topics, for streams, webhooks and `__waybill_events` |
 //! | [`alerts`] | failed checks and unusual behaviour, folded, for the organisation's operators |
+//! | [`holds`] | holds on partners: an owner pauses their pulls or writes |
 //! | [`broker`] | one node, put together |
 //! | [`error`] | one table from our refusals to Kafka's codes |
 //! | [`http`], [`telemetry`] | health, metrics, receipts and audits over HTTP; logs |
@@ -66,6 +67,7 @@ pub mod exchange;
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod groups;
+pub mod holds;
 pub mod http;
 #[cfg(feature = "misbehave")]
 #[doc(hidden)]

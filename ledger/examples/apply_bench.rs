@@ -323,6 +323,7 @@ fn config(nodes: u32) -> Config {
         retention: None,
         compacted: false,
         conditions: Default::default(),
+        held_partners: Default::default(),
         founding: None,
     }
 }

@@ -164,6 +164,7 @@ impl Genesis {
             retention: None,
             compacted: false,
             conditions: Default::default(),
+            held_partners: Default::default(),
             founding: Some(self.founding()),
         });
         Body { proposed_time_ms: self.created_ms, checkpoint: true, config, envelopes: Vec::new() }

@@ -6,6 +6,7 @@ mod erasures;
 mod events;
 mod evidence;
 mod groups;
+mod holds;
 mod kcat;
 mod rdkafka;
 mod receipts;

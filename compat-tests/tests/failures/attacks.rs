@@ -22,6 +22,7 @@ const HOLDS_ALL: &str = r#"(module
     (data (i32.const 0) "review")
     (func (export "on_produce") (call $hold (i32.const 0) (i32.const 6) (i64.const 3600000))))"#;
 const DEADLINE: (&str, &str) = ("waybill.delivery.deadline.ms", "1000");
+const LAZY: (&str, &str) = ("waybill.pull", "lazy");
 
 #[test]
 fn every_attack_of_a_dishonest_partner_fails() {
@@ -44,6 +45,8 @@ fn every_attack_of_a_dishonest_partner_fails() {
     story.freezing_a_topic();
     story.serving_altered_bytes();
     story.withholding_a_key();
+    story.ignoring_a_hold();
+    story.freezing_a_lazy_topic();
     story.events_tell_of_it();
     story.alerts_tell_of_it();
 
@@ -199,6 +202,32 @@ impl Story<'_> {
         assert!(self.receipt("sealed", 0, "not-served globex").contains("\nreceived globex\n"));
     }
 
+    /// A hold does not depend on the partner's own gateway.
+    fn ignoring_a_hold(&self) {
+        self.publish("acme", "catalogue", &[DEADLINE, LAZY]);
+        wire::set_read_acl(&self.0.kafka("acme"), "Org:initech", "catalogue", true);
+        self.attempt_becomes("pull catalogue 1", "served");
+        self.operate("acme", "hold place initech --topic catalogue --reason copying").expect("a hold");
+        assert_eq!(self.attempt("pull catalogue 1"), "the connector of node 1 is not available: partner-held");
+        self.attempt_becomes("demand catalogue", "Rejected(PartnerHeld)");
+        eventually("what initech has pulled shows without its receipt", LIMIT, || {
+            self.operate("acme", "hold").ok()?.contains("initech has data up to offset 0").then_some(())
+        });
+    }
+
+    /// A lazy reader claims what its consumer waits for, and nothing behind that.
+    fn freezing_a_lazy_topic(&self) {
+        self.begin("initech", "refuse-pulls");
+        self.publish("initech", "slow", &[DEADLINE, LAZY]);
+        self.send("initech", "slow", &wire::record_batch(Producer::NONE, &["unasked"]));
+        eventually("globex claims what its consumer waits for", LIMIT, || {
+            Wire::ask(&self.0.kafka("globex"), &wire::limited_fetch_request(1, ("slow", 0, 0), 100, 1));
+            let (_, status) = http::get(&self.0.http("globex"), "/v1/delivery/slow")?;
+            status.contains("globex has made claims within offsets 0-0").then_some(())
+        });
+        assert_eq!(events::first(&self.0.http("globex"), "slow", "demanded")["last_offset"], 0);
+    }
+
     fn events_tell_of_it(&self) {
         let told = |topic, kind| events::first(&self.0.http("acme"), topic, kind);
         assert_eq!(told("secret", "refused")["reader"], "initech");
@@ -285,6 +314,10 @@ impl Story<'_> {
     fn attempt_until(&self, attempt: &str, expected: &str) {
         let made = || Some(self.attempt(attempt)).filter(|result| result != "Rejected(NotAuthorised)");
         assert_eq!(eventually("initech has its new right", LIMIT, made), expected);
+    }
+
+    fn attempt_becomes(&self, attempt: &str, expected: &str) {
+        eventually(&format!("{attempt}: {expected}"), LIMIT, || (self.attempt(attempt) == expected).then_some(()));
     }
 
     /// Tells a node what to do, and returns the rest of the line in which it logs `reply`.

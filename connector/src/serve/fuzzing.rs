@@ -225,6 +225,7 @@ impl Permissions for View {
             retention: None,
             compacted: false,
             conditions: Default::default(),
+            held_partners: Default::default(),
             founding: None,
         };
         authorise(&config, reader, entry).map_err(|_| Refusal::Denied)

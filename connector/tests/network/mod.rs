@@ -217,6 +217,7 @@ impl View {
             retention: None,
             compacted: false,
             conditions: Default::default(),
+            held_partners: Default::default(),
             founding: None,
         };
         authorise(&config, org, &entry).map_err(|_| Refusal::Denied)

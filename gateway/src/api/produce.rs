@@ -19,6 +19,7 @@ use crate::error::{Failure, Refusal};
 use crate::exchange::Exchange;
 use crate::exchange::publish::{Publication, acknowledge};
 use crate::exchange::records;
+use crate::holds;
 use crate::server::connection::ConnectionError;
 use crate::topics::Topics;
 use crate::topics::settings::record_rules;
@@ -39,6 +40,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 use waybill_ledger::contract::may_write;
 use waybill_ledger::organisation::{AclOperation, ProducerEpoch};
+use waybill_types::access::PartnerOperation;
 use waybill_types::{Height, LedgerId, Outcome, Rejection};
 
 /// The first version in which batches may be compressed with zstd (KIP-110).
@@ -207,6 +209,10 @@ async fn take(
     // The owner allows it, and the partition will a moment later.
     if !may_write(&config, org) {
         return Err(Refused::because(Refusal::NotLeader, "the partition does not know yet that this is allowed"));
+    }
+    if holds::pauses(&partition.topic, &config, org, PartnerOperation::Write) {
+        let reason = format!("{} has placed a hold on {org}'s writes: see `waybill hold`", config.owner);
+        return Err(Refused::because(Refusal::PartnerHeld, reason));
     }
     if !contracts::has_conditions(&partition) && !Box::pin(contracts::await_conditions(&partition)).await {
         return Err(Refused::because(Refusal::NotLeader, "the partition does not have the topic's new settings yet"));

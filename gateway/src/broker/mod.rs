@@ -311,6 +311,7 @@ impl Broker {
         let topics = Arc::new(Topics::new(ledgers.clone(), settings.clone()));
         tasks.push(tokio::spawn(events::follow(topics.clone(), groups.state(), stop.subscribe())));
         tasks.push(tokio::spawn(alerts::follow(topics.clone(), stop.subscribe())));
+        tasks.push(tokio::spawn(crate::holds::follow(ledgers.clone(), stop.subscribe())));
         Ok(Arc::new(Broker {
             dir,
             topics,

@@ -3,6 +3,7 @@
 use super::{CleanError, Log};
 use crate::batch::{Canonical, HEADER_BYTES, WholeRecord, WholeRecords};
 use crate::exchange::deliver::{at_once, canonical};
+use crate::holds;
 use ring::digest::{SHA256, digest};
 use std::collections::HashSet;
 use std::ops::Range;
@@ -97,6 +98,17 @@ impl<'a> Log<'a> {
             && !reader.erasures().touch(entry.base_offset, entry.last_offset())
     }
 
+    /// Whether reading a partner's batch needs no pull.
+    async fn has_copy(self, entry: &Entry) -> bool {
+        let former = entry.former().iter().map(|version| version.commitment).collect::<Vec<_>>();
+        for payload in former.into_iter().chain([entry.send.commitment]) {
+            if self.connector.has(&entry.sender, payload).await == Ok(true) {
+                return true;
+            }
+        }
+        false
+    }
+
     /// None if our organisation may not have the batch.
     pub(super) fn grant(self, entry: &Arc<Entry>) -> Option<Grant> {
         authorise_sender(self.replica.reader.config()?.as_ref(), self.node.org(), entry).ok()
@@ -139,9 +151,17 @@ impl<Wanted: Fn(&Entry) -> bool> Batches<'_, Wanted> {
     }
 
     async fn open(&mut self, entries: Vec<Arc<Entry>>) -> Vec<Opened> {
-        let reachable = entries.iter().enumerate().filter(|(_, entry)| !self.away.contains(&entry.send.connector));
-        let (places, grants): (Vec<_>, Vec<_>) =
-            reachable.filter_map(|(place, entry)| Some((place, self.log.grant(entry)?))).unzip();
+        let (mut places, mut grants) = (Vec::new(), Vec::new());
+        let pulls_ahead = holds::pulls_ahead(self.log.node, self.log.replica);
+        for (place, entry) in entries.iter().enumerate() {
+            if !self.away.contains(&entry.send.connector)
+                && (pulls_ahead || entry.sender == *self.log.node.org() || self.log.has_copy(entry).await)
+                && let Some(grant) = self.log.grant(entry)
+            {
+                places.push(place);
+                grants.push(grant);
+            }
+        }
         let payloads = self.log.connector.payloads(&grants, Instant::now() + TIMEOUT).await;
         let mut opened: Vec<_> = entries.into_iter().map(|entry| Opened { entry, batch: None }).collect();
         for (place, payload) in places.into_iter().zip(payloads) {

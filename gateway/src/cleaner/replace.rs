@@ -1,11 +1,14 @@
 //! Replaces our copies of rewritten batches. A copy of a partner's batch goes only if the new payload passes the [check](super::check);
 //! otherwise it stays, and is what our consumers get.
+//!
+//! On a lazy topic the new payload is not pulled, so there is nothing to check: the copy goes, and we are like a reader that never had it.
 
 use super::batches::{ENTRIES_AT_ONCE, TIMEOUT};
 use super::check::{Check, Verdict};
 use super::{CleanError, Log};
 use crate::alerts::{self, Finding, Subject};
 use crate::exchange::deliver::{at_once, canonical};
+use crate::holds;
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use tokio::task::spawn_blocking;
@@ -67,8 +70,10 @@ impl Replacing<'_> {
     async fn take(&mut self, entries: Vec<Arc<Entry>>) -> Result<(), CleanError> {
         let log = self.log;
         let (mut own, mut unreadable, mut grants) = (Vec::new(), Vec::new(), Vec::new());
+        let pulls_ahead = holds::pulls_ahead(log.node, log.replica);
+        let is_lazy = holds::pulls_lazily(log.node, log.replica.ledger);
         for entry in entries {
-            match log.grant(&entry) {
+            match log.grant(&entry).filter(|_| pulls_ahead || entry.sender == *log.node.org()) {
                 Some(grant) if entry.sender == *log.node.org() => {
                     // Each of our nodes keeps a copy of what the others have taken.
                     log.connector.announce(&grant);
@@ -76,8 +81,8 @@ impl Replacing<'_> {
                 }
                 Some(_) if self.away.contains(&entry.send.connector) => self.postponed.push(entry.base_offset),
                 Some(grant) => grants.push(grant),
-                // We are a reader no longer, and get no replacement. Erased records have to go all the same.
-                None if log.replica.reader.erasures().newest_in(&entry) > 0 => unreadable.push(entry),
+                // We get no replacement, or pull none. Erased records have to go all the same.
+                None if is_lazy || log.replica.reader.erasures().newest_in(&entry) > 0 => unreadable.push(entry),
                 None => self.postponed.push(entry.base_offset),
             }
         }

@@ -14,6 +14,7 @@ mod contract;
 mod delivery;
 mod dev;
 mod evidence;
+mod hold;
 mod network;
 mod node;
 mod output;
@@ -62,6 +63,8 @@ enum Command {
     Access(access::AccessArguments),
     /// List failed checks and unusual behaviour; mark an alert as expected.
     Alerts(alerts::AlertsArguments),
+    /// Pause a partner's pulls or writes in a topic; show such holds, release or revoke.
+    Hold(hold::HoldArguments),
     /// Write, test and install a topic's rules; release or reject the batches that they hold.
     #[command(subcommand)]
     Contract(contract::ContractCommand),
@@ -384,6 +387,7 @@ pub fn run() -> ExitCode {
         Command::Network(NetworkCommand::Rules(arguments)) => network::rules(&arguments),
         Command::Access(arguments) => access::run(arguments),
         Command::Alerts(arguments) => alerts::run(arguments),
+        Command::Hold(arguments) => hold::run(arguments),
         Command::Contract(command) => contract::run(command),
         Command::Delivery(command) => delivery::run(command),
         Command::Payload(command) => payload::run(command),

@@ -55,6 +55,7 @@ const HANDLERS: &[Handler] = &[
         refusals: &[
             Refusal::NotLeader,
             Refusal::TopicDenied,
+            Refusal::PartnerHeld,
             Refusal::ContractRejected,
             Refusal::CorruptBatch,
             Refusal::InvalidRecord,
@@ -91,6 +92,7 @@ const HANDLERS: &[Handler] = &[
             Refusal::FencedLeaderEpoch,
             Refusal::UnknownLeaderEpoch,
             Refusal::GatewayBehind,
+            Refusal::PartnerHeld,
             Refusal::StoreUnavailable,
             Refusal::PayloadDamaged,
             Refusal::KeyLost,
@@ -126,6 +128,7 @@ const HANDLERS: &[Handler] = &[
             Refusal::StoreUnavailable,
             Refusal::PayloadDamaged,
             Refusal::PayloadUnreachable,
+            Refusal::PartnerHeld,
         ],
         java: AfterAllBut(&[Kafka::TopicAuthorizationFailed]),
         librdkafka: After(&[

@@ -44,6 +44,8 @@ impl Refusal {
             (Api::Produce, Kafka::KafkaStorageError) if version <= 3 => Kafka::NotLeaderOrFollower,
             (Api::Fetch, Kafka::KafkaStorageError) if version <= 5 => Kafka::NotLeaderOrFollower,
             (Api::ListOffsets, Kafka::KafkaStorageError) if version <= 2 => Kafka::NotLeaderOrFollower,
+            // KIP-207 brought OFFSET_NOT_AVAILABLE with version 5.
+            (Api::ListOffsets, Kafka::OffsetNotAvailable) if version <= 4 => Kafka::LeaderNotAvailable,
             // A Java consumer of Kafka 2.2, which fetches with version 10, throws an IllegalStateException.
             (Api::Fetch, Kafka::OffsetNotAvailable) if version <= 10 => Kafka::NotLeaderOrFollower,
 
@@ -52,6 +54,8 @@ impl Refusal {
                 Api::Produce,
                 Kafka::CoordinatorNotAvailable | Kafka::CoordinatorLoadInProgress | Kafka::ConcurrentTransactions,
             ) => Kafka::NotEnoughReplicas,
+            // librdkafka's producer gives up after the code that consumers get. After this one it knows that nothing was appended.
+            (Api::Produce, _) if matches!(self, Self::PartnerHeld) => Kafka::NotEnoughReplicas,
             // PRODUCER_FENCED came with KIP-588, and only for the coordinator's own APIs.
             (Api::Produce | Api::TxnOffsetCommit, Kafka::ProducerFenced) => Kafka::InvalidProducerEpoch,
             (Api::InitProducerId, Kafka::ProducerFenced) if version <= 3 => Kafka::InvalidProducerEpoch,
@@ -94,6 +98,7 @@ impl Refusal {
             | Self::PayloadDamaged
             | Self::PayloadUnreachable
             | Self::GatewayBehind
+            | Self::PartnerHeld
             | Self::NotLeader
             | Self::FencedLeaderEpoch
             | Self::UnknownLeaderEpoch

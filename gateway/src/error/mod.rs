@@ -48,6 +48,8 @@ pub enum Refusal {
     GroupDenied,
     /// The client may not administer the network.
     ClusterDenied,
+    /// The topic's owner has placed a hold on the organisation. Clients try again until it is released or revoked.
+    PartnerHeld,
     /// A transfer contract rejects the batch. The producer is not to retry it.
     ContractRejected,
 
@@ -252,7 +254,7 @@ impl Refusal {
             Self::RequestTimedOut => Kafka::RequestTimedOut,
             Self::StoreUnavailable | Self::PayloadDamaged | Self::PayloadUnreachable => Kafka::KafkaStorageError,
             Self::KeyLost => Kafka::ResourceNotFound,
-            Self::GatewayBehind => Kafka::OffsetNotAvailable,
+            Self::GatewayBehind | Self::PartnerHeld => Kafka::OffsetNotAvailable,
             Self::OffsetOutOfRange => Kafka::OffsetOutOfRange,
             Self::NotLeader => Kafka::NotLeaderOrFollower,
             Self::FencedLeaderEpoch => Kafka::FencedLeaderEpoch,

@@ -3,6 +3,7 @@
 use super::format::TYPES;
 use serde_json::{Value, json};
 use waybill_ledger::contract::{Notice, NoticeKind};
+use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::organisation::events::Event;
 use waybill_ledger::receipt::{refusal, utc};
 use waybill_types::access::PartnerOperation;
@@ -123,4 +124,33 @@ pub(super) fn of_system_leaf(leaf: &Leaf, actor: &OrgId, us: &OrgId) -> Option<E
     let topic = if owner == us { topics.to_string() } else { full_name.clone() };
     (owner == us || partner == us)
         .then(|| Subject { topic, full_name, partition: None }.event(kind, leaf.time_ms, data))
+}
+
+/// The event of a hold on a partner or its end, if we are the owner or that partner.
+pub(super) fn of_hold(
+    global: &GlobalLedger,
+    leaf: &Leaf,
+    owner: &OrgId,
+    us: &OrgId,
+) -> Result<Option<Event>, &'static str> {
+    let (Transaction::System(change), Outcome::Recorded) = (&leaf.transaction, leaf.outcome) else { return Ok(None) };
+    let (kind, topic, partner, mut data) = match change {
+        SystemChange::HoldPartner(hold) => {
+            ("partner_held", hold.topic, &hold.partner, json!({ "paused": hold.scope.name(), "reason": hold.reason }))
+        }
+        SystemChange::EndPartnerHold(end) => {
+            let kind = if end.revoked { "partner_revoked" } else { "partner_released" };
+            (kind, end.topic, &end.partner, json!({ "reason": end.reason }))
+        }
+        _ => return Ok(None),
+    };
+    if owner != us && partner != us {
+        return Ok(None);
+    }
+    let name = global.topic_by_id(topic).ok_or("a hold names a topic that is not known yet")?.topic.name.clone();
+    data["organisation"] = owner.as_str().into();
+    data["partner"] = partner.as_str().into();
+    let full_name = format!("{owner}.{name}");
+    let topic = if owner == us { name } else { full_name.clone() };
+    Ok(Some(Subject { topic, full_name, partition: None }.event(kind, leaf.time_ms, data)))
 }

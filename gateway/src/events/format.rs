@@ -35,6 +35,9 @@ pub(super) const TYPES: &[&str] = &[
     "access_withdrawn",
     "access_declined",
     ALERT,
+    "partner_held",
+    "partner_released",
+    "partner_revoked",
     GAP,
 ];
 

@@ -1,7 +1,7 @@
 //! Reads the events of one ledger, from a cursor on.
 
 use super::GAP;
-use super::describe::{Subject, of_system_leaf};
+use super::describe::{Subject, of_hold, of_system_leaf};
 use crate::access::names::Names;
 use serde_json::json;
 use std::error::Error;
@@ -152,7 +152,7 @@ impl<'a> Source<'a> {
             let Some((envelope, _)) = leaf.origin.as_ref().filter(|_| after.is_party) else { continue };
             let actor = system.org_of(envelope.origin).ok_or("a block names a node that is not known yet")?;
             events.extend(match self.ledger {
-                LedgerId::SYSTEM => of_system_leaf(leaf, actor, us),
+                LedgerId::SYSTEM => of_system_leaf(leaf, actor, us).or(of_hold(self.node.global(), leaf, actor, us)?),
                 _ => subject.of_leaf(leaf, actor),
             });
         }

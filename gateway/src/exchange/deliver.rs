@@ -5,6 +5,7 @@ use super::{Exchange, records};
 use crate::batch::{BatchError, Canonical, HEADER_BYTES, Stamped, empty, without};
 use crate::broker::Partition;
 use crate::error::Refusal;
+use crate::holds;
 use crate::telemetry::LogLimiter;
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use waybill_connector::pull::PullError;
 use waybill_connector::{DeliverError, Verified};
 use waybill_ledger::contract::{Erasures, FetchDenied, authorise};
 use waybill_ledger::partition::{Entry, Reader};
+use waybill_types::access::PartnerOperation;
 use waybill_types::{Commitment, Offset, OrgId};
 
 /// How many entries are looked up, and asked of the connector, at a time.
@@ -192,6 +194,9 @@ pub async fn payload(
     entry: &Arc<Entry>,
     deadline: Instant,
 ) -> Result<Canonical, Refusal> {
+    if holds::pauses(&partition.topic, &*partition.config()?, &exchange.ledgers.org, PartnerOperation::Read) {
+        return Err(Refusal::PartnerHeld);
+    }
     may_fetch(exchange, partition, entry)?;
     let mut payloads = payloads(exchange, partition, std::slice::from_ref(entry), deadline).await?;
     payloads.pop().unwrap_or(Err(Refusal::Internal))
@@ -209,6 +214,9 @@ async fn payloads(
     let grants = entries.iter().map(|entry| authorise(&config, &exchange.ledgers.org, entry));
     let grants = grants.collect::<Result<Vec<_>, _>>().map_err(|_| Refusal::TopicDenied)?;
     let payloads = connector.read(&grants, deadline).await;
+    if payloads.iter().any(Result::is_err) {
+        exchange.unserved.note(&exchange.ledgers, partition, entries, &payloads);
+    }
     let batch = |(entry, payload): (&Arc<Entry>, Result<Verified, DeliverError>)| {
         let verified = payload.map_err(|error| refusal(&exchange.undelivered, partition, entry, &error))?;
         let refused = |reason: &dyn std::fmt::Display| {

@@ -1,6 +1,7 @@
 //! Between the node's ledgers and its connector: what may be handed out, what is new, and what is to be ledgered.
 
 use super::{claims, retrieves};
+use crate::holds;
 use crate::server::stopped;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -55,11 +56,12 @@ impl OwnLedgers {
         let config = replica.reader.config().ok_or(Refusal::NotReached)?;
         // What the owner takes back is in force at once, also before the partition has ordered it.
         let (system, now_ms) = (self.0.global().system(), self.0.clock().now_ms());
-        let is_revoked =
-            system.topic(ledger.topic).is_some_and(|topic| !topic.allows(org, PartnerOperation::Read, now_ms));
+        let topic = system.topic(ledger.topic);
+        let is_revoked = topic.is_some_and(|topic| !topic.allows(org, PartnerOperation::Read, now_ms));
+        let is_held = topic.is_some_and(|topic| holds::pauses(topic, &config, org, PartnerOperation::Read));
         let (is_reader, deleted) = (!is_revoked && may_read(&config, org), Deleted::of(&replica.reader));
         // This is asked before every write, and mostly needs no look at the batch.
-        if is_reader && offset >= deleted.before && deleted.erasures.is_empty() {
+        if is_reader && !is_held && offset >= deleted.before && deleted.erasures.is_empty() {
             return Ok((replica, config));
         }
         let entry = replica.reader.entry_at(offset).ok().flatten().filter(|entry| entry.base_offset <= offset);
@@ -67,6 +69,7 @@ impl OwnLedgers {
         let is_sender = entry.as_ref().is_some_and(|entry| entry.sender == *org);
         match entry {
             _ if !is_reader && !is_sender => Err(Refusal::Denied),
+            _ if is_held && !is_sender => Err(Refusal::PartnerHeld),
             None if offset < deleted.before => Err(Refusal::Gone),
             Some(entry) if deleted.has(entry.base_offset, entry.last_offset()) => Err(Refusal::Gone),
             // Our own gateways leave erased records out, and their sender needs the batch to rewrite it. Partners wait for that.
@@ -244,12 +247,18 @@ async fn announce(node: Node, connector: std::sync::Arc<Connector>, replica: Rep
     // Each of our nodes keeps a copy of our own batches, also of held ones. One node pulls the others', up to the high watermark.
     let mut next_own = first_unacknowledged(&node, &replica);
     let mut next_foreign = None;
+    let mut system = node.system_changed();
+    if !holds::pulls_ahead(&node, &replica) {
+        Box::pin(acknowledge_stored(&node, &connector, &replica, next_own)).await;
+    }
     loop {
         if progress.borrow_and_update().halted {
             return;
         }
         siblings.mark_unchanged();
-        let pulls = node.looks_after(replica.ledger);
+        system.mark_unchanged();
+        let pulls_ahead = holds::pulls_ahead(&node, &replica);
+        let pulls = pulls_ahead && node.looks_after(replica.ledger);
         // The node that pulled before us may have gone before it had everything.
         let first = pulls.then(|| next_foreign.unwrap_or_else(|| first_unacknowledged(&node, &replica)));
         let foreign = first.map(|first| first..if reader.awaits_contract() { first } else { reader.high_watermark() });
@@ -267,6 +276,27 @@ async fn announce(node: Node, connector: std::sync::Arc<Connector>, replica: Rep
         tokio::select! {
             changed = progress.changed() => if changed.is_err() { return },
             Ok(()) = siblings.changed() => {}
+            Ok(()) = system.changed(), if !pulls_ahead => {}
+        }
+    }
+}
+
+/// Has the connector sign for what it stored just before a crash, without pulling anything. Where consumers decide what is pulled, that
+/// is among the newest batches, from `recent` on, or directly behind our highest receipt.
+async fn acknowledge_stored(node: &Node, connector: &Connector, replica: &ReplicaHandle, recent: Offset) {
+    let (reader, org) = (&replica.reader, node.org());
+    let Some(config) = reader.config() else { return };
+    let behind = node.global().last_received(replica.ledger, org).ok().flatten().map_or(0, |last| last + 1);
+    for (offsets, is_run) in [(behind..recent, true), (recent..reader.high_watermark(), false)] {
+        for entry in kept(reader, offsets).take(UNACKNOWLEDGED_ENTRIES_MAX) {
+            let Some(grant) = authorise_sender(&config, org, &entry).ok().filter(|_| entry.sender != *org) else {
+                continue;
+            };
+            if connector.has(&entry.sender, entry.send.commitment).await == Ok(true) {
+                connector.announce(&grant);
+            } else if is_run {
+                break;
+            }
         }
     }
 }

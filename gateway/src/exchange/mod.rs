@@ -48,6 +48,7 @@ pub struct Exchange {
     pipeline: Arc<Semaphore>,
     /// What was said of payloads that could not be had.
     undelivered: Undelivered,
+    unserved: claims::Unserved,
     unkept: Arc<NotStored>,
     started: Instant,
 }
@@ -64,6 +65,7 @@ impl Exchange {
             room_bytes,
             pipeline: Arc::new(Semaphore::new(PIPELINE_REQUESTS)),
             undelivered: Undelivered::default(),
+            unserved: claims::Unserved::default(),
             unkept: Arc::default(),
             started: Instant::now(),
         }

@@ -154,6 +154,7 @@ pub fn acknowledge(outcome: Outcome) -> Result<i64, Refusal> {
         Outcome::Appended { base_offset } | Outcome::Duplicate { base_offset } => Ok(base_offset),
         Outcome::Rejected(rejection) => Err(match rejection {
             Rejection::NotAuthorised => Refusal::TopicDenied,
+            Rejection::PartnerHeld => Refusal::PartnerHeld,
             Rejection::OutOfOrderSequence => Refusal::OutOfOrderSequence,
             Rejection::ProducerFenced => Refusal::InvalidProducerEpoch,
             Rejection::DuplicateSequence => Refusal::DuplicateSequence,

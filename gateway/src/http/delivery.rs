@@ -78,7 +78,7 @@ pub(super) fn tell(topics: &Topics, name: &str) -> Response {
     }
 }
 
-fn find(topics: &Topics, name: &str) -> Result<Arc<Topic>, String> {
+pub(super) fn find(topics: &Topics, name: &str) -> Result<Arc<Topic>, String> {
     let found = topics.names().find(name).ok().filter(|found| found.has_ledgers());
     found.map(|found| found.topic.clone()).ok_or_else(|| format!("there is no topic {name}"))
 }

@@ -12,6 +12,7 @@ mod delivery;
 mod erasures;
 mod events;
 mod network;
+mod partner_holds;
 mod receipts;
 mod rules;
 
@@ -33,6 +34,7 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use metrics_exporter_prometheus::PrometheusHandle;
+pub use partner_holds::HoldOrder;
 use serde::de::DeserializeOwned;
 use std::convert::Infallible;
 use std::fmt::Write;
@@ -152,6 +154,7 @@ async fn answer(
         ["v1", "alerts"] => alerts::list(&broker, query),
         ["v1", "erasures", topic] => erasures::tell(&broker.ledgers, &meant(&broker.topics, topic), query),
         ["v1", "holds", topic] => contracts::holds(&broker.ledgers, &meant(&broker.topics, topic), query),
+        ["v1", "partner-holds"] => partner_holds::tell(&broker.ledgers, query).await,
         ["v1", "delivery", topic] => delivery::tell(&broker.topics, topic),
         ["v1", "network"] => network::tell(&broker.ledgers).await,
         ["v1", "rules"] => rules::tell(&broker.ledgers.consensus, query),
@@ -161,7 +164,7 @@ async fn answer(
         }
         _ => text(
             StatusCode::NOT_FOUND,
-            "try /livez, /readyz, /metrics, /events, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/permissions, /v1/access, /v1/alerts, /v1/delivery/TOPIC, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/network, /v1/rules",
+            "try /livez, /readyz, /metrics, /events, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/permissions, /v1/access, /v1/alerts, /v1/delivery/TOPIC, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/partner-holds, /v1/network, /v1/rules",
         ),
     })
 }
@@ -185,6 +188,7 @@ async fn take(broker: &Broker, is_local: bool, request: Request<Incoming>) -> An
         Deciding::PATH => obey(body, |wanted| contracts::decide(broker, wanted)).await,
         Expecting::PATH => obey(body, |wanted| alerts::expect(broker, wanted)).await,
         delivery::PATH => obey(body, |order| delivery::order(&broker.topics, order)).await,
+        HoldOrder::PATH => obey(body, |order| partner_holds::order(&broker.topics, order)).await,
         access::PATH => obey(body, |change| access::apply(&broker.topics, change)).await,
         erasures::PATH => obey(body, |wanted| erasures::order(&broker.topics, wanted)).await,
         _ => text(StatusCode::METHOD_NOT_ALLOWED, "only GET is answered here"),

@@ -76,6 +76,7 @@ impl Liar<'_> {
                 )
                 .await
             }
+            ("demand", []) => order(&replica, Transaction::Demand(Demand { first, last })).await,
             ("deny-receipt", []) => {
                 order(&replica, Transaction::Demand(Demand { first, last })).await;
                 let claim =

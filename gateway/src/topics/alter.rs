@@ -149,6 +149,9 @@ impl Topics {
 
     /// Checks what the settings of a topic of ours ask of the network.
     pub fn check_conditions(&self, settings: &[(String, String)]) -> Result<(), Failure> {
+        if super::settings::need_partner_holds(settings) && !self.ledgers.system().rules().know_partner_holds() {
+            return Err(Failure::new(Refusal::InvalidConfig, crate::holds::NEEDS_NEWER_RULES));
+        }
         if conditions(settings, Rules::NEWEST).is_empty() {
             return Ok(());
         }

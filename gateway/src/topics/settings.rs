@@ -8,7 +8,9 @@ use crate::batch::RecordRules;
 use std::time::Duration;
 use waybill_ledger::contract::system::SETTING_BYTES_MAX;
 use waybill_ledger::contract::{TIMESTAMP_AFTER_MAX_MS, parse_binding};
+use waybill_types::access::PartnerOperation;
 use waybill_types::conditions::Runtime;
+use waybill_types::holds::HoldScope;
 use waybill_types::transaction::Retention;
 
 /// What a value looks like, by the numbers of DescribeConfigs.
@@ -62,6 +64,9 @@ enum Allowed {
     Contract,
 }
 
+const PULL: &str = "waybill.pull";
+const HOLD_ON_ALERT: &str = "waybill.hold.on.alert";
+
 const LONG_MAX: &str = "9223372036854775807";
 const OPAQUE: &str = "Without effect: batches are opaque here and stay as producers have compressed them.";
 const JOURNAL: &str = "Without effect: payloads are kept by the organisation's connector, not in log segments.";
@@ -71,7 +76,7 @@ const REPLICATION: &str = "Without effect: replicas agree on metadata by PBFT an
 const TIERED: &str = "Without effect: there is no tiered storage.";
 
 /// All of them, ordered by name.
-pub const TOPIC_SETTINGS: [TopicSetting; 38] = [
+pub const TOPIC_SETTINGS: [TopicSetting; 40] = [
     list(
         "cleanup.policy",
         "log.cleanup.policy",
@@ -229,6 +234,8 @@ pub const TOPIC_SETTINGS: [TopicSetting; 38] = [
 setting("waybill.contract", None, Kind::String, "", Allowed::Contract, "The contract that every batch must pass, as name@sha256. `waybill contract install` prints it.").obeyed(),
 setting("waybill.contract.runtime", None, Kind::String, Runtime::Wasmi2.name(), Allowed::OneOf(&[Runtime::Wasmi2.name()]), "The release of the interpreter that runs the contract on every replica.").obeyed(),
 setting("waybill.delivery.deadline.ms", None, Kind::Long, "-1", Allowed::AtLeast(-1), "How long a sender has to serve a batch that a reader has demanded; -1 for no deadline.").obeyed(),
+setting(HOLD_ON_ALERT, None, Kind::String, "none", Allowed::OneOf(&["none", "pulls", "writes", "both"]), "What an alert about a partner's unusual behaviour pauses, until an operator releases or revokes the partner.").obeyed(),
+setting(PULL, None, Kind::String, "eager", Allowed::OneOf(&["eager", "lazy"]), "Whether partners pull every batch ahead, or only what their consumers ask for.").obeyed(),
 setting("waybill.sealing", None, Kind::String, "none", Allowed::OneOf(&["none", "key-on-pull", "key-on-receipt"]), "Whether new batches are encrypted for their receivers, and when these get a batch's key.").obeyed(),
     setting(
         "waybill.visibility",
@@ -287,10 +294,19 @@ pub fn check<'a>(settings: impl IntoIterator<Item = (&'a str, Option<&'a str>)>)
 
 /// What each setting allows for itself may still contradict another.
 fn check_together(given: &[(&str, &str)]) -> Result<(), String> {
-    let lag = |name: &str| {
+    let value = |name: &str| {
         let own = given.iter().find(|(other, _)| *other == name).map(|(_, value)| *value);
-        own.or(topic_setting(name).map(|setting| setting.default)).and_then(|value| value.parse::<i64>().ok())
+        own.or(topic_setting(name).map(|setting| setting.default)).unwrap_or_default()
     };
+    if let Ok(scope) = value(HOLD_ON_ALERT).parse::<HoldScope>()
+        && scope.pauses(PartnerOperation::Read)
+        && value(PULL) != "lazy"
+    {
+        return Err(format!(
+            "{HOLD_ON_ALERT}={scope} needs {PULL}=lazy: otherwise partners have every batch before anybody reads it"
+        ));
+    }
+    let lag = |name: &str| value(name).parse::<i64>().ok();
     let (min, max) = (lag("min.compaction.lag.ms"), lag("max.compaction.lag.ms"));
     if min > max { Err("min.compaction.lag.ms is above max.compaction.lag.ms".into()) } else { Ok(()) }
 }
@@ -306,6 +322,16 @@ fn given<'a>(settings: &'a [(String, String)], name: &str) -> Option<&'a str> {
 /// Whether records may be deleted from a topic that was given these settings; otherwise it is only compacted.
 pub fn is_deleted_from(settings: &[(String, String)]) -> bool {
     given(settings, "cleanup.policy").is_none_or(|policy| has_policy(policy, "delete"))
+}
+
+/// What an alert about a partner pauses on a topic with these settings.
+pub fn hold_on_alert(settings: &[(String, String)]) -> Option<HoldScope> {
+    given(settings, HOLD_ON_ALERT)?.parse().ok()
+}
+
+/// Whether these settings ask for lazy pulls or for holds, which release 0.1 would ignore.
+pub fn need_partner_holds(settings: &[(String, String)]) -> bool {
+    given(settings, PULL) == Some("lazy") || hold_on_alert(settings).is_some()
 }
 
 /// How a topic is compacted.

@@ -6,11 +6,13 @@
 
 mod erasures;
 mod evidence;
+mod partner_holds;
 mod permissions;
 mod render;
 
 pub use erasures::{Answer, Copies, answers};
 pub use evidence::{Equivocation, EvidenceQuery, Party, Vote, evidence, write_evidence_table};
+pub use partner_holds::HoldStory;
 pub use permissions::{Permission, PermissionQuery, permissions, write_permissions_table};
 pub use render::{write_json, write_table};
 

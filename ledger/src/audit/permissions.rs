@@ -1,6 +1,7 @@
 //! Who could read and write topics, and when: from the system ledger's blocks, and so from what a quorum has certified.
 
 use super::AuditError;
+use super::partner_holds::{HoldHistory, HoldStory};
 use crate::contract::{SystemEvent, SystemState, Topic};
 use crate::global::GlobalLedger;
 use crate::receipt::utc;
@@ -28,12 +29,15 @@ pub struct Permission {
     pub owner: String,
     /// Who could use it.
     pub organisation: String,
-    /// `own`, `read` or `write`.
+    /// `own`, `read` or `write`; or `hold` for a time in which the owner has paused some of that.
     pub access: &'static str,
     /// Since when.
     pub from: String,
     /// Until when; none if it still can.
     pub until: Option<String>,
+    /// With `hold`: what was paused, and why.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hold: Option<HoldStory>,
 }
 
 /// What somebody can do: the owner's place has no operation.
@@ -55,10 +59,12 @@ pub fn permissions(global: &GlobalLedger, query: &PermissionQuery) -> Result<Vec
         |topic: &Topic| asked.as_ref().is_none_or(|(owner, name)| (&topic.owner, &topic.name) == (owner, name));
     let (mut state, mut open, mut told) = (None, BTreeMap::<Key, Since>::new(), Vec::new());
     let mut names: BTreeMap<TopicId, (String, OrgId)> = BTreeMap::new();
+    let mut holds = HoldHistory::default();
     for leaves in global.system_leaves() {
         for leaf in leaves? {
             let time_ms = leaf.time_ms;
             let events = SystemState::replay(&mut state, std::slice::from_ref(&leaf));
+            state.iter().for_each(|state| holds.note(state, &leaf, is_asked));
             // Most of them are about one topic, and change nothing for the others.
             let about = events.first().map(SystemEvent::topic);
             let Some(about) = about else { continue };
@@ -99,10 +105,9 @@ pub fn permissions(global: &GlobalLedger, query: &PermissionQuery) -> Result<Vec
         }
     }
     told.extend(open.into_iter().map(|(key, (from, end))| (key, from, end)));
-    told.retain(|(_, from, until)| {
-        query.at_ms.is_none_or(|at| *from <= at && until.is_none_or(|until| at < until))
-            && until.is_none_or(|until| *from < until)
-    });
+    let is_then =
+        |from: u64, until: Option<u64>| query.at_ms.is_none_or(|at| from <= at && until.is_none_or(|until| at < until));
+    told.retain(|(_, from, until)| is_then(*from, *until) && until.is_none_or(|until| *from < until));
     let name = |key: &Key| names.get(&key.0).cloned();
     told.sort_by_cached_key(|(key, from, _)| (name(key), *from, key.clone()));
     let permission = |(key, from, until): (Key, u64, Option<u64>)| {
@@ -113,9 +118,20 @@ pub fn permissions(global: &GlobalLedger, query: &PermissionQuery) -> Result<Vec
             Some(PartnerOperation::Write) => "write",
         };
         let (from, until) = (utc(from), until.map(utc));
-        Some(Permission { topic, owner: owner.to_string(), organisation: key.1.to_string(), access, from, until })
+        Some(Permission {
+            topic,
+            owner: owner.to_string(),
+            organisation: key.1.to_string(),
+            access,
+            from,
+            until,
+            hold: None,
+        })
     };
-    Ok(told.into_iter().filter_map(permission).collect())
+    let mut rows: Vec<_> = told.into_iter().filter_map(permission).chain(holds.into_rows(is_then)).collect();
+    // Times in this form sort as text.
+    rows.sort_by(|one, other| (&one.topic, &one.owner, &one.from).cmp(&(&other.topic, &other.owner, &other.from)));
+    Ok(rows)
 }
 
 /// Writes them as a table. Returns how many there were.
@@ -125,9 +141,12 @@ pub fn write_permissions_table(rows: &[Permission], out: &mut dyn Write) -> io::
         return Ok(0);
     }
     writeln!(out, "{:<32} {:<20} {:<6} {:<24}  UNTIL (UTC)", "TOPIC", "ORGANISATION", "ACCESS", "FROM (UTC)")?;
-    for Permission { topic, owner, organisation, access, from, until } in rows {
+    for Permission { topic, owner, organisation, access, from, until, hold } in rows {
         let topic = format!("{owner}.{topic}");
         writeln!(out, "{topic:<32} {organisation:<20} {access:<6} {from:<24}  {}", until.as_deref().unwrap_or("now"))?;
+        if let Some(hold) = hold {
+            writeln!(out, "{:<32} {hold}", "")?;
+        }
     }
     Ok(rows.len() as u64)
 }

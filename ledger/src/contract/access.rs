@@ -1,8 +1,9 @@
-//! What owners let their partners do with their topics, settings that have changed, and who offers and asks for what.
+//! What owners let their partners do with their topics, settings that have changed, holds, and who offers and asks for what.
 //!
 //! A topic's policy is derived from here and from what it was created with, see [`Access::apply`]. Networks in which nothing of
 //! this has ever been changed have no such state: their roots are what they were before policies could change.
 
+use super::partner_holds::PartnerHolds;
 use super::rights::ORGANISATIONS_MAX;
 use super::topic::Topic;
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,6 +61,7 @@ pub(super) struct Access {
     offers: BTreeMap<(OrgId, TopicPattern), String>,
     /// By who asks.
     requests: BTreeMap<(OrgId, AccessRequest), Request>,
+    partner_holds: PartnerHolds,
     /// Of the above, unless it has changed since it was computed.
     digest: Option<Digest>,
 }
@@ -76,6 +78,15 @@ impl Access {
 
     pub fn requests(&self) -> impl Iterator<Item = (&OrgId, &AccessRequest, &Request)> {
         self.requests.iter().map(|((partner, request), made)| (partner, request, made))
+    }
+
+    pub fn partner_holds(&self) -> &PartnerHolds {
+        &self.partner_holds
+    }
+
+    pub fn partner_holds_mut(&mut self) -> &mut PartnerHolds {
+        self.digest = None;
+        &mut self.partner_holds
     }
 
     pub fn has_rules(&self, owner: &OrgId) -> bool {
@@ -168,6 +179,7 @@ impl Access {
             settings: settings.unwrap_or(&first.settings).clone(),
         };
         topic.policy = if policy == **first { first.clone() } else { Arc::new(policy) };
+        topic.partner_holds = Arc::new(self.partner_holds.of(topic).cloned().unwrap_or_default());
         topic.ends = Arc::new(allowed.into_iter().filter_map(|(access, end)| Some((access, end?))).collect());
     }
 
@@ -282,7 +294,7 @@ impl Access {
     /// A topic is deleted. Rules stay, as in Kafka: they are about names.
     pub fn forget(&mut self, owner: &OrgId, topic: TopicId) {
         let gone = self.settings.remove(&topic);
-        let changed = gone.is_some();
+        let changed = self.partner_holds.forget(owner, topic) || gone.is_some();
         if let Some(bytes) = self.settings_bytes.get_mut(owner) {
             *bytes -= gone.map_or(0, |settings| settings_bytes(&settings));
         }
@@ -364,6 +376,7 @@ impl Access {
             && self.settings.is_empty()
             && self.offers.is_empty()
             && self.requests.is_empty()
+            && self.partner_holds.is_empty()
     }
 
     /// None while there is nothing.
@@ -383,6 +396,7 @@ impl PartialEq for Access {
             && self.settings == other.settings
             && self.offers == other.offers
             && self.requests == other.requests
+            && self.partner_holds == other.partner_holds
     }
 }
 
@@ -464,9 +478,13 @@ fn decode_map<K: Codec + Ord, V: Codec>(input: &mut Reader) -> Result<BTreeMap<K
     Ok(entries.into_iter().collect())
 }
 
+/// Set in the number of owners with rules where holds on partners follow the rest.
+const PARTNER_HOLDS_FOLLOW: u32 = 0x8000_0000;
+
 impl Codec for Access {
     fn encode(&self, out: &mut Vec<u8>) {
-        (self.rules.len() as u32).encode(out);
+        let mark = if self.partner_holds.is_empty() { 0 } else { PARTNER_HOLDS_FOLLOW };
+        (self.rules.len() as u32 | mark).encode(out);
         for (owner, rules) in &self.rules {
             owner.encode(out);
             encode_map(rules.iter(), out);
@@ -476,10 +494,14 @@ impl Codec for Access {
         encode_map(self.settings.iter(), out);
         encode_map(self.offers.iter(), out);
         encode_map(self.requests.iter(), out);
+        if mark != 0 {
+            self.partner_holds.encode(out);
+        }
     }
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let mut access = Access::default();
-        for _ in 0..u32::decode(input)? {
+        let owners = u32::decode(input)?;
+        for _ in 0..owners & !PARTNER_HOLDS_FOLLOW {
             let (owner, rules) = (OrgId::decode(input)?, decode_map(input)?);
             if rules.is_empty() || access.rules.last_key_value().is_some_and(|(last, _)| *last >= owner) {
                 return Err(DecodeError::Invalid("owners are not in ascending order"));
@@ -494,6 +516,9 @@ impl Codec for Access {
         access.settings = decode_map(input)?;
         access.offers = decode_map(input)?;
         access.requests = decode_map(input)?;
+        if owners & PARTNER_HOLDS_FOLLOW != 0 {
+            access.partner_holds = PartnerHolds::decode(input)?;
+        }
         Ok(access)
     }
 }

@@ -85,6 +85,13 @@ impl Demands {
         if is_valid { Ok(()) } else { Err(Rejection::Invalid) }
     }
 
+    /// Drops a reader's demands, so that their deadlines start over. Its receipts and claims stay.
+    pub(super) fn withdraw(&mut self, reader: &OrgId) {
+        if !self.of(reader).is_empty() {
+            self.account(reader).demands.clear();
+        }
+    }
+
     /// A receipt bars claims for its offsets.
     pub(super) fn receive(&mut self, reader: &OrgId, first: Offset, last: Offset) {
         let ranges = &mut self.account(reader).received;

@@ -10,6 +10,7 @@ use super::txns::{PendingTxns, Txns};
 use super::{Call, Holds, Notice, RefuseReason, may_read};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use waybill_types::access::PartnerOperation;
 use waybill_types::claims::{Answer, Demand, Dispute, NotServed};
 use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::conditions::Sealing;
@@ -306,6 +307,9 @@ impl Exchange {
         if !rights.writes {
             return Err(Rejection::NotAuthorised);
         }
+        if self.config.is_held(&rights.org, PartnerOperation::Write) {
+            return Err(Rejection::PartnerHeld);
+        }
         // A connector speaks for itself: its node is the origin.
         if send.connector != call.origin {
             return Err(Rejection::NotAuthorised);
@@ -405,6 +409,9 @@ impl Exchange {
     fn deadline_for(&self, rights: &Rights) -> Result<u64, Rejection> {
         if !rights.reads {
             return Err(Rejection::NotAuthorised);
+        }
+        if self.config.is_held(&rights.org, PartnerOperation::Read) {
+            return Err(Rejection::PartnerHeld);
         }
         self.config.conditions.delivery_deadline_ms.ok_or(Rejection::Invalid)
     }
@@ -546,6 +553,10 @@ impl Exchange {
             let gone = gone.filter(|org| self.origins.iter().any(|member| member.org == **org));
             self.former_readers.extend(gone.map(|org| (org.clone(), call.next_offset)));
             self.former_readers.retain(|org, _| !config.readers.contains(org));
+        }
+        // The time of a hold must not count against a sender.
+        for reader in config.held_partners.keys().filter(|org| config.is_held(org, PartnerOperation::Read)) {
+            self.demands.withdraw(reader);
         }
         self.custom.rebind(self.config.conditions.contract.as_ref(), config.conditions.contract.as_ref());
         self.rights = rights_of(config, &self.origins);

@@ -26,6 +26,10 @@ pub(super) fn well_formed(config: &Config) -> bool {
     config.readers.len() <= ORGANISATIONS_MAX
         && config.writers.len() <= ORGANISATIONS_MAX
         && config.origins.len() <= ORIGINS_MAX
+        && config
+            .held_partners
+            .keys()
+            .all(|org| *org != config.owner && (may_read(config, org) || may_write(config, org)))
         && config.origins.iter().map(|member| member.node).collect::<BTreeSet<_>>().len() == config.origins.len()
         && i32::try_from(config.batch_bytes_limit).is_ok()
 }

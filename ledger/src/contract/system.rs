@@ -8,6 +8,7 @@
 use super::access::{Access, Request};
 use super::modules::Modules;
 use super::moves::Moves;
+use super::partner_holds::PartnerHolds;
 use super::rights::{ORGANISATIONS_MAX, config_digest};
 use super::sharded::Sharded;
 use super::topic::Topic;
@@ -64,7 +65,7 @@ pub enum SystemEvent {
     PartitionsMoved(Arc<Topic>),
     /// An organisation has joined, changed or left: every ledger's replicas vote for what follows from that.
     NetworkChanged,
-    /// Who may use topics, or a topic's settings, have changed, or somebody offers or asks for access.
+    /// Who may use topics, a topic's settings or its holds on partners have changed, or somebody offers or asks for access.
     AccessChanged,
     /// An organisation has installed a contract.
     ContractInstalled,
@@ -364,6 +365,12 @@ impl SystemState {
             Transaction::System(SystemChange::AskAccess(ask)) => self.access.check_ask(org, ask),
             Transaction::System(SystemChange::DeclineAccess(decline)) => self.access.check_decline(org, decline),
             Transaction::System(SystemChange::InstallContract(install)) => self.modules.check(org, install),
+            Transaction::System(SystemChange::HoldPartner(hold)) => {
+                self.access.partner_holds().check_hold(self.owned(org, hold.topic)?, hold)
+            }
+            Transaction::System(SystemChange::EndPartnerHold(end)) => {
+                PartnerHolds::check_end(self.owned(org, end.topic)?, end, call.time_ms)
+            }
             _ => Err(Rejection::Invalid),
         }
     }
@@ -471,11 +478,14 @@ impl SystemState {
         conditions(settings, self.rules).contract.is_none_or(|bound| self.modules.has(org, &bound.name, bound.module))
     }
 
-    fn check_delete(&self, org: &OrgId, id: TopicId) -> Result<(), Rejection> {
+    /// The topic, if this organisation owns it.
+    fn owned(&self, org: &OrgId, id: TopicId) -> Result<&Arc<Topic>, Rejection> {
         let topic = self.topic(id).ok_or(Rejection::UnknownTopic)?;
-        if topic.owner != *org {
-            return Err(Rejection::NotAuthorised);
-        }
+        if topic.owner == *org { Ok(topic) } else { Err(Rejection::NotAuthorised) }
+    }
+
+    fn check_delete(&self, org: &OrgId, id: TopicId) -> Result<(), Rejection> {
+        self.owned(org, id)?;
         if self.totals(org).deleted < DELETED_TOPICS_PER_ORGANISATION_MAX { Ok(()) } else { Err(Rejection::Invalid) }
     }
 
@@ -504,16 +514,14 @@ impl SystemState {
                 beginnings: topic.beginnings.clone(),
                 policy: topic.policy.clone(),
                 ends: topic.ends.clone(),
+                partner_holds: topic.partner_holds.clone(),
                 ..enlarged
             } == **topic;
         if valid { Ok(()) } else { Err(Rejection::Invalid) }
     }
 
     fn check_move(&self, org: &OrgId, moves: &MovePartitions) -> Result<(), Rejection> {
-        let topic = self.topic(moves.topic).ok_or(Rejection::UnknownTopic)?;
-        if topic.owner != *org {
-            return Err(Rejection::NotAuthorised);
-        }
+        let topic = self.owned(org, moves.topic)?;
         let partitions: BTreeSet<u32> = moves.placements.iter().map(|(partition, _)| *partition).collect();
         let valid = !partitions.is_empty()
             && partitions.len() == moves.placements.len()
@@ -523,10 +531,7 @@ impl SystemState {
     }
 
     fn check_settings(&self, org: &OrgId, change: &AlterSettings) -> Result<(), Rejection> {
-        let topic = self.topic(change.topic).ok_or(Rejection::UnknownTopic)?;
-        if topic.owner != *org {
-            return Err(Rejection::NotAuthorised);
-        }
+        let topic = self.owned(org, change.topic)?;
         // Who has a topic's blocks cannot be taken back, nor can those who came too late have had them.
         let stays = Settings::parse(&change.applied_to(&topic.policy.settings))
             .is_ok_and(|settings| settings.visibility == topic.visibility());
@@ -648,6 +653,18 @@ impl SystemState {
             }
             SystemChange::AskAccess(ask) => {
                 Arc::make_mut(&mut self.access).ask(&owner, ask, call.time_ms);
+                Some(SystemEvent::AccessChanged)
+            }
+            SystemChange::HoldPartner(hold) => {
+                let holds = Arc::make_mut(&mut self.access).partner_holds_mut();
+                holds.hold(&owner, hold, call.time_ms);
+                let trimmed = holds.trim(&owner);
+                self.renew_policies(|_, topic| topic.id == hold.topic || Some(topic.id) == trimmed);
+                Some(SystemEvent::AccessChanged)
+            }
+            SystemChange::EndPartnerHold(end) => {
+                Arc::make_mut(&mut self.access).partner_holds_mut().end(&owner, end, call.time_ms);
+                self.renew_policies(|_, topic| topic.id == end.topic);
                 Some(SystemEvent::AccessChanged)
             }
             SystemChange::DeclineAccess(decline) => {

@@ -1,6 +1,6 @@
 //! A topic: what it was created with, for good, and its policy, which its owner can change.
 
-use super::{Settings, Visibility, conditions};
+use super::{PartnerHold, Settings, Visibility, conditions};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use waybill_types::access::PartnerOperation;
@@ -33,6 +33,8 @@ pub struct Topic {
     pub policy: Arc<Policy>,
     /// When what the policy allows ends, where it does, in milliseconds since 1970.
     pub(super) ends: Arc<BTreeMap<(OrgId, PartnerOperation), u64>>,
+    /// The latest hold on each partner, ended ones included.
+    pub(super) partner_holds: Arc<BTreeMap<OrgId, PartnerHold>>,
 }
 
 impl Topic {
@@ -54,6 +56,7 @@ impl Topic {
             policy: created_with.clone(),
             created_with,
             ends: Arc::default(),
+            partner_holds: Arc::default(),
         }
     }
 
@@ -98,12 +101,38 @@ impl Topic {
         !self.ends.is_empty()
     }
 
+    /// Whether partners pull only what their consumers ask for: `waybill.pull=lazy`.
+    pub fn is_lazy(&self) -> bool {
+        self.policy.settings.iter().any(|(name, value)| name == "waybill.pull" && value == "lazy")
+    }
+
+    /// The holds on partners that are in force.
+    pub fn holds(&self) -> impl Iterator<Item = (&OrgId, &PartnerHold)> {
+        self.partner_holds.iter().filter(|(_, hold)| hold.ended_ms.is_none())
+    }
+
+    /// The hold in force on a partner.
+    pub fn hold_on(&self, partner: &OrgId) -> Option<&PartnerHold> {
+        self.partner_holds.get(partner).filter(|hold| hold.ended_ms.is_none())
+    }
+
+    /// When the latest hold on a partner ended, in milliseconds since 1970, if it has ended and is still remembered.
+    pub fn hold_ended_ms(&self, partner: &OrgId) -> Option<u64> {
+        self.partner_holds.get(partner)?.ended_ms
+    }
+
+    /// Whether a hold pauses this operation of an organisation. What it [allows](Self::allows) is not changed by that.
+    pub fn is_held(&self, org: &OrgId, operation: PartnerOperation) -> bool {
+        self.hold_on(org).is_some_and(|hold| hold.scope.pauses(operation))
+    }
+
     /// The configuration that a partition which follows these rules is to get from the owner; none if it has it.
     pub fn next_config(&self, in_force: &Config, rules: Rules, now_ms: u64) -> Option<Config> {
         // Most topics never get another policy, and this is asked often.
         let unchanged = Arc::ptr_eq(&self.policy, &self.created_with);
         if unchanged
             && self.ends.is_empty()
+            && self.partner_holds.is_empty()
             && in_force.version == 1
             && !self.policy.settings.iter().any(|(name, _)| {
                 name.starts_with("retention.") || name == "cleanup.policy" || name.starts_with("waybill.")
@@ -117,9 +146,15 @@ impl Topic {
         };
         // The contract has checked the settings before it accepted them.
         let settings = Settings::parse(&self.policy.settings).unwrap_or_default();
+        let readers = still(&self.policy.readers, PartnerOperation::Read);
+        let writers = still(&self.policy.writers, PartnerOperation::Write);
+        let held = self
+            .holds()
+            .filter(|(org, _)| rules.know_partner_holds() && (readers.contains(org) || writers.contains(org)));
         let next = Config {
-            readers: still(&self.policy.readers, PartnerOperation::Read),
-            writers: still(&self.policy.writers, PartnerOperation::Write),
+            held_partners: held.map(|(org, hold)| (org.clone(), hold.scope)).collect(),
+            readers,
+            writers,
             batch_bytes_limit: settings.batch_bytes_limit,
             log_append_time: settings.log_append_time,
             retention: settings.retention_for_replicas().filter(|_| rules.logs_can_be_cut()),
@@ -196,6 +231,7 @@ impl Topic {
                 retention: None,
                 compacted: false,
                 conditions: conditions(&policy.settings, rules),
+                held_partners: Default::default(),
                 founding: None,
             }),
             envelopes: Vec::new(),

@@ -12,6 +12,7 @@ pub const ANCHOR_BYTES_MAX: usize = 64 << 20;
 
 /// One entry of the global ledger's Raft log.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "commands are encoded or applied one at a time, and never kept in bulk")]
 pub enum Command {
     /// Certified blocks of one ledger.
     Anchor(Anchor),

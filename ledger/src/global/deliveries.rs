@@ -301,6 +301,25 @@ impl GlobalLedger {
         Ok(!self.ranges(ledger, Track { level: Level::Received, org, by: None }, offsets, 1)?.is_empty())
     }
 
+    /// The highest offset that an organisation has signed for.
+    pub fn last_received(&self, ledger: LedgerId, org: &OrgId) -> Result<Option<Offset>, StoreError> {
+        self.last_of(ledger, Track { level: Level::Received, org, by: None })
+    }
+
+    /// The highest offset that an organisation has signed for, or that a sender has served at its request. A reader cannot keep this
+    /// low by withholding receipts.
+    pub fn last_obtained(&self, ledger: LedgerId, org: &OrgId) -> Result<Option<Offset>, StoreError> {
+        let system = self.system();
+        system.roster().organisations_ever().try_fold(self.last_received(ledger, org)?, |last, sender| {
+            Ok(last.max(self.last_of(ledger, Track { level: Level::Retrieved, org, by: Some(sender) })?))
+        })
+    }
+
+    fn last_of(&self, ledger: LedgerId, track: Track<'_>) -> Result<Option<Offset>, StoreError> {
+        let last = Stage::new(&self.archive).at_or_before::<Covered>(&Key::Delivered(ledger, track, Offset::MAX))?;
+        Ok(last.map(|(_, range)| range.last))
+    }
+
     /// At most `ranges_max` ranges of a track that have some of these offsets, in order.
     pub(super) fn ranges(
         &self,

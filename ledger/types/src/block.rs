@@ -161,7 +161,7 @@ pub enum Rejection {
     ContractDenied = 17,
     /// The topic's contract is not loaded yet, or the batch was prepared for another one. It can be sent again.
     ContractChanged = 18,
-    /// No such batch is held, or the ruling comes on the wrong side of its deadline.
+    /// No such batch or partner is held, or the ruling comes on the wrong side of its deadline.
     NotHeld = 19,
     /// A `Retrieve` has no request for its offsets that the receiver has signed.
     NotRequested = 20,
@@ -171,6 +171,8 @@ pub enum Rejection {
     AlreadyReceived = 22,
     /// The batch is not sealed as the topic demands.
     NotSealed = 23,
+    /// The topic's owner has placed a hold on the origin's organisation. It can be sent again after the release.
+    PartnerHeld = 24,
 }
 
 impl Rejection {
@@ -201,6 +203,7 @@ impl Rejection {
             NotOverdue,
             AlreadyReceived,
             NotSealed,
+            PartnerHeld,
         ]
         .into_iter()
         .find(|rejection| *rejection as u16 == number)

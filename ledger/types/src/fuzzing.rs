@@ -10,6 +10,7 @@ use crate::access::{
 use crate::block::{Leaf, Rejection};
 use crate::claims::{Answer, Demand, Dispute, NotServed};
 use crate::conditions::{Decide, InstallContract, Ruling};
+use crate::holds::{EndPartnerHold, HoldPartner, HoldScope};
 use crate::membership::{Member, Reconfiguration};
 use crate::merkle;
 use crate::network::{NetworkChange, NodeEntry, OrgEntry, OrganisationNodes};
@@ -423,6 +424,19 @@ pub fn sample_transactions() -> Vec<Transaction> {
             principal: Digest([3; 32]),
             reason: String::from("seen"),
         }),
+        Transaction::System(SystemChange::HoldPartner(HoldPartner {
+            topic: TopicId([2; 16]),
+            partner: org("globex"),
+            scope: HoldScope::Pulls,
+            reason: String::from("copies at night"),
+        })),
+        Transaction::System(SystemChange::EndPartnerHold(EndPartnerHold {
+            topic: TopicId([2; 16]),
+            partner: org("globex"),
+            revoked: false,
+            reason: String::from("a planned export"),
+        })),
+        Transaction::Config(Config { held_partners: [(org("globex"), HoldScope::Both)].into(), ..sample_config() }),
     ]
 }
 
@@ -481,6 +495,7 @@ fn sample_config() -> Config {
         retention: None,
         compacted: false,
         conditions: Default::default(),
+        held_partners: Default::default(),
         founding: None,
     }
 }

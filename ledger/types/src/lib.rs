@@ -21,6 +21,7 @@
 //! | [`network`] | who is in a network, and how that changes |
 //! | [`access`] | what organisations let each other do with their topics |
 //! | [`conditions`] | contracts, sealing and deadlines of a topic |
+//! | [`holds`] | holds on partners |
 //! | [`rules`] | the rules that a ledger follows, and what each version of them adds |
 //! | [`transaction`] | what an organisation can put on a ledger |
 //! | [`request`], [`claims`] | a receiver's signed request; demands, claims of non-delivery, disputes |
@@ -50,6 +51,7 @@ pub mod envelope;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
+pub mod holds;
 pub mod ids;
 pub mod keys;
 pub mod membership;

@@ -7,7 +7,7 @@
 //! | rules | add |
 //! |---|---|
 //! | 0.1 | what every program knows |
-//! | 0.2 | two organisations may own topics of the same name; who may use a topic, and its settings, can change, and who is shut out can still tell what it got before; partitions can delete what is older than their owner wants, erase batches, and be compacted; nodes can cut their ledgers; origins whose transactions are rejected wait; checkpoints may wait; Kafka's transactions, and groups of KIP-848; contracts, events, sealing, and deadlines for deliveries; signed requests in `Retrieve`, and disputes; a ledger's first block says by which rules it begins |
+//! | 0.2 | two organisations may own topics of the same name; who may use a topic, and its settings, can change, and who is shut out can still tell what it got before; partitions can delete what is older than their owner wants, erase batches, and be compacted; nodes can cut their ledgers; origins whose transactions are rejected wait; checkpoints may wait; Kafka's transactions, and groups of KIP-848; contracts, events, sealing, and deadlines for deliveries; signed requests in `Retrieve`, and disputes; holds on partners; a ledger's first block says by which rules it begins |
 //!
 //! # How a ledger comes to newer rules
 //! Its replicas [vote](crate::Reconfiguration) for an epoch with newer rules, as they do for other members, and these begin with
@@ -87,6 +87,11 @@ impl Rules {
         self >= Rules::SECOND
     }
 
+    /// Owners can place [holds](crate::holds) on partners, and every node obeys `waybill.pull=lazy`.
+    pub fn know_partner_holds(self) -> bool {
+        self >= Rules::SECOND
+    }
+
     /// Organisations' ledgers can have an event log.
     pub fn know_events(self) -> bool {
         self >= Rules::SECOND
@@ -134,7 +139,9 @@ impl Rules {
                 | SystemChange::PublishSealingKey(_)
                 | SystemChange::OfferTopics(_)
                 | SystemChange::AskAccess(_)
-                | SystemChange::DeclineAccess(_),
+                | SystemChange::DeclineAccess(_)
+                | SystemChange::HoldPartner(_)
+                | SystemChange::EndPartnerHold(_),
             ) => true,
             Transaction::System(SystemChange::InstallContract(_))
             | Transaction::LoadContract(_)
@@ -144,6 +151,7 @@ impl Rules {
                     || config.retention.is_some()
                     || config.compacted
                     || !config.conditions.is_empty()
+                    || !config.held_partners.is_empty()
             }
             Transaction::Advance(_) | Transaction::Erase(_) | Transaction::Destroy(_) | Transaction::Rewrite(_) => true,
             Transaction::Retrieve(retrieve) => matches!(retrieve.request, Request::Signed(_)),

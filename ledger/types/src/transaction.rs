@@ -1,11 +1,12 @@
 //! What an organisation can put on a ledger. Who did it is in the [`Envelope`](crate::Envelope) around it,
 //! where it was done is the ledger itself, so neither is repeated here.
 
-use crate::access::{AlterAccess, AlterSettings, AskAccess, DeclineAccess, OfferTopics};
+use crate::access::{AlterAccess, AlterSettings, AskAccess, DeclineAccess, OfferTopics, PartnerOperation};
 use crate::claims::{Answer, Demand, Dispute, NotServed};
 use crate::codec::{Codec, DecodeError, Reader};
 use crate::conditions::{Conditions, Decide, Declaration, InstallContract};
 use crate::digest::{Commitment, Digest};
+use crate::holds::{EndPartnerHold, HoldPartner, HoldScope};
 use crate::ids::{Height, LedgerId, NodeId, Offset, OrgId, TopicId};
 use crate::membership::{Member, Reconfiguration};
 use crate::network::{Founding, NetworkChange};
@@ -15,7 +16,7 @@ use crate::sealing::SealingKey;
 use crate::txn::{Marker, TxnId};
 use crate::vote::Equivocation;
 use crate::{codec_enum, codec_struct};
-use alloc::{boxed::Box, string::String, vec::Vec};
+use alloc::{boxed::Box, collections::BTreeMap, string::String, vec::Vec};
 use bytes::Bytes;
 
 /// One transaction. The contract of the ledger decides its [`Outcome`](crate::Outcome).
@@ -358,6 +359,8 @@ pub struct Config {
     pub compacted: bool,
     /// What the owner demands besides.
     pub conditions: Conditions,
+    /// The partners on which the owner has placed a hold. The first configuration has none.
+    pub held_partners: BTreeMap<OrgId, HoldScope>,
     /// On the system ledger alone: the network's beginning.
     pub founding: Option<Founding>,
 }
@@ -369,6 +372,12 @@ impl Config {
     const LOG_APPEND_TIME: u8 = 1;
     const COMPACTED: u8 = 2;
     const CONDITIONS_FOLLOW: u8 = 4;
+    const HELD_PARTNERS_FOLLOW: u8 = 8;
+
+    /// Whether a hold pauses this operation of an organisation.
+    pub fn is_held(&self, org: &OrgId, operation: PartnerOperation) -> bool {
+        self.held_partners.get(org).is_some_and(|scope| scope.pauses(operation))
+    }
 }
 
 impl Codec for Config {
@@ -389,10 +398,14 @@ impl Codec for Config {
         out.push(
             flag(self.log_append_time, Self::LOG_APPEND_TIME)
                 | flag(self.compacted, Self::COMPACTED)
-                | flag(!self.conditions.is_empty(), Self::CONDITIONS_FOLLOW),
+                | flag(!self.conditions.is_empty(), Self::CONDITIONS_FOLLOW)
+                | flag(!self.held_partners.is_empty(), Self::HELD_PARTNERS_FOLLOW),
         );
         if !self.conditions.is_empty() {
             self.conditions.encode(out);
+        }
+        if !self.held_partners.is_empty() {
+            self.held_partners.encode(out);
         }
         self.founding.encode(out);
     }
@@ -407,12 +420,18 @@ impl Codec for Config {
             return Err(DecodeError::Invalid("a retention without a limit must be left out"));
         }
         let flags = u8::decode(input)?;
-        if flags & !(Self::LOG_APPEND_TIME | Self::COMPACTED | Self::CONDITIONS_FOLLOW) != 0 {
+        if flags & !(Self::LOG_APPEND_TIME | Self::COMPACTED | Self::CONDITIONS_FOLLOW | Self::HELD_PARTNERS_FOLLOW)
+            != 0
+        {
             return Err(DecodeError::Invalid("a configuration has unknown flags"));
         }
         let conditions = (flags & Self::CONDITIONS_FOLLOW != 0).then(|| Conditions::decode(input)).transpose()?;
         if conditions.as_ref().is_some_and(Conditions::is_empty) {
             return Err(DecodeError::Invalid("empty conditions must be left out"));
+        }
+        let held_partners = (flags & Self::HELD_PARTNERS_FOLLOW != 0).then(|| BTreeMap::decode(input)).transpose()?;
+        if held_partners.as_ref().is_some_and(BTreeMap::is_empty) {
+            return Err(DecodeError::Invalid("an empty list of held partners must be left out"));
         }
         Ok(Config {
             version,
@@ -428,6 +447,7 @@ impl Codec for Config {
             retention,
             compacted: flags & Self::COMPACTED != 0,
             conditions: conditions.unwrap_or_default(),
+            held_partners: held_partners.unwrap_or_default(),
             founding: Codec::decode(input)?,
         })
     }
@@ -460,6 +480,10 @@ pub enum SystemChange {
     InstallContract(InstallContract),
     /// The origin publishes or replaces its own key for sealed topics.
     PublishSealingKey(SealingKey),
+    /// The owner pauses a partner's pulls or writes.
+    HoldPartner(HoldPartner),
+    /// The owner releases that partner, or has revoked its access.
+    EndPartnerHold(EndPartnerHold),
 }
 codec_enum!(SystemChange {
     1 => CreateTopic,
@@ -474,6 +498,8 @@ codec_enum!(SystemChange {
     10 => DeclineAccess,
     11 => InstallContract,
     12 => PublishSealingKey,
+    13 => HoldPartner,
+    14 => EndPartnerHold,
 });
 
 /// A new topic: its name, settings and placement.

@@ -54,6 +54,7 @@ pub(crate) fn newer_transaction() -> Transaction {
         retention: None,
         compacted: false,
         conditions: Default::default(),
+        held_partners: Default::default(),
         founding: None,
     })
 }

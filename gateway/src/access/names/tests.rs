@@ -45,6 +45,7 @@ impl Network {
             retention: None,
             compacted: false,
             conditions: Default::default(),
+            held_partners: Default::default(),
             founding: Some(Founding { parts: parts.collect(), approval_percent: 50 }),
             origins: members.collect(),
             rules: Rules::NEWEST,

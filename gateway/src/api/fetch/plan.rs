@@ -10,11 +10,13 @@ use crate::error::Refusal;
 use crate::events;
 use crate::exchange::Exchange;
 use crate::exchange::deliver::{Isolation, Wanted};
+use crate::holds;
 use kafka_protocol::messages::fetch_request::FetchPartition;
 use kafka_protocol::messages::{FetchRequest, TopicName};
 use uuid::Uuid;
 use waybill_ledger::contract::may_read;
 use waybill_ledger::organisation::AclOperation;
+use waybill_types::access::PartnerOperation;
 
 /// The most that one response carries, whatever the client asks for.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
@@ -102,7 +104,10 @@ impl Plan {
 
 /// Whether waiting may help. The client is told when its time is up, not before: it would ask again at once.
 pub(super) fn may_pass(refusal: Refusal) -> bool {
-    matches!(refusal, Refusal::GatewayBehind | Refusal::PayloadDamaged | Refusal::StoreUnavailable)
+    matches!(
+        refusal,
+        Refusal::GatewayBehind | Refusal::PartnerHeld | Refusal::PayloadDamaged | Refusal::StoreUnavailable
+    )
 }
 
 /// A client's limit; a negative one is none at all.
@@ -149,6 +154,9 @@ fn find(
     // The owner allows it, and the partition will a moment later.
     if !may_read(&config, &exchange.ledgers.org) {
         return Err(Refusal::GatewayBehind);
+    }
+    if holds::pauses(&partition.topic, &config, &exchange.ledgers.org, PartnerOperation::Read) {
+        return Err(Refusal::PartnerHeld);
     }
     partition.check_leader_epoch(wanted.current_leader_epoch)?;
     let reader = &partition.replica.reader;

@@ -1,8 +1,10 @@
-//! Checks partners' batches as they arrive, so that refusals are ledgered without a consumer. What this misses is checked when fetched.
+//! Checks partners' batches as they arrive, so that refusals are ledgered without a consumer. What this misses is checked when fetched,
+//! as is everything on a topic that we do not pull ahead.
 
 use super::Checker;
 use crate::exchange::deliver::{at_once, canonical};
 use crate::exchange::evidence::first_unacknowledged;
+use crate::holds;
 use crate::server::stopped;
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -68,7 +70,9 @@ impl Follower {
         while !progress.borrow_and_update().halted {
             let end = self.replica.reader.high_watermark();
             sleep(PAUSE).await;
-            next = self.node.looks_after(self.replica.ledger).then(|| next.unwrap_or_else(|| self.start()));
+            let pulls_ahead = holds::pulls_ahead(&self.node, &self.replica);
+            next = (pulls_ahead && self.node.looks_after(self.replica.ledger))
+                .then(|| next.unwrap_or_else(|| self.start()));
             while let Some(first) = next.filter(|first| *first < end)
                 && let Ok(mut entries) = self.replica.reader.entries(first, ENTRIES_AT_ONCE)
             {
@@ -78,7 +82,7 @@ impl Follower {
                 self.check(entries).await;
                 tokio::task::yield_now().await;
             }
-            if retried.elapsed() >= TIMEOUT {
+            if pulls_ahead && retried.elapsed() >= TIMEOUT {
                 self.retry().await;
                 retried = Instant::now();
             }

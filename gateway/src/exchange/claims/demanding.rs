@@ -5,6 +5,7 @@ use super::skip::{has_left, is_served_once_received};
 use super::{Next, READING, Watch, WatchError, is_senders_fault, order};
 use crate::exchange::deliver::at_once;
 use crate::exchange::evidence::OwnLedgers;
+use crate::holds;
 use futures_util::future::join_all;
 use metrics::counter;
 use std::ops::Range;
@@ -14,29 +15,57 @@ use tokio::time::Instant;
 use waybill_connector::{DeliverError, Permissions, Refusal};
 use waybill_ledger::contract::{DEMANDS_PER_READER_MAX, Grant, may_read};
 use waybill_ledger::partition::{Entry, ReadError};
+use waybill_types::access::PartnerOperation;
 use waybill_types::claims::{Demand, NotServed};
 use waybill_types::{Offset, Outcome, Rejection, Transaction};
 
 const ENTRIES_AT_ONCE: usize = 1024;
 /// Younger batches are left to the prefetch.
-const AGE_MIN_MS: u64 = 1000;
+pub(super) const AGE_MIN_MS: u64 = 1000;
 /// How long a pull is waited for. It is longer than the longest pause between a pull's attempts, so a sender that has just come back is
 /// tried before a claim is made.
-const TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Watch {
     pub(super) async fn await_batches(&self) -> Result<Next, WatchError> {
         let (ledger, reader, org) = (self.replica.ledger, &self.replica.reader, self.node.org());
-        let config = reader.config().filter(|config| may_read(config, org));
+        let config =
+            reader.config().filter(|config| may_read(config, org) && !config.is_held(org, PartnerOperation::Read));
         let Some(deadline_ms) = config.and_then(|config| config.conditions.delivery_deadline_ms) else {
             return Ok(Next::AfterABlock);
         };
-        let offsets = self.connector.awaited(ledger)?.max(reader.log_start_offset())..reader.high_watermark();
-        if offsets.is_empty() || !self.node.looks_after(ledger) || self.replica.progress().borrow().behind {
+        if !self.node.looks_after(ledger) || self.replica.progress().borrow().behind {
             return Ok(Next::AfterABlock);
         }
         // Taken before the pull: a claim rests on an attempt that began after the deadline.
         let now_ms = self.node.clock().now_ms();
+        if holds::pulls_lazily(&self.node, ledger) {
+            return self.await_demanded(now_ms).await;
+        }
+        let offsets = self.connector.awaited(ledger)?.max(reader.log_start_offset())..reader.high_watermark();
+        if offsets.is_empty() {
+            return Ok(Next::AfterABlock);
+        }
+        let (missing, next) = self.find_missing(offsets.clone(), now_ms).await?;
+        self.connector.note_awaited(ledger, next)?;
+        let Some((first, _)) = missing.first() else {
+            return Ok(if next > offsets.start { Next::AtOnce } else { Next::Soon });
+        };
+        let demands = reader.demands();
+        let has_claimed = self.claim(overdue(demands.of(org), &missing, now_ms)).await?;
+        if let Some(demand) = next_demand(demands.of(org), *first..offsets.end, now_ms, deadline_ms) {
+            order(&self.replica, Transaction::Demand(demand)).await?;
+        }
+        Ok(if has_claimed { Next::AtOnce } else { Next::Soon })
+    }
+
+    /// Pulls the first batches that are owed. Returns the ranges that their senders fail to serve, and the offset before which nothing is
+    /// owed any more.
+    pub(super) async fn find_missing(
+        &self,
+        offsets: Range<Offset>,
+        now_ms: u64,
+    ) -> Result<(Vec<(Offset, Offset)>, Offset), WatchError> {
         let (owed, mut next) = self.owed(offsets.clone(), now_ms)?;
         let mut missing = Vec::new();
         for (entry, error) in self.pull(&owed).await {
@@ -48,16 +77,11 @@ impl Watch {
                 missing.push((entry.base_offset.max(offsets.start), entry.last_offset()));
             }
         }
-        self.connector.note_awaited(ledger, next)?;
-        let Some((first, _)) = missing.first() else {
-            return Ok(if next > offsets.start { Next::AtOnce } else { Next::Soon });
-        };
-        let demands = reader.demands();
-        let has_claimed = self.claim(overdue(demands.of(org), &missing, now_ms)).await?;
-        if let Some(demand) = next_demand(demands.of(org), *first..offsets.end, now_ms, deadline_ms) {
-            order(&self.replica, Transaction::Demand(demand)).await?;
+        // A hold may have begun during the pull. Only our own ledgers count: any sender could say that we are held.
+        if holds::pauses_our_pulls(&self.node, &self.replica) {
+            missing.clear();
         }
-        Ok(if has_claimed { Next::AtOnce } else { Next::Soon })
+        Ok((missing, next))
     }
 
     /// The first batches that are due to us and neither received nor claimed, and the offset up to which was looked.
@@ -112,7 +136,7 @@ impl Watch {
     }
 
     /// Whether any was recorded. One that is early by the ledger's clock is made again later.
-    async fn claim(&self, claims: Vec<NotServed>) -> Result<bool, WatchError> {
+    pub(super) async fn claim(&self, claims: Vec<NotServed>) -> Result<bool, WatchError> {
         let outcomes = join_all(claims.iter().map(|claim| order(&self.replica, Transaction::NotServed(*claim)))).await;
         let mut recorded = false;
         for (NotServed { first, last, .. }, outcome) in claims.into_iter().zip(outcomes) {
@@ -136,7 +160,7 @@ impl Watch {
 }
 
 /// Claims for those of the missing batches whose demand is overdue.
-fn overdue(demands: &[NotServed], missing: &[(Offset, Offset)], now_ms: u64) -> Vec<NotServed> {
+pub(super) fn overdue(demands: &[NotServed], missing: &[(Offset, Offset)], now_ms: u64) -> Vec<NotServed> {
     let mut claims = Vec::new();
     for run in missing.chunk_by(|(_, last), (next, _)| last + 1 == *next) {
         let Some(((first, _), (_, last))) = run.first().zip(run.last()) else { continue };
@@ -149,7 +173,12 @@ fn overdue(demands: &[NotServed], missing: &[(Offset, Offset)], now_ms: u64) -> 
 
 /// The first range of `wanted` that no demand covers. Everything behind a missing batch is demanded with it, so that a backlog takes one
 /// deadline and not one for each part.
-fn next_demand(demands: &[NotServed], wanted: Range<Offset>, now_ms: u64, deadline_ms: u64) -> Option<Demand> {
+pub(super) fn next_demand(
+    demands: &[NotServed],
+    wanted: Range<Offset>,
+    now_ms: u64,
+    deadline_ms: u64,
+) -> Option<Demand> {
     let mut first = wanted.start;
     while let Some(covering) = demands.iter().find(|demand| (demand.first..=demand.last).contains(&first)) {
         first = covering.last + 1;

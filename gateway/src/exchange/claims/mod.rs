@@ -2,9 +2,12 @@
 //! false receipts. Both run beside the connector, which can tell a partner's fault from our own.
 
 pub mod answer;
+mod asked;
 mod demanding;
 mod disputing;
 pub mod skip;
+
+pub(super) use asked::Unserved;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,11 +51,12 @@ struct Watch {
     node: Node,
     connector: Arc<Connector>,
     replica: ReplicaHandle,
+    settled: asked::Settled,
 }
 
 /// Watches one partition until its replica stops.
 pub(super) async fn follow(node: Node, connector: Arc<Connector>, replica: ReplicaHandle) {
-    let watch = Watch { node, connector, replica };
+    let watch = Watch { node, connector, replica, settled: asked::Settled::default() };
     tokio::join!(watch.repeat(|| watch.check_receipts()), watch.repeat(|| watch.await_batches()));
 }
 

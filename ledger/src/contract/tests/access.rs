@@ -13,7 +13,7 @@ use waybill_types::access::{
 use waybill_types::transaction::{CreateTopic, SystemChange};
 
 /// The topic `lab-results` of org-1, which org-1 has created with org-3 as a reader and org-2 as a writer.
-fn begun() -> SystemState {
+pub(super) fn begun() -> SystemState {
     let mut state = state();
     state.follow(Rules::NEWEST);
     let create = CreateTopic { readers: vec![org("org-3")], beginnings: state.beginnings(None), ..create() };
@@ -21,21 +21,21 @@ fn begun() -> SystemState {
     state
 }
 
-fn literal(name: &str) -> TopicPattern {
+pub(super) fn literal(name: &str) -> TopicPattern {
     TopicPattern::Literal(name.into())
 }
 
-fn allow(topics: TopicPattern, partner: &str, operation: PartnerOperation) -> PartnerRule {
+pub(super) fn allow(topics: TopicPattern, partner: &str, operation: PartnerOperation) -> PartnerRule {
     let partner = (partner != "*").then(|| org(partner));
     PartnerRule { topics, partner, operation, allow: true, until_ms: None }
 }
 
-fn alter(state: &mut SystemState, node: u32, removed: &[PartnerRule], added: &[PartnerRule]) -> Outcome {
+pub(super) fn alter(state: &mut SystemState, node: u32, removed: &[PartnerRule], added: &[PartnerRule]) -> Outcome {
     let change = AlterAccess { removed: removed.to_vec(), added: added.to_vec() };
     apply(state, node, SystemChange::AlterAccess(change)).0
 }
 
-fn topic(state: &SystemState) -> &Topic {
+pub(super) fn topic(state: &SystemState) -> &Topic {
     state.topic(create().id).unwrap()
 }
 

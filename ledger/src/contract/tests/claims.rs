@@ -7,14 +7,18 @@ use Outcome::{Recorded, Rejected};
 use Rejection::*;
 use waybill_types::claims::{Answer, Demand, Dispute, NotServed};
 use waybill_types::conditions::Conditions;
+use waybill_types::holds::HoldScope;
 use waybill_types::request::{PullRequest, Request};
 use waybill_types::transaction::{Advance, Erase, Receive, Retrieve};
 
+fn with_deadline(delivery_deadline_ms: Option<u64>) -> Config {
+    let conditions = Conditions { delivery_deadline_ms, ..Conditions::default() };
+    Config { rules: Rules::NEWEST, origins: cluster().membership.members.clone(), conditions, ..config() }
+}
+
 /// The writer has sent offsets 0 to 999.
 fn contract(delivery_deadline_ms: Option<u64>) -> Contract {
-    let conditions = Conditions { delivery_deadline_ms, ..Conditions::default() };
-    let config = Config { rules: Rules::NEWEST, origins: cluster().membership.members.clone(), conditions, ..config() };
-    let mut contract = Contract::begin(cluster(), LEDGER, config).unwrap();
+    let mut contract = Contract::begin(cluster(), LEDGER, with_deadline(delivery_deadline_ms)).unwrap();
     contract.execute(&call(WRITER, 0), &Transaction::Send(Send { record_count: 1000, ..batch(WRITER) }));
     contract
 }
@@ -157,5 +161,34 @@ fn the_first_rules_allow_none_of_it() {
     let signed = Transaction::Retrieve(retrieve(request(), READER));
     for transaction in [signed, demand(0, 1), claim(0, 1), answer("reader", 11, "sorry")] {
         assert_eq!([Rules::FIRST, Rules::NEWEST].map(|rules| rules.allow(&transaction)), [false, true]);
+    }
+}
+
+#[test]
+fn a_held_partner_neither_sends_nor_claims_and_its_deadlines_start_over() {
+    let mut contract = contract(Some(500));
+    let config = |version, held: &[(&str, HoldScope)]| {
+        let held_partners = held.iter().map(|(name, scope)| (org(name), *scope)).collect();
+        Transaction::Config(Config { version, held_partners, ..with_deadline(Some(500)) })
+    };
+    let (send, appended) = (|node| Transaction::Send(batch(node)), Outcome::Appended { base_offset: 1000 });
+    for (time_ms, origin, transaction, expected) in [
+        (1000, READER, demand(5, 50), Recorded),
+        (1000, OWNER, demand(5, 50), Recorded),
+        (1100, OWNER, config(2, &[("owner", HoldScope::Both)]), Rejected(Invalid)),
+        (1100, OWNER, config(2, &[("witness", HoldScope::Both)]), Rejected(Invalid)),
+        (1100, OWNER, config(2, &[("reader", HoldScope::Pulls), ("writer", HoldScope::Writes)]), Recorded),
+        (1500, READER, claim(10, 11), Rejected(PartnerHeld)),
+        (1500, READER, demand(60, 70), Rejected(PartnerHeld)),
+        (1500, READER, receive(0, 4), Recorded),
+        (1500, WRITER, send(WRITER), Rejected(PartnerHeld)),
+        (1500, OWNER, send(OWNER), appended),
+        (1500, OWNER, claim(10, 11), Recorded),
+        (1600, OWNER, config(3, &[("writer", HoldScope::Pulls)]), Recorded),
+        (1600, WRITER, send(WRITER), appended),
+        (1600, READER, claim(10, 11), Rejected(NotOverdue)),
+        (1600, READER, demand(5, 50), Recorded),
+    ] {
+        assert_eq!(execute(&mut contract, time_ms, origin, transaction.clone()), expected, "{transaction:?}");
     }
 }

@@ -8,6 +8,7 @@ mod exchange;
 mod idempotence;
 mod modules;
 mod network;
+mod partner_holds;
 mod sealing;
 mod system;
 mod txns;
@@ -67,6 +68,7 @@ pub(super) fn config() -> Config {
         retention: None,
         compacted: false,
         conditions: Default::default(),
+        held_partners: Default::default(),
         founding: Some(founding(&origins)),
         origins,
     }

@@ -28,6 +28,7 @@ pub(super) fn state() -> SystemState {
         retention: None,
         compacted: false,
         conditions: Default::default(),
+        held_partners: Default::default(),
     }))
 }
 

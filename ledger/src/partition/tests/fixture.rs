@@ -58,6 +58,7 @@ pub fn config() -> Config {
         retention: None,
         compacted: false,
         conditions: Default::default(),
+        held_partners: Default::default(),
         founding: None,
     }
 }

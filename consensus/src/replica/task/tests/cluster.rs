@@ -71,6 +71,7 @@ impl Stage {
             retention: None,
             compacted: false,
             conditions: Default::default(),
+            held_partners: Default::default(),
             founding: None,
         };
         let body =

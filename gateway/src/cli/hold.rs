@@ -1,0 +1,65 @@
+//! `waybill hold`: holds on partners.
+
+use super::client::{Preferred, get_text, post};
+use super::{NodeArguments, Reason, runtime, say};
+use clap::Subcommand;
+use waybill_gateway::holds::HoldScope;
+use waybill_gateway::http::HoldOrder;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct HoldArguments {
+    /// Without one: list the holds, and how far each partner already has the data.
+    #[command(subcommand)]
+    command: Option<HoldCommand>,
+    /// The list as JSON instead of a table.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    node: NodeArguments,
+}
+
+#[derive(Debug, Subcommand)]
+enum HoldCommand {
+    /// Pause a partner. Its clients keep retrying.
+    Place {
+        #[command(flatten)]
+        target: Target,
+        /// What to pause: pulls, writes or both. Pulls can be held only on a topic with waybill.pull=lazy.
+        #[arg(long, value_name = "WHAT", default_value = "pulls")]
+        pause: HoldScope,
+    },
+    /// End a hold. The partner's clients go on where they were.
+    Release(Target),
+    /// End a hold, and take away the access that it has paused.
+    Revoke(Target),
+}
+
+#[derive(Debug, clap::Args)]
+struct Target {
+    /// The partner's organisation.
+    partner: String,
+    /// A topic of this organisation.
+    #[arg(long)]
+    topic: String,
+    /// Why. It stays on the ledger, where every organisation can read it: name no person.
+    #[arg(long)]
+    reason: String,
+}
+
+pub(super) fn run(HoldArguments { command, json, node }: HoldArguments) -> Result<(), Reason> {
+    let (address, runtime) = (node.address(Preferred::Trader)?, runtime()?);
+    let order = match command {
+        None => {
+            let path = format!("{}?format={}", HoldOrder::PATH, if json { "json" } else { "table" });
+            let listed = runtime.block_on(get_text(&address, &path))?.map_err(|(_, reason)| reason)?;
+            return say(format_args!("{listed}"));
+        }
+        Some(HoldCommand::Place { target: Target { partner, topic, reason }, pause }) => {
+            HoldOrder::Place { topic, partner, pause: pause.to_string(), reason }
+        }
+        Some(HoldCommand::Release(Target { partner, topic, reason })) => HoldOrder::Release { topic, partner, reason },
+        Some(HoldCommand::Revoke(Target { partner, topic, reason })) => HoldOrder::Revoke { topic, partner, reason },
+    };
+    let order = serde_json::to_string(&order).map_err(|error| error.to_string())?;
+    say(format_args!("{}", runtime.block_on(post(&address, HoldOrder::PATH, order))?.trim_end()))
+}
