@@ -1,4 +1,7 @@
 # Alerts for Prometheus. What each means, and what to do, is in docs/operations/monitoring.md.
+# Each has a test in alerts.test.yaml.
+#
+# A counter with labels appears with the value 1, which `increase` does not see: `X > 0 unless X offset 10m` catches that first event.
 groups:
   - name: waybill
     rules:
@@ -20,11 +23,11 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot serve payloads that it has kept"
       - alert: WaybillKeyLost
-        expr: increase(waybill_connector_lost_keys_total[10m]) > 0
+        expr: increase(waybill_connector_lost_keys_total[10m]) > 0 or (waybill_connector_lost_keys_total > 0 unless waybill_connector_lost_keys_total offset 10m)
         annotations:
           summary: "Node {{ $labels.node }} has no key for a sealed batch"
       - alert: WaybillWrongPayloads
-        expr: increase(waybill_connector_wrong_payloads_total[10m]) > 0
+        expr: increase(waybill_connector_wrong_payloads_total[10m]) > 0 or (waybill_connector_wrong_payloads_total > 0 unless waybill_connector_wrong_payloads_total offset 10m)
         annotations:
           summary: "Node {{ $labels.node }} serves other bytes than it has sent"
       - alert: WaybillRewriteRefused
@@ -59,3 +62,52 @@ groups:
         expr: waybill_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
         annotations:
           summary: "The certificate for {{ $labels.of }} of {{ $labels.instance }} expires soon"
+      - alert: WaybillNotReady
+        expr: waybill_ready == 0
+        for: 5m
+        annotations:
+          summary: "{{ $labels.instance }} is not ready: its /readyz says why"
+      - alert: WaybillClockOff
+        expr: abs(waybill_clock_offset_seconds) > 10
+        for: 1m
+        annotations:
+          summary: "The clock of {{ $labels.instance }} is {{ $value }} s off the median of the organisations"
+      - alert: WaybillPeerClockOff
+        expr: abs(waybill_peer_clock_offset_seconds + on (job, instance) group_left waybill_clock_offset_seconds) > 30
+        for: 5m
+        annotations:
+          summary: "The clock of node {{ $labels.node }} of {{ $labels.organisation }} is {{ $value }} s off the median of the organisations"
+      - alert: WaybillPeerAway
+        expr: waybill_peer_connected == 0
+        for: 5m
+        annotations:
+          summary: "{{ $labels.instance }} is not connected to node {{ $labels.node }} of {{ $labels.organisation }}"
+      - alert: WaybillNoQuorum
+        expr: waybill_problem{kind="no-quorum"} == 1
+        for: 1m
+        annotations:
+          summary: "{{ $labels.instance }} reaches too few nodes to order anything"
+      - alert: WaybillUnderReplicated
+        expr: waybill_under_replicated_partitions > 0
+        for: 10m
+        annotations:
+          summary: "{{ $value }} partitions of {{ $labels.instance }} have a replica that is not in sync"
+      - alert: WaybillVersionsDiffer
+        expr: waybill_peer_info unless on (job, instance, version) waybill_build_info
+        for: 1d
+        annotations:
+          summary: "Node {{ $labels.node }} of {{ $labels.organisation }} runs release {{ $labels.version }}, and {{ $labels.instance }} runs another"
+      - alert: WaybillPartnerBehind
+        expr: waybill_partner_backlog_seconds > 15 * 60
+        for: 5m
+        annotations:
+          summary: "{{ $labels.partner }} has not fetched records of {{ $labels.topic }} for {{ $value | humanizeDuration }}"
+      - alert: WaybillGroupLags
+        expr: waybill_group_lag_seconds > 15 * 60
+        for: 5m
+        annotations:
+          summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind in {{ $labels.topic }}"
+      - alert: WaybillAlertRaised
+        expr: increase(waybill_alerts_total[10m]) > 0 or (waybill_alerts_total > 0 unless waybill_alerts_total offset 10m)
+        annotations:
+          summary: "{{ $labels.instance }} has raised an alert of kind {{ $labels.kind }}: `waybill alerts` shows it"

@@ -116,7 +116,7 @@ fn installed() -> &'static Kcat {
         let lock = File::create(folder.join("lock")).expect("a lock file");
         lock.lock().expect("a lock");
         find(&folder).unwrap_or_else(|| {
-            let refusals = [apt_install(), unpack(&folder)];
+            let refusals = [apt_install(), unpack(&PACKAGES, &folder)];
             find(&folder).unwrap_or_else(|| panic!("kcat is missing and could not be installed: {refusals:#?}"))
         })
     })
@@ -148,8 +148,8 @@ fn apt_install() -> Result<(), String> {
 }
 
 /// As anybody else: the packages are fetched and unpacked below `target/`.
-fn unpack(folder: &Path) -> Result<(), String> {
-    quietly(Command::new("apt-get").arg("download").args(PACKAGES).current_dir(folder))?;
+pub(crate) fn unpack(packages: &[&str], folder: &Path) -> Result<(), String> {
+    quietly(Command::new("apt-get").arg("download").args(packages).current_dir(folder))?;
     let entries = fs::read_dir(folder).map_err(|error| error.to_string())?;
     for file in entries.filter_map(Result::ok).map(|entry| entry.path()) {
         if file.extension().is_some_and(|extension| extension == "deb") {
@@ -159,11 +159,11 @@ fn unpack(folder: &Path) -> Result<(), String> {
     Ok(())
 }
 
-fn quietly(command: &mut Command) -> Result<(), String> {
+pub(crate) fn quietly(command: &mut Command) -> Result<(), String> {
     let words = format!("{command:?}");
     if command.get_program() == "apt-get" || command.get_program() == "dpkg-deb" {
         let present = Command::new(command.get_program()).arg("--version").output();
-        present.map_err(|error| format!("{words}: {error} (kcat is installed from Debian's packages)"))?;
+        present.map_err(|error| format!("{words}: {error} (the tests install tools from Debian's packages)"))?;
     }
     let done = command::run(command, b"", Duration::from_secs(300));
     if done.status.success() { Ok(()) } else { Err(format!("{words}: {}", done.stderr.trim())) }

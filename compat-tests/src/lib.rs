@@ -24,7 +24,7 @@
 //! - [`wire`] speaks the Kafka protocol byte by byte, for what no client would send.
 //! - [`events`] reads event streams, and receives webhooks.
 //! - [`fixture`] is what an earlier version has stored, with what its users saw of it.
-//! - [`http`] and [`process`] look at a running node from outside.
+//! - [`http`] and [`process`] look at a running node from outside, and so does a real [`prometheus`].
 //!
 //! # Deliberately absent
 //! A mock of anything, and a way to skip: a test whose tool cannot be installed fails and says so.
@@ -46,6 +46,7 @@ pub mod librdkafka;
 pub mod network;
 pub mod organisations;
 pub mod process;
+pub mod prometheus;
 pub mod records;
 pub mod release;
 pub mod suite;

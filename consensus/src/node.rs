@@ -1,6 +1,8 @@
 //! All of one node's consensus: what the journal holds is handed to its owners, replicas start and stop with the topics,
 //! messages find their replica.
 
+mod activity;
+mod contacts;
 mod erased;
 mod events;
 mod experiment;
@@ -12,6 +14,8 @@ mod recovery;
 mod rules;
 mod succession;
 
+pub use activity::Activity;
+pub use contacts::Contact;
 pub(crate) use events::EventSender;
 pub use events::{Changed, Selection, TopicEvents};
 pub use experiment::Experiment;
@@ -156,6 +160,7 @@ pub(crate) struct Shared {
     clock: Clock,
     timing: pbft::Timing,
     patience: Arc<Mutex<Patience>>,
+    contacts: contacts::Contacts,
     events: EventSender,
     turns: Turns,
     experiment: Experiment,
@@ -237,6 +242,7 @@ impl Node {
             clock: Clock::start(),
             timing,
             patience: Arc::new(Mutex::new(Patience::new(timing.view_timeout_ms))),
+            contacts: contacts::Contacts::default(),
             events: EventSender::default(),
             turns: Turns::default(),
             experiment,
@@ -408,6 +414,16 @@ impl Node {
     /// Who orders the global ledger now, as far as this node knows.
     pub fn global_leader(&self) -> Option<u64> {
         self.shared.groups.get().and_then(|groups| groups.global.leader())
+    }
+
+    /// How far the global ledger's log is committed, according to its leader. `None` if no leader answers in time.
+    pub async fn global_committed(&self, timeout: Duration) -> Option<u64> {
+        self.shared.groups.get()?.global.committed_index(timeout).await
+    }
+
+    /// The network's organisations and nodes: from the system ledger, or from the operator's file while that is newer.
+    pub fn roster(&self) -> Arc<Roster> {
+        self.shared.roster()
     }
 
     /// Changes with each change of organisations, nodes or topics that reaches this node.
@@ -687,7 +703,7 @@ async fn watch_group(shared: Arc<Shared>, mut status: raft::StatusWatch) {
 
 impl Handler for Shared {
     fn on_message(&self, from: NodeId, cluster: ClusterId, message: Bytes, room: QueuePermit) {
-        self.on_heard(from, cluster);
+        self.on_heard(from, cluster, &message);
         // A cluster that is not here yet, or no more: summaries repeat what matters once it is.
         let Some(replica) = self.by_cluster.get(&cluster) else { return };
         if replica.concerns(from) {
@@ -740,6 +756,7 @@ impl Handler for Shared {
 
     fn on_connected(&self, peer: NodeId) {
         self.patience.lock().exempt(peer);
+        self.contacts.forget(peer);
         self.count_again(peer);
         for running in &self.replicas {
             if running.handle.concerns(peer) {

@@ -34,6 +34,8 @@
 //! | [`alerts`] | failed checks and unusual behaviour, folded, for the organisation's operators |
 //! | [`holds`] | holds on partners: an owner pauses their pulls or writes |
 //! | [`broker`] | one node, put together |
+//! | [`health`] | whether the node is ready, its peers and their clocks, which replicas are in sync |
+//! | [`lag`] | what partners have not fetched and consumer groups have not read |
 //! | [`error`] | one table from our refusals to Kafka's codes |
 //! | [`http`], [`telemetry`] | health, metrics, receipts and audits over HTTP; logs |
 //! | [`credentials`] | keys and certificates: an organisation's offline root, its nodes'; their renewal while a node runs |
@@ -67,8 +69,10 @@ pub mod exchange;
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod groups;
+pub mod health;
 pub mod holds;
 pub mod http;
+pub mod lag;
 #[cfg(feature = "misbehave")]
 #[doc(hidden)]
 pub mod misbehave;

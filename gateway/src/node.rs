@@ -1,12 +1,12 @@
 //! `waybill node` and `waybill connector`: a process of an organisation, from its configuration.
 //!
 //! ```text
-//! sockets bound -> consensus and connector start -> HTTP answers -> the node takes part -> Kafka clients are let in
+//! sockets bound -> consensus and connector start -> HTTP answers -> the node can serve reads -> Kafka clients are let in
 //! ```
 //!
 //! A connector is a node that lets no Kafka clients in, and keeps the payloads of gateways that have no connector.
 //!
-//! A node that waits for others waits for ever: who starts first is nobody's business.
+//! A new node waits for the others without a time limit, so nodes may start in any order. One that has its ledgers serves reads alone.
 
 use crate::broker::{Broker, BrokerError, BrokerParts, Settings};
 use crate::config::{ConnectorConfig, Mistakes, NodeConfig, Prepared, ProcessConfig};
@@ -123,9 +123,9 @@ impl Node {
         Renewal { certificates: self.certificates.clone(), broker: self.broker.clone() }
     }
 
-    /// Waits until the node takes part in its network, and lets Kafka clients in, if it has listeners for them.
+    /// Waits until the node can serve reads, and lets Kafka clients in, if it has listeners for them.
     pub async fn open(&mut self) {
-        self.broker.ready().await;
+        self.broker.health.serves_reads().await;
         let doors = std::mem::take(&mut self.doors);
         for door in &doors {
             let listener = door.listener();

@@ -1,5 +1,10 @@
 //! Logs and metrics of the process.
 
+mod page;
+mod reference;
+
+pub use page::Page;
+
 use dashmap::DashMap;
 use metrics::Histogram;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle, PrometheusRecorder};

@@ -33,7 +33,7 @@ fn an_exchange_survives_bad_disks_wrong_clocks_and_an_organisation_that_is_off_f
                 disk.fill();
                 refuses_to_start(&organisations, "No space left on device");
                 disk.make_room();
-                restart(&organisations, &mut nodes, "acme", &[]);
+                restart(&organisations, &mut nodes, "acme");
             });
             exchange.during("acme's disk is read-only", || {
                 take(&mut nodes, "acme").terminate();
@@ -41,14 +41,15 @@ fn an_exchange_survives_bad_disks_wrong_clocks_and_an_organisation_that_is_off_f
                 refuses_to_start(&organisations, "Read-only file system");
                 others_go_on(&organisations);
                 disk.set_read_only(false);
-                restart(&organisations, &mut nodes, "acme", &[]);
+                restart(&organisations, &mut nodes, "acme");
             });
         });
         for seconds in [300, -300] {
             let library = organisations.path().join(format!("clock{seconds}.so"));
             clock::wrong_by(seconds, &library);
             take(&mut nodes, "acme").terminate();
-            restart(&organisations, &mut nodes, "acme", &[("LD_PRELOAD", library.to_str().expect("a plain path"))]);
+            nodes.push(organisations.spawn_with("acme", &[("LD_PRELOAD", library.to_str().expect("a plain path"))]));
+            crate::health::readyz(&organisations, "acme", 503, "fault: this node's clock is 300 s");
             assert_clock(&organisations, seconds);
             // With as many partitions some have the wrong clock as their primary's.
             under_load(&organisations, &format!("clock{seconds}"), 8, |exchange| {
@@ -56,12 +57,12 @@ fn an_exchange_survives_bad_disks_wrong_clocks_and_an_organisation_that_is_off_f
             });
         }
         take(&mut nodes, "acme").terminate();
-        restart(&organisations, &mut nodes, "acme", &[]);
+        restart(&organisations, &mut nodes, "acme");
         under_load(&organisations, "absence", 8, |exchange| {
             exchange.during("globex is off for a while", || {
                 take(&mut nodes, "globex").terminate();
                 (0..10).for_each(|_| exchange.goes_on("without globex"));
-                restart(&organisations, &mut nodes, "globex", &[]);
+                restart(&organisations, &mut nodes, "globex");
             });
         });
         nodes.into_iter().for_each(|node| node.terminate());
@@ -72,9 +73,8 @@ fn restart<'organisations>(
     organisations: &'organisations Organisations,
     nodes: &mut Vec<Process<'organisations>>,
     name: &'static str,
-    environment: &[(&str, &str)],
 ) {
-    let node = organisations.spawn_with(name, environment);
+    let node = organisations.spawn(name);
     node.wait_until_open();
     nodes.push(node);
 }

@@ -12,6 +12,7 @@ mod events;
 mod examples;
 mod exchange;
 mod forgetting;
+mod health;
 mod joining;
 mod killed;
 mod load;

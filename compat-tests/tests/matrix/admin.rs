@@ -30,8 +30,8 @@ pub fn admin_calls_do_what_they_say(client: &Client, network: &Network<'_>) {
         ("created_again", json!(ALREADY_EXISTS)),
         ("listed", json!(true)),
         ("partitions", json!(5)),
-        // Clients see the nodes of their own organisation: nobody else's gateway serves them.
-        ("nodes", json!(1)),
+        // Only the Java client is told about partners' nodes.
+        ("nodes", json!(if client.name.starts_with("java") { 4 } else { 1 })),
         ("config", config),
         ("earliest", json!([0, 0, 0, 0, 0])),
         ("latest", json!([0, 0, 0, 0, 0])),

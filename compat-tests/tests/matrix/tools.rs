@@ -56,6 +56,7 @@ pub const STORIES: &[(&str, Story)] = &[
     ("two_organisations_run_streams_with_the_same_names", streams::two_organisations_run_it_with_the_same_names),
     ("kafka_acls_let_users_and_partners_in_and_audits_tell_when", permissions::users_and_partners_are_let_in_and_out),
     ("kafka_topics_creates_describes_and_deletes", topics::creates_describes_and_deletes),
+    ("kafka_topics_shows_a_dead_replica", topics::shows_a_dead_replica),
     ("kafka_topics_adds_partitions", topics::adds_partitions),
     ("the_admin_client_moves_a_partition", topics::move_a_partition),
     ("consoles_carry_keys_headers_and_nulls_to_the_other_organisation", console::carry_everything_across),

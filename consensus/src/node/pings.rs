@@ -8,7 +8,8 @@ use tokio::sync::oneshot;
 use waybill_pbft::patience::PING_INTERVAL_MS;
 use waybill_types::{ClusterId, Digest, NodeId};
 
-/// A ping is an empty message for this cluster, which does not exist. Release 0.1 ignores it, and sends none.
+/// A ping is a message for this cluster, which does not exist. It begins with the sender's time, in milliseconds since 1970.
+/// Release 0.1 ignores it, and sends none.
 const PING: ClusterId = ClusterId(Digest::ZERO);
 const INTERVAL: Duration = Duration::from_millis(PING_INTERVAL_MS);
 
@@ -24,9 +25,12 @@ pub(super) async fn drive(shared: Arc<Shared>) {
 
 impl Shared {
     /// Every message is a sign of life, so a ping may wait behind others.
-    pub(super) fn on_heard(&self, peer: NodeId, cluster: ClusterId) {
+    pub(super) fn on_heard(&self, peer: NodeId, cluster: ClusterId, message: &[u8]) {
         let (now, mut patience) = (self.clock.now_ms(), self.patience.lock());
         if cluster == PING {
+            if let Some(sent_ms) = message.first_chunk() {
+                self.contacts.on_ping(peer, u64::from_be_bytes(*sent_ms), now);
+            }
             patience.expect(peer, now);
         }
         patience.on_heard(peer, now);
@@ -44,7 +48,8 @@ impl Shared {
             others.clone().filter(|peer| !connected.contains(peer)).for_each(|peer| patience.expect(peer, now));
             let silent: Vec<_> = others.filter(|peer| patience.is_silent(*peer, now)).collect();
             drop(patience);
-            connected.into_iter().for_each(|peer| peers.send(peer, PING, Bytes::new()));
+            let ping = Bytes::copy_from_slice(&now.to_be_bytes());
+            connected.into_iter().for_each(|peer| peers.send(peer, PING, ping.clone()));
             if silent.iter().any(|peer| !were_silent.contains(peer)) {
                 self.replicas.iter().for_each(|running| running.handle.inbox.peer_fell_silent());
             }

@@ -331,6 +331,11 @@ impl Group {
         seen.await.unwrap_or(Err(BarrierError::NoAnswer))
     }
 
+    /// The index that a [`barrier`](Self::barrier) would wait for. `None` if no leader tells it in time.
+    pub async fn committed_index(&self, patience: Duration) -> Option<u64> {
+        timeout_at(Instant::now() + patience, self.inner.read_index()).await.ok()?.ok().map(Option::unwrap_or_default)
+    }
+
     /// Answers what `from` asks. The caller knows from the link that it is `from`, a node of the network.
     pub async fn handle(&self, from: u64, request: Bytes) -> Bytes {
         let response = match Request::from_wire(&request) {

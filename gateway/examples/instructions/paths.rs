@@ -70,6 +70,7 @@ fn fetch() -> Path {
         listener,
         principal: Principal::Anonymous,
         fetch_session: Default::default(),
+        software: Default::default(),
     };
     let context = Context::new(&RequestHeader::read(&request()).unwrap().0, &caller);
     Box::new(move || {

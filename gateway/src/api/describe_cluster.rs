@@ -1,7 +1,7 @@
-//! DescribeCluster, versions 0 to 2 (KIP-700, KIP-919, KIP-1073): the organisation's own gateways, as in Metadata.
+//! DescribeCluster, versions 0 to 2 (KIP-700, KIP-919, KIP-1073): the [brokers], as in Metadata.
 
 use crate::access::Session;
-use crate::api::operations;
+use crate::api::{brokers, operations};
 use crate::broker::Ledgers;
 use crate::error::Refusal;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
@@ -34,12 +34,14 @@ pub fn handle(session: &Session, ledgers: &Ledgers, request: &DescribeClusterReq
     } else {
         operations::NOT_ASKED
     };
-    let brokers = ledgers.gateways(&context.listener).into_iter().map(|(node, address)| {
-        DescribeClusterBroker::default()
-            .with_broker_id(BrokerId(node.0 as i32))
-            .with_host(StrBytes::from_string(address.host))
-            .with_port(i32::from(address.port))
-    });
+    let brokers =
+        brokers::listed(ledgers, context, ledgers.gateways(&context.listener)).map(|(node, address, rack)| {
+            DescribeClusterBroker::default()
+                .with_broker_id(BrokerId(node.0 as i32))
+                .with_host(StrBytes::from_string(address.host))
+                .with_port(i32::from(address.port))
+                .with_rack(Some(rack))
+        });
     DescribeClusterResponse::default()
         .with_cluster_id(StrBytes::from_string(ledgers.cluster_id()))
         .with_controller_id(node)

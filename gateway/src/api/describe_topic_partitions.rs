@@ -2,6 +2,7 @@
 
 use crate::access::Session;
 use crate::api::{metadata, operations};
+use crate::health::Monitor;
 use crate::topics::Topics;
 use kafka_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
@@ -18,6 +19,7 @@ const PAGE_PARTITIONS_MAX: i32 = 2000;
 pub async fn handle(
     session: &Session,
     topics: &Topics,
+    health: &Monitor,
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
     let mut names: BTreeSet<_> = request.topics.into_iter().map(|topic| topic.name).collect();
@@ -25,6 +27,7 @@ pub async fn handle(
         names.extend(session.topics(AclOperation::Describe).iter().map(|topic| TopicName(topic.name.clone().into())));
     }
     let (from, gateways) = (request.cursor.unwrap_or_default(), topics.ledgers.gateways(&session.context.listener));
+    let in_sync = health.in_sync();
     let mut room = request.response_partition_limit.clamp(1, PAGE_PARTITIONS_MAX) as usize;
     let mut response = DescribeTopicPartitionsResponse::default();
     for name in names.split_off(&from.topic_name) {
@@ -40,7 +43,7 @@ pub async fn handle(
                 continue;
             }
         };
-        let described = metadata::described(&topics.ledgers, &gateways, &topic);
+        let described = metadata::described(&topics.ledgers, &gateways, &in_sync, &topic);
         let mut left = described
             .partitions
             .into_iter()
@@ -68,6 +71,7 @@ fn partition(described: MetadataResponsePartition) -> DescribeTopicPartitionsRes
         .with_leader_epoch(described.leader_epoch)
         .with_replica_nodes(described.replica_nodes)
         .with_isr_nodes(described.isr_nodes)
+        .with_offline_replicas(described.offline_replicas)
         .with_eligible_leader_replicas(Some(Vec::new()))
         .with_last_known_elr(Some(Vec::new()))
 }

@@ -5,10 +5,11 @@
 
 use crate::access::names::NamedTopic;
 use crate::access::{Authorised, Session};
-use crate::api::operations;
+use crate::api::{brokers, operations};
 use crate::broker::Ledgers;
 use crate::error::codes::ANY_VERSION;
 use crate::error::{Failure, Refusal};
+use crate::health::{InSync, Monitor};
 use crate::security::Address;
 use crate::topics::{self, NewTopic, Topics};
 use crate::wire::versions::Api;
@@ -32,13 +33,18 @@ const TOPIC_OPERATIONS_SINCE: i16 = 8;
 const BY_ID_SINCE: i16 = 12;
 
 /// Answers with brokers and topics.
-pub async fn handle(session: &Session, topics: &Topics, request: MetadataRequest) -> MetadataResponse {
+pub async fn handle(
+    session: &Session,
+    topics: &Topics,
+    health: &Monitor,
+    request: MetadataRequest,
+) -> MetadataResponse {
     let (context, ledgers) = (&session.context, &topics.ledgers);
-    let gateways = ledgers.gateways(&context.listener);
+    let (gateways, in_sync) = (ledgers.gateways(&context.listener), health.in_sync());
     let asks_operations = request.include_topic_authorized_operations && context.version >= TOPIC_OPERATIONS_SINCE;
     let describe = |topic: &Authorised<NamedTopic>| {
         let operations = if asks_operations { operations::on_topic(session, topic) } else { operations::NOT_ASKED };
-        described(ledgers, &gateways, topic).with_topic_authorized_operations(operations)
+        described(ledgers, &gateways, &in_sync, topic).with_topic_authorized_operations(operations)
     };
     let all = || session.topics(AclOperation::Describe).iter().map(describe).collect();
     let described = match request.topics {
@@ -77,11 +83,12 @@ pub async fn handle(session: &Session, topics: &Topics, request: MetadataRequest
         } else {
             operations::NOT_ASKED
         };
-    let brokers = ledgers.brokers(&context.listener).into_iter().map(|(node, address)| {
+    let brokers = brokers::listed(ledgers, context, ledgers.brokers(&context.listener)).map(|(node, address, rack)| {
         MetadataResponseBroker::default()
             .with_node_id(BrokerId(node.0 as i32))
             .with_host(StrBytes::from_string(address.host))
             .with_port(i32::from(address.port))
+            .with_rack(Some(rack))
     });
     MetadataResponse::default()
         .with_brokers(brokers.collect())
@@ -123,6 +130,7 @@ fn refused(refusal: Refusal) -> MetadataResponseTopic {
 pub(super) fn described(
     ledgers: &Ledgers,
     gateways: &[(NodeId, Address)],
+    in_sync: &InSync,
     named: &NamedTopic,
 ) -> MetadataResponseTopic {
     let id = |node: &NodeId| BrokerId(node.0 as i32);
@@ -131,17 +139,20 @@ pub(super) fn described(
         let started = ledgers.partition(topic, index as i32);
         // A gateway that does not serve yet says so itself, with NOT_LEADER_OR_FOLLOWER, after which every client asks again;
         // rskafka keeps an answer without a leader until it gives up.
-        let leader = id(&ledgers.leader(LedgerId::new(topic.id, index as u32), gateways));
-        // It must be among the replicas for clients that check it, though it may only learn from them.
-        let replicas = topics::replicas(ledgers, topic, index);
-        let others = replicas.iter().map(id).filter(|node| *node != leader);
-        let nodes: Vec<BrokerId> = std::iter::once(leader).chain(others).collect();
+        let ledger = LedgerId::new(topic.id, index as u32);
+        let leader = ledgers.leader(ledger, gateways);
+        let mut replicas = topics::replicas(ledgers, topic, index);
+        // Some clients check that the leader is among the replicas. It may be only a learner.
+        if !replicas.contains(&leader) {
+            replicas.push(leader);
+        }
         MetadataResponsePartition::default()
             .with_partition_index(index as i32)
-            .with_leader_id(leader)
+            .with_leader_id(id(&leader))
             .with_leader_epoch(started.map_or(-1, |partition| partition.leader_epoch()))
-            .with_replica_nodes(nodes.clone())
-            .with_isr_nodes(nodes)
+            .with_replica_nodes(replicas.iter().map(id).collect())
+            .with_isr_nodes(replicas.iter().filter(|node| in_sync.contains(ledger, **node)).map(id).collect())
+            .with_offline_replicas(replicas.iter().filter(|node| !in_sync.is_online(**node)).map(id).collect())
     });
     MetadataResponseTopic::default()
         .with_name(Some(TopicName(StrBytes::from_string(named.name.clone()))))

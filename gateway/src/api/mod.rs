@@ -5,6 +5,7 @@ mod alter_configs;
 mod alter_partition_reassignments;
 mod alter_replica_log_dirs;
 mod alter_user_scram_credentials;
+pub mod brokers;
 mod consumer_groups;
 mod create_acls;
 mod create_partitions;
@@ -87,6 +88,8 @@ pub struct Context {
     pub throttle_time: Duration,
     /// That of its connection.
     pub fetch_session: fetch::FetchSession,
+    /// The client library of its connection.
+    pub software: brokers::Software,
 }
 
 impl Context {
@@ -101,6 +104,7 @@ impl Context {
             principal: caller.principal.clone(),
             throttle_time: Duration::ZERO,
             fetch_session: caller.fetch_session.clone(),
+            software: caller.software.clone(),
         }
     }
 
@@ -162,8 +166,13 @@ async fn handle(
         Request::AlterUserScramCredentials(request) => {
             context.answer(api, &alter_user_scram_credentials::handle(session, ledgers, request).await)
         }
-        Request::ApiVersions(request) => context.answer(api, &versions::handle(&request)),
-        Request::Metadata(request) => context.answer(api, &metadata::handle(session, topics, request).await),
+        Request::ApiVersions(request) => {
+            context.software.note(&request);
+            context.answer(api, &versions::handle(&request))
+        }
+        Request::Metadata(request) => {
+            context.answer(api, &metadata::handle(session, topics, &broker.health, request).await)
+        }
         Request::CreateTopics(request) => context.answer(api, &create_topics::handle(session, topics, request).await),
         Request::CreatePartitions(request) => {
             context.answer(api, &create_partitions::handle(session, topics, request).await)
@@ -242,7 +251,7 @@ async fn handle(
             context.answer(api, &consumer_groups::describe(session, groups, request).await)
         }
         Request::DescribeTopicPartitions(request) => {
-            context.answer(api, &describe_topic_partitions::handle(session, topics, request).await)
+            context.answer(api, &describe_topic_partitions::handle(session, topics, &broker.health, request).await)
         }
         Request::ListConfigResources(request) => {
             context.answer(api, &list_config_resources::handle(session, ledgers, &request))

@@ -180,7 +180,7 @@ impl Ledgers {
     }
 
     /// Asks `found` whenever topics, replicas or this Raft group have changed.
-    pub(super) async fn watch<T>(&self, mut group: Option<StatusWatch>, found: impl Fn() -> Option<T>) -> T {
+    pub(crate) async fn watch<T>(&self, mut group: Option<StatusWatch>, found: impl Fn() -> Option<T>) -> T {
         let mut events = self.consensus.topic_events();
         loop {
             tokio::select! {

@@ -25,6 +25,8 @@ use crate::groups::commits::Commits;
 use crate::groups::coordinator::{self, Coordinator};
 use crate::groups::group;
 use crate::groups::key::GroupKey;
+use crate::health::Monitor;
+use crate::lag::Lag;
 use crate::security::{Listener, Users};
 use crate::topics::{Topics, policies, retention};
 use crate::txns::TxnCoordinator;
@@ -40,7 +42,7 @@ use waybill_consensus::peers::Limits as LinkLimits;
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::identity::{Directory, Identity};
 use waybill_ledger::roster::Roster;
-use waybill_types::{LedgerId, NodeId, OrgId};
+use waybill_types::{NodeId, OrgId};
 
 /// While blocks keep coming, certificates are made at most so often: each costs signatures at every replica, and a copy
 /// into the global ledger. What comes alone is certified at once. Ledgers without learners wait longer.
@@ -190,6 +192,10 @@ pub struct Broker {
     pub producer_ids: ProducerIds,
     /// Failed checks and unusual behaviour.
     pub alerts: Alerts,
+    /// What partners and consumer groups have not read yet.
+    pub lag: Lag,
+    /// Whether this node and other replicas keep up.
+    pub health: Monitor,
     group_key: GroupKey,
     stop: watch::Sender<bool>,
     tasks: parking_lot::Mutex<Vec<tokio::task::JoinHandle<()>>>,
@@ -312,7 +318,12 @@ impl Broker {
         tasks.push(tokio::spawn(events::follow(topics.clone(), groups.state(), stop.subscribe())));
         tasks.push(tokio::spawn(alerts::follow(topics.clone(), stop.subscribe())));
         tasks.push(tokio::spawn(crate::holds::follow(ledgers.clone(), stop.subscribe())));
+        let (lag, health) = (Lag::default(), Monitor::new(ledgers.clone()));
+        tasks.push(tokio::spawn(lag.clone().follow(topics.clone(), stop.subscribe())));
+        tasks.push(tokio::spawn(health.clone().follow(stop.subscribe())));
         Ok(Arc::new(Broker {
+            lag,
+            health,
             dir,
             topics,
             exchange: Exchange::new(ledgers.clone(), connector, checker, settings.batches_in_flight_bytes),
@@ -345,22 +356,6 @@ impl Broker {
             Ok(()) => tracing::info!("the names of consumer groups go on ledgers under a new key"),
             Err(error) => failed(error),
         }
-    }
-
-    /// Whether this node takes part: its system replica has executed, and the global ledger's group has a leader. A partition whose
-    /// replica has stopped keeps it from nothing: the others are served.
-    pub fn is_ready(&self) -> bool {
-        let system = self.ledgers.consensus.replica(LedgerId::SYSTEM);
-        let executes = system.is_none_or(|replica| {
-            let progress = *replica.progress().borrow();
-            progress.executed > 0 && !progress.halted
-        });
-        executes && self.ledgers.consensus.global_leader().is_some()
-    }
-
-    /// Waits until the node [is ready](Self::is_ready).
-    pub async fn ready(&self) {
-        self.ledgers.watch(self.ledgers.consensus.global_status(), || self.is_ready().then_some(())).await;
     }
 
     /// Stops everything; what was acknowledged is durable.

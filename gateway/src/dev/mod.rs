@@ -460,9 +460,10 @@ async fn start_node(
 }
 
 async fn wait_until_ready(nodes: &[Started]) -> Result<(), DevError> {
-    let all = futures_util::future::join_all(nodes.iter().map(|node| node.broker.ready()));
+    let all = futures_util::future::join_all(nodes.iter().map(|node| node.broker.health.joined()));
     tokio::time::timeout(READY_TIMEOUT, all).await.map(drop).map_err(|_| {
-        let missing = nodes.iter().filter(|node| !node.broker.is_ready()).map(|node| node.endpoint.name.as_str());
+        let missing =
+            nodes.iter().filter(|node| !node.broker.health.has_joined()).map(|node| node.endpoint.name.as_str());
         DevError::NotReady { missing: missing.collect::<Vec<_>>().join(", ") }
     })
 }

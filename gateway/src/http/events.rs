@@ -4,7 +4,6 @@
 
 use super::audit::pairs;
 use super::{Answer, CONNECTIONS_MAX, text, typed};
-use crate::broker::Ledgers;
 use crate::error::Refusal;
 use crate::events::{self, EventId, Filter, GAP, to_json};
 use crate::topics::Topics;
@@ -144,19 +143,4 @@ fn read(log: &EventLog, filter: &Filter, last: &mut EventId, now_ms: u64) -> Str
         }
     }
     chunk
-}
-
-/// The log's gauges, once it has started.
-pub(super) fn metrics(ledgers: &Ledgers) -> String {
-    let page = ledgers.organisation().events(|log| {
-        log.started_ms()?;
-        let mut page = format!("# TYPE waybill_events_total counter\nwaybill_events_total {}\n", log.end());
-        page += &format!("# TYPE waybill_events_log_full gauge\nwaybill_events_log_full {}\n", u8::from(log.is_full()));
-        page += "# TYPE waybill_webhook_pending_events gauge\n";
-        for (name, webhook) in log.webhooks() {
-            page += &format!("waybill_webhook_pending_events{{webhook=\"{name}\"}} {}\n", log.end() - webhook.next);
-        }
-        Some(page)
-    });
-    page.unwrap_or_default()
 }

@@ -11,6 +11,7 @@ mod contracts;
 mod delivery;
 mod erasures;
 mod events;
+mod metrics;
 mod network;
 mod partner_holds;
 mod receipts;
@@ -37,7 +38,6 @@ use metrics_exporter_prometheus::PrometheusHandle;
 pub use partner_holds::HoldOrder;
 use serde::de::DeserializeOwned;
 use std::convert::Infallible;
-use std::fmt::Write;
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
@@ -45,10 +45,7 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
-use waybill_consensus::node::Node;
-use waybill_consensus::replica::Progress;
 use waybill_ledger::contract::Visibility;
-use waybill_types::LedgerId;
 
 /// Operators and scrapers are few.
 const CONNECTIONS_MAX: usize = 64;
@@ -126,17 +123,14 @@ async fn answer(
     let query = request.uri().query().unwrap_or_default();
     Ok(match path[..] {
         ["livez"] => text(StatusCode::OK, "ok"),
-        ["readyz"] if broker.is_ready() => text(StatusCode::OK, "ok"),
-        ["readyz"] => text(StatusCode::SERVICE_UNAVAILABLE, "the node has not joined its clusters yet"),
+        ["readyz"] => {
+            let health = broker.health.check();
+            text(if health.is_ready() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, health.to_string())
+        }
         ["events"] => events::answer(broker.topics.clone(), connection, query, request.headers()).await,
         ["metrics"] => {
-            let page = tokio::task::spawn_blocking(move || metrics.render()).await.unwrap_or_default();
-            text(
-                StatusCode::OK,
-                page + &replicas(&broker.ledgers.consensus)
-                    + &rules::metrics(&broker.ledgers.consensus)
-                    + &events::metrics(&broker.ledgers),
-            )
+            let page = tokio::task::spawn_blocking(move || self::metrics::page(&broker, &metrics));
+            text(StatusCode::OK, page.await.unwrap_or_default())
         }
         ["v1", "receipts", topic, partition, offset] => {
             receipts::of_offset(&broker.ledgers, meant(&broker.topics, topic), (partition, offset), query).await
@@ -221,28 +215,6 @@ fn typed(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>)
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, hyper::header::HeaderValue::from_static(content_type));
     response
-}
-
-/// Of which partitions this node is the primary now, for whoever looks for the one behind a slow partition; and of which its replica has
-/// stopped for good.
-fn replicas(node: &Node) -> String {
-    let topic_of = |ledger: LedgerId| match node.global().topic_by_id(ledger.topic) {
-        Some(known) => Some(known.topic.name.clone()),
-        None if ledger == LedgerId::SYSTEM => Some("__system".to_owned()),
-        // It has just been deleted.
-        None => None,
-    };
-    let mut page = String::new();
-    let mut metric = |name: &str, has_it: fn(&Progress) -> bool| {
-        let _ = writeln!(page, "# TYPE {name} gauge");
-        for replica in node.replicas().into_iter().filter(|replica| has_it(&replica.progress().borrow())) {
-            let Some(topic) = topic_of(replica.ledger) else { continue };
-            let _ = writeln!(page, "{name}{{topic=\"{topic}\",partition=\"{}\"}} 1", replica.ledger.partition);
-        }
-    };
-    metric("waybill_pbft_primary", |progress| progress.primary);
-    metric("waybill_replica_halted", |progress| progress.halted);
-    page
 }
 
 /// How the global ledger knows the topic that clients of this organisation mean by a name.

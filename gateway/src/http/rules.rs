@@ -63,16 +63,6 @@ pub(super) async fn leave_out(node: &Node, body: Incoming) -> Answer {
     }
 }
 
-/// The nodes that have to be upgraded, as a metric.
-pub(super) fn metrics(node: &Node) -> String {
-    let status = node.rules();
-    let mut page = "# TYPE waybill_outdated_nodes gauge\n".to_owned();
-    for NodeStatus { node, org, .. } in status.outdated() {
-        let _ = writeln!(page, "waybill_outdated_nodes{{node=\"{node}\",organisation=\"{org}\"}} 1");
-    }
-    page
-}
-
 fn told(status: &RulesStatus) -> Told {
     let outdated: BTreeSet<NodeId> = status.outdated().map(|node| node.node).collect();
     let node = |known: &NodeStatus| ToldNode {

@@ -107,6 +107,7 @@ async fn request<W: AsyncWrite + Unpin>(
         decoded => decoded?,
     };
     if let Request::ApiVersions(request) = &request {
+        context.software.note(request);
         let response = context.answer(Api::ApiVersions, &api::versions::handle(request))?;
         Response::write_all(vec![response], writer).await?;
         return Ok(None);
@@ -155,6 +156,7 @@ mod tests {
             listener: Listener::new(SecurityProtocol::SaslPlaintext, Address { host: String::new(), port: 0 }).into(),
             principal: Principal::Anonymous,
             fetch_session: Default::default(),
+            software: Default::default(),
         }
     }
 

@@ -54,6 +54,8 @@ pub struct Caller {
     pub principal: Principal,
     /// What it fetches.
     pub fetch_session: FetchSession,
+    /// Which client library it uses.
+    pub software: api::brokers::Software,
 }
 
 impl Caller {

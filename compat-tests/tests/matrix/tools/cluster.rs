@@ -1,6 +1,6 @@
 //! `kafka-cluster`, `kafka-features`, `kafka-metadata-quorum` and `kafka-broker-api-versions`.
 
-use waybill_compat_tests::network::Network;
+use waybill_compat_tests::network::{Network, ORGANISATIONS};
 
 use super::Tools;
 
@@ -12,8 +12,9 @@ pub fn see_one_cluster(tools: &Tools, network: &Network<'_>) {
     let acme = network.kafka("acme");
     let (host, port) = acme.rsplit_once(':').expect("host:port");
     let endpoints = tools.run("kafka-cluster", acme, "list-endpoints");
-    let rows = super::rows(&endpoints, &["1"]);
-    assert_eq!(rows, [["1", host, port, "null", "unfenced", "broker"]], "clients see their own organisation's nodes");
+    for (id, rack) in ["1", "2", "3", "4"].into_iter().zip(ORGANISATIONS) {
+        assert_eq!(super::rows(&endpoints, &[id]), [[id, host, port, rack, "unfenced", "broker"]], "{endpoints}");
+    }
 
     let features = tools.run("kafka-features", acme, "describe");
     for (feature, level) in [("transaction.version", "2"), ("group.version", "1")] {
@@ -25,7 +26,9 @@ pub fn see_one_cluster(tools: &Tools, network: &Network<'_>) {
     assert!(quorum.contains(r#"[{"id": 1}, {"id": 2}, {"id": 3}, {"id": 4}]"#), "the global ledger's voters: {quorum}");
 
     let versions = tools.run("kafka-broker-api-versions", acme, "");
-    assert!(versions.starts_with(&format!("{acme} (id: 1 rack: null isFenced: false) -> (\n")), "{versions}");
+    for (id, rack) in (1..).zip(ORGANISATIONS) {
+        assert!(versions.contains(&format!("{acme} (id: {id} rack: {rack} isFenced: false) -> (\n")), "{versions}");
+    }
     // What every producer, consumer and operator needs is understood by both sides.
     for api in ["Produce(0)", "Fetch(1)", "Metadata(3)", "JoinGroup(11)", "CreateTopics(19)", "DescribeConfigs(32)"] {
         let line = versions.lines().find(|line| line.trim_start().starts_with(&format!("{api}: ")));

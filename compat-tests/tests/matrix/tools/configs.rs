@@ -32,6 +32,10 @@ pub fn describes_topics_and_brokers(tools: &Tools, network: &Network<'_>) {
         assert!(has_line(&broker, line), "{line} in\n{broker}");
     }
     assert!(has_line(&broker, &format!("advertised.listeners=PLAINTEXT://{acme},")), "{broker}");
+    let partner = describe("--broker 2 --all");
+    for line in ["broker.id=2 ", "broker.rack=globex ", "num.partitions="] {
+        assert!(has_line(&partner, line), "{line} in\n{partner}");
+    }
     assert_eq!(describe("--broker 1"), "Dynamic configs for broker 1 are:\n", "nothing was set on it");
 
     let unknown = describe("--topic tools-configs-unknown");

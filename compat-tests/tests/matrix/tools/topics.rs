@@ -1,8 +1,9 @@
 //! `kafka-topics`.
 
 use std::path::Path;
-use waybill_compat_tests::librdkafka::{create_topic, produce};
+use waybill_compat_tests::librdkafka::{create_topic, create_topic_on, produce};
 use waybill_compat_tests::network::Network;
+use waybill_compat_tests::organisations::{Organisations, take};
 use waybill_compat_tests::records::Record;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
@@ -36,6 +37,21 @@ pub fn creates_describes_and_deletes(tools: &Tools, network: &Network<'_>) {
     }
     let again = tools.run_refused("kafka-topics", acme, "--delete --topic tools-topics");
     assert!(again.contains("Topic 'tools-topics' does not exist as expected"), "{again}");
+}
+
+/// On a network of its own, since a node is killed.
+pub fn shows_a_dead_replica(tools: &Tools, _: &Network<'_>) {
+    let organisations = Organisations::new();
+    let mut nodes = organisations.start();
+    let acme = organisations.kafka("acme");
+    create_topic_on(&acme, "orders", &[1, 2, 3, 4], &[]).expect("a new topic");
+    create_topic_on(&acme, "notes", &[1], &[]).expect("a new topic");
+    take(&mut nodes, "notary").kill();
+    let ailing = eventually("only the partition with a replica at the notary is shown", LIMIT, || {
+        let ailing = tools.run("kafka-topics", &acme, "--describe --under-replicated-partitions");
+        ailing.contains("Topic: orders\tPartition: 0\tLeader: 1\tReplicas: 1,2,3,4\tIsr: 1,2,4\t").then_some(ailing)
+    });
+    assert_eq!(ailing.lines().count(), 1, "{ailing}");
 }
 
 pub fn adds_partitions(tools: &Tools, network: &Network<'_>) {
@@ -73,7 +89,7 @@ pub fn move_a_partition(tools: &Tools, network: &Network<'_>) {
     let moved = tools.run_source(&source, &[acme, TOPIC, "0", "4,3,2,1"]);
     assert_eq!(moved, "tools-moving-0 is at [4, 3, 2, 1]\n");
     let described = tools.run("kafka-topics", acme, &format!("--describe --topic {TOPIC}"));
-    assert!(described.contains("Replicas: 1,4,3,2\t"), "acme's clients see its own node first: {described}");
+    assert!(described.contains("Leader: 1\tReplicas: 4,3,2,1\t"), "acme's node leads for its clients: {described}");
 }
 
 fn lists(listing: &str, topic: &str) -> bool {

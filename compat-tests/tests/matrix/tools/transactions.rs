@@ -17,7 +17,8 @@ pub fn shows_and_terminates_an_open_one(tools: &Tools, network: &Network<'_>) {
     let run = |options: &str| tools.run("kafka-transactions", acme, options);
 
     let listed = run("list");
-    let [_, "1", id, "Ongoing"] = rows(&listed, &[NAME]).concat()[..] else { panic!("{listed}") };
+    // The tool asks every broker, and the gateway answers for partners' nodes as well.
+    let [_, "1", id, "Ongoing"] = rows(&listed, &[NAME, "1"]).concat()[..] else { panic!("{listed}") };
     let described = run(&format!("describe --transactional-id {NAME}"));
     let row = rows(&described, &["1", NAME, id, "0", "Ongoing", "600000"]).concat();
     assert_eq!(row.last(), Some(&"tools-transactions-0"), "{described}");

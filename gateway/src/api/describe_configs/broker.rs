@@ -2,6 +2,7 @@
 
 use super::{Refused, Setting, Source};
 use crate::access::Session;
+use crate::api::brokers;
 use crate::broker::{Ledgers, Settings};
 use crate::error::{Failure, Refusal};
 use crate::security::Mechanism;
@@ -12,6 +13,7 @@ use waybill_ledger::contract::PRODUCER_EXPIRATION_MS;
 use waybill_ledger::organisation::{
     AclOperation, Configured, OFFSET_METADATA_BYTES_MAX, TRANSACTIONAL_ID_EXPIRATION_MS,
 };
+use waybill_types::{NodeId, OrgId};
 
 /// The settings that clients may change, so that scripts which tune Kafka's brokers go through. They change nothing, since every write
 /// is synced and there is no Kerberos.
@@ -21,6 +23,10 @@ const KERBEROS_RELOGIN: &str = "sasl.kerberos.min.time.before.relogin";
 /// What a client means by a broker's id. An empty one stands for all brokers.
 pub fn resource(ledgers: &Ledgers, id: &str) -> Result<Configured, Failure> {
     let own = ledgers.node.0.to_string();
+    if let Some((_, org)) = brokers::partner(ledgers, id) {
+        let reason = format!("broker {id} is a node of {org}: only {org} can change its settings");
+        return Err(Failure::new(Refusal::InvalidRequest, reason));
+    }
     if !id.is_empty() && id != own {
         return Err(Failure::new(
             Refusal::InvalidRequest,
@@ -37,12 +43,16 @@ pub(super) fn describe(
     id: &str,
 ) -> Result<Vec<Setting>, Refused> {
     session.cluster(AclOperation::DescribeConfigs).map_err(Failure::into_parts)?;
-    let resource = resource(ledgers, id).map_err(Failure::into_parts)?;
+    // Tools ask any listed broker for the cluster's defaults, so we answer for partners' nodes with the settings that apply here.
+    let (resource, named) = match brokers::partner(ledgers, id) {
+        Some(partner) => (Configured::Broker(Some(partner.0)), partner),
+        None => (resource(ledgers, id).map_err(Failure::into_parts)?, (ledgers.node, ledgers.org.clone())),
+    };
     let defaults = TOPIC_SETTINGS.iter().filter_map(|setting| {
         let name = setting.broker_name?;
         Some(Setting::fixed(name, setting.kind, setting.default.to_string(), Source::Default, setting.documentation))
     });
-    let mut settings: Vec<Setting> = defaults.chain(of_node(ledgers, node)).collect();
+    let mut settings: Vec<Setting> = defaults.chain(of_node(ledgers, node, named)).collect();
     for setting in settings.iter_mut().filter(|setting| WITHOUT_EFFECT.contains(&setting.name)) {
         setting.override_by(&ledgers.organisation().settings(&Configured::Broker(None)), Source::AllBrokers);
         if !id.is_empty() {
@@ -67,7 +77,7 @@ pub(super) fn describe(
     Ok(settings)
 }
 
-fn of_node(ledgers: &Ledgers, settings: &Settings) -> Vec<Setting> {
+fn of_node(ledgers: &Ledgers, settings: &Settings, (id, org): (NodeId, OrgId)) -> Vec<Setting> {
     let groups = &settings.groups;
     let (session, heartbeat) = (groups.consumer_session_timeout_ms, groups.consumer_heartbeat_interval_ms);
     let joined = |texts: Vec<String>| texts.join(",");
@@ -109,8 +119,9 @@ fn of_node(ledgers: &Ledgers, settings: &Settings) -> Vec<Setting> {
             &settings.permissions.super_users.join(";"),
             "Users who may do everything, and who alone change what partners may do.",
         ),
-        set("broker.id", Kind::Int, &ledgers.node.0, "The node's number in the network."),
-        set("node.id", Kind::Int, &ledgers.node.0, "The node's number in the network."),
+        set("broker.id", Kind::Int, &id.0, "The node's number in the network."),
+        set("broker.rack", Kind::String, &org, "The node's organisation."),
+        set("node.id", Kind::Int, &id.0, "The node's number in the network."),
         set(
             "connections.max.idle.ms",
             Kind::Long,

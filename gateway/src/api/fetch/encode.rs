@@ -212,6 +212,7 @@ mod tests {
             principal: Principal::Anonymous,
             throttle_time: Duration::ZERO,
             fetch_session: Default::default(),
+            software: Default::default(),
         };
         let mut wire = Vec::new();
         Response::write_all(vec![response(&context, 0, topics, Duration::ZERO)], &mut wire).await.unwrap();

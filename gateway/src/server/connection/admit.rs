@@ -36,6 +36,7 @@ pub(crate) async fn drive(
         listener: listener.clone(),
         principal: Principal::Anonymous,
         fetch_session: Default::default(),
+        software: Default::default(),
     };
     let share = budget.share_of(caller.host());
     let deadline = Instant::now() + broker.settings.authentication_timeout;

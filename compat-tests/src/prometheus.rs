@@ -1,0 +1,101 @@
+//! Debian's Prometheus and `promtool`, unpacked below `target/` on first use. Installing the package would start a service.
+
+use std::fs::{self, File};
+use std::net::TcpListener;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::command::{self, Finished};
+use crate::kcat::{quietly, unpack};
+use crate::organisations::reserved;
+use crate::wait::{LIMIT, eventually};
+use crate::{binary, http, process};
+
+/// Runs `promtool`, and expects success.
+#[track_caller]
+pub fn promtool(arguments: &[&str], stdin: &[u8]) -> Finished {
+    command::run(Command::new(program("promtool")).args(arguments), stdin, LIMIT).expect_success("promtool")
+}
+
+/// A running server. Killed when dropped; its log is shown if the test fails.
+#[derive(Debug)]
+pub struct Prometheus {
+    address: String,
+    child: Child,
+    folder: TempDir,
+}
+
+impl Prometheus {
+    /// Scrapes these instances, each a name and an address, as the job `waybill`, and evaluates these rules. Both happen twice a second.
+    pub fn start(instances: &[(&str, String)], rules: &str) -> Self {
+        let folder = tempfile::Builder::new().prefix("waybill-prometheus-").tempdir().expect("a temporary directory");
+        let address = format!("127.0.0.1:{}", reserved(&TcpListener::bind("127.0.0.1:0").expect("a free port")));
+        let target = |(name, address): &(&str, String)| json!({"targets": [address], "labels": {"instance": name}});
+        // JSON is YAML.
+        let config = json!({
+            "global": {"scrape_interval": "500ms", "evaluation_interval": "500ms"},
+            "rule_files": ["rules.yaml"],
+            "scrape_configs": [{"job_name": "waybill", "static_configs": Vec::from_iter(instances.iter().map(target))}],
+        });
+        fs::write(folder.path().join("prometheus.yaml"), config.to_string()).expect("a file of ours");
+        fs::write(folder.path().join("rules.yaml"), rules).expect("a file of ours");
+        let log = File::create(folder.path().join("log.txt")).expect("a log file");
+        let mut command = Command::new(program("prometheus"));
+        command.args(["--config.file=prometheus.yaml", "--storage.tsdb.path=data", "--web.listen-address", &address]);
+        command.current_dir(&folder).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
+        let prometheus = Prometheus { child: command.spawn().expect("Prometheus starts"), address, folder };
+        eventually("Prometheus is ready", LIMIT, || {
+            http::get(&prometheus.address, "/-/ready").filter(|(status, _)| *status == 200)
+        });
+        prometheus
+    }
+
+    /// The sum of the series that a query returns now; `None` if it returns none. A query that fails is a panic.
+    #[track_caller]
+    pub fn sum(&self, query: &str) -> Option<f64> {
+        let escaped: String = format!("sum({query})").bytes().map(|byte| format!("%{byte:02X}")).collect();
+        let (status, body) = http::get(&self.address, &format!("/api/v1/query?query={escaped}")).expect("an answer");
+        assert_eq!(status, 200, "{query}: {body}");
+        let answer: Value = serde_json::from_str(&body).expect("JSON");
+        Some(answer["data"]["result"][0]["value"][1].as_str()?.parse().expect("a number"))
+    }
+
+    /// Waits until a query returns something.
+    #[track_caller]
+    pub fn wait_for(&self, query: &str) {
+        eventually(query, LIMIT, || self.sum(query));
+    }
+
+    /// What the server has logged, such as rules that it could not evaluate.
+    pub fn log(&self) -> String {
+        fs::read_to_string(self.folder.path().join("log.txt")).expect("a log")
+    }
+}
+
+impl Drop for Prometheus {
+    fn drop(&mut self) {
+        process::clean_up(&mut self.child, &self.folder.path().join("log.txt"));
+    }
+}
+
+fn program(name: &str) -> PathBuf {
+    let folder = binary::target_directory().join("prometheus");
+    fs::create_dir_all(&folder).expect("a folder in target/");
+    let lock = File::create(folder.join("lock")).expect("a lock file");
+    lock.lock().expect("a lock");
+    let done = folder.join("unpacked");
+    if !done.exists() {
+        let update =
+            |_| quietly(Command::new("apt-get").args(["update", "-q"])).and_then(|()| unpack(&["prometheus"], &folder));
+        unpack(&["prometheus"], &folder).or_else(update).expect("Debian's package prometheus");
+        // Since Debian 13 the tool has a package of its own.
+        if !folder.join("root/usr/bin/promtool").exists() {
+            unpack(&["promtool"], &folder).expect("Debian's package promtool");
+        }
+        File::create(done).expect("a file of ours");
+    }
+    folder.join("root/usr/bin").join(name)
+}

@@ -1,0 +1,323 @@
+# Makes each alert of alerts.yaml fire, and sees it stay quiet: promtool test rules docker/alerts.test.yaml
+# Samples are one minute apart. `_` is a missing one, `1x5` is 1 and five more of it, `0+60x30` rises by 60 thirty times.
+rule_files: [alerts.yaml]
+
+tests:
+  - interval: 1m
+    input_series:
+      - series: 'up{instance="acme", job="waybill"}'
+        values: 1 1 0x5
+    alert_rule_test:
+      - {alertname: WaybillNodeDown, eval_time: 2m, exp_alerts: []}
+      - alertname: WaybillNodeDown
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill}
+            exp_annotations: {summary: "acme does not answer"}
+
+  - interval: 1m
+    input_series:
+      - series: 'waybill_replicas_halted_total{instance="acme", job="waybill"}'
+        values: _ _ 1
+    alert_rule_test:
+      - {alertname: WaybillReplicaHalted, eval_time: 1m, exp_alerts: []}
+      - alertname: WaybillReplicaHalted
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill}
+            exp_annotations: {summary: "A replica of acme has stopped for good"}
+
+  - interval: 1m
+    input_series:
+      - series: 'waybill_pbft_equivocations_total{instance="acme", job="waybill"}'
+        values: _ _ 1
+    alert_rule_test:
+      - {alertname: WaybillEquivocation, eval_time: 1m, exp_alerts: []}
+      - alertname: WaybillEquivocation
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill}
+            exp_annotations: {summary: "acme has proof that a replica signed two contents for one place"}
+
+  - interval: 1m
+    input_series:
+      - series: 'waybill_connector_lost_payloads_total{instance="acme", job="waybill", store="outbox"}'
+        values: 0 0 3
+    alert_rule_test:
+      - {alertname: WaybillPayloadsLost, eval_time: 1m, exp_alerts: []}
+      - alertname: WaybillPayloadsLost
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill, store: outbox}
+            exp_annotations: {summary: "acme cannot serve payloads that it has kept"}
+
+  - interval: 1m
+    input_series:
+      - series: 'waybill_connector_corrupt_payloads_total{instance="acme", job="waybill", store="inbox"}'
+        values: 0 0 1x20
+    alert_rule_test:
+      - {alertname: WaybillPayloadsLost, eval_time: 15m, exp_alerts: []}
+      - alertname: WaybillPayloadsLost
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill, store: inbox}
+            exp_annotations: {summary: "acme cannot serve payloads that it has kept"}
+
+  - interval: 1m
+    input_series:
+      - series: 'waybill_connector_lost_keys_total{instance="acme", job="waybill", node="2"}'
+        values: _ _ 1x20 2
+    alert_rule_test:
+      - {alertname: WaybillKeyLost, eval_time: 15m, exp_alerts: []}
+      - alertname: WaybillKeyLost
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill, node: "2"}
+            exp_annotations: {summary: "Node 2 has no key for a sealed batch"}
+      - alertname: WaybillKeyLost
+        eval_time: 23m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill, node: "2"}
+            exp_annotations: {summary: "Node 2 has no key for a sealed batch"}
+
+  - interval: 1m
+    input_series:
+      - series: 'waybill_connector_wrong_payloads_total{instance="acme", job="waybill", node="2"}'
+        values: _ _ 1x20 2
+    alert_rule_test:
+      - {alertname: WaybillWrongPayloads, eval_time: 15m, exp_alerts: []}
+      - alertname: WaybillWrongPayloads
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill, node: "2"}
+            exp_annotations: {summary: "Node 2 serves other bytes than it has sent"}
+      - alertname: WaybillWrongPayloads
+        eval_time: 23m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill, node: "2"}
+            exp_annotations: {summary: "Node 2 serves other bytes than it has sent"}
+
+  - interval: 1m
+    input_series:
+      - series: 'waybill_cleaner_refused_batches_total{instance="acme", job="waybill", sender="globex"}'
+        values: _ _ 1
+    alert_rule_test:
+      - {alertname: WaybillRewriteRefused, eval_time: 1m, exp_alerts: []}
+      - alertname: WaybillRewriteRefused
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill, sender: globex}
+            exp_annotations: {summary: "globex has changed a batch in more than compaction allows; acme keeps its earlier copy"}
+
+  - interval: 1m
+    input_series:
+      - series: 'waybill_connector_pull_failures_total{instance="acme", job="waybill", kind="refused", node="2"}'
+        values: 1+1x20
+      - series: 'waybill_connector_pull_failures_total{instance="acme", job="waybill", kind="behind", node="2"}'
+        values: 1+1x20
+    alert_rule_test:
+      - {alertname: WaybillCannotPull, eval_time: 5m, exp_alerts: []}
+      - alertname: WaybillCannotPull
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill, kind: refused, node: "2"}
+            exp_annotations: {summary: "acme gets no payloads from node 2"}
+
+  - interval: 1m
+    input_series:
+      - series: 'waybill_pbft_view_changes_total{instance="acme", job="waybill", left="2"}'
+        values: 1+2x20
+      - series: 'waybill_pbft_view_changes_total{instance="acme", job="waybill", left="3"}'
+        values: 1 2x20
+    alert_rule_test:
+      - {alertname: WaybillViewChanges, eval_time: 5m, exp_alerts: []}
+      - alertname: WaybillViewChanges
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill, left: "2"}
+            exp_annotations: {summary: "Partitions leave node 2 as their primary again and again"}
+
+  - interval: 1m
+    input_series:
+      - series: 'waybill_txn_contradictions_total{instance="acme", job="waybill"}'
+        values: 0 0 1
+    alert_rule_test:
+      - {alertname: WaybillTransactionContradicted, eval_time: 1m, exp_alerts: []}
+      - alertname: WaybillTransactionContradicted
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill}
+            exp_annotations: {summary: "A transaction was committed after a partition had aborted it: the log of acme names both"}
+
+  - interval: 1m
+    input_series:
+      - series: 'waybill_journal_sync_seconds{instance="acme", job="waybill", journal="ledger", quantile="0.99"}'
+        values: 0.2x15
+      - series: 'waybill_journal_sync_seconds{instance="acme", job="waybill", journal="ledger", quantile="1"}'
+        values: 0.9x15
+    alert_rule_test:
+      - {alertname: WaybillDiskSlow, eval_time: 5m, exp_alerts: []}
+      - alertname: WaybillDiskSlow
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill, journal: ledger, quantile: "0.99"}
+            exp_annotations: {summary: "The disk of acme takes long to sync, and each commit waits for it"}
+
+  - interval: 1m
+    input_series:
+      - series: 'waybill_disk_usable_bytes{instance="acme", job="waybill"}'
+        values: 11x9 9x9
+      - series: 'waybill_disk_total_bytes{instance="acme", job="waybill"}'
+        values: 100x20
+    alert_rule_test:
+      - {alertname: WaybillDiskFills, eval_time: 9m, exp_alerts: []}
+      - alertname: WaybillDiskFills
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill}
+            exp_annotations: {summary: "The disk of acme is nearly full"}
+
+  - interval: 1m
+    input_series:
+      - series: 'waybill_certificate_expiry_timestamp_seconds{instance="acme", job="waybill", of="links"}'
+        values: 1209900x10
+    alert_rule_test:
+      - {alertname: WaybillCertificateExpires, eval_time: 4m, exp_alerts: []}
+      - alertname: WaybillCertificateExpires
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill, of: links}
+            exp_annotations: {summary: "The certificate for links of acme expires soon"}
+
+  - interval: 1m
+    input_series:
+      - series: 'waybill_ready{instance="acme", job="waybill"}'
+        values: 0 0 1 1 0x10
+    alert_rule_test:
+      - {alertname: WaybillNotReady, eval_time: 6m, exp_alerts: []}
+      - alertname: WaybillNotReady
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill}
+            exp_annotations: {summary: "acme is not ready: its /readyz says why"}
+
+  - interval: 1m
+    input_series:
+      - series: 'waybill_clock_offset_seconds{instance="acme", job="waybill"}'
+        values: 2x3 -3600x3
+    alert_rule_test:
+      - {alertname: WaybillClockOff, eval_time: 3m, exp_alerts: []}
+      - alertname: WaybillClockOff
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill}
+            exp_annotations: {summary: "The clock of acme is 3600 s off the median of the organisations"}
+
+  - interval: 1m
+    input_series:
+      - series: 'waybill_peer_clock_offset_seconds{instance="acme", job="waybill", node="2", organisation="globex"}'
+        values: -3600x9 90x9
+      - series: 'waybill_clock_offset_seconds{instance="acme", job="waybill"}'
+        values: 3600x9 0x9
+    alert_rule_test:
+      - {alertname: WaybillPeerClockOff, eval_time: 9m, exp_alerts: []}
+      - alertname: WaybillPeerClockOff
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill, node: "2", organisation: globex}
+            exp_annotations: {summary: "The clock of node 2 of globex is 90 s off the median of the organisations"}
+
+  - interval: 1m
+    input_series:
+      - series: 'waybill_peer_connected{instance="acme", job="waybill", node="2", organisation="globex"}'
+        values: 0 0 1 1 0x10
+    alert_rule_test:
+      - {alertname: WaybillPeerAway, eval_time: 6m, exp_alerts: []}
+      - alertname: WaybillPeerAway
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill, node: "2", organisation: globex}
+            exp_annotations: {summary: "acme is not connected to node 2 of globex"}
+
+  - interval: 1m
+    input_series:
+      - series: 'waybill_problem{instance="acme", job="waybill", kind="no-quorum"}'
+        values: 0x3 1x3
+      - series: 'waybill_problem{instance="acme", job="waybill", kind="peers-away"}'
+        values: 1x7
+    alert_rule_test:
+      - {alertname: WaybillNoQuorum, eval_time: 3m, exp_alerts: []}
+      - alertname: WaybillNoQuorum
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill, kind: no-quorum}
+            exp_annotations: {summary: "acme reaches too few nodes to order anything"}
+
+  - interval: 1m
+    input_series:
+      - series: 'waybill_under_replicated_partitions{instance="acme", job="waybill"}'
+        values: 0 3x15
+    alert_rule_test:
+      - {alertname: WaybillUnderReplicated, eval_time: 5m, exp_alerts: []}
+      - alertname: WaybillUnderReplicated
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill}
+            exp_annotations: {summary: "3 partitions of acme have a replica that is not in sync"}
+
+  - interval: 1m
+    input_series:
+      - series: 'waybill_build_info{instance="acme", job="waybill", node="1", organisation="acme", version="0.2.0"}'
+        values: 1x1500
+      - series: 'waybill_peer_info{instance="acme", job="waybill", node="2", organisation="globex", version="0.1"}'
+        values: 1x1500
+      - series: 'waybill_peer_info{instance="acme", job="waybill", node="3", organisation="notary", version="0.2.0"}'
+        values: 1x1500
+    alert_rule_test:
+      - {alertname: WaybillVersionsDiffer, eval_time: 23h, exp_alerts: []}
+      - alertname: WaybillVersionsDiffer
+        eval_time: 25h
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill, node: "2", organisation: globex, version: "0.1"}
+            exp_annotations: {summary: "Node 2 of globex runs release 0.1, and acme runs another"}
+
+  - interval: 1m
+    input_series:
+      - series: 'waybill_partner_backlog_seconds{instance="acme", job="waybill", partner="globex", topic="orders"}'
+        values: 0+60x30
+    alert_rule_test:
+      - {alertname: WaybillPartnerBehind, eval_time: 18m, exp_alerts: []}
+      - alertname: WaybillPartnerBehind
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill, partner: globex, topic: orders}
+            exp_annotations: {summary: "globex has not fetched records of orders for 25m 0s"}
+
+  - interval: 1m
+    input_series:
+      - series: 'waybill_group_lag_seconds{instance="acme", job="waybill", group="audit", topic="orders"}'
+        values: 0+60x30
+    alert_rule_test:
+      - {alertname: WaybillGroupLags, eval_time: 18m, exp_alerts: []}
+      - alertname: WaybillGroupLags
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill, group: audit, topic: orders}
+            exp_annotations: {summary: "Group audit is 25m 0s behind in orders"}
+
+  - interval: 1m
+    input_series:
+      - series: 'waybill_alerts_total{instance="acme", job="waybill", kind="unusual"}'
+        values: _ _ 1x20 2
+    alert_rule_test:
+      - {alertname: WaybillAlertRaised, eval_time: 15m, exp_alerts: []}
+      - alertname: WaybillAlertRaised
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill, kind: unusual}
+            exp_annotations: {summary: "acme has raised an alert of kind unusual: `waybill alerts` shows it"}
+      - alertname: WaybillAlertRaised
+        eval_time: 23m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill, kind: unusual}
+            exp_annotations: {summary: "acme has raised an alert of kind unusual: `waybill alerts` shows it"}

@@ -1,0 +1,58 @@
+//! The brokers that a client is told about. Each has its organisation as its rack.
+//!
+//! Clients cannot reach partners' nodes, but Kafka's tools expect every replica to be a broker. So partners' nodes are listed with
+//! this gateway's address. They never lead a partition or coordinate a group.
+//!
+//! Only Apache Kafka's Java client, on which those tools are built, gets that list. Others cannot cope with several ids at one
+//! address: older librdkafka merges them into one broker and loses its leader, and newer librdkafka, kafkajs and kafka-go ask each
+//! broker for its groups and would report every group several times.
+
+use super::Context;
+use crate::broker::Ledgers;
+use crate::security::Address;
+use kafka_protocol::messages::ApiVersionsRequest;
+use kafka_protocol::protocol::StrBytes;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use waybill_types::{NodeId, OrgId};
+
+/// The name that the Java client gives in ApiVersions (KIP-511).
+const JAVA_CLIENT: &str = "apache-kafka-java";
+
+/// What a connection has said about its client library. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct Software {
+    is_java: Arc<AtomicBool>,
+}
+
+impl Software {
+    /// Takes note of the name in a request. Versions before 3 have none.
+    pub fn note(&self, request: &ApiVersionsRequest) {
+        if request.client_software_name.as_str() == JAVA_CLIENT {
+            self.is_java.store(true, Ordering::Relaxed);
+        }
+    }
+}
+
+/// Our own gateways, then partners' nodes if the client can handle them: id, address and rack.
+pub(super) fn listed(
+    ledgers: &Ledgers,
+    context: &Context,
+    own: Vec<(NodeId, Address)>,
+) -> impl Iterator<Item = (NodeId, Address, StrBytes)> + use<> {
+    let rack = |org: &OrgId| StrBytes::from_string(org.to_string());
+    let mut brokers: Vec<_> = own.into_iter().map(|(node, address)| (node, address, rack(&ledgers.org))).collect();
+    if context.software.is_java.load(Ordering::Relaxed) {
+        let system = ledgers.system();
+        let partners = system.roster().members().iter().filter(|member| member.org != ledgers.org);
+        brokers.extend(partners.map(|member| (member.node, context.listener.address.clone(), rack(&member.org))));
+    }
+    brokers.into_iter()
+}
+
+/// The partner's node that has this broker id.
+pub(super) fn partner(ledgers: &Ledgers, id: &str) -> Option<(NodeId, OrgId)> {
+    let system = ledgers.system();
+    let member = system.roster().member(NodeId(id.parse().ok()?))?;
+    (member.org != ledgers.org).then(|| (member.node, member.org.clone()))
+}

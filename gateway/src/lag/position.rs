@@ -1,0 +1,64 @@
+//! Finds the first record that a reader lacks in one partition.
+
+use super::PartitionBacklog;
+use waybill_consensus::node::Node;
+use waybill_ledger::contract::FetchDenied;
+use waybill_ledger::global::StoreError;
+use waybill_ledger::partition::{Entry, Reader, Withheld};
+use waybill_types::{Offset, OrgId};
+
+/// After passing so many batches that the reader does not need, a search jumps to this many offsets before the end. This bounds the
+/// work for a partner that writes nearly everything itself. A batch of somebody else in between is missed.
+const PASSED_MAX: usize = 4096;
+const ENTRIES_PER_LOOKUP: usize = 256;
+
+/// What a partner has not signed for. It was known to need nothing before `from`.
+pub(super) fn of_partner(
+    node: &Node,
+    reader: &Reader,
+    partner: &OrgId,
+    from: Offset,
+) -> Result<PartitionBacklog, StoreError> {
+    let may_lack = from < reader.high_watermark();
+    let received = if may_lack { node.global().last_received(reader.ledger(), partner)? } else { None };
+    let now_ms = node.clock().now_ms();
+    first_needed(reader, from.max(received.map_or(0, |last| last.saturating_add(1))), |entry| {
+        Ok(entry.sender != *partner
+            && !matches!(reader.may_fetch(partner, entry, now_ms), Err(FetchDenied::Because(_)))
+            && !reader.failed_checks(entry.base_offset)?.contains_key(partner))
+    })
+}
+
+/// What a group has not read.
+pub(super) fn of_group(reader: &Reader, committed: Offset) -> Result<PartitionBacklog, StoreError> {
+    first_needed(reader, committed, |_| Ok(true))
+}
+
+/// Passes over what nobody gets: markers, and deleted, erased or rejected batches. A marker at the end of a partition would
+/// otherwise be a backlog that ages for ever.
+fn first_needed(
+    reader: &Reader,
+    from: Offset,
+    needs: impl Fn(&Entry) -> Result<bool, StoreError>,
+) -> Result<PartitionBacklog, StoreError> {
+    let (partition, end, erasures) = (reader.ledger().partition, reader.high_watermark(), reader.erasures());
+    let (mut next, mut passed) = (from.max(reader.log_start_offset()), 0);
+    while next < end {
+        // The first batch is nearly always the one.
+        let entries = reader.entries(next, if passed == 0 { 1 } else { ENTRIES_PER_LOOKUP })?;
+        let Some(last) = entries.last() else { break };
+        for entry in entries.iter().take_while(|entry| entry.base_offset < end) {
+            let is_gone =
+                entry.withheld == Some(Withheld::Rejected) || erasures.touch(entry.base_offset, entry.last_offset());
+            if !entry.is_marker() && !is_gone && needs(entry)? {
+                let (next, oldest_ms) = (next.max(entry.base_offset), Some(entry.time_ms));
+                return Ok(PartitionBacklog { partition, next, end, records: end.abs_diff(next), oldest_ms });
+            }
+        }
+        (next, passed) = (last.last_offset() + 1, passed + entries.len());
+        if passed >= PASSED_MAX {
+            next = next.max(end - PASSED_MAX as Offset);
+        }
+    }
+    Ok(PartitionBacklog { partition, next: end, end, records: 0, oldest_ms: None })
+}
