@@ -145,9 +145,14 @@ fn the_first_mistakes_with_a_running_network_are_explained() {
     for address in [kafka, network.http("acme"), &secured.sasl_ssl] {
         assert_eq!(TcpStream::connect(on_ipv6(address)).is_ok(), has_ipv6, "{address}");
     }
-    let localhost = if has_ipv6 { on_ipv6(kafka) } else { kafka.to_owned() };
+    if has_ipv6 {
+        assert!(
+            kcat::kcat(&["-b", &on_ipv6(kafka), "-X", "broker.address.family=any", "-L"], b"").text().contains(kafka)
+        );
+    }
+
     let settings = [("min.insync.replicas", "2")];
-    librdkafka::create_topic(&localhost, "orders", 1, &settings).expect("a new topic");
+    librdkafka::create_topic(kafka, "orders", 1, &settings).expect("a new topic");
     logs(&["WARN", "has no effect", "orders", "min.insync.replicas"]);
 
     Wire::connect(&secured.ssl).send(&wire::metadata_request(1, "orders"));
@@ -157,13 +162,11 @@ fn the_first_mistakes_with_a_running_network_are_explained() {
     Wire::connect(kafka).send_raw(&[0x16, 3, 1, 2, 0]);
     logs(&["the client uses TLS: set its security.protocol to PLAINTEXT"]);
     for (mechanism, user, logged) in [("SCRAM-SHA-256", "alice", r#""alice""#), ("PLAIN", "a\nb", r#""a\nb""#)] {
-        let settings = [
-            ("security.protocol", "SASL_PLAINTEXT"),
-            ("sasl.mechanisms", mechanism),
-            ("sasl.username", user),
-            ("sasl.password", "not-the-password"),
-        ];
-        let _connecting = librdkafka::producer(&secured.sasl_plaintext, &settings);
+        let mut kcat = kcat::command();
+        kcat.args(["-b", &secured.sasl_plaintext, "-L", "-m", "60", "-Xsecurity.protocol=SASL_PLAINTEXT"]);
+        kcat.args([format!("-Xsasl.mechanisms={mechanism}"), format!("-Xsasl.username={user}")]);
+        kcat.arg("-Xsasl.password=not-the-password").stderr(Stdio::null());
+        let _connecting = Running(kcat.spawn().expect("kcat starts"));
         logs(&["invalid credentials", mechanism, &format!("user={logged}")]);
     }
     assert!(!network.log().contains("not-the-password"));

@@ -103,9 +103,16 @@ fn an_organisation_joins_with_files_from_windows_and_is_told_each_step() {
     run("node init --org initech --id 5 --peer-address 127.0.0.1:9094");
     resave("request.json");
     run("org admit request.json --root root");
-    resave("root/organisation.json");
     let mixed_up = organisations.try_waybill(&["network", "join", "genesis.json", "request.json"]);
     assert_says(&mixed_up, 1, &["request.json is not a valid organisation.json"]);
+
+    run("node init --org initech --id 1 --peer-address 127.0.0.1:9094 --keys first");
+    run("org admit request.json --root root -o first");
+    let clash =
+        organisations.try_waybill(&["network", "create", "--name", "new", "-o", "new.json", "acme/root", "root"]);
+    assert_says(&clash, 1, &["acme/root and root both have a node 1", "waybill org dismiss 1"]);
+    run("org dismiss 1 --root root");
+    resave("root/organisation.json");
 
     let proposed = run("network join genesis.json root/organisation.json");
     assert!(proposed.contains("still to sign: initech, and 3 of acme, globex, notary, observer"), "{proposed}");

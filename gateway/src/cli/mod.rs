@@ -143,7 +143,7 @@ enum OrgCommand {
         /// The root's directory.
         #[arg(long, value_name = "DIR")]
         root: PathBuf,
-        /// The certificate's file; it belongs beside the node's keys, as tls.crt.der.
+        /// The certificate's file, or its directory. It belongs beside the node's keys, as tls.crt.der.
         #[arg(short, long, value_name = "FILE", default_value = "tls.crt.der")]
         output: PathBuf,
     },

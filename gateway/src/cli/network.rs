@@ -4,11 +4,12 @@ use super::client::{Preferred, get, get_text, post};
 use super::node::organisation;
 use super::{NodeArguments, Reason};
 use hyper::StatusCode;
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 use waybill_gateway::credentials::Root;
 use waybill_ledger::genesis::{Agreement, Genesis, GenesisError, load_part, parse_changes, render_changes};
-use waybill_types::{NetworkChange, OrgId, Rules};
+use waybill_types::{NetworkChange, OrgId, OrganisationNodes, Rules};
 
 /// Where a node tells of the network's changes, and takes new ones.
 const PATH: &str = "/v1/network";
@@ -24,8 +25,8 @@ pub(super) fn create(arguments: super::CreateArguments) -> Result<(), Reason> {
             output.display()
         ));
     }
-    let parts = organisations.iter().map(|path| load_part(path)).collect::<Result<Vec<_>, _>>();
-    let parts = parts.map_err(|error| error.to_string())?;
+    let parts = organisations.iter().map(|path| load_organisation(path)).collect::<Result<Vec<_>, _>>()?;
+    check_distinct(&organisations, &parts)?;
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
     let genesis = Genesis::of_parts(name, now_ms, parts, allow_shared_trust, approval_percent)
         .map_err(|error| error.to_string())?;
@@ -44,7 +45,7 @@ pub(super) fn create(arguments: super::CreateArguments) -> Result<(), Reason> {
 
 /// An organisation is to be in the network as it says itself: it joins, or has other nodes or keys from then on.
 pub(super) fn join(genesis: &Path, part: &Path) -> Result<(), Reason> {
-    let part = load_part(part).map_err(|error| error.to_string())?;
+    let part = load_organisation(part)?;
     propose(genesis, |agreement| Ok(agreement.roster().change_to(part)))
 }
 
@@ -61,7 +62,10 @@ pub(super) fn leave(genesis: &Path, org: &str) -> Result<(), Reason> {
 fn propose(genesis: &Path, change: impl FnOnce(&Agreement) -> Result<NetworkChange, Reason>) -> Result<(), Reason> {
     let mut agreement = load(genesis)?;
     if !agreement.missing().is_empty() {
-        return Err(format!("{} is not signed by all: until it is, make it anew", genesis.display()));
+        return Err(format!(
+            "{} is not signed by all yet: have it signed first, or run `waybill network create` again",
+            genesis.display()
+        ));
     }
     let change = change(&agreement)?;
     agreement.propose(change).map_err(about(genesis))?;
@@ -101,13 +105,20 @@ pub(super) fn sync(genesis: &Path, node: &NodeArguments) -> Result<(), Reason> {
     }))?;
     answered.map_err(|(_, reason)| reason)?;
     let known = parse_changes(&String::from_utf8_lossy(&known)).map_err(|error| format!("{address}: {error}"))?;
-    let overtaken = agreement.catch_up(&known).map_err(about(genesis))?;
+    let overtaken = agreement.catch_up(&known).map_err(|error| {
+        format!(
+            "{}. {address} reports this change, so it probably runs another network: check --node",
+            about(genesis)(error)
+        )
+    })?;
     if agreement.changes().len() > known.len() {
         println!("{}", runtime.block_on(post(&address, PATH, render_changes(agreement.changes())))?);
     }
     save(&agreement, genesis)?;
     match overtaken.first() {
-        Some(change) => Err(format!("another change came before that of {}: make it anew", change.part.org.id)),
+        Some(change) => {
+            Err(format!("another change came before that of {}: propose and sign it again", change.part.org.id))
+        }
         None => Ok(()),
     }
 }
@@ -126,6 +137,35 @@ pub(super) fn rules(arguments: &super::RulesArguments) -> Result<(), Reason> {
         _ => reason,
     })?;
     super::say(format_args!("{answer}"))
+}
+
+/// Reads an `organisation.json`, or the one in a root's directory.
+fn load_organisation(path: &Path) -> Result<OrganisationNodes, Reason> {
+    let path = if path.is_dir() { path.join("organisation.json") } else { path.to_owned() };
+    load_part(&path).map_err(|error| error.to_string())
+}
+
+/// Finds what the founders of a network usually get wrong, and names their files.
+fn check_distinct(files: &[PathBuf], parts: &[OrganisationNodes]) -> Result<(), Reason> {
+    let (mut organisations, mut nodes) = (BTreeMap::new(), BTreeMap::new());
+    for (file, part) in files.iter().map(|file| file.display().to_string()).zip(parts) {
+        let org = &part.org.id;
+        if part.nodes.is_empty() {
+            return Err(format!("{file} has no node: {org} must run `waybill org admit`, and send the file again"));
+        }
+        if let Some(other) = organisations.insert(org, file.clone()) {
+            return Err(format!("{other} and {file} both describe {org}: name each organisation once"));
+        }
+        for id in part.nodes.iter().map(|node| node.id) {
+            if let Some(other) = nodes.insert(id, file.clone()) {
+                return Err(format!(
+                    "{other} and {file} both have a node {id}, but numbers are unique in a network: one organisation must run \
+                     `waybill org dismiss {id}`, and make its node again with another --id"
+                ));
+            }
+        }
+    }
+    Ok(())
 }
 
 fn load(genesis: &Path) -> Result<Agreement, Reason> {

@@ -147,6 +147,7 @@ pub(super) fn dismiss(node: u32, root: &Path) -> Result<(), Reason> {
 /// Admits a node to its organisation.
 pub(super) fn admit(request: &Path, root: &Path, output: &Path) -> Result<(), Reason> {
     let mut root = Root::load(root).map_err(|error| error.to_string())?;
+    let output = &if output.is_dir() { output.join(NodeKeys::CERTIFICATE) } else { output.to_owned() };
     let before = root.part().nodes.clone();
     let certificate = root.admit(request).map_err(|error| error.to_string())?;
     files::replace(output, &certificate, Readers::All).map_err(|error| format!("{}: {error}", output.display()))?;

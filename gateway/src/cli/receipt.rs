@@ -168,9 +168,11 @@ fn export(arguments: &ExportArguments) -> Result<(), Reason> {
         size += bytes.len();
         file.write_all(bytes)
     };
+    // The file may be /dev/stdout.
+    let failed = |error| format!("{name}: {}", unwritten(error));
     let (runtime, deadline) = (runtime()?, Instant::now() + EXPORT_TIMEOUT);
     loop {
-        match runtime.block_on(get(&address, &path, |bytes| write(bytes).map_err(|error| format!("{name}: {error}")))) {
+        match runtime.block_on(get(&address, &path, |bytes| write(bytes).map_err(failed))) {
             Ok(Ok(())) => return say(format_args!("receipt for {what}: {size} bytes in {name}")),
             Ok(Err((StatusCode::TOO_EARLY, _))) if Instant::now() < deadline => std::thread::sleep(EXPORT_PAUSE),
             Ok(Err((_, reason))) => return Err(reason),

@@ -3,6 +3,7 @@
 
 use super::process::{Prepared, ProcessConfig};
 use super::values::Mistakes;
+use crate::credentials::NodeKeys;
 use crate::data_dir;
 use crate::security::Address;
 use std::net::{IpAddr, Ipv4Addr};
@@ -39,6 +40,16 @@ impl ProcessConfig {
         data_dir::check_writable(&self.data_dir).map_err(|reason| {
             let remedy = "Set data.dir or WAYBILL_DATA_DIR to a directory that belongs to the node's user";
             self.wrong("data.dir", format!("the data directory {reason}. {remedy}"))
+        })
+    }
+
+    /// The first start writes a note beside the keys. After that their directory may be read-only.
+    pub(super) fn check_keys_can_be_bound(&self) -> Result<(), Mistakes> {
+        if !NodeKeys::are_unused(&self.keys) {
+            return Ok(());
+        }
+        data_dir::check_writable(&self.keys).map_err(|reason| {
+            self.wrong("keys", format!("{reason}, and the first start must write there: give it to the node's user"))
         })
     }
 

@@ -351,6 +351,7 @@ mod tests {
     fn a_file_that_is_not_toml_is_told_where() {
         let told = parse("genesis = \"a\"\nkeys = \n").unwrap_err();
         assert!(told.starts_with("/etc/waybill/node.toml:2: "), "{told}");
+        assert!(parse("keys\u{a0}= 'a'").unwrap_err().contains("The line has U+00A0"));
     }
 
     #[test]

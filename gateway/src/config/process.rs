@@ -143,8 +143,15 @@ impl ProcessConfig {
         // What every link will need is looked at before the key is bound to a journal.
         identity.check_certificate(&directory).map_err(|error| {
             let path = self.keys.join(NodeKeys::CERTIFICATE);
-            self.wrong("keys", format!("{}: {error}", path.display()))
+            let remedy = match error {
+                IdentityError::OwnCertificate(_) => {
+                    ". Put the unchanged file there that `waybill org admit` writes for this node"
+                }
+                _ => "",
+            };
+            self.wrong("keys", format!("{}: {error}{remedy}", path.display()))
         })?;
+        self.check_keys_can_be_bound()?;
         let has_connector = node.connector_address.is_some();
         let warnings = self.warnings(has_connector);
         Ok(Prepared { identity, tls: None, has_connector, directory, genesis, roster, warnings })

@@ -135,7 +135,11 @@ impl Values {
         let document = Document::parse(text).map_err(|error| {
             let line = error.span().map_or(1, |span| line_at(span.start));
             let reason = error.message().lines().collect::<Vec<_>>().join(", ");
-            Mistakes::one(file, Some(line), format!("not valid TOML: {reason}"))
+            // What a browser or a word processor leaves in copied text is hard to see.
+            let code = text.lines().nth(line - 1).and_then(|line| line.split('#').next()).unwrap_or_default();
+            let odd = code.chars().find(|letter| !letter.is_ascii() && !letter.is_alphanumeric());
+            let hint = odd.map(|odd| format!(". The line has U+{:04X}: use plain spaces and quotes", u32::from(odd)));
+            Mistakes::one(file, Some(line), format!("not valid TOML: {reason}{}", hint.unwrap_or_default()))
         })?;
         let mut given = BTreeMap::new();
         let mut mistakes = Vec::new();
@@ -172,7 +176,8 @@ impl Values {
             self.origins.changed.insert(name.to_owned(), line);
         }
         let parsed = parse(text.trim());
-        parsed.map_err(|what| self.mistakes.push(Mistake { line, what: format!("{place} is {text:?}: {what}") })).ok()
+        let mistake = |what| Mistake { line, what: format!("{place} is {:?}: {what}", without_secrets(&text)) };
+        parsed.map_err(|what| self.mistakes.push(mistake(what))).ok()
     }
 
     /// The configuration file.
@@ -242,6 +247,14 @@ impl Values {
     }
 }
 
+/// A value as it may be logged: without the user information and the query of a URL, where passwords and tokens are.
+fn without_secrets(text: &str) -> String {
+    let Some((scheme, rest)) = text.split_once("://") else { return text.to_owned() };
+    let (user, rest) = rest.rsplit_once('@').map_or(("", rest), |(_, rest)| ("...@", rest));
+    let (rest, query) = rest.split_once('?').map_or((rest, ""), |(rest, _)| (rest, "?..."));
+    format!("{scheme}://{user}{rest}{query}")
+}
+
 fn flatten(prefix: &str, table: &dyn TableLike, take: &mut dyn FnMut(String, &Item)) {
     for (key, item) in table.iter() {
         let name = if prefix.is_empty() { key.to_owned() } else { format!("{prefix}.{key}") };
@@ -309,6 +322,14 @@ mod tests {
         assert_eq!(finish("WAYBILL_NUM_PARTITION"), Err(mistake.into()));
         assert!(finish("WAYBILL_PORT").unwrap()[0].ends_with("have no effect: WAYBILL_PORT"));
         assert_eq!(finish("WAYBILL_NUM_PARTITIONS"), Ok(Vec::new()));
+    }
+
+    #[test]
+    fn a_mistake_does_not_repeat_a_password() {
+        let mut values =
+            Values::parse(Path::new("x"), "a = 'postgresql://u:se?cr@t@db/x?password=secret'", |_| None).unwrap();
+        values.read("a", "", |_| Err::<(), _>("wrong".into()));
+        assert_eq!(values.finish().unwrap_err().to_string(), "x:1: a is \"postgresql://...@db/x?...\": wrong");
     }
 
     #[test]

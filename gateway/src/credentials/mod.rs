@@ -222,6 +222,11 @@ impl NodeKeys {
         Ok(())
     }
 
+    /// Whether a directory has certified keys that no start has bound to a journal yet.
+    pub fn are_unused(dir: &Path) -> bool {
+        dir.join(Self::CERTIFICATE).exists() && !dir.join("journal").exists()
+    }
+
     /// Whose keys are in a directory.
     pub fn owner(dir: &Path) -> Result<(OrgId, NodeId), CredentialsError> {
         let path = dir.join("node");

@@ -323,7 +323,7 @@ pub(super) async fn apply(names: &Topics, change: AccessChange) -> Result<String
             (
                 SystemChange::AlterAccess(AlterAccess { removed: replaced(ledgers, &added), added }),
                 done,
-                "the system ledger's contract refused it".to_owned(),
+                "the system ledger refused it, probably because there are too many rules for partners: remove some with `kafka-acls`".to_owned(),
             )
         }
         AccessChange::Decline { partner, topics, write, reason } => {
