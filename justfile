@@ -80,6 +80,14 @@ contract-bench:
     for name in volume second-person schema; do cargo run --release -- contract new target/contract-bench/$name --example $name && cargo run --release -- contract test target/contract-bench/$name || exit; done
     cargo run --release -p waybill-sandbox --example contract_bench -- target/contract-bench/*/*.wasm
 
+# The detector's model beside the other candidates, on synthetic data; only some: `just detector-report median thresholds`.
+detector-report *models:
+    cargo run --release --manifest-path gateway/detector/compare/Cargo.toml -- {{models}}
+
+# What the detector costs a fetch or produce, and its own thread.
+detector-bench:
+    cargo run --release -p waybill-detector --example cost
+
 # The instructions of the hot paths against their baseline; `just instructions --record` writes a new one. Needs Valgrind.
 instructions *options:
     cargo run --example instructions -- {{options}}

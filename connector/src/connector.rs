@@ -26,7 +26,7 @@ use waybill_ledger::contract::Grant;
 use waybill_ledger::identity::{Directory, Identity};
 use waybill_ledger::table::Resources;
 use waybill_types::codec::Codec;
-use waybill_types::{Commitment, Digest, NetworkId, NodeId, OrgId};
+use waybill_types::{Commitment, Digest, LedgerId, NetworkId, NodeId, OrgId};
 
 /// The cache for the stores' indices: the newest positions are in memory anyway.
 const INDEX_CACHE_BYTES: u64 = 8 << 20;
@@ -171,6 +171,11 @@ impl Connector {
     pub fn serve(&self, listener: TcpListener, permissions: Arc<dyn Permissions>) {
         let server = Server::new(self.context.clone(), self.delivery.clone(), permissions, self.options.serve.clone());
         self.servers.lock().push(tokio::spawn(server.drive(listener, self.stop_serving.subscribe())));
+    }
+
+    /// Calls `observe` with the bytes of a ledger that are about to go to another organisation. It must not block. The first call counts.
+    pub fn observe_pulls(&self, observe: impl Fn(&OrgId, LedgerId, u64) + Send + Sync + 'static) {
+        self.delivery.pull_observer.set(Box::new(observe));
     }
 
     /// The batch that the contract allows us, from the outbox, the inbox or the sender's connector. A pull that takes

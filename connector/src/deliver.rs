@@ -5,6 +5,7 @@ use crate::consignment::Consignment;
 use crate::evidence::{Event, Evidence, Fate, NodeLedgers};
 use crate::flights::{FlightGuard, Flights, Waiting};
 use crate::inbox::{Inbox, Lookup};
+use crate::observer::PullObserver;
 use crate::options::Options;
 use crate::outbox::{Outbox, OutboxError};
 use crate::payload::Verified;
@@ -95,6 +96,7 @@ pub(crate) struct Delivery {
     pub puller: Puller,
     pub evidence: Evidence,
     pub ledgers: Arc<dyn NodeLedgers>,
+    pub pull_observer: PullObserver,
     pub flights: Flights,
     pub tasks: Tasks,
     pub pull_deadline: Duration,
@@ -123,6 +125,7 @@ impl Delivery {
             puller: Puller::new(identity, directory, network, ledgers.findings(), options.pull.clone()),
             evidence,
             ledgers,
+            pull_observer: PullObserver::default(),
             flights: Flights::default(),
             tasks: Tasks::default(),
             pull_deadline: options.pull.deadline,

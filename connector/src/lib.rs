@@ -50,7 +50,8 @@ pub mod inbox;
 #[cfg(feature = "misbehave")]
 #[doc(hidden)]
 pub mod misbehave;
-pub mod options;
+pub mod observer;
+mod options;
 pub mod outbox;
 pub mod payload;
 pub mod permissions;

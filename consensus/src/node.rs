@@ -3,6 +3,7 @@
 
 mod activity;
 mod contacts;
+mod detector;
 mod erased;
 mod events;
 mod experiment;
@@ -185,6 +186,7 @@ pub(crate) struct Shared {
     serving_since: Mutex<Instant>,
     /// The erasures that this node has carried out.
     erased: DashMap<LedgerId, HashSet<Erasure>>,
+    detector: OnceLock<detector::Answerer>,
     stop: watch::Sender<bool>,
 }
 
@@ -262,6 +264,7 @@ impl Node {
             left_out: Mutex::default(),
             serving_since: Mutex::new(Instant::now()),
             erased: DashMap::new(),
+            detector: OnceLock::new(),
             stop: watch::Sender::new(false),
         });
         let peers = Peers::start(identity, directory, listener, limits, shared.clone())?;
@@ -722,6 +725,8 @@ impl Handler for Shared {
                 Service::Erased if from.org == self.identity.org => self.erased_here(&request),
                 // Links answer the last one themselves.
                 Service::OrganisationRaft | Service::Presence | Service::Erased | Service::About => None,
+                Service::Detector if from.org == self.identity.org => self.on_detector_call(request).await,
+                Service::Detector => None,
                 Service::Blocks => {
                     let request = catch_up::Request::from_bytes(&request).ok()?;
                     let replica = self.replica(request.ledger)?;

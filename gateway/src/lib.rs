@@ -32,6 +32,7 @@
 //! | [`txns`] | Kafka's transactions: their coordinator and their markers |
 //! | [`events`] | what happens in topics, for streams, webhooks and `__waybill_events` |
 //! | [`alerts`] | failed checks and unusual behaviour, folded, for the organisation's operators |
+//! | [`detector`] | learns what is usual, and raises alerts about what is not |
 //! | [`holds`] | holds on partners: an owner pauses their pulls or writes |
 //! | [`broker`] | one node, put together |
 //! | [`health`] | whether the node is ready, its peers and their clocks, which replicas are in sync |
@@ -61,6 +62,7 @@ pub mod config;
 pub mod contracts;
 pub mod credentials;
 pub mod data_dir;
+pub mod detector;
 pub mod dev;
 pub mod error;
 pub mod events;

@@ -7,6 +7,7 @@ mod certificates;
 mod corruption;
 mod damaged;
 mod derived_state;
+mod detector;
 mod earlier_versions;
 mod events;
 mod examples;

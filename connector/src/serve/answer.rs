@@ -186,6 +186,12 @@ impl Pull {
                 Err(_) => break,
             }
         }
+        let org = &self.caller.peer.org;
+        if *org != self.server.identity.org {
+            let read = fetched.iter().filter(|fetched| !self.was_sent_by_caller(&fetched.batch));
+            let bytes = read.map(|fetched| fetched.payload.size_bytes() as u64).sum();
+            self.server.delivery.pull_observer.tell(org, self.ledger, bytes);
+        }
         Ok(fetched)
     }
 

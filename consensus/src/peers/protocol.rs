@@ -60,10 +60,12 @@ pub enum Service {
     Erased,
     /// A ledger's cut, to go on where nobody has the blocks before it.
     Cut,
+    /// Amounts and state of the detector of unusual behaviour, for others of the organisation.
+    Detector,
 }
 
 impl Service {
-    pub(super) const ALL: [Service; 9] = [
+    pub(super) const ALL: [Service; 10] = [
         Service::GlobalRaft,
         Service::OrganisationRaft,
         Service::Blocks,
@@ -73,6 +75,7 @@ impl Service {
         Service::About,
         Service::Erased,
         Service::Cut,
+        Service::Detector,
     ];
 
     /// The oldest protocol whose nodes know the service: on older links it is not called.
@@ -84,7 +87,7 @@ impl Service {
             | Service::Snapshot
             | Service::Presence
             | Service::Height => Protocol::First,
-            Service::About | Service::Erased | Service::Cut => Protocol::Second,
+            Service::About | Service::Erased | Service::Cut | Service::Detector => Protocol::Second,
         }
     }
 
@@ -100,6 +103,7 @@ impl Service {
             Service::About => 7,
             Service::Erased => 8,
             Service::Cut => 9,
+            Service::Detector => 12,
         }
     }
 

@@ -16,6 +16,7 @@ pub mod rules;
 pub use acls::Acls;
 
 use crate::api::Context;
+use crate::detector::{Detection, Signal};
 use crate::error::{Failure, Refusal};
 use crate::topics::{self, NewTopic, Topics};
 use kafka_protocol::messages::{GroupId, TransactionalId};
@@ -84,6 +85,16 @@ impl Session {
     /// What names mean to this organisation's clients now.
     pub fn names(&self) -> Names<'_> {
         self.topics.names()
+    }
+
+    /// Tells the detector of something that the user has done.
+    pub fn count(&self, topic: Option<TopicId>, signal: Signal, amount: u64) {
+        self.detection().count(&self.context.principal, topic, signal, amount);
+    }
+
+    /// Where what is not about the user is counted.
+    pub fn detection(&self) -> &Arc<Detection> {
+        &self.topics.detection
     }
 
     /// Whether this organisation keeps payloads. One that only witnesses neither reads nor writes.
@@ -227,7 +238,7 @@ impl Session {
     /// A consumer group with which the client may do this.
     pub fn group(&self, group: &GroupId, operation: AclOperation) -> Result<Authorised<GroupId>, Refusal> {
         let may = self.acls.may(operation, ResourceKind::Group, group);
-        if may { Ok(Authorised(group.clone())) } else { Err(Refusal::GroupDenied) }
+        if may { Ok(Authorised(group.clone())) } else { Err(self.counted(Refusal::GroupDenied)) }
     }
 
     /// A transactional id with which the client may do this.
@@ -237,7 +248,7 @@ impl Session {
         operation: AclOperation,
     ) -> Result<Authorised<TransactionalId>, Refusal> {
         let may = self.acls.may(operation, ResourceKind::TransactionalId, id);
-        if may { Ok(Authorised(id.clone())) } else { Err(Refusal::TxnIdDenied) }
+        if may { Ok(Authorised(id.clone())) } else { Err(self.counted(Refusal::TxnIdDenied)) }
     }
 
     /// Whether the client may do this with the organisation's cluster as a whole.
@@ -248,6 +259,11 @@ impl Session {
         } else {
             Err(Failure { refusal: Refusal::ClusterDenied, ..self.denied(operation, "the cluster") })
         }
+    }
+
+    /// Whether a listing may show a resource. What it leaves out does not count as a denial.
+    pub fn may_see(&self, resource: ResourceKind, name: &str) -> bool {
+        self.acls.may(AclOperation::Describe, resource, name)
     }
 
     /// Whether the client may produce idempotently: with that permission, or with one to write to any topic (KIP-679).
@@ -284,7 +300,7 @@ impl Session {
             )
         };
         let may = self.topics.settings.permissions.anyone_shares || self.is_super_user();
-        if may { Ok(()) } else { Err(Failure::new(Refusal::ClusterDenied, reason())) }
+        if may { Ok(()) } else { Err(Failure::new(self.counted(Refusal::ClusterDenied), reason())) }
     }
 
     fn denied(&self, operation: AclOperation, what: &str) -> Failure {
@@ -293,7 +309,12 @@ impl Session {
             self.context.principal,
             self.context.address.ip().to_canonical()
         );
-        Failure::new(Refusal::TopicDenied, reason)
+        Failure::new(self.counted(Refusal::TopicDenied), reason)
+    }
+
+    fn counted(&self, denial: Refusal) -> Refusal {
+        self.count(None, Signal::DeniedRequests, 1);
+        denial
     }
 
     /// What the client may do with a resource, as the bit field of KIP-430.

@@ -318,6 +318,15 @@ impl Topics {
         Names::new(self.ledgers.system(), self.ledgers.organisation(), clients, self.ledgers.now_ms())
     }
 
+    /// What clients call a topic, or called it last. Its id if this node does not know it.
+    pub fn name_of(&self, id: TopicId) -> String {
+        if id == crate::events::topic::ID {
+            return crate::events::topic::NAME.into();
+        }
+        let known = self.ledgers.consensus.global().topic_by_id(id);
+        known.map_or_else(|| id.to_string(), |known| self.names().last_name_of(&known.topic))
+    }
+
     /// Binds the names of partners' topics that clients read. What cannot be bound now keeps its meaning until a partner changes it.
     pub async fn bind_names(&self, topics: impl Iterator<Item = &NamedTopic>) {
         let unbound = topics.filter(|topic| topic.by == By::Sharing).map(|topic| {

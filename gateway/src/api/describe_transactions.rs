@@ -13,7 +13,7 @@ use kafka_protocol::messages::{
 };
 use std::collections::HashSet;
 use uuid::Uuid;
-use waybill_ledger::organisation::{AclOperation, Txn, TxnPhase};
+use waybill_ledger::organisation::{AclOperation, ResourceKind, Txn, TxnPhase};
 use waybill_types::txn::Ending;
 
 /// Kafka's states. The last two do not occur here.
@@ -114,7 +114,7 @@ fn listed(session: &Session, groups: &Coordinator, request: &ListTransactionsReq
     let mut rows: Vec<_> = groups.ledger().txns(|txns| txns.iter().filter(|(_, txn)| passes(txn)).map(row).collect());
     rows.retain(|Listed { transactional_id: id, .. }| {
         pattern.as_ref().is_none_or(|pattern| pattern.is_match(id))
-            && session.txn_id(id, AclOperation::Describe).is_ok()
+            && session.may_see(ResourceKind::TransactionalId, id)
     });
     Ok(rows)
 }

@@ -1,11 +1,11 @@
 //! ListGroups, versions 0 to 5: the organisation's groups, by state (KIP-518) and by type (KIP-848) if asked so.
 
-use crate::access::Session;
+use crate::access::{CLUSTER, Session};
 use crate::groups::coordinator::Coordinator;
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::{GroupId, ListGroupsRequest, ListGroupsResponse};
 use kafka_protocol::protocol::StrBytes;
-use waybill_ledger::organisation::AclOperation;
+use waybill_ledger::organisation::ResourceKind;
 
 /// Lists the groups; an empty filter lets all through.
 pub async fn handle(session: &Session, groups: &Coordinator, request: &ListGroupsRequest) -> ListGroupsResponse {
@@ -17,13 +17,13 @@ pub async fn handle(session: &Session, groups: &Coordinator, request: &ListGroup
         Err(refusal) => return ListGroupsResponse::default().with_error_code(refusal.code()),
     };
     // Who may describe the cluster sees all, others those that they may describe.
-    let sees_all = session.cluster(AclOperation::Describe).is_ok();
+    let sees_all = session.may_see(ResourceKind::Cluster, CLUSTER);
     let listed = groups
         .into_iter()
         .filter(|group| passes(&request.states_filter, group.state) && passes(&request.types_filter, group.kind))
         .filter_map(|group| {
             let name = GroupId(group.name.into());
-            let visible = sees_all || session.group(&name, AclOperation::Describe).is_ok();
+            let visible = sees_all || session.may_see(ResourceKind::Group, &name);
             visible.then(|| {
                 ListedGroup::default()
                     .with_group_id(name)

@@ -57,6 +57,7 @@ use tokio::sync::watch;
 
 use crate::access::Session;
 use crate::broker::Broker;
+use crate::detector::Signal;
 use crate::error::Refusal;
 use crate::security::{Listener, Principal};
 use crate::server::connection::{Caller, ConnectionError};
@@ -134,6 +135,12 @@ pub enum Begun {
 /// Takes a request. Only Produce does anything before its turn to be answered.
 pub async fn begin(broker: &Arc<Broker>, context: Context, request: Request) -> Begun {
     let session = Session::new(broker.topics.clone(), context);
+    session.count(None, Signal::Requests, 1);
+    match request {
+        Request::CreateAcls(_) | Request::DeleteAcls(_) => session.count(None, Signal::PermissionChanges, 1),
+        Request::AlterUserScramCredentials(_) => session.count(None, Signal::KeyChanges, 1),
+        _ => {}
+    }
     if let Request::Produce(request) = request {
         return Begun::Produce(produce::begin(session, &broker.topics, &broker.exchange, &broker.txns, request).await);
     }

@@ -15,6 +15,7 @@ use crate::batch::{self, BatchError, Canonical, Codec, Fault, FaultKind};
 use crate::broker::Partition;
 use crate::broker::quotas::throttle_time_ms;
 use crate::contracts;
+use crate::detector::Signal;
 use crate::error::{Failure, Refusal};
 use crate::exchange::Exchange;
 use crate::exchange::publish::{Publication, acknowledge};
@@ -237,8 +238,7 @@ async fn take(
     let (canonical, declaration) = match partition.replica.reader.contract() {
         None => (canonical, None),
         Some(module) => {
-            let preparing =
-                contracts::payloads::prepare(&exchange.ledgers, &partition, module, &context.principal, canonical);
+            let preparing = contracts::payloads::prepare(&exchange.ledgers, &partition, module, session, canonical);
             let (canonical, declared) = Box::pin(preparing).await?;
             (canonical, Some(declared))
         }
@@ -248,6 +248,7 @@ async fn take(
     let canonical = dated(canonical).await?;
     metrics::counter!("waybill_produced_bytes_total").increment(u64::from(facts.size_bytes));
     metrics::counter!("waybill_produced_records_total").increment(u64::from(facts.record_count));
+    session.count(Some(partition.topic.id), Signal::WrittenBytes, facts.size_bytes.into());
     let after = partition.replica.reader.executed_height();
     let publication = exchange.publisher(&partition)?.publish(canonical, txn_number, declaration, room)?;
     Ok(Taken { publication, partition, after })

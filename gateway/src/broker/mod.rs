@@ -16,6 +16,7 @@ use crate::alerts::{self, Alerts};
 use crate::cleaner;
 use crate::contracts;
 use crate::data_dir;
+use crate::detector::{self, Detection};
 use crate::events;
 use crate::exchange::Exchange;
 use crate::exchange::evidence::{self, EvidenceLedgers, OwnLedgers};
@@ -71,6 +72,8 @@ pub struct Settings {
     pub ledger_retention: Option<Duration>,
     /// The event log and webhooks.
     pub events: events::Settings,
+    /// The detector of unusual behaviour.
+    pub detector: detector::Settings,
     /// Whose topics clients know under their plain names.
     pub plain_names: PlainNames,
     /// What users may do beside the organisation's ACLs.
@@ -109,6 +112,7 @@ impl Settings {
             cleaner_backoff: Duration::from_secs(15),
             ledger_retention: None,
             events: events::Settings::default(),
+            detector: detector::Settings::default(),
             plain_names: PlainNames::All,
             permissions: Permissions::default(),
             connections_max: 10_000,
@@ -226,6 +230,7 @@ impl Broker {
         let mut tasks = Vec::new();
         let context = NetworkContext { identity: identity.clone(), directory, network: genesis.network_id() };
         let checker = contracts::payloads::Checker::new(consensus.clone());
+        let detection = Detection::new(&dir, settings.detector);
         let connector = match (connector_listener, settings.connector) {
             (None, None) => None,
             (None, Some(node)) => {
@@ -235,6 +240,7 @@ impl Broker {
             (Some(listener), _) => {
                 let sink = Arc::new(EvidenceLedgers(consensus.clone()));
                 let connector = Connector::open(&dir, context, sink, settings.payloads.clone()).await?;
+                detection.count_pulls(&connector);
                 connector.serve(listener, Arc::new(OwnLedgers(consensus.clone())));
                 let announcing = evidence::announce_all(consensus.clone(), connector.clone(), stop.subscribe());
                 tasks.push(tokio::spawn(announcing));
@@ -314,7 +320,8 @@ impl Broker {
             stop.subscribe(),
         );
         tasks.push(tokio::spawn(txns.clone().run_upkeep()));
-        let topics = Arc::new(Topics::new(ledgers.clone(), settings.clone()));
+        let topics = Arc::new(Topics::new(ledgers.clone(), settings.clone(), detection));
+        tasks.push(tokio::spawn(detector::follow(topics.clone(), stop.subscribe())));
         tasks.push(tokio::spawn(events::follow(topics.clone(), groups.state(), stop.subscribe())));
         tasks.push(tokio::spawn(alerts::follow(topics.clone(), stop.subscribe())));
         tasks.push(tokio::spawn(crate::holds::follow(ledgers.clone(), stop.subscribe())));

@@ -8,6 +8,7 @@
 
 mod checks;
 mod connector;
+mod detector;
 mod events;
 mod example;
 mod groups;
@@ -227,6 +228,7 @@ impl NodeConfig {
             cleaner_backoff: self.process.cleaner_backoff,
             ledger_retention: self.process.ledger_retention,
             events: self.process.events.clone(),
+            detector: self.process.detector,
             default_partitions: self.num_partitions,
             auto_create_topics: self.auto_create_topics,
             default_readers: self.default_readers.clone(),

@@ -45,6 +45,8 @@ pub struct ProcessConfig {
     pub(super) ledger_retention: Option<Duration>,
     /// The event log and webhooks.
     pub(super) events: crate::events::Settings,
+    /// The detector of unusual behaviour.
+    pub(super) detector: crate::detector::Settings,
     /// Where the settings were given. Set when all of them have been read.
     pub(super) origins: Origins,
 }
@@ -83,6 +85,7 @@ impl ProcessConfig {
         let backoff_ms = values.read("log.cleaner.backoff.ms", "15000", |text| number(text, 1..=WEEK_MS));
         let ledger_retention = values.read("ledger.retention", "never", duration_or_never);
         let events = super::events::read(values, &dir);
+        let detector = super::detector::read(values);
         Some(ProcessConfig {
             genesis: genesis?,
             keys: keys?,
@@ -95,6 +98,7 @@ impl ProcessConfig {
             cleaner_backoff: Duration::from_millis(backoff_ms?.unsigned_abs()),
             ledger_retention: ledger_retention?,
             events: events?,
+            detector: detector?,
             origins: Origins::default(),
         })
     }

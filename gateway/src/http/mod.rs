@@ -9,6 +9,7 @@ mod alerts;
 mod audit;
 mod contracts;
 mod delivery;
+mod detector;
 mod erasures;
 mod events;
 mod metrics;
@@ -150,6 +151,7 @@ async fn answer(
         ["v1", "holds", topic] => contracts::holds(&broker.ledgers, &meant(&broker.topics, topic), query),
         ["v1", "partner-holds"] => partner_holds::tell(&broker.ledgers, query).await,
         ["v1", "delivery", topic] => delivery::tell(&broker.topics, topic),
+        ["v1", "detector"] => detector::tell(broker.topics.clone(), is_local).await,
         ["v1", "network"] => network::tell(&broker.ledgers).await,
         ["v1", "rules"] => rules::tell(&broker.ledgers.consensus, query),
         ["v1", "evidence"] => audit::answer(&broker.ledgers, Asked::evidence(None, query)).await,
@@ -158,7 +160,7 @@ async fn answer(
         }
         _ => text(
             StatusCode::NOT_FOUND,
-            "try /livez, /readyz, /metrics, /events, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/permissions, /v1/access, /v1/alerts, /v1/delivery/TOPIC, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/partner-holds, /v1/network, /v1/rules",
+            "try /livez, /readyz, /metrics, /events, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/permissions, /v1/access, /v1/alerts, /v1/delivery/TOPIC, /v1/detector, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/partner-holds, /v1/network, /v1/rules",
         ),
     })
 }

@@ -40,7 +40,7 @@ pub use listener::{Address, Listener, SecurityProtocol};
 pub use users::Users;
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use waybill_ledger::organisation::ScramMechanism;
 
 /// How a user proves who they are.
@@ -112,6 +112,15 @@ impl Principal {
         match self {
             Principal::Anonymous => "ANONYMOUS",
             Principal::User(authenticated) => authenticated.user(),
+        }
+    }
+
+    /// The same without a copy of the text.
+    pub fn shared_name(&self) -> Arc<str> {
+        static ANONYMOUS: LazyLock<Arc<str>> = LazyLock::new(|| Principal::Anonymous.user().into());
+        match self {
+            Principal::Anonymous => ANONYMOUS.clone(),
+            Principal::User(authenticated) => authenticated.user.clone(),
         }
     }
 }

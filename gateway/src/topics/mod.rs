@@ -11,6 +11,7 @@ pub mod settings;
 pub use placement::{Moving, assigned, assigned_to, default_replication_factor, replicas};
 
 use crate::broker::{self, Ledgers};
+use crate::detector::Detection;
 use crate::error::{Failure, Refusal};
 use crate::telemetry::LogLimiter;
 use dashmap::DashMap;
@@ -27,6 +28,8 @@ pub struct Topics {
     pub ledgers: Ledgers,
     /// What holds for topics and users that do not say.
     pub(crate) settings: Arc<broker::Settings>,
+    /// Where what clients do is counted.
+    pub detection: Arc<Detection>,
     /// Until then no names of partners' topics are bound: that has just failed.
     pub(crate) unbound_until: parking_lot::Mutex<Option<Instant>>,
     /// What was said of partners' topics that clients tried to write to, by their names.
@@ -37,10 +40,11 @@ pub struct Topics {
 
 impl Topics {
     /// As the ledgers have them.
-    pub fn new(ledgers: Ledgers, settings: Arc<broker::Settings>) -> Self {
+    pub fn new(ledgers: Ledgers, settings: Arc<broker::Settings>, detection: Arc<Detection>) -> Self {
         Topics {
             ledgers,
             settings,
+            detection,
             unbound_until: parking_lot::Mutex::default(),
             unwritable: LogLimiter::default(),
             names_by_id: DashMap::new(),

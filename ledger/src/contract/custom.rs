@@ -28,6 +28,17 @@ pub(crate) struct Custom {
     pub module: Option<Module>,
     pub holds: Holds,
     state: State,
+    /// For observation only: it is in neither the root nor a snapshot, and differs between replicas.
+    pub fuel: Fuel,
+}
+
+/// What a contract's ordered hooks have used since this process opened the partition.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Fuel {
+    /// In all.
+    pub used: u64,
+    /// In how many calls.
+    pub calls: u64,
 }
 
 /// Why a contract does not let an organisation have a batch now.
@@ -194,8 +205,10 @@ impl Hooks<'_> {
         if let Some(reason) = self.block.failures.get(&caller) {
             return Err(reason.clone());
         }
-        let Run { result, events, .. } =
+        let Run { result, events, fuel } =
             run(&context(self.config, &self.rights.org, self.call.time_ms), &mut self.custom.state);
+        let Fuel { used, calls } = self.custom.fuel;
+        self.custom.fuel = Fuel { used: used.saturating_add(fuel), calls: calls + 1 };
         events.into_iter().for_each(|event| self.note(NoticeKind::Emitted(event)));
         result.map_err(failure).inspect_err(|reason| {
             self.note(NoticeKind::Failed { reason: reason.clone() });
@@ -243,6 +256,6 @@ impl Codec for Custom {
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let module = Option::<(Runtime, Bytes)>::decode(input)?.map(|(runtime, bytes)| Module::load(runtime, &bytes));
         let module = module.transpose().map_err(|_| DecodeError::Invalid("a contract does not load"))?;
-        Ok(Custom { module, holds: Codec::decode(input)?, state: Codec::decode(input)? })
+        Ok(Custom { module, holds: Codec::decode(input)?, state: Codec::decode(input)?, fuel: Fuel::default() })
     }
 }

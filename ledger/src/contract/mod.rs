@@ -39,7 +39,7 @@ mod txns;
 
 pub use access::{EXPLANATION_BYTES_MAX, PARTNER_RULES_MAX, Request};
 pub(crate) use custom::Custom;
-pub use custom::FetchDenied;
+pub use custom::{FetchDenied, Fuel};
 pub use demands::{DEMANDS_PER_READER_MAX, Demands};
 pub use erasures::{ERASURES_MAX, Erasure, Erasures};
 pub use exchange::{

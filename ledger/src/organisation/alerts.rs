@@ -112,6 +112,8 @@ impl AlertList {
         let key = finding.key();
         let earlier =
             self.alerts.values_mut().rfind(|alert| alert.finding.subject == key.0 && alert.finding.key() == key);
+        // The detector keeps quiet about what is expected, so what it still reports goes beyond that.
+        let earlier = earlier.filter(|alert| alert.expected.is_none() || finding.unusual.is_none());
         if let Some(alert) = earlier.filter(|alert| time_ms.saturating_sub(alert.last_ms) < FOLD_WITHIN_MS) {
             (alert.finding, alert.last_ms) = (finding, alert.last_ms.max(time_ms));
             alert.count = alert.count.saturating_add(count);
@@ -174,6 +176,14 @@ mod tests {
         }
         let first = list.get(1).unwrap();
         assert_eq!((first.count, first.first_ms, first.last_ms), (6, 10, 9 + FOLD_WITHIN_MS));
+    }
+
+    #[test]
+    fn what_is_unusual_after_a_mark_is_a_new_alert() {
+        let mut list = AlertList::default();
+        list.apply(raise(1, 1, unusual("alice", "bytes")));
+        list.apply(expect(1, "bob"));
+        assert_eq!(list.apply(raise(1, 2, unusual("alice", "bytes"))), [2]);
     }
 
     #[test]

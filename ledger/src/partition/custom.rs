@@ -3,7 +3,7 @@
 //! Entries are never changed. Held batches are in the contract's state, rejected ones have a row each, and all others can be read.
 
 use super::{Entry, ReadError, Reader, Withheld};
-use crate::contract::{FetchDenied, Holds, Notice};
+use crate::contract::{FetchDenied, Fuel, Holds, Notice};
 use crate::keys::{Key, trailing_number};
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -23,6 +23,11 @@ impl Reader {
         let overlay = self.shared.overlay.read();
         overlay.custom.module.is_none()
             && overlay.config.as_ref().is_some_and(|config| config.conditions.contract.is_some())
+    }
+
+    /// What the contract's ordered hooks have used on this node.
+    pub fn contract_fuel(&self) -> Fuel {
+        self.shared.overlay.read().custom.fuel
     }
 
     /// The batches that are held.

@@ -12,10 +12,12 @@ mod session;
 
 pub use session::FetchSession;
 
-use crate::access::Session;
+use crate::access::names::NamedTopic;
+use crate::access::{Authorised, Session};
 use crate::batch::Stamped;
 use crate::broker::Partition;
 use crate::broker::quotas::{Quotas, answer_bytes_max};
+use crate::detector::Signal;
 use crate::error::Refusal;
 use crate::events;
 use crate::exchange::{Exchange, deliver};
@@ -93,6 +95,7 @@ pub async fn handle(
             }
             if at_once || answer.bytes >= min_bytes || answer.refused || Instant::now() >= deadline {
                 let throttle_time = quotas.charge(context, QuotaKey::ConsumerByteRate, answer.bytes);
+                count_read(session, &named, &answer);
                 let session_id = context.fetch_session.reduce(&mut answer.topics);
                 return Ok(encode::response(context, session_id, answer.topics, throttle_time));
             }
@@ -115,6 +118,28 @@ async fn open_events(topics: &Topics, request: &FetchRequest) -> Result<(), Refu
         request.topics.iter().filter(|topic| topic.topic.as_str() == NAME || topic.topic_id.into_bytes() == ID.0);
     let offset = asked.flat_map(|topic| &topic.partitions).map(|partition| partition.fetch_offset).max();
     open_at(topics, offset.unwrap_or(0)).await
+}
+
+/// Both lists are in the order of the request, and `named` lacks the topics that were refused.
+fn count_read(session: &Session, named: &[Authorised<NamedTopic>], answer: &Answer) {
+    let mut left = named;
+    for fetched in &answer.topics {
+        let batches = fetched.partitions.iter().flat_map(|partition| &partition.batches);
+        let bytes: usize = batches.map(Stamped::size_bytes).sum();
+        let is_it = |topic: &Authorised<NamedTopic>| {
+            if fetched.id.is_nil() {
+                topic.name == fetched.name.as_str()
+            } else {
+                topic.id().0 == fetched.id.into_bytes()
+            }
+        };
+        if bytes > 0
+            && let Some(index) = left.iter().position(is_it)
+        {
+            session.count(Some(left[index].id()), Signal::ReadBytes, bytes as u64);
+            left = &left[index..];
+        }
+    }
 }
 
 struct Answer {

@@ -35,13 +35,16 @@ enum Violation {
     Unreadable(#[from] RecordsError),
 }
 
-fn check(module: &Module, batch: &Canonical) -> Result<(), Violation> {
+/// Adds what it uses to `fuel`.
+fn check(module: &Module, batch: &Canonical, fuel: &mut u64) -> Result<(), Violation> {
     let mut pass = module.check();
-    batch::inspect(batch, |index, mut record| step(&mut pass, index, &mut record))
+    batch::inspect(batch, |index, mut record| step(&mut pass, index, &mut record, fuel))
 }
 
-fn step(pass: &mut Pass, index: usize, record: &mut Record) -> Result<(), Violation> {
-    match pass.run(record).result {
+fn step(pass: &mut Pass, index: usize, record: &mut Record, fuel: &mut u64) -> Result<(), Violation> {
+    let run = pass.run(record);
+    *fuel += run.fuel;
+    match run.result {
         Ok(Permission::Allow) => Ok(()),
         Ok(Permission::Deny(reason)) => Err(Violation::Denied(index, reason)),
         Err(fault) => Err(Violation::Fault(index, fault)),

@@ -102,7 +102,7 @@ impl Checker {
         if let Some(passes) = self.verdicts.lock().get(&key) {
             return *passes;
         }
-        let passes = check(module, batch).map_err(|violation| self.report(entry, violation)).is_ok();
+        let passes = check(module, batch, &mut 0).map_err(|violation| self.report(entry, violation)).is_ok();
         let mut verdicts = self.verdicts.lock();
         if verdicts.len() == VERDICTS_MAX {
             verdicts.clear();

@@ -1,11 +1,12 @@
 //! The sender's side. What `transform` removes exists only in the request's memory.
 
 use super::{Violation, check, in_turn, step};
+use crate::access::Session;
 use crate::batch::{self, Canonical};
 use crate::broker::{Ledgers, Partition};
 use crate::contracts::declare;
+use crate::detector::{Series, Signal, Subject, Tally};
 use crate::error::{Failure, Refusal};
-use crate::security::Principal;
 use ring::hmac;
 use waybill_sandbox::{Hook, Module};
 use waybill_types::conditions::Declaration;
@@ -32,21 +33,27 @@ pub async fn prepare(
     ledgers: &Ledgers,
     partition: &Partition,
     module: Module,
-    principal: &Principal,
+    session: &Session,
     batch: Canonical,
 ) -> Result<(Canonical, Declared), Failure> {
-    let declaration = declare(ledgers, partition, &module, principal)?;
+    let declaration = declare(ledgers, partition, &module, &session.context.principal)?;
     if !module.has(Hook::Transform) && !module.has(Hook::Check) {
         return Ok((batch, Declared { declaration, input: None }));
     }
     let secret = ledgers.organisation().secret().ok_or(Refusal::NotLeader)?;
     let work = move || {
         let input = module.has(Hook::Transform).then(|| Box::new(Input::new(&secret, &batch)));
-        apply(&module, batch).map(|output| (output, Declared { declaration, input }))
+        let mut fuel = Tally { sum: 0, count: batch.facts().record_count.into() };
+        apply(&module, batch, &mut fuel.sum).map(|output| (output, Declared { declaration, input }, fuel))
     };
     let refused = |refusal, reason| Failure { refusal, reason: Some(reason) };
     let prepared = in_turn(partition.topic.id, work).await?;
-    let (output, declared) = prepared.map_err(|violation| refused(Refusal::ContractRejected, violation.to_string()))?;
+    let series = |signal| Series { subject: Subject::Topic, topic: Some(partition.topic.id), signal };
+    let (output, declared, fuel) = prepared.map_err(|violation| {
+        session.detection().add(series(Signal::ContractRefusals), Tally::of(1));
+        refused(Refusal::ContractRejected, violation.to_string())
+    })?;
+    session.detection().add(series(Signal::RecordFuel), fuel);
     let (size, limit) = (output.facts().size_bytes, partition.config()?.batch_bytes_limit);
     if size > limit {
         let reason = format!("a batch of {size} bytes after the contract's transform, max.message.bytes is {limit}");
@@ -55,17 +62,17 @@ pub async fn prepare(
     Ok((output, declared))
 }
 
-fn apply(module: &Module, mut batch: Canonical) -> Result<Canonical, Violation> {
+fn apply(module: &Module, mut batch: Canonical, fuel: &mut u64) -> Result<Canonical, Violation> {
     #[cfg(feature = "misbehave")]
     if crate::misbehave::skips_checks() {
         return Ok(batch);
     }
     if module.has(Hook::Transform) {
         let mut pass = module.transform();
-        batch = batch::edited(&batch, |index, record| step(&mut pass, index, record))?;
+        batch = batch::edited(&batch, |index, record| step(&mut pass, index, record, fuel))?;
     }
     if module.has(Hook::Check) {
-        check(module, &batch)?;
+        check(module, &batch, fuel)?;
     }
     Ok(batch)
 }

@@ -1,0 +1,27 @@
+//! Tells the node how much other organisations pull.
+
+use std::fmt;
+use std::sync::OnceLock;
+use waybill_types::{LedgerId, OrgId};
+
+type Observe = Box<dyn Fn(&OrgId, LedgerId, u64) + Send + Sync>;
+
+/// Does nothing until a function is set.
+#[derive(Default)]
+pub(crate) struct PullObserver(OnceLock<Observe>);
+
+impl PullObserver {
+    pub fn set(&self, observe: Observe) {
+        self.0.get_or_init(|| observe);
+    }
+
+    pub fn tell(&self, org: &OrgId, ledger: LedgerId, bytes: u64) {
+        self.0.get().inspect(|observe| observe(org, ledger, bytes));
+    }
+}
+
+impl fmt::Debug for PullObserver {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("PullObserver")
+    }
+}

@@ -1,0 +1,128 @@
+//! Five weeks of one series, an hour at a time, and their medians.
+
+use std::collections::VecDeque;
+use waybill_types::codec::{Codec, DecodeError, Reader};
+
+pub(crate) const DAY_HOURS: usize = 24;
+const WEEK_HOURS: usize = 7 * DAY_HOURS;
+/// The median of five weeks ignores two odd ones.
+const WEEKS: usize = 5;
+/// With one week, a single odd hour would be the standard.
+const WEEKS_MIN: usize = 2;
+pub(crate) const HOURS_MAX: usize = WEEKS * WEEK_HOURS + DAY_HOURS;
+/// So many hours before and after count as the same time: a job may be late just when the clocks have changed.
+const SLACK_HOURS: usize = 2;
+
+/// A value is stored as `ln(1 + value)`, in steps of 0.1 %.
+const STEPS_PER_UNIT: f64 = 1024.0;
+/// An hour in which no detector ran, or a mean that had too few amounts.
+const UNKNOWN: u16 = u16::MAX;
+
+/// The values of past hours, the newest last.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct History(VecDeque<u16>);
+
+/// The extremes of a typical week.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Extremes {
+    pub lowest_hour: f64,
+    pub highest_hour: f64,
+    pub highest_day: f64,
+}
+
+impl History {
+    /// So many hours in which nothing happened.
+    pub fn of_zeros(hours: usize) -> Self {
+        History(vec![0; hours.min(HOURS_MAX)].into())
+    }
+
+    pub fn hours(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Whether it is full, and nothing has happened in it.
+    pub fn has_lapsed(&self) -> bool {
+        self.hours() == HOURS_MAX && self.0.iter().rev().all(|step| matches!(*step, 0 | UNKNOWN))
+    }
+
+    pub fn push(&mut self, value: Option<f64>) {
+        if self.hours() == HOURS_MAX {
+            self.0.pop_front();
+        } else if self.hours() == self.0.capacity() {
+            self.0.reserve_exact(WEEK_HOURS.min(HOURS_MAX - self.hours()));
+        }
+        self.0.push_back(value.map_or(UNKNOWN, |value| (value.ln_1p() * STEPS_PER_UNIT).round() as u16));
+    }
+
+    /// Forgets the newest hours.
+    pub fn rewind(&mut self, hours: usize) {
+        self.0.truncate(self.hours().saturating_sub(hours));
+    }
+
+    /// The highest value around the coming hour in a typical week. None while there are too few weeks.
+    pub fn typical_hour(&self) -> Option<f64> {
+        median(|ago| (ago - SLACK_HOURS..=ago + SLACK_HOURS).filter_map(|ago| self.step(ago)).max().map(value))
+    }
+
+    /// The same for the sum of the 24 hours that end with the coming one, with an hour more at each end.
+    pub fn typical_day(&self) -> Option<f64> {
+        median(|ago| {
+            let known = (ago - 1..=ago + DAY_HOURS).filter_map(|ago| self.step(ago));
+            let (hours, sum) = known.fold((0, 0.0), |(hours, sum), step| (hours + 1, sum + value(step)));
+            (hours >= DAY_HOURS).then_some(sum)
+        })
+    }
+
+    /// Of the weeks that ended at the last midnight, which was so many hours ago.
+    pub fn extremes(&self, since_midnight: usize) -> Option<Extremes> {
+        let known =
+            |ago: usize, hours: usize| (0..hours).filter_map(move |hour| self.step(since_midnight + ago - hour));
+        let highest_day = |ago: usize| {
+            known(ago, WEEK_HOURS).next()?;
+            let hours: Vec<_> =
+                (0..WEEK_HOURS).map(|hour| self.step(since_midnight + ago - hour).map_or(0.0, value)).collect();
+            let first: f64 = hours[..DAY_HOURS].iter().sum();
+            let slide =
+                |(sum, highest): (f64, f64), (old, new): (&f64, &f64)| (sum - old + new, highest.max(sum - old + new));
+            Some(hours.iter().zip(&hours[DAY_HOURS..]).fold((first, first), slide).1)
+        };
+        Some(Extremes {
+            lowest_hour: -median(|ago| known(ago, WEEK_HOURS).min().map(|step| -value(step)))?,
+            highest_hour: median(|ago| known(ago, WEEK_HOURS).max().map(value))?,
+            highest_day: median(highest_day)?,
+        })
+    }
+
+    /// 1 is the newest hour.
+    fn step(&self, ago: usize) -> Option<u16> {
+        self.0.get(self.hours().checked_sub(ago)?).copied().filter(|step| *step != UNKNOWN)
+    }
+}
+
+fn value(step: u16) -> f64 {
+    (f64::from(step) / STEPS_PER_UNIT).exp_m1()
+}
+
+/// Over the weeks that have a value, each given by how many hours ago it began. Of two middle values the higher is taken.
+fn median(of_week: impl Fn(usize) -> Option<f64>) -> Option<f64> {
+    let (mut values, mut weeks) = ([0.0; WEEKS], 0);
+    for value in (1..=WEEKS).filter_map(|weeks_ago| of_week(weeks_ago * WEEK_HOURS)) {
+        values[weeks] = value;
+        weeks += 1;
+    }
+    values[..weeks].sort_unstable_by(f64::total_cmp);
+    (weeks >= WEEKS_MIN).then(|| values[weeks / 2])
+}
+
+impl Codec for History {
+    fn encode(&self, out: &mut Vec<u8>) {
+        Vec::from(self.0.clone()).encode(out);
+    }
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        let steps = Vec::<u16>::decode(input)?;
+        if steps.len() > HOURS_MAX {
+            return Err(DecodeError::Invalid("a history is too long"));
+        }
+        Ok(History(steps.into()))
+    }
+}

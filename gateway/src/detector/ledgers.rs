@@ -1,0 +1,234 @@
+//! The signals that the ledgers have. Every node keeps the ledgers of its organisation's topics, so the detector reads its own copies.
+
+use super::{STALE_AFTER, Series, Signal, Subject, Tally};
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use std::collections::HashMap;
+use std::ops::Range;
+use waybill_consensus::node::{Node, TopicEvents};
+use waybill_consensus::replica::ReplicaHandle;
+use waybill_ledger::contract::{Fuel, NoticeKind, RefuseReason, SystemState};
+use waybill_ledger::partition::{ReadError, Reader};
+use waybill_types::transaction::SystemChange;
+use waybill_types::{Height, Leaf, LedgerId, Offset, OrgId, Outcome, Rejection, Transaction};
+
+/// Of a partition with more new blocks, a round reads an even sample, so that its cost does not grow with the load.
+const BLOCKS_PER_ROUND: u64 = 8;
+const SYSTEM_BLOCKS_PER_ROUND: u64 = 1024;
+/// How many delays a round looks up in one partition.
+const DELAYS_PER_ROUND: usize = 16;
+
+/// Follows the ends of a node's ledgers. Idle ones cost nothing.
+pub(super) struct Tail {
+    node: Node,
+    events: TopicEvents,
+    cursors: HashMap<LedgerId, Cursor>,
+    /// Each is ready when its ledger has moved, or its replica has stopped.
+    moved: FuturesUnordered<BoxFuture<'static, LedgerId>>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Cursor {
+    height: Height,
+    fuel: Fuel,
+}
+
+impl Tail {
+    /// Begins where the ledgers end now.
+    pub fn new(node: Node) -> Self {
+        let mut tail =
+            Tail { events: node.topic_events(), node, cursors: HashMap::new(), moved: FuturesUnordered::new() };
+        for replica in tail.node.replicas() {
+            tail.advance(&replica);
+        }
+        tail
+    }
+
+    /// Adds the amounts of the blocks since the last call. Blocks the thread.
+    pub fn read(&mut self, amounts: &mut Vec<(Series, Tally)>) {
+        let mut due: Vec<_> = std::iter::from_fn(|| self.moved.next().now_or_never().flatten()).collect();
+        let changed = self.events.take().map(|changed| changed.replicas(&self.node)).unwrap_or_default();
+        due.extend(changed.iter().map(|replica| replica.ledger).filter(|ledger| !self.cursors.contains_key(ledger)));
+        let system = self.node.global().system();
+        let since_ms = self.node.clock().now_ms().saturating_sub(STALE_AFTER.as_millis() as u64);
+        for ledger in due {
+            let Some(replica) = self.node.replica(ledger) else {
+                self.cursors.remove(&ledger);
+                continue;
+            };
+            let (from, to) = self.advance(&replica);
+            let (us, reader) = (self.node.org(), &replica.reader);
+            let is_party = system.topic(ledger.topic).is_some_and(|topic| topic.parties().any(|party| party == us));
+            if is_party || ledger == LedgerId::SYSTEM {
+                let mut reading = Reading { reader, system: &system, us, since_ms, delays: 0, amounts };
+                if let Err(error) = reading.read(from, to) {
+                    tracing::debug!(%ledger, %error, "the detector skips blocks that it cannot read");
+                }
+            }
+        }
+    }
+
+    /// Moves a ledger's cursor to its end, and waits for more. Returns the old cursor and the new one.
+    fn advance(&mut self, replica: &ReplicaHandle) -> (Cursor, Cursor) {
+        let (ledger, mut progress) = (replica.ledger, replica.progress());
+        progress.mark_unchanged();
+        self.moved.push(Box::pin(async move { progress.changed().map(|_| ledger).await }));
+        let end = Cursor { height: replica.reader.executed_height(), fuel: replica.reader.contract_fuel() };
+        (self.cursors.insert(ledger, end).unwrap_or_default(), end)
+    }
+}
+
+/// One round's look at one ledger.
+struct Reading<'a> {
+    reader: &'a Reader,
+    system: &'a SystemState,
+    us: &'a OrgId,
+    /// Older blocks are only being caught up with.
+    since_ms: u64,
+    delays: usize,
+    amounts: &'a mut Vec<(Series, Tally)>,
+}
+
+impl Reading<'_> {
+    fn read(&mut self, from: Cursor, to: Cursor) -> Result<(), ReadError> {
+        let is_system = self.reader.ledger() == LedgerId::SYSTEM;
+        let blocks_max = if is_system { SYSTEM_BLOCKS_PER_ROUND } else { BLOCKS_PER_ROUND };
+        for (height, weight) in sample(from.height + 1..to.height + 1, blocks_max) {
+            for leaf in self.reader.leaves(height)?.unwrap_or_default() {
+                self.leaf(&leaf, weight)?;
+            }
+        }
+        if self.reader.contract().is_some() {
+            let (sum, count) =
+                (to.fuel.used.saturating_sub(from.fuel.used), to.fuel.calls.saturating_sub(from.fuel.calls));
+            if count > 0 {
+                self.add(Subject::Topic, Signal::HookFuel, Tally { sum, count });
+            }
+            let since_ms = self.since_ms;
+            for notice in self.reader.notices(from.height + 1..=to.height)? {
+                let signal = match notice.kind {
+                    _ if notice.time_ms < since_ms => continue,
+                    NoticeKind::Denied { .. } | NoticeKind::DecisionDenied { .. } => Signal::ContractRefusals,
+                    NoticeKind::Held { .. } => Signal::ContractHolds,
+                    _ => continue,
+                };
+                self.add(Subject::Topic, signal, Tally::of(1));
+            }
+        }
+        Ok(())
+    }
+
+    /// The leaf's block stands for `weight` blocks. Only volumes are scaled by that: a single rare event must not count as many.
+    fn leaf(&mut self, leaf: &Leaf, weight: u64) -> Result<(), ReadError> {
+        let system = self.system;
+        let origin =
+            leaf.origin.as_ref().map(|(envelope, _)| envelope.origin).filter(|_| leaf.time_ms >= self.since_ms);
+        let Some((origin, actor)) = origin.and_then(|origin| Some((origin, system.org_of(origin)?))) else {
+            return Ok(());
+        };
+        let author = if actor == self.us { Subject::Node(origin) } else { Subject::Partner(actor.clone()) };
+        match (&leaf.transaction, leaf.outcome) {
+            // Several nodes often report the same thing, and a contract's refusals have a signal of their own.
+            (
+                _,
+                Outcome::Rejected(Rejection::AlreadyRecorded | Rejection::AlreadyReceived | Rejection::ContractDenied),
+            ) => {}
+            (_, Outcome::Rejected(_)) => self.add(author, Signal::RejectedTransactions, Tally::of(1)),
+            (Transaction::Send(send), Outcome::Appended { .. }) => {
+                let bytes = u64::from(send.plain_bytes());
+                self.add(
+                    self.subject(actor),
+                    Signal::RecordBytes,
+                    Tally { sum: bytes, count: send.record_count.into() },
+                );
+                if actor != self.us {
+                    self.add(author, Signal::SentBytes, Tally::of(bytes.saturating_mul(weight)));
+                }
+            }
+            (Transaction::Retrieve(served), _) => {
+                self.delay(leaf, &served.receiver, served.last, Signal::RetrieveDelay)?
+            }
+            (Transaction::Receive(receive), _) => self.delay(leaf, actor, receive.last, Signal::ReceiveDelay)?,
+            (Transaction::Commit(commit), _) if commit.offset > 0 => {
+                self.delay(leaf, actor, commit.offset - 1, Signal::CommitDelay)?;
+            }
+            (Transaction::Refuse(refuse), _) => match RefuseReason::from_number(refuse.reason) {
+                Some(RefuseReason::NotAReader) if actor == self.us => {
+                    self.add(self.subject(&refuse.to), Signal::RefusedPulls, Tally::of(1));
+                }
+                Some(RefuseReason::ContractDenied | RefuseReason::FailedCheck) => {
+                    self.add(Subject::Topic, Signal::ContractRefusals, Tally::of(1));
+                }
+                _ => {}
+            },
+            (Transaction::System(SystemChange::AlterAccess(_)), _) => {
+                self.add(author, Signal::PermissionChanges, Tally::of(1));
+            }
+            (Transaction::System(SystemChange::PublishSealingKey(_)), _) => {
+                self.add(author, Signal::KeyChanges, Tally::of(1));
+            }
+            (Transaction::System(SystemChange::ChangeNetwork(change)), _) => {
+                // Any node may bring another organisation's change.
+                let changed = &change.part.org.id;
+                let subject =
+                    if changed == self.us { Subject::Node(origin) } else { Subject::Partner(changed.clone()) };
+                self.add(subject, Signal::KeyChanges, Tally::of(1));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Deliveries between two other organisations are left out.
+    fn delay(&mut self, leaf: &Leaf, reader: &OrgId, offset: Offset, signal: Signal) -> Result<(), ReadError> {
+        self.delays += 1;
+        if self.delays <= DELAYS_PER_ROUND
+            && let Some(entry) = self.reader.entry_at(offset)?
+            && entry.base_offset <= offset
+            && (entry.sender == *self.us || reader == self.us)
+        {
+            self.add(self.subject(reader), signal, Tally::of(leaf.time_ms.saturating_sub(entry.time_ms)));
+        }
+        Ok(())
+    }
+
+    fn subject(&self, org: &OrgId) -> Subject {
+        if org == self.us { Subject::Topic } else { Subject::Partner(org.clone()) }
+    }
+
+    fn add(&mut self, subject: Subject, signal: Signal, tally: Tally) {
+        let ledger = self.reader.ledger();
+        let series = Series { subject, topic: (ledger != LedgerId::SYSTEM).then_some(ledger.topic), signal };
+        // A block has long runs of one sender's batches, which give two series in turn.
+        match self.amounts.iter_mut().rev().take(4).find(|(known, _)| *known == series) {
+            Some((_, known)) => known.add(tally),
+            None => self.amounts.push((series, tally)),
+        }
+    }
+}
+
+/// At most `count` heights, each with how many it stands for. They are irregular, since blocks of different kinds take turns.
+fn sample(heights: Range<Height>, count: u64) -> impl Iterator<Item = (Height, u64)> {
+    let all = heights.end.saturating_sub(heights.start);
+    let parts = all.min(count);
+    (0..parts).map(move |part| {
+        let (first, end) = (heights.start + all * part / parts, heights.start + all * (part + 1) / parts);
+        (first + (first.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) % (end - first), end - first)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sample_stands_for_every_block_and_has_all_of_a_few() {
+        assert_eq!(sample(5..8, 8).collect::<Vec<_>>(), [(5, 1), (6, 1), (7, 1)]);
+        assert_eq!(sample(5..5, 8).count(), 0);
+        let many: Vec<_> = sample(100..900, 8).collect();
+        assert_eq!((many.len(), many.iter().map(|(_, weight)| weight).sum::<u64>()), (8, 800));
+        assert!(many.iter().all(|(height, _)| (100..900).contains(height)));
+        assert!(many.iter().any(|(height, _)| height % 2 == 0) && many.iter().any(|(height, _)| height % 2 == 1));
+    }
+}

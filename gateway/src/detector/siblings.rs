@@ -1,0 +1,72 @@
+//! The detector's calls to the other nodes of its organisation.
+
+use super::store::Stamp;
+use super::{Detection, Series, Tally, failed};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use std::io;
+use std::time::Duration;
+use waybill_consensus::node::Node;
+use waybill_types::{Codec, NodeId, codec_tags};
+
+/// A node that takes longer loses its amounts of one round.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A request is one of these, followed by bytes.
+#[derive(Clone, Copy)]
+enum Call {
+    /// Answered with a [`Report`].
+    Report,
+    /// Answered with the stored state.
+    Fetch,
+    /// Carries a state to store.
+    Keep,
+}
+codec_tags!(Call { 1 => Report, 2 => Fetch, 3 => Keep });
+
+/// The stamp of a node's stored state, and its amounts since the last report.
+type Report = (Stamp, Vec<(Series, Tally)>);
+
+/// Blocks. None refuses the call.
+pub(super) fn answer(detection: &Detection, request: &Bytes) -> Option<Bytes> {
+    match <(Call, Bytes)>::from_bytes(request).ok()? {
+        (Call::Report, _) => Some((detection.store.stamp(), detection.take()).to_bytes()),
+        (Call::Fetch, _) => {
+            // Loading sets a damaged file aside, so that it is not offered again.
+            detection.store.load()?;
+            detection.store.read().ok()
+        }
+        (Call::Keep, state) => {
+            let kept = detection.store.keep(&state);
+            kept.map_err(|error| failed("the detector's state was not stored", error)).ok().map(|()| true.to_bytes())
+        }
+    }
+}
+
+/// The stamps and amounts of the nodes that answer. Those of older releases do not.
+pub(super) async fn gather(node: &Node) -> (Vec<(NodeId, Stamp)>, Vec<(Series, Tally)>) {
+    let there: Vec<_> = node.siblings().borrow().there.iter().copied().filter(|id| *id != node.id()).collect();
+    let answers = join_all(there.iter().map(|id| call(node, *id, Call::Report, Bytes::new(), REPORT_TIMEOUT))).await;
+    let (mut stamps, mut amounts) = (Vec::new(), Vec::new());
+    for (sibling, answer) in there.into_iter().zip(answers) {
+        if let Some((stamp, of_sibling)) = answer.ok().and_then(|answer| Report::from_bytes(&answer).ok()) {
+            stamps.push((sibling, stamp));
+            amounts.extend(of_sibling);
+        }
+    }
+    (stamps, amounts)
+}
+
+pub(super) async fn fetch(node: &Node, from: NodeId) -> io::Result<Bytes> {
+    call(node, from, Call::Fetch, Bytes::new(), TRANSFER_TIMEOUT).await
+}
+
+pub(super) async fn hand_over(node: &Node, to: NodeId, state: Bytes) -> io::Result<()> {
+    call(node, to, Call::Keep, state, TRANSFER_TIMEOUT).await.map(drop)
+}
+
+async fn call(node: &Node, to: NodeId, call: Call, body: Bytes, timeout: Duration) -> io::Result<Bytes> {
+    let answer = node.call_detector(to, (call, body).to_bytes(), timeout).await;
+    answer.map_err(|error| io::Error::other(format!("node {to}: {error}")))
+}
