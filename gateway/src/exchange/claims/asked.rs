@@ -14,6 +14,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use waybill_connector::{DeliverError, Verified};
 use waybill_ledger::partition::Entry;
+use waybill_types::conditions::Sealing;
 use waybill_types::{LedgerId, Offset, Transaction};
 
 /// How many waiting positions are timed. Further ones wait for room.
@@ -95,10 +96,24 @@ impl Watch {
             if demand.due_ms() <= now_ms {
                 let (missing, next) = self.find_missing(offsets, now_ms).await?;
                 self.settled.0.lock().insert(key, next);
-                self.claim(overdue(&[*demand], &missing, now_ms)).await?;
+                let has_claimed = self.claim(overdue(&[*demand], &missing, now_ms)).await?;
+                if let Some(&(first, last)) = missing.first()
+                    && !has_claimed
+                    && first == next
+                    && self.is_barred(first)?
+                {
+                    self.settled.0.lock().insert(key, last + 1);
+                }
             }
         }
         Ok(then)
+    }
+
+    /// Once a topic is no longer `key-on-receipt`, a receipt bars the claim for a missing key. Repeating it would fill the ledger.
+    fn is_barred(&self, offset: Offset) -> Result<bool, WatchError> {
+        let reader = &self.replica.reader;
+        let sealing = reader.config().and_then(|config| config.conditions.sealing);
+        Ok(sealing != Some(Sealing::KeyOnReceipt) && reader.receives(offset)?.contains_key(self.node.org()))
     }
 }
 
