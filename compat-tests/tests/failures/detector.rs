@@ -55,7 +55,7 @@ fn the_detector_sees_all_nodes_outlives_its_own_and_learns_what_is_expected() {
 
     let (first, _) = detector(&organisations, &ACME);
     let others: Vec<_> = ACME.into_iter().filter(|name| *name != first).collect();
-    import_office_hours(&organisations, others[0]);
+    import_office_hours(&organisations, others[0], ["lazy", "eager"]);
     let state = |name| fs::read(organisations.data(name).join("detector/state")).ok();
     eventually("every node has the state", LIMIT, || {
         let imported = state(others[0])?;
@@ -158,12 +158,12 @@ fn every_signal_is_gathered(organisations: &Organisations) {
 }
 
 /// Three weeks in which globex has never pulled at this time of day.
-fn import_office_hours(organisations: &Organisations, node: &str) {
+pub fn import_office_hours(organisations: &Organisations, node: &str, topics: [&str; 2]) {
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock").as_millis() as u64;
     let office_hours = (1..=21 * 24).filter(|ago| (8..18).contains(&(ago % 24)));
     let lines = office_hours.flat_map(|ago: u64| {
         let time_ms = now_ms - ago * 3_600_000;
-        ["lazy", "eager"].map(|topic| {
+        topics.map(|topic| {
             json!({ "time_ms": time_ms, "subject": "Org:globex", "topic": topic, "feature": "pulled_bytes", "value": 200_000 })
                 .to_string()
         })

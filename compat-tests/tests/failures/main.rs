@@ -29,5 +29,6 @@ mod sealing;
 mod separate_connector;
 mod seven;
 mod several_nodes;
+mod story;
 mod transactions;
 mod upgrades;
