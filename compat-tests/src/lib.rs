@@ -22,6 +22,7 @@
 //! - [`client`] installs the programs of the client matrix and gives them tasks; [`records`] are what they carry.
 //! - [`suite`] holds what a client's own test suite came to against what is expected of it.
 //! - [`wire`] speaks the Kafka protocol byte by byte, for what no client would send.
+//! - [`browser`] installs Debian's Chromium, and clicks through the web page.
 //! - [`events`] reads event streams, and receives webhooks.
 //! - [`fixture`] is what an earlier version has stored, with what its users saw of it.
 //! - [`http`] and [`process`] look at a running node from outside, and so does a real [`prometheus`].
@@ -31,6 +32,7 @@
 
 pub mod alerts;
 pub mod binary;
+pub mod browser;
 pub mod client;
 pub mod clock;
 pub mod command;

@@ -213,6 +213,8 @@ pub struct Secured {
     pub sasl_plaintext: String,
     /// `SASL_SSL`.
     pub sasl_ssl: String,
+    /// The web page over HTTPS; empty for release 0.1, which has none.
+    pub web: String,
     /// The certificate of the authority that clients are to trust, a PEM file.
     pub ca: PathBuf,
 }
@@ -335,6 +337,7 @@ fn described(file: &Path) -> Vec<Node> {
                 ssl: text_of(&secured["ssl"]),
                 sasl_plaintext: text_of(&secured["sasl_plaintext"]),
                 sasl_ssl: text_of(&secured["sasl_ssl"]),
+                web: secured["web"].as_str().unwrap_or_default().to_owned(),
                 ca: text_of(&secured["ca"]).into(),
             }),
         })

@@ -4,7 +4,10 @@
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream};
+use std::num::NonZeroU32;
 use std::time::Duration;
+
+use ring::{pbkdf2, rand};
 
 /// API keys used by the stories.
 pub mod api {
@@ -24,6 +27,8 @@ pub mod api {
     pub const CREATE_ACLS: i16 = 30;
     /// DeleteAcls.
     pub const DELETE_ACLS: i16 = 31;
+    /// AlterUserScramCredentials.
+    pub const ALTER_USER_SCRAM_CREDENTIALS: i16 = 51;
     /// DescribeTransactions.
     pub const DESCRIBE_TRANSACTIONS: i16 = 65;
 }
@@ -173,18 +178,26 @@ pub fn new_producer(broker: &str) -> (i64, i16) {
 
 /// Creates or deletes the ACL that lets a principal write to a topic: librdkafka's Rust client has no call for it.
 pub fn set_write_acl(broker: &str, principal: &str, topic: &str, allowed: bool) {
-    set_acl(broker, principal, topic, 4, allowed);
+    set_acl(broker, principal, (ACL_TOPIC, topic), 4, allowed);
 }
 
 /// The same for reading.
 pub fn set_read_acl(broker: &str, principal: &str, topic: &str, allowed: bool) {
-    set_acl(broker, principal, topic, 3, allowed);
+    set_acl(broker, principal, (ACL_TOPIC, topic), 3, allowed);
 }
 
-fn set_acl(broker: &str, principal: &str, topic: &str, operation: u8, allowed: bool) {
+/// Lets a principal describe the cluster. As the cluster's first ACL, it shuts out everybody else but super users.
+pub fn allow_describing_the_cluster(broker: &str, principal: &str) {
+    set_acl(broker, principal, (ACL_CLUSTER, "kafka-cluster"), 8, true);
+}
+
+const ACL_TOPIC: u8 = 2;
+const ACL_CLUSTER: u8 = 4;
+
+fn set_acl(broker: &str, principal: &str, (kind, name): (u8, &str), operation: u8, allowed: bool) {
     let mut body = 1_i32.to_be_bytes().to_vec();
-    body.push(2); // a topic
-    put_string(&mut body, topic);
+    body.push(kind);
+    put_string(&mut body, name);
     body.push(3); // by its literal name
     put_string(&mut body, principal);
     put_string(&mut body, "*");
@@ -193,6 +206,28 @@ fn set_acl(broker: &str, principal: &str, topic: &str, operation: u8, allowed: b
     let mut fields = Fields(&response);
     fields.take(4 + 4); // correlation id, throttle time
     assert_eq!((fields.i32(), fields.i16()), (1, 0), "one result, no error");
+}
+
+/// Gives a user a SCRAM-SHA-256 password under a new salt, or with `None` deletes the user.
+pub fn set_password(broker: &str, user: &str, password: Option<&str>) {
+    const ITERATIONS: NonZeroU32 = NonZeroU32::new(4096).expect("not 0");
+    // This API has only flexible versions: a length is one more than it says, and each struct ends with 0 tags.
+    let compact = |bytes: &[u8]| [&[i8::try_from(bytes.len() + 1).expect("one byte") as u8], bytes].concat();
+    let who = [compact(user.as_bytes()), vec![1]].concat();
+    let lists = match password {
+        None => [&[2], &who[..], &[0, 1]].concat(),
+        Some(password) => {
+            let salt: [u8; 16] = rand::generate(&rand::SystemRandom::new()).expect("random bytes").expose();
+            let mut salted = [0; 32];
+            pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, ITERATIONS, &salt, password.as_bytes(), &mut salted);
+            [&[1, 2], &who[..], &ITERATIONS.get().to_be_bytes(), &compact(&salt), &compact(&salted), &[0]].concat()
+        }
+    };
+    let body = [&[0], &lists[..], &[0]].concat();
+    let response = Wire::ask(broker, &request(api::ALTER_USER_SCRAM_CREDENTIALS, 0, 1, &body));
+    let mut fields = Fields(&response);
+    fields.take(4 + 1 + 4 + 1 + 1 + user.len()); // correlation id, tags, throttle time, one result, its user
+    assert_eq!(fields.i16(), 0, "no error");
 }
 
 /// Who sends a batch, for the broker to recognise a repetition.

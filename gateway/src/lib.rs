@@ -39,6 +39,7 @@
 //! | [`lag`] | what partners have not fetched and consumer groups have not read |
 //! | [`error`] | one table from our refusals to Kafka's codes |
 //! | [`http`], [`telemetry`] | health, metrics, receipts and audits over HTTP; logs |
+//! | [`web`] | the web page, read-only on the HTTP port and with a sign-in on `web.listener` |
 //! | [`credentials`] | keys and certificates: an organisation's offline root, its nodes'; their renewal while a node runs |
 //! | [`config`], [`node`] | `waybill node` and `waybill connector`: one process of an organisation from its configuration file |
 //! | [`data_dir`] | whether a data directory is free, writable, and of this network |
@@ -84,4 +85,5 @@ pub mod server;
 pub mod telemetry;
 pub mod topics;
 pub mod txns;
+pub mod web;
 pub mod wire;

@@ -13,7 +13,8 @@ use crate::config::{ConnectorConfig, Mistakes, NodeConfig, Prepared, ProcessConf
 use crate::credentials::certificates::Certificates;
 use crate::security::{Address, Listener};
 use crate::server::{BoundListener, NoCertificate};
-use crate::{http, server};
+use crate::web::WebListener;
+use crate::{http, server, web};
 use metrics_exporter_prometheus::PrometheusHandle;
 use std::io;
 use std::sync::Arc;
@@ -66,7 +67,17 @@ impl Node {
             doors.push(BoundListener::new(socket, Arc::new(told), tls)?);
         }
         let settings = config.settings(doors.iter().map(|door| door.listener().clone()).collect());
-        Self::start_process(&config.process, prepared, settings, doors, metrics).await
+        let mut page = None;
+        if let (Some(address), Some(keystore)) = (&config.web.listener, prepared.tls.clone()) {
+            let socket = bind("web.listener", address).await?;
+            page = Some((address, WebListener { socket, keystore, hosts: config.web.hosts.clone() }));
+        }
+        let mut node = Self::start_process(&config.process, prepared, settings, doors, metrics).await?;
+        if let Some((address, listener)) = page {
+            tracing::info!(%address, "the web page is served over HTTPS");
+            node.serving.spawn(web::serve(node.broker.clone(), listener, node.stop.subscribe()));
+        }
+        Ok(node)
     }
 
     /// Starts a connector that is a process of its own.

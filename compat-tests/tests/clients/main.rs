@@ -10,4 +10,5 @@ mod holds;
 mod kcat;
 mod rdkafka;
 mod receipts;
+mod web;
 mod wire;

@@ -283,7 +283,7 @@ struct DevArguments {
     #[arg(long, value_name = "MS", default_value_t = 0, value_parser = clap::value_parser!(u64).range(..=60_000))]
     group_initial_rebalance_delay_ms: u64,
     /// Open listeners with TLS and log-in as well: SSL, SASL_PLAINTEXT and SASL_SSL are two, three and four above each
-    /// Kafka port. The certificates' authority is in DATA_DIR/ORG/tls/ca.pem.
+    /// Kafka port, and the web page with a sign-in is five above. The certificates' authority is in DATA_DIR/ORG/tls/ca.pem.
     #[arg(long)]
     secure: bool,
     /// Make a user who can log in, or give one a new password. May be repeated. The list of processes shows it: passwords

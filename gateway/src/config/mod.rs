@@ -18,11 +18,13 @@ mod process;
 mod reference;
 mod values;
 mod variables;
+mod web;
 
 pub use connector::ConnectorConfig;
 pub use example::{Described, Example};
 pub use process::{Prepared, ProcessConfig};
 pub use values::{Mistake, Mistakes};
+pub use web::WebConfig;
 
 use crate::access::Permissions;
 use crate::access::names::PlainNames;
@@ -47,6 +49,8 @@ pub struct NodeConfig {
     connector: Option<NodeId>,
     /// What clients connect to.
     pub listeners: Vec<ClientListener>,
+    /// The web page with a sign-in.
+    pub web: WebConfig,
     keystore: Option<PathBuf>,
     num_partitions: i32,
     auto_create_topics: bool,
@@ -96,6 +100,7 @@ impl NodeConfig {
             number(text, 0..=i64::from(i32::MAX)).map(|id| u32::try_from(id).ok().filter(|id| *id > 0).map(NodeId))
         });
         let keystore = values.read("ssl.keystore.location", "", |text| Ok((!text.is_empty()).then(|| dir.join(text))));
+        let web = web::read(values, keystore == Some(None));
         let listeners = values.read("listeners", "PLAINTEXT://127.0.0.1:9092", listeners);
         let advertised = values.read("advertised.listeners", "", |text| match text {
             "" => Ok(None),
@@ -135,6 +140,7 @@ impl NodeConfig {
                 process: ProcessConfig { origins, ..process? },
                 connector: connector?,
                 listeners: listeners?,
+                web: web?,
                 keystore: keystore?,
                 num_partitions: i32::try_from(num_partitions?).ok()?,
                 auto_create_topics: auto_create_topics?,
@@ -160,7 +166,8 @@ impl NodeConfig {
 
     /// Finds what the configuration names: keys, genesis, certificates, the connector; and whether they belong together.
     pub fn prepare(&self) -> Result<Prepared, Mistakes> {
-        let clients: Vec<_> = self.listeners.iter().map(|listener| ("listeners", &listener.bind)).collect();
+        let mut clients: Vec<_> = self.listeners.iter().map(|listener| ("listeners", &listener.bind)).collect();
+        clients.extend(self.web.listener.iter().map(|address| ("web.listener", address)));
         let prepared = self.process.prepare(&clients).and_then(|prepared| {
             if let Some(connector) = self.connector {
                 self.check_connector(connector, &prepared)
@@ -180,7 +187,10 @@ impl NodeConfig {
     /// Settings of the gateway that have no effect.
     fn warnings(&self, prepared: &Prepared) -> Vec<String> {
         let (process, mut warnings) = (&self.process, Vec::new());
-        if !self.listeners.iter().any(|listener| listener.protocol.uses_tls()) {
+        if self.web.listener.is_none() {
+            warnings.extend(process.without_effect(&["web.hosts"], "web.listener is not set"));
+        }
+        if self.web.listener.is_none() && !self.listeners.iter().any(|listener| listener.protocol.uses_tls()) {
             warnings.extend(process.without_effect(&["ssl.keystore.location"], "no listener is SSL or SASL_SSL"));
         }
         if !prepared.has_connector && self.connector.is_none() {
@@ -341,6 +351,14 @@ mod tests {
         assert_eq!(lines, expected);
         let told = parse("listeners = \"SSL://localhost:9093\"").unwrap_err();
         assert!(told.starts_with("/etc/waybill/node.toml:1: ssl.keystore.location is missing: a PEM file"), "{told}");
+    }
+
+    #[test]
+    fn the_web_listener_needs_a_key_store_and_plain_host_names() {
+        let told = parse("web.listener = \"0.0.0.0:9097\"\nweb.hosts = \"a.example:9097\"").unwrap_err();
+        assert!(told.contains("node.toml:1: ssl.keystore.location is missing: web.listener is HTTPS"), "{told}");
+        assert!(told.contains("a.example:9097 is not a host name"), "{told}");
+        assert_eq!(parse("web.hosts = \"A.example, [::1]\"").unwrap().web.hosts, ["a.example", "::1"]);
     }
 
     #[test]

@@ -7,6 +7,7 @@ use super::ports::with_ipv6;
 use super::{DevError, file_error};
 use crate::security::{Address, Listener, SecurityProtocol};
 use crate::server::BoundListener;
+use crate::web::WebListener;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::TcpListener;
@@ -20,6 +21,7 @@ pub(super) struct Doors {
     pub(super) plain: SocketAddr,
     /// Where the others are.
     pub(super) secured: Option<Secured>,
+    pub(super) web: Option<WebListener>,
 }
 
 impl Doors {
@@ -28,6 +30,7 @@ impl Doors {
         org: &DevOrg,
         plain: TcpListener,
         secured: Vec<(SecurityProtocol, TcpListener)>,
+        web: Option<TcpListener>,
     ) -> Result<Self, DevError> {
         let bound = |socket: &TcpListener| socket.local_addr().map_err(|source| file_error(&org.dir, source));
         let plain_address = bound(&plain)?;
@@ -37,18 +40,24 @@ impl Doors {
             (at(SecurityProtocol::Ssl), at(SecurityProtocol::SaslPlaintext), at(SecurityProtocol::SaslSsl))
         {
             let certificates = Certificates::open(&org.dir, org.id.as_str())?;
-            tls = Some(certificates.files.load()?.config);
+            tls = Some(certificates.files.load()?);
             let ca = std::path::absolute(&certificates.ca).map_err(|source| file_error(&certificates.ca, source))?;
-            described = Some(Secured { ssl: ssl?, sasl_plaintext: sasl_plaintext?, sasl_ssl: sasl_ssl?, ca });
+            let web = web.as_ref().map(bound).transpose()?;
+            described = Some(Secured { ssl: ssl?, sasl_plaintext: sasl_plaintext?, sasl_ssl: sasl_ssl?, web, ca });
         }
         let (mut all, mut listeners) = (Vec::new(), Vec::new());
         for (protocol, socket) in std::iter::once((SecurityProtocol::Plaintext, plain)).chain(secured) {
             let listener = Arc::new(Listener::new(protocol, Address::from(bound(&socket)?)));
             for socket in with_ipv6(socket) {
-                all.push(BoundListener::new(socket, listener.clone(), tls.clone())?);
+                all.push(BoundListener::new(
+                    socket,
+                    listener.clone(),
+                    tls.as_ref().map(|keystore| keystore.config.clone()),
+                )?);
             }
             listeners.push(listener);
         }
-        Ok(Doors { all, listeners, plain: plain_address, secured: described })
+        let web = web.zip(tls).map(|(socket, keystore)| WebListener { socket, keystore, hosts: Vec::new() });
+        Ok(Doors { all, listeners, plain: plain_address, secured: described, web })
     }
 }

@@ -34,6 +34,9 @@ pub struct Secured {
     pub sasl_plaintext: SocketAddr,
     /// Log-in over TLS.
     pub sasl_ssl: SocketAddr,
+    /// The web page over HTTPS. A node of release 0.1 has none.
+    #[serde(default)]
+    pub web: Option<SocketAddr>,
     /// The certificate of the authority that clients trust, as a PEM file.
     pub ca: PathBuf,
 }

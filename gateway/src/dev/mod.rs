@@ -18,7 +18,8 @@ use crate::events::{self, Webhook};
 use crate::groups::group;
 use crate::security::tls::TlsError;
 use crate::server::{BoundListener, NoCertificate};
-use crate::{http, server};
+use crate::web::WebListener;
+use crate::{http, server, web};
 use doors::Doors;
 pub use endpoints::{Endpoint, Endpoints, Secured};
 use metrics_exporter_prometheus::PrometheusHandle;
@@ -274,8 +275,8 @@ impl Dev {
             let (node, trades) = (org.identity.node, org.trades);
             if hosts.run(org.id.as_str()) {
                 let sockets = ports.bind(index, hosts.alone(), secure).await?;
-                let Sockets { kafka, http, peers, connector, secured } = sockets;
-                let doors = Doors::new(&org, kafka, secured)?;
+                let Sockets { kafka, http, peers, connector, secured, web } = sockets;
+                let doors = Doors::new(&org, kafka, secured, web)?;
                 bound.push(Bound { doors, http, peers, connector: trades.then_some(connector), org });
             } else {
                 ports.reserve(index).await?;
@@ -319,6 +320,9 @@ impl Dev {
         for node in nodes {
             organisations.push(node.endpoint);
             brokers.push(node.broker.clone());
+            if let Some(listener) = node.web {
+                serving.spawn(web::serve(node.broker.clone(), listener, stop.subscribe()));
+            }
             serving.spawn(server::serve(node.broker, node.doors, stop.subscribe()));
         }
         let endpoints = Endpoints::announce(organisations, &data_dir, &hosts)?;
@@ -342,6 +346,12 @@ impl Dev {
             let role = if endpoint.trades { "trades" } else { "witnesses" };
             // Writing to a string does not fail.
             let _ = writeln!(text, "  {:9} {role:10} kafka {}   http {}", endpoint.name, endpoint.kafka, endpoint.http);
+        }
+        if let Some(Endpoint { name, http, .. }) =
+            self.endpoints.organisations.iter().find(|at| self.hosts.run(&at.name))
+        {
+            let _ =
+                writeln!(text, "\nThe web page of {name}: http://{http}/ (read-only; every HTTP port above has one)");
         }
         text.push_str(&self.secured_banner());
         let at = |name: &str| {
@@ -369,7 +379,7 @@ impl Dev {
     fn secured_banner(&self) -> String {
         let mut text = String::new();
         for endpoint in &self.endpoints.organisations {
-            let Some(Secured { ssl, sasl_plaintext, sasl_ssl, ca }) = &endpoint.secured else { continue };
+            let Some(Secured { ssl, sasl_plaintext, sasl_ssl, web, ca }) = &endpoint.secured else { continue };
             // Writing to a string does not fail.
             let _ = writeln!(
                 text,
@@ -377,6 +387,9 @@ impl Dev {
                 endpoint.name,
                 ca.display()
             );
+            if let Some(web) = web {
+                let _ = writeln!(text, "            web page with sign-in https://{web}/");
+            }
         }
         text
     }
@@ -401,6 +414,7 @@ struct Started {
     endpoint: Endpoint,
     doors: Vec<BoundListener>,
     http: Option<TcpListener>,
+    web: Option<WebListener>,
 }
 
 /// How all nodes of this process behave.
@@ -456,7 +470,7 @@ async fn start_node(
         settings,
     };
     let broker = Broker::start(parts).await.map_err(|source| DevError::Node { org: id, source })?;
-    Ok(Started { broker, endpoint, doors: doors.all, http: Some(http) })
+    Ok(Started { broker, endpoint, doors: doors.all, http: Some(http), web: doors.web })
 }
 
 async fn wait_until_ready(nodes: &[Started]) -> Result<(), DevError> {

@@ -19,6 +19,7 @@ const HTTP_ABOVE: u16 = 1;
 const SSL_ABOVE: u16 = 2;
 const SASL_PLAINTEXT_ABOVE: u16 = 3;
 const SASL_SSL_ABOVE: u16 = 4;
+const WEB_ABOVE: u16 = 5;
 
 /// One node's ports. 0 where none is chosen yet.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -35,6 +36,8 @@ pub(super) struct NodePorts {
     sasl_plaintext: u16,
     #[serde(default)]
     sasl_ssl: u16,
+    #[serde(default)]
+    web: u16,
 }
 
 /// One node's open sockets.
@@ -45,6 +48,8 @@ pub(super) struct Sockets {
     pub(super) connector: TcpListener,
     /// Kafka with TLS, with log-in, with both; with `--secure` only.
     pub(super) secured: Vec<(SecurityProtocol, TcpListener)>,
+    /// The web page over HTTPS; with `--secure` only.
+    pub(super) web: Option<TcpListener>,
 }
 
 /// The content of `ports.json`.
@@ -102,6 +107,7 @@ impl Ports {
             peers: again(known.peers).await?,
             connector: again(known.connector).await?,
             secured: Vec::new(),
+            web: None,
         };
         let port = |listener: &TcpListener| listener.local_addr().map(|address| address.port()).unwrap_or_default();
         if secure {
@@ -114,6 +120,13 @@ impl Ports {
                 *chosen = port(&socket);
                 sockets.secured.push((protocol, socket));
             }
+            // A taken port does not stop the network: the banner says where the page is.
+            let web = match known_to_clients(known.web, WEB_ABOVE).await {
+                Ok(web) => web,
+                Err(_) => bind(0).await?,
+            };
+            known.web = port(&web);
+            sockets.web = Some(web);
         }
         self.nodes.resize(self.nodes.len().max(index + 1), NodePorts::default());
         self.nodes[index] = NodePorts {

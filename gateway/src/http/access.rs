@@ -186,7 +186,7 @@ pub(super) fn tell(ledgers: &Ledgers, query: &str, is_local: bool) -> Answer {
 }
 
 /// What other organisations have written goes to terminals without what would control them.
-pub(super) fn plain(text: &str) -> String {
+pub(crate) fn plain(text: &str) -> String {
     // Some characters turn the direction of what follows.
     let turns =
         |character| matches!(character, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
@@ -238,7 +238,7 @@ fn operation(write: bool) -> PartnerOperation {
 }
 
 /// Does what an operator wants, and says what came of it.
-pub(super) async fn apply(names: &Topics, change: AccessChange) -> Result<String, String> {
+pub(crate) async fn apply(names: &Topics, change: AccessChange) -> Result<String, String> {
     let ledgers = &names.ledgers;
     // `waybill access` shows our topics as `acme.orders`.
     let pattern = |topics: &str| {

@@ -21,7 +21,9 @@ mod rules;
 use crate::broker::{Broker, Ledgers};
 use crate::server::stopped;
 use crate::topics::Topics;
+use crate::web;
 pub use access::AccessChange;
+pub(crate) use access::{apply as change_access, plain};
 pub use alerts::Expecting;
 use audit::Asked;
 use bytes::Bytes;
@@ -65,6 +67,7 @@ pub async fn serve(
 ) {
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let streams = Arc::new(Semaphore::new(events::STREAMS_MAX));
+    let site = web::Site::new(broker.clone());
     let mut connections = JoinSet::new();
     let mut count = tokio::time::interval(COUNT_EVERY);
     loop {
@@ -83,12 +86,13 @@ pub async fn serve(
             continue;
         };
         let Ok(slot) = slots.clone().try_acquire_owned() else { continue };
-        let (broker, metrics) = (broker.clone(), metrics.clone());
+        let (broker, metrics, site) = (broker.clone(), metrics.clone(), site.clone());
         let is_local = address.ip().to_canonical().is_loopback();
         let connection = Arc::new(events::Connection { streams: streams.clone(), close: Notify::new() });
         connections.spawn(async move {
-            let service =
-                service_fn(|request| answer(broker.clone(), metrics.clone(), connection.clone(), is_local, request));
+            let service = service_fn(|request| {
+                answer(broker.clone(), metrics.clone(), site.clone(), connection.clone(), is_local, request)
+            });
             let served = hyper::server::conn::http1::Builder::new()
                 .timer(TokioTimer::new())
                 .header_read_timeout(HEADER_TIMEOUT)
@@ -110,6 +114,7 @@ type Answer = Response<BoxBody<Bytes, io::Error>>;
 async fn answer(
     broker: Arc<Broker>,
     metrics: PrometheusHandle,
+    site: Arc<web::Site>,
     connection: Arc<events::Connection>,
     is_local: bool,
     request: Request<Incoming>,
@@ -119,6 +124,10 @@ async fn answer(
     }
     if request.method() != Method::GET {
         return Ok(text(StatusCode::METHOD_NOT_ALLOWED, "only GET is answered here"));
+    }
+    if is_local && web::loopback::serves(request.uri().path()) {
+        let page = web::loopback::answer(&site, request.into_parts().0).await;
+        return Ok(page.map(|body| body.map_err(|never| match never {}).boxed()));
     }
     let path: Vec<&str> = request.uri().path().split('/').skip(1).collect();
     let query = request.uri().query().unwrap_or_default();

@@ -18,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
 /// A refusal is sent so much later than a welcome, as by Kafka (`connection.failed.authentication.delay.ms`): guessing
 /// takes time.
-const FAILURE_DELAY: Duration = Duration::from_millis(100);
+pub(crate) const FAILURE_DELAY: Duration = Duration::from_millis(100);
 
 /// A user, and the dialogue in which they may log in again.
 pub(crate) type LoggedIn = (Authenticated, Dialogue);

@@ -40,8 +40,17 @@ pub use listener::{Address, Listener, SecurityProtocol};
 pub use users::Users;
 
 use std::fmt;
+use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, LazyLock};
 use waybill_ledger::organisation::ScramMechanism;
+
+/// The host that limits count an address for. An IPv6 host has a whole /64.
+pub(crate) fn host_of(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+        address => address,
+    }
+}
 
 /// How a user proves who they are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,6 +4,8 @@
 use super::keystore;
 use rustls::ServerConfig;
 use rustls::crypto::ring::default_provider;
+use rustls::pki_types::ServerName;
+use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -57,6 +59,14 @@ impl Keystore {
     pub fn reload(&self) -> Result<(), TlsError> {
         self.shown.replace(self.files.read()?);
         Ok(())
+    }
+
+    /// Whether the certificate names this host.
+    pub fn is_valid_for(&self, host: &str) -> bool {
+        let shown = self.shown.newest();
+        let certificate = shown.cert.first().and_then(|certificate| ParsedCertificate::try_from(certificate).ok());
+        let both = certificate.zip(ServerName::try_from(host).ok());
+        both.is_some_and(|(certificate, name)| rustls::client::verify_server_name(&certificate, &name).is_ok())
     }
 
     /// Until when the certificate is valid, in seconds since 1970.

@@ -9,7 +9,7 @@ use futures_util::stream::{FuturesOrdered, StreamExt};
 use metrics::Histogram;
 use std::collections::VecDeque;
 use std::future::Future;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -62,10 +62,7 @@ impl Caller {
     /// What clients are told apart by where they share something before they are known: the address without its port. Whoever has
     /// one address of IPv6 has a whole network of them (/64), which counts as one.
     pub(crate) fn host(&self) -> IpAddr {
-        match self.address.ip().to_canonical() {
-            IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
-            address => address,
-        }
+        crate::security::host_of(self.address.ip())
     }
 }
 

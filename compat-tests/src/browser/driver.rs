@@ -1,0 +1,126 @@
+//! Debian's ChromeDriver, installed on first use, and one WebDriver session with it.
+
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::wait::{LIMIT, eventually};
+use crate::{binary, command, process};
+
+const ARGUMENTS: [&str; 14] = [
+    "--headless",
+    "--disable-gpu",
+    "--disable-dev-shm-usage",
+    "--no-first-run",
+    "--lang=en-US",
+    "--window-size=1280,900",
+    "--remote-debugging-pipe",
+    // No traffic beyond loopback: every other name and address fails without a look-up.
+    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost",
+    "--no-proxy-server",
+    "--disable-quic",
+    "--disable-background-networking",
+    "--disable-component-update",
+    "--disable-sync",
+    "--disable-features=MediaRouter,DialMediaRouteProvider",
+];
+
+#[derive(Debug)]
+pub(super) struct Driver {
+    child: Child,
+    port: u16,
+    session: String,
+    /// The profile, the log, and Chromium's temporary files.
+    directory: TempDir,
+}
+
+impl Driver {
+    pub fn start() -> Self {
+        install();
+        let directory = tempfile::Builder::new().prefix("waybill-browser-").tempdir().expect("a temporary directory");
+        let log = directory.path().join("log");
+        let output = File::create(&log).expect("a log file");
+        let library = directory.path().join("loopback.so");
+        let mut cc = Command::new("cc");
+        cc.args(["-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", "-x", "c", "-", "-o"]).arg(&library);
+        command::run(&mut cc, include_bytes!("loopback.c"), LIMIT).expect_success("cc");
+        let mut command = Command::new("chromedriver");
+        command.arg("--port=0").env_remove("LD_LIBRARY_PATH").env("LD_PRELOAD", library).process_group(0);
+        command.envs(["HOME", "TMPDIR", "XDG_CONFIG_HOME", "XDG_CACHE_HOME"].map(|name| (name, directory.path())));
+        command.stdin(Stdio::null()).stdout(output.try_clone().expect("a second handle")).stderr(output);
+        let child = command.spawn().expect("chromedriver starts");
+        let mut driver = Driver { child, port: 0, session: String::new(), directory };
+        driver.port = eventually("ChromeDriver's port", LIMIT, || {
+            fs::read_to_string(&log).ok()?.split_once("successfully on port ")?.1.split_once('.')?.0.parse().ok()
+        });
+        // Chromium refuses to start as root with its sandbox.
+        let as_root = rustix::process::geteuid().is_root().then_some("--no-sandbox");
+        let capabilities = json!({
+            "acceptInsecureCerts": true,
+            "goog:loggingPrefs": { "browser": "SEVERE" },
+            "goog:chromeOptions": { "args": ARGUMENTS.into_iter().chain(as_root).collect::<Vec<_>>() },
+        });
+        let started = driver.call("POST", "/session", Some(json!({ "capabilities": { "alwaysMatch": capabilities } })));
+        driver.session = started.expect("Chromium starts")["sessionId"].as_str().expect("a session").to_owned();
+        driver
+    }
+
+    #[track_caller]
+    pub fn get(&self, command: &str) -> Value {
+        self.call("GET", &format!("/session/{}/{command}", self.session), None).expect(command)
+    }
+
+    #[track_caller]
+    pub fn post(&self, command: &str, parameters: Value) -> Value {
+        self.try_post(command, parameters).expect(command)
+    }
+
+    pub fn try_post(&self, command: &str, parameters: Value) -> Result<Value, String> {
+        self.call("POST", &format!("/session/{}/{command}", self.session), Some(parameters))
+    }
+
+    fn call(&self, method: &str, path: &str, body: Option<Value>) -> Result<Value, String> {
+        let body = body.map(|body| body.to_string()).unwrap_or_default();
+        let mut stream = TcpStream::connect(("127.0.0.1", self.port)).expect("ChromeDriver listens");
+        stream.set_read_timeout(Some(LIMIT)).expect("a socket");
+        let request =
+            format!("{method} {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+        stream.write_all(request.as_bytes()).expect("ChromeDriver reads");
+        // ChromeDriver keeps the connection open, so the length tells where the answer ends.
+        let mut reader = BufReader::new(stream);
+        let lines = reader.by_ref().lines().map(|line| line.expect("ChromeDriver answers").to_ascii_lowercase());
+        let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+        let length = head.iter().find_map(|line| line.strip_prefix("content-length:")?.trim().parse().ok());
+        let mut answer: Value = serde_json::from_reader(reader.take(length.expect("a length"))).expect("JSON");
+        let value = answer["value"].take();
+        if head[0].contains(" 200 ") { Ok(value) } else { Err(value["message"].to_string()) }
+    }
+}
+
+impl Drop for Driver {
+    fn drop(&mut self) {
+        process::kill_group(&self.child);
+        process::clean_up(&mut self.child, &self.directory.path().join("log"));
+    }
+}
+
+fn install() {
+    // Several tests may get here at the same time.
+    let lock = File::create(binary::target_directory().join("chromium.lock")).expect("a lock file");
+    lock.lock().expect("a lock");
+    if Command::new("chromedriver").arg("--version").output().is_ok_and(|output| output.status.success()) {
+        return;
+    }
+    for arguments in ["update", "install --no-install-recommends chromium chromium-driver"] {
+        let mut apt = Command::new("apt-get");
+        apt.args(["-qy", "-o", "DPkg::Lock::Timeout=300"]).args(arguments.split(' '));
+        command::run(apt.env("DEBIAN_FRONTEND", "noninteractive"), b"", Duration::from_secs(600))
+            .expect_success("installing Debian's chromium and chromium-driver, which needs root");
+    }
+}

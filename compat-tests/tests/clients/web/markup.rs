@@ -1,0 +1,74 @@
+//! Markup in every field that a partner controls, and in those of our own clients.
+
+use waybill_compat_tests::browser::Browser;
+use waybill_compat_tests::librdkafka::{create_shared_topic, create_topic, keyed, produce};
+use waybill_compat_tests::network::Data;
+use waybill_compat_tests::{binary, wire};
+
+use super::{PASSWORD, hold_every_batch, run};
+
+/// Leaves an attribute or an element, and would make elements that the page never has.
+fn markup(field: &str) -> String {
+    format!("\"'></bdi></title><i>{field}</i><script>alert(1)</script><img src=x onerror=alert(1)>&amp;")
+}
+
+#[test]
+fn markup_stays_text() {
+    let (data, user) = (Data::new(), markup("user"));
+    let network = data.start_secured(&[("acme", &user, PASSWORD)]);
+    let (acme, globex, web) = (network.kafka("acme"), network.kafka("globex"), &network.secured("acme").web);
+    let browser = Browser::start();
+    let shows = |texts: &[String]| {
+        texts.iter().for_each(|text| browser.wait_for(text));
+        let injected = "return document.querySelectorAll('i, body script, img:not(.brand img), [onerror]').length";
+        assert_eq!(browser.run(injected), 0, "{texts:?}");
+    };
+    let open = |path: &str| browser.open(&format!("https://{web}{path}"));
+
+    // Names of topics cannot have markup at all.
+    assert!(create_topic(globex, "<i>topic</i>", 1, &[]).is_err());
+    let mut offer =
+        binary::command(&["access", "offer", "<i>*", "--description", "", "--node", network.http("globex")]);
+    assert!(!offer.output().unwrap().status.success());
+
+    // The page is open before the texts exist, so they arrive by live updates first.
+    browser.sign_in(web, &user, PASSWORD);
+    open("/ui/access");
+    run(&network, "acme", &["access", "offer", "lab-*", "--description", "ours"]);
+    run(&network, "globex", &["access", "offer", "price-*", "--description", &markup("description")]);
+    run(&network, "globex", &["access", "ask", "acme.lab-*", "--purpose", &markup("purpose")]);
+    run(&network, "acme", &["access", "ask", "globex.price-*", "--purpose", "ours"]);
+    run(&network, "globex", &["access", "decline", "acme", "price-*", "--reason", &markup("decline")]);
+    wire::set_read_acl(acme, &format!("User:{}", markup("principal")), &markup("resource"), true);
+    let on_access = ["user", "description", "purpose", "decline", "principal", "resource"].map(markup);
+    shows(&on_access);
+    open("/ui/access");
+    shows(&on_access);
+
+    create_shared_topic(globex, "invoices", 1, &[]);
+    hold_every_batch(&data, &network, "globex", "invoices", &markup("contract"));
+    produce(globex, "invoices", &[], &[keyed("k", Some("one"))]);
+    open("/ui/holds");
+    shows(&[markup("contract")]);
+
+    // Receipts quote other people's text as Rust's `Debug` does.
+    let quoted = |field| format!("{:?}", markup(field));
+    let batch = ["--topic", "invoices", "--partition", "0", "--offsets", "0", "--reason"];
+    run(&network, "globex", &[&["contract", "release"], &batch[..], &[&markup("release")]].concat());
+    run(&network, "globex", &[&["payload", "erase"], &batch[..], &[&markup("erasure")]].concat());
+    open("/ui/receipt?topic=invoices&partition=0&offset=0");
+    shows(&["release", "erasure"].map(quoted));
+
+    // A link can carry markup too.
+    browser.fill("Topic", &markup("link"));
+    browser.press("Verify");
+    shows(&[format!("There is no topic “{}”", markup("link"))]);
+    assert_eq!(browser.errors(), Vec::<String>::new());
+
+    // Should escaping ever fail, the content security policy still stops scripts.
+    let inline = "const button = document.createElement('button');
+        try { button.setAttribute('onclick', 'window.ran = true'); } catch {}
+        button.click();
+        return window.ran === true";
+    assert_eq!(browser.run(inline), false);
+}

@@ -1,0 +1,122 @@
+//! An operator's day on the page.
+
+use waybill_compat_tests::browser::{Browser, ENTER, TAB};
+use waybill_compat_tests::librdkafka::{create_shared_topic, create_topic, keyed, produce, read_all, texts};
+use waybill_compat_tests::network::{Data, Network};
+
+use super::{PASSWORD, hold_every_batch, run};
+
+#[test]
+fn an_operator_clicks_through_the_page() {
+    let data = Data::new();
+    let network = data.start_secured(&[("acme", "alice", PASSWORD)]);
+    let browser = Browser::start();
+    create_shared_topic(network.kafka("acme"), "orders", 1, &[]);
+    produce(network.kafka("acme"), "orders", &[], &[keyed("k", Some("one book"))]);
+
+    let address = format!("http://{}/", network.http("acme"));
+    assert!(network.log().contains(&address), "{}", network.log());
+    browser.open(&address);
+    browser.wait_for("read-only");
+    browser.wait_for("globex 1 of 1 node up May read 1 topic of ours");
+    a_delivery_and_its_receipt(&network, &browser);
+
+    let web = &network.secured("acme").web;
+    assert!(network.log().contains(&format!("https://{web}/")), "{}", network.log());
+    browser.sign_in(web, "alice", PASSWORD);
+    requests_are_approved_and_declined(&network, &browser);
+    held_batches_are_released_and_rejected(&data, &network, &browser);
+    the_keyboard_is_enough(&browser);
+    it_fits_a_phone_in_light_and_dark(web, &browser);
+    assert_eq!(browser.errors(), Vec::<String>::new());
+
+    network.kill();
+    browser.wait_for("Offline");
+}
+
+fn a_delivery_and_its_receipt(network: &Network<'_>, browser: &Browser) {
+    browser.follow("Topics");
+    browser.follow("orders");
+    browser.wait_for("Deliveries in partition 0");
+    read_all(network.kafka("globex"), "orders", &[0], 1);
+    browser.wait_for("globex received");
+    browser.follow("Show receipt");
+    browser.wait_for("Verified");
+    browser.wait_for("globex had received it, and signed that the data is what was sent.");
+    browser.fill("Offset", "7");
+    browser.press("Verify");
+    browser.wait_for("There is no receipt: offset 7 is not on the ledger");
+}
+
+fn requests_are_approved_and_declined(network: &Network<'_>, browser: &Browser) {
+    run(network, "acme", &["access", "offer", "lab-*", "--description", "blood counts"]);
+    browser.follow("Access");
+    browser.wait_for("globex may read orders no end acme, when it created the topic");
+    run(network, "globex", &["access", "ask", "acme.lab-*", "--write", "--purpose", "corrections"]);
+    browser.fill_in("corrections", "Reason", "read only, ");
+    run(network, "globex", &["access", "ask", "acme.lab-*", "--purpose", "study 17"]);
+    browser.wait_for("study 17");
+    // The live update has kept the text and the focus.
+    browser.type_keys(&format!("please{ENTER}"));
+    browser.wait_for("corrections declined read only, please");
+
+    browser.fill_in("study 17", "End date", "01312099");
+    browser.press_in("study 17", "Approve");
+    browser.wait_for("globex may read lab-* 2099-01-31 00:00 UTC acme");
+    assert!(browser.text().contains("signed by node 1 in block"));
+    assert!(browser.text().contains("No partner is waiting"));
+}
+
+fn held_batches_are_released_and_rejected(data: &Data, network: &Network<'_>, browser: &Browser) {
+    create_topic(network.kafka("acme"), "payments", 1, &[]).unwrap();
+    hold_every_batch(data, network, "acme", "payments", "needs a second look");
+    for value in ["wrong", "right"] {
+        produce(network.kafka("acme"), "payments", &[], &[keyed("k", Some(value))]);
+    }
+    browser.follow("Holds");
+    browser.wait_for("needs a second look");
+    browser.press_in("offsets 0", "Reject");
+    browser.wait_for("The batch at offset 0 of payments is rejected.");
+    browser.press_in("offsets 1", "Release");
+    browser.wait_for("No contract holds a batch.");
+    assert_eq!(texts(&read_all(network.kafka("acme"), "payments", &[0], 1)), ["right"]);
+}
+
+fn the_keyboard_is_enough(browser: &Browser) {
+    let tab_to = |text: &str| {
+        let reached = (0..20).any(|_| {
+            browser.type_keys(TAB);
+            browser.run("return document.activeElement.innerText") == text
+        });
+        assert!(reached, "Tab does not reach {text}");
+        browser.type_keys(ENTER);
+    };
+    browser.follow("Overview");
+    tab_to("Topics");
+    browser.wait_for("Offsets kept");
+    browser.type_keys(&format!("/PAY{ENTER}"));
+    browser.wait_until_gone("orders");
+    tab_to("Skip to content");
+    tab_to("payments");
+    browser.wait_for("Ordered by");
+}
+
+fn it_fits_a_phone_in_light_and_dark(web: &str, browser: &Browser) {
+    browser.set_screen(360, 740);
+    for path in [
+        "/",
+        "/ui/topics",
+        "/ui/topic?name=orders",
+        "/ui/access",
+        "/ui/network",
+        "/ui/receipt?topic=orders&partition=0&offset=0",
+    ] {
+        browser.open(&format!("https://{web}{path}"));
+        assert_eq!(browser.run("return document.documentElement.scrollWidth"), 360, "{path}");
+    }
+    let red_of_the_background = |scheme| {
+        browser.set_colour_scheme(scheme);
+        browser.run("return Number(getComputedStyle(document.body).backgroundColor.match(/\\d+/)[0])").as_u64().unwrap()
+    };
+    assert!(red_of_the_background("light") > 200 && red_of_the_background("dark") < 50);
+}

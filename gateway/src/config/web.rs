@@ -1,0 +1,33 @@
+//! The settings of the web page's HTTPS listener.
+
+use super::values::{Values, address, list};
+use crate::security::Address;
+use rustls::pki_types::ServerName;
+
+/// `web.listener` and `web.hosts`.
+#[derive(Clone, Debug)]
+pub struct WebConfig {
+    /// Where the page is served with a sign-in, if anywhere.
+    pub listener: Option<Address>,
+    /// Host names that it answers to besides those in its certificate, in lower case.
+    pub hosts: Vec<String>,
+}
+
+/// None if a setting is wrong: `values` knows which.
+pub(super) fn read(values: &mut Values, lacks_keystore: bool) -> Option<WebConfig> {
+    let listener = values.read("web.listener", "", |text| (!text.is_empty()).then(|| address(text)).transpose());
+    let hosts = values.read("web.hosts", "", |text| list(text).map(host).collect());
+    if lacks_keystore && matches!(listener, Some(Some(_))) {
+        let what = "is missing: web.listener is HTTPS, and needs a PEM file with a key and its certificates";
+        values.mistaken("ssl.keystore.location", "web.listener", what.into());
+    }
+    Some(WebConfig { listener: listener?, hosts: hosts? })
+}
+
+fn host(text: &str) -> Result<String, String> {
+    let name = text.trim_matches(['[', ']']).to_ascii_lowercase();
+    match ServerName::try_from(name.as_str()) {
+        Ok(_) => Ok(name),
+        Err(_) => Err(format!("{text} is not a host name: write it without a scheme, port or wildcard")),
+    }
+}

@@ -1,0 +1,61 @@
+//! What the buttons do. Each action checks its permission itself: hiding a button protects nothing.
+
+use super::request::Fields;
+use super::viewer::Viewer;
+use crate::broker::Broker;
+use crate::contracts;
+use crate::http::{AccessChange, change_access};
+use waybill_ledger::contract::EXPLANATION_BYTES_MAX;
+use waybill_types::conditions::Ruling;
+
+pub(super) const APPROVE: &str = "/ui/access/approve";
+pub(super) const DECLINE: &str = "/ui/access/decline";
+pub(super) const RELEASE_BATCH: &str = "/ui/batches/release";
+pub(super) const REJECT_BATCH: &str = "/ui/batches/reject";
+
+/// Returns what was done, or why not, as a sentence for the user.
+pub(super) async fn perform(broker: &Broker, viewer: &Viewer, path: &str, form: &Fields) -> Result<String, String> {
+    match path {
+        APPROVE | DECLINE => answer_request(broker, viewer, form, path == APPROVE).await,
+        RELEASE_BATCH => decide_batch(broker, viewer, form, Ruling::Release).await,
+        REJECT_BATCH => decide_batch(broker, viewer, form, Ruling::Reject).await,
+        _ => Err("There is no such action. Reload the page.".into()),
+    }
+}
+
+async fn answer_request(broker: &Broker, viewer: &Viewer, form: &Fields, approves: bool) -> Result<String, String> {
+    viewer.may_decide_for_partners()?;
+    let (partner, asked, write) =
+        (form.text("partner").to_owned(), form.text("topics"), form.text("access") == "write");
+    let what = format!("{partner} to {} {asked}", if write { "write" } else { "read" });
+    // `change_access` removes our organisation's name from the front, as people write it on the command line.
+    let prefix = format!("{}.", broker.ledgers.org);
+    let topics = if asked.starts_with(&prefix) { prefix + asked } else { asked.to_owned() };
+    if approves {
+        let until = Some(form.text("until").trim().to_owned()).filter(|until| !until.is_empty());
+        let end = until.as_ref().map_or("with no end".into(), |until| format!("until {until}"));
+        let note = change_access(&broker.topics, AccessChange::Approve { partner, topics, write, until }).await?;
+        return Ok(format!("Approved the request of {what}, {end}. {note}."));
+    }
+    let reason = form.text("reason").to_owned();
+    if reason.len() > EXPLANATION_BYTES_MAX {
+        return Err(format!("The reason has {} bytes. Shorten it to {EXPLANATION_BYTES_MAX}.", reason.len()));
+    }
+    change_access(&broker.topics, AccessChange::Decline { partner, topics, write, reason }).await?;
+    Ok(format!("Declined the request of {what}."))
+}
+
+async fn decide_batch(broker: &Broker, viewer: &Viewer, form: &Fields, ruling: Ruling) -> Result<String, String> {
+    let topic = viewer.topic(form.text("topic"))?;
+    let principal = viewer.may_decide_batches(&topic)?;
+    let (index, offset) = (form.number("partition")?, form.number("offset")?);
+    let partition = broker.ledgers.partition(&topic.topic, index);
+    let partition = partition.map_err(|_| format!("This node does not serve partition {index} of {}.", topic.name))?;
+    let reason = form.text("reason");
+    let decided = contracts::holds::decide(&broker.ledgers, &partition, offset..=offset, ruling, principal, reason);
+    let done = if ruling == Ruling::Release { "released" } else { "rejected" };
+    for (_, result) in decided.await? {
+        result.map_err(|why| format!("The batch was not {done}: {why}."))?;
+    }
+    Ok(format!("The batch at offset {offset} of {} is {done}.", topic.name))
+}

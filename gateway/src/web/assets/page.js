@@ -1,0 +1,133 @@
+// Keeps the page current, and sends its forms without leaving it. Everything else works without this script.
+
+const REFRESH_MS = 2000;
+const REFRESH_TIMEOUT_MS = 15000;
+// A change waits for a ledger.
+const CHANGE_TIMEOUT_MS = 60000;
+
+const live = document.getElementById("live");
+const notice = document.getElementById("notice");
+let paused = false;
+let changing = false;
+// Counts changes, so that a refresh which began before one cannot undo it on the screen.
+let changes = 0;
+
+// XMLHttpRequest parses the response into an inert document, so no string ever goes to an HTML parser from here.
+function load(url, form) {
+  return new Promise((resolve, reject) => {
+    const request = new XMLHttpRequest();
+    request.open(form ? "POST" : "GET", url);
+    request.responseType = "document";
+    request.timeout = form ? CHANGE_TIMEOUT_MS : REFRESH_TIMEOUT_MS;
+    if (!form) request.setRequestHeader("Waybill-Refresh", "1");
+    request.onload = () =>
+      request.response ? resolve(request) : reject(new Error(`the node answered with status ${request.status}`));
+    request.onerror = request.ontimeout = () => reject(new Error("the node did not answer"));
+    request.send(form);
+  });
+}
+
+// Makes `old` look like `fresh` but keeps the nodes that are in both, and with them focus, selection and typed text.
+function patch(old, fresh) {
+  if (old.nodeType !== Node.ELEMENT_NODE) {
+    if (old.nodeValue !== fresh.nodeValue) old.nodeValue = fresh.nodeValue;
+    return;
+  }
+  // The user decides whether a <details> is open.
+  const attributes = new Set([...old.getAttributeNames(), ...fresh.getAttributeNames()]);
+  attributes.delete("open");
+  for (const name of attributes) {
+    const value = fresh.getAttribute(name);
+    if (value === null) old.removeAttribute(name);
+    else if (value !== old.getAttribute(name)) old.setAttribute(name, value);
+  }
+  const kind = (node) => `${node.nodeName} ${node.dataset?.key ?? node.name ?? ""}`;
+  const unused = new Map();
+  for (const child of old.childNodes) unused.set(kind(child), [...(unused.get(kind(child)) ?? []), child]);
+  const pairs = [...fresh.childNodes].map((child) => [unused.get(kind(child))?.shift(), child]);
+  for (const child of [...unused.values()].flat()) child.remove();
+  pairs.forEach(([kept, child], index) => {
+    const node = kept ?? child;
+    if (old.childNodes[index] !== node) old.insertBefore(node, old.childNodes[index] ?? null);
+    if (kept) patch(kept, child);
+  });
+}
+
+function show(request, ids) {
+  // A redirect to another page means that the session has ended.
+  if (new URL(request.responseURL).pathname !== location.pathname) {
+    location.assign(request.responseURL);
+    return;
+  }
+  const focused = document.activeElement;
+  for (const id of ids) patch(document.getElementById(id), request.response.getElementById(id));
+  // Moving a node takes the focus from it.
+  if (focused?.isConnected && focused !== document.activeElement) focused.focus({ preventScroll: true });
+}
+
+function showState(state, label) {
+  live.dataset.state = state;
+  live.textContent = label;
+}
+
+async function refresh() {
+  if (!paused && !changing && !document.hidden) {
+    const before = changes;
+    try {
+      const request = await load(location.href);
+      if (!paused && changes === before) {
+        show(request, ["menu", "content"]);
+        showState("live", "Live");
+      }
+    } catch {
+      if (!paused) showState("offline", "Offline, retrying");
+    }
+  }
+  setTimeout(refresh, REFRESH_MS);
+}
+
+async function change(event) {
+  const form = event.target;
+  if (!form.hasAttribute("data-change")) return;
+  event.preventDefault();
+  if (changing) return;
+  changing = true;
+  changes += 1;
+  notice.replaceChildren();
+  form.setAttribute("aria-busy", "true");
+  try {
+    const action = event.submitter?.getAttribute("formaction") ?? form.getAttribute("action");
+    show(await load(action, new URLSearchParams(new FormData(form))), ["menu", "content", "notice"]);
+  } catch (error) {
+    const message = document.createElement("p");
+    message.className = "bad";
+    message.textContent = `The change is not confirmed: ${error.message}. Reload the page to see where things stand.`;
+    notice.replaceChildren(message);
+  }
+  form.removeAttribute("aria-busy");
+  changing = false;
+  if (!form.isConnected) notice.focus({ preventScroll: true });
+}
+
+function shortcut(event) {
+  if (event.key === "Escape") notice.replaceChildren();
+  const search = document.querySelector("input[type=search]");
+  if (event.key === "/" && search && !event.target.matches("input, select") && !event.ctrlKey && !event.metaKey) {
+    event.preventDefault();
+    search.select();
+    search.focus();
+  }
+}
+
+// The sign-in page has nothing to refresh.
+if (live) {
+  live.hidden = false;
+  showState("live", "Live");
+  live.addEventListener("click", () => {
+    paused = !paused;
+    showState(paused ? "paused" : "live", paused ? "Paused" : "Live");
+  });
+  document.addEventListener("submit", change);
+  document.addEventListener("keydown", shortcut);
+  setTimeout(refresh, REFRESH_MS);
+}

@@ -1,0 +1,77 @@
+//! Who signed each of our rules for partners, and when. The system ledger's state has only the rules, so this reads its blocks:
+//! all of them at first, then only new ones.
+
+use std::collections::HashMap;
+use waybill_ledger::contract::SystemState;
+use waybill_ledger::global::{GlobalLedger, StoreError};
+use waybill_types::access::{PartnerRule, TopicPattern};
+use waybill_types::transaction::SystemChange;
+use waybill_types::{Height, Leaf, LedgerId, NodeId, OrgId, Outcome, TopicId, Transaction};
+
+/// A transaction of the system ledger.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Decision {
+    pub node: NodeId,
+    pub time_ms: u64,
+    pub height: Height,
+    /// The topic was created with this partner.
+    pub at_creation: bool,
+}
+
+/// One entry for each rule and topic of the organisation that exists now.
+#[derive(Default)]
+pub(super) struct Decisions {
+    read_to: Height,
+    rules: HashMap<PartnerRule, Decision>,
+    topics: HashMap<TopicId, Decision>,
+}
+
+impl Decisions {
+    pub fn catch_up(&mut self, global: &GlobalLedger, org: &OrgId) -> Result<(), StoreError> {
+        // The version is read first, so the state knows every node that signed one of these blocks.
+        let (version, system) = (global.system_version(), global.system());
+        for height in self.read_to + 1..=version {
+            let Some(leaves) = global.leaves(LedgerId::SYSTEM, height)? else { break };
+            leaves.into_iter().for_each(|leaf| self.note(&system, org, leaf));
+            self.read_to = height;
+        }
+        Ok(())
+    }
+
+    pub fn of(&self, system: &SystemState, org: &OrgId, rule: &PartnerRule) -> Option<Decision> {
+        let at_creation = || match &rule.topics {
+            TopicPattern::Literal(name) => self.topics.get(&system.topic_of(org, name)?.id),
+            TopicPattern::Prefixed(_) => None,
+        };
+        self.rules.get(rule).or_else(at_creation).copied()
+    }
+
+    fn note(&mut self, system: &SystemState, org: &OrgId, leaf: Leaf) {
+        let (Some((header, _)), Transaction::System(change), Outcome::Recorded) =
+            (leaf.origin, leaf.transaction, leaf.outcome)
+        else {
+            return;
+        };
+        if system.roster().owner(header.origin) != Some(org) {
+            return;
+        }
+        let decision = Decision { node: header.origin, time_ms: leaf.time_ms, height: leaf.height, at_creation: false };
+        match change {
+            SystemChange::CreateTopic(topic) => {
+                self.topics.insert(topic.id, Decision { at_creation: true, ..decision });
+            }
+            SystemChange::DeleteTopic(id) => {
+                self.topics.remove(&id);
+            }
+            SystemChange::AlterAccess(change) => {
+                for rule in &change.removed {
+                    self.rules.remove(rule);
+                }
+                for rule in change.added {
+                    self.rules.entry(rule).or_insert(decision);
+                }
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! What surrounds a page's content, and the sign-in form.
+
+use super::pages::{Page, Visit, Waiting};
+use super::request::Fields;
+use super::secure::{SIGN_IN, SIGN_OUT};
+use super::sessions::Notice;
+use super::widgets::{Tone, badge, number, text};
+use maud::{DOCTYPE, Markup, html};
+
+/// The script refreshes the elements `menu` and `content`, and after a change `notice` too.
+pub(super) fn frame(visit: &Visit, page: &Page, notice: Option<Notice>) -> Markup {
+    let ledgers = visit.ledgers();
+    let body = html! {
+        a.skip href="#content" { "Skip to content" }
+        header.top {
+            a.brand href="/" { img src="/ui/icon.svg" alt="" width="26" height="26"; "Waybill" }
+            span.where { strong { (text(&ledgers.org)) } " · node " (ledgers.node.0) }
+            button #live type="button" title="Pause or resume live updates" hidden { "Live" }
+            @if let Some(principal) = visit.viewer.principal() {
+                form method="post" action=(SIGN_OUT) {
+                    input type="hidden" name="token" value=(visit.viewer.token());
+                    span { (text(principal.user())) }
+                    button { "Sign out" }
+                }
+            } @else {
+                span title="To make changes, sign in at this node's web.listener" { (badge(Tone::Neutral, "read-only")) }
+            }
+        }
+        (menu(visit))
+        div #notice role="status" tabindex="-1" {
+            @match notice {
+                Some(Notice::Done(done)) => p.good { (text(done)) },
+                Some(Notice::Refused(reason)) => p.bad { "Not done: " (text(reason)) },
+                None => {},
+            }
+        }
+        main #content tabindex="-1" { h1 { (text(&page.title)) } (page.body) }
+    };
+    document(&format!("{} · {}", page.title, ledgers.org), body)
+}
+
+fn menu(visit: &Visit) -> Markup {
+    let Waiting { requests, holds } = visit.waiting();
+    let sees_cluster = visit.viewer.sees_cluster().is_ok();
+    let entries = [
+        ("/", "Overview", 0, true),
+        ("/ui/topics", "Topics", 0, true),
+        ("/ui/access", "Access", requests, sees_cluster),
+        ("/ui/holds", "Holds", holds, true),
+        ("/ui/receipt", "Receipts", 0, true),
+        ("/ui/network", "Network", 0, sees_cluster),
+    ];
+    let here = match visit.uri.path() {
+        "/ui/topic" => "/ui/topics",
+        path => path,
+    };
+    html! {
+        nav #menu aria-label="Pages" {
+            @for (path, label, waiting, _) in entries.into_iter().filter(|(.., is_shown)| *is_shown) {
+                a href=(path) data-key=(path) aria-current=[(path == here).then_some("page")] {
+                    (label)
+                    @if waiting > 0 { " " span.count { (number(waiting)) } }
+                }
+            }
+        }
+    }
+}
+
+/// Strangers see this page, so it says nothing about the node.
+pub(super) fn sign_in(fields: &Fields, refusal: Option<&str>) -> Markup {
+    let body = html! {
+        main.sign-in {
+            form.card method="post" action=(SIGN_IN) {
+                h1.brand { img src="/ui/icon.svg" alt="" width="26" height="26"; "Waybill" }
+                p.quiet { "Sign in with the user and password of your Kafka clients." }
+                @if let Some(refusal) = refusal { p.bad role="alert" { (refusal) } }
+                input type="hidden" name="next" value=(fields.next());
+                label {
+                    "User"
+                    input name="user" value=(fields.text("user")) autocomplete="username" autocapitalize="none"
+                        required autofocus;
+                }
+                label { "Password" input name="password" type="password" autocomplete="current-password" required; }
+                button.primary { "Sign in" }
+            }
+        }
+    };
+    document("Sign in", body)
+}
+
+fn document(title: &str, body: Markup) -> Markup {
+    html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                title { (title) " · Waybill" }
+                link rel="icon" href="/ui/icon.svg";
+                link rel="stylesheet" href="/ui/page.css";
+                script type="module" src="/ui/page.js" {}
+            }
+            body { (body) }
+        }
+    }
+}

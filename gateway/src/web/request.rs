@@ -1,0 +1,117 @@
+//! What a browser sends: host, cookies, queries and forms.
+
+use hyper::HeaderMap;
+use hyper::header::{COOKIE, HOST, ORIGIN};
+use hyper::http::uri::Authority;
+use std::str::FromStr;
+
+/// The `Host` header.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Host {
+    /// In lower case, without a port or the brackets of an IPv6 address.
+    pub name: String,
+    authority: Authority,
+}
+
+impl Host {
+    /// Whether the request comes from a page that this host served over HTTPS.
+    pub fn is_origin_of(&self, headers: &HeaderMap) -> bool {
+        let origin = headers.get(ORIGIN).and_then(|origin| origin.to_str().ok()?.strip_prefix("https://"));
+        origin.is_some_and(|origin| self.authority == origin)
+    }
+}
+
+/// None unless there is exactly one well-formed `Host`.
+pub(super) fn host(headers: &HeaderMap) -> Option<Host> {
+    let mut all = headers.get_all(HOST).iter();
+    let (Some(only), None) = (all.next(), all.next()) else { return None };
+    let authority = Authority::try_from(only.as_bytes()).ok().filter(|authority| !authority.as_str().contains('@'))?;
+    Some(Host { name: authority.host().trim_matches(['[', ']']).to_ascii_lowercase(), authority })
+}
+
+pub(super) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    // Split as bytes: other applications on this host may have cookies that are not ASCII.
+    let mut pairs = headers.get_all(COOKIE).iter().flat_map(|header| header.as_bytes().split(|byte| *byte == b';'));
+    pairs.find_map(|pair| str::from_utf8(pair).ok()?.trim().strip_prefix(name)?.strip_prefix('='))
+}
+
+/// The fields of a query or a form.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Fields(Vec<(String, String)>);
+
+impl Fields {
+    pub fn parse(encoded: &[u8]) -> Self {
+        Fields(form_urlencoded::parse(encoded).into_owned().collect())
+    }
+
+    /// Empty if the field is missing.
+    pub fn text(&self, name: &str) -> &str {
+        self.0.iter().find(|(known, _)| known == name).map_or("", |(_, value)| value)
+    }
+
+    pub fn number<T: FromStr>(&self, name: &str) -> Result<T, String> {
+        self.text(name).trim().parse().map_err(|_| format!("The {name} must be a whole number, 0 or more."))
+    }
+
+    /// `path` with these fields as its query, one of them replaced.
+    pub fn link_with(&self, path: &str, name: &str, value: &str) -> String {
+        let others = self.0.iter().filter(|(known, _)| known != name).map(|(name, value)| (&**name, &**value));
+        link(path, &others.chain([(name, value)]).collect::<Vec<_>>())
+    }
+
+    /// Where to go after a form. Anything but one of our own pages means the overview.
+    pub fn next(&self) -> &str {
+        let next = self.text("next");
+        if next.starts_with("/ui/") && next.bytes().all(|byte| byte.is_ascii_graphic()) { next } else { "/" }
+    }
+}
+
+pub(super) fn link(path: &str, query: &[(&str, &str)]) -> String {
+    format!("{path}?{}", form_urlencoded::Serializer::new(String::new()).extend_pairs(query).finish())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use hyper::header::{HeaderName, HeaderValue};
+
+    fn headers(all: &[(HeaderName, &str)]) -> HeaderMap {
+        all.iter().map(|(name, value)| (name.clone(), HeaderValue::from_bytes(value.as_bytes()).unwrap())).collect()
+    }
+
+    #[test]
+    fn a_host_is_one_name() {
+        let name = |value| host(&headers(&[(HOST, value)])).map(|host| host.name);
+        assert_eq!(name("LocalHost:9093").as_deref(), Some("localhost"));
+        assert_eq!(name("[::1]:9093").as_deref(), Some("::1"));
+        for malformed in ["", "a.example@localhost", "localhost/x", "a b"] {
+            assert_eq!(name(malformed), None, "{malformed}");
+        }
+        assert_eq!(host(&headers(&[])), None);
+        assert_eq!(host(&headers(&[(HOST, "localhost"), (HOST, "a.example")])), None);
+    }
+
+    #[test]
+    fn our_origin_has_our_scheme_name_and_port() {
+        let ours = host(&headers(&[(HOST, "a.example:9097")])).unwrap();
+        assert!(ours.is_origin_of(&headers(&[(ORIGIN, "https://a.example:9097")])));
+        for other in ["http://a.example:9097", "https://a.example", "https://b.a.example:9097", "null"] {
+            assert!(!ours.is_origin_of(&headers(&[(ORIGIN, other)])), "{other}");
+        }
+        assert!(!ours.is_origin_of(&headers(&[])));
+    }
+
+    #[test]
+    fn a_cookie_is_found_by_its_whole_name() {
+        assert_eq!(cookie(&headers(&[(COOKIE, "id-12=no; drink=café; id-1=yes")]), "id-1"), Some("yes"));
+    }
+
+    #[test]
+    fn a_form_leads_only_to_our_pages() {
+        let next = |to| Fields::parse(&link("", &[("next", to)]).as_bytes()[1..]).next().to_owned();
+        assert_eq!(next("/ui/topic?name=a&page=2"), "/ui/topic?name=a&page=2");
+        for other in ["", "//a.example/ui/", "https://a.example/ui/", "/\\a.example", "/ui/\r\nSet-Cookie: a=b"] {
+            assert_eq!(next(other), "/", "{other}");
+        }
+    }
+}

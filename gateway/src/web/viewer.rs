@@ -1,0 +1,111 @@
+//! What the person in front of the page may see and change. For a user, the gate of Kafka requests decides.
+
+use super::sessions::SignedIn;
+use crate::access::names::NamedTopic;
+use crate::access::{Acls, Session};
+use crate::api::Context;
+use crate::error::Failure;
+use crate::security::{Listener, Principal, SecurityProtocol};
+use crate::topics::Topics;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use waybill_ledger::organisation::AclOperation;
+use waybill_types::TopicId;
+
+pub(super) struct Viewer {
+    topics: Arc<Topics>,
+    /// None at the read-only door: an operator on the node's machine sees everything, and changes nothing.
+    user: Option<User>,
+}
+
+struct User {
+    session: Session,
+    acls: Acls,
+    token: String,
+}
+
+impl Viewer {
+    pub fn operator(topics: Arc<Topics>) -> Self {
+        Viewer { topics, user: None }
+    }
+
+    pub fn user(topics: Arc<Topics>, signed_in: &SignedIn, address: SocketAddr) -> Self {
+        let principal = Principal::User(signed_in.user.clone());
+        let acls = Acls::of(topics.clone(), &principal, address.ip());
+        // The gate reads only the principal and the address.
+        let context = Context {
+            version: 0,
+            correlation_id: 0,
+            client_id: Default::default(),
+            address,
+            listener: Arc::new(Listener::new(SecurityProtocol::SaslSsl, address.into())),
+            principal,
+            throttle_time: Duration::ZERO,
+            fetch_session: Default::default(),
+            software: Default::default(),
+        };
+        let session = Session::new(topics.clone(), context);
+        Viewer { topics, user: Some(User { session, acls, token: signed_in.token.clone() }) }
+    }
+
+    pub fn principal(&self) -> Option<&Principal> {
+        self.user.as_ref().map(|user| &user.session.context.principal)
+    }
+
+    /// The token that forms carry.
+    pub fn token(&self) -> &str {
+        self.user.as_ref().map_or("", |user| &user.token)
+    }
+
+    /// The topics with ledgers that the viewer may describe, in no order.
+    pub fn topics(&self) -> Vec<NamedTopic> {
+        let mut topics = self.topics.names().all();
+        topics.retain(|topic| self.sees(topic));
+        topics
+    }
+
+    /// A topic that the viewer may not describe looks like one that does not exist.
+    pub fn topic(&self, name: &str) -> Result<NamedTopic, String> {
+        let found = self.topics.names().find(name).ok().filter(|topic| self.sees(topic));
+        found.ok_or_else(|| format!("There is no topic “{name}” that you may see."))
+    }
+
+    pub fn topic_by_id(&self, id: TopicId) -> Option<NamedTopic> {
+        // For an unknown id, `find_by_id` would search all topics.
+        self.topics.ledgers.system().topic(id)?;
+        self.topics.names().find_by_id(id).filter(|topic| self.sees(topic))
+    }
+
+    fn sees(&self, topic: &NamedTopic) -> bool {
+        topic.has_ledgers() && self.user.as_ref().is_none_or(|user| user.acls.may_use(AclOperation::Describe, topic))
+    }
+
+    /// Rules, requests, nodes and alerts need `Describe` on the cluster, as DescribeAcls does.
+    pub fn sees_cluster(&self) -> Result<(), String> {
+        self.user.as_ref().map_or(Ok(()), |user| user.session.cluster(AclOperation::Describe).map_err(reason))
+    }
+
+    /// Changes that concern partners: the checks of CreateAcls for an `Org:` principal.
+    pub fn may_decide_for_partners(&self) -> Result<&Principal, String> {
+        let session = &self.signed_in()?.session;
+        session.partner_rules().and_then(|()| session.may_alter_rules()).map_err(reason)?;
+        Ok(&session.context.principal)
+    }
+
+    /// Releasing or rejecting a held batch needs `Alter` on its topic, as on the command line.
+    pub fn may_decide_batches(&self, topic: &NamedTopic) -> Result<&Principal, String> {
+        let user = self.signed_in()?;
+        let principal = &user.session.context.principal;
+        let may = user.acls.may_use(AclOperation::Alter, topic);
+        may.then_some(principal).ok_or_else(|| format!("{principal} needs the permission Alter on {}.", topic.name))
+    }
+
+    fn signed_in(&self) -> Result<&User, String> {
+        self.user.as_ref().ok_or_else(|| "This page is read-only.".into())
+    }
+}
+
+pub(super) fn reason(failure: Failure) -> String {
+    failure.reason.unwrap_or_else(|| format!("The node cannot do that now ({:?}). Try again.", failure.refusal))
+}
