@@ -12,7 +12,7 @@
 
 mod view;
 
-pub use view::AlertView;
+pub use view::{AlertView, rounded};
 pub use waybill_ledger::findings::{Check, Finding, Subject, UNUSUAL, Unusual};
 pub use waybill_ledger::organisation::alerts::{Alert, Expected};
 

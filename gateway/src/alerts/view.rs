@@ -114,7 +114,8 @@ impl fmt::Display for AlertView<'_> {
     }
 }
 
-fn rounded(number: f64) -> f64 {
+/// To two decimals, or to a whole number from 100 on.
+pub fn rounded(number: f64) -> f64 {
     if number.abs() < 100.0 { (number * 100.0).round() / 100.0 } else { number.round() }
 }
 

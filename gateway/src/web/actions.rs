@@ -1,15 +1,20 @@
 //! What the buttons do. Each action checks its permission itself: hiding a button protects nothing.
 
 use super::request::Fields;
-use super::viewer::Viewer;
+use super::viewer::{Viewer, reason};
 use crate::broker::Broker;
-use crate::contracts;
 use crate::http::{AccessChange, change_access};
+use crate::{contracts, holds};
 use waybill_ledger::contract::EXPLANATION_BYTES_MAX;
+use waybill_types::OrgId;
 use waybill_types::conditions::Ruling;
 
 pub(super) const APPROVE: &str = "/ui/access/approve";
 pub(super) const DECLINE: &str = "/ui/access/decline";
+pub(super) const EXPECT: &str = "/ui/alerts/expect";
+pub(super) const HOLD: &str = "/ui/holds/place";
+pub(super) const RELEASE: &str = "/ui/holds/release";
+pub(super) const REVOKE: &str = "/ui/holds/revoke";
 pub(super) const RELEASE_BATCH: &str = "/ui/batches/release";
 pub(super) const REJECT_BATCH: &str = "/ui/batches/reject";
 
@@ -17,6 +22,8 @@ pub(super) const REJECT_BATCH: &str = "/ui/batches/reject";
 pub(super) async fn perform(broker: &Broker, viewer: &Viewer, path: &str, form: &Fields) -> Result<String, String> {
     match path {
         APPROVE | DECLINE => answer_request(broker, viewer, form, path == APPROVE).await,
+        EXPECT => mark_expected(broker, viewer, form).await,
+        HOLD | RELEASE | REVOKE => change_hold(broker, viewer, form, path).await,
         RELEASE_BATCH => decide_batch(broker, viewer, form, Ruling::Release).await,
         REJECT_BATCH => decide_batch(broker, viewer, form, Ruling::Reject).await,
         _ => Err("There is no such action. Reload the page.".into()),
@@ -43,6 +50,31 @@ async fn answer_request(broker: &Broker, viewer: &Viewer, form: &Fields, approve
     }
     change_access(&broker.topics, AccessChange::Decline { partner, topics, write, reason }).await?;
     Ok(format!("Declined the request of {what}."))
+}
+
+async fn mark_expected(broker: &Broker, viewer: &Viewer, form: &Fields) -> Result<String, String> {
+    let id: u64 = form.number("alert")?;
+    let alert = broker.alerts.list().into_iter().find(|alert| alert.id == id && viewer.sees_alert(alert));
+    let by = viewer.may_mark_expected(&alert.ok_or_else(|| format!("There is no alert {id} that you may see."))?)?;
+    broker.alerts.mark_expected(id, by.user()).await.map_err(reason)?;
+    Ok(format!("Alert {id} is marked as expected."))
+}
+
+async fn change_hold(broker: &Broker, viewer: &Viewer, form: &Fields, path: &str) -> Result<String, String> {
+    let by = viewer.may_decide_for_partners()?.to_string();
+    let (ledgers, topic) = (&broker.ledgers, viewer.topic(form.text("topic"))?.topic.id);
+    let partner = OrgId::new(form.text("partner")).map_err(|_| "That is not the name of an organisation.")?;
+    // The ledger needs a reason, and one click must be enough.
+    let reason = Some(form.text("reason").trim()).filter(|reason| !reason.is_empty()).unwrap_or("no reason given");
+    let done = match path {
+        HOLD => {
+            let scope = form.text("scope").parse().map_err(|_| "Choose pulls, writes or both.")?;
+            holds::place(ledgers, topic, &partner, scope, reason, &by).await
+        }
+        RELEASE => holds::release(ledgers, topic, &partner, reason, &by).await,
+        _ => holds::revoke(ledgers, topic, &partner, reason, &by).await,
+    };
+    Ok(done? + ".")
 }
 
 async fn decide_batch(broker: &Broker, viewer: &Viewer, form: &Fields, ruling: Ruling) -> Result<String, String> {

@@ -40,12 +40,14 @@ pub(super) fn frame(visit: &Visit, page: &Page, notice: Option<Notice>) -> Marku
 }
 
 fn menu(visit: &Visit) -> Markup {
-    let Waiting { requests, holds } = visit.waiting();
+    let Waiting { alerts, requests, holds } = visit.waiting();
     let sees_cluster = visit.viewer.sees_cluster().is_ok();
     let entries = [
         ("/", "Overview", 0, true),
         ("/ui/topics", "Topics", 0, true),
+        ("/ui/backlogs", "Backlogs", 0, true),
         ("/ui/access", "Access", requests, sees_cluster),
+        ("/ui/alerts", "Alerts", alerts, sees_cluster),
         ("/ui/holds", "Holds", holds, true),
         ("/ui/receipt", "Receipts", 0, true),
         ("/ui/network", "Network", 0, sees_cluster),

@@ -3,14 +3,16 @@
 use super::sessions::SignedIn;
 use crate::access::names::NamedTopic;
 use crate::access::{Acls, Session};
+use crate::alerts::{Alert, Subject};
 use crate::api::Context;
 use crate::error::Failure;
 use crate::security::{Listener, Principal, SecurityProtocol};
 use crate::topics::Topics;
+use kafka_protocol::messages::GroupId;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use waybill_ledger::organisation::AclOperation;
+use waybill_ledger::organisation::{AclOperation, ResourceKind};
 use waybill_types::TopicId;
 
 pub(super) struct Viewer {
@@ -84,6 +86,39 @@ impl Viewer {
     /// Rules, requests, nodes and alerts need `Describe` on the cluster, as DescribeAcls does.
     pub fn sees_cluster(&self) -> Result<(), String> {
         self.user.as_ref().map_or(Ok(()), |user| user.session.cluster(AclOperation::Describe).map_err(reason))
+    }
+
+    /// As for OffsetFetch.
+    pub fn sees_group(&self, name: &str) -> bool {
+        let may = |user: &User| user.session.group(&GroupId(name.to_owned().into()), AclOperation::Describe).is_ok();
+        self.user.as_ref().is_none_or(may)
+    }
+
+    /// An alert outlives its topic, and our access to it. Then ACLs apply to the name that it had last.
+    pub fn sees_alert(&self, alert: &Alert) -> bool {
+        let Some(user) = &self.user else { return true };
+        let sees_topic = |id| {
+            let Some(known) = self.topics.ledgers.consensus.global().topic_by_id(id) else { return true };
+            let names = self.topics.names();
+            let name = names.last_name_of(&known.topic);
+            match names.find(&name) {
+                Ok(topic) => user.acls.may_use(AclOperation::Describe, &topic),
+                Err(_) => user.session.operations(ResourceKind::Topic, &name, &[AclOperation::Describe]) != 0,
+            }
+        };
+        self.sees_cluster().is_ok() && alert.finding.topic.is_none_or(sees_topic)
+    }
+
+    /// The detector learns from a mark, so a stolen password must not be enough to silence the alerts about its use.
+    pub fn may_mark_expected(&self, alert: &Alert) -> Result<&Principal, String> {
+        let session = &self.signed_in()?.session;
+        let principal = &session.context.principal;
+        session.cluster(AclOperation::Alter).map_err(reason)?;
+        if matches!(&alert.finding.subject, Subject::User(name) if name == principal.user()) && !session.is_super_user()
+        {
+            return Err("This alert is about you, so another user must mark it.".into());
+        }
+        Ok(principal)
     }
 
     /// Changes that concern partners: the checks of CreateAcls for an `Org:` principal.

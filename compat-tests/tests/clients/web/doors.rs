@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use waybill_compat_tests::browser::Browser;
-use waybill_compat_tests::librdkafka::create_topic;
+use waybill_compat_tests::librdkafka::{commit, create_topic};
 use waybill_compat_tests::organisations::{Organisations, reserved};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire;
@@ -83,6 +83,9 @@ fn strangers_get_only_the_sign_in_form(door: &Door) {
 fn users_see_and_change_what_kafka_lets_them(door: &Door, kafka: &str) {
     create_topic(kafka, "salaries", 1, &[]).unwrap();
     create_topic(kafka, "menus", 1, &[]).unwrap();
+    for topic in ["salaries", "menus"] {
+        commit(kafka, &format!("{topic}-readers"), topic, &[0]);
+    }
     wire::set_read_acl(kafka, "User:carol", "salaries", true);
     let ((bob, token), (root, _)) = (door.sign_in("bob"), door.sign_in("root"));
     let topics = door.get("/ui/topics", &bob);
@@ -91,14 +94,25 @@ fn users_see_and_change_what_kafka_lets_them(door: &Door, kafka: &str) {
     assert_eq!(status(&door.get("/ui/topic?name=salaries", &bob)), 404);
     assert!(door.get("/ui/receipt?topic=salaries&partition=0&offset=0", &bob).contains("There is no topic"));
 
+    eventually("both groups show", LIMIT, || {
+        (door.get("/ui/backlogs", &root).matches("-readers</bdi>").count() == 2).then_some(())
+    });
+    let backlogs = door.get("/ui/backlogs", &bob);
+    assert!(backlogs.contains("menus-readers") && !backlogs.contains("salaries"), "{backlogs}");
+
     assert!(!door.get("/ui/access", &bob).contains(APPROVE));
-    door.post(APPROVE, &bob, &format!("{REQUEST}&token={token}"));
-    let refused = door.get("/ui/access", &bob);
-    assert!(refused.contains("Not done: <bdi>User:bob does not change what partners may do"), "{refused}");
-    assert!(refused.contains("study 17"));
+    for action in [APPROVE, "/ui/access/decline", "/ui/holds/place", "/ui/holds/release", "/ui/holds/revoke"] {
+        door.post(action, &bob, &format!("{REQUEST}&topic=menus&token={token}"));
+        let refused = door.get("/ui/access", &bob);
+        assert!(refused.contains("Not done: <bdi>User:bob ") && refused.contains("super.users"), "{refused}");
+        assert!(refused.contains("study 17"));
+    }
+    wire::set_read_acl(kafka, "User:bob", "menus", true);
+    door.post("/ui/batches/release", &bob, &format!("topic=menus&partition=0&offset=0&token={token}"));
+    assert!(door.get("/", &bob).contains("User:bob needs the permission Alter on menus"));
 
     wire::allow_describing_the_cluster(kafka, "User:carol");
-    for path in ["/ui/access", "/ui/network"] {
+    for path in ["/ui/access", "/ui/alerts", "/ui/network"] {
         assert_eq!((status(&door.get(path, &bob)), status(&door.get(path, &root))), (403, 200), "{path}");
     }
     assert!(!door.get("/", &bob).contains("notary"));

@@ -1,7 +1,7 @@
 //! Markup in every field that a partner controls, and in those of our own clients.
 
 use waybill_compat_tests::browser::Browser;
-use waybill_compat_tests::librdkafka::{create_shared_topic, create_topic, keyed, produce};
+use waybill_compat_tests::librdkafka::{commit, create_shared_topic, create_topic, keyed, produce};
 use waybill_compat_tests::network::Data;
 use waybill_compat_tests::{binary, wire};
 
@@ -45,11 +45,17 @@ fn markup_stays_text() {
     open("/ui/access");
     shows(&on_access);
 
-    create_shared_topic(globex, "invoices", 1, &[]);
+    create_shared_topic(globex, "invoices", 1, &[("waybill.pull", "lazy")]);
     hold_every_batch(&data, &network, "globex", "invoices", &markup("contract"));
     produce(globex, "invoices", &[], &[keyed("k", Some("one"))]);
+    run(&network, "globex", &["hold", "place", "acme", "--topic", "invoices", "--reason", &markup("hold")]);
     open("/ui/holds");
-    shows(&[markup("contract")]);
+    shows(&["contract", "hold"].map(markup));
+
+    create_topic(acme, "orders", 1, &[]).unwrap();
+    commit(acme, &markup("group"), "orders", &[0]);
+    open("/ui/backlogs");
+    shows(&[markup("group")]);
 
     // Receipts quote other people's text as Rust's `Debug` does.
     let quoted = |field| format!("{:?}", markup(field));

@@ -1,17 +1,20 @@
 //! An operator's day on the page.
 
+use waybill_compat_tests::binary;
 use waybill_compat_tests::browser::{Browser, ENTER, TAB};
-use waybill_compat_tests::librdkafka::{create_shared_topic, create_topic, keyed, produce, read_all, texts};
+use waybill_compat_tests::librdkafka::{commit, create_shared_topic, create_topic, keyed, produce, read_all, texts};
 use waybill_compat_tests::network::{Data, Network};
+use waybill_compat_tests::wait::{LIMIT, eventually};
 
 use super::{PASSWORD, hold_every_batch, run};
 
 #[test]
 fn an_operator_clicks_through_the_page() {
-    let data = Data::new();
+    let data = Data::run_by(binary::built());
+    data.misbehave("");
     let network = data.start_secured(&[("acme", "alice", PASSWORD)]);
     let browser = Browser::start();
-    create_shared_topic(network.kafka("acme"), "orders", 1, &[]);
+    create_shared_topic(network.kafka("acme"), "orders", 1, &[("waybill.pull", "lazy")]);
     produce(network.kafka("acme"), "orders", &[], &[keyed("k", Some("one book"))]);
 
     let address = format!("http://{}/", network.http("acme"));
@@ -19,12 +22,16 @@ fn an_operator_clicks_through_the_page() {
     browser.open(&address);
     browser.wait_for("read-only");
     browser.wait_for("globex 1 of 1 node up May read 1 topic of ours");
+    browser.wait_for("globex partner orders 1 record");
     a_delivery_and_its_receipt(&network, &browser);
 
     let web = &network.secured("acme").web;
     assert!(network.log().contains(&format!("https://{web}/")), "{}", network.log());
     browser.sign_in(web, "alice", PASSWORD);
     requests_are_approved_and_declined(&network, &browser);
+    backlogs_show_records_time_and_trend(&network, &browser);
+    a_partner_is_held_released_and_revoked(&browser);
+    an_alert_is_marked_as_expected(&data, &network, &browser);
     held_batches_are_released_and_rejected(&data, &network, &browser);
     the_keyboard_is_enough(&browser);
     it_fits_a_phone_in_light_and_dark(web, &browser);
@@ -67,6 +74,46 @@ fn requests_are_approved_and_declined(network: &Network<'_>, browser: &Browser) 
     assert!(browser.text().contains("No partner is waiting"));
 }
 
+fn backlogs_show_records_time_and_trend(network: &Network<'_>, browser: &Browser) {
+    commit(network.kafka("acme"), "billing", "orders", &[0]);
+    produce(network.kafka("acme"), "orders", &[], &[keyed("k", Some("two")), keyed("k", Some("three"))]);
+    browser.follow("Backlogs");
+    browser.wait_for("billing group orders 3 records");
+    browser.wait_for("globex partner orders 2 records");
+    let row = browser.run("return [...document.querySelector('tbody tr').cells].map((cell) => cell.innerText)");
+    assert!(row[3].as_str().unwrap().ends_with(['s', 'n']), "seconds or minutes: {row}");
+    assert!(["growing", "steady"].contains(&row[4].as_str().unwrap().trim()), "{row}");
+}
+
+fn a_partner_is_held_released_and_revoked(browser: &Browser) {
+    for (button, done) in [("Release", "globex is released in orders"), ("Revoke", "are revoked")] {
+        browser.follow("Topics");
+        browser.follow("orders");
+        browser.fill_in("globex", "Reason", "under review");
+        browser.press("Hold globex");
+        browser.follow("See the hold");
+        browser.wait_for("under review globex already has partition 0 up to offset 0.");
+        browser.press_in("under review", button);
+        browser.wait_for(done);
+        browser.wait_for("No partner is on hold.");
+    }
+    browser.follow("Access");
+    assert!(!browser.text().contains("globex may read orders"));
+}
+
+fn an_alert_is_marked_as_expected(data: &Data, network: &Network<'_>, browser: &Browser) {
+    browser.follow("Alerts");
+    create_shared_topic(network.kafka("globex"), "prices", 1, &[]);
+    data.misbehave("serve-wrong-bytes");
+    eventually("connectors lie", LIMIT, || network.log().contains("serve-wrong-bytes").then_some(()));
+    produce(network.kafka("globex"), "prices", &[], &[keyed("k", Some("one"))]);
+    browser.press_in("wrong-payload", "Evidence");
+    data.misbehave("");
+    browser.wait_for("First seen");
+    browser.press_in("wrong-payload", "Mark as expected");
+    browser.wait_for("Marked as expected by alice");
+}
+
 fn held_batches_are_released_and_rejected(data: &Data, network: &Network<'_>, browser: &Browser) {
     create_topic(network.kafka("acme"), "payments", 1, &[]).unwrap();
     hold_every_batch(data, network, "acme", "payments", "needs a second look");
@@ -96,6 +143,7 @@ fn the_keyboard_is_enough(browser: &Browser) {
     browser.wait_for("Offsets kept");
     browser.type_keys(&format!("/PAY{ENTER}"));
     browser.wait_until_gone("orders");
+    browser.wait_for("payments");
     tab_to("Skip to content");
     tab_to("payments");
     browser.wait_for("Ordered by");
@@ -108,6 +156,8 @@ fn it_fits_a_phone_in_light_and_dark(web: &str, browser: &Browser) {
         "/ui/topics",
         "/ui/topic?name=orders",
         "/ui/access",
+        "/ui/alerts",
+        "/ui/backlogs",
         "/ui/network",
         "/ui/receipt?topic=orders&partition=0&offset=0",
     ] {

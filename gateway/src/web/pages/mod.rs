@@ -1,6 +1,8 @@
 //! The pages, one file each.
 
 mod access;
+mod alerts;
+mod backlogs;
 mod batches;
 mod deliveries;
 mod holds;
@@ -38,6 +40,7 @@ pub(super) struct Visit<'a> {
 /// How many things wait for a decision, of those that the viewer may see.
 #[derive(Clone, Copy)]
 pub(super) struct Waiting {
+    pub alerts: usize,
     pub requests: usize,
     pub holds: usize,
 }
@@ -58,7 +61,11 @@ impl<'a> Visit<'a> {
     }
 
     pub fn waiting(&self) -> Waiting {
-        *self.waiting.get_or_init(|| Waiting { requests: requests::open(self).len(), holds: holds::count(self) })
+        *self.waiting.get_or_init(|| Waiting {
+            alerts: alerts::open(self).len(),
+            requests: requests::open(self).len(),
+            holds: holds::count(self),
+        })
     }
 }
 
@@ -85,6 +92,8 @@ pub(super) fn answer(visit: &Visit, notice: Option<Notice>) -> Reply {
         "/ui/topics" => Ok(topics::page(visit)),
         "/ui/topic" => topic::page(visit),
         "/ui/access" => access::page(visit),
+        "/ui/backlogs" => Ok(backlogs::page(visit)),
+        "/ui/alerts" => alerts::page(visit),
         "/ui/holds" => Ok(holds::page(visit)),
         "/ui/network" => network::page(visit),
         "/ui/receipt" => Ok(receipt::page(visit)),

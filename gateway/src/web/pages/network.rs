@@ -2,6 +2,7 @@
 
 use super::{Page, Unavailable, Visit};
 use crate::access::names::NamedTopic;
+use crate::health;
 use crate::web::lists::{paged, table};
 use crate::web::request::link;
 use crate::web::widgets::{Tone, badge, count, date, facts, section, text};
@@ -26,12 +27,12 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Unavailable> {
 /// A card for each organisation: whether its nodes are reachable, and which of `topics` it has to do with.
 pub(super) fn organisations(visit: &Visit, topics: &[NamedTopic]) -> Markup {
     let (ledgers, roster) = (visit.ledgers(), visit.system.roster());
-    let connected = ledgers.consensus.connected();
+    let peers = health::peers(&ledgers.consensus);
     html! {
         div.grid {
             @for org in roster.organisations() {
                 @let nodes = roster.nodes_of(org);
-                @let up = nodes.iter().filter(|node| node.id == ledgers.node || connected.contains(&node.id)).count();
+                @let up = peers.iter().filter(|peer| peer.org == *org && peer.connected).count();
                 @let tone = if up == nodes.len() { Tone::Good } else if up > 0 { Tone::Warning } else { Tone::Bad };
                 @let owned = count(topics.iter().filter(|named| named.topic.owner == *org).count(), "topic");
                 @let may = |operation| {
@@ -58,25 +59,25 @@ pub(super) fn organisations(visit: &Visit, topics: &[NamedTopic]) -> Markup {
 }
 
 fn nodes(visit: &Visit) -> Markup {
-    let ledgers = visit.ledgers();
-    paged(visit, "page", &ledgers.consensus.rules().nodes, |nodes| {
-        let rows = nodes.iter().map(|status| {
-            let link = match (status.node == ledgers.node, status.is_there) {
+    paged(visit, "page", &health::peers(&visit.ledgers().consensus), |peers| {
+        let rows = peers.iter().map(|peer| {
+            let link = match (peer.is_self, peer.connected) {
                 (true, _) => badge(Tone::Good, "this node"),
                 (false, true) => badge(Tone::Good, "connected"),
                 (false, false) => badge(Tone::Bad, "not connected"),
             };
-            let entry = visit.system.roster().node(status.node);
+            let entry = visit.system.roster().node(peer.node);
             let cells = [
-                html! { "Node " (status.node.0) },
-                text(&status.org),
+                html! { "Node " (peer.node.0) },
+                text(&peer.org),
                 link,
-                text(status.about.as_ref().map_or("unknown", |about| &about.program)),
+                text(peer.release.as_deref().unwrap_or("unknown")),
+                text(peer.clock_offset_ms.map_or("unknown".into(), |offset| format!("{offset:+} ms"))),
                 text(entry.map_or("", |entry| &entry.peer_address)),
                 text(entry.and_then(|entry| entry.connector_address.as_deref()).unwrap_or("none")),
             ];
-            (status.node.0.to_string(), cells)
+            (peer.node.0.to_string(), cells)
         });
-        table(["Node", "Organisation", "Link", "Release", "Address", "Connector"], rows, "There are no nodes.")
+        table(["Node", "Organisation", "Link", "Release", "Clock", "Address", "Connector"], rows, "There are no nodes.")
     })
 }

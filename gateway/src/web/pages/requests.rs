@@ -57,7 +57,7 @@ fn card(visit: &Visit, (partner, request, made): &Asked) -> Markup {
                     button.primary { "Approve" }
                 }))
                 (form(visit, DECLINE, &hidden, html! {
-                    label { "Reason (the partner sees it)" input name="reason" required; }
+                    label { "Reason (every organisation sees it)" input name="reason" required; }
                     button { "Decline" }
                 }))
             },

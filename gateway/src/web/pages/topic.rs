@@ -1,6 +1,6 @@
 //! One topic.
 
-use super::{Page, Unavailable, Visit, access, batches, deliveries, topics};
+use super::{Page, Unavailable, Visit, access, backlogs, batches, deliveries, holds, topics};
 use crate::access::names::NamedTopic;
 use crate::web::lists::{paged, table};
 use crate::web::request::link;
@@ -15,6 +15,7 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Unavailable> {
     let shown = named.ledger(visit.query.number("partition").unwrap_or(0));
     let shown = shown.map_err(|_| Unavailable::NotFound(format!("{} has no such partition.", named.name)))?;
     let held = batches::held(visit, Some(topic.id));
+    let readers = backlogs::visible(visit, |backlog| backlog.topic == topic.id);
     let body = html! {
         (facts([
             ("Owner", text(&topic.owner)),
@@ -23,6 +24,8 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Unavailable> {
             ("Writers", topics::partners(visit, topic, PartnerOperation::Write)),
         ]))
         @if !held.is_empty() { (batches::list(visit, &held)) }
+        (section("Backlogs", paged(visit, "backlogs", &readers, |shown| backlogs::list(visit, shown, "Nobody reads it yet."))))
+        @if topic.owner == visit.ledgers().org { (section("Partners", holds::partners(visit, &named))) }
         (section(&format!("Deliveries in partition {}", shown.partition), deliveries::list(visit, &named, shown)))
         (section("Partitions", partitions(visit, &named)))
         @if topic.owner == visit.ledgers().org && visit.viewer.sees_cluster().is_ok() {
