@@ -8,7 +8,7 @@ mod world;
 
 use story::{PATIENCE, batch, eventually, in_time};
 use tokio::sync::watch;
-use waybill_consensus::node::Node;
+use waybill_consensus::node::{Activity, Node};
 use waybill_consensus::peers::{CallError, Service};
 use waybill_types::transaction::{CreateTopic, SystemChange};
 use waybill_types::{Codec, LedgerId, NodeId, Outcome, TopicId, Transaction};
@@ -122,6 +122,24 @@ async fn a_node_outside_of_the_system_ledger_creates_topics_and_one_that_may_not
     let known = || world.node(4).global().system().topic(ledger.topic).cloned();
     eventually("the topic is known everywhere", known).await;
     assert!(!world.node(4).has_unstarted() && world.node(4).replica(ledger).is_none());
+    for node in &world.nodes {
+        node.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_ledger_that_makes_progress_is_reported_as_active() {
+    let world = World::start(&NAMES, 4).await;
+    world.create_orders(&[1, 2, 3, 4], &["ecma"]).await;
+    let learner = world.node(5);
+    let replica = eventually("the learner's ledger", || learner.replica(ORDERS)).await;
+    let mut activity = Activity::new(learner);
+    assert_eq!(activity.take(), [LedgerId::SYSTEM, ORDERS].into());
+    for _ in 0..2 {
+        eventually("idle ledgers are not reported", || activity.take().is_empty().then_some(())).await;
+        in_time("a batch", replica.submit(Transaction::Send(batch())).unwrap()).await.unwrap();
+        eventually("the ledger is reported", || activity.take().contains(&ORDERS).then_some(())).await;
+    }
     for node in &world.nodes {
         node.shutdown().await;
     }

@@ -49,7 +49,7 @@ fn prometheus_and_readyz_show_backlogs_absent_nodes_and_a_wrong_clock() {
     prometheus.wait_for(&format!("waybill_partner_backlog_records{partner} == 0"));
     prometheus
         .wait_for("sum(waybill_peer_connected) == 12 and sum(waybill_ready) == 4 and sum(waybill_peer_info) == 12");
-    assert_eq!(readyz(&organisations, "acme", 200, ""), "ok");
+    assert_eq!(http::get(&organisations.http("acme"), "/readyz"), Some((200, "ok".into())));
     fires("WaybillGroupLags", r#"topic="orders""#);
     // This also demands a `# HELP` line for each metric.
     let (_, page) = http::get(&organisations.http("acme"), "/metrics").expect("an answer");
@@ -97,12 +97,12 @@ fn prometheus_and_readyz_show_backlogs_absent_nodes_and_a_wrong_clock() {
     alone.terminate();
 }
 
-/// Waits until `/readyz` answers with this status and has these words, and returns its text.
-pub fn readyz(organisations: &Organisations, name: &str, status: u16, words: &str) -> String {
+/// Waits until `/readyz` answers with this status and has these words.
+pub fn readyz(organisations: &Organisations, name: &str, status: u16, words: &str) {
     eventually(&format!("/readyz of {name} says {status} and {words:?}"), LIMIT, || {
         let (answered, text) = http::get(&organisations.http(name), "/readyz")?;
-        (answered == status && text.contains(words) && (!words.is_empty() || text == "ok")).then_some(text)
-    })
+        (answered == status && text.contains(words)).then_some(())
+    });
 }
 
 fn a_marker_and_a_partners_own_batch_are_no_backlog(organisations: &Organisations, prometheus: &Prometheus) {

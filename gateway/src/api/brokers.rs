@@ -4,8 +4,8 @@
 //! this gateway's address. They never lead a partition or coordinate a group.
 //!
 //! Only Apache Kafka's Java client, on which those tools are built, gets that list. Others cannot cope with several ids at one
-//! address: older librdkafka merges them into one broker and loses its leader, and newer librdkafka, kafkajs and kafka-go ask each
-//! broker for its groups and would report every group several times.
+//! address: librdkafka 2.0 merges them into one broker, so that its consumer hangs, and librdkafka 2.12 asks each broker for its
+//! groups and reports every group several times.
 
 use super::Context;
 use crate::broker::Ledgers;

@@ -1,9 +1,9 @@
-//! Metadata beyond its versions: topics that several clients ask for at once, and names that collide.
+//! Metadata beyond its versions: topics that several clients ask for at once, names that collide, and partners as brokers.
 
 use crate::client::Client;
 use crate::network::{acme, globex, notary};
 use crate::requests::*;
-use kafka_protocol::messages::MetadataRequest;
+use kafka_protocol::messages::{ApiVersionsRequest, DescribeClusterRequest, MetadataRequest};
 
 #[test]
 fn a_topic_that_many_ask_for_at_once_is_one_to_all_clients_of_an_organisation() {
@@ -40,4 +40,18 @@ fn a_witness_creates_no_topic_that_it_could_not_write_to() {
     let refused = Client::connect(notary()).ask(12, &named(name)).topics[0].clone();
     assert_eq!(refused.error_code, code::TOPIC_AUTHORIZATION_FAILED);
     assert_eq!(create(&mut Client::connect(acme()), creatable(name)).error_code, 0, "the name is free");
+}
+
+#[test]
+fn only_the_java_client_is_told_about_partners_nodes() {
+    let all = [(2, "globex"), (1, "acme"), (3, "notary"), (4, "observer")];
+    for (software, expected) in [("apache-kafka-java", &all[..]), ("librdkafka", &all[..1])] {
+        let mut client = Client::connect(globex());
+        client.ask(3, &ApiVersionsRequest::default().with_client_software_name(text(software)));
+        let metadata = client.ask(12, &MetadataRequest::default().with_topics(Some(Vec::new())));
+        let listed = metadata.brokers.iter().map(|broker| (broker.node_id.0, broker.rack.as_deref().expect("a rack")));
+        assert_eq!(listed.collect::<Vec<_>>(), expected, "{software}");
+        assert!(metadata.brokers.iter().all(|broker| broker.port == i32::from(globex().port())));
+        assert_eq!(client.ask(0, &DescribeClusterRequest::default()).brokers.len(), expected.len());
+    }
 }
