@@ -15,9 +15,12 @@
 //! gigabytes and so many small batches. `--soak 5` sends so many gigabytes through a small topic ([`soak`]).
 //! The environment's `WAYBILL_BIN` chooses another build of the binary.
 //!
+//! `--balance` compares the values of `load.policy` in a network with slow nodes: see [`balance`].
+//!
 //! `--against kafka` compares with Apache Kafka instead, and `--against PATH` with another build of `waybill`: see [`against`].
 
 mod against;
+mod balance;
 mod load;
 mod options;
 mod report;
@@ -43,6 +46,9 @@ fn main() {
     if !options.starts.is_empty() {
         println!("{}", starts::measure(&options.starts));
         return;
+    }
+    if options.balance {
+        return balance::compare(&options);
     }
     if options.soak_gigabytes > 0 {
         for (name, policy) in [("delete", soak::Policy::Delete), ("compact", soak::Policy::Compact)] {

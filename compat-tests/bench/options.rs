@@ -12,7 +12,8 @@ use crate::starts::History;
 
 /// What is printed after a mistake.
 pub const USAGE: &str = "usage: bench [--seconds N] [--short] [--only WORD,...] [--json FILE]
-             [--against kafka|PATH [--rounds N] [--plot FILE]] [--starts GB:BATCHES,...] [--soak GB]";
+             [--against kafka|PATH [--rounds N] [--plot FILE]] [--starts GB:BATCHES,...] [--soak GB]
+             [--balance [--pause-ms N]]";
 
 const WARM_UP_MAX: Duration = Duration::from_secs(3);
 
@@ -33,6 +34,9 @@ pub struct Options {
     pub starts: Vec<History>,
     /// How much a soak sends.
     pub soak_gigabytes: usize,
+    /// Whether the policies for load are compared.
+    pub balance: bool,
+    pause: Option<Duration>,
     length: Option<Duration>,
     rounds: Option<NonZeroUsize>,
 }
@@ -45,6 +49,8 @@ impl Options {
             let mut value = || arguments.next().ok_or_else(|| format!("{flag} needs a value"));
             match flag.as_str() {
                 "--against" => options.against = Some(parsed(&flag, &value()?)?),
+                "--balance" => options.balance = true,
+                "--pause-ms" => options.pause = Some(Duration::from_millis(parsed(&flag, &value()?)?)),
                 "--short" => options.short = true,
                 "--seconds" => {
                     let length = Duration::try_from_secs_f64(parsed(&flag, &value()?)?).ok();
@@ -63,6 +69,9 @@ impl Options {
         if options.against.is_none() && (options.plot.is_some() || options.rounds.is_some()) {
             return Err("--plot and --rounds need --against".into());
         }
+        if !options.balance && options.pause.is_some() {
+            return Err("--pause-ms needs --balance".into());
+        }
         Ok(options)
     }
 
@@ -80,6 +89,11 @@ impl Options {
         };
         let length = self.length.unwrap_or(Duration::from_secs(seconds));
         Timing { warm_up: WARM_UP_MAX.min(length / 3), length }
+    }
+
+    /// How long each sender of `--balance` pauses between batches.
+    pub fn pause(&self) -> Duration {
+        self.pause.unwrap_or(Duration::from_millis(100))
     }
 
     /// How often each system does each workload.

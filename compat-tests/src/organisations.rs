@@ -8,6 +8,9 @@ use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Duration;
 
 use tempfile::TempDir;
 
@@ -525,6 +528,20 @@ impl Process<'_> {
     /// It goes on.
     pub fn wake(&self) {
         process::release(&self.child);
+    }
+
+    /// Slows the node down until told to stop: it runs for about a fifth of the time, and hangs for about 300 ms in between.
+    pub fn stutter_until(&self, stop: &AtomicBool) {
+        // Uneven, or the node's timers would fall into step with the pauses.
+        for pause_ms in [180, 390, 270, 420, 210, 330, 300].into_iter().cycle() {
+            if stop.load(Ordering::Relaxed) {
+                return;
+            }
+            self.hang();
+            thread::sleep(Duration::from_millis(pause_ms));
+            self.wake();
+            thread::sleep(Duration::from_millis(75));
+        }
     }
 
     /// Waits until the node ends by itself, and returns how.

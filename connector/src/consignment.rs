@@ -36,6 +36,12 @@ impl Consignment {
         self.former.len()
     }
 
+    /// Whether partners can pull the batch from any of its sender's nodes. Only its holder has a sealed batch's key, and a copy of a
+    /// rewritten one may be outdated.
+    pub fn is_served_from_copies(&self) -> bool {
+        self.sealing.is_none() && self.former.is_empty()
+    }
+
     /// Whether one of the batch's payloads has this size.
     pub fn can_have(&self, size_bytes: u32) -> bool {
         size_bytes == self.size_bytes || self.former.iter().any(|version| version.size_bytes == size_bytes)

@@ -309,7 +309,7 @@ impl Delivery {
                 Err(error) => landing.resolve(Err(error.into())),
             }
         };
-        self.puller.pull(&wanted, deadline, hand_over).await;
+        self.pull_from_best(&wanted, deadline, hand_over).await;
     }
 
     /// Whoever waited has the payload already. The flight ends when the inbox has it too, so that nobody pulls it again;

@@ -70,6 +70,11 @@ pub trait NodeLedgers: Send + Sync + 'static {
     /// Who says on the ledger that it has verified and stored the batch at this offset.
     fn received_by(&self, ledger: LedgerId, offset: Offset) -> Vec<OrgId>;
 
+    /// Another node of the sender from which the batch at this offset comes sooner than from `holder`.
+    fn better_source(&self, _ledger: LedgerId, _offset: Offset, _holder: NodeId) -> Option<NodeId> {
+        None
+    }
+
     /// Whether the ledger records signed pull requests whole, so that the connector need not keep them.
     fn records_requests(&self, _ledger: LedgerId) -> bool {
         false

@@ -23,6 +23,7 @@
 //! | [`request`] | signed pull requests |
 //! | [`pull`] | getting payloads from others: retried, resumed, within limits |
 //! | [`deliver`], [`prefetch`] | from a grant to bytes, when asked or ahead of it |
+//! | `divert` | pulls from another node of the sender, where the holder is slow or away |
 //! | `restore` | payloads that were lost here come back from their receivers |
 //! | [`retention`] | payloads that their ledgers keep no longer |
 //! | `rewrite` | new payloads for batches that lose records |
@@ -41,6 +42,7 @@ mod cache;
 pub mod connector;
 mod consignment;
 pub mod deliver;
+mod divert;
 pub mod evidence;
 mod flights;
 #[cfg(feature = "fuzzing")]

@@ -25,6 +25,7 @@
 //! | [`peers`] | one mutual-TLS link per direction and pair of nodes, all partitions on it |
 //! | [`replica`] | the task of one partition, and its roles: voting, journal, execution, submissions, fetching |
 //! | [`node`] | all replicas of one node: recovery from the journal, start of new partitions, routing |
+//! | [`load`] | what the node measures of itself and of the others, so that work avoids slow nodes |
 //! | [`raft`] | openraft on the journal, for the global and the organisation ledger |
 //! | [`anchor`] | copies certified blocks of local ledgers into the global ledger |
 //!
@@ -41,6 +42,7 @@ mod clock;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
+pub mod load;
 #[cfg(feature = "misbehave")]
 #[doc(hidden)]
 pub mod misbehave;

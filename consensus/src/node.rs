@@ -8,9 +8,11 @@ mod erased;
 mod events;
 mod experiment;
 mod gateways;
+mod hand_over;
 mod network;
 mod pings;
 mod placement;
+mod probes;
 mod recovery;
 mod rules;
 mod succession;
@@ -26,6 +28,7 @@ pub use rules::{LeaveOutError, NodeStatus, RulesStatus};
 use crate::anchor;
 use crate::catch_up;
 use crate::clock::Clock;
+use crate::load::Load;
 use crate::peers::{BoxFuture, Handler, Limits, Peers, QueuePermit, Service};
 use crate::raft::machines::{GlobalMachine, OrganisationMachine};
 use crate::raft::{self, Group, GroupId, LogRecovery, Transport, Unreachable};
@@ -162,6 +165,7 @@ pub(crate) struct Shared {
     timing: pbft::Timing,
     patience: Arc<Mutex<Patience>>,
     contacts: contacts::Contacts,
+    load: Arc<Load>,
     events: EventSender,
     turns: Turns,
     experiment: Experiment,
@@ -245,6 +249,7 @@ impl Node {
             timing,
             patience: Arc::new(Mutex::new(Patience::new(timing.view_timeout_ms))),
             contacts: contacts::Contacts::default(),
+            load: Arc::default(),
             events: EventSender::default(),
             turns: Turns::default(),
             experiment,
@@ -311,17 +316,30 @@ impl Node {
         self.shared.replicas.iter().map(|running| running.handle.clone()).collect()
     }
 
+    /// Measures the load of all nodes from now on, so that work avoids the slow ones. To be called once at most.
+    pub fn balance_load(&self) {
+        tokio::spawn(probes::drive(self.shared.clone()));
+    }
+
+    /// What this node has measured.
+    pub fn load(&self) -> &Load {
+        &self.shared.load
+    }
+
     /// The nodes of our organisation through which its clients use a ledger, the preferred one first.
     pub fn gateways(&self, ledger: LedgerId) -> Vec<NodeId> {
         let members = self.shared.global.membership_of(ledger);
         members.map_or_else(Vec::new, |members| self.shared.gateways(ledger, &members))
     }
 
-    /// Whether this is the node that looks after a ledger for our organisation: the preferred one of those that are there.
+    /// Whether this is the node that looks after a ledger for our organisation: its assigned leader, or else the preferred one of those that
+    /// are there. It pulls what partners send, and submits the receipts.
     pub fn looks_after(&self, ledger: LedgerId) -> bool {
         self.organisation_size() == 1 || {
             let siblings = self.shared.siblings.borrow();
-            let first = self.gateways(ledger).into_iter().find(|node| siblings.serving.contains(node));
+            let assigned = self.shared.organisation.assignment(ledger).map(|assignment| assignment.leader);
+            let there = self.gateways(ledger).into_iter().filter(|node| siblings.serving.contains(node));
+            let first = there.min_by_key(|node| Some(*node) != assigned);
             first == Some(self.shared.me())
         }
     }
@@ -341,7 +359,12 @@ impl Node {
         self.shared.open.store(true, Ordering::Relaxed);
     }
 
-    /// Which nodes of our organisation are there.
+    /// Whether clients can be sent here: they are let in, and the node has caught up.
+    pub fn serves_clients(&self) -> bool {
+        self.shared.serves_clients()
+    }
+
+    /// Which nodes of our organisation are there. Also wakes when another one may [look after](Self::looks_after) a ledger.
     pub fn siblings(&self) -> watch::Receiver<Siblings> {
         self.shared.siblings.subscribe()
     }
@@ -658,6 +681,7 @@ impl Shared {
             peers: peers.clone(),
             clock: self.clock,
             patience: self.patience.clone(),
+            load: self.load.clone(),
             events: self.events.clone(),
             findings: self.findings.clone(),
             // The system ledger does not queue behind partitions.
@@ -727,6 +751,8 @@ impl Handler for Shared {
                 Service::OrganisationRaft | Service::Presence | Service::Erased | Service::About => None,
                 Service::Detector if from.org == self.identity.org => self.on_detector_call(request).await,
                 Service::Detector => None,
+                Service::Load => Some(self.answer_probe(from.org == self.identity.org)),
+                Service::HandOver => self.on_handed_over(from.node, &request),
                 Service::Blocks => {
                     let request = catch_up::Request::from_bytes(&request).ok()?;
                     let replica = self.replica(request.ledger)?;

@@ -28,6 +28,7 @@
 //! | [`exchange`] | the two walks, and the connector: in this process, or in one of its own |
 //! | [`cleaner`] | rewrites batches: compaction, and erased records |
 //! | [`topics`] | topics come, change and go by the system ledger |
+//! | [`leaders`] | which gateway leads each partition |
 //! | [`groups`] | consumer groups, and which node runs them |
 //! | [`txns`] | Kafka's transactions: their coordinator and their markers |
 //! | [`events`] | what happens in topics, for streams, webhooks and `__waybill_events` |
@@ -76,6 +77,7 @@ pub mod health;
 pub mod holds;
 pub mod http;
 pub mod lag;
+pub mod leaders;
 #[cfg(feature = "misbehave")]
 #[doc(hidden)]
 pub mod misbehave;

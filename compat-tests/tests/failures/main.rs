@@ -16,6 +16,7 @@ mod forgetting;
 mod health;
 mod joining;
 mod killed;
+mod leaders;
 mod load;
 mod machines;
 mod misbehaving;

@@ -10,6 +10,7 @@ mod console;
 mod debezium;
 mod flink;
 mod groups;
+mod leaders;
 mod migration;
 mod mirror;
 mod offsets;
@@ -43,6 +44,7 @@ pub const HEAVY_STORIES: &[(&str, Story)] = &[
     ("mirror_maker_follows_kafka_through_two_networks", mirror::follows_kafka_through_two_networks),
     ("flink_copies_exactly_once_across_a_failure", flink::copies_exactly_once_across_a_failure),
     ("debezium_streams_a_table_to_a_partner", debezium::streams_a_table_to_a_partner),
+    ("leaders_move_by_hand_under_a_transactional_producer", leaders::move_by_hand),
 ];
 
 /// Every other story, by its name.
@@ -75,7 +77,7 @@ pub const STORIES: &[(&str, Story)] = &[
 ];
 
 /// The names under which Kafka installs its tools, and the classes that those scripts run.
-const MAIN_CLASSES: [(&str, &str); 15] = [
+const MAIN_CLASSES: [(&str, &str); 17] = [
     ("kafka-acls", "org.apache.kafka.tools.AclCommand"),
     ("kafka-broker-api-versions", "org.apache.kafka.tools.BrokerApiVersionsCommand"),
     ("kafka-cluster", "org.apache.kafka.tools.ClusterTool"),
@@ -87,8 +89,10 @@ const MAIN_CLASSES: [(&str, &str); 15] = [
     ("kafka-features", "org.apache.kafka.tools.FeatureCommand"),
     ("kafka-get-offsets", "org.apache.kafka.tools.GetOffsetShell"),
     ("kafka-groups", "org.apache.kafka.tools.GroupsCommand"),
+    ("kafka-leader-election", "org.apache.kafka.tools.LeaderElectionCommand"),
     ("kafka-metadata-quorum", "org.apache.kafka.tools.MetadataQuorumCommand"),
     ("kafka-producer-perf-test", "org.apache.kafka.tools.ProducerPerformance"),
+    ("kafka-reassign-partitions", "org.apache.kafka.tools.reassign.ReassignPartitionsCommand"),
     ("kafka-topics", "org.apache.kafka.tools.TopicCommand"),
     ("kafka-transactions", "org.apache.kafka.tools.TransactionsCommand"),
 ];

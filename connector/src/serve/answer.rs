@@ -243,7 +243,8 @@ impl Pull {
         }
         // For our own gateways we fetch what others hold.
         let ours = batch.connector == self.server.identity.node || *org == self.server.identity.org;
-        if ours || self.was_sent_by_caller(&batch) { Ok(batch) } else { Err(ErrorCode::Elsewhere) }
+        let is_our_copy = batch.sender == self.server.identity.org && batch.is_served_from_copies();
+        if ours || is_our_copy || self.was_sent_by_caller(&batch) { Ok(batch) } else { Err(ErrorCode::Elsewhere) }
     }
 
     /// Whoever sent a batch asks for it only if it is lost there: it gets our copy, if there is one, and owes no evidence.

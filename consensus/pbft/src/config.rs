@@ -202,12 +202,9 @@ impl Config {
         self.checkpoint_interval.saturating_mul(2)
     }
 
-    /// The primary of a view: `(view + hash(ledger)) mod n`, so that the ledgers' primaries spread over the nodes.
+    /// The primary of a view: see [`primary_of`].
     pub fn primary(&self, view: View) -> ReplicaIndex {
-        let hash = Hasher::digest(b"waybill-primary-v1", &self.ledger.to_bytes()).0;
-        let offset = u64::from(u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]]));
-        let n = self.n().max(1) as u64;
-        ((view % n + offset % n) % n) as ReplicaIndex
+        primary_of(self.ledger, self.n(), view)
     }
 
     /// The indices of the other replicas.
@@ -231,4 +228,12 @@ impl Config {
         let new_view = FRAME_BYTES + view_change * self.n() + PROOF_BYTES * self.log_length() as usize;
         new_view.max(self.limits.body_bytes.max(self.first_body.len()) + FRAME_BYTES)
     }
+}
+
+/// The primary of a view among `n` replicas: `(view + hash(ledger)) mod n`, so that the ledgers' primaries spread over the nodes.
+pub fn primary_of(ledger: LedgerId, n: usize, view: View) -> ReplicaIndex {
+    let hash = Hasher::digest(b"waybill-primary-v1", &ledger.to_bytes()).0;
+    let offset = u64::from(u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]]));
+    let n = n.max(1) as u64;
+    ((view % n + offset % n) % n) as ReplicaIndex
 }

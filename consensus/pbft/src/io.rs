@@ -112,6 +112,14 @@ pub enum Input {
         /// The ledger has ended this epoch with that sequence.
         ends_epoch: bool,
     },
+    /// A replica, which may be this one, says that it gives up a view. If that is the present view and it is the primary, we wish
+    /// for the next view, as if our timer had run out.
+    HandedOver {
+        /// The replica's index. The link authenticates it.
+        from: ReplicaIndex,
+        /// The view, of this epoch.
+        view: View,
+    },
     /// An executed configuration has changed who may submit. A node that may no longer stays in the map until that
     /// change is under a stable checkpoint: a primary that has not executed it yet may still propose its envelopes.
     SetOrigins(BTreeMap<NodeId, PublicKey>),
@@ -295,4 +303,6 @@ pub enum Reason {
     Joined,
     /// We may have lost what we said in this view, and are silent about what comes next.
     Loss,
+    /// The primary has given up its view.
+    HandOver,
 }

@@ -108,7 +108,7 @@ mod timer;
 mod view_change;
 pub mod vote;
 
-pub use config::{Config, ConfigError, Limits, Timing};
+pub use config::{Config, ConfigError, Limits, Timing, primary_of};
 pub use epoch::answer_straggler;
 pub use io::{Event, Evidence, Input, Output, PersistId, Reason, Restored, Signatures, To};
 pub use recover::StartError;

@@ -92,6 +92,7 @@ impl<S: Signatures> Replica<S> {
             Input::Rejected(wasted) => {
                 wasted.into_iter().for_each(|(origin, bytes)| self.submissions.pauses.charge(origin, bytes, self.now));
             }
+            Input::HandedOver { from, view } => self.handle_handed_over(from, view, out),
             Input::SetOrigins(origins) => {
                 self.origins = origins;
                 self.accept_offers(out);

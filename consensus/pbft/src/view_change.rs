@@ -49,6 +49,13 @@ impl<S: Signatures> Replica<S> {
         self.check_wishes(out);
     }
 
+    /// A primary may end its own view, which it could also do by silence. Like any wish, this promises nothing.
+    pub(crate) fn handle_handed_over(&mut self, from: ReplicaIndex, view: View, out: &mut Vec<Output>) {
+        if view == self.view && from == self.primary() {
+            self.wish_next(Reason::HandOver, out);
+        }
+    }
+
     fn wish(&mut self, view: View, reason: Reason, out: &mut Vec<Output>) {
         if view > self.wish {
             self.wish = view;

@@ -41,7 +41,13 @@ impl Shared {
         // Where an organisation trades, a node without a connector has nothing for its clients.
         let trades = nodes.iter().any(|node| node.connector_address.is_some());
         let serving = nodes.iter().filter(|node| !trades || node.connector_address.is_some());
-        preferred(serving.map(|node| node.id).collect(), ledger, members)
+        let mut nodes = preferred(serving.map(|node| node.id).collect(), ledger, members);
+        let system = self.global.system();
+        // As in Kafka, a reassignment names the preferred leader first. That matters where an organisation has several replicas.
+        if system.wanted(ledger).is_some() && system.rules().balance_load() {
+            nodes.sort_by_key(|node| members.index_of(*node).unwrap_or(usize::MAX));
+        }
+        nodes
     }
 
     /// Who is told of each certificate of a ledger, and may copy its blocks and submit through its members: every node of an
@@ -63,7 +69,7 @@ impl Shared {
 
     /// Whether clients can be sent here: they are let in, no replica has stopped, and what was missed while the node was
     /// away is here.
-    fn serves_clients(&self) -> bool {
+    pub(super) fn serves_clients(&self) -> bool {
         if !self.open.load(Ordering::Relaxed) {
             return false;
         }
@@ -113,6 +119,7 @@ pub(super) async fn follow_presence(shared: Arc<Shared>) {
     let Some(peers) = shared.peers.get() else { return };
     let mut stop = shared.stopped();
     let (mut last, mut heard_at) = (BTreeMap::new(), BTreeMap::new());
+    let mut revision = shared.organisation.assignments_revision();
     loop {
         let roster = shared.roster();
         let others = roster.nodes_of(&shared.identity.org).iter().map(|node| node.id);
@@ -140,13 +147,14 @@ pub(super) async fn follow_presence(shared: Arc<Shared>) {
             siblings.serving.extend((answer == SERVING).then_some(*node));
             last.insert(*node, (missed, answer));
         }
+        let revision_before = std::mem::replace(&mut revision, shared.organisation.assignments_revision());
         shared.siblings.send_if_modified(|known| {
             if known.serving != siblings.serving {
                 *shared.serving_since.lock() = Instant::now();
                 let nodes: Vec<u32> = siblings.serving.iter().map(|node| node.0).collect();
                 tracing::info!(?nodes, "clients are sent to these nodes of our organisation");
             }
-            let changed = *known != siblings;
+            let changed = *known != siblings || revision != revision_before;
             *known = siblings;
             changed
         });

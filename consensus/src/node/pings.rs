@@ -3,7 +3,7 @@
 use super::Shared;
 use bytes::Bytes;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use waybill_pbft::patience::PING_INTERVAL_MS;
 use waybill_types::{ClusterId, Digest, NodeId};
@@ -61,11 +61,13 @@ impl Shared {
     async fn probe(&self) {
         loop {
             self.patience.lock().on_probe(self.clock.now_ms());
+            let due = Instant::now() + INTERVAL;
             tokio::time::sleep(INTERVAL).await;
-            let (done, is_done) = oneshot::channel::<()>();
+            let (woken, (done, is_done)) = (Instant::now(), oneshot::channel::<()>());
             if self.journal.sync(move || drop(done)).is_ok() {
                 let _ = is_done.await;
             }
+            self.load.on_own_probe(woken.saturating_duration_since(due), woken.elapsed());
         }
     }
 }

@@ -62,10 +62,14 @@ pub enum Service {
     Cut,
     /// Amounts and state of the detector of unusual behaviour, for others of the organisation.
     Detector,
+    /// How long work waits in the node.
+    Load,
+    /// The caller gives up its view of a ledger.
+    HandOver,
 }
 
 impl Service {
-    pub(super) const ALL: [Service; 10] = [
+    pub(super) const ALL: [Service; 12] = [
         Service::GlobalRaft,
         Service::OrganisationRaft,
         Service::Blocks,
@@ -76,6 +80,8 @@ impl Service {
         Service::Erased,
         Service::Cut,
         Service::Detector,
+        Service::Load,
+        Service::HandOver,
     ];
 
     /// The oldest protocol whose nodes know the service: on older links it is not called.
@@ -87,7 +93,9 @@ impl Service {
             | Service::Snapshot
             | Service::Presence
             | Service::Height => Protocol::First,
-            Service::About | Service::Erased | Service::Cut | Service::Detector => Protocol::Second,
+            Service::About | Service::Erased | Service::Cut | Service::Detector | Service::Load | Service::HandOver => {
+                Protocol::Second
+            }
         }
     }
 
@@ -104,6 +112,8 @@ impl Service {
             Service::Erased => 8,
             Service::Cut => 9,
             Service::Detector => 12,
+            Service::Load => 14,
+            Service::HandOver => 15,
         }
     }
 

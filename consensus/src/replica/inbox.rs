@@ -12,7 +12,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 use tokio::sync::Notify;
-use waybill_types::NodeId;
+use waybill_pbft::View;
+use waybill_types::{Epoch, NodeId};
 
 /// An empty queue keeps room for so many messages: there are thousands of replicas, idle most of the time.
 const KEPT_MAX: usize = 32;
@@ -32,6 +33,8 @@ pub(super) enum Arrived {
     LeaveSegmentsBefore(u64),
     /// A peer has stopped: if it leads, its time-out is shorter now.
     PeerFellSilent,
+    /// A node, which may be ours, gives up its view.
+    HandedOver(NodeId, Epoch, View),
 }
 
 /// The side of those who bring messages.
@@ -53,6 +56,7 @@ struct Queues {
     placed: Option<Placement>,
     leave_segments_before: Option<u64>,
     peer_fell_silent: bool,
+    handed_over: Option<Arrived>,
     closed: bool,
 }
 
@@ -94,6 +98,11 @@ impl Inbox {
         self.change(|queues| queues.peer_fell_silent = true);
     }
 
+    /// The primary gives up its view.
+    pub(crate) fn handed_over(&self, from: NodeId, epoch: Epoch, view: View) {
+        self.change(|queues| queues.handed_over = Some(Arrived::HandedOver(from, epoch, view)));
+    }
+
     fn change(&self, change: impl FnOnce(&mut Queues)) {
         let mut queues = self.queues.lock();
         if queues.closed {
@@ -131,6 +140,9 @@ impl InboxReader {
         if std::mem::take(&mut queues.peer_fell_silent) {
             return Some(Arrived::PeerFellSilent);
         }
+        if let Some(handed_over) = queues.handed_over.take() {
+            return Some(handed_over);
+        }
         let Queues { peers, last, .. } = &mut *queues;
         let before = last.unwrap_or(NodeId(u32::MAX));
         let after = (Bound::Excluded(before), Bound::Unbounded);
@@ -149,6 +161,7 @@ impl InboxReader {
             let queues = self.0.queues.lock();
             queues.placed.is_some()
                 || queues.peer_fell_silent
+                || queues.handed_over.is_some()
                 || queues.leave_segments_before.is_some()
                 || queues.peers.values().any(|queue| queue.connected || !queue.messages.is_empty())
         };

@@ -66,7 +66,7 @@ use inbox::Inbox;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot, watch};
 use waybill_ledger::partition::Reader;
-use waybill_pbft::View;
+use waybill_pbft::{View, primary_of};
 use waybill_types::{ClusterId, Codec, Height, LedgerId, Membership, NodeId, Outcome, Transaction};
 
 /// Why a replica has to stop for good.
@@ -165,6 +165,13 @@ impl ReplicaHandle {
     /// The replicas of the epoch in force.
     pub fn membership(&self) -> Arc<Membership> {
         self.members.borrow().current.clone()
+    }
+
+    /// The primary of the view in which we vote. None without a vote: learners do not know the view.
+    pub fn primary(&self) -> Option<NodeId> {
+        let (Progress { member, view, .. }, members) = (*self.progress.borrow(), self.membership());
+        let index = member.then(|| primary_of(self.ledger, members.size(), view))?;
+        members.members.get(usize::from(index)).map(|primary| primary.node)
     }
 
     /// Whether a node is or was one of the ledger's replicas, or learns from them.

@@ -5,8 +5,10 @@
 //!            -> all replicas, if it is not executed in time
 //! ```
 
+use crate::load::Load;
 use crate::peers::Peers;
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_pbft::message::Message;
@@ -20,6 +22,7 @@ pub(super) struct Relaying {
     me: NodeId,
     cluster: ClusterId,
     peers: Peers,
+    load: Arc<Load>,
     /// Envelopes that this node has not seen executed, in order.
     underway: VecDeque<Envelope>,
     /// When replicas were last told of the envelopes under way.
@@ -27,8 +30,8 @@ pub(super) struct Relaying {
 }
 
 impl Relaying {
-    pub(super) fn new(me: NodeId, cluster: ClusterId, peers: Peers) -> Self {
-        Relaying { me, cluster, peers, underway: VecDeque::new(), told_at: None }
+    pub(super) fn new(me: NodeId, cluster: ClusterId, peers: Peers, load: Arc<Load>) -> Self {
+        Relaying { me, cluster, peers, load, underway: VecDeque::new(), told_at: None }
     }
 
     /// Sends a new envelope.
@@ -46,13 +49,15 @@ impl Relaying {
         self.restart_timer();
     }
 
-    /// Sends to f + 1 replicas, one of which is correct. Learners start at different ones, which spreads the load.
+    /// Sends to f + 1 replicas, one of which is correct. Learners start at different ones, which spreads the load, and avoid slow ones.
     fn tell_contacts(&self, message: &Message, members: &Membership) {
         let start = self.me.0 as usize % members.size().max(1);
-        let contacts = members.members.iter().cycle().skip(start).take(members.size() / 3 + 1);
+        let mut contacts: Vec<NodeId> = members.members.iter().map(|member| member.node).collect();
+        contacts.rotate_left(start);
+        self.load.slow_last(&mut contacts);
         let message = message.to_wire(members.epoch);
-        for contact in contacts {
-            self.peers.send(contact.node, self.cluster, message.clone());
+        for contact in contacts.into_iter().take(members.size() / 3 + 1) {
+            self.peers.send(contact, self.cluster, message.clone());
         }
     }
 

@@ -19,6 +19,7 @@ use super::waiters::Waiters;
 use super::wake::Waker;
 use super::{Members, Progress, ReplicaHandle};
 use crate::clock::Clock;
+use crate::load::Load;
 use crate::node::EventSender;
 use crate::peers::Peers;
 use bytes::Bytes;
@@ -53,6 +54,7 @@ pub(crate) struct ReplicaParts {
     pub(crate) peers: Peers,
     pub(crate) clock: Clock,
     pub(crate) patience: Arc<Mutex<Patience>>,
+    pub(crate) load: Arc<Load>,
     pub(crate) events: EventSender,
     pub(crate) findings: Findings,
     pub(crate) turns: Turns,
@@ -132,7 +134,7 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
         execution: Execution::new(partition, reader.clone(), waker.clone()),
         ahead: None,
         submitting,
-        relaying: Relaying::new(me, cluster, peers.clone()),
+        relaying: Relaying::new(me, cluster, peers.clone(), parts.load),
         fetching: Fetching::new(peers.clone(), journal, reader.clone(), waker),
         announcing: Announcing::new(parts.stable, parts.events, peers, reader.clone()),
         accusations: Accusations::new(ledger, submissions.clone()),

@@ -162,6 +162,13 @@ impl Voting {
         }
     }
 
+    /// A node gives up its view.
+    pub(super) fn on_handed_over(&mut self, node: NodeId, epoch: Epoch, view: View) {
+        if let Some(index) = self.config.membership.index_of(node).filter(|_| epoch == self.epoch()) {
+            self.tell(Input::HandedOver { from: index as ReplicaIndex, view });
+        }
+    }
+
     /// A record is in the journal, durable or only written.
     pub(super) fn on_recorded(&mut self, core: CoreNumber, id: PersistId, durable: bool) {
         if core == self.core_number {

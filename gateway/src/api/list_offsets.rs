@@ -136,7 +136,7 @@ async fn find(
     }
     partition.check_leader_epoch(wanted.current_leader_epoch)?;
     if wanted.timestamp == LATEST
-        && !exchange.is_settled(partition)
+        && exchange.may_trail(partition)
         && !tokio::time::timeout_at(deadline, markers::catch_up(ledgers, &partition.replica)).await.unwrap_or(false)
     {
         return Err(Refusal::NotLeader);

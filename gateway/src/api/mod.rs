@@ -264,7 +264,7 @@ async fn handle(
             context.answer(api, &list_config_resources::handle(session, ledgers, &request))
         }
         Request::DescribeQuorum(request) => context.answer(api, &describe_quorum::handle(session, ledgers, request)),
-        Request::ElectLeaders(request) => context.answer(api, &elect_leaders::handle(session, ledgers, request)),
+        Request::ElectLeaders(request) => context.answer(api, &elect_leaders::handle(session, ledgers, request).await),
         Request::AlterReplicaLogDirs(request) => {
             context.answer(api, &alter_replica_log_dirs::handle(session, dir, &request))
         }

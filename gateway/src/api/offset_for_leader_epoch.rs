@@ -61,7 +61,7 @@ fn end_of_epoch(
         Ordering::Less => (wanted.leader_epoch, end_of_earlier(reader, wanted.leader_epoch as u32)?),
         // It has not ended. Clients take its end for what is left of it, and would give up what another of our nodes has
         // shown them and this one does not know yet.
-        Ordering::Equal if exchange.ledgers.consensus.organisation_size() > 1 && !exchange.is_settled(partition) => {
+        Ordering::Equal if exchange.ledgers.consensus.organisation_size() > 1 && exchange.may_trail(partition) => {
             (wanted.leader_epoch, i64::MAX)
         }
         Ordering::Equal => (wanted.leader_epoch, reader.log_end_offset()),

@@ -21,6 +21,7 @@ use crate::exchange::Exchange;
 use crate::exchange::publish::{Publication, acknowledge};
 use crate::exchange::records;
 use crate::holds;
+use crate::leaders::{self, Traffic};
 use crate::server::connection::ConnectionError;
 use crate::topics::Topics;
 use crate::topics::settings::record_rules;
@@ -39,6 +40,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use uuid::Uuid;
+use waybill_consensus::node::Node;
 use waybill_ledger::contract::may_write;
 use waybill_ledger::organisation::{AclOperation, ProducerEpoch};
 use waybill_types::access::PartnerOperation;
@@ -63,6 +65,13 @@ struct Taken {
     partition: Partition,
     /// It is ordered in a later block than this.
     after: Height,
+}
+
+/// The wait for the batches of one request.
+struct Waiting {
+    node: Node,
+    taken_at: Instant,
+    deadline: Instant,
 }
 
 /// Gives each batch its place in its partition's queue. Waits for room in the node's memory, and until the records are checked.
@@ -92,7 +101,7 @@ pub async fn begin(
         for data in topic.partition_data {
             let index = data.index;
             let taken = match &known {
-                Ok(topic) => take(&session, exchange, &mut txn, topic, data).await,
+                Ok(topic) => take(&session, exchange, &mut txn, topic, request.acks, data).await,
                 Err(Failure { refusal, reason }) => {
                     Err(Refused { refusal: *refusal, reason: reason.clone(), faults: Vec::new() })
                 }
@@ -102,8 +111,9 @@ pub async fn begin(
         answers.push((TopicProduceResponse::default().with_name(topic.name).with_topic_id(topic.topic_id), partitions));
     }
     let timeout = Duration::from_millis(request.timeout_ms.max(0) as u64).clamp(TIMEOUT_MIN, TIMEOUT_MAX);
-    let deadline = Instant::now() + timeout;
-    Box::pin(finish(session.context, request.acks, answers, deadline))
+    let taken_at = Instant::now();
+    let waiting = Waiting { node: exchange.ledgers.consensus.clone(), taken_at, deadline: taken_at + timeout };
+    Box::pin(finish(session.context, request.acks, answers, waiting))
 }
 
 fn refusal_of_all(context: &Context, request: &ProduceRequest) -> Option<Refusal> {
@@ -195,6 +205,7 @@ async fn take(
     exchange: &Exchange,
     txn: &mut RequestTxn<'_>,
     topic: &Authorised<NamedTopic>,
+    acks: i16,
     data: PartitionProduceData,
 ) -> Result<Taken, Refused> {
     let (context, org) = (&session.context, &exchange.ledgers.org);
@@ -202,6 +213,10 @@ async fn take(
     let config = partition.config()?;
     if !session.trades() {
         return Err(Refused::because(Refusal::TopicDenied, format!("{org} has no connector: it only witnesses")));
+    }
+    // A producer that wants no answer would not send the batch again.
+    if acks != 0 {
+        exchange.redirects.check(partition.replica.ledger, &context.listener, Traffic::Produce)?;
     }
     if partition.has_halted() {
         let reason = "this node's replica of the partition has stopped: its log says why";
@@ -289,14 +304,14 @@ async fn finish(
     context: Context,
     acks: i16,
     answers: Answers,
-    deadline: Instant,
+    waiting: Waiting,
 ) -> Result<Option<Response>, ConnectionError> {
     let mut body = ProduceResponse::default().with_throttle_time_ms(throttle_time_ms(context.throttle_time));
     let mut failed = None;
     for (mut answered, partitions) in answers {
         for (index, taken) in partitions {
             let response = match taken {
-                Ok(taken) => acknowledged(context.version, index, taken, deadline).await,
+                Ok(taken) => acknowledged(context.version, index, taken, &waiting).await,
                 Err(reason) => refused(context.version, index, reason),
             };
             if response.error_code != 0 {
@@ -317,9 +332,12 @@ async fn finish(
     Ok(Some(context.answer(Api::Produce, &body)?))
 }
 
-async fn acknowledged(version: i16, index: i32, taken: Taken, deadline: Instant) -> PartitionProduceResponse {
+async fn acknowledged(version: i16, index: i32, taken: Taken, waiting: &Waiting) -> PartitionProduceResponse {
     let Taken { publication, partition, after } = taken;
-    let (executed, commitment) = match tokio::time::timeout_at(deadline, publication.executed()).await {
+    let (node, ledger) = (&waiting.node, partition.replica.ledger);
+    let executed = tokio::time::timeout_at(waiting.deadline, publication.executed()).await;
+    node.load().note_use(ledger, Some(waiting.taken_at.into_std()));
+    let (executed, commitment) = match executed {
         Ok(Ok(executed)) => executed,
         Ok(Err(refusal)) => return refused(version, index, refusal.into()),
         Err(_) => {
@@ -340,6 +358,10 @@ async fn acknowledged(version: i16, index: i32, taken: Taken, deadline: Instant)
                 .with_base_offset(base_offset)
                 .with_log_append_time_ms(append_time_ms)
                 .with_log_start_offset(reader.log_start_offset())
+        }
+        // The batch before it may still be under way at the old leader. If that is acknowledged first, this code would end a transaction.
+        Err(Refusal::OutOfOrderSequence) if leaders::has_just_moved(node, ledger) => {
+            refused(version, index, Refused::because(Refusal::NotLeader, "the partition has just moved"))
         }
         Err(refusal) if executed.outcome == Outcome::Rejected(Rejection::ContractDenied) => {
             let reason = Box::pin(contracts::denial(&partition.replica, after, commitment)).await;

@@ -2,6 +2,7 @@
 
 use super::introduction;
 use crate::error::{Failure, Refusal};
+use crate::leaders;
 use crate::security::{Address, Listener};
 use std::sync::Arc;
 use std::time::Duration;
@@ -120,13 +121,13 @@ impl Ledgers {
         brokers
     }
 
-    /// Which of these gateways clients are to use for a ledger. Any other that keeps it serves them as well.
+    /// Which of these gateways clients are to use for a ledger: the assigned one, or else the first in the order of preference.
     pub fn leader(&self, ledger: LedgerId, gateways: &[(NodeId, Address)]) -> NodeId {
         let is_there = |node: &NodeId| gateways.iter().any(|(there, _)| there == node);
-        let preferred = self.consensus.gateways(ledger).into_iter().find(is_there);
+        let assigned = self.organisation().assignment(ledger).map(|assignment| assignment.leader).filter(is_there);
+        let preferred = assigned.or_else(|| self.consensus.gateways(ledger).into_iter().find(is_there));
         // Where a connector beside the storage is preferred, which lets no clients in, its gateways take turns.
-        let turn = ledger.partition as usize + usize::from(ledger.topic.0[0]);
-        let next = || gateways.get(turn % gateways.len().max(1)).map(|(node, _)| *node);
+        let next = || gateways.get(leaders::turn(ledger) % gateways.len().max(1)).map(|(node, _)| *node);
         preferred.or_else(next).unwrap_or(self.node)
     }
 

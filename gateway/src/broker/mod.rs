@@ -28,6 +28,7 @@ use crate::groups::group;
 use crate::groups::key::GroupKey;
 use crate::health::Monitor;
 use crate::lag::Lag;
+use crate::leaders::{self, Policy};
 use crate::security::{Listener, Users};
 use crate::topics::{Topics, policies, retention};
 use crate::txns::TxnCoordinator;
@@ -74,6 +75,8 @@ pub struct Settings {
     pub events: events::Settings,
     /// The detector of unusual behaviour.
     pub detector: detector::Settings,
+    /// How work avoids slow nodes.
+    pub load_policy: Policy,
     /// Whose topics clients know under their plain names.
     pub plain_names: PlainNames,
     /// What users may do beside the organisation's ACLs.
@@ -113,6 +116,7 @@ impl Settings {
             ledger_retention: None,
             events: events::Settings::default(),
             detector: detector::Settings::default(),
+            load_policy: Policy::default(),
             plain_names: PlainNames::All,
             permissions: Permissions::default(),
             connections_max: 10_000,
@@ -320,6 +324,15 @@ impl Broker {
             stop.subscribe(),
         );
         tasks.push(tokio::spawn(txns.clone().run_upkeep()));
+        if settings.load_policy != Policy::Fixed {
+            ledgers.consensus.balance_load();
+        }
+        tasks.push(tokio::spawn(leaders::follow(
+            ledgers.clone(),
+            settings.load_policy,
+            groups.state(),
+            stop.subscribe(),
+        )));
         let topics = Arc::new(Topics::new(ledgers.clone(), settings.clone(), detection));
         tasks.push(tokio::spawn(detector::follow(topics.clone(), stop.subscribe())));
         tasks.push(tokio::spawn(events::follow(topics.clone(), groups.state(), stop.subscribe())));

@@ -76,6 +76,7 @@ impl ConnectorConfig {
         settings.ledger_retention = self.process.ledger_retention;
         settings.events = self.process.events.clone();
         settings.detector = self.process.detector;
+        settings.load_policy = self.process.load_policy;
         settings.payloads.cache_bytes_limit = self.cache_bytes;
         settings.payloads.serve.connections_limit = CONNECTIONS_MAX;
         settings.payloads.serve.handed_over_bytes_limit = self.gateways_bytes;

@@ -239,6 +239,7 @@ impl NodeConfig {
             ledger_retention: self.process.ledger_retention,
             events: self.process.events.clone(),
             detector: self.process.detector,
+            load_policy: self.process.load_policy,
             default_partitions: self.num_partitions,
             auto_create_topics: self.auto_create_topics,
             default_readers: self.default_readers.clone(),

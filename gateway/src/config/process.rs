@@ -47,6 +47,8 @@ pub struct ProcessConfig {
     pub(super) events: crate::events::Settings,
     /// The detector of unusual behaviour.
     pub(super) detector: crate::detector::Settings,
+    /// How work avoids slow nodes.
+    pub(super) load_policy: crate::leaders::Policy,
     /// Where the settings were given. Set when all of them have been read.
     pub(super) origins: Origins,
 }
@@ -86,6 +88,7 @@ impl ProcessConfig {
         let ledger_retention = values.read("ledger.retention", "never", duration_or_never);
         let events = super::events::read(values, &dir);
         let detector = super::detector::read(values);
+        let load_policy = values.read("load.policy", "cost", str::parse);
         Some(ProcessConfig {
             genesis: genesis?,
             keys: keys?,
@@ -99,6 +102,7 @@ impl ProcessConfig {
             ledger_retention: ledger_retention?,
             events: events?,
             detector: detector?,
+            load_policy: load_policy?,
             origins: Origins::default(),
         })
     }

@@ -27,6 +27,8 @@ pub(super) const BUSY_PAUSE: Duration = Duration::from_millis(50);
 const ORDER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How far back a restarted node looks for batches that it has not acknowledged.
 const UNACKNOWLEDGED_ENTRIES_MAX: usize = 10_000;
+/// By this age a batch has been copied to the other nodes of its sender.
+const COPIED_AFTER_MS: u64 = 2_000;
 const ENTRIES_PER_LOOKUP: usize = 256;
 
 /// What a partition has deleted or erased, at one moment.
@@ -175,6 +177,16 @@ impl NodeLedgers for EvidenceLedgers {
 
     fn findings(&self) -> Findings {
         self.0.findings().clone()
+    }
+
+    fn better_source(&self, ledger: LedgerId, offset: Offset, holder: NodeId) -> Option<NodeId> {
+        let (load, system) = (self.0.load(), self.0.global().system());
+        let connectors =
+            system.roster().nodes_of(system.org_of(holder)?).iter().filter(|node| node.connector_address.is_some());
+        let better = load.better_than(holder, connectors.map(|node| node.id))?;
+        // A newer batch would come from the slow holder anyway, by a longer way.
+        let sent_ms = self.0.replica(ledger)?.reader.entry_at(offset).ok()??.time_ms;
+        (load.is_away(holder) || self.0.clock().now_ms() >= sent_ms + COPIED_AFTER_MS).then_some(better)
     }
 
     fn records_requests(&self, ledger: LedgerId) -> bool {

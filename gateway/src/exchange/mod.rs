@@ -16,6 +16,7 @@ use crate::access::names::NamedTopic;
 use crate::broker::{Ledgers, Partition};
 use crate::contracts::payloads::Checker;
 use crate::error::Refusal;
+use crate::leaders::Redirects;
 use dashmap::DashMap;
 use deliver::Undelivered;
 use payloads::Payloads;
@@ -38,6 +39,8 @@ const PIPELINE_BYTES: usize = 8 << 20;
 pub struct Exchange {
     /// Where batches are announced.
     pub ledgers: Ledgers,
+    /// What clients are told after a partition has moved.
+    pub redirects: Redirects,
     /// None for a witness.
     connector: Option<Payloads>,
     checker: Arc<Checker>,
@@ -57,6 +60,7 @@ impl Exchange {
     /// With room for so many bytes of batches on their way to the store.
     pub fn new(ledgers: Ledgers, connector: Option<Payloads>, checker: Arc<Checker>, room_bytes: usize) -> Self {
         Exchange {
+            redirects: Redirects::new(ledgers.clone()),
             ledgers,
             connector,
             checker,
@@ -81,6 +85,11 @@ impl Exchange {
     pub fn is_settled(&self, partition: &Partition) -> bool {
         let long_enough = self.started.elapsed().min(self.ledgers.consensus.serving_for()) > SETTLED_AFTER;
         long_enough && !partition.replica.progress().borrow().behind
+    }
+
+    /// Whether clients may know of more than this node has: it is not settled, or the partition has moved.
+    pub fn may_trail(&self, partition: &Partition) -> bool {
+        !self.is_settled(partition) || self.redirects.may_trail(partition)
     }
 
     /// The queue of a partition.

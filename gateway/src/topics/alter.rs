@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use waybill_ledger::contract::{Topic, Visibility, conditions};
 use waybill_types::access::AlterSettings;
 use waybill_types::transaction::{AddPartitions, MovePartitions, SystemChange};
-use waybill_types::{NodeId, Outcome, Rejection, Rules};
+use waybill_types::{LedgerId, NodeId, Outcome, Rejection, Rules};
 
 /// The topic, unless it is only awaited.
 fn created(topic: &NamedTopic) -> Result<&Topic, Failure> {
@@ -81,7 +81,7 @@ impl Topics {
         // As many replicas as its other partitions have.
         let factor = topic.partitions.first().map_or(-1, |replicas| replicas.len() as i16);
         let placement = |partition| match topic.visibility() {
-            Visibility::Network => place(&self.ledgers, factor, partition, None),
+            Visibility::Network => place(&self.ledgers, factor, LedgerId::new(topic.id, partition as u32), None),
             // Who has the others may have these.
             Visibility::Parties => Ok(placement::like_the_first(&self.ledgers, topic, partition)),
         };

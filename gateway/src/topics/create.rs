@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use waybill_ledger::contract::{Settings, Topic, Visibility};
 use waybill_ledger::organisation::NameTarget;
 use waybill_types::transaction::{CreateTopic, SystemChange};
-use waybill_types::{OrgId, Outcome, Rejection};
+use waybill_types::{LedgerId, OrgId, Outcome, Rejection};
 
 /// How soon a topic is planned anew after the network has changed.
 const STALE_PAUSE: Duration = Duration::from_millis(50);
@@ -43,7 +43,7 @@ impl Topics {
         let parties = for_parties.then(|| readers.iter().chain([&self.ledgers.org]).collect::<BTreeSet<_>>());
         let placement = |partition: i32| match &new.assigned {
             Some(assigned) => Ok(assigned[partition as usize].clone()),
-            None => place(&self.ledgers, new.replication_factor, partition as usize, parties.as_ref()),
+            None => place(&self.ledgers, new.replication_factor, LedgerId::new(id, partition as u32), parties.as_ref()),
         };
         Ok(CreateTopic {
             name: new.name.clone(),

@@ -4,8 +4,10 @@
 use crate::broker::Ledgers;
 use crate::error::{Failure, Refusal};
 use std::collections::{BTreeMap, BTreeSet};
+use waybill_consensus::load::Load;
 use waybill_ledger::contract::{SystemState, Topic};
 use waybill_ledger::placement::{BFT_FACTOR_MIN, REPLICATION_FACTORS, shared_factor_max, spread};
+use waybill_pbft::primary_of;
 use waybill_types::{LedgerId, NodeId, OrgId};
 
 /// The replicas of a partition that does not say how many, and the least it gets: 4, where there are so many organisations.
@@ -39,7 +41,7 @@ fn nodes_by_organisation(system: &SystemState) -> Vec<Vec<NodeId>> {
 pub(super) fn place(
     ledgers: &Ledgers,
     replication_factor: i16,
-    partition: usize,
+    ledger: LedgerId,
     parties: Option<&BTreeSet<&OrgId>>,
 ) -> Result<Vec<NodeId>, Failure> {
     let system = ledgers.system();
@@ -70,7 +72,30 @@ pub(super) fn place(
         organisations.sort_by_key(|nodes| !nodes.first().is_some_and(is_party));
         organisations.truncate(factor);
     }
-    Ok(spread(&organisations, factor, partition))
+    let (load, mut nodes) = (ledgers.consensus.load(), spread(&organisations, factor, ledger.partition as usize));
+    replace_slow(load, &organisations, &mut nodes);
+    order_primaries(load, ledger, &mut nodes);
+    Ok(nodes)
+}
+
+/// Replaces a slow node by a quicker one of its organisation. Another organisation gets its seat only if the node is away: otherwise a
+/// partner could gain seats by claiming to be idle.
+fn replace_slow(load: &Load, organisations: &[Vec<NodeId>], nodes: &mut [NodeId]) {
+    for at in 0..nodes.len() {
+        let (node, is_free) = (nodes[at], |other: &NodeId| !nodes.contains(other));
+        let of_same = organisations.iter().filter(|others| others.contains(&node)).flatten().copied().filter(is_free);
+        let of_others = organisations.iter().filter(|others| load.is_away(node) && others.iter().all(is_free));
+        let better = load.better_than(node, of_same).or_else(|| load.better_than(node, of_others.flatten().copied()));
+        nodes[at] = better.unwrap_or(node);
+    }
+}
+
+/// Puts slow nodes where they become primary last.
+fn order_primaries(load: &Load, ledger: LedgerId, nodes: &mut [NodeId]) {
+    let first = usize::from(primary_of(ledger, nodes.len(), 0));
+    nodes.rotate_left(first);
+    load.slow_last(nodes);
+    nodes.rotate_right(first);
 }
 
 /// The nodes that order a topic's first partition, another one of them as the primary.
@@ -78,6 +103,7 @@ pub(super) fn like_the_first(ledgers: &Ledgers, topic: &Topic, partition: usize)
     let mut nodes = replicas(ledgers, topic, 0);
     let turn = partition % nodes.len().max(1);
     nodes.rotate_left(turn);
+    order_primaries(ledgers.consensus.load(), LedgerId::new(topic.id, partition as u32), &mut nodes);
     nodes
 }
 

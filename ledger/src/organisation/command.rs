@@ -4,6 +4,7 @@ use super::acls::AlterAcls;
 use super::alerts::AlertCommand;
 use super::events::EventCommand;
 use super::gateways::Registration;
+use super::leaders::LeaderChange;
 use super::names::NameChange;
 use super::quotas::QuotaChange;
 use super::txns::{ProducerEpoch, TxnCommand, TxnError};
@@ -54,6 +55,8 @@ pub enum Command {
     Events(EventCommand),
     /// Alerts are raised or marked.
     Alerts(AlertCommand),
+    /// Partitions get other leaders.
+    Leaders(Vec<LeaderChange>),
 }
 codec_enum!(Command {
     1 => CommitOffsets,
@@ -75,6 +78,7 @@ codec_enum!(Command {
     17 => Configure,
     18 => Events,
     19 => Alerts,
+    24 => Leaders,
 });
 
 /// A coordinator's command.
@@ -204,6 +208,8 @@ pub enum Answer {
     Events(bool),
     /// The alerts that were started or marked.
     Alerts(Vec<u64>),
+    /// For each change of a leader, whether it is in force.
+    Leaders(Vec<bool>),
 }
 codec_enum!(Answer {
     1 => OffsetsCommitted,
@@ -224,6 +230,7 @@ codec_enum!(Answer {
     16 => Configured,
     18 => Events,
     19 => Alerts,
+    24 => Leaders,
 });
 
 /// A contiguous range of producer ids.

@@ -11,6 +11,7 @@ pub mod alerts;
 mod command;
 pub mod events;
 mod gateways;
+mod leaders;
 mod names;
 mod quotas;
 mod state;
@@ -25,6 +26,7 @@ pub use command::{
     OffsetOutcome, ProducerIds, Refusal, SaveGroup,
 };
 pub use gateways::{AdvertisedListener, Coordination, Registration, SECRET_BYTES};
+pub use leaders::{Assignment, LeaderChange};
 pub use names::{AwaitName, AwaitedTopic, BindName, NAMES_MAX, NameChange, NameTarget, PartnerTopic};
 pub use quotas::{QUOTA_NAME_BYTES_MAX, QUOTAS_MAX, Quota, QuotaChange, QuotaEntity, QuotaKey};
 pub use state::Limits;
@@ -40,8 +42,9 @@ pub use users::{
 use bytes::Bytes;
 use parking_lot::RwLock;
 use state::State;
+use std::sync::atomic::{AtomicU64, Ordering};
 use waybill_types::codec::{Codec, DecodeError};
-use waybill_types::ids::TopicId;
+use waybill_types::ids::{LedgerId, TopicId};
 
 /// The longest metadata string of a committed offset, in bytes (Kafka's `offset.metadata.max.bytes`).
 pub const OFFSET_METADATA_BYTES_MAX: usize = 4096;
@@ -65,6 +68,7 @@ pub fn producer_prefix(producer_id: i64) -> Option<u16> {
 #[derive(Debug)]
 pub struct Organisation {
     state: RwLock<State>,
+    assignments_revision: AtomicU64,
 }
 
 impl Organisation {
@@ -87,7 +91,7 @@ impl Organisation {
         if prefix > PRODUCER_PREFIX_MAX {
             return Err(DecodeError::Invalid("an organisation's prefix has at most 15 bits"));
         }
-        Ok(Organisation { state: RwLock::new(State::new(prefix, limits)) })
+        Ok(Organisation { state: RwLock::new(State::new(prefix, limits)), assignments_revision: AtomicU64::new(0) })
     }
 
     /// Applies an encoded [`Command`] and returns the encoded [`Answer`]. Bytes that are no command change nothing.
@@ -96,6 +100,9 @@ impl Organisation {
             Ok(command) => self.state.write().apply(command),
             Err(_) => Answer::Refused(Refusal::Malformed),
         };
+        if matches!(answer, Answer::Leaders(_)) {
+            self.assignments_revision.fetch_add(1, Ordering::Release);
+        }
         answer.to_bytes()
     }
 
@@ -162,6 +169,21 @@ impl Organisation {
     /// The organisation's nodes with their listeners, in the order of their ids.
     pub fn gateways(&self) -> Vec<Registration> {
         self.state.read().gateways.registered().cloned().collect()
+    }
+
+    /// Which gateway is to lead a partition; none before that has been decided.
+    pub fn assignment(&self, ledger: LedgerId) -> Option<Assignment> {
+        self.state.read().leaders.assignments.get(&ledger).copied()
+    }
+
+    /// The partitions that have an assignment, in order.
+    pub fn assigned(&self) -> Vec<LedgerId> {
+        self.state.read().leaders.assignments.keys().copied().collect()
+    }
+
+    /// Differs after every change of an assignment. It is not the same at all nodes.
+    pub fn assignments_revision(&self) -> u64 {
+        self.assignments_revision.load(Ordering::Acquire)
     }
 
     /// Who coordinates the groups; none before anybody was appointed.
@@ -237,7 +259,9 @@ impl Organisation {
     /// Replaces the state by a snapshot of the same organisation; on an error nothing changes.
     pub fn install(&self, snapshot: &Bytes) -> Result<(), DecodeError> {
         let installed = State::from_bytes(snapshot)?;
-        self.state.write().replace(installed)
+        self.state.write().replace(installed)?;
+        self.assignments_revision.fetch_add(1, Ordering::Release);
+        Ok(())
     }
 }
 

@@ -8,6 +8,7 @@ use super::command::{
 };
 use super::events::EventLog;
 use super::gateways::{Gateways, StoredGateways};
+use super::leaders::Leaders;
 use super::names::Names;
 use super::quotas::Quotas;
 use super::txns::{AddToTxn, ProducerEpoch, TxnCommand, TxnError, TxnStep, Txns};
@@ -33,6 +34,7 @@ const WITH_NAMES_AND_ACLS: u8 = 5;
 const WITH_TXNS_AND_SETTINGS: u8 = 6;
 const WITH_EVENTS: u8 = 7;
 const WITH_ALERTS: u8 = 8;
+const WITH_LEADERS: u8 = 9;
 
 /// How much an organisation may keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +77,7 @@ pub(super) struct State {
     pub(super) groups: BTreeMap<String, Group>,
     pub(super) users: Users,
     pub(super) gateways: Gateways,
+    pub(super) leaders: Leaders,
     pub(super) quotas: Quotas,
     pub(super) names: Names,
     pub(super) acls: Acls,
@@ -94,6 +97,7 @@ impl State {
             groups: BTreeMap::new(),
             users: Users::default(),
             gateways: Gateways::default(),
+            leaders: Leaders::default(),
             quotas: Quotas::default(),
             names: Names::default(),
             acls: Acls::default(),
@@ -105,7 +109,9 @@ impl State {
     }
 
     fn snapshot_version(&self) -> u8 {
-        if self.alerts != AlertList::default() {
+        if self.leaders != Leaders::default() {
+            WITH_LEADERS
+        } else if self.alerts != AlertList::default() {
             WITH_ALERTS
         } else if self.events != EventLog::default() {
             WITH_EVENTS
@@ -147,6 +153,7 @@ impl State {
             Command::AllocateProducerIds(count) => {
                 allocate_producer_ids(self.prefix, &mut self.producer_ids_used, count).map(Answer::ProducerIds)
             }
+            Command::Leaders(changes) => Ok(Answer::Leaders(self.leaders.apply(changes))),
             Command::AlterQuotas(changes) => self.quotas.alter(changes),
             Command::AlterNames(changes) => self.names.alter(changes),
             Command::AlterAcls(change) => self.acls.alter(change),
@@ -345,12 +352,15 @@ impl Codec for State {
         if version >= WITH_ALERTS {
             self.alerts.encode(out);
         }
+        if version >= WITH_LEADERS {
+            self.leaders.encode(out);
+        }
     }
 
     /// The limits are not in a snapshot: they come from where it is installed.
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let (magic, version) = <([u8; 7], u8)>::decode(input)?;
-        if magic != MAGIC || !(1..=WITH_ALERTS).contains(&version) {
+        if magic != MAGIC || !(1..=WITH_LEADERS).contains(&version) {
             return Err(DecodeError::Invalid("not a snapshot of an organisation ledger, or of another version"));
         }
         let mut state = State::new(u16::decode(input)?, Limits::default());
@@ -393,6 +403,9 @@ impl Codec for State {
         }
         if version >= WITH_ALERTS {
             state.alerts = AlertList::decode(input)?;
+        }
+        if version >= WITH_LEADERS {
+            state.leaders = Leaders::decode(input)?;
         }
         Ok(state)
     }

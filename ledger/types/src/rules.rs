@@ -7,7 +7,7 @@
 //! | rules | add |
 //! |---|---|
 //! | 0.1 | what every program knows |
-//! | 0.2 | two organisations may own topics of the same name; who may use a topic, and its settings, can change, and who is shut out can still tell what it got before; partitions can delete what is older than their owner wants, erase batches, and be compacted; nodes can cut their ledgers; origins whose transactions are rejected wait; checkpoints may wait; Kafka's transactions, and groups of KIP-848; contracts, events, sealing, and deadlines for deliveries; signed requests in `Retrieve`, and disputes; holds on partners; a ledger's first block says by which rules it begins |
+//! | 0.2 | two organisations may own topics of the same name; who may use a topic, and its settings, can change, and who is shut out can still tell what it got before; partitions can delete what is older than their owner wants, erase batches, and be compacted; nodes can cut their ledgers; origins whose transactions are rejected wait; checkpoints may wait; Kafka's transactions, and groups of KIP-848; contracts, events, sealing, and deadlines for deliveries; signed requests in `Retrieve`, and disputes; holds on partners; work avoids slow nodes; a ledger's first block says by which rules it begins |
 //!
 //! # How a ledger comes to newer rules
 //! Its replicas [vote](crate::Reconfiguration) for an epoch with newer rules, as they do for other members, and these begin with
@@ -99,6 +99,12 @@ impl Rules {
 
     /// Organisations' ledgers can have alerts.
     pub fn know_alerts(self) -> bool {
+        self >= Rules::SECOND
+    }
+
+    /// Organisations' ledgers can assign leaders, nodes answer probes of their load, a primary can hand over its view, and each of a
+    /// sender's nodes serves its batches.
+    pub fn balance_load(self) -> bool {
         self >= Rules::SECOND
     }
 

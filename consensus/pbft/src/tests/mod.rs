@@ -8,6 +8,7 @@
 //! | `catch_up` | whom blocks are asked of, how often, and what a replica does with them |
 //! | `opening` | what a view change proves and a new view must propose, as functions |
 //! | `view_changes` | replaced primaries, batches that come back, null requests, timeouts, censorship |
+//! | `hand_over` | a primary that gives up its view |
 //! | `primaries` | equivocation to every split, slow primaries, holes, invalid bodies, proposals and openings |
 //! | `timers` | when time runs, and what gives a primary more of it |
 //! | `recovery` | restarts: identical votes, no second vote, what the journal must hold |
@@ -70,6 +71,7 @@ mod encoding;
 mod epochs;
 mod floods;
 mod forgotten;
+mod hand_over;
 mod machines;
 mod memory;
 mod model;

@@ -24,6 +24,7 @@ impl Task {
                 Some(Arrived::Placed(placement)) => self.on_placed(placement),
                 Some(Arrived::LeaveSegmentsBefore(segment)) => self.leave_segments_before(segment),
                 Some(Arrived::PeerFellSilent) => self.voting.fit_timeout(self.clock.now_ms()),
+                Some(Arrived::HandedOver(from, epoch, view)) => self.voting.on_handed_over(from, epoch, view),
                 None => break,
             }
         }

@@ -206,6 +206,7 @@ async fn read_partition(
         batches: Vec::from_iter(found.events),
     };
     let Some((partition, wanted)) = found.batches.filter(|(_, wanted)| wanted.bytes_max > 0) else { return fetched };
+    exchange.ledgers.consensus.load().note_use(partition.replica.ledger, None);
     match deliver::read(exchange, &partition, wanted, deadline).await {
         Ok(batches) => fetched.batches = batches,
         // Nothing is wrong with the request: the consumer asks again, and meanwhile gets other partitions' data.

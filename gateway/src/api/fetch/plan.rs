@@ -11,6 +11,7 @@ use crate::events;
 use crate::exchange::Exchange;
 use crate::exchange::deliver::{Isolation, Wanted};
 use crate::holds;
+use crate::leaders::Traffic;
 use kafka_protocol::messages::fetch_request::FetchPartition;
 use kafka_protocol::messages::{FetchRequest, TopicName};
 use uuid::Uuid;
@@ -78,9 +79,14 @@ impl Plan {
                         .ledger(wanted.partition)
                         .and(events_opened)
                         .and_then(|()| find_events(exchange, wanted, left, plan.bytes == 0)),
-                    Ok(topic) => exchange
-                        .partition(topic, wanted.partition)
-                        .and_then(|partition| find(exchange, partition, wanted, isolation, left, plan.bytes == 0)),
+                    Ok(topic) => exchange.partition(topic, wanted.partition).and_then(|partition| {
+                        exchange.redirects.check(
+                            partition.replica.ledger,
+                            &session.context.listener,
+                            Traffic::Fetch,
+                        )?;
+                        find(exchange, partition, wanted, isolation, left, plan.bytes == 0)
+                    }),
                     Err(failure) => Err(failure.refusal),
                 };
                 match &found {
@@ -167,7 +173,9 @@ fn find(
         return Err(Refusal::OffsetOutOfRange);
     }
     if wanted.fetch_offset > reader.log_end_offset() {
-        return Err(if exchange.is_settled(&partition) { Refusal::OffsetOutOfRange } else { Refusal::GatewayBehind });
+        let is_mistaken =
+            exchange.is_settled(&partition) && exchange.redirects.is_out_of_range(&partition, wanted.fetch_offset);
+        return Err(if is_mistaken { Refusal::OffsetOutOfRange } else { Refusal::GatewayBehind });
     }
     if wanted.fetch_offset == high_watermark && partition.has_halted() {
         // Nothing more will come from this node.

@@ -224,6 +224,7 @@ impl<'a> Cluster<'a> {
             config,
             learners: Arc::default(),
             findings: Default::default(),
+            load: Arc::default(),
             envelope_transactions_max: 1024,
             recovered,
             identity: me,

@@ -60,6 +60,7 @@ impl Partition {
             config: stage.config_alone(ledger),
             learners: Arc::default(),
             findings: Default::default(),
+            load: Arc::default(),
             envelope_transactions_max: 1024,
             recovered: Recovered::new(0),
             identity,

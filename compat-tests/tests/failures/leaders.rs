@@ -1,0 +1,151 @@
+//! One of an organisation's three nodes becomes slow, recovers, and is killed. Work avoids it, and applications see no error.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+
+use rdkafka::producer::Producer;
+use waybill_compat_tests::librdkafka::{self, Record, create_partitions_on, create_topic, produce, read_all, texts};
+use waybill_compat_tests::network::ORGANISATIONS;
+use waybill_compat_tests::organisations::{ACME_NODES, Organisations, Process, take};
+use waybill_compat_tests::wait::{LIMIT, eventually};
+use waybill_compat_tests::{http, transactions, wire};
+
+use crate::load::{StopOnDrop, acknowledges_more, assert_all_there, send_until};
+
+/// Acme's first node, which has the replicas of the first partitions of each topic.
+const SLOW: i32 = 1;
+const ELECT_LEADERS: i16 = 43;
+const ELECTION_NOT_NEEDED: i16 = 84;
+
+#[test]
+fn work_avoids_a_slow_node_and_applications_see_no_error() {
+    let further = [("acme-2", "acme"), ("acme-3", "acme"), ("globex-2", "globex")];
+    let organisations = Organisations::with_nodes(&[&ORGANISATIONS.map(|name| (name, name))[..], &further].concat());
+    let mut nodes = organisations.start();
+    let (slow, brokers) = (take(&mut nodes, "acme"), organisations.brokers("acme"));
+    for (topic, partitions) in [("orders", 3), ("payments", 1), ("archive", 1)] {
+        let members = [&[SLOW, 2, 3, 4][..]; 3];
+        create_partitions_on(&brokers, topic, &members[..partitions], &[]).expect("a new topic");
+    }
+    let all_name = |topic: &str, is_wanted: &dyn Fn(i32) -> bool| {
+        eventually(&format!("all gateways name the same leaders of {topic}"), LIMIT, || {
+            let named = ACME_NODES.map(|name| partitions(&organisations.kafka(name), topic));
+            let is_right = !named[0].is_empty() && named[0].iter().all(|(leader, _)| is_wanted(*leader));
+            (is_right && named.iter().all(|other| *other == named[0])).then_some(())
+        })
+    };
+    all_name("archive", &|leader| leader == SLOW);
+    produce(&brokers, "archive", &[], &[Record { value: Some(b"old".to_vec()), ..Record::default() }]);
+
+    let producer = librdkafka::producer(&brokers, &[("enable.idempotence", "true"), ("linger.ms", "100")]);
+    let (stop, recovered) = (&AtomicBool::new(false), &AtomicBool::new(false));
+    let (sent, committed) = thread::scope(|scope| {
+        let (stopping, recovering) = (StopOnDrop(stop), StopOnDrop(recovered));
+        let sending = scope.spawn(|| send_until(stop, &producer, 0));
+        let committing = scope.spawn(|| commit_until(stop, &brokers));
+        acknowledges_more(&producer, 100, "at first");
+
+        scope.spawn(|| slow.stutter_until(recovered));
+        ["orders", "payments"].iter().for_each(|topic| all_name(topic, &|leader| leader != SLOW));
+        eventually("the old leader redirects producers", LIMIT, || {
+            let (_, metrics) = http::get(&organisations.http("acme"), "/metrics")?;
+            metrics.contains("waybill_produce_refused_total{reason=\"NotLeader\"}").then_some(())
+        });
+        acknowledges_more(&producer, 100, "at the new leaders");
+        new_topics_avoid_it(&organisations.kafka("acme-2"));
+        it_hands_over_its_views(&organisations);
+        drop(recovering);
+        eventually("the preferred leader is elected", LIMIT, || {
+            [0, ELECTION_NOT_NEEDED]
+                .contains(&elect_preferred(&organisations.kafka("acme-2"), "payments"))
+                .then_some(())
+        });
+        all_name("payments", &|leader| leader == SLOW);
+        acknowledges_more(&producer, 100, "afterwards");
+        drop(stopping);
+        (sending.join().expect("the sender"), committing.join().expect("transactions without an error"))
+    });
+    producer.flush(LIMIT).expect("all records delivered");
+    assert_eq!((producer.context().failures(), producer.context().acknowledged_count()), (vec![], sent));
+    assert_all_there(&organisations.kafka("acme-2"), sent, "acme");
+    assert_eq!(texts(&read_all(&organisations.kafka("globex"), "payments", &[0], committed.len())), committed);
+
+    // Globex's second node has never led this partition, so it has not pulled the batch.
+    slow.kill();
+    eventually("a partner gets the batch from another node of its sender", LIMIT, || {
+        wire::fetch_batches(&organisations.kafka("globex-2"), "archive", 0, 0).ok().filter(|batch| !batch.is_empty())
+    });
+    assert!(http::metric(&organisations.http("globex-2"), "waybill_connector_pulls_diverted_total").is_some());
+    nodes.into_iter().for_each(Process::terminate);
+}
+
+/// Commits one value in each transaction, and returns the values.
+fn commit_until(stop: &AtomicBool, brokers: &str) -> Vec<String> {
+    let (producer, mut values) = (transactions::producer(brokers, "payer"), Vec::new());
+    while !stop.load(Ordering::Relaxed) {
+        values.push(values.len().to_string());
+        transactions::begin_with(&producer, &["payments"], &values[values.len() - 1]);
+        transactions::commit(&producer);
+    }
+    values
+}
+
+fn new_topics_avoid_it(broker: &str) {
+    let mut names = (0..).map(|number| format!("new-{number}"));
+    eventually("a new topic has its replica on a quicker node", LIMIT, || {
+        let topic = names.next()?;
+        create_topic(broker, &topic, 1, &[]).ok()?;
+        partitions(broker, &topic).first().filter(|(_, replicas)| !replicas.contains(&SLOW)).map(drop)
+    });
+}
+
+/// A partition's first primary follows from its topic's random id, so partitions are added until the node leads one.
+fn it_hands_over_its_views(organisations: &Organisations) {
+    let has_handed_over = || http::metric(&organisations.http("acme"), "waybill_pbft_views_handed_over_total");
+    let (broker, mut names) = (organisations.kafka("globex"), (0..).map(|number| format!("views-{number}")));
+    eventually("the slow primary hands over a view", LIMIT, || {
+        has_handed_over().map(drop).or_else(|| {
+            let topic = names.next()?;
+            create_partitions_on(&broker, &topic, &[&[SLOW, 2, 3, 4][..]; 6], &[]).ok()?;
+            let records = Vec::from_iter((0..6).map(|partition| Record { partition, ..Record::default() }));
+            (0..20).find_map(|_| {
+                produce(&broker, &topic, &[], &records);
+                has_handed_over().map(drop)
+            })
+        })
+    });
+    let logs = || ORGANISATIONS.map(|name| std::fs::read_to_string(organisations.log(name)).expect("a log")).concat();
+    eventually("the view changes for that reason", LIMIT, || logs().contains("reason=HandOver").then_some(()));
+}
+
+/// The error code of a preferred election for partition 0.
+fn elect_preferred(broker: &str, topic: &str) -> i16 {
+    let [one, partition, timeout_ms] = [1, 0, 10_000].map(i32::to_be_bytes);
+    let body =
+        [&one[..], &(topic.len() as i16).to_be_bytes(), topic.as_bytes(), &one, &partition, &timeout_ms].concat();
+    let response = wire::Wire::ask(broker, &wire::request(ELECT_LEADERS, 0, 1, &body));
+    let mut fields = wire::Fields(&response);
+    fields.take(4 + 4 + 4 + 2 + topic.len() + 4 + 4); // correlation id, throttle time, one topic, one partition
+    fields.i16()
+}
+
+/// Leader and replicas of each partition, as this gateway names them.
+fn partitions(broker: &str, topic: &str) -> Vec<(i32, BTreeSet<i32>)> {
+    let response = wire::Wire::ask(broker, &wire::metadata_request(1, topic));
+    let mut fields = wire::Fields(&response);
+    fields.take(4); // correlation id
+    for _ in 0..fields.i32() {
+        let _ = (fields.i32(), fields.string(), fields.i32());
+        let rack_bytes = usize::try_from(fields.i16()).unwrap_or(0);
+        fields.take(rack_bytes);
+    }
+    // Controller, number of topics, error, name, and whether the topic is internal.
+    let _ = (fields.i32(), fields.i32(), fields.i16(), fields.string(), fields.take(1));
+    let partitions = (0..fields.i32()).map(|_| {
+        let (_error, _index, leader) = (fields.i16(), fields.i32(), fields.i32());
+        let [replicas, _in_sync] = [(); 2].map(|()| (0..fields.i32()).map(|_| fields.i32()).collect::<BTreeSet<_>>());
+        (leader, replicas)
+    });
+    partitions.collect()
+}

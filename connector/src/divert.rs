@@ -1,0 +1,57 @@
+//! Pulls from another node of the sender, where the one that holds a batch is slow or away. Each of an organisation's nodes keeps a copy of
+//! what the organisation sends.
+
+use crate::consignment::Consignment;
+use crate::deliver::Delivery;
+use crate::pull::{PullError, Pulled};
+use metrics::counter;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use waybill_types::NodeId;
+
+/// How often a pull that is under way looks for a better source: the holder may turn out to be away only later.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+
+impl Delivery {
+    /// As [`Puller::pull`](crate::pull::Puller::pull). What another node does not deliver in half of the remaining time is pulled from the
+    /// holder, and only the holder's failures are handed over.
+    pub(crate) async fn pull_from_best(
+        &self,
+        wanted: &[Consignment],
+        deadline: Instant,
+        mut hand_over: impl FnMut(usize, Result<Pulled, PullError>),
+    ) {
+        let mut done = 0;
+        let from_holder = self.puller.pull(wanted, deadline, |index, pulled| {
+            done = index + 1;
+            hand_over(index, pulled);
+        });
+        let connector = tokio::select! {
+            biased;
+            connector = self.better_source(wanted) => connector,
+            () = from_holder => return,
+        };
+        counter!("waybill_connector_pulls_diverted_total").increment(1);
+        let diverted: Vec<_> = wanted[done..].iter().map(|batch| Consignment { connector, ..batch.clone() }).collect();
+        let (now, mut missing) = (Instant::now(), Vec::new());
+        let take = |index, pulled| match pulled {
+            Ok(pulled) => hand_over(done + index, Ok(pulled)),
+            Err(_) => missing.push(done + index),
+        };
+        self.puller.pull(&diverted, now + deadline.saturating_duration_since(now) / 2, take).await;
+        let rest: Vec<_> = missing.iter().map(|index| wanted[*index].clone()).collect();
+        self.puller.pull(&rest, deadline, |index, pulled| hand_over(missing[index], pulled)).await;
+    }
+
+    /// Waits until there is one. Our own batches are never diverted: two of our nodes could wait for each other.
+    async fn better_source(&self, wanted: &[Consignment]) -> NodeId {
+        let may_divert = wanted.iter().all(|batch| batch.sender != self.org && batch.is_served_from_copies());
+        let Some(newest) = wanted.last().filter(|_| may_divert) else { return std::future::pending().await };
+        loop {
+            if let Some(node) = self.ledgers.better_source(newest.ledger, newest.first, newest.connector) {
+                return node;
+            }
+            sleep(LOOK_EVERY).await;
+        }
+    }
+}

@@ -1,0 +1,214 @@
+//! What a node measures of itself and of the others, so that work can avoid slow nodes.
+//!
+//! Only nodes of an organisation that has several of them measure, and only with rules 0.2. Without measurements no node counts as
+//! slow. Measurements choose among nodes that are all allowed to do the work: they never decide what is ordered or who may read.
+
+mod report;
+mod samples;
+
+pub use report::{Report, Usage, Waits};
+
+use parking_lot::Mutex;
+use samples::Samples;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+use waybill_types::{LedgerId, NodeId};
+
+/// A node is away after so many probes in a row without an answer.
+const MISSED_MAX: u32 = 3;
+/// The most partitions whose use is noted between two reports.
+const USED_MAX: usize = 4096;
+/// Differences below this are not worth acting on.
+const MARGIN_MS: f64 = 25.0;
+
+/// Whether a latency is so far above another that neither noise nor the cost of a change makes up for it.
+pub fn is_clearly_worse(latency_ms: f64, other_ms: f64) -> bool {
+    latency_ms > 1.5 * other_ms + MARGIN_MS
+}
+
+/// One node's measurements.
+#[derive(Debug, Default)]
+pub struct Load {
+    is_measuring: AtomicBool,
+    state: Mutex<State>,
+    /// Has its own lock, because every request takes it.
+    used: Mutex<HashMap<LedgerId, Usage>>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    processor: Samples<12>,
+    disk: Samples<12>,
+    peers: BTreeMap<NodeId, Peer>,
+    /// Ours and those of our organisation's other nodes.
+    reports: BTreeMap<NodeId, Arc<Report>>,
+}
+
+#[derive(Debug, Default)]
+struct Peer {
+    round_trips: Samples<6>,
+    /// How long it says that work waits there.
+    wait_us: u32,
+    missed: u32,
+}
+
+impl Load {
+    /// Whether this node measures.
+    pub fn is_measuring(&self) -> bool {
+        self.is_measuring.load(Ordering::Relaxed)
+    }
+
+    /// Notes that a client has used a partition here. `produced_at` is the arrival of a batch that is answered now.
+    pub fn note_use(&self, ledger: LedgerId, produced_at: Option<Instant>) {
+        if !self.is_measuring() {
+            return;
+        }
+        let mut used = self.used.lock();
+        if used.len() < USED_MAX || used.contains_key(&ledger) {
+            let usage = used.entry(ledger).or_insert(Usage { ledger, primary: None, batches: 0, latency_sum_us: 0 });
+            usage.batches += u32::from(produced_at.is_some());
+            usage.latency_sum_us += u64::from(produced_at.map_or(0, |at| microseconds(at.elapsed())));
+        }
+    }
+
+    /// The newest report of each of our organisation's nodes that answers, this one included.
+    pub fn reports(&self) -> BTreeMap<NodeId, Arc<Report>> {
+        self.state.lock().reports.clone()
+    }
+
+    /// How long a node takes to react, seen from here: the round trip, and what work waits there. Infinite for one that is away,
+    /// none if it is not known.
+    pub fn latency_ms(&self, node: NodeId) -> Option<f64> {
+        let state = self.state.lock();
+        match state.peers.get(&node) {
+            Some(peer) if peer.is_away() => Some(f64::INFINITY),
+            Some(peer) => Some(milliseconds(peer.round_trips.typical()?.saturating_add(peer.wait_us))),
+            // Our own node. It counts as no nearer than the nearest peer: if all are far from here, it is we who are far.
+            None => {
+                let wait_us = state.reports.get(&node)?.waits.total_us();
+                let nearest_us = state.round_trips().map(|(_, round_trip_us)| round_trip_us).min()?;
+                Some(milliseconds(nearest_us.saturating_add(wait_us)))
+            }
+        }
+    }
+
+    /// The quickest of some nodes, if it is clearly quicker than `node`.
+    pub fn better_than(&self, node: NodeId, others: impl IntoIterator<Item = NodeId>) -> Option<NodeId> {
+        let latency_ms = self.is_measuring().then(|| self.latency_ms(node))??;
+        let known = others.into_iter().filter_map(|other| Some((other, self.latency_ms(other)?)));
+        let (best, best_ms) = known.min_by(|left, right| left.1.total_cmp(&right.1))?;
+        is_clearly_worse(latency_ms, best_ms).then_some(best)
+    }
+
+    /// Moves the nodes that are clearly slower than the quickest to the end. The order stays otherwise.
+    pub fn slow_last(&self, nodes: &mut [NodeId]) {
+        if self.is_measuring() {
+            let all = nodes.to_vec();
+            nodes.sort_by_cached_key(|node| self.better_than(*node, all.iter().copied()).is_some());
+        }
+    }
+
+    /// Whether a node has stopped answering.
+    pub fn is_away(&self, node: NodeId) -> bool {
+        self.state.lock().peers.get(&node).is_some_and(Peer::is_away)
+    }
+
+    /// Whether work waits clearly longer here than at a peer.
+    pub(crate) fn is_busier_than(&self, node: NodeId) -> bool {
+        let state = self.state.lock();
+        let peer = state.peers.get(&node).filter(|peer| peer.missed == 0 && peer.round_trips.typical().is_some());
+        let waits = state.waits().zip(peer);
+        waits.is_some_and(|(own, peer)| is_clearly_worse(milliseconds(own.total_us()), milliseconds(peer.wait_us)))
+    }
+
+    /// How long work waits here; none just after the start.
+    pub(crate) fn waits(&self) -> Option<Waits> {
+        self.state.lock().waits()
+    }
+
+    /// A probe of this node has waited so long for a processor, and so long in the journal's queue.
+    pub(crate) fn on_own_probe(&self, processor: Duration, disk: Duration) {
+        let mut state = self.state.lock();
+        state.processor.add(microseconds(processor));
+        state.disk.add(microseconds(disk));
+    }
+
+    /// A peer has answered a probe. Only those of our organisation send a report.
+    pub(crate) fn on_answer(&self, node: NodeId, round_trip: Duration, wait_us: u32, report: Option<Report>) {
+        let mut state = self.state.lock();
+        let peer = state.peers.entry(node).or_default();
+        if peer.is_away() {
+            *peer = Peer::default();
+        }
+        peer.round_trips.add(microseconds(round_trip));
+        (peer.wait_us, peer.missed) = (wait_us, 0);
+        state.reports.extend(report.map(|report| (node, Arc::new(report))));
+    }
+
+    /// A peer has not answered a probe within this time.
+    pub(crate) fn on_no_answer(&self, node: NodeId, waited: Duration) {
+        let mut state = self.state.lock();
+        let peer = state.peers.entry(node).or_default();
+        peer.round_trips.add(microseconds(waited));
+        peer.missed = peer.missed.saturating_add(1);
+        if peer.is_away() {
+            state.reports.remove(&node);
+        }
+    }
+
+    /// Forgets the nodes that are not `kept`.
+    pub(crate) fn retain(&self, kept: impl Fn(NodeId) -> bool) {
+        let mut state = self.state.lock();
+        state.peers.retain(|node, _| kept(*node));
+        state.reports.retain(|node, _| kept(*node));
+    }
+
+    /// Starts or stops measuring.
+    pub(crate) fn set_measuring(&self, is_measuring: bool) {
+        if self.is_measuring.swap(is_measuring, Ordering::Relaxed) && !is_measuring {
+            self.retain(|_| false);
+        }
+    }
+
+    /// Makes our next report, with the use since the last one.
+    pub(crate) fn report(&self, me: NodeId, primary_of: impl Fn(LedgerId) -> Option<NodeId>) {
+        let used = std::mem::take(&mut *self.used.lock());
+        let used = used.into_values().map(|usage| Usage { primary: primary_of(usage.ledger), ..usage }).collect();
+        let mut state = self.state.lock();
+        let Some(waits) = state.waits() else { return };
+        let number = state.reports.get(&me).map_or(0, |last| last.number.wrapping_add(1));
+        let report = Report { number, waits, round_trips_us: state.round_trips().collect(), used };
+        state.reports.insert(me, Arc::new(report));
+    }
+}
+
+impl State {
+    fn waits(&self) -> Option<Waits> {
+        Some(Waits { processor_us: self.processor.typical()?, disk_us: self.disk.typical()? })
+    }
+
+    fn round_trips(&self) -> impl Iterator<Item = (NodeId, u32)> {
+        let there = self.peers.iter().filter(|(_, peer)| !peer.is_away());
+        there.filter_map(|(node, peer)| Some((*node, peer.round_trips.typical()?)))
+    }
+}
+
+impl Peer {
+    fn is_away(&self) -> bool {
+        self.missed >= MISSED_MAX
+    }
+}
+
+fn microseconds(time: Duration) -> u32 {
+    u32::try_from(time.as_micros()).unwrap_or(u32::MAX)
+}
+
+/// Converts the microseconds of a [`Report`].
+pub fn milliseconds(time_us: u32) -> f64 {
+    f64::from(time_us) / 1000.0
+}
+
+#[cfg(test)]
+mod tests;

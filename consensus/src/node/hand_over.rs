@@ -1,0 +1,70 @@
+//! An overloaded primary gives up its views.
+//!
+//! It asks the backups to wish for the next view, and the usual view change follows. So it chooses only the moment, not its successor,
+//! and gains nothing that it could not get by falling silent.
+
+use super::Shared;
+use crate::load::{is_clearly_worse, milliseconds};
+use crate::peers::{Peers, Service};
+use bytes::Bytes;
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+use waybill_pbft::{View, primary_of};
+use waybill_types::{Codec, Epoch, Height, LedgerId, NodeId};
+
+/// For how long the node must have been busier than the next primary.
+const BUSIER_FOR: Duration = Duration::from_secs(1);
+/// Views that are given up at one look. Each costs all replicas signatures and syncs, and the first ones may be relief enough.
+const AT_ONCE_MAX: usize = 16;
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The ledgers that this node leads while it is busier than their next primary: since when, and their height then.
+#[derive(Default)]
+pub(super) struct HandOver(HashMap<LedgerId, (Instant, Height)>);
+
+impl HandOver {
+    /// Gives up the views of ledgers that have work. An idle one keeps its primary.
+    pub(super) fn look(&mut self, shared: &Shared, peers: &Peers) {
+        let mut before = std::mem::take(&mut self.0);
+        if !shared.load.waits().is_some_and(|waits| is_clearly_worse(milliseconds(waits.total_us()), 0.0)) {
+            return;
+        }
+        let mut given_up = 0;
+        for running in &shared.replicas {
+            let (replica, progress) = (&running.handle, *running.handle.progress.borrow());
+            if !progress.primary || progress.halted {
+                continue;
+            }
+            let (ledger, members) = (replica.ledger, replica.membership());
+            let next = members.members.get(usize::from(primary_of(ledger, members.size(), progress.view + 1)));
+            let Some(next) = next.map(|next| next.node).filter(|next| shared.load.is_busier_than(*next)) else {
+                continue;
+            };
+            let (since, height) = before.remove(&ledger).unwrap_or((Instant::now(), progress.executed));
+            if since.elapsed() < BUSIER_FOR || progress.executed == height || given_up == AT_ONCE_MAX {
+                self.0.insert(ledger, (since, height));
+                continue;
+            }
+            given_up += 1;
+            tracing::info!(%ledger, view = progress.view, %next, "this node is overloaded and hands over its view");
+            metrics::counter!("waybill_pbft_views_handed_over_total").increment(1);
+            replica.inbox.handed_over(shared.me(), members.epoch, progress.view);
+            let request = (ledger, (members.epoch, progress.view)).to_bytes();
+            for backup in members.members.iter().map(|member| member.node).filter(|node| *node != shared.me()) {
+                let (peers, request) = (peers.clone(), request.clone());
+                // If too few hear it, the view goes on and is given up again.
+                tokio::spawn(async move { peers.call(backup, Service::HandOver, request, TIMEOUT).await });
+            }
+        }
+    }
+}
+
+impl Shared {
+    /// A node says that it gives up a view. The core checks that the view is that node's.
+    pub(super) fn on_handed_over(&self, from: NodeId, request: &Bytes) -> Option<Bytes> {
+        let (ledger, (epoch, view)) = <(LedgerId, (Epoch, View))>::from_bytes(request).ok()?;
+        let replica = self.replica(ledger).filter(|replica| replica.primary() == Some(from))?;
+        replica.inbox.handed_over(from, epoch, view);
+        Some(true.to_bytes())
+    }
+}
