@@ -83,6 +83,9 @@ impl ProcessConfig {
         if !self.events.enabled {
             warnings.extend(self.without_effect(&["events.retention.bytes"], "events.enable is false"));
         }
+        if !self.detector.enabled {
+            warnings.extend(self.without_effect(&["detector.tolerance.percent"], "detector.enable is false"));
+        }
         warnings
     }
 
