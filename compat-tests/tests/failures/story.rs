@@ -2,15 +2,17 @@
 //! revokes. Initech reads the same partition all the while.
 
 use std::fs;
+use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use waybill_compat_tests::browser::Browser;
 use waybill_compat_tests::events::Receiver;
 use waybill_compat_tests::http;
 use waybill_compat_tests::librdkafka::{create_topic, keyed, produce};
-use waybill_compat_tests::organisations::{Organisations, Process};
+use waybill_compat_tests::organisations::{Organisations, Process, reserved};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire::{self, Producer, Wire};
 
@@ -18,6 +20,7 @@ use crate::detector::import_office_hours;
 
 const NODES: [(&str, &str); 4] = [("acme", "acme"), ("globex", "globex"), ("initech", "initech"), ("notary", "notary")];
 const SECRET: &str = "whsec_MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=";
+const PASSWORD: &str = "open-sesame";
 /// A topic's history, in batches of one record.
 const RECORDS: i64 = 12;
 const RECORD_BYTES: usize = 500_000;
@@ -31,12 +34,15 @@ const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 #[test]
 fn a_partner_that_copies_a_topic_at_night_is_noticed_held_and_revoked() {
     let (organisations, webhook) = (Organisations::with_nodes(&NODES), Receiver::start(200));
-    configure_acme(&organisations, &webhook);
+    let web = configure_acme(&organisations, &webhook);
     let nodes = organisations.start();
-    let story = Story { organisations: &organisations, webhook, read: AtomicUsize::new(0) };
+    let story = Story { organisations: &organisations, webhook, browser: Browser::start(), read: AtomicUsize::new(0) };
     story.fill("orders", "none");
     story.fill("prices", "pulls");
     import_office_hours(&organisations, "acme", ["orders", "prices"]);
+    wire::set_password(&organisations.kafka("acme"), "root", Some(PASSWORD));
+    story.browser.sign_in(&web, "root", PASSWORD);
+    story.browser.follow("Alerts");
 
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
@@ -55,14 +61,23 @@ fn a_partner_that_copies_a_topic_at_night_is_noticed_held_and_revoked() {
     nodes.into_iter().for_each(Process::terminate);
 }
 
-fn configure_acme(organisations: &Organisations, webhook: &Receiver) {
+/// Returns the address of its web page.
+fn configure_acme(organisations: &Organisations, webhook: &Receiver) -> String {
     let beside = |file| organisations.config("acme").with_file_name(file);
+    let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
+    fs::write(beside("keystore.pem"), made.signing_key.serialize_pem() + &made.cert.pem()).expect("a file of ours");
     fs::write(beside("webhook.secret"), SECRET).expect("a file of ours");
+    let web = format!("127.0.0.1:{}", reserved(&TcpListener::bind("127.0.0.1:0").expect("a port")));
+    organisations.configure(
+        "acme",
+        &format!("web.listener = '{web}'\nssl.keystore.location = 'keystore.pem'\nsuper.users = 'User:root'"),
+    );
     let types = "['alert', 'partner_held', 'partner_revoked']";
     organisations.configure(
         "acme",
         &format!("[webhooks.pager]\nurl = '{}'\nsecret.file = 'webhook.secret'\ntypes = {types}", webhook.url),
     );
+    web
 }
 
 /// Whether initech is slowed down is counted, not timed: each new record must come with the first fetch that asks for it. Anything that
@@ -94,6 +109,7 @@ impl Drop for SetOnDrop<'_> {
 struct Story<'story> {
     organisations: &'story Organisations,
     webhook: Receiver,
+    browser: Browser,
     /// How many records initech has read.
     read: AtomicUsize,
 }
@@ -103,23 +119,26 @@ impl Story<'_> {
         let began = Instant::now();
         self.copy("orders");
         let alert = self.told("alert", "orders");
-        assert!(began.elapsed() < Duration::from_secs(60), "the webhook says so within a minute");
+        self.browser.wait_for("pulled_bytes");
+        assert!(began.elapsed() < Duration::from_secs(60), "page and webhook say so within a minute");
         assert_eq!([&alert["organisation"], &alert["feature"]], ["globex", "pulled_bytes"]);
         assert!(alert["value"].as_f64() > alert["usual"][1].as_f64(), "{alert}");
         assert_eq!(self.holds(), json!([]), "this topic leaves the decision to the operator");
     }
 
     fn the_operator_holds_it(&self) {
-        self.order("place", "orders", "full copy at night");
+        self.browser.press_in("globex", "Evidence");
+        self.browser.wait_for("First seen");
+        self.browser.fill_in("globex", "Reason", "full copy at night");
+        self.browser.press_in("globex", "Hold");
         assert_eq!(self.told("partner_held", "orders")["reason"], "full copy at night");
         self.globex_gets("orders", &[NOT_LEADER_OR_FOLLOWER]);
     }
 
     fn the_operator_revokes(&self) {
         let last = COPIED - 1;
-        eventually("the list says how far globex has the data", LIMIT, || {
-            (self.holds()[0]["partitions"][0]["last_offset"] == last).then_some(())
-        });
+        self.browser.follow("Holds");
+        self.browser.wait_for(&format!("globex already has partition 0 up to offset {last}."));
         let receipt = |offset| {
             http::get(&self.organisations.http("notary"), &format!("/v1/receipts/orders/0/{offset}"))
                 .expect("an answer")
@@ -129,7 +148,8 @@ impl Story<'_> {
             receipt(last).contains("\nreceived globex\n").then_some(())
         });
 
-        self.order("revoke", "orders", "outside the agreed use");
+        self.browser.fill_in("globex", "Reason", "outside the agreed use");
+        self.browser.press_in("globex", "Revoke");
         assert_eq!(self.told("partner_revoked", "orders")["reason"], "outside the agreed use");
         self.globex_gets("orders", &[UNKNOWN_TOPIC_OR_PARTITION, TOPIC_AUTHORIZATION_FAILED]);
         let next = receipt(COPIED);
@@ -145,7 +165,8 @@ impl Story<'_> {
         let reason = format!("unusual behaviour (alert {})", self.told("alert", "prices")["alert"]);
         assert_eq!(self.told("partner_held", "prices")["reason"], reason);
         self.globex_gets("prices", &[NOT_LEADER_OR_FOLLOWER]);
-        self.order("release", "prices", "a planned export");
+        self.browser.fill_in(&reason, "Reason", "a planned export");
+        self.browser.press_in(&reason, "Release");
         for offset in COPIED..RECORDS {
             eventually("globex goes on", LIMIT, || {
                 self.fetch("prices", offset).ok().filter(|batches| !batches.is_empty())
@@ -201,11 +222,6 @@ impl Story<'_> {
             let mut events = self.webhook.taken(SECRET).into_iter();
             Some(events.find(|event| event["type"] == kind && event["data"]["topic"] == topic)?["data"].take())
         })
-    }
-
-    fn order(&self, action: &str, topic: &str, reason: &str) {
-        let node = self.organisations.http("acme");
-        self.organisations.waybill(&["hold", action, "globex", "--topic", topic, "--reason", reason, "--node", &node]);
     }
 
     fn holds(&self) -> Value {
