@@ -291,6 +291,11 @@ impl Session {
         self.is_super_user() || !is_super_user || !has_password()
     }
 
+    /// What [`Self::partner_rules`] decides, without counting a denial.
+    pub fn may_share(&self) -> bool {
+        self.topics.settings.permissions.anyone_shares || self.is_super_user()
+    }
+
     /// Only super users change what partners may do.
     pub fn partner_rules(&self) -> Result<(), Failure> {
         let reason = || {
@@ -299,8 +304,7 @@ impl Session {
                 self.context.principal
             )
         };
-        let may = self.topics.settings.permissions.anyone_shares || self.is_super_user();
-        if may { Ok(()) } else { Err(Failure::new(self.counted(Refusal::ClusterDenied), reason())) }
+        if self.may_share() { Ok(()) } else { Err(Failure::new(self.counted(Refusal::ClusterDenied), reason())) }
     }
 
     fn denied(&self, operation: AclOperation, what: &str) -> Failure {

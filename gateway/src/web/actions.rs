@@ -1,7 +1,7 @@
 //! What the buttons do. Each action checks its permission itself: hiding a button protects nothing.
 
 use super::request::Fields;
-use super::viewer::{Viewer, reason};
+use super::viewer::Viewer;
 use crate::broker::Broker;
 use crate::http::{AccessChange, change_access};
 use crate::{contracts, holds};
@@ -20,14 +20,18 @@ pub(super) const REJECT_BATCH: &str = "/ui/batches/reject";
 
 /// Returns what was done, or why not, as a sentence for the user.
 pub(super) async fn perform(broker: &Broker, viewer: &Viewer, path: &str, form: &Fields) -> Result<String, String> {
-    match path {
+    let done = match path {
         APPROVE | DECLINE => answer_request(broker, viewer, form, path == APPROVE).await,
         EXPECT => mark_expected(broker, viewer, form).await,
         HOLD | RELEASE | REVOKE => change_hold(broker, viewer, form, path).await,
         RELEASE_BATCH => decide_batch(broker, viewer, form, Ruling::Release).await,
         REJECT_BATCH => decide_batch(broker, viewer, form, Ruling::Reject).await,
         _ => Err("There is no such action. Reload the page.".into()),
+    }?;
+    if matches!(path, APPROVE | REVOKE) {
+        viewer.count_permission_change();
     }
+    Ok(done)
 }
 
 async fn answer_request(broker: &Broker, viewer: &Viewer, form: &Fields, approves: bool) -> Result<String, String> {
@@ -56,7 +60,7 @@ async fn mark_expected(broker: &Broker, viewer: &Viewer, form: &Fields) -> Resul
     let id: u64 = form.number("alert")?;
     let alert = broker.alerts.list().into_iter().find(|alert| alert.id == id && viewer.sees_alert(alert));
     let by = viewer.may_mark_expected(&alert.ok_or_else(|| format!("There is no alert {id} that you may see."))?)?;
-    broker.alerts.mark_expected(id, by.user()).await.map_err(reason)?;
+    broker.alerts.mark_expected(id, by.user()).await.map_err(|failure| failure.into_parts().1)?;
     Ok(format!("Alert {id} is marked as expected."))
 }
 

@@ -1,14 +1,15 @@
 //! What the person in front of the page may see and change. For a user, the gate of Kafka requests decides.
+//!
+//! Pages ask at every refresh what to leave out, so they use the checks that the detector does not count as denied requests.
 
 use super::sessions::SignedIn;
 use crate::access::names::NamedTopic;
-use crate::access::{Acls, Session};
+use crate::access::{Acls, CLUSTER, Session};
 use crate::alerts::{Alert, Subject};
 use crate::api::Context;
-use crate::error::Failure;
+use crate::detector::Signal;
 use crate::security::{Listener, Principal, SecurityProtocol};
 use crate::topics::Topics;
-use kafka_protocol::messages::GroupId;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -85,13 +86,12 @@ impl Viewer {
 
     /// Rules, requests, nodes and alerts need `Describe` on the cluster, as DescribeAcls does.
     pub fn sees_cluster(&self) -> Result<(), String> {
-        self.user.as_ref().map_or(Ok(()), |user| user.session.cluster(AclOperation::Describe).map_err(reason))
+        self.user.as_ref().map_or(Ok(()), |user| user.on_cluster(AclOperation::Describe))
     }
 
     /// As for OffsetFetch.
     pub fn sees_group(&self, name: &str) -> bool {
-        let may = |user: &User| user.session.group(&GroupId(name.to_owned().into()), AclOperation::Describe).is_ok();
-        self.user.as_ref().is_none_or(may)
+        self.user.as_ref().is_none_or(|user| user.session.may_see(ResourceKind::Group, name))
     }
 
     /// An alert outlives its topic, and our access to it. Then ACLs apply to the name that it had last.
@@ -103,7 +103,7 @@ impl Viewer {
             let name = names.last_name_of(&known.topic);
             match names.find(&name) {
                 Ok(topic) => user.acls.may_use(AclOperation::Describe, &topic),
-                Err(_) => user.session.operations(ResourceKind::Topic, &name, &[AclOperation::Describe]) != 0,
+                Err(_) => user.session.may_see(ResourceKind::Topic, &name),
             }
         };
         self.sees_cluster().is_ok() && alert.finding.topic.is_none_or(sees_topic)
@@ -111,9 +111,9 @@ impl Viewer {
 
     /// The detector learns from a mark, so a stolen password must not be enough to silence the alerts about its use.
     pub fn may_mark_expected(&self, alert: &Alert) -> Result<&Principal, String> {
-        let session = &self.signed_in()?.session;
-        let principal = &session.context.principal;
-        session.cluster(AclOperation::Alter).map_err(reason)?;
+        let user = self.signed_in()?;
+        let (session, principal) = (&user.session, &user.session.context.principal);
+        user.on_cluster(AclOperation::Alter)?;
         if matches!(&alert.finding.subject, Subject::User(name) if name == principal.user()) && !session.is_super_user()
         {
             return Err("This alert is about you, so another user must mark it.".into());
@@ -121,11 +121,12 @@ impl Viewer {
         Ok(principal)
     }
 
-    /// Changes that concern partners: the checks of CreateAcls for an `Org:` principal.
+    /// As for ACLs with an `Org:` principal.
     pub fn may_decide_for_partners(&self) -> Result<&Principal, String> {
         let session = &self.signed_in()?.session;
-        session.partner_rules().and_then(|()| session.may_alter_rules()).map_err(reason)?;
-        Ok(&session.context.principal)
+        let principal = &session.context.principal;
+        let refusal = || format!("{principal} may not change what partners may do: only the node's super.users may.");
+        session.may_share().then_some(principal).ok_or_else(refusal)
     }
 
     /// Releasing or rejecting a held batch needs `Alter` on its topic, as on the command line.
@@ -136,11 +137,23 @@ impl Viewer {
         may.then_some(principal).ok_or_else(|| format!("{principal} needs the permission Alter on {}.", topic.name))
     }
 
+    /// Tells the detector that the user has changed a permission, as CreateAcls and DeleteAcls do.
+    pub fn count_permission_change(&self) {
+        if let Some(user) = &self.user {
+            user.session.count(None, Signal::PermissionChanges, 1);
+        }
+    }
+
     fn signed_in(&self) -> Result<&User, String> {
         self.user.as_ref().ok_or_else(|| "This page is read-only.".into())
     }
 }
 
-pub(super) fn reason(failure: Failure) -> String {
-    failure.reason.unwrap_or_else(|| format!("The node cannot do that now ({:?}). Try again.", failure.refusal))
+impl User {
+    fn on_cluster(&self, operation: AclOperation) -> Result<(), String> {
+        match self.session.operations(ResourceKind::Cluster, CLUSTER, &[operation]) {
+            0 => Err(format!("{} needs the permission {operation:?} on the cluster.", self.session.context.principal)),
+            _ => Ok(()),
+        }
+    }
 }

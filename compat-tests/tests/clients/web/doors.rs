@@ -40,6 +40,7 @@ fn the_doors_let_in_only_whom_they_should() {
     strangers_get_only_the_sign_in_form(&door);
     users_see_and_change_what_kafka_lets_them(&door, &kafka);
     changes_need_the_token_and_our_origin(&door);
+    long_lists_come_a_page_at_a_time(&door, &kafka);
     sessions_end(&door, &kafka);
 }
 
@@ -139,6 +140,17 @@ fn changes_need_the_token_and_our_origin(door: &Door) {
     door.post(APPROVE, &root, &form);
     let page = door.get("/ui/access", &root);
     assert!(page.contains("Approved the request of globex") && !page.contains("study 17"), "{page}");
+}
+
+fn long_lists_come_a_page_at_a_time(door: &Door, kafka: &str) {
+    for number in 0..52 {
+        wire::set_read_acl(kafka, &format!("User:clerk-{number:02}"), "forms", true);
+    }
+    let (root, _) = door.sign_in("root");
+    for (query, rows, link) in [("", 50, "?q=clerk&amp;acls=2"), ("&acls=2", 2, "acls=1"), ("&acls=999", 2, "acls=1")] {
+        let page = door.get(&format!("/ui/access?q=clerk{query}"), &root);
+        assert!(page.matches("<bdi>User:clerk-").count() == rows && page.contains(link), "{query}: {page}");
+    }
 }
 
 fn sessions_end(door: &Door, kafka: &str) {
