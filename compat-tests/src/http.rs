@@ -11,8 +11,16 @@ pub fn get(address: &str, path: &str) -> Option<(u16, String)> {
 
 /// What `PUT path` answers at `address`, given this JSON.
 pub fn put(address: &str, path: &str, json: &str) -> Option<(u16, String)> {
-    let content = format!("Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{json}", json.len());
-    ask(address, &format!("PUT {path}"), &content)
+    ask_with(address, &format!("PUT {path}"), json)
+}
+
+/// The same for `POST path`.
+pub fn post(address: &str, path: &str, json: &str) -> Option<(u16, String)> {
+    ask_with(address, &format!("POST {path}"), json)
+}
+
+fn ask_with(address: &str, request: &str, json: &str) -> Option<(u16, String)> {
+    ask(address, request, &format!("Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{json}", json.len()))
 }
 
 fn ask(address: &str, request: &str, content: &str) -> Option<(u16, String)> {

@@ -3,6 +3,7 @@
 //! Each story asserts on what a tool really prints, and that it complains of nothing that it would not complain of
 //! before Kafka itself. Stories share a network and have topics and groups of their own.
 
+mod apicurio;
 mod cluster;
 mod configs;
 mod connect;
@@ -45,6 +46,7 @@ pub const HEAVY_STORIES: &[(&str, Story)] = &[
     ("flink_copies_exactly_once_across_a_failure", flink::copies_exactly_once_across_a_failure),
     ("debezium_streams_a_table_to_a_partner", debezium::streams_a_table_to_a_partner),
     ("leaders_move_by_hand_under_a_transactional_producer", leaders::move_by_hand),
+    ("apicurio_keeps_its_schemas_in_a_topic", apicurio::keeps_its_schemas_in_a_topic),
 ];
 
 /// Every other story, by its name.

@@ -1,0 +1,84 @@
+//! Apicurio Registry with its storage in Kafka: two instances share their schemas through a topic, and rebuild them from it.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use serde_json::{Value, json};
+use waybill_compat_tests::client::{Installed, JAVA_OPTIONS, Toolchain};
+use waybill_compat_tests::http;
+use waybill_compat_tests::network::Network;
+
+use super::service::Service;
+use super::{Tools, free_port};
+
+const JAR: &str = "target/dependency/quarkus-run.jar";
+/// In the API that Confluent's serializers use.
+const VERSIONS: &str = "/apis/ccompat/v7/subjects/books-value/versions";
+
+pub fn keeps_its_schemas_in_a_topic(_: &Tools, network: &Network<'_>) {
+    let installed = Installed::new("apicurio", "apicurio", Toolchain::Java, None).expect("Apicurio is installed");
+    let files = tempfile::tempdir().expect("a temporary directory");
+    let start = |name| Registry::start(&installed, network.kafka("acme"), files.path(), name);
+
+    let first = start("first");
+    first.register("title");
+    let mut second = start("second");
+    second.wait_for_versions(&[1]);
+    second.register("author");
+
+    // Both are killed, and nothing but the topic has the schemas.
+    drop((first, second));
+    let mut third = start("third");
+    third.wait_for_versions(&[1, 2]);
+    let (_, newest) = http::get(&third.address, &format!("{VERSIONS}/2")).expect("an answer");
+    assert!(newest.contains("author"), "{newest}");
+}
+
+/// Apicurio needs Java 21 or later, which may be installed beside an older default.
+fn java_21() -> PathBuf {
+    let is_new = |home: &PathBuf| {
+        let release = fs::read_to_string(home.join("release")).unwrap_or_default();
+        let version = release.lines().find_map(|line| line.strip_prefix("JAVA_VERSION=\""));
+        version.and_then(|version| version.split(['.', '"']).next()?.parse::<u32>().ok()) >= Some(21)
+    };
+    let mut homes = fs::read_dir("/usr/lib/jvm").into_iter().flatten().flatten().map(|entry| entry.path());
+    homes.find(is_new).map_or_else(|| "java".into(), |home| home.join("bin/java"))
+}
+
+struct Registry {
+    service: Service,
+    address: String,
+}
+
+impl Registry {
+    fn start(installed: &Installed, broker: &str, folder: &Path, name: &str) -> Self {
+        let port = free_port();
+        let mut java = Command::new(java_21());
+        java.args(JAVA_OPTIONS).args(["-Dapicurio.storage.kind=kafkasql", "-Dquarkus.http.host=127.0.0.1"]);
+        java.args(["-Dquarkus.management.host=127.0.0.1", "-Dquarkus.management.port=0"]);
+        java.arg(format!("-Dapicurio.kafkasql.bootstrap.servers={broker}")).arg(format!("-Dquarkus.http.port={port}"));
+        let jar = installed.folder().join(JAR);
+        let mut service = Service::spawn(java, &["-jar", jar.to_str().expect("a plain path")], folder, name);
+        let address = format!("127.0.0.1:{port}");
+        service.wait_for("the registry is ready", |_| {
+            http::get(&address, "/apis/ccompat/v7/subjects").filter(|(status, _)| *status == 200)
+        });
+        Registry { service, address }
+    }
+
+    /// Adds a version of the schema that has this one field.
+    fn register(&self, field: &str) {
+        let schema = json!({ "type": "record", "name": "Book", "fields": [{ "name": field, "type": "string" }] });
+        let request = json!({ "schema": schema.to_string() }).to_string();
+        let (status, answer) = http::post(&self.address, VERSIONS, &request).expect("an answer");
+        assert_eq!(status, 200, "{answer}");
+    }
+
+    fn wait_for_versions(&mut self, expected: &[u32]) {
+        self.service.wait_for("the registry has read the topic", |_| {
+            let versions: Value = serde_json::from_str(&http::get(&self.address, VERSIONS)?.1).ok()?;
+            (versions == json!(expected)).then_some(())
+        });
+    }
+}
