@@ -125,9 +125,11 @@ impl Connector {
 
     /// A connector on stores of any kind. Needs a tokio runtime.
     pub fn new(stores: Stores, context: NetworkContext, ledgers: Arc<dyn NodeLedgers>, options: Options) -> Arc<Self> {
-        let outbox =
-            Outbox::new(context.identity.node, stores.outbox, options.cache_bytes_limit, options.batch_bytes_limit);
-        let (outbox, inbox) = (Arc::new(outbox), Arc::new(Inbox::new(stores.inbox, options.cache_bytes_limit)));
+        let node = context.identity.node;
+        let outbox = Outbox::new(node, stores.outbox, options.cache_bytes_limit, options.batch_bytes_limit);
+        let outbox = Arc::new(outbox.reporting_to(ledgers.findings()));
+        let inbox =
+            Arc::new(Inbox::new(stores.inbox, options.cache_bytes_limit).reporting_to(ledgers.findings(), node));
         let (evidence, events) = Evidence::queue(options.evidence.queue_limit);
         let (stop_reporting, reporting) = watch::channel(false);
         let reporter = Reporter {

@@ -9,8 +9,9 @@ use crate::shelf::Shelf;
 use crate::store::{Removed, Store, StoreError};
 use std::sync::Arc;
 use waybill_ledger::contract::Grant;
+use waybill_ledger::findings::Findings;
 use waybill_types::digest::Hasher;
-use waybill_types::{Codec, Commitment, OrgId};
+use waybill_types::{Codec, Commitment, NodeId, OrgId};
 
 /// Marks every key. Anybody can compute a key, and one that is announced as a commitment must not pass for a key of release 0.1.
 const MARK: &[u8] = b"filed";
@@ -36,6 +37,12 @@ impl Inbox {
     /// An inbox on a store.
     pub fn new(store: Arc<dyn Store>, cache_bytes_limit: usize) -> Self {
         Inbox { shelf: Shelf::new("inbox", store, cache_bytes_limit) }
+    }
+
+    /// Reports damaged payloads as findings about `node`.
+    pub(crate) fn reporting_to(mut self, findings: Findings, node: NodeId) -> Self {
+        self.shelf.findings = Some((findings, node));
+        self
     }
 
     /// Resolves when the payload is durable; only then may it be acknowledged on the ledger.

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use ring::rand::{SecureRandom, SystemRandom};
 use std::sync::Arc;
 use waybill_ledger::contract::Grant;
+use waybill_ledger::findings::Findings;
 use waybill_types::{Commitment, NodeId, Salt};
 
 /// Proof that a batch is durable in the outbox: the metadata of a `Send` is made from it, and only
@@ -89,6 +90,12 @@ impl Outbox {
         let shelf = Shelf::new("outbox", store, cache_bytes_limit);
         let batch_bytes_limit = batch_bytes_limit.min(u32::MAX as usize);
         Outbox { shelf, node, batch_bytes_limit, random: SystemRandom::new() }
+    }
+
+    /// Reports damaged payloads as findings.
+    pub(crate) fn reporting_to(mut self, findings: Findings) -> Self {
+        self.shelf.findings = Some((findings, self.node));
+        self
     }
 
     /// Salts, commits to and durably keeps the canonical batch that `parts` make up together. Many calls may be under

@@ -5,7 +5,8 @@ use crate::payload::{HASH_ELSEWHERE_BYTES, Payload, Verified};
 use crate::store::{Reading, Record, Removed, Store, StoreError};
 use metrics::{Counter, Gauge, counter, gauge};
 use std::sync::Arc;
-use waybill_types::{Commitment, Salt};
+use waybill_ledger::findings::{Check, Finding, Findings, Subject};
+use waybill_types::{Commitment, NodeId, Salt};
 
 /// A store whose content is verified when it is read.
 #[derive(Debug)]
@@ -13,6 +14,8 @@ pub(crate) struct Shelf {
     name: &'static str,
     store: Arc<dyn Store>,
     cache: PayloadCache,
+    /// Where damage is reported, and as whose.
+    pub findings: Option<(Findings, NodeId)>,
     kept: Counter,
     kept_bytes: Counter,
     cache_hits: Counter,
@@ -31,6 +34,7 @@ impl Shelf {
             name,
             store,
             cache: PayloadCache::new(cache_bytes_limit),
+            findings: None,
             kept: counter!("waybill_connector_kept_payloads_total", "store" => name),
             kept_bytes: counter!("waybill_connector_kept_bytes_total", "store" => name),
             cache_hits: counter!("waybill_connector_cache_hits_total", "store" => name),
@@ -126,6 +130,10 @@ impl Shelf {
                     self.corrupt.increment(1);
                     let store = self.name;
                     tracing::error!(store, %commitment, what, "a payload is damaged on its medium; it is not served");
+                    if let Some((findings, node)) = &self.findings {
+                        let finding = Finding::failed(Check::DamagedPayload, Subject::Node(*node)).with("store", store);
+                        findings.raise(finding.with("commitment", commitment).with("reason", what));
+                    }
                 }
                 Ok(None) | Err(_) => {}
             }

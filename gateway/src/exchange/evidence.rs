@@ -18,7 +18,7 @@ use waybill_ledger::findings::{Check, Finding, Findings, Subject};
 use waybill_ledger::partition::{Entry, Reader, Withheld};
 use waybill_types::access::PartnerOperation;
 use waybill_types::sealing::SealingKey;
-use waybill_types::transaction::{Config, Refuse, Send};
+use waybill_types::transaction::{Config, Send};
 use waybill_types::{Commitment, Height, LedgerId, NodeId, Offset, OrgId, Rules, Transaction};
 
 /// How soon a report is tried again that found its partition's queue full.
@@ -137,16 +137,6 @@ impl Permissions for OwnLedgers {
     }
 }
 
-/// Raises an alert if our connector has refused a pull because a check failed.
-fn raise_refusal(node: &Node, ledger: LedgerId, refuse: &Refuse) {
-    let finding = match RefuseReason::from_number(refuse.reason) {
-        Some(RefuseReason::NotAReader) => Finding::failed(Check::DeniedPull, Subject::Partner(refuse.to.clone())),
-        Some(RefuseReason::PayloadCorrupt) => Finding::failed(Check::DamagedPayload, Subject::Node(node.id())),
-        _ => return,
-    };
-    node.findings().raise(finding.on(ledger).with("offset", refuse.offset));
-}
-
 /// The connector's evidence goes on the node's ledgers, and is looked up there.
 pub struct EvidenceLedgers(pub Node);
 
@@ -159,8 +149,11 @@ impl NodeLedgers for EvidenceLedgers {
                     served.entry(ledger).or_default().push(retrieve);
                     continue;
                 }
-                if let Transaction::Refuse(refuse) = &transaction {
-                    raise_refusal(&self.0, ledger, refuse);
+                if let Transaction::Refuse(refuse) = &transaction
+                    && refuse.reason == RefuseReason::NotAReader as u16
+                {
+                    let finding = Finding::failed(Check::DeniedPull, Subject::Partner(refuse.to.clone()));
+                    self.0.findings().raise(finding.on(ledger).with("offset", refuse.offset));
                 }
                 let Some(replica) = self.0.replica(ledger) else { continue };
                 // Nobody waits for the outcome: the receipt will show it.
