@@ -13,6 +13,7 @@
 //! `--seconds N` is the length of each measurement (10), `--only WORD,...` keeps those whose names contain one, `--json FILE`
 //! writes the results too. `--starts 0:0,1:100000,5:1000000` measures something else instead: how long a node takes to start again with so many
 //! gigabytes and so many small batches. `--soak 5` sends so many gigabytes through a small topic ([`soak`]).
+//! `--sizing` measures disk, memory and traffic by the kind of node ([`sizing`]).
 //! The environment's `WAYBILL_BIN` chooses another build of the binary.
 //!
 //! `--balance` compares the values of `load.policy` in a network with slow nodes: see [`balance`].
@@ -25,6 +26,7 @@ mod load;
 mod options;
 mod report;
 mod scenarios;
+mod sizing;
 mod soak;
 mod starts;
 
@@ -49,6 +51,9 @@ fn main() {
     }
     if options.balance {
         return balance::compare(&options);
+    }
+    if options.sizing {
+        return sizing::measure();
     }
     if options.soak_gigabytes > 0 {
         for (name, policy) in [("delete", soak::Policy::Delete), ("compact", soak::Policy::Compact)] {

@@ -13,7 +13,7 @@ use crate::starts::History;
 /// What is printed after a mistake.
 pub const USAGE: &str = "usage: bench [--seconds N] [--short] [--only WORD,...] [--json FILE]
              [--against kafka|PATH [--rounds N] [--plot FILE]] [--starts GB:BATCHES,...] [--soak GB]
-             [--balance [--pause-ms N]]";
+             [--balance [--pause-ms N]] [--sizing]";
 
 const WARM_UP_MAX: Duration = Duration::from_secs(3);
 
@@ -37,6 +37,8 @@ pub struct Options {
     /// Whether the policies for load are compared.
     pub balance: bool,
     pause: Option<Duration>,
+    /// Whether disk, memory and traffic are measured.
+    pub sizing: bool,
     length: Option<Duration>,
     rounds: Option<NonZeroUsize>,
 }
@@ -62,6 +64,7 @@ impl Options {
                 "--json" => options.json = Some(value()?.into()),
                 "--plot" => options.plot = Some(value()?.into()),
                 "--soak" => options.soak_gigabytes = parsed(&flag, &value()?)?,
+                "--sizing" => options.sizing = true,
                 "--starts" => options.starts = History::parse_all(&value()?)?,
                 _ => return Err(format!("unknown option {flag}")),
             }

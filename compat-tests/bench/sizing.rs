@@ -1,0 +1,98 @@
+//! What partitions and data cost each kind of node in disk, memory and traffic, for `docs/operations/sizing.md`.
+
+use std::collections::BTreeMap;
+use std::process::Command;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use waybill_compat_tests::command;
+use waybill_compat_tests::disk::used_bytes;
+use waybill_compat_tests::http::metric;
+use waybill_compat_tests::librdkafka::{Record, create_topic, produce, read_all};
+use waybill_compat_tests::network::{Data, Network, ORGANISATIONS};
+use waybill_compat_tests::process::resident_bytes;
+use waybill_compat_tests::wait::{LIMIT, eventually};
+
+use crate::load::{Pace, Target, Timing, consume, fill, produce_paced};
+
+/// Of the first three organisations.
+const ROLES: [&str; 3] = ["sender", "reader", "witness"];
+const PARTITIONS: i32 = 1000;
+const VALUE_BYTES: usize = 1000;
+/// Long enough for evidence, checkpoints and the global ledger to follow.
+const SETTLE: Duration = Duration::from_secs(5);
+const IDLE: Duration = Duration::from_secs(10);
+
+/// Prints a row for each load and role. Each load has a new network.
+pub fn measure() {
+    println!(
+        "{:<36} {:<8} {:>11} {:>10} {:>10} {:>10} {:>12}",
+        "", "", "payload MB", "ledger MB", "memory MB", "sent MB", "received MB"
+    );
+    run("idle for 10 s", |_| thread::sleep(IDLE - SETTLE));
+    run("1,000 partitions with a record each", |nodes| {
+        let (acme, partitions) = (nodes[0].kafka("acme"), Vec::from_iter(0..PARTITIONS));
+        create_topic(acme, "wide", PARTITIONS, &[]).expect("a topic");
+        let record = |partition: &i32| Record { partition: *partition, value: Some(vec![0]), ..Record::default() };
+        produce(acme, "wide", &[], &Vec::from_iter(partitions.iter().map(record)));
+        read_all(nodes[1].kafka("globex"), "wide", &partitions, partitions.len());
+    });
+    for (name, batch_bytes) in [("1 GB in batches of 1 MB", "1000000"), ("1 GB in batches of 16 KiB", "16384")] {
+        run(name, |nodes| {
+            let acme = nodes[0].kafka("acme");
+            create_topic(acme, "bulk", 1, &[]).expect("a topic");
+            let settings = [("batch.size", batch_bytes), ("linger.ms", "50")];
+            fill(acme, "bulk", 1_000_000_000 / VALUE_BYTES, VALUE_BYTES, &settings);
+            consume(Target { broker: nodes[1].kafka("globex"), pids: &[], topic: "bulk", partitions: 1 });
+        });
+    }
+    run("1,000 single records, 50 a second", |nodes| {
+        let target = Target { broker: nodes[0].kafka("acme"), pids: &[], topic: "single", partitions: 1 };
+        create_topic(target.broker, target.topic, 1, &[]).expect("a topic");
+        let timing = Timing { warm_up: Duration::ZERO, length: Duration::from_secs(20) };
+        produce_paced(target, Pace { per_second: 50, unbatched: true }, timing, Instant::now());
+        eventually("the reader has them", LIMIT, || {
+            metric(nodes[1].http("globex"), "waybill_connector_pulled_payloads_total").filter(|count| *count >= 1000.0)
+        });
+    });
+}
+
+/// Disk and memory are totals afterwards; traffic is that of the load.
+fn run(name: &str, load: impl FnOnce(&[Network<'_>])) {
+    let data = Data::new();
+    let nodes = data.start_apart();
+    thread::sleep(SETTLE);
+    let links_of = |index: usize| links(&nodes[index], ORGANISATIONS[index]);
+    let before = [0, 1, 2].map(links_of);
+    load(&nodes);
+    thread::sleep(SETTLE);
+    let traffic = [0, 1, 2].map(|index| {
+        let since = |(link, now): (String, [u64; 2])| (now, before[index].get(&link).copied().unwrap_or_default());
+        let all = links_of(index).into_iter().map(since);
+        all.fold([0, 0], |sum, (now, before)| [0, 1].map(|way| sum[way] + now[way].saturating_sub(before[way])))
+    });
+    let memory = [0, 1, 2].map(|index| resident_bytes(nodes[index].pid()));
+    // A clean stop writes what the archive still has in memory.
+    nodes.into_iter().for_each(Network::terminate);
+    for (index, role) in ROLES.into_iter().enumerate() {
+        let used = |part: &str| used_bytes(&data.path().join(ORGANISATIONS[index]).join(part));
+        let [payload, ledger, memory, sent, received] =
+            [used("outbox") + used("inbox"), used("archive"), memory[index], traffic[index][0], traffic[index][1]]
+                .map(|bytes| bytes as f64 / 1e6);
+        println!("{name:<36} {role:<8} {payload:>11.0} {ledger:>10.2} {memory:>10.0} {sent:>10.2} {received:>12.2}");
+    }
+}
+
+/// The bytes sent and received on each open connection to another node, as the kernel counts them.
+fn links(node: &Network<'_>, organisation: &str) -> BTreeMap<String, [u64; 2]> {
+    let mut ss = Command::new("ss");
+    let sockets = command::run(ss.args(["-HOtinp", "state", "established"]), b"", LIMIT).expect_success("ss").text();
+    let link = |line: &str| {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let (local, peer) = (*words.get(2)?, *words.get(3)?);
+        let count = |name: &str| words.iter().find_map(|word| word.strip_prefix(name)?.parse().ok()).unwrap_or(0);
+        let is_link = ![node.kafka(organisation), node.http(organisation)].contains(&local);
+        is_link.then(|| (format!("{local} {peer}"), [count("bytes_acked:"), count("bytes_received:")]))
+    };
+    sockets.lines().filter(|line| line.contains(&format!("pid={},", node.pid()))).filter_map(link).collect()
+}
