@@ -10,6 +10,9 @@ use waybill_detector::replay::{DAY, LEARNING_HOURS, WEEK};
 /// Every candidate remembers about as much as the node's model.
 const MEMORY_HOURS: usize = 5 * WEEK;
 
+/// As in the node's model, so many hours before and after count as the same time.
+const SLACK_HOURS: usize = 2;
+
 pub type New = fn() -> Box<dyn Model>;
 
 pub const ALL: [(&str, New); 6] = [
@@ -55,9 +58,13 @@ impl Point {
         [self.level, self.day_level, angle.sin(), angle.cos(), f64::from(self.is_weekend())].map(|value| value as f32)
     }
 
-    /// `rcf3` also scores a drop, such as a holiday, as unusual. That is not held against it: only a rise over last week is scored.
+    /// `rcf3` also scores a drop, such as a holiday, as unusual. That is not held against it: only a rise over the same
+    /// time last week is scored.
     fn if_risen(&self, past: &[Option<Point>], score: impl FnOnce() -> rcf3::Result<f64>) -> f64 {
-        let has_risen = past[self.hour - WEEK].is_none_or(|before| self.level > before.level + 0.2);
+        let has_risen = past[self.hour - WEEK - SLACK_HOURS..=self.hour - WEEK + SLACK_HOURS]
+            .iter()
+            .flatten()
+            .all(|before| self.level > before.level + 0.4);
         if self.is_two_sided || has_risen { score().expect("a finite point") } else { 0.0 }
     }
 }
@@ -129,7 +136,8 @@ impl Model for MStream {
     }
 }
 
-/// Fitted once a week, with daily and weekly seasons. A score is the distance from the forecast, in widths of its interval.
+/// Fitted once a week, with daily and weekly seasons. Its own intervals are too narrow around jobs that start late, so
+/// only sizes use them. Everything else gets the slack and the margins of the node's model.
 #[derive(Default)]
 struct Mstl {
     week: usize,
@@ -145,8 +153,14 @@ impl Model for Mstl {
             self.forecast = forecast(&past[end.saturating_sub(MEMORY_HOURS)..end]);
         }
         let (level, width) = self.forecast[point.hour % WEEK];
-        let distance = if point.is_two_sided { (point.level - level).abs() } else { point.level - level.max(0.0) };
-        distance / (width + if point.is_two_sided { 0.04 } else { 0.2 })
+        if point.is_two_sided {
+            return (point.level - level).abs() / (width + 0.04);
+        }
+        let highest = |hours: std::ops::RangeInclusive<usize>| {
+            hours.map(|hour| self.forecast[hour % WEEK].0).fold(0.0, f64::max).exp_m1()
+        };
+        let (typical, peak) = (highest(point.hour - SLACK_HOURS..=point.hour + SLACK_HOURS), highest(1..=WEEK));
+        (point.level.exp_m1() - typical) / (typical / 2.0 + peak / 2.0 + 1.0)
     }
 }
 
