@@ -83,8 +83,18 @@ fn prometheus_and_readyz_show_backlogs_absent_nodes_and_a_wrong_clock() {
     wait_for_warning(&organisations, "notary", fault);
     every_panel_shows_something(&prometheus);
 
+    take(&mut nodes, "notary").kill();
+    nodes.push(organisations.spawn("notary"));
+    readyz(&organisations, "notary", 200, "ok");
+
+    // The observer is removed while it is down, and comes back with the genesis file that it had.
+    take(&mut nodes, "observer").kill();
+    let genesis = organisations.path().join("genesis.json");
+    let before = fs::read(&genesis).expect("the genesis");
     organisations.leave("observer", &["acme", "globex", "notary"]);
-    readyz(&organisations, "observer", 503, "fault: this node has left the network");
+    fs::write(&genesis, before).expect("a file of ours");
+    nodes.push(organisations.spawn("observer"));
+    readyz(&organisations, "observer", 503, "has left the network");
 
     // Acme starts while all others are down.
     nodes.into_iter().for_each(Process::kill);

@@ -59,6 +59,7 @@ fn organisations_join_and_leave_and_nodes_and_keys_are_replaced_while_records_fl
     between(&organisations, ("initech", "acme"), "invoices", 3, |exchange| {
         exchange.during("an organisation leaves", || {
             organisations.leave("observer", &["acme", "globex", "initech"]);
+            crate::health::readyz(&organisations, "observer", 503, "has left the network");
             take(&mut nodes, "observer").terminate();
         });
         exchange.during("a node of another one is away", || {

@@ -196,6 +196,11 @@ impl Peers {
         links.iter().filter(|(_, link)| link.is_connected()).map(|(node, _)| *node).collect()
     }
 
+    /// Whether a peer refused our certificate when we last dialled it.
+    pub fn refuses_us(&self, node: NodeId) -> bool {
+        self.shared.link(node).is_some_and(|link| link.refuses_us())
+    }
+
     /// Which release a node runs, as it said last. It stays known while the node is away. None if no link to it has stood since
     /// the start, or it has not answered yet.
     pub fn about(&self, node: NodeId) -> Option<About> {

@@ -79,6 +79,8 @@ struct State {
     about: Mutex<Option<About>>,
     overflowed: AtomicBool,
     overflow: Notify,
+    /// Whether the peer refused our certificate when we last dialled.
+    refuses_us: AtomicBool,
     connects: AtomicU64,
     frames: AtomicU64,
     writes: AtomicU64,
@@ -121,6 +123,10 @@ impl Outbound {
         self.state.queued_bytes_max.fetch_max(queued_bytes, Ordering::Relaxed);
         // The writer lives as long as the link: a send can only fail while the node stops.
         let _ = self.frames.send(frame);
+    }
+
+    pub(super) fn refuses_us(&self) -> bool {
+        self.state.refuses_us.load(Ordering::Relaxed)
     }
 
     pub(super) fn is_connected(&self) -> bool {
@@ -264,6 +270,8 @@ impl Dialler {
         let address = &target.address;
         loop {
             let dialled = tokio::time::timeout(DIAL_TIMEOUT, self.dial(address)).await;
+            let is_refused = matches!(dialled, Ok(Err(HandshakeError::RefusedByPeer(_))));
+            queue.state.refuses_us.store(is_refused, Ordering::Relaxed);
             match dialled.unwrap_or_else(|_| Err(io::Error::other("no connection in time").into())) {
                 Ok(stream) => {
                     tracing::info!(peer = %self.node, %address, "link is up");

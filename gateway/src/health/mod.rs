@@ -22,7 +22,7 @@ pub use problem::{Health, Kind, Problem};
 use crate::broker::{Broker, Ledgers};
 use crate::server::stopped;
 use catch_up::Stage;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -76,6 +76,7 @@ impl Monitor {
             others.filter_map(against_median).filter(|(_, offset_ms)| is_off(*offset_ms)).collect();
         let faults = [
             peers.iter().all(|peer| !peer.is_self).then(Problem::left),
+            self.is_refused(&peers).then(Problem::refused),
             is_off(offset_ms).then(|| Problem::clock(offset_ms)),
             (halted.len() > halted_partitions).then(Problem::system_halted),
             (stage == Stage::Starting).then(Problem::starting),
@@ -88,6 +89,14 @@ impl Monitor {
             (halted_partitions > 0).then(|| Problem::partitions_halted(halted_partitions)),
         ];
         Health { faults: faults.into_iter().flatten().collect(), warnings: warnings.into_iter().flatten().collect() }
+    }
+
+    /// Whether most organisations refuse our links. That is all that a node sees if it was removed while it was down or slow.
+    fn is_refused(&self, peers: &[Peer]) -> bool {
+        let refuses_us = |peer: &&Peer| self.ledgers.consensus.links().is_some_and(|links| links.refuses_us(peer.node));
+        let refusing: BTreeSet<_> = peers.iter().filter(refuses_us).map(|peer| &peer.org).collect();
+        let all: BTreeSet<_> = peers.iter().map(|peer| &peer.org).collect();
+        2 * refusing.len() > all.len()
     }
 
     /// Whether too few replicas of the system ledger are connected. Most partitions are ordered by the same organisations.

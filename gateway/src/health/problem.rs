@@ -20,11 +20,13 @@ pub struct Problem {
     text: String,
 }
 
-/// The kinds of problems. The first five are faults.
+/// The kinds of problems. The first six are faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// The node is no longer in the network.
     Left,
+    /// Most organisations refuse its certificate.
+    Refused,
     /// Its clock is off against the median of the organisations.
     Clock,
     /// Its replica of the system ledger has stopped.
@@ -45,15 +47,16 @@ pub enum Kind {
 
 impl Kind {
     /// Every kind.
-    pub const ALL: [Kind; 9] = {
+    pub const ALL: [Kind; 10] = {
         use Kind::*;
-        [Left, Clock, SystemHalted, Starting, Behind, PeersAway, NoQuorum, PeerClock, PartitionsHalted]
+        [Left, Refused, Clock, SystemHalted, Starting, Behind, PeersAway, NoQuorum, PeerClock, PartitionsHalted]
     };
 
     /// Its name in metrics and in the log.
     pub fn name(self) -> &'static str {
         match self {
             Kind::Left => "left",
+            Kind::Refused => "refused",
             Kind::Clock => "clock",
             Kind::SystemHalted => "system-halted",
             Kind::Starting => "starting",
@@ -100,6 +103,12 @@ impl Problem {
 
     pub(super) fn left() -> Self {
         Self::new(Kind::Left, "this node has left the network and gets no new records: stop it")
+    }
+
+    pub(super) fn refused() -> Self {
+        let text = "most organisations refuse this node: it has left the network, has not been added yet, or needs a new \
+                    certificate; the log has their reason";
+        Self::new(Kind::Refused, text)
     }
 
     pub(super) fn clock(offset_ms: i64) -> Self {
