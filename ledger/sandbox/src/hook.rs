@@ -45,7 +45,7 @@ impl fmt::Display for Hook {
     }
 }
 
-/// What every hook on a ledger sees.
+/// The arguments common to all hooks that run on a ledger.
 #[derive(Clone, Copy, Debug)]
 pub struct Call<'a> {
     /// The topic's name.
@@ -121,7 +121,7 @@ impl Record {
     }
 }
 
-/// What a hook on a ledger is asked about.
+/// The subject of a hook that runs on a ledger.
 #[derive(Clone, Copy)]
 pub(crate) enum Subject<'a> {
     Batch(&'a Batch<'a>),

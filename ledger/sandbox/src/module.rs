@@ -66,7 +66,7 @@ impl Module {
         &self.0.bytes
     }
 
-    /// What runs it.
+    /// The runtime that executes it.
     pub fn runtime(&self) -> Runtime {
         match self.0.code {
             Code::Wasmi2(_) => Runtime::Wasmi2,
@@ -80,7 +80,7 @@ impl Module {
         }
     }
 
-    /// Asks whether a batch may be appended. State and events count whatever the verdict.
+    /// Asks whether a batch may be appended. State changes and events take effect whatever the verdict.
     pub fn on_produce(&self, call: &Call, batch: &Batch, state: &mut State) -> Run<Verdict> {
         self.run(Hook::OnProduce, call, Subject::Batch(batch), state)
     }

@@ -35,7 +35,7 @@ pub enum Verdict {
     Deny(String),
     /// The batch is appended, but withheld until someone releases it.
     Hold {
-        /// Why.
+        /// The reason for the hold.
         reason: String,
         /// The time after which it is rejected.
         timeout_ms: u64,
@@ -54,9 +54,9 @@ impl Verdict {
 /// The answer of a hook that cannot hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Permission {
-    /// Yes.
+    /// The operation is allowed.
     Allow,
-    /// No, for this reason.
+    /// The operation is denied, for this reason.
     Deny(String),
 }
 
@@ -105,7 +105,7 @@ pub enum LoadError {
     /// It has too many of something.
     #[error("the module has more than {max} {what}")]
     TooMany {
-        /// Of what.
+        /// What there are too many of.
         what: &'static str,
         /// The limit.
         max: u64,
@@ -113,7 +113,7 @@ pub enum LoadError {
     /// It imports something that the host does not offer.
     #[error("the module imports {0:?}, which contracts do not have: build it for wasm32-unknown-unknown")]
     UnknownImport(String),
-    /// It would never run.
+    /// It exports no hook, so it would never run.
     #[error("the module exports none of transform, check, on_produce, on_decide, on_fetch and on_deliver")]
     NoHook,
 }

@@ -1,7 +1,7 @@
-//! What an organisation lets others do with its topics, and how it changes a topic's settings.
+//! Transactions that grant partners access to an organisation's topics, and that change topic settings.
 //!
-//! Kafka's tools show and change the rules as ACLs whose principal is `Org:NAME`. They are on the system ledger, so that everybody
-//! can tell later what was in force when.
+//! Kafka's tools show and edit the rules as ACLs with the principal `Org:NAME`. The rules are stored on the system
+//! ledger, so anyone can later determine which ones applied at a given time.
 
 use crate::codec::{Codec, DecodeError, Reader};
 use crate::ids::{OrgId, TopicId};
@@ -9,17 +9,17 @@ use crate::{codec_enum, codec_struct};
 use alloc::{string::String, vec::Vec};
 use core::fmt;
 
-/// Topics, by their owner's names for them.
+/// Selects topics by the names their owner gave them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TopicPattern {
-    /// The topic of this name; `*` stands for all.
+    /// The topic with this name. `*` matches all topics.
     Literal(String),
-    /// All whose names begin so.
+    /// All topics whose names start with this prefix.
     Prefixed(String),
 }
 codec_enum!(TopicPattern { 1 => Literal, 2 => Prefixed });
 
-/// As people write it: `orders`, `lab-*` for all that begin so, `*` for all.
+/// Formats the pattern as users write it: `orders`, `lab-*` for a prefix, `*` for all topics.
 impl fmt::Display for TopicPattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -42,7 +42,7 @@ impl TopicPattern {
     /// Kafka's name for all resources.
     pub const ALL: &'static str = "*";
 
-    /// Whether a topic of this name is meant.
+    /// Whether the pattern matches this topic name.
     pub fn matches(&self, topic: &str) -> bool {
         match self {
             TopicPattern::Literal(name) => name == Self::ALL || name == topic,
@@ -50,7 +50,7 @@ impl TopicPattern {
         }
     }
 
-    /// Whether it means everything that another one means.
+    /// Whether this pattern matches every topic that `other` matches.
     pub fn covers(&self, other: &TopicPattern) -> bool {
         self == other
             || match other {
@@ -70,11 +70,11 @@ impl TopicPattern {
     }
 }
 
-/// What a partner can be allowed. Either of them lets it see the topic.
+/// An operation that a partner can be allowed. Either one also makes the topic visible to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum PartnerOperation {
-    /// Have batches delivered.
+    /// Receive batches.
     Read = 1,
     /// Send batches.
     Write = 2,
@@ -93,44 +93,44 @@ impl Codec for PartnerOperation {
     }
 }
 
-/// One rule of an owner. What a rule denies, no other allows.
+/// One access rule of a topic owner. Deny rules take precedence over allow rules.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PartnerRule {
-    /// Which of the owner's topics, also those that come later.
+    /// The owner's topics that the rule applies to, including those created later.
     pub topics: TopicPattern,
-    /// Which partner; none means every organisation.
+    /// The partner, or `None` for every organisation.
     pub partner: Option<OrgId>,
-    /// What.
+    /// The operation.
     pub operation: PartnerOperation,
     /// Whether it is allowed or denied.
     pub allow: bool,
-    /// When it ends, in milliseconds since 1970, if it does.
+    /// When the rule expires, if ever, in milliseconds since 1970.
     pub until_ms: Option<u64>,
 }
 codec_struct!(PartnerRule { topics, partner, operation, allow, until_ms });
 
-/// The owner changes its rules, all at once.
+/// An atomic change of an owner's access rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlterAccess {
-    /// They go, if they are there. A topic that was created with a reader loses it by the rule that would allow the same.
+    /// Rules to remove, if present. To remove a reader that a topic was created with, name the equivalent allow rule.
     pub removed: Vec<PartnerRule>,
-    /// They come.
+    /// Rules to add.
     pub added: Vec<PartnerRule>,
 }
 codec_struct!(AlterAccess { removed, added });
 
-/// The owner changes settings of its topic.
+/// A change of a topic's settings by its owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlterSettings {
-    /// Which topic.
+    /// The topic.
     pub topic: TopicId,
-    /// Each setting's new value; none for Kafka's default.
+    /// The new value of each setting. `None` restores Kafka's default.
     pub changes: Vec<(String, Option<String>)>,
 }
 codec_struct!(AlterSettings { topic, changes });
 
 impl AlterSettings {
-    /// All settings that a topic has afterwards, those that it had in their order.
+    /// Returns `settings` with these changes applied. Existing settings keep their order.
     pub fn applied_to(&self, settings: &[(String, String)]) -> Vec<(String, String)> {
         let mut settings = settings.to_vec();
         for (name, value) in &self.changes {
@@ -146,12 +146,12 @@ impl AlterSettings {
     }
 }
 
-/// An owner tells others of topics that they can ask for.
+/// An owner advertises topics that others can request access to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OfferTopics {
-    /// Which of its topics.
+    /// The topics on offer.
     pub topics: TopicPattern,
-    /// What is in them, for people; none takes the offer back.
+    /// A human-readable description of their content. `None` withdraws the offer.
     pub description: Option<String>,
 }
 codec_struct!(OfferTopics { topics, description });
@@ -159,35 +159,35 @@ codec_struct!(OfferTopics { topics, description });
 /// An organisation asks an owner for access.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AccessRequest {
-    /// Whose topics.
+    /// The owner of the topics.
     pub owner: OrgId,
-    /// Which of them.
+    /// The requested topics.
     pub topics: TopicPattern,
-    /// What for.
+    /// The requested operation.
     pub operation: PartnerOperation,
 }
 codec_struct!(AccessRequest { owner, topics, operation });
 
-/// An organisation asks for access, or no longer does.
+/// Files or withdraws an access request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AskAccess {
-    /// For what.
+    /// The request.
     pub request: AccessRequest,
-    /// The purpose, for the owner's people; none takes the request back.
+    /// The purpose, shown to the owner's operators. `None` withdraws the request.
     pub purpose: Option<String>,
 }
 codec_struct!(AskAccess { request, purpose });
 
-/// The owner declines a request. It approves one by a rule that allows what was asked for.
+/// The owner declines a request. To approve one, it adds a rule that allows the requested access.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeclineAccess {
-    /// Who asked.
+    /// The organisation that made the request.
     pub partner: OrgId,
-    /// For which of the owner's topics.
+    /// The requested topics.
     pub topics: TopicPattern,
-    /// What for.
+    /// The requested operation.
     pub operation: PartnerOperation,
-    /// The reason, for the partner's people.
+    /// The reason, shown to the partner's operators.
     pub reason: String,
 }
 codec_struct!(DeclineAccess { partner, topics, operation, reason });

@@ -1,4 +1,4 @@
-//! What PBFT orders (a [`Body`]) and what execution derives from it (a [`Block`]).
+//! The [`Body`] that PBFT orders, and the [`Block`] that executing it produces.
 //!
 //! PBFT votes on the digest of the body. Header, outcomes and offsets are derived when the body executes, in order,
 //! so that a null request in a view change is just an empty block and the pipeline stays deep.
@@ -16,21 +16,23 @@ use bytes::Bytes;
 /// What the primary proposes for one sequence.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Body {
-    /// The primary's clock, in milliseconds since 1970. Executed time is the larger of this and the block before.
+    /// The primary's clock, in milliseconds since 1970. The block's time is the later of this and the previous block's
+    /// time.
     pub proposed_time_ms: u64,
-    /// Asks for a checkpoint after this block (also made at every K-th block).
+    /// Requests a checkpoint after this block, in addition to the one at every K-th block.
     pub checkpoint: bool,
-    /// The ledger's configuration: in the first block, and only there.
+    /// The ledger's configuration. Present in the first block only.
     pub config: Option<Config>,
-    /// The envelopes, in the order of their execution.
+    /// The envelopes, in execution order.
     pub envelopes: Vec<Envelope>,
 }
 codec_struct!(Body { proposed_time_ms, checkpoint, config, envelopes });
 
 impl Body {
-    /// Decodes a body whose digest a quorum has agreed on: correct replicas among it have decoded it before, and have
-    /// checked that the envelopes' roots are those of their transactions. It is not checked again here, since that is to
-    /// hash every transaction once more. For everything else there is [`Codec::from_bytes`].
+    /// Decodes a body whose digest a quorum has agreed on, without checking the envelopes' Merkle roots.
+    ///
+    /// The correct replicas in that quorum have already checked them, and doing so again would hash every transaction a
+    /// second time. Use [`Codec::from_bytes`] for any other body.
     pub fn from_agreed(encoded: &Bytes) -> Result<Self, DecodeError> {
         let mut input = Reader::new(encoded.clone());
         let (proposed_time_ms, checkpoint) = (Codec::decode(&mut input)?, Codec::decode(&mut input)?);
@@ -41,14 +43,16 @@ impl Body {
         Ok(body)
     }
 
-    /// Whether nothing may follow until this is executed: a reconfiguration in it may end the epoch. It is read off the
-    /// transactions alone, whatever the contract will say, so that everybody knows it before the execution.
+    /// Whether the body contains a reconfiguration, which may end the epoch. Nothing may be proposed after such a body
+    /// until it has executed. The answer depends only on the transactions, not on their outcomes, so it is known before
+    /// execution.
     pub fn closes(&self) -> bool {
         let mut transactions = self.envelopes.iter().flat_map(|envelope| &envelope.transactions);
         transactions.any(|transaction| matches!(transaction, Transaction::Reconfigure(_)))
     }
 
-    /// Whether a checkpoint falls after this block, wherever it stands: its flag says so, or it may be an epoch's last.
+    /// Whether a checkpoint follows this block regardless of its height: its flag is set, or it may be the last of its
+    /// epoch.
     pub fn asks_checkpoint(&self) -> bool {
         self.checkpoint || self.closes()
     }
@@ -59,18 +63,18 @@ impl Body {
     }
 }
 
-/// What execution derived. Its hash is the chain head.
+/// The part of a block that execution computes. Its hash is the chain head.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
     /// The ledger.
     pub ledger: LedgerId,
-    /// The place in the chain, from 1; also the PBFT sequence.
+    /// The position in the chain, from 1. Also the PBFT sequence number.
     pub height: Height,
-    /// The hash of the header before; zero for the first.
+    /// The hash of the previous header, or zero in the first block.
     pub previous: Digest,
     /// The digest of the body.
     pub body: Digest,
-    /// Executed time, in milliseconds since 1970; never falls.
+    /// The block's time, in milliseconds since 1970. Never decreases.
     pub time_ms: u64,
     /// The offset that the next batch will get.
     pub next_offset: Offset,
@@ -88,10 +92,10 @@ impl Header {
     }
 }
 
-/// A block as nodes copy it: the header, the body as it was voted on, and what became of each transaction.
+/// A block as nodes exchange it: the header, the body as it was voted on, and the outcome of each transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Block {
-    /// What execution derived.
+    /// The header.
     pub header: Header,
     /// The encoded [`Body`].
     pub body: Bytes,
@@ -100,17 +104,17 @@ pub struct Block {
 }
 codec_struct!(Block { header, body, outcomes });
 
-/// What became of a transaction. Rejections are recorded too.
+/// The result of executing a transaction. Rejections are recorded too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// A batch or a marker got its offset.
+    /// A batch or a marker was assigned an offset.
     Appended {
         /// The offset of the batch's first record.
         base_offset: Offset,
     },
-    /// An idempotent producer repeated a batch; this is the offset that it got the first time.
+    /// An idempotent producer resent a batch that was already appended.
     Duplicate {
-        /// The offset of the batch's first record.
+        /// The offset that the batch's first record was assigned the first time.
         base_offset: Offset,
     },
     /// Any other transaction was accepted.
@@ -121,7 +125,7 @@ pub enum Outcome {
     Reconfigured,
 }
 
-/// Why a contract refused a transaction. The numbers are on ledgers: never change one.
+/// Why a contract refused a transaction. The numbers are stored on ledgers and must never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u16)]
 pub enum Rejection {
@@ -133,43 +137,43 @@ pub enum Rejection {
     ProducerFenced = 3,
     /// The sequence is older than what is remembered (Kafka: DUPLICATE_SEQUENCE_NUMBER).
     DuplicateSequence = 4,
-    /// The batch is above the topic's `max.message.bytes`.
+    /// The batch exceeds the topic's `max.message.bytes`.
     TooLarge = 5,
-    /// The transaction makes no sense on this ledger or in this state.
+    /// The transaction is not valid on this ledger or in its current state.
     Invalid = 6,
     /// A topic of this name exists.
     TopicExists = 7,
     /// No such topic.
     UnknownTopic = 8,
-    /// A configuration that is not one newer than the current one.
+    /// The configuration's version is not exactly one higher than the current one.
     StaleVersion = 9,
     /// An offset range that this ledger has not reached.
     OffsetOutOfRange = 10,
-    /// A batch whose timestamps lie too far in the ledger's future (Kafka: INVALID_TIMESTAMP).
+    /// The batch's timestamps are too far ahead of the ledger's time (Kafka: INVALID_TIMESTAMP).
     InvalidTimestamp = 11,
-    /// This ledger has recorded as much before.
+    /// The ledger has already recorded this.
     AlreadyRecorded = 12,
-    /// The transaction has its marker already, or another one of its producer is open.
+    /// The Kafka transaction has already ended, or its producer has a different one open.
     TxnNotOpen = 13,
-    /// The contract has aborted the transaction, which was open for too long.
+    /// The contract aborted the Kafka transaction because it was open for too long.
     TxnExpired = 14,
-    /// The transaction is still open.
+    /// The Kafka transaction is still open.
     TxnOpen = 15,
-    /// The organisation has as many open transactions on this partition as it may.
+    /// The organisation has reached its limit of open Kafka transactions on this partition.
     TooManyTxns = 16,
-    /// The topic's contract has denied it, or has failed (Kafka: POLICY_VIOLATION).
+    /// The topic's contract denied the transaction, or faulted (Kafka: POLICY_VIOLATION).
     ContractDenied = 17,
     /// The topic's contract is not loaded yet, or the batch was prepared for another one. It can be sent again.
     ContractChanged = 18,
-    /// No such batch or partner is held, or the ruling comes on the wrong side of its deadline.
+    /// No such batch or partner is held, or the ruling is too early or too late for the deadline.
     NotHeld = 19,
-    /// A `Retrieve` has no request for its offsets that the receiver has signed.
+    /// A `Retrieve` lacks a request, signed by the receiver, that covers its offsets.
     NotRequested = 20,
     /// A claim of non-delivery matches no demand, or the deadline has not passed.
     NotOverdue = 21,
-    /// The organisation has signed that it received some of these offsets.
+    /// The organisation has already confirmed receiving some of these offsets.
     AlreadyReceived = 22,
-    /// The batch is not sealed as the topic demands.
+    /// The batch is not sealed as the topic requires.
     NotSealed = 23,
     /// The topic's owner has placed a hold on the origin's organisation. It can be sent again after the release.
     PartnerHeld = 24,
@@ -234,18 +238,18 @@ impl Codec for Outcome {
     }
 }
 
-/// A leaf of the ledger's Merkle tree: what happened, and what came of it. A receipt proves leaves.
+/// A leaf of the ledger's Merkle tree: a transaction and its outcome. A receipt proves the inclusion of leaves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leaf {
     /// The block.
     pub height: Height,
     /// The block's executed time, in milliseconds since 1970.
     pub time_ms: u64,
-    /// The envelope and the transaction's place in it; none for the first block's configuration.
+    /// The envelope's header and the transaction's index in it. `None` for the first block's configuration.
     pub origin: Option<(EnvelopeHeader, u32)>,
-    /// What was asked.
+    /// The transaction.
     pub transaction: Transaction,
-    /// What came of it.
+    /// Its outcome.
     pub outcome: Outcome,
 }
 codec_struct!(Leaf { height, time_ms, origin, transaction, outcome });

@@ -1,8 +1,8 @@
-//! Signed notes over a ledger's tree head, and the certificate that a quorum of them makes.
+//! Checkpoints (signed notes over a ledger's tree head) and certificates (checkpoints signed by a quorum).
 //!
-//! The text is a C2SP `tlog-checkpoint`: origin, tree size, root, then our extension lines. A replica's PBFT
-//! checkpoint message carries its signature over exactly this text, so that a receipt (C2SP `tlog-proof`) is built
-//! from PBFT's stable checkpoint unchanged.
+//! The text is a C2SP `tlog-checkpoint`: origin, tree size, root, then our extension lines. A replica's PBFT checkpoint
+//! message carries its signature over exactly this text, so a receipt (C2SP `tlog-proof`) can use PBFT's stable
+//! checkpoint unchanged.
 
 use crate::codec::{Codec, DecodeError};
 use crate::codec_struct;
@@ -40,7 +40,7 @@ pub struct Checkpoint {
 codec_struct!(Checkpoint { network, ledger, cluster, epoch, height, head, time_ms, tree_size, tree_root, state_root });
 
 impl Checkpoint {
-    /// The note's text, the bytes under each signature.
+    /// The note's text, which is what each replica signs.
     pub fn text(&self) -> String {
         format!(
             "waybill/{}/{}/{}/{}\n{}\n{}\nheight {}\nhead {}\ntime {}\nstate {}\n",
@@ -81,7 +81,7 @@ fn note_key_hash(name: &str, key: &PublicKey) -> [u8; 4] {
     [digest[0], digest[1], digest[2], digest[3]]
 }
 
-/// A checkpoint with the signatures of a quorum: PBFT's stable checkpoint and the ledger's proof at once.
+/// A checkpoint signed by a quorum. It is both PBFT's stable checkpoint and the proof shown to third parties.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certificate {
     /// What was signed.
@@ -91,29 +91,33 @@ pub struct Certificate {
 }
 codec_struct!(Certificate { checkpoint, signatures });
 
-/// Why a certificate proves nothing.
+/// Why a certificate is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CertificateError {
-    /// It speaks of another epoch than the membership given.
+    /// Its epoch is not that of the given membership.
     WrongEpoch,
-    /// A signature of a replica that is not a member, or not in ascending order.
+    /// A signer is not a member, or the signatures are not in ascending order.
     UnknownSigner(u8),
     /// A signature does not verify.
     BadSignature(u8),
     /// Too few signatures.
     NoQuorum,
-    /// Enough signatures, of too few different organisations.
+    /// There are enough signatures, but from too few distinct organisations.
     TooFewOrganisations,
 }
 
 impl core::fmt::Display for CertificateError {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         match self {
-            CertificateError::WrongEpoch => write!(f, "the certificate is of another epoch"),
-            CertificateError::UnknownSigner(index) => write!(f, "replica {index} is no member, or stands out of order"),
+            CertificateError::WrongEpoch => write!(f, "the certificate belongs to a different epoch"),
+            CertificateError::UnknownSigner(index) => {
+                write!(f, "replica {index} is not a member, or its signature is out of order")
+            }
             CertificateError::BadSignature(index) => write!(f, "the signature of replica {index} does not verify"),
             CertificateError::NoQuorum => write!(f, "the certificate has fewer signatures than a quorum"),
-            CertificateError::TooFewOrganisations => write!(f, "the signatures are of too few different organisations"),
+            CertificateError::TooFewOrganisations => {
+                write!(f, "the signatures come from too few distinct organisations")
+            }
         }
     }
 }
@@ -121,8 +125,9 @@ impl core::fmt::Display for CertificateError {
 impl core::error::Error for CertificateError {}
 
 impl Certificate {
-    /// Checks a quorum of valid signatures of distinct replicas, and that they are of as many organisations as a
-    /// quorum of this membership's organisations asks for (one per replica, unless trust is shared explicitly).
+    /// Checks that a quorum of distinct replicas has signed, and that the signers also form a quorum of the
+    /// membership's organisations. The two conditions differ only in networks that explicitly allow shared trust, where
+    /// one organisation may run several replicas.
     pub fn verify(&self, membership: &Membership) -> Result<(), CertificateError> {
         if self.checkpoint.epoch != membership.epoch {
             return Err(CertificateError::WrongEpoch);
@@ -159,7 +164,7 @@ impl Certificate {
         Ok(note)
     }
 
-    /// The digest under which a certificate is named.
+    /// The digest that identifies this certificate.
     pub fn digest(&self) -> Digest {
         Hasher::digest(b"waybill-certificate-v1", &self.to_bytes())
     }

@@ -1,4 +1,4 @@
-//! What senders and readers put on a ledger when a delivery goes wrong.
+//! Transactions that senders and readers submit when a delivery goes wrong.
 
 use crate::codec_struct;
 use crate::digest::Digest;
@@ -52,7 +52,7 @@ impl NotServed {
         self.demanded_ms.saturating_add(self.deadline_ms)
     }
 
-    /// The same claim for some of its offsets; none if these are not all among them.
+    /// The same claim for a subrange of its offsets. `None` if `first..=last` is not within them.
     pub fn narrowed(&self, first: Offset, last: Offset) -> Option<Self> {
         (self.first <= first && last <= self.last).then_some(NotServed { first, last, ..*self })
     }

@@ -12,7 +12,7 @@ use core::fmt;
 pub trait Codec: Sized {
     /// Appends the encoding of `self`.
     fn encode(&self, out: &mut Vec<u8>);
-    /// Takes one value off the front of `input`.
+    /// Decodes one value from the front of `input`.
     fn decode(input: &mut Reader) -> Result<Self, DecodeError>;
 
     /// The encoding as a fresh buffer.
@@ -38,9 +38,9 @@ pub enum DecodeError {
     Truncated,
     /// Bytes are left after the value.
     TrailingBytes,
-    /// A tag or flag has no meaning here.
+    /// A tag or flag has an unknown value.
     UnknownTag(u8),
-    /// The bytes have the right shape and a forbidden content (the text says which).
+    /// The bytes are well-formed, but the value is not allowed. The text says why.
     Invalid(&'static str),
 }
 
@@ -57,7 +57,7 @@ impl fmt::Display for DecodeError {
 
 impl core::error::Error for DecodeError {}
 
-/// A cursor over shared bytes; byte strings come out of it without a copy.
+/// A cursor over shared bytes. Byte strings are read from it without copying.
 #[derive(Debug)]
 pub struct Reader {
     rest: Bytes,
@@ -84,7 +84,7 @@ impl Reader {
 
     /// Takes a fixed number of bytes as an array.
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
-        // Copied out without a share of the memory: integers are most of what there is, and shares are counted.
+        // Copy rather than slice: most values are integers, and each `Bytes` slice updates a reference count.
         let array = *self.rest.first_chunk().ok_or(DecodeError::Truncated)?;
         self.rest.advance(N);
         Ok(array)
@@ -168,13 +168,13 @@ impl<T: Codec> Codec for Vec<T> {
     }
 }
 
-/// Decodes a list's items, which `decode` takes off one by one.
+/// Decodes the `count` items of a list, calling `decode` for each.
 pub fn decode_items<T>(
     input: &mut Reader,
     count: u32,
     decode: impl Fn(&mut Reader) -> Result<T, DecodeError>,
 ) -> Result<Vec<T>, DecodeError> {
-    /// A claimed count allocates no more than this ahead of the items that prove it.
+    /// The count is untrusted, so it reserves no more than this many items in advance.
     const PREALLOCATED_ITEMS_MAX: usize = 64;
     let count = count as usize;
     if count > input.remaining() {
@@ -247,7 +247,7 @@ impl<A: Codec, B: Codec> Codec for (A, B) {
     }
 }
 
-/// No value of ours comes near 4 GiB; a longer one would be cut, so it is refused where it is made.
+/// Our values stay far below 4 GiB. A longer length would be truncated, so sizes are limited where values are created.
 fn encode_length(length: usize, out: &mut Vec<u8>) {
     debug_assert!(u32::try_from(length).is_ok());
     (length as u32).encode(out);
@@ -269,7 +269,7 @@ macro_rules! codec_struct {
     };
 }
 
-/// Implements [`Codec`] for an enum whose variants hold nothing: a tag byte.
+/// Implements [`Codec`] for an enum without fields, as one tag byte.
 #[macro_export]
 macro_rules! codec_tags {
     ($name:ident { $($tag:literal => $variant:ident),* $(,)? }) => {

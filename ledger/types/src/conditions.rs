@@ -1,4 +1,4 @@
-//! What a topic's owner can demand of every exchange on it: a contract, sealing, a deadline for deliveries.
+//! Conditions that an owner can set on a topic: a contract, sealing, and a delivery deadline.
 
 use crate::digest::{Commitment, Digest};
 use crate::ids::Offset;
@@ -20,36 +20,38 @@ pub struct Conditions {
 codec_struct!(Conditions { contract, sealing, delivery_deadline_ms });
 
 impl Conditions {
-    /// Whether nothing is demanded.
+    /// Whether no condition is set.
     pub fn is_empty(&self) -> bool {
         *self == Conditions::default()
     }
 }
 
-/// Names a contract exactly.
+/// Identifies the exact contract that a topic uses.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Binding {
     /// The name under which the topic's owner has installed it.
     pub name: String,
     /// The plain SHA-256 of the module, as `sha256sum` prints it.
     pub module: Digest,
-    /// What runs it.
+    /// The runtime that executes it.
     pub runtime: Runtime,
 }
 codec_struct!(Binding { name, module, runtime });
 
-/// A release of the interpreter, with the limits and host functions around it. Releases count fuel differently, and running out of fuel
-/// is an outcome: a variant stays for as long as any ledger may name it, and a new one needs new [`Rules`](crate::Rules).
+/// A release of the interpreter, together with its limits and host functions.
+///
+/// Releases count fuel differently, and running out of fuel changes a transaction's outcome. A variant must therefore
+/// stay as long as any ledger may name it, and a new one needs new [`Rules`](crate::Rules).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Runtime {
-    /// wasmi 2.0.6. It runs the contracts of topics that name no runtime, for good.
+    /// wasmi 2.0.6. The permanent default for topics that name no runtime.
     #[default]
     Wasmi2,
 }
 codec_tags!(Runtime { 1 => Wasmi2 });
 
 impl Runtime {
-    /// All that this program has.
+    /// All runtimes that this build supports.
     pub const ALL: [Runtime; 1] = [Runtime::Wasmi2];
 
     /// Its name in `waybill.contract.runtime`.
@@ -60,7 +62,7 @@ impl Runtime {
     }
 }
 
-/// As `waybill.contract` has it: `name@sha256`.
+/// Formats the binding as in `waybill.contract`: `name@sha256`.
 impl fmt::Display for Binding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}@", self.name)?;
@@ -71,19 +73,20 @@ impl fmt::Display for Binding {
 /// When a sender hands out the key of a sealed batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sealing {
-    /// To whoever may pull the batch.
+    /// As soon as a permitted reader pulls the batch.
     KeyOnPull,
     /// Once the receiver's `Receive` is on the ledger.
     KeyOnReceipt,
 }
 codec_tags!(Sealing { 1 => KeyOnPull, 2 => KeyOnReceipt });
 
-/// What a sender declares of a batch on a topic with a contract.
+/// What a sender declares about a batch on a topic with a contract.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Declaration {
-    /// The module whose `transform` and `check` the batch has passed. Receivers run this one again, also after it was replaced.
+    /// The module whose `transform` and `check` the batch has passed. Receivers run this module, even if the topic has
+    /// since switched to another.
     pub module: Digest,
-    /// What has run it.
+    /// The runtime that executed it.
     pub runtime: Runtime,
     /// A pseudonym of the producer's principal, which only its own organisation can resolve.
     pub principal: Digest,
@@ -95,9 +98,9 @@ codec_struct!(Declaration { module, runtime, principal, input });
 /// An organisation publishes a module on the system ledger, so that it can bind its topics to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InstallContract {
-    /// The rules for names of topics apply. Several modules can have one name: they are versions of one contract.
+    /// The name, which follows the rules for topic names. Modules with the same name are versions of one contract.
     pub name: String,
-    /// The WebAssembly.
+    /// The WebAssembly module.
     pub module: Bytes,
 }
 codec_struct!(InstallContract { name, module });
@@ -107,11 +110,11 @@ codec_struct!(InstallContract { name, module });
 pub struct Decide {
     /// The batch's first offset.
     pub offset: Offset,
-    /// What becomes of it.
+    /// The decision.
     pub ruling: Ruling,
-    /// Who decides, as [`Declaration::principal`] names users. All zeros if nobody has signed in.
+    /// The pseudonym of the user who decides, as in [`Declaration::principal`]. All zeros if anonymous.
     pub principal: Digest,
-    /// Why. It stays on the ledger.
+    /// The reason, which stays on the ledger.
     pub reason: String,
 }
 codec_struct!(Decide { offset, ruling, principal, reason });

@@ -10,7 +10,7 @@ use ring::digest::{Context, SHA256};
 pub struct Digest(pub [u8; 32]);
 
 impl Digest {
-    /// What stands before the first block.
+    /// The `previous` hash of a ledger's first block.
     pub const ZERO: Digest = Digest([0; 32]);
 }
 
@@ -33,12 +33,12 @@ impl fmt::Debug for Digest {
     }
 }
 
-/// SHA-256 over pieces, in the order in which they come.
+/// An incremental SHA-256 hasher.
 #[derive(Clone)]
 pub struct Hasher(Context);
 
 impl Hasher {
-    /// Starts with a domain tag; it is closed by a zero byte, so that no tag is a prefix of another.
+    /// Starts with a domain tag. A zero byte terminates it, so that no tag is a prefix of another.
     pub fn new(tag: &[u8]) -> Self {
         let mut hasher = Self::untagged();
         hasher.update(tag);
@@ -46,24 +46,24 @@ impl Hasher {
         hasher
     }
 
-    /// Starts without a tag: only where a standard fixes the preimage (RFC 6962).
+    /// Starts without a tag. Use this only where a standard fixes the preimage (RFC 6962).
     pub fn untagged() -> Self {
         Hasher(Context::new(&SHA256))
     }
 
-    /// Takes the next piece.
+    /// Adds bytes to the input.
     pub fn update(&mut self, bytes: &[u8]) {
         self.0.update(bytes);
     }
 
-    /// The digest of all pieces.
+    /// Returns the digest.
     pub fn finish(self) -> Digest {
         let mut bytes = [0; 32];
         bytes.copy_from_slice(self.0.finish().as_ref());
         Digest(bytes)
     }
 
-    /// The digest of one piece under a tag.
+    /// Hashes `bytes` under a domain tag.
     pub fn digest(tag: &[u8], bytes: &[u8]) -> Digest {
         let mut hasher = Hasher::new(tag);
         hasher.update(bytes);
@@ -77,8 +77,8 @@ impl fmt::Debug for Hasher {
     }
 }
 
-/// 32 random bytes that travel with a payload and never touch the ledger: without them a commitment says nothing
-/// about a payload that could be guessed.
+/// 32 random bytes that travel with a payload and never appear on a ledger. Without the salt, a commitment cannot be
+/// used to test guesses of the payload.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Salt(pub [u8; 32]);
 impl Codec for Salt {
@@ -97,7 +97,7 @@ impl fmt::Debug for Salt {
 
 /// What the ledger knows of a payload: `SHA-256("waybill-batch-v1\0" | length as u64 | canonical batch | salt)`.
 ///
-/// The salt stands behind the batch, so that a receiver hashes while it reads and gets the salt last.
+/// The salt comes after the batch, so a receiver can hash the batch as it arrives and be given the salt last.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Commitment(pub Digest);
 impl Codec for Commitment {
@@ -120,7 +120,7 @@ impl fmt::Debug for Commitment {
 }
 
 impl Commitment {
-    /// Commits to the canonical batch that `parts` make up together.
+    /// Commits to the canonical batch formed by concatenating `parts`.
     pub fn new(parts: &[&[u8]], salt: &Salt) -> Self {
         let length = parts.iter().map(|part| part.len() as u64).sum();
         let mut committer = Committer::new(length);
@@ -131,7 +131,7 @@ impl Commitment {
     }
 }
 
-/// A commitment under way, for whoever reads the payload piece by piece.
+/// Computes a [`Commitment`] incrementally.
 #[derive(Clone, Debug)]
 pub struct Committer(Hasher);
 
@@ -143,12 +143,12 @@ impl Committer {
         Committer(hasher)
     }
 
-    /// Takes the next bytes of the batch.
+    /// Adds the next bytes of the batch.
     pub fn update(&mut self, bytes: &[u8]) {
         self.0.update(bytes);
     }
 
-    /// Closes the commitment with the salt.
+    /// Adds the salt and returns the commitment.
     pub fn finish(mut self, salt: &Salt) -> Commitment {
         self.0.update(&salt.0);
         Commitment(self.0.finish())

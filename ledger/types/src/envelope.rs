@@ -1,4 +1,4 @@
-//! A signed group of transactions of one node, and in which order envelopes execute.
+//! Envelopes: groups of transactions signed by one node (their *origin*), and the order in which they execute.
 //!
 //! An Ed25519 verification costs every replica about 35 us, so a node signs the Merkle root of a *group* once
 //! (RFC 6962 tree over the encoded transactions). A receipt carries that signature and one transaction's path.
@@ -15,13 +15,13 @@ use alloc::{collections::BTreeMap, vec::Vec};
 /// What an origin signs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EnvelopeHeader {
-    /// The cluster that is to order it: an envelope counts nowhere else.
+    /// The cluster that must order it. The envelope is not valid in any other.
     pub cluster: ClusterId,
-    /// The node that speaks.
+    /// The node that submits and signs it.
     pub origin: NodeId,
-    /// Grows with each start of the origin, so that it can number from 0 again.
+    /// Increases each time the origin starts, so that numbering can restart at 0.
     pub incarnation: u64,
-    /// The place among the origin's envelopes in this incarnation, from 0, without gaps.
+    /// The envelope's sequence number within this incarnation: from 0, without gaps.
     pub number: u64,
     /// How many transactions follow.
     pub count: u32,
@@ -31,7 +31,7 @@ pub struct EnvelopeHeader {
 codec_struct!(EnvelopeHeader { cluster, origin, incarnation, number, count, root });
 
 impl EnvelopeHeader {
-    /// The bytes under the signature.
+    /// The bytes that are signed.
     pub fn preimage(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(128);
         bytes.extend_from_slice(b"waybill-envelope-v1\0");
@@ -57,7 +57,7 @@ impl Codec for Envelope {
         self.signature.encode(out);
         self.transactions.encode(out);
     }
-    /// Checks what can be checked without a key: count and root fit the transactions.
+    /// Checks what needs no key: that the count and the root match the transactions.
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let envelope = Self::decode_agreed(input)?;
         if envelope.header.root != merkle::root(&leaf_hashes(&envelope.transactions)) {
@@ -68,7 +68,7 @@ impl Codec for Envelope {
 }
 
 impl Envelope {
-    /// Takes an envelope off the front of a body that was decoded before, and whose root was checked then.
+    /// Decodes an envelope without checking its root. Only for bodies whose roots were checked earlier.
     pub(crate) fn decode_agreed(input: &mut Reader) -> Result<Self, DecodeError> {
         let envelope = Envelope {
             header: Codec::decode(input)?,
@@ -113,8 +113,10 @@ fn leaf_hashes(transactions: &[Transaction]) -> Vec<Digest> {
     transactions.iter().map(|transaction| merkle::leaf_hash_of(transaction, &mut buffer)).collect()
 }
 
-/// How far each origin has come: an envelope executes once, in the order of its origin's numbers, and a new
-/// incarnation ends the one before. It is part of the contract's state, and the PBFT core keeps a copy to propose by.
+/// The next expected envelope of each origin.
+///
+/// Each envelope executes once, in the order of its origin's numbers, and a new incarnation supersedes the previous
+/// one. This is part of the contract's state. The PBFT core keeps a copy to decide what it may propose.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Origins {
     next: BTreeMap<NodeId, (u64, u64)>,
@@ -129,7 +131,7 @@ impl Origins {
             || (header.incarnation > incarnation && header.number == 0)
     }
 
-    /// Notes that an envelope executes; false, and nothing noted, if it is not the next of its origin.
+    /// Records that an envelope executes. Returns false and changes nothing if it is not the next of its origin.
     #[must_use]
     pub fn advance(&mut self, header: &EnvelopeHeader) -> bool {
         let expected = self.expects(header);

@@ -1,7 +1,7 @@
-//! What fuzz targets are made of, in this crate and in those above it, and the target of this crate's own decoders.
+//! Building blocks for the fuzz targets of all crates, and the target for this crate's own decoders.
 //!
-//! Only with the feature `fuzzing`, and no part of the interface. A target is one function with two callers: the fuzzer
-//! (`consensus/fuzz`) and a test that replays the corpus.
+//! Only built with the feature `fuzzing`, and not part of the API. A target is one function with two callers: the
+//! fuzzer (`consensus/fuzz`) and a test that replays the corpus.
 
 use crate::access::{
     AccessRequest, AlterAccess, AlterSettings, AskAccess, DeclineAccess, OfferTopics, PartnerOperation, PartnerRule,
@@ -34,19 +34,19 @@ use bytes::Bytes;
 pub struct Target {
     /// Its name, and that of its corpus' directory.
     pub name: &'static str,
-    /// Runs one input; whether all of it was understood.
+    /// Runs one input, and returns whether all of it was valid.
     ///
     /// # Panics
-    /// If a property does not hold: that is what it is for.
+    /// If a property does not hold, which is how the fuzzer finds bugs.
     pub run: fn(&[u8]) -> bool,
-    /// Inputs made of real values, at least one of each variant. All of them are understood.
+    /// Valid inputs made from real values, at least one for each variant.
     pub seeds: fn() -> Vec<Vec<u8>>,
-    /// The most memory that a run may hold: so many bytes, and so many more for each byte of the input.
+    /// The memory limit for a run: a fixed number of bytes, plus a number per byte of input.
     pub memory_bytes: (usize, usize),
 }
 
-/// Decoding allocates for what is there, not for what is claimed: a few small buffers, and for each byte of the input
-/// no more than the leanest list item takes in memory.
+/// Decoding must allocate for the data that is present, not for claimed lengths: a few small buffers, plus at most the
+/// in-memory size of the most compact list item per input byte.
 pub const DECODER_MEMORY_BYTES: (usize, usize) = (128 << 10, 64);
 
 /// Decodes all of `bytes`, if they are a `T`.
@@ -60,7 +60,7 @@ pub fn canonical<T: Codec>(bytes: &[u8]) -> Option<T> {
     Some(value)
 }
 
-/// Takes decisions off the front of a fuzzer's input. At its end everything is zero.
+/// Reads decisions from the front of a fuzzer's input. Returns zeros once it is exhausted.
 #[derive(Clone, Debug)]
 pub struct Choices<'a> {
     rest: &'a [u8],
@@ -107,7 +107,7 @@ impl<'a> Choices<'a> {
         taken
     }
 
-    /// Bytes behind their length, a `u16`.
+    /// Bytes with a `u16` length prefix.
     pub fn bytes(&mut self) -> &'a [u8] {
         let length = usize::from(u16::from_be_bytes([self.byte(), self.byte()]));
         self.take(length)
@@ -163,7 +163,7 @@ fn run_value(input: &[u8]) -> bool {
     }
 }
 
-/// Roots of envelopes are digests, which no mutation meets: so they are also put right, and the body read strictly.
+/// Mutations never hit a valid envelope root, so also try with the roots corrected, and decode the body strictly.
 fn run_body(bytes: &[u8]) -> bool {
     let strict = canonical::<Body>(bytes);
     let Ok(agreed) = Body::from_agreed(&Bytes::copy_from_slice(bytes)) else {

@@ -1,4 +1,4 @@
-//! Who and what: organisations, nodes, topics, ledgers and the PBFT clusters that order them.
+//! Identifiers of organisations, nodes, topics, ledgers and the PBFT clusters that order them.
 
 use crate::codec::{Codec, DecodeError, Reader};
 use crate::codec_struct;
@@ -7,7 +7,7 @@ use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
 use core::fmt;
 
-/// An organisation's name: 1 to 63 of `a-z`, `0-9` and `-`, as in a DNS label, because it is one in certificates.
+/// An organisation's name: 1 to 63 characters from `a-z`, `0-9` and `-`. It is used as a DNS label in certificates.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OrgId(Arc<str>);
 
@@ -21,7 +21,10 @@ impl OrgId {
         if well_formed {
             Ok(OrgId(Arc::from(name)))
         } else {
-            Err(DecodeError::Invalid("an organisation's name is 1 to 63 of a-z, 0-9 and '-', not at its ends"))
+            Err(DecodeError::Invalid(
+                "an organisation's name must be 1 to 63 characters from a-z, 0-9 and '-', and cannot start or end \
+                 with '-'",
+            ))
         }
     }
 
@@ -119,7 +122,7 @@ impl fmt::Display for LedgerId {
     }
 }
 
-/// A network: the digest of its genesis. Every signature of the network starts from it.
+/// Identifies a network by the digest of its genesis. Every signature in the network is bound to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NetworkId(pub Digest);
 impl Codec for NetworkId {
@@ -131,8 +134,8 @@ impl Codec for NetworkId {
     }
 }
 
-/// A PBFT cluster: network, ledger and the content of the ledger's first block. Replicas that were told different
-/// beginnings are different clusters, and no vote of one counts in the other.
+/// Identifies a PBFT cluster by its network, its ledger and the content of the ledger's first block. Replicas that were
+/// given different first blocks form different clusters, and cannot count each other's votes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(pub Digest);
 impl Codec for ClusterId {
@@ -155,9 +158,9 @@ impl ClusterId {
     }
 }
 
-/// Which set of replicas orders a ledger; it grows by one at each reconfiguration, from 1.
+/// Numbers the sets of replicas that order a ledger: from 1, and one higher after each reconfiguration.
 pub type Epoch = u32;
-/// A block's place in its chain, from 1. It equals the PBFT sequence that ordered it.
+/// A block's position in its chain, from 1. It equals the PBFT sequence number that ordered it.
 pub type Height = u64;
 /// A Kafka record offset.
 pub type Offset = i64;

@@ -1,14 +1,14 @@
-//! What is on Waybill's ledgers, and the one way in which it is written as bytes.
+//! The data on Waybill's ledgers, and its canonical encoding.
 //!
-//! Everything that two organisations must agree on byte for byte lives here: identities, commitments,
-//! transactions, envelopes, blocks, checkpoints. The crate has no clock, no socket, no thread and no
-//! hash-ordered collection, so that every replica computes the same from the same input.
+//! Everything that two organisations must agree on byte for byte is defined here: identifiers, commitments,
+//! transactions, envelopes, blocks and checkpoints. The crate uses no clock, sockets, threads or hash-ordered
+//! collections, so every replica computes the same result from the same input.
 //!
 //! # Invariants
 //! - **Canonical**: one value has one encoding ([`codec`]); decoding rejects trailing bytes, unknown tags
 //!   and lengths beyond the input. What was received is hashed and verified as received, never re-encoded.
 //! - **Domain separation**: each digest and each signature starts with its own tag ([`digest`]).
-//! - **Pinned**: golden vectors in the tests fix each encoding; a change of one is a change of protocol.
+//! - **Pinned**: golden vectors in the tests fix each encoding. Changing an encoding changes the protocol.
 //!
 //! # Layout
 //! | module | holds |
@@ -17,19 +17,21 @@
 //! | [`ids`] | organisations, nodes, topics, ledgers, clusters |
 //! | [`digest`] | SHA-256 with domain tags, the payload [`Commitment`] |
 //! | [`keys`] | Ed25519 public keys and signatures |
-//! | [`membership`] | who the replicas of an epoch are, and how many make a quorum |
-//! | [`network`] | who is in a network, and how that changes |
-//! | [`access`] | what organisations let each other do with their topics |
+//! | [`membership`] | the replicas of an epoch, and the quorum size |
+//! | [`network`] | the organisations and nodes of a network, and changes to them |
+//! | [`access`] | access rules between organisations |
 //! | [`conditions`] | contracts, sealing and deadlines of a topic |
 //! | [`holds`] | holds on partners |
 //! | [`rules`] | the rules that a ledger follows, and what each version of them adds |
-//! | [`transaction`] | what an organisation can put on a ledger |
+//! | [`transaction`] | the transactions that an organisation can submit |
+//! | [`txn`] | identifiers and markers of Kafka transactions |
+//! | [`sealing`] | flags and public keys for encrypted batches |
 //! | [`request`], [`claims`] | a receiver's signed request; demands, claims of non-delivery, disputes |
-//! | [`envelope`] | a signed group of transactions of one node, and in which order they execute |
+//! | [`envelope`] | signed groups of transactions, and their execution order |
 //! | [`block`] | ordered bodies, derived headers, outcomes, Merkle leaves |
-//! | [`vote`] | what a replica signs when it votes; the proof that it has signed two contents for one place |
+//! | [`vote`] | what a replica signs when it votes; proof that it signed conflicting votes |
 //! | [`merkle`] | the RFC 6962 tree arithmetic: frontier, inclusion proofs |
-//! | [`checkpoint`] | signed notes over tree heads, and certificates of a quorum of them |
+//! | [`checkpoint`] | signed notes over tree heads; certificates signed by a quorum |
 //!
 //! # Deliberately absent
 //! Storage, networking, and the contracts' rules: they are in `waybill-ledger` and above.

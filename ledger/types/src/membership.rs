@@ -1,4 +1,4 @@
-//! Who the replicas of one epoch are, and how many of them decide.
+//! The replicas of one epoch, and the size of a quorum.
 
 use crate::codec_struct;
 use crate::ids::{Epoch, NodeId, OrgId};
@@ -10,31 +10,33 @@ use alloc::{collections::BTreeSet, vec::Vec};
 pub struct Member {
     /// The node.
     pub node: NodeId,
-    /// Whose node it is: the unit of fault.
+    /// The node's organisation. Faults are counted per organisation, not per node.
     pub org: OrgId,
-    /// What its signatures verify with.
+    /// The key that verifies its signatures.
     pub key: PublicKey,
 }
 codec_struct!(Member { node, org, key });
 
-/// The replicas of a cluster in one epoch. A replica's index in PBFT is its place here.
+/// The replicas of a cluster in one epoch. A replica's PBFT index is its position in this list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Membership {
-    /// Which epoch this set orders.
+    /// The epoch.
     pub epoch: Epoch,
     /// The replicas, in the order of their indices.
     pub members: Vec<Member>,
 }
 codec_struct!(Membership { epoch, members });
 
-/// What begins with an epoch.
+/// The changes that take effect with a new epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reconfiguration {
-    /// Who orders the ledger.
+    /// The new replicas.
     pub membership: Membership,
-    /// Who may put transactions on it from then on, besides its replicas and those who could before; or with another key.
+    /// Nodes that may submit transactions from then on, in addition to the replicas and the existing origins. Listing
+    /// an existing origin replaces its key.
     pub origins: Vec<Member>,
-    /// Who may no more. Newer rules are named here as well, see [`Rules::as_node`](crate::Rules::as_node).
+    /// Nodes that may no longer submit. Newer rules are also encoded here: see
+    /// [`Rules::as_node`](crate::Rules::as_node).
     pub left: Vec<NodeId>,
 }
 codec_struct!(Reconfiguration { membership, origins, left });
@@ -66,7 +68,7 @@ impl Membership {
         self.members.iter().position(|member| member.node == node)
     }
 
-    /// How many organisations these replicas belong to: a verifier counts these, not replicas.
+    /// The number of distinct organisations among the replicas. Verifiers count these, not replicas.
     pub fn organisations(&self) -> usize {
         self.members.iter().map(|member| &member.org).collect::<BTreeSet<_>>().len()
     }

@@ -12,8 +12,8 @@ pub fn leaf_hash(leaf: &[u8]) -> Digest {
     hasher.finish()
 }
 
-/// The leaf hash of a value's encoding, made in `buffer`: in one piece with the byte before it, which costs SHA-256 less
-/// than two.
+/// The leaf hash of a value's encoding. Builds prefix and encoding in `buffer`, because one hash update is cheaper than
+/// two.
 pub fn leaf_hash_of(leaf: &impl Codec, buffer: &mut Vec<u8>) -> Digest {
     buffer.clear();
     buffer.push(0);
@@ -99,7 +99,8 @@ pub fn verify_inclusion(leaf: &Digest, index: u64, size: u64, path: &[Digest], r
     last == 0 && hash == *root
 }
 
-/// The roots of the perfect subtrees of a growing tree, largest first: all that is needed to append and to know the root.
+/// The roots of the perfect subtrees of a growing tree, largest first. They suffice to append leaves and compute the
+/// root.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Frontier {
     size: u64,
@@ -131,13 +132,13 @@ impl Frontier {
         self.push_each(leaf, |_, _| ());
     }
 
-    /// Appends a leaf and tells of each perfect subtree that it completes: the subtree's height (0 for the leaf
-    /// itself) and its root. Whoever stores the tree needs no hash of its own.
+    /// Appends a leaf and calls `completed` with the height (0 for the leaf itself) and root of each perfect subtree
+    /// that it completes. A caller that stores the tree therefore does not have to hash anything itself.
     pub fn push_each(&mut self, leaf: Digest, mut completed: impl FnMut(u32, Digest)) {
         let (mut hash, mut size, mut height) = (leaf, self.size, 0);
         completed(height, hash);
         while size & 1 == 1 {
-            // Each one bit of the size is a perfect subtree: the stack is never empty here.
+            // Each set bit of the size has a perfect subtree, so the stack is never empty here.
             let Some(left) = self.subtrees.pop() else { break };
             hash = node_hash(&left, &hash);
             size >>= 1;

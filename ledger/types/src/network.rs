@@ -1,4 +1,4 @@
-//! Who is in a network: organisations with their nodes, as everybody knows them, and how that changes.
+//! The public description of a network's organisations and nodes, and changes to it.
 
 use crate::Codec;
 use crate::codec_struct;
@@ -26,9 +26,9 @@ codec_struct!(OrgEntry { id, ca_certificate, root_key });
 pub struct NodeEntry {
     /// Its number, unique in the network; also its Kafka broker id.
     pub id: NodeId,
-    /// Whose it is.
+    /// The organisation that runs it.
     pub org: OrgId,
-    /// What its votes and envelopes verify with.
+    /// The key that verifies its votes and envelopes.
     pub key: PublicKey,
     /// Where other nodes reach it, `host:port`.
     pub peer_address: String,
@@ -44,7 +44,7 @@ impl NodeEntry {
     }
 }
 
-/// What an organisation brings to a network: itself and its nodes.
+/// An organisation and its nodes: the content of its `organisation.json`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OrganisationNodes {
     /// The organisation.
@@ -54,38 +54,40 @@ pub struct OrganisationNodes {
 }
 codec_struct!(OrganisationNodes { org, nodes });
 
-/// How a network began.
+/// The organisations that founded a network, and their approval threshold.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Founding {
     /// Its organisations, in ascending order of name.
     pub parts: Vec<OrganisationNodes>,
-    /// More than this share of the organisations, in percent, must agree that one joins or leaves: 50 is the majority.
+    /// More than this percentage of the organisations must approve when one joins or leaves. 50 means a simple
+    /// majority.
     pub approval_percent: u8,
 }
 codec_struct!(Founding { parts, approval_percent });
 
 impl Founding {
-    /// Names it in what roots sign.
+    /// The digest that binds root-key signatures to this network.
     pub fn digest(&self) -> Digest {
         Hasher::digest(b"waybill-founding-v1", &self.to_bytes())
     }
 }
 
-/// A change of one organisation: it joins, has other nodes or keys from now on, or leaves.
+/// A change to one organisation: it joins, changes its nodes or keys, or leaves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NetworkChange {
-    /// So nothing that was signed can come twice: 1 for the first change of its kind, 2 for the second. What others must approve
-    /// is counted together, and what is an organisation's own business for itself, so that nobody can get in the others' way.
+    /// Prevents replay of a signed change. Counts from 1. Changes that need other organisations' approval share one
+    /// counter. Each organisation has a separate counter for changes that it makes alone, so that it cannot invalidate
+    /// the others' pending changes.
     pub revision: u64,
-    /// The organisation from now on; one without nodes has left.
+    /// The organisation after the change. An empty list of nodes means that it leaves.
     pub part: OrganisationNodes,
-    /// Who agrees, by name: the roots' signatures over [`NetworkChange::signed`].
+    /// The approving organisations, by name, with their root keys' signatures over [`NetworkChange::signed`].
     pub consents: Vec<(OrgId, Signature)>,
 }
 codec_struct!(NetworkChange { revision, part, consents });
 
 impl NetworkChange {
-    /// What the roots sign. `founding` is the [`Founding::digest`]: a consent is for one network.
+    /// The digest that root keys sign. `founding` is the [`Founding::digest`], which binds the approval to one network.
     pub fn signed(&self, founding: &Digest) -> Digest {
         let mut hasher = Hasher::new(b"waybill-network-change-v1");
         hasher.update(&founding.0);

@@ -8,14 +8,14 @@ use crate::keys::{PublicKey, Signature};
 use crate::transaction::Retrieve;
 use alloc::{boxed::Box, vec::Vec};
 
-/// What a receiver asks a sender's connector for.
+/// A receiver's request to a sender's connector for a range of batches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PullRequest {
     /// The network.
     pub network: NetworkId,
     /// The ledger whose batches are asked for.
     pub ledger: LedgerId,
-    /// Who asks.
+    /// The requesting organisation.
     pub receiver: OrgId,
     /// The receiver's node that signs.
     pub signer: NodeId,
@@ -43,7 +43,7 @@ pub struct SignedPullRequest {
 codec_struct!(SignedPullRequest { request, signature });
 
 impl PullRequest {
-    /// The bytes under the signature.
+    /// The bytes that are signed.
     pub fn preimage(&self) -> Vec<u8> {
         let mut preimage = b"waybill-pull-request-v1\0".to_vec();
         self.encode(&mut preimage);
@@ -69,7 +69,7 @@ impl SignedPullRequest {
     }
 }
 
-/// What a [`Retrieve`] shows of the receiver's request.
+/// The form in which a [`Retrieve`] includes the receiver's request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     /// Under rules 0.1: its digest. The sender keeps the request itself.
@@ -78,7 +78,7 @@ pub enum Request {
     Signed(Box<CompactRequest>),
 }
 
-/// A [`SignedPullRequest`] without the fields that follow from its place: network, ledger, receiver and connector.
+/// A [`SignedPullRequest`] without the fields that the context implies: network, ledger, receiver and connector.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CompactRequest {
     /// The receiver's node that signed.
@@ -91,7 +91,7 @@ pub struct CompactRequest {
     pub time_ms: u64,
     /// The request's nonce.
     pub nonce: [u8; 16],
-    /// Over the whole request.
+    /// The signature over the full request.
     pub signature: Signature,
 }
 codec_struct!(CompactRequest { signer, first, last, time_ms, nonce, signature });

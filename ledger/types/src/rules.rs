@@ -1,18 +1,18 @@
 //! The rules that a ledger follows, and what each version of them adds.
 //!
-//! A block is executed by the rules that were in force at its height, for good: otherwise an old ledger would lead to other
-//! outcomes and state roots than those that were certified. Whatever differs between versions asks one of the methods below,
-//! so that this page lists all differences.
+//! A block is always executed under the rules that were in force at its height. Otherwise replaying an old ledger would
+//! give outcomes and state roots other than the certified ones. Code that differs between versions calls one of the
+//! methods of [`Rules`], so this module lists all differences.
 //!
 //! | rules | add |
 //! |---|---|
-//! | 0.1 | what every program knows |
-//! | 0.2 | two organisations may own topics of the same name; who may use a topic, and its settings, can change, and who is shut out can still tell what it got before; partitions can delete what is older than their owner wants, erase batches, and be compacted; nodes can cut their ledgers; origins whose transactions are rejected wait; checkpoints may wait; Kafka's transactions, and groups of KIP-848; contracts, events, sealing, and deadlines for deliveries; signed requests in `Retrieve`, and disputes; holds on partners; work avoids slow nodes; a ledger's first block says by which rules it begins |
+//! | 0.1 | the baseline that every release supports |
+//! | 0.2 | topic names per organisation; changes to a topic's access rules and settings, after which a former reader can still confirm earlier deliveries; retention, erasure and compaction; cutting ledgers; throttling of origins whose transactions are rejected; delayed checkpoints; Kafka transactions and KIP-848 groups; contracts, events, sealing and delivery deadlines; signed requests in `Retrieve`, and disputes; holds on partners; work avoids slow nodes; a ledger's first block names its initial rules |
 //!
-//! # How a ledger comes to newer rules
-//! Its replicas [vote](crate::Reconfiguration) for an epoch with newer rules, as they do for other members, and these begin with
-//! that epoch. So no vote and no body crosses the change, and a quorum has agreed to it. The vote is written so that programs
-//! that know rules 0.1 alone can read and count it: see [`Rules::as_node`].
+//! # How a ledger switches to newer rules
+//! Its replicas [vote](crate::Reconfiguration) for an epoch with newer rules, as they do for a change of members, and
+//! the rules take effect with that epoch. So a quorum has agreed to the change, and no vote or body spans it. The vote
+//! is encoded so that releases that only know rules 0.1 can decode and count it: see [`Rules::as_node`].
 
 use crate::block::Body;
 use crate::codec::{Codec, DecodeError, Reader, decode_items};
@@ -25,7 +25,7 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::str::FromStr;
 
-/// A version of the rules, named after the release that brought it: that release and all later ones know it.
+/// A version of the rules, named after the release that introduced it. That release and all later ones support it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Rules {
     major: u8,
@@ -33,11 +33,11 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// The rules of every ledger that says nothing else.
+    /// The rules of a ledger that does not name any.
     pub const FIRST: Rules = Rules { major: 0, minor: 1 };
-    /// The newest rules that this program knows.
+    /// The newest rules that this build supports.
     pub const NEWEST: Rules = Rules::SECOND;
-    /// All that this program knows, ascending.
+    /// All rules that this build supports, in ascending order.
     const KNOWN: [Rules; 2] = [Rules::FIRST, Rules::NEWEST];
 
     const SECOND: Rules = Rules { major: 0, minor: 2 };
@@ -47,27 +47,29 @@ impl Rules {
         self >= Rules::SECOND
     }
 
-    /// What organisations let each other do with a topic, and its settings, can change after its creation.
+    /// A topic's access rules and settings can change after its creation.
     pub fn policies_can_change(self) -> bool {
         self >= Rules::SECOND
     }
 
-    /// A primary may let an origin wait that has too much rejected. Backups of earlier programs would replace it for that.
+    /// A primary may throttle an origin with too many rejected transactions. Backups on earlier releases would take
+    /// that for censorship and replace the primary.
     pub fn let_origins_wait(self) -> bool {
         self >= Rules::SECOND
     }
 
-    /// A primary may let a block wait a second for its checkpoint. Backups of earlier programs would ask for it all the while.
+    /// A primary may delay a block's checkpoint by up to a second. Backups on earlier releases would keep asking for
+    /// it.
     pub fn let_checkpoints_wait(self) -> bool {
         self >= Rules::SECOND
     }
 
-    /// Nodes can read when a consumer group was saved, by which unused ones are forgotten.
+    /// Saved consumer groups carry a timestamp, which lets unused groups expire.
     pub fn groups_expire(self) -> bool {
         self >= Rules::SECOND
     }
 
-    /// Partitions and organisations' ledgers know Kafka's transactions.
+    /// Partitions and organisation ledgers support Kafka transactions.
     pub fn know_txns(self) -> bool {
         self >= Rules::SECOND
     }
@@ -92,7 +94,7 @@ impl Rules {
         self >= Rules::SECOND
     }
 
-    /// Organisations' ledgers can have an event log.
+    /// Organisation ledgers can have an event log.
     pub fn know_events(self) -> bool {
         self >= Rules::SECOND
     }
@@ -113,8 +115,8 @@ impl Rules {
         self >= Rules::SECOND
     }
 
-    /// Nodes need not keep their whole journal. The first release reads all of it at each start, and an operator can go back to that one as
-    /// long as the first rules are in force.
+    /// Nodes may delete old journal segments. Release 0.1 reads the whole journal at each start, and operators can
+    /// downgrade to it as long as rules 0.1 are in force.
     pub fn journals_can_be_cut(self) -> bool {
         self >= Rules::SECOND
     }
@@ -134,7 +136,7 @@ impl Rules {
         self >= Rules::SECOND
     }
 
-    /// The oldest rules whose programs can decode a transaction.
+    /// The oldest rules under which this transaction can be decoded.
     pub fn of(transaction: &Transaction) -> Rules {
         let is_new = match transaction {
             Transaction::System(SystemChange::CreateTopic(topic)) => topic.says_rules(),
@@ -171,24 +173,24 @@ impl Rules {
         if is_new { Rules::SECOND } else { Rules::FIRST }
     }
 
-    /// The same for all that a body has.
+    /// The oldest rules under which everything in this body can be decoded.
     pub fn of_body(body: &Body) -> Rules {
         let first = body.config.iter().filter(|config| config.rules != Rules::FIRST).map(|_| Rules::SECOND);
         let transactions = body.envelopes.iter().flat_map(|envelope| &envelope.transactions);
         first.chain(transactions.map(Rules::of)).max().unwrap_or(Rules::FIRST)
     }
 
-    /// Whether a ledger that follows these rules can have a transaction. Replicas neither propose nor accept any other.
+    /// Whether these rules allow the transaction. Replicas neither propose nor accept one that they do not allow.
     pub fn allow(self, transaction: &Transaction) -> bool {
         Rules::of(transaction) <= self
     }
 
-    /// Whether this program can execute a ledger that follows them.
+    /// Whether this build can execute a ledger that follows these rules.
     pub fn are_known(self) -> bool {
         Rules::KNOWN.contains(&self)
     }
 
-    /// Why this program cannot go on with something that follows them, and what to do.
+    /// The error message for `what`, which follows these rules although this build does not support them.
     pub fn needed_by(self, what: &str) -> String {
         let newest = Rules::NEWEST;
         format!(
@@ -197,11 +199,11 @@ impl Rules {
     }
 }
 
-/// Set in a list's length where the rules follow that go with it. No list is as long: programs of release 0.1 refuse it instead of
+/// Flag in a list's length: the rules follow. No list is that long, so release 0.1 fails to decode it instead of
 /// misreading it.
 const RULES_FOLLOW: u32 = 0x8000_0000;
 
-/// Encodes a list and the rules that go with it. With the first rules it is the list alone, as programs of release 0.1 write it.
+/// Encodes a list together with its rules. Rules 0.1 are omitted, which gives the encoding of release 0.1.
 pub fn encode_with_rules<T: Codec>(list: &[T], rules: Rules, out: &mut Vec<u8>) {
     let length = list.len() as u32;
     if rules == Rules::FIRST {
@@ -223,16 +225,16 @@ pub fn decode_with_rules<T: Codec>(input: &mut Reader) -> Result<(Vec<T>, Rules)
 }
 
 impl Rules {
-    /// No node has a number as high: a program that knows rules 0.1 alone takes it for an unknown node that leaves, counts the vote, and
+    /// No node id is this high. A release that only knows rules 0.1 sees an unknown node leaving, counts the vote, and
     /// takes part in the next epoch.
     const MARK: u32 = 0x8000_0000;
 
-    /// How a vote names these rules: among the nodes that leave.
+    /// Encodes these rules as a pseudo node id, which a vote lists among the nodes that leave.
     pub fn as_node(self) -> NodeId {
         NodeId(Rules::MARK | u32::from(self.major) << 8 | u32::from(self.minor))
     }
 
-    /// The rules that a vote names so; none if this is a node's number.
+    /// The inverse of [`Rules::as_node`]. Returns `None` for a real node id.
     pub fn from_node(node: NodeId) -> Option<Rules> {
         let [mark, 0, major, minor] = node.0.to_be_bytes() else { return None };
         (mark == 0x80).then_some(Rules { major, minor })
@@ -252,9 +254,12 @@ impl FromStr for Rules {
         let parsed = text
             .split_once('.')
             .and_then(|(major, minor)| Some(Rules { major: major.parse().ok()?, minor: minor.parse().ok()? }));
-        // One value has one text, too.
+        // Accept only the canonical spelling.
         parsed.filter(|rules| rules.to_string() == text).ok_or_else(|| {
-            format!("{text:?} names no rules: these are named after a release, like {:?}", Rules::NEWEST.to_string())
+            format!(
+                "{text:?} is not a rules version: rules are named after a release, like {:?}",
+                Rules::NEWEST.to_string()
+            )
         })
     }
 }

@@ -1,4 +1,4 @@
-//! What ledgers know of sealing: which batches are encrypted, and for which public keys their data keys are wrapped.
+//! The ledgers' part of sealing: flags that mark encrypted batches, and the public keys that wrap their data keys.
 
 use crate::codec_struct;
 use crate::conditions::Sealing;
@@ -7,7 +7,7 @@ use crate::transaction::Send;
 /// How much longer a sealed payload is than its batch: the hash of the data key, and the cipher's tag.
 pub const SEAL_BYTES: u32 = 32 + 16;
 
-/// The public key for which senders wrap the data keys that a node asks for.
+/// A node's public key for sealed topics. Senders use it to wrap the data keys that the node requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SealingKey {
     /// For DHKEM(X25519, HKDF-SHA256) of RFC 9180.

@@ -1,5 +1,5 @@
-//! What an organisation can put on a ledger. Who did it is in the [`Envelope`](crate::Envelope) around it,
-//! where it was done is the ledger itself, so neither is repeated here.
+//! The transactions that an organisation can submit to a ledger. They name neither their author, which is in the
+//! enclosing [`Envelope`](crate::Envelope), nor the ledger.
 
 use crate::access::{AlterAccess, AlterSettings, AskAccess, DeclineAccess, OfferTopics, PartnerOperation};
 use crate::claims::{Answer, Demand, Dispute, NotServed};
@@ -22,39 +22,40 @@ use bytes::Bytes;
 /// One transaction. The contract of the ledger decides its [`Outcome`](crate::Outcome).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Transaction {
-    /// A record batch was sent (the paper's step 3).
+    /// A record batch was sent.
     Send(Send),
-    /// The sender's connector served a range to a receiver (steps 7 to 13, batched).
+    /// The sender's connector served a range of offsets to a receiver.
     Retrieve(Retrieve),
-    /// The receiver's connector verified and stored a range (step 17).
+    /// The receiver's connector verified and stored a range of offsets.
     Receive(Receive),
-    /// A consumer group of the origin's organisation passed an offset (steps 19 to 22).
+    /// A consumer group of the origin's organisation committed an offset.
     Commit(Commit),
-    /// Somebody was refused something.
+    /// An organisation was refused a batch.
     Refuse(Refuse),
     /// The partition's configuration, from its owner.
     Config(Config),
     /// A change of the system ledger.
     System(SystemChange),
-    /// Proof that a replica of this ledger has signed two contents for one place. Boxed: it is large, and rare.
+    /// Proof that a replica of this ledger signed conflicting votes. Boxed because it is large and rare.
     Equivocation(Box<Equivocation>),
-    /// A member's consent to the next epoch. Its block ends what is proposed until it is executed, see
+    /// A member's vote for the next epoch. Nothing more is proposed until its block has executed: see
     /// [`Body::closes`](crate::Body::closes).
     Reconfigure(Reconfiguration),
-    /// What the partition keeps begins later from now on.
+    /// The partition's log start offset advances.
     Advance(Advance),
     /// Batches are erased: nobody may serve them from now on.
     Erase(Erase),
-    /// The origin's organisation says what it has done with its copies of erased batches.
+    /// The origin's organisation reports what it did with its copies of erased batches.
     Destroy(Destroy),
-    /// Records are gone from batches that the origin's organisation has sent.
+    /// The origin's organisation has removed records from batches that it sent.
     Rewrite(Rewrite),
-    /// One of Kafka's transactions ends.
+    /// A Kafka transaction ends.
     Marker(Marker),
-    /// Asks whether the contract has aborted a transaction that was open for too long. It is recorded if so, for receipts. Either way it
-    /// makes a block, which moves the clock of an idle ledger.
+    /// Asks whether the contract has aborted a Kafka transaction that was open for too long. If so, that is recorded
+    /// for receipts. Either way it produces a block, which advances the clock of an idle ledger.
     Expired(TxnId),
-    /// The module that the configuration names by its hash. With it a partition's own blocks are enough to execute them.
+    /// The module that the configuration names by its hash. Including it makes the partition executable from its own
+    /// blocks alone.
     LoadContract(Bytes),
     /// A held batch is released or rejected.
     Decide(Decide),
@@ -121,7 +122,7 @@ pub struct Send {
     pub max_timestamp_ms: i64,
     /// The idempotent producer, if it is one (KIP-98).
     pub producer: Option<Producer>,
-    /// Given exactly if the topic has a contract. Boxed, since most have none.
+    /// Present if and only if the topic has a contract. Boxed, since most topics have none.
     pub declaration: Option<Box<Declaration>>,
 }
 
@@ -131,19 +132,20 @@ impl Send {
     /// In `attributes`: a control batch, which no producer may send.
     pub const CONTROL: i16 = 1 << 5;
 
-    /// What follows the timestamps. Release 0.1 reads this byte as a boolean, and so refuses all but the first two.
+    /// The kind byte after the timestamps. Release 0.1 reads it as a boolean, so it rejects all but the first two
+    /// values.
     const NO_PRODUCER: u8 = 0;
     const IDEMPOTENT_PRODUCER: u8 = 1;
     const TRANSACTIONAL_PRODUCER: u8 = 2;
-    /// Added to the kind.
+    /// Flag in the kind byte.
     const DECLARATION_FOLLOWS: u8 = 0x80;
 
-    /// The transaction that the batch is part of, if this organisation has sent it.
+    /// The Kafka transaction that the batch belongs to, if any. `org` is the batch's sender.
     pub fn txn(&self, org: &OrgId) -> Option<TxnId> {
         Some(TxnId { number: self.txn_number()?, producer_id: self.producer?.id, org: org.clone() })
     }
 
-    /// That transaction's number.
+    /// The number of the Kafka transaction that the batch belongs to, if any.
     pub fn txn_number(&self) -> Option<u64> {
         self.producer?.txn_number
     }
@@ -197,13 +199,13 @@ impl Codec for Send {
     }
 }
 
-/// An idempotent producer's identity and the batch's place in its sequence (KIP-98).
+/// An idempotent producer's identity and the batch's sequence number (KIP-98).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Producer {
-    /// Unique in the sender's organisation, which is all that contracts rely on: each organisation has a namespace of
-    /// its own. (Organisations number with a prefix of theirs, so that ids differ in the whole network.)
+    /// The producer id. Contracts only rely on it being unique within the sender's organisation. In practice it is
+    /// unique in the network, because each organisation allocates ids with its own prefix.
     pub id: i64,
-    /// Grows when the producer is fenced or starts over.
+    /// Increases when the producer is fenced or starts over.
     pub epoch: i16,
     /// The first record's sequence number; they wrap at 2^31.
     pub base_sequence: i32,
@@ -214,7 +216,7 @@ pub struct Producer {
 /// The sender's connector served its organisation's batches among `first..=last` to `receiver`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Retrieve {
-    /// Who asked.
+    /// The organisation that requested them.
     pub receiver: OrgId,
     /// The first offset served.
     pub first: Offset,
@@ -224,19 +226,20 @@ pub struct Retrieve {
     pub request: Request,
 }
 
-/// The origin's connector verified the bytes of offsets `first..=last`, of one sending organisation's batches.
+/// The origin's connector verified the payloads of offsets `first..=last`. One `Receive` covers batches of a single
+/// sending organisation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Receive {
     /// The first offset received.
     pub first: Offset,
     /// The last offset received.
     pub last: Offset,
-    /// Hash over receiver and the salts of the range: without having been served it cannot be made.
+    /// A hash of the receiver and the salts of the range. Only a receiver that was served the payloads can compute it.
     pub salts: Digest,
 }
 codec_struct!(Receive { first, last, salts });
 
-/// A consumer group passed an offset.
+/// A consumer group committed an offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Commit {
     /// HMAC of the group's name under the organisation's key.
@@ -253,7 +256,7 @@ pub struct Refuse {
     pub to: OrgId,
     /// The offset asked for.
     pub offset: Offset,
-    /// Why, as a number that `waybill-ledger` names.
+    /// The reason: the number of a `RefuseReason` of `waybill-ledger`.
     pub reason: u16,
 }
 codec_struct!(Refuse { to, offset, reason });
@@ -273,15 +276,16 @@ pub struct Erase {
     pub first: Offset,
     /// The last offset.
     pub last: Offset,
-    /// Why. It stays on the ledger.
+    /// The reason, which stays on the ledger.
     pub reason: String,
-    /// Only these records go, and only from batches that the origin's organisation has sent; a [`Rewrite`] follows. Otherwise the topic's
-    /// owner erases every batch that has one of the offsets.
+    /// If set, only these records are erased, and only from batches that the origin's organisation sent; a [`Rewrite`]
+    /// follows. Otherwise the topic's owner erases every batch that contains one of the offsets.
     pub records_only: bool,
 }
 codec_struct!(Erase { first, last, reason, records_only });
 
-/// The origin's organisation has no copy any more of what one [`Erase`] named; or it keeps its copies.
+/// The origin's organisation reports that it has destroyed its copies of what one [`Erase`] named, or that it keeps
+/// them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Destroy {
     /// The first offset.
@@ -296,7 +300,7 @@ codec_struct!(Destroy { first, last, kept });
 /// A sender replaces payloads of its batches by ones with fewer records, after compaction or an [`Erase`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rewrite {
-    /// The new payloads have no record that was erased up to this block.
+    /// The new payloads contain no record that was erased at or below this height.
     pub erased_through: Height,
     /// The batches, in the order of their offsets.
     pub batches: Vec<Rewritten>,
@@ -319,7 +323,7 @@ pub struct Rewritten {
 }
 codec_struct!(Rewritten { first, last, before, after, size_bytes });
 
-/// How much a partition keeps. At least one of the two is given.
+/// A partition's retention limits. At least one of the two is set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
     /// Kafka's `retention.ms`.
@@ -329,11 +333,11 @@ pub struct Retention {
 }
 codec_struct!(Retention { time_ms, bytes });
 
-/// What a partition's contract needs to know. Version 1 is in the ledger's first block; each later version comes
-/// from the owner and is one higher.
+/// The configuration that a partition's contract runs with. Version 1 is in the ledger's first block. Each later
+/// version comes from the owner and is one higher.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// Grows by one with each change.
+    /// Increases by one with each change.
     pub version: u32,
     /// The ledger that this configures.
     pub ledger: LedgerId,
@@ -341,11 +345,11 @@ pub struct Config {
     pub topic: String,
     /// Who may change this configuration and delete the topic.
     pub owner: OrgId,
-    /// Who may read; the owner may always.
+    /// The organisations that may read. The owner always may.
     pub readers: Vec<OrgId>,
-    /// Who may write; the owner may always.
+    /// The organisations that may write. The owner always may.
     pub writers: Vec<OrgId>,
-    /// Every node that may put transactions here, with its key.
+    /// Every node that may submit transactions to this ledger, with its key.
     pub origins: Vec<Member>,
     /// The rules of the first block. Later configurations must have the same.
     pub rules: Rules,
@@ -357,18 +361,19 @@ pub struct Config {
     pub retention: Option<Retention>,
     /// Kafka's `cleanup.policy=compact`: senders may [`Rewrite`] their batches. False in the first configuration.
     pub compacted: bool,
-    /// What the owner demands besides.
+    /// The topic's contract, sealing and delivery deadline.
     pub conditions: Conditions,
     /// The partners on which the owner has placed a hold. The first configuration has none.
     pub held_partners: BTreeMap<OrgId, HoldScope>,
-    /// On the system ledger alone: the network's beginning.
+    /// The network's founding organisations. Only set on the system ledger.
     pub founding: Option<Founding>,
 }
 
 impl Config {
-    /// Set in the limit of batches where the retention follows. Kafka's limit has 31 bits: programs of release 0.1 refuse a larger one.
+    /// Flag in the batch size limit: the retention follows. Kafka's limit has 31 bits, and release 0.1 rejects a larger
+    /// one.
     const RETENTION_FOLLOWS: u32 = 0x8000_0000;
-    /// The flags share a byte, which release 0.1 reads as a boolean: it refuses all but this one.
+    /// The flags share one byte. Release 0.1 reads it as a boolean, so it rejects all flags but this one.
     const LOG_APPEND_TIME: u8 = 1;
     const COMPACTED: u8 = 2;
     const CONDITIONS_FOLLOW: u8 = 4;
@@ -460,21 +465,21 @@ pub enum SystemChange {
     CreateTopic(CreateTopic),
     /// The owner deletes its topic.
     DeleteTopic(TopicId),
-    /// The owner gives its topic further partitions.
+    /// The owner adds partitions to its topic.
     AddPartitions(AddPartitions),
-    /// The owner wants partitions of its topic to be ordered by other nodes: their replicas vote for these.
+    /// The owner moves partitions of its topic to other nodes. The current replicas then vote for the new ones.
     MovePartitions(MovePartitions),
-    /// An organisation joins, changes or leaves. Whose node brings it does not matter: the roots have signed it.
+    /// An organisation joins, changes or leaves. Any node may submit this, because root keys have signed it.
     ChangeNetwork(NetworkChange),
-    /// The owner changes what others may do with its topics.
+    /// The owner changes the access rules of its topics.
     AlterAccess(AlterAccess),
     /// The owner changes its topic's settings.
     AlterSettings(AlterSettings),
-    /// The owner tells others of topics that they can ask for.
+    /// The owner advertises topics that others can request access to.
     OfferTopics(OfferTopics),
     /// An organisation asks an owner for access.
     AskAccess(AskAccess),
-    /// The owner declines.
+    /// The owner declines an access request.
     DeclineAccess(DeclineAccess),
     /// An organisation publishes a contract.
     InstallContract(InstallContract),
@@ -505,9 +510,10 @@ codec_enum!(SystemChange {
 /// A new topic: its name, settings and placement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreateTopic {
-    /// Unique among the living topics of its owner, under rules 0.1 of the whole network. Kafka's rules for names apply.
+    /// Unique among the owner's existing topics (under rules 0.1, among those of the whole network). Kafka's rules for
+    /// topic names apply.
     pub name: String,
-    /// Random, so that a name used again is another topic.
+    /// Random, so that a topic recreated under the same name is a different topic.
     pub id: TopicId,
     /// For each partition the nodes that run its replicas, in the order of their indices.
     pub partitions: Vec<Vec<NodeId>>,
@@ -515,48 +521,48 @@ pub struct CreateTopic {
     pub readers: Vec<OrgId>,
     /// Who may write besides the owner.
     pub writers: Vec<OrgId>,
-    /// Kafka topic settings that were given, as text.
+    /// The Kafka topic settings that were set explicitly, as text.
     pub settings: Vec<(String, String)>,
-    /// What its partitions' ledgers begin with, where that is not what the network has begun with; in the order of partitions.
+    /// The initial state of its partitions, where it differs from the network's genesis. In partition order.
     pub beginnings: Vec<Beginning>,
 }
 codec_struct!(CreateTopic { name, id, partitions, readers, writers, settings, beginnings });
 
 impl CreateTopic {
-    /// Whether partitions begin with other rules than the first, or with a changed policy. Programs that know only the first rules
-    /// cannot decode that.
+    /// Whether any partition starts with rules other than 0.1, or with a changed policy. Release 0.1 cannot decode
+    /// that.
     pub(crate) fn says_rules(&self) -> bool {
         let is_new = |beginning: &Beginning| beginning.with.rules != Rules::FIRST || beginning.policy.is_some();
         self.beginnings.iter().any(is_new)
     }
 }
 
-/// Who may use a topic, and its settings.
+/// A topic's readers, writers and settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Policy {
     /// Who may read besides the owner.
     pub readers: Vec<OrgId>,
     /// Who may write besides the owner.
     pub writers: Vec<OrgId>,
-    /// Kafka topic settings that were given, as text.
+    /// The Kafka topic settings that were set explicitly, as text.
     pub settings: Vec<(String, String)>,
 }
 codec_struct!(Policy { readers, writers, settings });
 
-/// What ledgers begin with where a topic gets partitions, if it is not what the network has begun with. It is said here so that who
-/// orders a partition, and who may speak there, is proved by the topic's own transaction.
+/// The initial state of a range of partitions, where it differs from the network's genesis. It is included so that the
+/// topic's transaction alone proves who orders each partition and who may submit to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Beginning {
-    /// The first partition that began so; the following did, too, up to the next beginning.
+    /// The first partition of the range, which extends to the next `Beginning`.
     pub partition: u32,
-    /// The network as it was.
+    /// The network's nodes and rules when these partitions were created.
     pub with: Founders,
-    /// The topic's policy then, if it was another one than that of the partitions before.
+    /// The topic's policy at that time, if it differed from that of the preceding partitions.
     pub policy: Option<Policy>,
 }
 
 impl Beginning {
-    /// Set in the partition's number where a policy follows. No topic has as many: programs of release 0.1 refuse it.
+    /// Flag in the partition number: a policy follows. No topic has that many partitions, so release 0.1 rejects it.
     const POLICY_FOLLOWS: u32 = 0x8000_0000;
 }
 
@@ -576,7 +582,7 @@ impl Codec for Beginning {
     }
 }
 
-/// What a ledger begins with.
+/// The network's nodes and rules at the time a ledger was created.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Founders {
     /// Every node of the network, in ascending order.
@@ -595,11 +601,11 @@ impl Codec for Founders {
     }
 }
 
-/// Further partitions of a topic. The whole topic is said again, so that this one transaction proves, as its creation
-/// does, who orders each of its partitions and how their ledgers begin.
+/// Adds partitions to a topic. It repeats the whole topic, so that this transaction alone proves, like the topic's
+/// creation, who orders each partition and what its first block is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddPartitions {
-    /// The topic as it is, but for its partitions: those it has, in their order, and then the new ones.
+    /// The topic, unchanged except that the new partitions follow the existing ones.
     pub topic: CreateTopic,
     /// When it was created: the system block's time, in milliseconds since 1970.
     pub created_ms: u64,
@@ -608,12 +614,12 @@ pub struct AddPartitions {
 }
 codec_struct!(AddPartitions { topic, created_ms, created_height });
 
-/// Where partitions of a topic are to be ordered.
+/// Assigns partitions of a topic to other nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MovePartitions {
     /// The topic.
     pub topic: TopicId,
-    /// The index of each partition, once, and the nodes that are to run its replicas.
+    /// For each partition to move, its index and the nodes that should run its replicas. No index appears twice.
     pub placements: Vec<(u32, Vec<NodeId>)>,
 }
 codec_struct!(MovePartitions { topic, placements });

@@ -4,15 +4,15 @@
 use crate::ids::OrgId;
 use crate::{codec_struct, codec_tags};
 
-/// Names one transaction in the whole network.
+/// Identifies one transaction in the whole network.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TxnId {
     /// The producer's organisation. Two organisations may use the same producer id.
     pub org: OrgId,
     /// The producer.
     pub producer_id: i64,
-    /// Grows with each transaction of this producer. Coordinators take its start in milliseconds since 1970, so that the numbers of
-    /// an organisation's producers grow together.
+    /// Increases with each transaction of this producer. Coordinators use the start time in milliseconds since 1970, so
+    /// that the numbers of all producers of an organisation advance together.
     pub number: u64,
 }
 codec_struct!(TxnId { org, producer_id, number });
@@ -22,7 +22,7 @@ codec_struct!(TxnId { org, producer_id, number });
 pub enum Ending {
     /// Consumers with `read_committed` never get its batches.
     Abort,
-    /// They get them from now on.
+    /// Consumers with `read_committed` get its batches from now on.
     Commit,
 }
 codec_tags!(Ending { 0 => Abort, 1 => Commit });
@@ -32,7 +32,7 @@ codec_tags!(Ending { 0 => Abort, 1 => Commit });
 pub struct Marker {
     /// The producer.
     pub producer_id: i64,
-    /// The epoch that consumers see in the control batch. The contract goes by the number.
+    /// The epoch that consumers see in the control batch. The contract uses `number` instead.
     pub producer_epoch: i16,
     /// See [`TxnId::number`].
     pub number: u64,
@@ -42,7 +42,7 @@ pub struct Marker {
 codec_struct!(Marker { producer_id, producer_epoch, number, ending });
 
 impl Marker {
-    /// The transaction that it ends, if this organisation has signed it.
+    /// The transaction that this marker ends. `org` is the organisation that submitted it.
     pub fn txn(&self, org: &OrgId) -> TxnId {
         TxnId { org: org.clone(), producer_id: self.producer_id, number: self.number }
     }

@@ -1,6 +1,7 @@
-//! What a replica signs when it votes, and the proof that one has signed two contents for one place.
+//! What a replica signs when it votes, and the proof that a replica signed conflicting votes.
 //!
-//! It lives here, not with the protocol, because a ledger verifies it too: an [`Equivocation`] is a transaction.
+//! This is defined here rather than in the PBFT crate because ledgers verify it too: an [`Equivocation`] is a
+//! transaction.
 
 use crate::codec::Reader;
 use crate::digest::Digest;
@@ -21,7 +22,7 @@ pub enum Kind {
     Prepare = 2,
     /// A request for the next view.
     ViewChange = 3,
-    /// The new primary's opening of a view.
+    /// The new primary's announcement of its view.
     NewView = 4,
 }
 
@@ -51,8 +52,8 @@ impl fmt::Display for Kind {
     }
 }
 
-/// The bytes under a vote's signature: `"WAYBILL-PBFT-v1\0" | kind | network | cluster | epoch | view | sequence | digest`.
-/// The sequence of a view change and of a new view is 0: all that they say is under their digest.
+/// The bytes that a vote signs: `"WAYBILL-PBFT-v1\0" | kind | network | cluster | epoch | view | sequence | digest`.
+/// View changes and new views use sequence 0, because their digest covers their whole content.
 pub fn preimage(
     kind: Kind,
     (network, cluster, epoch): (NetworkId, ClusterId, Epoch),
@@ -72,15 +73,15 @@ pub fn preimage(
     bytes
 }
 
-/// Two signatures of one replica over two digests for one place: what no correct replica ever makes. With the identity
-/// of network and cluster, and the key of the epoch's member, anybody can verify it.
+/// Two signatures by one replica over different digests for the same kind, view and sequence. A correct replica never
+/// produces these. Anyone with the network and cluster ids and the member's key can verify the proof.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Equivocation {
     /// The epoch in which the replica voted.
     pub epoch: Epoch,
-    /// Its place in that epoch's membership.
+    /// Its index in that epoch's membership.
     pub replica: u8,
-    /// Of which kind both votes are.
+    /// The kind of both votes.
     pub kind: Kind,
     /// The view.
     pub view: u64,
@@ -94,7 +95,7 @@ pub struct Equivocation {
 codec_struct!(Equivocation { epoch, replica, kind, view, sequence, first, second });
 
 impl Equivocation {
-    /// The same with its votes in the order of their digests: one pair of votes is one transaction, whoever saw which first.
+    /// Sorts the two votes by digest, so that a pair gives the same transaction whichever vote was seen first.
     #[must_use]
     pub fn in_order(mut self) -> Self {
         if self.second.0 < self.first.0 {
@@ -103,7 +104,7 @@ impl Equivocation {
         self
     }
 
-    /// Whether the holder of `key` signed both, they differ, and stand in the order of their digests.
+    /// Whether `key` signed both votes, and their digests differ and are in ascending order.
     #[must_use]
     pub fn verifies(&self, network: NetworkId, cluster: ClusterId, key: &PublicKey) -> bool {
         let signed = |(digest, signature): &(Digest, Signature)| {

@@ -27,7 +27,7 @@ pub struct Fields {
     strings: Vec<Option<Bytes>>,
     /// The field of `strings[0]`.
     first: u32,
-    /// What `set` may still write.
+    /// How many more bytes `set` may write.
     room_bytes: usize,
 }
 

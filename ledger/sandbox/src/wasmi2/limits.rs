@@ -3,7 +3,7 @@
 use wasmi::ResourceLimiter;
 use wasmi_core::{LimiterError, MemoryError, TableError};
 
-/// For a hook on a ledger, and the reserve of a pass over a batch.
+/// The fuel for one hook on a ledger. Also the reserve of a pass over a batch.
 pub const FUEL: u64 = 200_000;
 pub const FUEL_PER_RECORD: u64 = 25_000;
 pub const FUEL_PER_HEADER: u64 = 5_000;
@@ -71,7 +71,7 @@ fn within(desired: usize, limit: usize) -> Result<bool, LimiterError> {
     if desired <= limit { Ok(true) } else { Err(LimiterError::ResourceLimiterDeniedAllocation) }
 }
 
-/// Other replicas have the memory, so any answer from this one would fork the ledger.
+/// Other replicas may have enough memory, so any result from this one could fork the ledger.
 pub fn out_of_memory() -> ! {
     panic!("the machine has no memory left to run a contract")
 }

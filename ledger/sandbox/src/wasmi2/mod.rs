@@ -23,7 +23,7 @@ pub struct Code {
 impl Code {
     pub fn compile(bytes: &[u8]) -> Result<Code, LoadError> {
         screen::screen(bytes)?;
-        // A module that finds a bug in the translator must not stop the ledger on which it is installed.
+        // A module that triggers a bug in the translator must not stop the ledger on which it is installed.
         let module = catch_unwind(|| wasmi::Module::new(&Engine::new(&config()), bytes).map_err(invalid))
             .unwrap_or_else(|_| Err(invalid("the interpreter cannot translate it")))?;
         let imports = module.imports().map(|import| {
@@ -89,7 +89,7 @@ fn invalid(error: impl ToString) -> LoadError {
 pub struct Instance {
     store: Store<Host>,
     entry: TypedFunc<(), ()>,
-    /// What is left.
+    /// The remaining fuel.
     fuel: u64,
 }
 
@@ -121,7 +121,8 @@ impl Instance {
         host.limiter.make_room_for(size);
         host.fields = Fields::of_record(record);
         let run = self.call();
-        // No record lives on what others have left: compaction may remove those before a receiver checks the batch.
+        // A record must not depend on fuel left over by earlier ones: compaction may remove those before a receiver
+        // checks the batch.
         self.fuel = self.fuel.min(reserve);
         let host = self.store.data_mut();
         if host.hook == Hook::Transform && run.result == Ok(Verdict::Allow) {
