@@ -61,7 +61,7 @@ class Story:
                 return "failed-check", signer
             if signer == self.sender or not said.senders_word:
                 return said.level, said.org or signer
-        raise Invalid("statement", "an entry was rejected, is about other offsets, or is not by whom it must be")
+        raise Invalid("statement", "an entry was rejected, is about other offsets, or has the wrong signer")
 
     def is_named_by(self, report: Report) -> bool:
         if report.batch is not None:

@@ -329,7 +329,7 @@ async fn who_is_refused_for_its_certificate_is_told_why() {
     let (sender, receiver) = (Site::serve(&acme, &["globex"], quick()), Site::start(&globex, &["globex"], options));
     sender.send(0, 1, bytes(1, 500), &[&receiver]).await;
     let error = pull_error(receiver.connector.payload(&receiver.grant(0), soon()).await).to_string();
-    assert!(error.contains("it refuses our certificate: no organisation of its network has issued it"), "{error}");
+    assert!(error.contains("it refuses our certificate: no organisation in its network has issued it"), "{error}");
 }
 
 #[tokio::test]

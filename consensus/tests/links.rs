@@ -189,5 +189,5 @@ fn a_certificate_counts_only_for_the_organisation_whose_authority_issued_it() {
     genesis.organisations[1].ca_certificate = ca_certificate;
     let betrayed = Directory::from_genesis(&genesis);
     let refused = betrayed.peer(&shown(&as_acme)).unwrap_err().to_string();
-    assert!(refused.contains("issued by globex and names no node"), "{refused}");
+    assert!(refused.contains("issued by globex but does not name one of its nodes"), "{refused}");
 }

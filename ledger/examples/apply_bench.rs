@@ -1,7 +1,7 @@
 //! What it costs to apply bodies: `cargo run --release -p waybill-ledger --example apply_bench [all | SCENARIO]`.
 //!
-//! Each figure is of the median body, so that the machine's other work counts little. What the hashes of the same bodies,
-//! leaves and tree cost alone is told too: no implementation is below it.
+//! Each figure is the median over bodies, which limits the effect of other load on the machine. The cost of just
+//! hashing the same bodies, leaves and tree is shown too, as a lower bound.
 
 use bytes::Bytes;
 use std::time::{Duration, Instant};

@@ -1,8 +1,8 @@
-//! What a node's ledgers have come to: the rows of all of them, in one [table](crate::table).
+//! The stored rows of all of a node's ledgers, in one [table](crate::table).
 //!
-//! Rows are in memory first, and go to the disk together, within half a minute: so after a crash the archive is as it was at one moment, and
-//! whoever writes to it writes again what came after, from the journal and from Raft's log. These keep only what the archive has not.
-//! If it is lost, the others' nodes have the blocks, as far as they have not cut them.
+//! Rows collect in memory and are flushed together within 30 seconds. After a crash the archive is therefore consistent
+//! as of some earlier moment, and its writers replay the rest from the journal and the Raft log, which only need to
+//! keep what the archive lacks. If the archive is lost, other nodes still have the blocks, unless they have cut them.
 
 use crate::table::{Change, Resources, Row, Table, TableError};
 use lsm_tree::Slice;
@@ -13,17 +13,17 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// Memory for what was read last.
+/// The size of the read cache.
 const CACHE_BYTES: u64 = 8 << 20;
-/// Rows gather for so long: each flush makes a file, and every fourth merges files.
+/// How long rows collect before a flush. Each flush creates a file, and every fourth one merges files.
 const GATHER: Duration = Duration::from_secs(30);
-/// With so many bytes in memory, rows do not gather any longer.
+/// With this many bytes in memory, the flush starts at once.
 const FULL_BYTES: u64 = 4 << 20;
-/// With so many, whoever writes waits for the disk.
+/// With this many bytes in memory, writers block until the flush catches up.
 const MEMORY_BYTES_MAX: u64 = 32 << 20;
-/// Rows that are removed with one write.
+/// How many rows one write removes.
 const REMOVED_AT_ONCE: usize = 1024;
-/// How soon a disk that took no rows is tried again.
+/// The delay before a failed flush is retried.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// A node's rows. Clones share them.
@@ -34,13 +34,13 @@ pub struct Archive(Arc<Shared>);
 struct Shared {
     table: Arc<Table>,
     flushing: Arc<Flushing>,
-    /// None of a temporary one, whose rows stay in memory.
+    /// `None` in a temporary archive, whose rows stay in memory.
     flusher: Option<JoinHandle<()>>,
     #[cfg(feature = "fuzzing")]
     _dir: Option<tempfile::TempDir>,
 }
 
-/// Between those who write and the thread that brings rows to the disk.
+/// State shared between writers and the flusher thread.
 #[derive(Debug, Default)]
 struct Flushing {
     state: Mutex<State>,
@@ -49,7 +49,7 @@ struct Flushing {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Since when rows wait in memory.
+    /// When the oldest unflushed row was written.
     waiting: Option<Instant>,
     stopped: bool,
 }
@@ -71,8 +71,8 @@ impl Archive {
         })))
     }
 
-    /// An archive for a test, which goes with its last clone. Its rows stay in memory, and its few files, too, where that is possible:
-    /// they are synced.
+    /// An archive for tests, deleted with its last clone. Its rows stay in memory. Its few files go to `/dev/shm` if
+    /// possible, because they are synced.
     #[cfg(feature = "fuzzing")]
     pub fn temporary() -> Self {
         let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
@@ -92,17 +92,18 @@ impl Archive {
         self.0.table.get(key.as_ref())
     }
 
-    /// The rows of a range of keys, in their order.
+    /// The rows in a range of keys, in key order.
     pub fn range(&self, range: impl RangeBounds<Vec<u8>>) -> impl DoubleEndedIterator<Item = Row> + '_ {
         self.0.table.range(range)
     }
 
-    /// The rows whose keys begin so, in their order.
+    /// The rows whose keys start with `prefix`, in key order.
     pub fn scan<'a>(&'a self, prefix: &[u8]) -> impl DoubleEndedIterator<Item = Row> + use<'a> {
         self.0.table.scan(prefix)
     }
 
-    /// Changes rows together: after a crash all of them are changed, or none. Waits only if the disk is far behind.
+    /// Applies changes atomically: after a crash, all or none of them are present. Blocks only if the disk is far
+    /// behind.
     pub fn write(&self, changes: impl IntoIterator<Item = Change>) {
         let Shared { table, flushing, .. } = &*self.0;
         table.write(changes);
@@ -118,7 +119,7 @@ impl Archive {
         }
     }
 
-    /// Removes a range of rows, not all together. What was written before is durable no later than the removal.
+    /// Removes a range of rows, not atomically. Earlier writes become durable no later than the removal.
     pub fn remove(&self, range: Range<Vec<u8>>) -> Result<(), TableError> {
         if range.is_empty() {
             return Ok(());
@@ -128,7 +129,7 @@ impl Archive {
             bytes += (key.len() + value.len()) as u64;
             bytes > FULL_BYTES
         });
-        // Rows that are removed one by one take their room until their files are merged.
+        // Rows that are removed individually take up space until their files are merged.
         if is_large {
             self.flush()?;
             self.0.table.drop_files(range.clone())?;
@@ -141,7 +142,7 @@ impl Archive {
         Ok(())
     }
 
-    /// Makes durable what was written before.
+    /// Makes all earlier writes durable.
     pub fn flush(&self) -> Result<(), TableError> {
         self.0.table.seal([]);
         self.0.table.flush()
@@ -149,7 +150,7 @@ impl Archive {
 }
 
 impl Flushing {
-    /// Brings rows to the disk until the archive is closed.
+    /// Flushes rows to disk until the archive is closed.
     fn drive(&self, table: &Table) {
         let mut state = self.state.lock();
         while !state.stopped {
@@ -168,7 +169,7 @@ impl Flushing {
             let flushed = table.flush();
             state = self.state.lock();
             if let Err(error) = flushed {
-                tracing::error!(%error, "what ledgers have come to cannot be written; after a crash it is derived again");
+                tracing::error!(%error, "cannot write the ledger archive; after a crash it will be rebuilt");
                 state.waiting.get_or_insert_with(Instant::now);
                 self.changed.wait_for(&mut state, PAUSE);
             }
@@ -181,7 +182,7 @@ impl Drop for Shared {
         self.flushing.state.lock().stopped = true;
         self.flushing.changed.notify_all();
         if let Some(flusher) = self.flusher.take() {
-            // It has said what went wrong.
+            // The thread has already logged any error.
             let _ = flusher.join();
         }
     }

@@ -1,28 +1,29 @@
-//! Databases of derived state: what is wrong with one costs the time to build it anew, and nothing else.
+//! Helpers for databases of derived state. Damage to one loses no data: it only costs the time to rebuild it.
 
 use std::fs;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
-/// Runs what opens a database. At most kinds of damage sled panics; here that is an error like any other.
+/// Runs `open` and turns a panic into an error. sled panics on most kinds of damage.
 pub fn open<T, E: From<sled::Error>>(open: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
     let damaged = || sled::Error::ReportableBug("the database is damaged, and sled panicked".into());
     catching(open).unwrap_or_else(|| Err(damaged().into()))
 }
 
-/// What `open` returns; none if it panics.
+/// The result of `open`, or `None` if it panics.
 pub(crate) fn catching<T>(open: impl FnOnce() -> T) -> Option<T> {
     catch_unwind(AssertUnwindSafe(open)).ok()
 }
 
-/// Whether a database does not open because of what is in it. Otherwise somebody else may have it open, or the disk fails, and nothing
-/// is to be moved.
+/// Whether the error means that the database's content is damaged. Otherwise another process may have it open, or the
+/// disk may be failing, and the database must stay where it is.
 pub fn is_damage(error: &sled::Error) -> bool {
     !matches!(error, sled::Error::Io(error) if error.kind() != io::ErrorKind::UnexpectedEof)
 }
 
-/// Renames the directory of a database that does not open, and returns its new name. Of an earlier one nothing is kept.
+/// Renames the directory of a damaged database and returns the new path. Deletes any directory that was put aside
+/// earlier.
 pub fn put_aside(dir: &Path) -> io::Result<PathBuf> {
     let aside = dir.with_extension("broken");
     match fs::remove_dir_all(&aside) {
@@ -41,7 +42,7 @@ mod tests {
     fn a_database_with_a_flipped_bit_opens_or_is_an_error() {
         let dir = tempfile::tempdir().unwrap();
         let whole = dir.path().join("whole");
-        // Each has its own: threads of a database that panicked may still be at work in its directory.
+        // Use a separate directory each time: the threads of a database that panicked may still be writing to it.
         let damaged = |eighth: usize| dir.path().join(format!("damaged-{eighth}"));
         let database = sled::open(&whole).unwrap();
         for number in 0..10_000_u32 {

@@ -1,8 +1,8 @@
-//! The epochs of one ledger: who orders it, and from which height on.
+//! The epochs of one ledger: which replicas order it, and from which height.
 //!
-//! A ledger's first replicas follow from the system ledger, or from the genesis. Each later membership is a transaction of
-//! the ledger itself ([`Transaction::Reconfigure`]), and begins behind the block that decided on it: that block is certified
-//! by the epoch before.
+//! A ledger's first replicas come from the system ledger or the genesis. Each later membership is decided by
+//! transactions on the ledger itself ([`Transaction::Reconfigure`]) and starts after the deciding block, which the
+//! previous epoch certifies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,12 +12,12 @@ use waybill_types::{Epoch, Height, Leaf, Member, Membership, NodeId, Outcome, Re
 /// How many replicas a later epoch can have: 3f + 1 for f of 0, 1 and 2.
 const SIZES: [usize; 3] = [1, 4, 7];
 
-/// One epoch of a ledger.
+/// One epoch of a ledger. Unrelated to Raft's terms.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Term {
-    /// The last height of the epoch before; 0 in the first.
+    /// The last height of the previous epoch, or 0 in the first.
     pub base: Height,
-    /// Who orders and certifies the heights above.
+    /// The replicas that order and certify the heights above `base`.
     pub membership: Arc<Membership>,
     /// See [`Reconfiguration::origins`].
     pub origins: Arc<Vec<Member>>,
@@ -25,13 +25,13 @@ pub struct Term {
     pub left: Arc<Vec<NodeId>>,
 }
 
-/// The rules that an epoch is voted to begin with, if they are not those before.
+/// The rules that a reconfiguration switches to, if any. They are encoded among the nodes that leave.
 pub fn wanted_rules(left: &[NodeId]) -> Option<Rules> {
     left.iter().filter_map(|node| Rules::from_node(*node)).max()
 }
 
 impl Term {
-    /// What begins behind `base`.
+    /// The epoch that starts after height `base`.
     pub(crate) fn new(base: Height, begins: &Reconfiguration) -> Self {
         let Reconfiguration { membership, origins, left } = begins.clone();
         Term { base, membership: Arc::new(membership), origins: Arc::new(origins), left: Arc::new(left) }
@@ -55,7 +55,7 @@ impl Terms {
         Terms { first: Term::first(first), later: Vec::new() }
     }
 
-    /// A ledger that has come further; none if the epochs do not follow each other.
+    /// A ledger with later epochs. Returns `None` if they are not consecutive.
     pub fn with_later(first: Arc<Membership>, later: Vec<Term>) -> Option<Self> {
         let terms = Terms { first: Term::first(first), later };
         let follows = |(before, after): (&Term, &Term)| {
@@ -65,37 +65,37 @@ impl Terms {
         consecutive.then_some(terms)
     }
 
-    /// All of them, the first one first.
+    /// All epochs, oldest first.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &Term> {
         std::iter::once(&self.first).chain(&self.later)
     }
 
-    /// Those behind the first.
+    /// The epochs after the first.
     pub fn later(&self) -> &[Term] {
         &self.later
     }
 
-    /// The newest, which orders what comes next.
+    /// The newest epoch, which orders the next block.
     pub fn current(&self) -> &Term {
         self.later.last().unwrap_or(&self.first)
     }
 
-    /// The one that a height is of, or would be.
+    /// The epoch that a height belongs to. Future heights belong to the current one.
     pub fn at(&self, height: Height) -> &Term {
         self.iter().rev().find(|term| term.base < height).unwrap_or(&self.first)
     }
 
-    /// The one with this number, if it has begun.
+    /// The epoch with this number, if it has begun.
     pub fn of(&self, epoch: Epoch) -> Option<&Term> {
         self.iter().find(|term| term.membership.epoch == epoch)
     }
 
-    /// The rules by which the next block is executed, of a ledger that has begun by these.
+    /// The rules for the next block, given the rules that the ledger started with.
     pub fn rules(&self, first: Rules) -> Rules {
         self.rules_at(Height::MAX, first)
     }
 
-    /// The same for the block at a height. Rules never go back.
+    /// The rules for the block at a height. Rules never go back to an older version.
     pub fn rules_at(&self, height: Height, first: Rules) -> Rules {
         let begun = self.later.iter().take_while(|term| term.base < height);
         begun.filter_map(|term| wanted_rules(&term.left)).fold(first, Rules::max)
@@ -107,18 +107,18 @@ impl Terms {
         next.map(|next| next.base)
     }
 
-    /// The last height of the epoch that a height is of, if that is over.
+    /// The last height of the epoch that `height` belongs to, if that epoch is over.
     pub fn end_of(&self, height: Height) -> Option<Height> {
         self.last_of(self.at(height).membership.epoch)
     }
 
-    /// Who came with all epochs but the first, in order: origins and replicas.
+    /// The origins and replicas of all epochs after the first, in order.
     pub fn later_members(&self) -> impl DoubleEndedIterator<Item = &Member> {
         self.later.iter().flat_map(|term| term.origins.iter().chain(&term.membership.members))
     }
 
-    /// Who may put transactions on the ledger now, with which key, if it began with these. A node that came back with another
-    /// key speaks with that one from then on.
+    /// The nodes that may submit transactions now, given the ledger's first origins. If a node rejoined with a
+    /// different key, the newest key applies.
     pub fn origins(&self, first: &[Member]) -> BTreeMap<NodeId, Member> {
         let by_node = |member: &Member| (member.node, member.clone());
         let mut origins: BTreeMap<NodeId, Member> = first.iter().map(by_node).collect();
@@ -129,18 +129,18 @@ impl Terms {
         origins
     }
 
-    /// Who a node was last, in whichever epoch but the first.
+    /// A node's most recent entry in any epoch after the first.
     pub fn later_member(&self, node: NodeId) -> Option<&Member> {
         self.later_members().rev().find(|member| member.node == node)
     }
 
-    /// The next epoch begins.
+    /// Starts the next epoch.
     pub(crate) fn push(&mut self, next: Term) {
         self.later.push(next);
     }
 }
 
-/// What a leaf has made begin, if it has ended its epoch.
+/// The reconfiguration in a leaf, if it is the vote that ended its epoch.
 pub(crate) fn decided(leaf: &Leaf) -> Option<&Reconfiguration> {
     match (&leaf.transaction, leaf.outcome) {
         (Transaction::Reconfigure(next), Outcome::Reconfigured) => Some(next),
@@ -148,8 +148,8 @@ pub(crate) fn decided(leaf: &Leaf) -> Option<&Reconfiguration> {
     }
 }
 
-/// Whether a membership can follow another one: of the next number, of a size that PBFT has a use for, each replica with a
-/// node and a key of its own. An organisation has one replica, unless those before share trust already.
+/// Whether `next` is a valid successor of `current`: the next epoch number, a size of 3f + 1, and distinct nodes and
+/// keys. Each organisation may have only one replica, unless `current` already shares trust.
 pub fn may_follow(current: &Membership, next: &Membership) -> bool {
     let members = &next.members;
     let nodes: BTreeSet<_> = members.iter().map(|member| member.node).collect();

@@ -1,5 +1,4 @@
-//! Small files that are what they were or what they are to be, whenever the machine stops: keys, notes, agreements. And the room on
-//! the disk for the large ones.
+//! Atomic replacement of small files, such as keys and the genesis, and free disk space.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -9,17 +8,17 @@ use std::path::Path;
 /// Who may read a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Readers {
-    /// Its owner alone.
+    /// Only its owner.
     Owner,
-    /// Whoever the system lets.
+    /// Everyone, subject to the umask.
     All,
 }
 
-/// Writes a file anew. When this returns, it is durable; if it fails, the file is as it was.
+/// Replaces a file atomically. On success the new content is durable; on failure the file is unchanged.
 pub fn replace(path: &Path, bytes: &[u8], readers: Readers) -> io::Result<()> {
     let mut making = path.as_os_str().to_owned();
     making.push(".new");
-    // One that is left of an earlier attempt may be another user's, or have other rights.
+    // A file left by an earlier attempt may have another owner or other permissions.
     match fs::remove_file(&making) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
@@ -33,17 +32,17 @@ pub fn replace(path: &Path, bytes: &[u8], readers: Readers) -> io::Result<()> {
     File::open(dir.unwrap_or(Path::new(".")))?.sync_all()
 }
 
-/// The room on a disk.
+/// The size and free space of a file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskSpace {
-    /// What the disk holds in all.
+    /// The total size.
     pub total_bytes: u64,
-    /// What may still be written, by who is not root.
+    /// The space available to users other than root.
     pub usable_bytes: u64,
 }
 
 impl DiskSpace {
-    /// On the disk that has this directory.
+    /// Measures the file system that contains `dir`.
     pub fn of(dir: &Path) -> io::Result<Self> {
         let disk = rustix::fs::statvfs(dir)?;
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
@@ -62,13 +61,13 @@ mod tests {
         let path = dir.path().join("root.pk8");
         replace(&path, b"first", Readers::Owner).unwrap();
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
-        // Of an attempt that was interrupted.
+        // Left over from an interrupted attempt.
         fs::write(dir.path().join("root.pk8.new"), b"sec").unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"first");
         replace(&path, b"second", Readers::Owner).unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"second");
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
-        // What stands in the way cannot be replaced.
+        // A directory in the way makes the replacement fail.
         fs::create_dir(dir.path().join("root.pk8.new")).unwrap();
         assert!(replace(&path, b"third", Readers::Owner).is_err());
         assert_eq!(fs::read(&path).unwrap(), b"second");

@@ -1,4 +1,4 @@
-//! The fuzz targets of this crate. Only with the feature `fuzzing`, and no part of the interface.
+//! The fuzz targets of this crate. Only built with the feature `fuzzing`, and not part of the API.
 //!
 //! | target | what comes from another organisation |
 //! |---|---|
@@ -24,7 +24,7 @@ use waybill_types::fuzzing::Target;
 pub const TARGETS: [Target; 7] =
     [execute::EXECUTE, global::COMMANDS, global::SNAPSHOT, text::RECEIPT, text::GENESIS, head::HEAD, cut::CUT];
 
-/// A database's own caches are not what is measured; what an input makes it hold is.
+/// Allows for the database's own caches: we only measure what an input makes it hold.
 const DATABASE_MEMORY_BYTES: (usize, usize) = (64 << 20, 4 << 10);
 
 /// The chains of the standard story: the system ledger's and one partition's.
@@ -34,7 +34,8 @@ thread_local! {
     static ARCHIVES: RefCell<Vec<Archive>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Gives `run` an empty archive, one that earlier runs of this thread have used: to make one takes longer than most of them.
+/// Gives `run` an empty archive. It is reused between runs on this thread, because creating one takes longer than most
+/// runs.
 fn with_archive<T>(run: impl FnOnce(Archive) -> T) -> T {
     let archive = ARCHIVES.with(|archives| archives.borrow_mut().pop()).unwrap_or_else(Archive::temporary);
     let result = run(archive.clone());

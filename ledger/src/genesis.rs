@@ -1,5 +1,5 @@
-//! The network's beginning: which organisations and nodes there are before the first block. Its digest names the
-//! network, and every signature and certificate starts from that name.
+//! The genesis: the organisations and nodes that exist before the first block. Its digest identifies the network, and
+//! every signature and certificate is bound to it.
 
 mod agreement;
 
@@ -24,7 +24,7 @@ use waybill_types::{
 /// Everything that all nodes of a network must agree on before they talk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Genesis {
-    /// A name for people; 1 to 63 of `a-z`, `0-9` and `-`.
+    /// A human-readable name: 1 to 63 characters from `a-z`, `0-9` and `-`.
     pub name: String,
     /// When the network was made, in milliseconds since 1970.
     pub created_ms: u64,
@@ -36,7 +36,7 @@ pub struct Genesis {
     pub system_replicas: Vec<NodeId>,
     /// See [`Founding::approval_percent`].
     pub approval_percent: u8,
-    /// The rules by which the network's ledgers begin: every founder's program must know them.
+    /// The rules that the network's ledgers start with. Every founder's release must support them.
     pub rules: Rules,
 }
 
@@ -58,7 +58,7 @@ impl Codec for Genesis {
     }
 }
 
-/// Why a genesis is not one.
+/// Why a genesis cannot be loaded or used.
 #[derive(Debug, thiserror::Error)]
 pub enum GenesisError {
     /// The file cannot be read or written.
@@ -66,7 +66,7 @@ pub enum GenesisError {
     File {
         /// The file.
         path: String,
-        /// What the system said.
+        /// The I/O error.
         source: std::io::Error,
     },
     /// The file is not JSON of the expected shape.
@@ -82,7 +82,7 @@ pub enum GenesisError {
     Organisation {
         /// The file.
         path: String,
-        /// What is wrong, with line and column where JSON knows them.
+        /// What is wrong, with line and column if known.
         reason: String,
     },
     /// The content contradicts itself.
@@ -101,12 +101,12 @@ impl Genesis {
         parse(text, "genesis").map(|(genesis, ..)| genesis)
     }
 
-    /// Writes the file for people and for `waybill receipt verify --genesis`.
+    /// Writes the genesis file, as operators and `waybill receipt verify --genesis` read it.
     pub fn save(&self, path: &Path) -> Result<(), GenesisError> {
         write(path, &GenesisJson::from(self))
     }
 
-    /// The JSON text; the same for the same genesis.
+    /// The JSON text. Equal geneses give equal text.
     pub fn to_json(&self) -> String {
         render(&GenesisJson::from(self))
     }
@@ -121,7 +121,7 @@ impl Genesis {
         self.nodes.iter().map(NodeEntry::member).collect()
     }
 
-    /// What the network's ledgers begin with.
+    /// The nodes and rules that the network's ledgers start with.
     pub fn founders(&self) -> Founders {
         Founders { nodes: self.members(), rules: self.rules }
     }
@@ -135,7 +135,7 @@ impl Genesis {
         Founding { parts: self.organisations.iter().map(part).collect(), approval_percent: self.approval_percent }
     }
 
-    /// The network's organisations and nodes at its beginning.
+    /// The network's initial organisations and nodes.
     pub fn roster(&self) -> Roster {
         Roster::new(&self.founding())
     }
@@ -219,7 +219,7 @@ impl Genesis {
     }
 }
 
-/// The file's shape: the same fields, with bytes as hexadecimal text, and who has signed it.
+/// The file format: the same fields with bytes in hexadecimal, plus the signatures and later changes.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct GenesisJson {
@@ -230,13 +230,13 @@ struct GenesisJson {
     system_replicas: Vec<u32>,
     #[serde(default = "majority")]
     approval_percent: u8,
-    /// Absent where they are the first, as in the files of release 0.1.
+    /// Omitted for rules 0.1, as in the files of release 0.1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     rules: Option<String>,
     /// By organisation. See [`Agreement`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     signatures: Signatures,
-    /// What has changed since. See [`Agreement`].
+    /// The changes since the genesis. See [`Agreement`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     changes: Vec<ChangeJson>,
 }
@@ -345,7 +345,7 @@ impl NodeJson {
     }
 }
 
-/// What stands beside a genesis in its file: who has signed it, not verified.
+/// The signatures in a genesis file, by organisation. Not yet verified.
 type Signatures = BTreeMap<String, String>;
 
 fn load(path: &Path) -> Result<(Genesis, Signatures, Vec<ChangeJson>), GenesisError> {
@@ -378,8 +378,8 @@ fn write(path: &Path, json: &impl Serialize) -> Result<(), GenesisError> {
     written.map_err(|source| GenesisError::File { path: path.display().to_string(), source })
 }
 
-/// The host and the port of `host:port`. An IPv6 address stands in brackets there, and comes without. Nothing else passes
-/// than a name or an IP address: addresses stand in a genesis for good, and are shown to whoever signs it.
+/// Splits `host:port`, removing the brackets of an IPv6 address. Accepts only host names and IP addresses, because
+/// addresses stay in a genesis permanently and are shown to everyone who signs it.
 pub fn split_address(text: &str) -> Result<(&str, u16), String> {
     let named = |host: &str| {
         !host.is_empty() && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.'))
@@ -392,7 +392,7 @@ pub fn split_address(text: &str) -> Result<(&str, u16), String> {
     split.ok_or_else(|| format!("{text:?} is no address: host:port"))
 }
 
-/// The same text for the same content.
+/// Renders JSON deterministically.
 fn render(json: &impl Serialize) -> String {
     serde_json::to_string_pretty(json).unwrap_or_default() + "\n"
 }
@@ -402,7 +402,7 @@ pub fn to_hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The bytes of lower-case hexadecimal text. No other is taken, so that one genesis has one text.
+/// Parses lower-case hexadecimal. Upper case is rejected, so that a genesis has only one spelling.
 pub fn from_hex(text: &str) -> Option<Vec<u8>> {
     let digit = |byte: u8| match byte {
         b'0'..=b'9' => Some(byte - b'0'),
@@ -416,7 +416,7 @@ pub fn from_hex(text: &str) -> Option<Vec<u8>> {
     pairs.map(|pair| Some(digit(pair[0])? << 4 | digit(pair[1])?)).collect()
 }
 
-/// The same of so many bytes.
+/// Like [`from_hex`], for exactly `N` bytes.
 pub fn array_from_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
     from_hex(text)?.try_into().ok()
 }

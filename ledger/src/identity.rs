@@ -1,13 +1,14 @@
-//! A node's keys, and which organisation and node a peer's certificate is.
+//! A node's own keys, and how a peer's certificate maps to an organisation and a node.
 //!
-//! Every link is TLS 1.3 with certificates on both sides. A node's certificate is issued by its organisation's CA and
-//! names `key-K.node-N.ORG.waybill`. A certificate counts for an organisation only if *that* organisation's CA issued it:
-//! no CA can make a node of another organisation. K is the beginning of the node's signing key: whoever replaces that key
-//! has revoked the certificate with it.
+//! Every link uses TLS 1.3 with certificates on both sides. A node's certificate is issued by its organisation's CA for
+//! the name `key-K.node-N.ORG.waybill`. It is only accepted if the CA of the *named* organisation issued it, so no CA
+//! can create a node of another organisation. K is a prefix of the node's public signing key, so replacing that key
+//! also revokes the certificate.
 //!
-//! Who is in the network changes while it runs, and certificates are renewed: each handshake asks the [`Directory`], and
-//! shows the newest certificate. A node can have its next signing key beside the one that the network knows it by, and goes on with it
-//! when that has changed. What it had before still speaks where it has a vote: ledgers take a while to let the next one in.
+//! Members change and certificates are renewed while the network runs. Each handshake therefore consults the
+//! [`Directory`] and presents the newest certificate. A node can hold its next signing key alongside the current one,
+//! and switches once the network lists the new key. It keeps signing with the old key on ledgers that have not adopted
+//! the new one yet.
 
 mod binding;
 mod certificate;
@@ -31,7 +32,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use waybill_types::{NodeId, OrgEntry, OrgId, PublicKey, Signature};
 
-/// What a node signs and shows.
+/// A node's signing keys and TLS certificate.
 pub struct Identity {
     /// The organisation.
     pub org: OrgId,
@@ -39,17 +40,17 @@ pub struct Identity {
     pub node: NodeId,
     keys: RwLock<Keys>,
     shown: Arc<OwnCertificate>,
-    /// Where it was loaded from.
+    /// The directory that it was loaded from.
     dir: Option<PathBuf>,
 }
 
-/// All that a node signs with.
+/// All of a node's signing keys.
 struct Keys {
-    /// What the network knows it by.
+    /// The key that the network lists for the node.
     now: Arc<Key>,
-    /// What it had before, and what it gets next.
+    /// Its previous and future keys.
     others: Vec<Arc<Key>>,
-    /// Where their votes are, once that is known.
+    /// The journal that holds their votes, once known.
     journal: Option<JournalId>,
 }
 
@@ -58,7 +59,7 @@ struct Key {
     pair: Ed25519KeyPair,
     public: PublicKey,
     certified: Arc<CertifiedKey>,
-    /// Where it was loaded from.
+    /// The directory that it was loaded from.
     dir: Option<PathBuf>,
 }
 
@@ -77,7 +78,7 @@ impl Key {
         Ok(Key { dir: Some(dir.to_path_buf()), ..key })
     }
 
-    /// The key in a directory, and those in directories below it that have a certificate: at least one.
+    /// Loads the key in `dir` and those in its subdirectories that have a certificate. Fails if there is none.
     fn load_all(dir: &Path) -> Result<Vec<Self>, IdentityError> {
         let unread = |source| IdentityError::File { path: dir.to_path_buf(), source };
         let entries = std::fs::read_dir(dir).map_err(unread)?.collect::<Result<Vec<_>, _>>().map_err(unread)?;
@@ -86,7 +87,7 @@ impl Key {
         places.insert(0, dir.to_path_buf());
         places.retain(|place| [SIGNING_KEY, CERTIFICATE].iter().all(|file| place.join(file).exists()));
         if places.is_empty() {
-            // Says what is missing.
+            // Loading this fails with an error that names the missing file.
             places.push(dir.to_path_buf());
         }
         places.iter().map(|place| Self::load(place)).collect()
@@ -105,43 +106,44 @@ pub enum IdentityError {
     /// A file of the node's keys cannot be read.
     #[error("{}: {source}", path.display())]
     File {
-        /// Which.
+        /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: std::io::Error,
     },
     /// The node's own key file is not an Ed25519 key in PKCS#8.
     #[error("the signing key is not Ed25519 in PKCS#8 form: {0}")]
     SigningKey(String),
-    /// The node's own TLS key or certificate is refused by the TLS library.
+    /// The TLS library rejects the node's own TLS key or certificate.
     #[error("the node's TLS key or certificate cannot be used: {0}")]
     OwnCertificate(rustls::Error),
-    /// The others would refuse the node's own certificate.
+    /// Other nodes would reject this node's certificate.
     #[error("the other nodes would refuse this one: {0}. `waybill org admit` issues certificates")]
     OwnRefused(Refusal),
-    /// An organisation's CA certificate is not one.
+    /// An organisation's CA certificate is invalid.
     #[error("the CA certificate of {org} cannot be used: {reason}")]
     CaCertificate {
         /// The organisation.
         org: OrgId,
-        /// What the TLS library says.
+        /// The TLS library's error.
         reason: String,
     },
-    /// The node's new signing key came too late.
+    /// The network switched to the node's new signing key before the node had loaded it.
     #[error(
-        "the network knows this node by its new signing key already, and ledgers go on without the old one: restart the node"
+        "the network already lists this node's new signing key, and its ledgers no longer accept the old one: \
+         restart the node"
     )]
     KeyInForce,
-    /// The new signing key votes with another journal, or it cannot be noted that it votes with this one.
+    /// The new signing key is bound to a different journal, or its binding cannot be written.
     #[error(transparent)]
     Binding(#[from] BindingError),
-    /// A node that the directory does not have.
+    /// The node is not in the directory.
     #[error("node {0} is not in the directory")]
     NotListed(NodeId),
 }
 
 impl Identity {
-    /// Puts a node's keys together: signing key and TLS key as PKCS#8 DER, certificate as DER.
+    /// Creates an identity from a signing key and a TLS key (both PKCS#8 DER) and a certificate (DER).
     pub fn new(
         org: OrgId,
         node: NodeId,
@@ -158,9 +160,9 @@ impl Identity {
         Identity { org, node, keys, shown, dir: None }
     }
 
-    /// Loads a node's keys from their directory: `signing.pk8` and `tls.key.der` (PKCS#8), `tls.crt.der`. There it is noted
-    /// too which journal the key votes with ([`Identity::check_journal`]). A directory below has the same of another key: an earlier one, or
-    /// the next. The network says which is in force ([`Identity::follow`]).
+    /// Loads `signing.pk8`, `tls.key.der` (both PKCS#8) and `tls.crt.der` from `dir`, which also records the journal
+    /// that the key votes with ([`Identity::check_journal`]). Subdirectories hold the same files for previous or future
+    /// keys. The network decides which key is current ([`Identity::follow`]).
     pub fn load(dir: &Path, org: OrgId, node: NodeId) -> Result<Self, IdentityError> {
         let mut loaded = Key::load_all(dir)?;
         let identity = Self::of(org, node, loaded.remove(0));
@@ -168,12 +170,12 @@ impl Identity {
         Ok(Identity { dir: Some(dir.to_path_buf()), ..identity })
     }
 
-    /// Loads the keys from their directory again: a new certificate is shown from now on, a new signing key is ready for when the
-    /// network knows the node by it. What is of no use changes nothing.
+    /// Reloads the keys from their directory. A new certificate is presented from now on. A new signing key is kept
+    /// until the network lists it. Unusable files change nothing.
     pub fn reload(&self, directory: &Directory) -> Result<(), IdentityError> {
         let Some(dir) = &self.dir else { return Ok(()) };
         let refused = Key::load_all(dir)?.into_iter().filter_map(|key| self.take(key, directory).err());
-        // The reason why the old certificate is refused, too.
+        // Prefer this error: it also explains why the old certificate is rejected.
         let refused = refused.max_by_key(|reason| matches!(reason, IdentityError::KeyInForce));
         self.follow(directory);
         refused.map_or(Ok(()), Err)
@@ -193,9 +195,7 @@ impl Identity {
             }
             let journal = self.keys.read().journal;
             journal.map_or(Ok(()), |journal| loaded.bind_to_journal(journal))?;
-            tracing::info!(
-                "the node's next signing key is ready: it is in force when the network knows the node by it"
-            );
+            tracing::info!("the node's next signing key is ready: it takes effect once the network lists it");
         }
         let mut keys = self.keys.write();
         keys.others.retain(|known| known.public != loaded.public);
@@ -203,7 +203,7 @@ impl Identity {
         Ok(())
     }
 
-    /// Goes on with the key that the network knows the node by now, if the node has it.
+    /// Switches to the key that the network now lists for this node, if we have it.
     pub fn follow(&self, directory: &Directory) {
         let Some(known) = directory.node(self.node).map(|known| known.key) else { return };
         let mut keys = self.keys.write();
@@ -212,10 +212,10 @@ impl Identity {
         self.shown.replace(next.certified.clone());
         let before = std::mem::replace(&mut keys.now, next);
         keys.others.push(before);
-        tracing::info!("the network knows the node by another one of its signing keys");
+        tracing::info!("switched to the signing key that the network now lists for this node");
     }
 
-    /// Whether the network knows the node by the certificate that it shows.
+    /// Checks that other nodes will accept our certificate as this node's.
     pub fn check_certificate(&self, directory: &Directory) -> Result<(), IdentityError> {
         directory.check(self, &self.shown.newest())
     }
@@ -226,7 +226,8 @@ impl Identity {
         now.sign(preimage)
     }
 
-    /// The same where the node is known by this key, which may be an earlier one or the next.
+    /// Signs with the key `known_as`, which may be a previous or future one. Falls back to the current key if we do not
+    /// have it.
     pub fn sign_as(&self, known_as: &PublicKey, preimage: &[u8]) -> Signature {
         let key = self.keys.read().find(known_as);
         key.map_or_else(|| self.sign(preimage), |key| key.sign(preimage))
@@ -242,12 +243,12 @@ impl Identity {
         self.keys.read().find(key).is_some()
     }
 
-    /// What the node shows to its peers now.
+    /// The certificate that the node currently presents.
     pub fn certificate(&self) -> CertificateDer<'static> {
         self.shown.newest().cert.first().cloned().unwrap_or_else(|| CertificateDer::from(Vec::new()))
     }
 
-    /// What the signatures verify with.
+    /// The current public signing key.
     pub fn public_key(&self) -> PublicKey {
         self.keys.read().now.public
     }
@@ -278,7 +279,7 @@ fn read(dir: &Path, file: &str) -> Result<Vec<u8>, IdentityError> {
     std::fs::read(&path).map_err(|source| IdentityError::File { path, source })
 }
 
-/// Whether they fit each other, and the node, is looked at by whoever uses them.
+/// Does not check that key and certificate match each other or the node: their users do.
 fn certified(certificate: Vec<u8>, tls_key: Vec<u8>) -> Result<Arc<CertifiedKey>, IdentityError> {
     let tls_key = PrivateKeyDer::try_from(tls_key).map_err(|error| rustls::Error::General(error.into()));
     let tls_key = tls_key.and_then(|key| rustls::crypto::ring::sign::any_supported_type(&key));
@@ -286,7 +287,7 @@ fn certified(certificate: Vec<u8>, tls_key: Vec<u8>) -> Result<Arc<CertifiedKey>
     Ok(Arc::new(CertifiedKey::new(vec![certificate.into()], tls_key)))
 }
 
-/// The name in a node's certificate. With the node's signing key it ends, too.
+/// The name in a node's certificate. It includes the signing key, so it becomes invalid when the key is replaced.
 pub fn node_name(org: &str, node: NodeId, key: &PublicKey) -> String {
     format!("key-{}.{}", to_hex(&key.0[..8]), place(org, node))
 }
@@ -311,7 +312,7 @@ impl std::fmt::Display for Peer {
     }
 }
 
-/// Whether an organisation's CA certificate is one: every node needs all of them.
+/// Checks that an organisation's CA certificate is usable. Every node must be able to load all of them.
 pub fn check_authority(org: &OrgEntry) -> Result<(), IdentityError> {
     let certificate = CertificateDer::from(org.ca_certificate.to_vec());
     let anchor = webpki::anchor_from_trusted_cert(&certificate);

@@ -1,39 +1,40 @@
-//! Every key in the [archive](crate::archive), with its meaning and its life.
+//! The keys in the [archive](crate::archive): what each one means, and when it is written and deleted.
 //!
-//! A node has one archive for all its ledgers. A key is a byte that says its kind, the ledger, and numbers in big-endian
-//! order, so that the keys of one kind and ledger are one ascending range. It may be deleted as a whole while the node does not run:
-//! the other nodes have what the journal has not.
+//! A node has one archive for all its ledgers. A key consists of a kind byte, the ledger id and big-endian numbers, so
+//! the keys of one kind and ledger form one ascending range. The whole archive may be deleted while the node is
+//! stopped: other nodes have whatever the journal lacks.
 //!
-//! Blocks and rewritten batches are the partitions' and the global ledger's together: whichever has one first writes it, and both write
-//! the same.
+//! Partitions and the global ledger share the rows of blocks and rewritten batches. Whichever gets one first writes it,
+//! and both would write the same bytes.
 //!
-//! | first byte | whose |
+//! | first byte | used by |
 //! |---|---|
-//! | `0x01` to `0x3f` | the partitions' ([`Key`]) |
-//! | [`GLOBAL`] to `0x7f` | the global ledger's |
-//! | [`ORGANISATION`] and above | the organisation ledger's |
+//! | `0x01` to `0x3f` | partitions ([`Key`]) |
+//! | [`GLOBAL`] to `0x7f` | the global ledger |
+//! | [`ORGANISATION`] and above | the organisation ledger |
 
 use bytes::Bytes;
 use waybill_types::{Codec, Height, LedgerId, Offset, OrgId};
 
-/// The first byte of the global ledger's keys, and those up to `0x7f`.
+/// The lowest kind byte of the global ledger, whose range ends at `0x7f`.
 pub const GLOBAL: u8 = 0x40;
-/// The first byte of the blocks' keys, which are among the global ledger's.
+/// The kind byte of blocks. It is in the global ledger's range, but shared with partitions.
 pub const BLOCK: u8 = GLOBAL + 4;
-/// The first byte of the keys of rewritten batches, which partitions and the global ledger write alike, too.
+/// The kind byte of rewritten batches, which is shared in the same way.
 pub const REWRITTEN: u8 = GLOBAL + 15;
-/// The first byte of the organisation ledger's keys, and those above.
+/// The lowest kind byte of the organisation ledger.
 pub const ORGANISATION: u8 = 0x80;
 
-/// A key of a partition's ledger. Each is written by a flush, up to a stable checkpoint, and never above it; it is
-/// deleted with its ledger, or when the ledger is cut. The values are in `partition::rows`.
+/// A key of a partition's ledger. Rows are written by flushes, never beyond a stable checkpoint, and deleted when the
+/// ledger is deleted or cut. The values are defined in `partition::rows`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Key<'a> {
-    /// Where the chain ends in the archive. Overwritten by each flush; small, since a start reads those of all ledgers.
+    /// Where the chain ends in the archive. Overwritten by each flush. Kept small, since startup reads it for every
+    /// ledger.
     Applied(LedgerId),
-    /// The contract's state there. Overwritten by each flush.
+    /// The contract's state at that height. Overwritten by each flush.
     Contract(LedgerId),
-    /// A block, as the global ledger has it, too. Written once.
+    /// A block, shared with the global ledger. Written once.
     Block(LedgerId, Height),
     /// A run of batches, by the base offset of the first. Written once.
     Entries(LedgerId, Offset),
@@ -43,42 +44,42 @@ pub enum Key<'a> {
     BlockOfLeaf(LedgerId, u64),
     /// The certificate of a stable checkpoint. Written once.
     Certificate(LedgerId, Height),
-    /// What was delivered, see [`Delivered`]. Written once: the first evidence stays the one that is shown.
+    /// Evidence of a delivery: see [`Delivered`]. Written once, so lookups always return the first evidence.
     Delivered(LedgerId, Delivered<'a>),
     /// A rewrite, by its leaf; the value has the first offsets of its batches. Written once.
     Rewrite(LedgerId, u64),
-    /// The [cut](crate::partition::Cut) that the partition has taken from another node, if it has.
+    /// The [cut](crate::partition::Cut) that the partition adopted from another node, if any.
     Cut(LedgerId),
-    /// An aborted transaction, by its first offset; the value is an offset behind its last. Written once.
+    /// An aborted transaction, by its first offset. The value is an offset after its last. Written once.
     Aborted(LedgerId, Offset),
-    /// What the topic's contract has said in a block. Written once.
+    /// The notices of the topic's contract in one block. Written once.
     Notices(LedgerId, Height),
     /// A held batch that was rejected, by its first offset; the value is empty. Written once.
     Rejected(LedgerId, Offset),
 }
 
-/// Evidence for a range of offsets, as `partition::deliveries` cuts and finds it; the value is the index of the leaf.
+/// Evidence for a range of offsets, as indexed by `partition::deliveries`. The value is the index of the leaf.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Delivered<'a> {
-    /// Whose evidence, and of what.
+    /// The organisation and the kind of evidence.
     pub track: Track<'a>,
-    /// The binary tree's node that the range is kept at: nodes of a level have 2^level offsets.
+    /// The level of the binary tree node that holds the range. A node spans 2^level offsets.
     pub level: u8,
-    /// The node's place in its level.
+    /// The node's index within its level.
     pub index: u64,
-    /// Which half of the node it is about.
+    /// The half of the node that this row covers.
     pub half: Half,
     /// How far the range reaches from the node's middle: its first offset on the left, its last on the right.
     pub reach: u64,
 }
 
-/// One organisation's evidence of one kind. What one organisation says of another counts only where it may speak, so
-/// it is kept apart from what others say.
+/// One organisation's evidence of one kind. A sender's report about a receiver only counts for that sender's batches,
+/// so each sender has its own track.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Track<'a> {
     /// What kind of evidence.
     pub kind: DeliveryKind,
-    /// Who says so, if not the receiver itself.
+    /// The reporting organisation, if it is not the receiver itself.
     pub by: Option<&'a OrgId>,
     /// The receiver.
     pub org: &'a OrgId,
@@ -102,7 +103,7 @@ pub enum DeliveryKind {
     Retrieved = 1,
     /// The receiver's connector verified and stored it.
     Received = 2,
-    /// A consumer group passed it.
+    /// A consumer group committed past it.
     Committed = 3,
     /// The reader claims that it did not come in time.
     NotServed = 4,
@@ -124,7 +125,7 @@ mod kind {
     pub const ABORTED: u8 = 0x0b;
     pub const NOTICES: u8 = 0x0c;
     pub const REJECTED: u8 = 0x0d;
-    /// The first is what makes the others count: it is deleted first.
+    /// The first kind makes the others valid, so it is deleted first.
     pub const ALL: [u8; 12] = [
         APPLIED,
         ENTRIES,
@@ -172,7 +173,7 @@ impl Key<'_> {
 }
 
 impl Delivered<'_> {
-    /// What all evidence of one track for one half of a node starts with; the reach follows.
+    /// The key prefix of one track in one half of a node. The reach follows it.
     pub fn half_prefix(&self, ledger: LedgerId) -> Vec<u8> {
         let mut key = self.track.prefix(ledger);
         key.push(self.level);
@@ -183,7 +184,7 @@ impl Delivered<'_> {
 }
 
 impl Track<'_> {
-    /// What all evidence of the track starts with.
+    /// The key prefix of this track.
     pub fn prefix(&self, ledger: LedgerId) -> Vec<u8> {
         let mut key = tracks_prefix(ledger, self.kind, self.by);
         push_org(Some(self.org), &mut key);
@@ -191,12 +192,12 @@ impl Track<'_> {
     }
 }
 
-/// What all evidence of a ledger starts with.
+/// The key prefix of all evidence in a ledger.
 pub fn delivered_prefix(ledger: LedgerId) -> Vec<u8> {
     start(kind::DELIVERED, ledger)
 }
 
-/// What all evidence of one kind that `by` gives starts with; the receiver follows, see [`receiver_in`].
+/// The key prefix of all evidence of one kind reported by `by`. The receiver follows it: see [`receiver_in`].
 pub fn tracks_prefix(ledger: LedgerId, kind: DeliveryKind, by: Option<&OrgId>) -> Vec<u8> {
     let mut key = delivered_prefix(ledger);
     key.push(kind as u8);
@@ -210,7 +211,7 @@ pub fn receiver_in(key: &[u8], tracks_prefix: &[u8]) -> Option<OrgId> {
     OrgId::new(std::str::from_utf8(rest.get(..usize::from(*length))?).ok()?).ok()
 }
 
-/// An organisation's name has at most 63 bytes; a length of 0 says that there is none.
+/// An organisation's name has at most 63 bytes. A length of 0 means `None`.
 fn push_org(org: Option<&OrgId>, key: &mut Vec<u8>) {
     let name = org.map_or("", OrgId::as_str);
     key.push(name.len() as u8);
@@ -250,7 +251,7 @@ pub fn trailing_number(key: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(bytes.try_into().ok()?))
 }
 
-/// What all keys of a partition's ledger start with, kind by kind: to delete a ledger.
+/// The key prefixes of a partition's ledger, one per kind. Used to delete a ledger.
 pub fn prefixes(ledger: LedgerId) -> impl Iterator<Item = Vec<u8>> {
     kind::ALL.into_iter().map(move |kind| start(kind, ledger))
 }

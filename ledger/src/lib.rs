@@ -1,39 +1,55 @@
-//! Waybill's ledgers: where what PBFT ordered becomes offsets, permissions, evidence and files that verify offline.
+//! Waybill's ledgers. They execute what PBFT has ordered, and turn it into offsets, permissions, evidence and receipts
+//! that verify offline.
 //!
-//! A ledger is applied to, it does not ask: nothing here awaits, and the only threads are the journal's writers.
+//! Ledgers are passive: callers apply blocks and commands to them, and they never contact other nodes. Nothing here is
+//! async. The only threads write the journal and the archive.
+//!
+//! # Terms
+//! | term | meaning |
+//! |---|---|
+//! | local ledger | the chain of one partition, or the system ledger; each is ordered by its own PBFT cluster |
+//! | system ledger | the local ledger that defines organisations, nodes, topics and access rules |
+//! | global ledger | every node's copy of the certified blocks of all local ledgers, replicated with Raft |
+//! | organisation ledger | one organisation's private state, replicated with Raft among its own nodes |
+//! | leaf | one transaction and its outcome, in a ledger's Merkle tree |
+//! | certificate | a checkpoint of a ledger, signed by a quorum of its replicas |
+//! | epoch | a range of heights with the same replicas and rules |
+//! | cut | a certified state that replaces a ledger's oldest blocks |
 //!
 //! # Invariants
-//! - **The journal comes first.** What a stable checkpoint covers goes to the archive, and need not stay in the journal then. An archive
-//!   that is missing or does not open is built anew: from what the journal still has, and from other nodes.
-//! - **Determinism.** [`partition`] and [`contract`] compute from the ordered body and the chain alone: every replica
-//!   gets the same block, outcomes and state root. Time is the block's, never the machine's.
-//! - **A contract reads its own chain and nothing else.** Configuration reaches it as an ordered transaction.
-//! - **A [`Grant`](contract::Grant) is proof**: bytes of a payload are handed out against one, and only
-//!   [`authorise`](contract::authorise) makes one.
+//! - **The journal is written first.** Data covered by a stable checkpoint moves to the archive, and can then be
+//!   dropped from the journal. A missing or damaged archive is rebuilt from what is left in the journal and from other
+//!   nodes.
+//! - **Execution is deterministic.** [`partition`] and [`contract`] depend only on the ordered body and the chain, so
+//!   every replica gets the same block, outcomes and state root. They use the block's time, never the machine's clock.
+//! - **A contract reads only its own chain.** Configuration reaches it as an ordered transaction.
+//! - **Payloads need a [`Grant`](contract::Grant).** None is handed out without one, and only the permission checks,
+//!   such as [`authorise`](contract::authorise), can create one.
 //!
 //! # Layout
 //! | module | holds |
 //! |---|---|
 //! | [`journal`] | append-only CRC'd segments with group commit |
-//! | [`genesis`] | the network's beginning, and the digest that names it |
-//! | [`files`] | small files that are replaced as a whole |
-//! | [`derived`] | databases that can be built anew, and what is done with damaged ones |
-//! | [`identity`] | a node's keys; which organisation and node a peer's certificate is |
+//! | [`genesis`] | the network's initial members, and the digest that identifies it |
+//! | [`roster`] | the network's current members, and who must sign a change |
+//! | [`files`] | atomic replacement of small files |
+//! | [`derived`] | handling of damaged databases that can be rebuilt |
+//! | [`identity`] | a node's keys; identifying a peer by its certificate |
 //! | [`placement`] | which nodes order a ledger |
 //! | [`archive`] | the rows of all ledgers of a node |
 //! | [`keys`] | every key in the archive |
 //! | [`partition`] | applies one ledger's bodies in order; reads its entries, leaves and blocks |
 //! | [`contract`] | the deterministic rules: `exchange` for topics, `system` for the network itself |
-//! | [`epochs`] | who orders a ledger, from which height on |
-//! | [`table`] | rows in files that are searched, for what grows with history |
+//! | [`epochs`] | which replicas order a ledger, from which height |
+//! | [`table`] | an on-disk sorted table, for data that grows with history |
 //! | [`text_file`] | text files that people edit or send, however an editor saved them |
 //! | [`tiles`] | the Merkle tree of a ledger, stored in tiles, and inclusion proofs from it |
 //! | [`versions`] | the payloads of a batch that its sender has rewritten |
 //! | [`global`] | the union of all ledgers: certified blocks, verified before they are applied |
-//! | [`organisation`] | what is one organisation's own business: groups, offsets, producer ids |
+//! | [`organisation`] | one organisation's private state: groups, offsets, producer ids, users |
 //! | [`findings`] | failed checks and unusual behaviour, on their way to becoming alerts |
 //! | [`receipt`] | proofs of delivery: export and offline verification |
-//! | [`audit`] | the story of a topic's offsets, told from the global ledger |
+//! | [`audit`] | reports on who sent and received each batch, from the global ledger |
 //!
 //! # Deliberately absent
 //! Consensus (`waybill-consensus`), payload bytes (`waybill-connector`), Kafka's protocol (`waybill`).

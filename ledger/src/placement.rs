@@ -1,17 +1,19 @@
-//! Which nodes order a ledger: one of each organisation, or several, where a network of few organisations shares trust.
+//! Chooses the nodes that order a ledger: one per organisation, or several if a small network allows shared trust.
 //!
-//! An organisation that has a quorum of the replicas would decide alone, and nobody would take its certificates
-//! ([`Certificate::verify`](waybill_types::Certificate::verify)): so none gets that many, unless all replicas are its own.
+//! An organisation with a quorum of the replicas could decide alone, and its certificates would be rejected
+//! ([`Certificate::verify`](waybill_types::Certificate::verify)). So no organisation gets that many, unless it runs all
+//! of them.
 
 use waybill_types::NodeId;
 use waybill_types::membership::quorum;
 
-/// How many replicas a ledger has: 3f + 1, or one alone.
+/// The possible numbers of replicas per ledger: 3f + 1, down to a single one.
 pub const REPLICATION_FACTORS: [usize; 3] = [7, 4, 1];
-/// The fewest replicas of which one can fail or lie.
+/// The fewest replicas that tolerate one Byzantine fault.
 pub const BFT_FACTOR_MIN: usize = 4;
 
-/// Whether each quorum of the replicas is of as many organisations as a certificate needs, by how many replicas each organisation has.
+/// Whether every quorum of the replicas spans enough organisations for a certificate. Takes each organisation's number
+/// of replicas.
 pub fn is_certifiable(replicas: impl IntoIterator<Item = usize>) -> bool {
     let mut replicas: Vec<usize> = replicas.into_iter().filter(|count| *count > 0).collect();
     replicas.sort_unstable_by(|left, right| right.cmp(left));
@@ -19,7 +21,7 @@ pub fn is_certifiable(replicas: impl IntoIterator<Item = usize>) -> bool {
     replicas.iter().take(too_few).sum::<usize>() < quorum(replicas.iter().sum())
 }
 
-/// The most replicas that these organisations' nodes can be, if they share trust.
+/// The largest replication factor that these organisations' nodes allow with shared trust.
 pub fn shared_factor_max(organisations: &[Vec<NodeId>]) -> usize {
     let nodes: usize = organisations.iter().map(Vec::len).sum();
     let is_possible = |factor: &usize| {
@@ -30,8 +32,8 @@ pub fn shared_factor_max(organisations: &[Vec<NodeId>]) -> usize {
     REPLICATION_FACTORS.into_iter().find(is_possible).unwrap_or(1)
 }
 
-/// So many of the organisations' nodes. The start moves with `turn`, and so does each organisation's node, so that primaries and
-/// replicas spread. No organisation gets another replica before each has one.
+/// Picks `factor` of the organisations' nodes. `turn` rotates both the first organisation and the node within each, to
+/// spread primaries and replicas. No organisation gets a second replica before all have one.
 pub fn spread(organisations: &[Vec<NodeId>], factor: usize, turn: usize) -> Vec<NodeId> {
     let count = organisations.len().max(1);
     let rounds = organisations.iter().map(Vec::len).max().unwrap_or_default();

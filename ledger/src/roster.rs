@@ -1,16 +1,17 @@
-//! Who is in the network: its organisations and nodes, from the beginning through every change.
+//! The network's organisations and nodes, from the genesis through every change.
 //!
-//! A change is signed by roots, which are offline. Nobody else has a say, not even the node that brings it:
+//! A change is authorised only by signatures of root keys, which are kept offline. It does not matter which node
+//! submits it.
 //!
-//! | what happens | who must sign |
+//! | change | required signatures |
 //! |---|---|
-//! | an organisation joins | its own root, and more than [`Founding::approval_percent`] of those in the network |
-//! | it has other nodes, keys or addresses from now on | its own root, as the network knows it until then |
-//! | it has more nodes than before | as if it joined: each node has a voice in the global ledger's Raft group |
-//! | it leaves | more than the same share of those in the network; its own voice counts as any other |
+//! | an organisation joins | its own root, and more than [`Founding::approval_percent`] of the existing organisations |
+//! | it changes its nodes, keys or addresses | its own root, using the key that the network has so far |
+//! | it gains nodes | as for joining, because each node has a vote in the global ledger's Raft group |
+//! | it leaves | more than that same share of the organisations; its own signature counts like any other |
 //!
-//! The same roster is kept by the contract of the system ledger, by whoever reads that ledger, and by a file that a new node
-//! starts from ([`Agreement`](crate::genesis::Agreement)).
+//! The same roster is maintained by the system ledger's contract, by every reader of that ledger, and in the file that
+//! a new node starts from ([`Agreement`](crate::genesis::Agreement)).
 
 use crate::genesis::split_address;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,33 +24,33 @@ use waybill_types::{Digest, Member, NetworkChange, NodeEntry, NodeId, OrgId, Org
 pub const ORGANISATIONS_MAX: usize = 1024;
 /// How many nodes an organisation can have at a time.
 pub const NODES_PER_ORGANISATION_MAX: usize = 64;
-/// How many nodes an organisation can ever have had: their numbers are remembered, since they stay its own.
+/// How many nodes an organisation can ever have had. Their ids are remembered, since they are never reassigned.
 pub const NODES_EVER_PER_ORGANISATION_MAX: usize = 1024;
 /// The longest CA certificate, in bytes.
 pub const CERTIFICATE_BYTES_MAX: usize = 8192;
 /// The longest address, in bytes.
 const ADDRESS_BYTES_MAX: usize = 300;
 
-/// Why a change of the network does not count.
+/// Why a change to the network is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// The network has changed since it was signed, or not yet as it expects.
+    /// Its revision is wrong: the network has changed since it was signed, or an earlier change is still missing.
     #[error("it is change {found} of its kind, and the next one is {next}: it must be made and signed anew")]
     Stale {
-        /// Which it says it is.
+        /// The change's revision.
         found: u64,
-        /// Which would count.
+        /// The expected revision.
         next: u64,
     },
-    /// What it says of the organisation cannot be.
+    /// Its description of the organisation is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// Roots that must have signed it have not.
+    /// Required signatures are missing.
     #[error("{missing} more must sign it, of: {}", names(of))]
     NotApproved {
-        /// How many.
+        /// How many more are needed.
         missing: usize,
-        /// Who has not.
+        /// The organisations that have not signed.
         of: Vec<OrgId>,
     },
 }
@@ -75,22 +76,22 @@ pub struct Roster {
     founding: Digest,
     approval_percent: u8,
     revision: u64,
-    /// How many of the changes others had to approve.
+    /// The number of changes that needed other organisations' approval.
     approved: u64,
-    /// How many were an organisation's own business.
+    /// The number of changes that each organisation made alone.
     own: BTreeMap<OrgId, u64>,
-    /// Every organisation that ever was; one without nodes has left.
+    /// Every organisation that was ever a member. One without nodes has left.
     parts: BTreeMap<OrgId, Arc<OrganisationNodes>>,
-    /// Whose each node is or was.
+    /// The organisation of every current or former node.
     owners: BTreeMap<NodeId, OrgId>,
-    /// The nodes after each change that brought or took some; the first are the founders'.
+    /// The list of nodes after each change that added or removed some, starting with the founders.
     generations: Vec<Vec<NodeId>>,
-    /// Derived: the nodes that there are, in ascending order.
+    /// Derived: the current nodes, in ascending order.
     members: Vec<Member>,
 }
 
 impl Roster {
-    /// The network at its beginning.
+    /// The roster at the network's founding.
     pub fn new(founding: &Founding) -> Self {
         let mut roster = Roster {
             founding: founding.digest(),
@@ -107,7 +108,7 @@ impl Roster {
         roster
     }
 
-    /// How many changes there were.
+    /// The number of changes so far.
     pub fn revision(&self) -> u64 {
         self.revision
     }
@@ -122,7 +123,7 @@ impl Roster {
         self.parts().map(|part| &part.org.id)
     }
 
-    /// The organisations, with those that have left, in ascending order.
+    /// All organisations, including those that have left, in ascending order.
     pub fn organisations_ever(&self) -> impl Iterator<Item = &OrgId> {
         self.parts.keys()
     }
@@ -148,33 +149,33 @@ impl Roster {
         self.members.get(place)
     }
 
-    /// What an organisation says of its node.
+    /// A node's entry, as its organisation published it.
     pub fn node(&self, node: NodeId) -> Option<&NodeEntry> {
         self.part(&self.member(node)?.org)?.nodes.iter().find(|entry| entry.id == node)
     }
 
-    /// Whose a node is, or was: its number never becomes another organisation's.
+    /// The organisation of a current or former node. Node ids are never reassigned.
     pub fn owner(&self, node: NodeId) -> Option<&OrgId> {
         self.owners.get(&node)
     }
 
-    /// The nodes after each change that brought or took some, the founders' first.
+    /// The list of nodes after each change that added or removed some, starting with the founders.
     pub fn generations(&self) -> &[Vec<NodeId>] {
         &self.generations
     }
 
-    /// A change after which the organisation is as it says itself; nobody has signed it yet.
+    /// An unsigned change that sets an organisation and its nodes to `part`.
     pub fn change_to(&self, part: OrganisationNodes) -> NetworkChange {
         NetworkChange { revision: self.next_of(&part), part, consents: Vec::new() }
     }
 
-    /// A change after which the organisation is gone; nobody has signed it yet.
+    /// An unsigned change that removes an organisation.
     pub fn change_without(&self, org: &OrgId) -> Option<NetworkChange> {
         let part = OrganisationNodes { nodes: Vec::new(), ..self.part(org)?.clone() };
         Some(self.change_to(part))
     }
 
-    /// Whether an organisation alone decides on this.
+    /// Whether the organisation can make this change without approval.
     fn is_own(&self, part: &OrganisationNodes) -> bool {
         let before = self.part(&part.org.id).map_or(0, |before| before.nodes.len());
         (1..=before).contains(&part.nodes.len())
@@ -185,16 +186,16 @@ impl Roster {
         before.unwrap_or(0) + 1
     }
 
-    /// What the roots sign.
+    /// The digest that root keys sign.
     pub fn to_sign(&self, change: &NetworkChange) -> Digest {
         change.signed(&self.founding)
     }
 
-    /// Whether a change counts now.
+    /// Checks that a change is valid and fully signed in the current state.
     pub fn check(&self, change: &NetworkChange) -> Result<(), ChangeError> {
         self.check_content(change)?;
         let invalid = |reason: &str| Err(ChangeError::Invalid(reason.into()));
-        // Signatures cost time, so nobody may have many looked at.
+        // Verifying signatures is expensive, so bound their number first.
         if !change.consents.is_sorted_by(|left, right| left.0 < right.0) || change.consents.len() > self.parts.len() + 1
         {
             return invalid("its signatures are repeated or not in the order of organisations");
@@ -231,7 +232,7 @@ impl Roster {
         MissingSignatures { own, others: needed.saturating_sub(approving.len()), of }
     }
 
-    /// Takes over a change that counts.
+    /// Applies a change that has passed [`check`](Self::check).
     pub fn apply(&mut self, change: &NetworkChange) {
         self.revision += 1;
         match self.is_own(&change.part) {
@@ -242,8 +243,9 @@ impl Roster {
         self.derive();
     }
 
-    /// Whose signature counts with which key: that which the network knows, also of one that has left, since its name stands on
-    /// ledgers for ever. That of a newcomer is new.
+    /// The root key that verifies an organisation's signature. It is the key that the network knows, even if the
+    /// organisation has left, since its name stays on ledgers forever. Only a newcomer's key comes from the change
+    /// itself.
     fn root_of(&self, org: &OrgId, change: &NetworkChange) -> Option<PublicKey> {
         let newcomer = (*org == change.part.org.id).then_some(&change.part);
         self.parts.get(org).map(Arc::as_ref).or(newcomer).map(|part| part.org.root_key)
@@ -298,7 +300,7 @@ impl Roster {
         Ok(())
     }
 
-    /// Brings what follows from the organisations up to date.
+    /// Recomputes the derived fields.
     fn derive(&mut self) {
         let nodes = self.parts.values().flat_map(|part| &part.nodes);
         self.members = nodes.map(NodeEntry::member).collect();
@@ -311,7 +313,7 @@ impl Roster {
     }
 }
 
-/// What has changed since the beginning, which is known from elsewhere: see [`Roster::restore`].
+/// The encoding holds only what has changed since the founding, which is known from elsewhere: see [`Roster::restore`].
 impl Roster {
     pub(crate) fn encode_changes(&self, out: &mut Vec<u8>) {
         self.revision.encode(out);
@@ -324,7 +326,7 @@ impl Roster {
         }
     }
 
-    /// The network as it was encoded, from the same beginning.
+    /// Decodes a roster. `founding` must be the one that it was created from.
     pub(crate) fn restore(founding: &Founding, input: &mut Reader) -> Result<Self, DecodeError> {
         let mut roster = Roster::new(founding);
         roster.revision = Codec::decode(input)?;
@@ -364,7 +366,7 @@ pub(crate) mod tests {
         OrgId::new(name).unwrap()
     }
 
-    /// The root of an organisation: the same for the same name and number.
+    /// An organisation's root key, derived deterministically from the name and number.
     pub(crate) fn root(name: &str, number: u8) -> Ed25519KeyPair {
         let mut seed = [number; 32];
         seed[..name.len()].copy_from_slice(name.as_bytes());
@@ -422,7 +424,7 @@ pub(crate) mod tests {
 
     #[test]
     fn the_founders_choose_how_many_must_agree() {
-        // Of four organisations, without the one that joins.
+        // Four organisations, not counting the one that joins.
         for (percent, needed) in [(0, 1), (25, 2), (50, 3), (75, 4), (100, 4)] {
             let roster = Roster::new(&Founding { approval_percent: percent, ..founding() });
             let join = |by: &[&str]| signed(&roster, roster.change_to(part("new", &[7])), &[by, &["new"]].concat());

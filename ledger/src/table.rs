@@ -1,7 +1,7 @@
-//! Rows in sorted files that are searched and never loaded: for what grows with history.
+//! An on-disk sorted map (an LSM tree) for data that grows with history. Its files are searched, never loaded whole.
 //!
-//! A table has no log of its own. What was written since it was last [flushed](Table::flush) is gone after a crash, so whoever writes
-//! must be able to write it again, from a journal. Of rows that were written together, all are there then or none.
+//! A table has no write-ahead log. A crash loses everything since the last [flush](Table::flush), so writers must be
+//! able to replay it from a journal. Rows that were written together survive together or not at all.
 
 use crate::derived;
 use lsm_tree::compaction::Leveled;
@@ -13,42 +13,43 @@ use std::ops::RangeBounds;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Files that the tables of a process keep open together.
+/// How many files all tables of a process keep open.
 const OPEN_FILES_MAX: usize = 64;
 
-/// Every fourth flush rewrites the upper level, which is four files: they are small, so that this does not hold up the journal's syncs.
+/// The initial file size. Every fourth flush rewrites the four files of the top level, so they are kept small in order
+/// not to delay the journal's syncs.
 const FILE_BYTES_MIN: u64 = 2 << 20;
 /// Opening a table reads a little of each file, so files grow once there are about this many, …
 const FILES: u64 = 256;
 /// … up to this size.
 const FILE_BYTES_MAX: u64 = 64 << 20;
-/// Merges after one flush. A large table that is out of shape recovers over several flushes.
+/// The maximum number of merges after one flush. A large backlog is worked off over several flushes.
 const MERGES_MAX: usize = 8;
 
-/// Says that a table was found to be damaged: the next opening tells so, too.
-const CONDEMNED: &str = "condemned";
+/// A marker file: the table was found to be damaged, so the next opening fails too.
+const DAMAGED_MARKER: &str = "condemned";
 
-/// Why a table has no answer.
+/// Why a table operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum TableError {
     /// The disk fails, or is full.
     #[error("the table in {} cannot be used: {source}", dir.display())]
     Io {
-        /// Where the table is.
+        /// The table's directory.
         dir: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
     /// Another process has it open.
     #[error("the table in {} is open in another process", dir.display())]
     Locked {
-        /// Where the table is.
+        /// The table's directory.
         dir: PathBuf,
     },
-    /// What is on the disk is not what was written. The table is to be [put aside](derived::put_aside) and built anew.
+    /// The data on disk is damaged. The table must be [put aside](derived::put_aside) and rebuilt.
     #[error("the table in {} is damaged: {what}", dir.display())]
     Damaged {
-        /// Where the table is.
+        /// The table's directory.
         dir: PathBuf,
         /// What is wrong.
         what: String,
@@ -63,7 +64,7 @@ pub struct Resources {
 }
 
 impl Resources {
-    /// With so many bytes for what was read last.
+    /// Creates resources with a read cache of this size.
     pub fn new(cache_bytes: u64) -> Self {
         let files = Arc::new(DescriptorTable::new(OPEN_FILES_MAX));
         Resources { cache: Arc::new(Cache::with_capacity_bytes(cache_bytes)), files }
@@ -75,7 +76,7 @@ pub struct Table {
     dir: PathBuf,
     tree: AnyTree,
     numbers: SequenceNumberCounter,
-    /// Held exclusively while the rows written so far are set apart to be flushed: none of a batch is left behind.
+    /// Held exclusively while sealing, so that no batch is split between two flushes.
     writing: RwLock<()>,
     flushing: Mutex<()>,
     _lock: File,
@@ -84,7 +85,7 @@ pub struct Table {
 /// A row as it is read: its key and its value.
 pub type Row = Result<(Slice, Slice), TableError>;
 
-/// A row's key, and its value or none if the row is to go.
+/// A row's key and its new value, or `None` to delete it.
 pub type Change = (Vec<u8>, Option<Vec<u8>>);
 
 impl Table {
@@ -99,17 +100,17 @@ impl Table {
             Err(TryLockError::WouldBlock) => return Err(TableError::Locked { dir: dir.to_owned() }),
             Err(TryLockError::Error(error)) => return Err(failed(error)),
         }
-        if dir.join(CONDEMNED).exists() {
-            return Err(damaged("that was found when it was read"));
+        if dir.join(DAMAGED_MARKER).exists() {
+            return Err(damaged("damage was found during an earlier read"));
         }
         let numbers = SequenceNumberCounter::default();
         let config = Config::new(dir, numbers.clone(), SequenceNumberCounter::default())
             .use_cache(resources.cache.clone())
             .use_descriptor_table(Some(resources.files.clone()))
-            // Who asks for a row mostly knows that there is one.
+            // Most point lookups are for rows that exist.
             .expect_point_read_hits(true);
-        let opened = derived::catching(|| config.open()).ok_or_else(|| damaged("it cannot be understood"))?;
-        let tree = opened.map_err(|error| told(dir, error))?;
+        let opened = derived::catching(|| config.open()).ok_or_else(|| damaged("its files cannot be parsed"))?;
+        let tree = opened.map_err(|error| classify(dir, error))?;
         numbers.set(tree.get_highest_persisted_seqno().map_or(0, |last| last + 1));
         let (writing, flushing) = (RwLock::new(()), Mutex::new(()));
         Ok(Table { dir: dir.to_owned(), tree, numbers, writing, flushing, _lock: lock })
@@ -120,53 +121,55 @@ impl Table {
         self.read(self.tree.get(key, SeqNo::MAX))
     }
 
-    /// All rows whose keys begin so, in their order.
+    /// The rows whose keys start with `prefix`, in key order.
     pub fn scan<'t>(&'t self, prefix: &[u8]) -> impl DoubleEndedIterator<Item = Row> + use<'t> {
         self.tree.prefix(prefix, SeqNo::MAX, None).map(|row| self.read(row.into_inner()))
     }
 
-    /// The rows of a range of keys, in their order.
+    /// The rows in a range of keys, in key order.
     pub fn range(&self, range: impl RangeBounds<Vec<u8>>) -> impl DoubleEndedIterator<Item = Row> + '_ {
         self.tree.range(range, SeqNo::MAX, None).map(|row| self.read(row.into_inner()))
     }
 
-    /// Changes rows together. They are seen at once, and are in memory until the next [flush](Self::flush).
+    /// Applies changes as one batch. They are visible at once, and stay in memory until the next [flush](Self::flush).
     pub fn write(&self, changes: impl IntoIterator<Item = Change>) {
         let _together = self.writing.read();
         self.insert(changes);
     }
 
-    /// Changes rows, and sets them apart with all that was written before, to be flushed. Quick.
+    /// Applies changes, then seals them and all earlier writes for the next flush. Fast.
     pub fn seal(&self, changes: impl IntoIterator<Item = Change>) {
         let _alone = self.writing.write();
         self.insert(changes);
         self.tree.rotate_memtable();
     }
 
-    /// Makes durable what was [sealed](Self::seal). On a thread of its own where somebody waits: files may be merged.
+    /// Makes [sealed](Self::seal) rows durable. This may merge files, so latency-sensitive callers should run it on
+    /// another thread.
     pub fn flush(&self) -> Result<(), TableError> {
         let _one_at_a_time = self.flushing.lock();
-        // Nobody reads what rows were before.
+        // Old versions of rows are never read.
         let outdated = self.numbers.get();
         let flushed = self.tree.flush(&self.tree.get_flush_lock(), outdated);
         self.read(flushed)?;
         let file_bytes = (self.tree.disk_space() / FILES).clamp(FILE_BYTES_MIN, FILE_BYTES_MAX);
         let strategy = Arc::new(Leveled::default().with_table_target_size(file_bytes));
-        // Each call makes at most one merge, and costs next to nothing if none is due.
+        // Each call does at most one merge, and is very cheap if none is due.
         (0..MERGES_MAX).try_for_each(|_| self.read(self.tree.compact(strategy.clone(), outdated)))
     }
 
-    /// Deletes the files that have only rows of this range. Other rows of it stay, and some that were removed may be there again.
+    /// Deletes the files that lie entirely within this range. Other rows in the range stay, and some deleted ones may
+    /// reappear.
     pub fn drop_files(&self, range: impl RangeBounds<Vec<u8>>) -> Result<(), TableError> {
         self.read(self.tree.drop_range(range))
     }
 
-    /// Bytes that wait in memory to be sealed, about.
+    /// The approximate size of the unsealed rows in memory.
     pub fn memory_bytes(&self) -> u64 {
         self.tree.active_memtable().size()
     }
 
-    /// Forgets what was written and not sealed.
+    /// Discards all unsealed writes.
     #[cfg(feature = "fuzzing")]
     pub(crate) fn clear_memory(&self) {
         self.tree.clear_active_memtable();
@@ -182,14 +185,14 @@ impl Table {
         }
     }
 
-    /// Notes damage where it is met: only the next start can build the table anew.
+    /// Converts an error, and leaves a marker if it is damage: only the next start can rebuild the table.
     fn read<T>(&self, outcome: lsm_tree::Result<T>) -> Result<T, TableError> {
         outcome.map_err(|error| {
-            let error = told(&self.dir, error);
+            let error = classify(&self.dir, error);
             if matches!(error, TableError::Damaged { .. }) {
-                match File::create(self.dir.join(CONDEMNED)) {
-                    Ok(_) => tracing::error!(%error, "the next start builds the table anew"),
-                    Err(source) => tracing::error!(%error, %source, "delete the table, so that it is built anew"),
+                match File::create(self.dir.join(DAMAGED_MARKER)) {
+                    Ok(_) => tracing::error!(%error, "the next start will rebuild the table"),
+                    Err(source) => tracing::error!(%error, %source, "delete the table so that it is rebuilt"),
                 }
             }
             error
@@ -203,8 +206,8 @@ impl std::fmt::Debug for Table {
     }
 }
 
-/// Files that are missing or cut are damage, too: nobody but us removes them.
-fn told(dir: &Path, error: lsm_tree::Error) -> TableError {
+/// Classifies an error. Missing or truncated files count as damage, since only we remove them.
+fn classify(dir: &Path, error: lsm_tree::Error) -> TableError {
     let dir = dir.to_owned();
     match error {
         lsm_tree::Error::Io(source)
@@ -236,7 +239,7 @@ mod tests {
     fn a_trickle_of_rows_does_not_rewrite_the_history() {
         let dir = tempfile::tempdir().unwrap();
         let table = open(dir.path()).unwrap();
-        // As ledgers do, each flush has rows all over the range of keys.
+        // As with ledgers, each flush has rows across the whole key range.
         let flush = |round: u8, row_bytes| {
             table.seal((0..64).map(|ledger| (vec![ledger, round], Some(vec![7; row_bytes]))));
             table.flush().unwrap();
@@ -265,7 +268,7 @@ mod tests {
         let table = open(dir.path()).unwrap();
         assert_eq!([7, 8, 9].map(|number| value(&table, number)), [None, Some("b".into()), Some("a".into())]);
         assert_eq!(value(&table, 5000), Some("c".into()));
-        // Later rows count more than those of the run before.
+        // New rows take precedence over those of the previous run.
         table.write([row(8, "e")]);
         table.seal([]);
         table.flush().unwrap();
@@ -303,14 +306,14 @@ mod tests {
             });
             match found {
                 Err(TableError::Damaged { .. }) => {}
-                // Filters and what is told of the whole may not have been read.
+                // The damage may be in a filter or in metadata that was never read.
                 Ok(()) => continue,
                 Err(other) => panic!("byte {at}: {other}"),
             }
-            if dir.path().join(CONDEMNED).exists() {
+            if dir.path().join(DAMAGED_MARKER).exists() {
                 fs::write(&file, &whole).unwrap();
                 assert!(matches!(open(dir.path()), Err(TableError::Damaged { .. })));
-                fs::remove_file(dir.path().join(CONDEMNED)).unwrap();
+                fs::remove_file(dir.path().join(DAMAGED_MARKER)).unwrap();
             }
         }
     }

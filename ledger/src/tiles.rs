@@ -1,8 +1,8 @@
-//! The Merkle tree of a ledger in tiles of 256 hashes, laid out as C2SP `tlog-tiles` has them, and inclusion proofs.
+//! A ledger's Merkle tree in tiles of 256 hashes, laid out as in C2SP `tlog-tiles`, and inclusion proofs from them.
 //!
-//! The tile at level L and index N holds the roots of the perfect subtrees of 256^L leaves, from the (256 * N)-th on;
-//! level 0 holds the leaf hashes. Every node of the tree is found in a tile or folded from at most 128 neighbours of
-//! one. Full tiles never change; the last of each level grows until it is full.
+//! The tile at level L and index N holds the roots of the perfect subtrees of 256^L leaves, starting with number 256 *
+//! N. Level 0 holds the leaf hashes. Every node of the tree is either in a tile, or computed from at most 128 adjacent
+//! hashes of one. Full tiles never change; the last tile of each level grows until it is full.
 
 use std::ops::Range;
 use waybill_types::Digest;
@@ -10,15 +10,15 @@ use waybill_types::merkle::{Frontier, empty_root, node_hash, split_point};
 
 /// How many hashes a full tile has.
 pub const TILE_WIDTH: u64 = 256;
-/// The tree's levels of nodes that one level of tiles spans.
+/// How many levels of the tree one level of tiles spans.
 const TILE_HEIGHT: u32 = 8;
 
-/// Where a tile is.
+/// A tile's position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TileId {
     /// Its hashes are of subtrees of 256^level leaves.
     pub level: u8,
-    /// Its place in its level.
+    /// Its index within its level.
     pub index: u64,
 }
 
@@ -29,7 +29,7 @@ impl TileId {
     }
 }
 
-/// The tiles that make up a tree of `tree_size` leaves and differ from those of `before` leaves.
+/// The tiles that are new or changed when the tree grows from `before` to `tree_size` leaves.
 pub fn tiles_between(before: u64, tree_size: u64) -> impl Iterator<Item = TileId> {
     let levels = (0u8..8).take_while(move |level| hashes_at(*level, tree_size) > 0);
     levels.flat_map(move |level| {
@@ -39,13 +39,13 @@ pub fn tiles_between(before: u64, tree_size: u64) -> impl Iterator<Item = TileId
     })
 }
 
-/// The tiles that a tree of `tree_size` leaves goes on growing from: the last one of each level.
+/// The tiles that are still growing in a tree of `tree_size` leaves: the last one of each level.
 pub fn growing_tiles(tree_size: u64) -> impl Iterator<Item = TileId> {
     let levels = (0u8..8).take_while(move |level| hashes_at(*level, tree_size) > 0);
     levels.map(move |level| TileId { level, index: hashes_at(level, tree_size) / TILE_WIDTH })
 }
 
-/// The same for a tree that goes on from a [base](Tiles::base), with zeros in place of the hashes that it lacks.
+/// The growing tiles of a tree that continues from a [base](Tiles::base), with zeros for the hashes that it lacks.
 pub fn blank_tiles(tree_size: u64) -> impl Iterator<Item = (TileId, Vec<Digest>)> {
     growing_tiles(tree_size).map(move |tile| (tile, vec![Digest::ZERO; tile.width(tree_size) as usize]))
 }
@@ -55,13 +55,14 @@ fn hashes_at(level: u8, tree_size: u64) -> u64 {
     tree_size.checked_shr(TILE_HEIGHT * u32::from(level)).unwrap_or(0)
 }
 
-/// Where hashes are read from.
+/// A source of tile hashes.
 pub trait Tiles {
-    /// Why they cannot be.
+    /// The error for a failed read.
     type Error;
-    /// Appends to `out` the hashes at `places` of a tile. Never asked for places that the tree does not have.
+    /// Appends the hashes at the indices `places` of a tile to `out`. Only called for hashes that the tree has.
     fn hashes(&self, tile: TileId, places: Range<usize>, out: &mut Vec<Digest>) -> Result<(), Self::Error>;
-    /// The tree at the [cut](crate::partition::Cut) from which these tiles were begun. They lack the hashes that were complete by then.
+    /// The tree at the [cut](crate::partition::Cut) from which these tiles start. They lack the hashes that were
+    /// complete by then.
     fn base(&self) -> Frontier {
         Frontier::default()
     }
@@ -94,8 +95,8 @@ pub fn root<T: Tiles>(tiles: &T, tree_size: u64) -> Result<Digest, T::Error> {
     if tree_size == 0 { Ok(empty_root()) } else { subtree_root(tiles, 0, tree_size) }
 }
 
-/// The root over `size` leaves from `start` on, where `start` is a multiple of a power of two not below `size`: so it
-/// is for all subtrees of RFC 6962.
+/// The root over `size` leaves from `start` on. `start` must be a multiple of a power of two that is at least `size`,
+/// as it is for all subtrees in RFC 6962.
 pub(crate) fn subtree_root<T: Tiles>(tiles: &T, start: u64, size: u64) -> Result<Digest, T::Error> {
     if size.is_power_of_two() {
         return perfect_root(tiles, start, size.trailing_zeros());
@@ -111,7 +112,7 @@ fn perfect_root<T: Tiles>(tiles: &T, start: u64, height: u32) -> Result<Digest, 
     if let Some(root) = base.subtree(start, height) {
         return Ok(root);
     }
-    // A subtree across the base's end: its parts to the left are the base's own subtrees.
+    // The subtree spans the end of the base. Its left parts are subtrees of the base.
     if start < base.size() && !height.is_multiple_of(TILE_HEIGHT) {
         let left = perfect_root(tiles, start, height - 1)?;
         return Ok(node_hash(&left, &perfect_root(tiles, start + (1 << (height - 1)), height - 1)?));
@@ -125,7 +126,7 @@ fn perfect_root<T: Tiles>(tiles: &T, start: u64, height: u32) -> Result<Digest, 
     while hashes.len() > 1 {
         hashes = hashes.chunks(2).map(|pair| node_hash(&pair[0], &pair[1])).collect();
     }
-    // Tiles that give less than was asked for break their contract; the proof will not verify, and nothing panics.
+    // If a source returns too few hashes, the proof fails to verify instead of panicking.
     Ok(hashes.first().copied().unwrap_or(Digest::ZERO))
 }
 
@@ -137,7 +138,7 @@ pub struct MemoryTiles {
 
 #[derive(Debug, Default)]
 struct Level {
-    /// The first hash in memory; it begins a tile.
+    /// The index of the first hash in memory. It is at the start of a tile.
     first: u64,
     hashes: Vec<Digest>,
 }
@@ -164,7 +165,7 @@ impl MemoryTiles {
         level.hashes.get(before + places.start..before + places.end)
     }
 
-    /// Forgets the tiles that are full in a tree of `tree_size` leaves: they are stored.
+    /// Drops the tiles that are full in a tree of `tree_size` leaves, once they have been stored.
     pub fn forget_full(&mut self, tree_size: u64) {
         for (number, level) in self.levels.iter_mut().enumerate() {
             let first = hashes_at(number as u8, tree_size) / TILE_WIDTH * TILE_WIDTH;

@@ -1,7 +1,8 @@
-//! The payloads that a batch has had: the one that was sent, and those of its sender's [`Rewrite`]s.
+//! The versions of a batch's payload: the original, and those from its sender's [`Rewrite`]s.
 //!
-//! The contract records a rewrite without knowing every batch. So what it says of a batch is only a claim, which counts if it comes from
-//! the batch's sender, has the batch's offsets, and names the payload that was current until then.
+//! The contract records a rewrite without knowing every batch, so what a rewrite says about a batch is only a *claim*.
+//! A claim is valid if it comes from the batch's sender, matches the batch's offsets, and names the payload that was
+//! current until then.
 
 use crate::archive::Archive;
 use crate::keys;
@@ -21,7 +22,7 @@ pub struct Version {
     pub commitment: Commitment,
     /// Its size in bytes.
     pub size_bytes: u32,
-    /// It has no record that was erased up to this block; 0 for the payload that was sent.
+    /// It contains no record that was erased at or below this height. 0 for the original payload.
     pub erased_through: Height,
 }
 
@@ -69,13 +70,13 @@ impl Recorded {
 pub(crate) struct Claims(BTreeMap<(Offset, u64), Claim>);
 
 impl Claims {
-    /// Whether the archive has any of a ledger.
+    /// Whether the archive has any claims for a ledger.
     pub fn exist(archive: &Archive, ledger: LedgerId) -> Result<bool, TableError> {
         Ok(archive.scan(&keys::rewritten_prefix(ledger)).next_back().transpose()?.is_some())
     }
 
-    /// Those in the archive about batches that begin at these offsets, among the first `tree_size` leaves. Partition and global ledger
-    /// share these rows, and either may be ahead.
+    /// The archived claims about batches that start at these offsets, among the first `tree_size` leaves. The partition
+    /// and the global ledger share these rows, and either may be ahead.
     pub fn stored(
         archive: &Archive,
         ledger: LedgerId,
@@ -99,7 +100,7 @@ impl Claims {
         self.0.insert((claim.batch.first, claim.leaf_index), claim);
     }
 
-    /// The claims that count for a batch, in order.
+    /// The valid claims for a batch, in order.
     pub fn of_batch<'c>(
         &'c self,
         offsets: RangeInclusive<Offset>,
@@ -116,7 +117,7 @@ impl Claims {
         })
     }
 
-    /// Gives a batch as it was sent its current payload.
+    /// Updates an entry from its original payload to its current one.
     pub fn apply(&self, entry: Arc<Entry>) -> Arc<Entry> {
         let offsets = entry.base_offset..=entry.last_offset();
         let claims: Vec<_> = self.of_batch(offsets, &entry.sender, entry.send.commitment).collect();

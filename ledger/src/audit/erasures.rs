@@ -1,4 +1,4 @@
-//! What became of what was erased: who has destroyed its copies, who keeps them and why, who has not said anything.
+//! The status of an erasure: who has destroyed their copies, who keeps them and why, and who has not responded.
 
 use crate::global::{GlobalLedger, SentBatch, StoreError};
 use crate::receipt::{LedgerSource, Level, SourceError, utc};
@@ -7,37 +7,37 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use waybill_types::{LedgerId, Offset, OrgId, Transaction};
 
-/// So many batches of an erasure are looked at to find out who has sent some.
+/// How many batches of an erasure are examined to find its senders.
 const BATCHES_MAX: usize = 1000;
 
 /// What an organisation has done with its copies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Copies {
-    /// It has signed that it has none any more.
+    /// It has confirmed that it has no copies left.
     Destroyed,
-    /// It has signed that it keeps them.
+    /// It has declared that it keeps them.
     Kept,
-    /// It had some, and has signed nothing.
+    /// It had copies and has not responded.
     Silent,
 }
 
-/// One organisation's word on an erasure.
+/// One organisation's response to an erasure.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Answer {
     /// The organisation.
     pub organisation: String,
     /// What it has done.
     pub copies: Copies,
-    /// When it has said so, or since when it is silent: in ISO 8601, UTC.
+    /// When it responded, or since when a response has been due, in ISO 8601, UTC.
     pub since: String,
     /// Why it keeps them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
 
-/// What organisations have said about offsets that were erased together, at this time. Those are listed that had copies, as far as the
-/// ledger knows, or have answered.
+/// The responses to one erasure, which happened at the given time. Lists every organisation that has responded, or that
+/// had copies according to the ledger.
 pub fn answers(
     global: &GlobalLedger,
     ledger: LedgerId,
@@ -52,12 +52,12 @@ pub fn answers(
     let mut answers = Vec::new();
     for org in global.system().roster().organisations_ever() {
         let said = |level| -> Result<_, StoreError> {
-            // Records that were erased earlier have their own answers, within this one's range.
+            // Records in this range that were erased earlier have their own responses.
             let answers = global.covered(ledger, &all, level, org, usize::MAX)?;
             let covered: Offset = answers.iter().map(|said| said.last.min(last) - said.first.max(first) + 1).sum();
             Ok(answers.into_iter().max_by_key(|said| said.leaf_index).filter(|_| covered == last - first + 1))
         };
-        // Who has kept them at first may have destroyed them since.
+        // An organisation that first kept its copies may have destroyed them since.
         let (copies, since_ms, reason) = if let Some(said) = said(Level::Destroyed)? {
             (Copies::Destroyed, said.time_ms, None)
         } else if let Some(said) = said(Level::Kept)? {

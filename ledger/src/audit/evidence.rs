@@ -1,4 +1,4 @@
-//! Which replicas are proved to have signed two contents for one place, told from the global ledger.
+//! Lists the replicas that the global ledger proves to have signed conflicting votes.
 
 use super::AuditError;
 use crate::contract::SystemState;
@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 use std::io::{self, Write};
 use waybill_types::{Digest, Height, LedgerId, NodeId, Signature};
 
-/// What is asked.
+/// Selects the ledgers to report on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EvidenceQuery {
     /// The topic's name, or `__system`; every ledger if none.
@@ -18,7 +18,7 @@ pub struct EvidenceQuery {
     pub partition: Option<u32>,
 }
 
-/// One replica that has signed two contents for one place, with all that it takes to verify it elsewhere.
+/// A proven equivocation, with everything needed to verify it elsewhere.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Equivocation {
     /// The topic's name; `__system` for the system ledger.
@@ -31,15 +31,15 @@ pub struct Equivocation {
     pub recorded_ms: u64,
     /// The same in ISO 8601, UTC.
     pub recorded: String,
-    /// Who brought the proof.
+    /// The node that submitted the proof.
     pub reporter: Party,
-    /// Who signed twice.
+    /// The node that signed both votes.
     pub accused: Party,
     /// The epoch in which it voted.
     pub epoch: u32,
-    /// Its place in that epoch's membership.
+    /// Its index in that epoch's membership.
     pub replica: u8,
-    /// Of which kind both votes are.
+    /// The kind of both votes.
     pub kind: String,
     /// The view.
     pub view: u64,
@@ -47,28 +47,28 @@ pub struct Equivocation {
     pub sequence: u64,
     /// Both votes, in the order of their digests.
     pub votes: [Vote; 2],
-    /// The cluster under the signatures, in hexadecimal. The network is that of the genesis.
+    /// The cluster id that the signatures cover, in hexadecimal. The network id is that of the genesis.
     pub cluster: String,
 }
 
-/// A node, as far as it is known here.
+/// A node. Fields that this node does not know are `None`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Party {
-    /// Whose node it is.
+    /// The node's organisation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub org: Option<String>,
     /// The node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<u32>,
-    /// What its signatures verify with, in hexadecimal.
+    /// Its public key, in hexadecimal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
 }
 
-/// A vote that was signed, in hexadecimal.
+/// A signed vote, in hexadecimal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Vote {
-    /// For what.
+    /// The digest that was voted for.
     pub digest: String,
     /// The signature.
     pub signature: String,
@@ -89,7 +89,8 @@ pub fn evidence<'a>(
     Ok(recorded.map(move |recorded| Ok(told(global, &system, &recorded?))))
 }
 
-/// Writes a table: two lines per replica, what it signed and who says so. Returns how many there were.
+/// Writes a table with two lines per equivocation: what was signed, and who reported it. Returns the number of
+/// equivocations.
 pub fn write_evidence_table(
     rows: impl Iterator<Item = Result<Equivocation, AuditError>>,
     out: &mut dyn Write,
@@ -154,7 +155,7 @@ fn told(global: &GlobalLedger, system: &SystemState, recorded: &RecordedEquivoca
     }
 }
 
-/// A node of the system ledger, or one that came to this ledger as a replica.
+/// Looks up a node in the system ledger, or among the replicas that joined this ledger later.
 fn reported_by(global: &GlobalLedger, system: &SystemState, ledger: LedgerId, node: NodeId) -> Party {
     let later = || Some(global.terms_of(ledger)?.later_member(node)?.org.to_string());
     let org = system.org_of(node).map(ToString::to_string).or_else(later);

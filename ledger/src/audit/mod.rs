@@ -1,8 +1,9 @@
-//! The story of topics' offsets, told from the global ledger: who sent what, who retrieved, received and committed
-//! it, who was refused; and [what became](answers) of what was erased. And which replicas are proved to have signed two contents for one place ([`evidence`]).
+//! Audit reports from the global ledger: who sent each batch, who retrieved, received and committed it, and who was
+//! refused. Also reports the [responses](answers) to erasures, and replicas that signed conflicting votes
+//! ([`evidence`]).
 //!
-//! Any node can be asked, a witness too: no payload is needed, and no other node. Each row rests on certified blocks;
-//! for one offset's proof to carry away, see [`receipt`](crate::receipt).
+//! Any node can answer, including a witness: an audit needs neither payloads nor other nodes. Every row is based on
+//! certified blocks. For a portable proof about one offset, see [`receipt`](crate::receipt).
 
 mod erasures;
 mod evidence;
@@ -26,24 +27,24 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use waybill_types::{LedgerId, Offset, Rules};
 
-/// How many separate reports about one batch are looked at, per organisation and level. More than that is nobody's
-/// normal use, and the row says `partly`.
+/// How many separate reports about one batch are examined, per organisation and level. Normal use stays below this.
+/// Beyond it, the row says `partly`.
 const REPORTS_PER_BATCH_MAX: usize = 64;
 
-/// What is asked.
+/// Selects the batches to report on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Query {
-    /// One topic's name; all topics that there are if none.
+    /// One topic's name, or `None` for all existing topics.
     pub topic: Option<String>,
     /// One partition of each; all if none.
     pub partition: Option<u32>,
-    /// The offsets, of each partition asked for. A batch that has one of them is told whole.
+    /// The offsets, in each selected partition. A batch that contains any of them is reported in full.
     pub offsets: RangeInclusive<Offset>,
     /// When the ledger recorded them, in milliseconds since 1970.
     pub sent_ms: RangeInclusive<u64>,
-    /// Only what this organisation has sent, or got, or was refused.
+    /// Only batches that this organisation sent, received or was refused.
     pub organisation: Option<String>,
-    /// Only what a consumer group has passed: for each partition's ledger the next offset that it reads.
+    /// Only batches that a consumer group has consumed, given as its next offset in each partition.
     pub passed: Option<BTreeMap<LedgerId, Offset>>,
 }
 
@@ -66,14 +67,14 @@ impl Query {
     }
 }
 
-/// Why an audit has no answer.
+/// Why an audit failed.
 #[derive(Debug, thiserror::Error)]
 pub enum AuditError {
     /// No topic of this name was ever created, as far as this node knows.
     #[error("unknown topic {0}")]
     UnknownTopic(String),
     /// The topic has fewer partitions.
-    #[error("topic {topic} has {partitions} partition(s), numbered from 0: there is no {asked}")]
+    #[error("topic {topic} has {partitions} partition(s), numbered from 0: there is no partition {asked}")]
     UnknownPartition {
         /// The topic.
         topic: String,
@@ -87,12 +88,12 @@ pub enum AuditError {
     Store(#[from] StoreError),
 }
 
-/// One batch's story.
+/// The history of one batch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Row {
     /// The topic's name.
     pub topic: String,
-    /// Whose topic it is.
+    /// The topic's owner.
     pub owner: String,
     /// Whether another organisation has a topic of the same name, too.
     #[serde(skip)]
@@ -115,18 +116,18 @@ pub struct Row {
     pub record_count: u32,
     /// The commitment to its bytes, in hexadecimal.
     pub commitment: String,
-    /// What each organisation got, by name; only those of whom there is anything to tell.
+    /// The delivery status by organisation name. Organisations with nothing to report are omitted.
     pub organisations: BTreeMap<String, Delivery>,
 }
 
 impl Row {
-    /// Whether an organisation has sent the batch, or anything is told of it.
+    /// Whether the organisation sent the batch or appears in its deliveries.
     fn concerns(&self, org: &str) -> bool {
         self.sender == org || self.organisations.contains_key(org)
     }
 }
 
-/// How far a batch came, for one organisation.
+/// The delivery status of a batch for one organisation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Delivery {
     /// The sender served it.
@@ -135,7 +136,7 @@ pub struct Delivery {
     /// The receiver's connector verified the bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub received: Option<Event>,
-    /// A consumer group of the organisation passed it.
+    /// A consumer group of the organisation committed past it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub committed: Option<Event>,
     /// The sender refused it.
@@ -150,7 +151,7 @@ pub struct Delivery {
     /// The organisation keeps its copies, although it was erased.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kept: Option<Event>,
-    /// The organisation, which sent it, has removed records from it: the first time.
+    /// The first time that the organisation, as its sender, removed records from it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rewritten: Option<Event>,
     /// The sender disputes the organisation's `Receive`.
@@ -174,7 +175,8 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    /// As in receipts. Events about a part of the batch may be about different records, and stay as they were recorded.
+    /// Adjusts the times in the same way as receipts do. Events that cover only part of the batch may concern different
+    /// records, so they keep their recorded times.
     fn reconcile_times(&mut self) {
         let steps = [&mut self.retrieved, &mut self.received, &mut self.committed];
         let steps = steps.map(|step| step.as_mut().filter(|event| event.complete));
@@ -190,7 +192,7 @@ impl Delivery {
 /// When something happened to a batch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Event {
-    /// When it had happened to all records told of here, in milliseconds since 1970.
+    /// The time by which it had happened to all of these records, in milliseconds since 1970.
     pub time_ms: u64,
     /// The same in ISO 8601, UTC.
     pub time: String,
@@ -234,7 +236,7 @@ pub struct Rows<'a> {
     global: &'a GlobalLedger,
     system: Arc<SystemState>,
     asked: Query,
-    /// Those to tell of; the first is under way.
+    /// The ledgers left to report on. The first is in progress.
     ledgers: VecDeque<LedgerId>,
     next_offset: Offset,
 }
@@ -273,7 +275,7 @@ impl Rows<'_> {
         Ok(None)
     }
 
-    /// Whether what is asked goes so far on a ledger: the batches behind it are later in offset and time.
+    /// Whether the batch is within the query's upper bounds. Later batches have higher offsets and later times.
     fn reaches(&self, ledger: LedgerId, batch: &SentBatch) -> bool {
         let passed =
             |passed: &BTreeMap<LedgerId, Offset>| passed.get(&ledger).is_some_and(|next| batch.base_offset < *next);
@@ -290,7 +292,7 @@ impl Rows<'_> {
     }
 
     fn row(&self, ledger: LedgerId, batch: &SentBatch) -> Result<Row, AuditError> {
-        // Release 0.1 has shown the recorded times, and an upgrade must not change an audit.
+        // Release 0.1 showed the recorded times, and an upgrade must not change an audit.
         let reconciles_times = !self.is_under_first_rules(ledger, batch);
         let mut organisations = BTreeMap::new();
         for org in self.system.roster().organisations_ever() {
@@ -344,7 +346,7 @@ impl Rows<'_> {
     }
 }
 
-/// Several reports about one batch, as one event.
+/// Merges several reports about one batch into one event.
 fn summary(batch: &SentBatch, level: Level, reports: &[Covered]) -> Option<Event> {
     let offsets = batch.offsets();
     let records = reports.iter().map(|report| {

@@ -1,4 +1,4 @@
-//! Who could read and write topics, and when: from the system ledger's blocks, and so from what a quorum has certified.
+//! Reports who could read and write each topic, and when, from the certified blocks of the system ledger.
 
 use super::AuditError;
 use super::partner_holds::{HoldHistory, HoldStory};
@@ -11,42 +11,42 @@ use std::io::{self, Write};
 use waybill_types::access::PartnerOperation;
 use waybill_types::{OrgId, TopicId};
 
-/// What is asked.
+/// Selects the permissions to report.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PermissionQuery {
-    /// One topic's name, with all topics of its owner that have had that name; all topics if none.
+    /// A topic name, which also selects earlier topics of the same owner and name. `None` for all topics.
     pub topic: Option<String>,
     /// Only what was in force at this time, in milliseconds since 1970.
     pub at_ms: Option<u64>,
 }
 
-/// What an organisation could do with a topic for some time.
+/// One organisation's access to a topic during a period of time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Permission {
-    /// The owner's name for it.
+    /// The owner's name for the topic.
     pub topic: String,
-    /// Whose it is.
+    /// The topic's owner.
     pub owner: String,
-    /// Who could use it.
+    /// The organisation that had access.
     pub organisation: String,
     /// `own`, `read` or `write`; or `hold` for a time in which the owner has paused some of that.
     pub access: &'static str,
-    /// Since when.
+    /// When the access began.
     pub from: String,
-    /// Until when; none if it still can.
+    /// When it ended, or `None` if it is still in force.
     pub until: Option<String>,
     /// With `hold`: what was paused, and why.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hold: Option<HoldStory>,
 }
 
-/// What somebody can do: the owner's place has no operation.
+/// One kind of access. The operation is `None` for the owner.
 type Key = (TopicId, OrgId, Option<PartnerOperation>);
 
-/// Since when, and until when if that was said in advance.
+/// When the access began, and when it expires if it was granted for a limited time.
 type Since = (u64, Option<u64>);
 
-/// Tells of every time for which somebody could use a topic, in the order of topics and times.
+/// Lists every period in which an organisation had access to a topic, ordered by topic and time.
 pub fn permissions(global: &GlobalLedger, query: &PermissionQuery) -> Result<Vec<Permission>, AuditError> {
     let asked = match &query.topic {
         Some(name) => {
@@ -65,7 +65,7 @@ pub fn permissions(global: &GlobalLedger, query: &PermissionQuery) -> Result<Vec
             let time_ms = leaf.time_ms;
             let events = SystemState::replay(&mut state, std::slice::from_ref(&leaf));
             state.iter().for_each(|state| holds.note(state, &leaf, is_asked));
-            // Most of them are about one topic, and change nothing for the others.
+            // Most transactions concern one topic and change nothing for the others.
             let about = events.first().map(SystemEvent::topic);
             let Some(about) = about else { continue };
             let only = about.map(|topic| topic.id);
@@ -87,7 +87,7 @@ pub fn permissions(global: &GlobalLedger, query: &PermissionQuery) -> Result<Vec
                 now.extend(of(&topic.policy.writers, PartnerOperation::Write));
             }
             let concerned = |key: &&Key| only.is_none_or(|only| only == key.0);
-            // What had an end that has passed is over, whatever rule is still there.
+            // Expired access has ended, even if its rule is still there.
             now.retain(|_, end: &mut Option<u64>| end.is_none_or(|end| time_ms < end));
             let gone: Vec<Key> = open.keys().filter(concerned).filter(|key| !now.contains_key(key)).cloned().collect();
             for key in gone {
@@ -134,7 +134,7 @@ pub fn permissions(global: &GlobalLedger, query: &PermissionQuery) -> Result<Vec
     Ok(rows)
 }
 
-/// Writes them as a table. Returns how many there were.
+/// Writes the rows as a table, and returns their number.
 pub fn write_permissions_table(rows: &[Permission], out: &mut dyn Write) -> io::Result<u64> {
     if rows.is_empty() {
         writeln!(out, "nobody could use it")?;

@@ -1,11 +1,11 @@
-//! An audit's rows for people and for programs, written as they come.
+//! Streams audit rows as a table or as JSON.
 
 use super::{AuditError, Delivery, Event, Row, Rows};
 use serde::Serialize;
 use std::io::{self, Write};
 
-/// Writes rows as a table: a line per batch, under it a line per organisation that anything is told of. Returns how
-/// many batches there were.
+/// Writes rows as a table: one line per batch, followed by its events for each organisation. Returns the number of
+/// batches.
 pub fn write_table(rows: Rows<'_>, out: &mut dyn Write) -> Result<u64, io::Error> {
     let (mut count, is_cut) = (0, rows.is_cut());
     for row in rows {
@@ -45,7 +45,7 @@ fn write_row(row: &Row, out: &mut dyn Write) -> io::Result<()> {
         false => format!("{}-{}", row.topic, row.partition),
     };
     let offsets = format!("{}-{}", row.first_offset, row.last_offset);
-    // As many digits as tell batches apart; JSON has all of them.
+    // Enough digits to tell batches apart. JSON has all of them.
     let commitment = row.commitment.get(..16).unwrap_or(&row.commitment);
     writeln!(
         out,

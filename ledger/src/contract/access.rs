@@ -1,7 +1,8 @@
-//! What owners let their partners do with their topics, settings that have changed, holds, and who offers and asks for what.
+//! The system ledger's access state: owners' rules for partners, changed topic settings, holds on partners, offers and
+//! access requests.
 //!
-//! A topic's policy is derived from here and from what it was created with, see [`Access::apply`]. Networks in which nothing of
-//! this has ever been changed have no such state: their roots are what they were before policies could change.
+//! A topic's policy is derived from this state and from the topic's creation: see [`Access::apply`]. While this state
+//! is empty it is left out of the state root, so the root is the same as under rules 0.1.
 
 use super::partner_holds::PartnerHolds;
 use super::rights::ORGANISATIONS_MAX;
@@ -18,9 +19,9 @@ use waybill_types::{Digest, Height, OrgId, Rejection, TopicId, codec_struct};
 
 /// How many rules one organisation can have.
 pub const PARTNER_RULES_MAX: usize = 10_000;
-/// How many of them can be about more than one topic: each is held against all topics of the organisation.
+/// How many of those rules can be patterns. Each pattern is matched against all of the organisation's topics.
 pub const PARTNER_PATTERNS_MAX: usize = 250;
-/// How many bytes the changed settings of an organisation's topics can have together.
+/// The maximum total size of the changed settings of one organisation's topics.
 pub const CHANGED_SETTINGS_BYTES_MAX: usize = 4 << 20;
 /// How many offers one organisation can make, and how many requests it can have open.
 pub const OFFERS_MAX: usize = 1_000;
@@ -30,7 +31,7 @@ pub const EXPLANATION_BYTES_MAX: usize = 4096;
 /// A request that an owner has not approved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
-    /// What it is for, as its organisation says.
+    /// The purpose that the requester gave.
     pub purpose: String,
     /// When it was made: the system block's time, in milliseconds since 1970.
     pub asked_ms: u64,
@@ -39,7 +40,7 @@ pub struct Request {
 }
 codec_struct!(Request { purpose, asked_ms, declined });
 
-/// A partner that a topic was created with and that has been shut out since.
+/// A partner that a topic was created with, and whose access has since been withdrawn.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Withdrawn {
     topic: TopicId,
@@ -48,26 +49,26 @@ struct Withdrawn {
 }
 codec_struct!(Withdrawn { topic, partner, operation });
 
-/// Everything that has been changed, asked and offered.
+/// All access rules, changed settings, offers and requests.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Access {
-    /// Of each owner, with the system block that brought them.
+    /// Each owner's rules, with the height of the system block that added them.
     rules: BTreeMap<OrgId, BTreeMap<PartnerRule, Height>>,
     withdrawn: BTreeSet<Withdrawn>,
-    /// All that topics have been given, where that has changed since their creation.
+    /// The full settings of each topic whose settings have changed since its creation.
     settings: BTreeMap<TopicId, Vec<(String, String)>>,
-    /// Derived: the bytes of those, by owner.
+    /// Derived: the size of `settings`, by owner.
     settings_bytes: BTreeMap<OrgId, usize>,
     offers: BTreeMap<(OrgId, TopicPattern), String>,
-    /// By who asks.
+    /// Keyed by the requesting organisation.
     requests: BTreeMap<(OrgId, AccessRequest), Request>,
     partner_holds: PartnerHolds,
-    /// Of the above, unless it has changed since it was computed.
+    /// The cached digest of the fields above. Cleared by any change.
     digest: Option<Digest>,
 }
 
 impl Access {
-    /// Every rule of an owner, with the system block that brought it.
+    /// An owner's rules, each with the height of the system block that added it.
     pub fn rules(&self, owner: &OrgId) -> impl Iterator<Item = (&PartnerRule, Height)> {
         self.rules.get(owner).into_iter().flatten().map(|(rule, height)| (rule, *height))
     }
@@ -93,7 +94,7 @@ impl Access {
         self.rules.contains_key(owner)
     }
 
-    /// The rules of an owner about a topic: those for this very one, which are found at once, and those for several.
+    /// An owner's rules that match a topic: those that name it, found by lookup, and matching patterns.
     fn rules_about<'a>(&'a self, owner: &OrgId, name: &'a str) -> impl Iterator<Item = (&'a PartnerRule, Height)> {
         let rules = self.rules.get(owner);
         let first = PartnerRule {
@@ -109,7 +110,7 @@ impl Access {
             .map(|(rule, height)| (rule, *height))
     }
 
-    /// The rules of an owner that are about several topics.
+    /// An owner's rules that can match several topics.
     fn patterns(&self, owner: &OrgId) -> impl Iterator<Item = (&PartnerRule, &Height)> {
         let rules = self.rules.get(owner);
         let from = |topics| PartnerRule {
@@ -126,7 +127,7 @@ impl Access {
         all.chain(rules.into_iter().flat_map(move |rules| rules.range(prefixed.clone()..)))
     }
 
-    /// Partners with whom a topic was created and who still have what they were given then.
+    /// The partners that a topic was created with, and whose initial access has not been withdrawn.
     pub fn first_partners<'a>(&'a self, topic: &'a Topic) -> impl Iterator<Item = (&'a OrgId, PartnerOperation)> {
         let Policy { readers, writers, .. } = &*topic.created_with;
         let readers = readers.iter().map(|org| (org, PartnerOperation::Read));
@@ -138,12 +139,12 @@ impl Access {
         })
     }
 
-    /// Gives a topic the policy that is in force for it, among these organisations.
+    /// Computes the topic's current policy for these organisations and stores it in `topic`.
     pub fn apply<'a>(&self, topic: &mut Topic, organisations: impl Iterator<Item = &'a OrgId>) {
         let settings = self.settings.get(&topic.id);
         let mut allowed: BTreeMap<(OrgId, PartnerOperation), Option<u64>> =
             self.first_partners(topic).map(|(org, operation)| ((org.clone(), operation), None)).collect();
-        // What the rules for each partner come to, and those for all. What is denied has no entry in the end.
+        // Combine the rules per partner, with `None` for rules about everyone. Denied access ends up without an entry.
         let mut by_partner: BTreeMap<(Option<&OrgId>, PartnerOperation), Decision> = BTreeMap::new();
         for (rule, _) in self.rules_about(&topic.owner, &topic.name) {
             let decision = by_partner.entry((rule.partner.as_ref(), rule.operation)).or_default();
@@ -183,7 +184,7 @@ impl Access {
         topic.ends = Arc::new(allowed.into_iter().filter_map(|(access, end)| Some((access, end?))).collect());
     }
 
-    /// Since which system block an organisation has had access to a topic, if it has.
+    /// The height of the system block since which an organisation has had access to a topic, if it has access.
     pub fn since(&self, topic: &Topic, org: &OrgId) -> Option<Height> {
         let first = self.first_partners(topic).any(|(partner, _)| partner == org).then_some(topic.created_height);
         let by_rule = self.rules_about(&topic.owner, &topic.name);
@@ -192,7 +193,7 @@ impl Access {
         first.into_iter().chain(by_rule.map(|(_, height)| height.max(topic.created_height))).min()
     }
 
-    /// Whether an owner can change its rules so. `is_known` tells organisations of the network.
+    /// Checks that an owner may make this change. `is_known` says whether an organisation is in the network.
     pub fn check_rules(
         &self,
         owner: &OrgId,
@@ -214,7 +215,7 @@ impl Access {
         if valid { Ok(()) } else { Err(Rejection::Invalid) }
     }
 
-    /// Changes an owner's rules, and tells what changes with them. `topics` are its topics.
+    /// Changes an owner's rules, and returns what changes as a result. `topics` are the owner's topics.
     pub fn alter<'a>(
         &mut self,
         owner: &OrgId,
@@ -228,7 +229,7 @@ impl Access {
             if rules.remove(rule).is_some() {
                 changed.insert(rule.topics.clone());
             }
-            // This is how a partner with whom the topic was created shows among the rules.
+            // A partner that the topic was created with is listed as a rule of this form.
             if let PartnerRule {
                 topics: TopicPattern::Literal(name),
                 partner: Some(partner),
@@ -266,14 +267,14 @@ impl Access {
         changed
     }
 
-    /// Whether an owner's topic can have these settings in the place of all that it has.
+    /// Whether replacing the topic's settings with these keeps the owner within its limit.
     pub fn has_room(&self, owner: &OrgId, topic: TopicId, settings: &[(String, String)]) -> bool {
         let now = self.settings_bytes.get(owner).copied().unwrap_or(0);
         let before = self.settings.get(&topic).map_or(0, |settings| settings_bytes(settings));
         now - before + settings_bytes(settings) <= CHANGED_SETTINGS_BYTES_MAX
     }
 
-    /// Gives an owner's topic these settings in the place of all that it has.
+    /// Replaces all of a topic's settings.
     pub fn set(&mut self, owner: &OrgId, topic: TopicId, settings: Vec<(String, String)>) {
         let after = settings_bytes(&settings);
         let before = self.settings.insert(topic, settings).map_or(0, |settings| settings_bytes(&settings));
@@ -282,7 +283,7 @@ impl Access {
         self.digest = None;
     }
 
-    /// Counts what has been decoded. `owner` tells whose a topic is.
+    /// Recomputes `settings_bytes` after decoding. `owner` looks up a topic's owner.
     pub fn count_settings(&mut self, owner: impl Fn(TopicId) -> Option<OrgId>) {
         for (topic, settings) in &self.settings {
             if let Some(owner) = owner(*topic) {
@@ -291,7 +292,7 @@ impl Access {
         }
     }
 
-    /// A topic is deleted. Rules stay, as in Kafka: they are about names.
+    /// Forgets a deleted topic. Rules stay, as in Kafka, because they refer to names.
     pub fn forget(&mut self, owner: &OrgId, topic: TopicId) {
         let gone = self.settings.remove(&topic);
         let changed = self.partner_holds.forget(owner, topic) || gone.is_some();
@@ -331,7 +332,7 @@ impl Access {
     pub fn check_ask(&self, partner: &OrgId, ask: &AskAccess) -> Result<(), Rejection> {
         let count = self.requests.keys().filter(|(asking, _)| asking == partner).count();
         let key = (partner.clone(), ask.request.clone());
-        // An owner is not bothered with what it has not offered.
+        // Only topics that the owner has offered can be requested.
         let mut offers = self.offers.keys().filter(|(owner, _)| *owner == ask.request.owner);
         let is_offered = offers.any(|(_, topics)| topics.covers(&ask.request.topics));
         match &ask.purpose {
@@ -379,7 +380,7 @@ impl Access {
             && self.partner_holds.is_empty()
     }
 
-    /// None while there is nothing.
+    /// The digest of the state, or `None` while it is empty.
     pub fn root(&mut self) -> Option<Digest> {
         if self.is_empty() {
             return None;
@@ -400,11 +401,11 @@ impl PartialEq for Access {
     }
 }
 
-/// What several rules come to.
+/// The combined effect of several rules.
 #[derive(Clone, Copy, Debug, Default)]
 struct Decision {
     denied: bool,
-    /// When what is allowed ends, if it does; none at all if nothing is.
+    /// `None` if nothing is allowed, `Some(None)` if access is allowed without expiry.
     until_ms: Option<Option<u64>>,
 }
 
@@ -422,7 +423,7 @@ impl Decision {
     }
 }
 
-/// Of two ends the later one. What has none lasts longest.
+/// The later of two expiry times, where `None` means never.
 fn latest(one: Option<u64>, other: Option<u64>) -> Option<u64> {
     one.zip(other).map(|(one, other)| one.max(other))
 }
@@ -431,7 +432,7 @@ fn is_all(rule: &PartnerRule) -> bool {
     matches!(&rule.topics, TopicPattern::Literal(name) if name == TopicPattern::ALL)
 }
 
-/// Whether a rule that allows something answers a request.
+/// Whether this allow rule grants the request.
 fn approves(rule: &PartnerRule, owner: &OrgId, partner: &OrgId, request: &AccessRequest) -> bool {
     rule.topics.covers(&request.topics)
         && request.owner == *owner
@@ -448,14 +449,14 @@ fn settings_bytes(settings: &[(String, String)]) -> usize {
     settings.iter().map(|(name, value)| name.len() + value.len() + SETTING_OVERHEAD_BYTES).sum()
 }
 
-/// What two strings take in memory beside their text.
+/// The memory that two strings take in addition to their text.
 const SETTING_OVERHEAD_BYTES: usize = 64;
 
 fn is_pattern(topics: &TopicPattern) -> bool {
     let is_name = |text: &str| super::check_topic_name(text).is_ok();
     match topics {
         TopicPattern::Literal(name) => name == TopicPattern::ALL || is_name(name),
-        // Every beginning of a name, `.` and `..` among them.
+        // Any prefix of a valid name is accepted, including `.` and `..`.
         TopicPattern::Prefixed(prefix) => {
             prefix.len() < super::topics::NAME_LENGTH_MAX && is_name(&format!("{prefix}x"))
         }
@@ -473,7 +474,7 @@ fn encode_map<'a, K: Codec + 'a, V: Codec + 'a>(map: impl ExactSizeIterator<Item
 fn decode_map<K: Codec + Ord, V: Codec>(input: &mut Reader) -> Result<BTreeMap<K, V>, DecodeError> {
     let entries: Vec<(K, V)> = Codec::decode(input)?;
     if !entries.is_sorted_by(|left, right| left.0 < right.0) {
-        return Err(DecodeError::Invalid("the rules of access are not in ascending order"));
+        return Err(DecodeError::Invalid("access rules are not in ascending order"));
     }
     Ok(entries.into_iter().collect())
 }

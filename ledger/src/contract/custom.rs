@@ -1,11 +1,11 @@
-//! A topic's own contract on one partition: its module, its state, and the batches that it holds.
+//! A topic's WebAssembly contract on one partition: its module, its state, and the batches that it holds.
 //!
 //! ```text
 //! Config names a hash ──▶ LoadContract brings the module ──▶ hooks run
 //! ```
 //!
-//! Between the first two steps batches are turned away, to be sent again. So no outcome depends on what a replica has besides this
-//! ledger, and no replica ever waits for a module while it executes.
+//! Between the first two steps, batches are rejected and must be sent again. That way no outcome depends on anything
+//! outside this ledger, and a replica never waits for a module during execution.
 
 use super::Call;
 use super::holds::{DECISION_REASON_BYTES_MAX, HOLD_MAX_MS, HOLDS_PER_ORGANISATION_MAX, Hold, Holds};
@@ -21,10 +21,10 @@ use waybill_types::digest::Hasher;
 use waybill_types::transaction::{Config, Send};
 use waybill_types::{Digest, Offset, OrgId, Rejection};
 
-/// What lasts from block to block. Clones are cheap.
+/// The state that persists between blocks. Clones are cheap.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Custom {
-    /// The one that the configuration names, once it is loaded.
+    /// The module that the configuration names, once it is loaded.
     pub module: Option<Module>,
     pub holds: Holds,
     state: State,
@@ -41,13 +41,13 @@ pub struct Fuel {
     pub calls: u64,
 }
 
-/// Why a contract does not let an organisation have a batch now.
+/// Why a contract does not currently let an organisation fetch a batch.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FetchDenied {
-    /// It will be in a moment.
+    /// The module is not loaded yet. This is temporary.
     #[error("the topic's contract is not loaded yet")]
     NotLoaded,
-    /// `on_fetch` has denied it, or has failed.
+    /// `on_fetch` denied the fetch, or faulted.
     #[error("{0}")]
     Because(String),
 }
@@ -62,7 +62,7 @@ impl Custom {
         Hasher::digest(b"waybill-custom-v1", &(module, (self.state.root(), self.holds.clone())).to_bytes())
     }
 
-    /// A new version of a contract inherits its state. Holds outlast any change.
+    /// A new version of a contract inherits its state. Holds survive any change of contract.
     pub fn rebind(&mut self, before: Option<&Binding>, after: Option<&Binding>) {
         if before != after {
             self.module = None;
@@ -72,7 +72,7 @@ impl Custom {
         }
     }
 
-    /// Any node can bring the module, since the hash proves it.
+    /// Any node may submit the module, since it is checked against the configured hash.
     pub fn load(&mut self, config: &Config, bytes: &[u8]) -> Result<(), Rejection> {
         if self.module.is_some() {
             return Err(Rejection::AlreadyRecorded);
@@ -102,11 +102,12 @@ impl Custom {
 #[derive(Debug, Default)]
 pub(super) struct InBlock {
     pub notices: Vec<Notice>,
-    /// A hook that has failed is not run again for that organisation in this block, so a loop burns its fuel once.
+    /// A hook that has faulted is not run again for that organisation in this block, so an endless loop uses up its
+    /// fuel only once.
     failures: BTreeMap<(u8, OrgId), String>,
 }
 
-/// The contract's part in one transaction.
+/// Runs the contract's hooks for one transaction.
 pub(super) struct Hooks<'a> {
     pub custom: &'a mut Custom,
     pub block: &'a mut InBlock,
@@ -116,7 +117,7 @@ pub(super) struct Hooks<'a> {
 }
 
 impl Hooks<'_> {
-    /// Judges a batch that has passed every other check, and is appended if this succeeds.
+    /// Runs `on_produce` for a batch that has passed every other check. The batch is appended if this succeeds.
     pub fn produce(mut self, send: &Send) -> Result<(), Rejection> {
         let module = self.custom.in_force(self.config)?;
         let declared = send.declaration.as_ref().map(|declared| (declared.module, declared.runtime));
@@ -148,7 +149,7 @@ impl Hooks<'_> {
         Ok(())
     }
 
-    /// Tells the contract of a recorded `Receive`. Nothing that it does can undo that.
+    /// Notifies the contract of a recorded `Receive`. The hook cannot undo it.
     pub fn deliver(mut self, first: Offset, last: Offset) {
         if let Some(module) = self.custom.module.clone() {
             _ = self
@@ -156,7 +157,7 @@ impl Hooks<'_> {
         }
     }
 
-    /// Ends a hold. An expiry does not ask the contract, so no contract can hold a batch for good.
+    /// Ends a hold. Expiry bypasses the contract, so no contract can hold a batch forever.
     pub fn decide(mut self, decide: &Decide) -> Result<(), Rejection> {
         let expires = decide.ruling == Ruling::Expire;
         if decide.reason.len() > if expires { 0 } else { DECISION_REASON_BYTES_MAX } {
@@ -177,7 +178,7 @@ impl Hooks<'_> {
         Ok(())
     }
 
-    /// `on_decide` chooses among the topic's parties. Without it the owner decides.
+    /// `on_decide` chooses which of the topic's parties may decide. Without that hook, only the owner may.
     fn may_decide(&mut self, decide: &Decide, hold: &Hold) -> Result<(), Rejection> {
         let module = match self.custom.in_force(self.config)?.filter(|module| module.has(Hook::OnDecide)) {
             Some(module) if self.rights.reads || self.rights.writes => module,

@@ -1,7 +1,8 @@
 //! Non-delivery: a reader demands batches, and may claim that they were not served once the topic's deadline has passed.
 //!
-//! Each reader has its own bounded lists, so none can displace another's demand. The contract cannot see whether bytes were served. It
-//! checks that the sender had its time, and that the reader does not contradict its own recent receipts.
+//! Each reader has its own bounded lists, so it cannot displace another reader's demands. The contract cannot see
+//! whether bytes were served. It only checks that the deadline has passed, and that the claim does not contradict the
+//! reader's own recent `Receive` transactions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,9 +10,9 @@ use waybill_types::claims::{Answer, Demand, NotServed};
 use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::{Offset, OrgId, Rejection, codec_struct};
 
-/// Demands that are remembered per reader and partition. A further one displaces the reader's oldest.
+/// How many demands are kept per reader and partition. A further one displaces the reader's oldest.
 pub const DEMANDS_PER_READER_MAX: usize = 64;
-/// Disjoint ranges of received offsets that are remembered per reader. The lowest is forgotten first.
+/// How many disjoint ranges of received offsets are kept per reader. The lowest is dropped first.
 const RECEIVED_RANGES_MAX: usize = 64;
 
 /// The demands on one partition. Cheap to clone.
@@ -92,7 +93,7 @@ impl Demands {
         }
     }
 
-    /// A receipt bars claims for its offsets.
+    /// Records a `Receive`, which rules out claims for its offsets.
     pub(super) fn receive(&mut self, reader: &OrgId, first: Offset, last: Offset) {
         let ranges = &mut self.account(reader).received;
         let touching = ranges.partition_point(|(_, end)| *end < first - 1)

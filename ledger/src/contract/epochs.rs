@@ -1,11 +1,10 @@
-//! Who orders the ledger next, and who may speak on it, on every ledger alike: the current members vote for that, and a
-//! quorum's votes for the same end the epoch with their block.
+//! Reconfiguration, which works the same on every ledger. The current replicas vote on the next epoch's replicas and
+//! origins. The epoch ends with the block in which a quorum's votes match.
 //!
-//! The organisations whose replicas order a ledger answer for it, so nobody else has a vote, and no single one of them
-//! decides. Whether the new members' nodes and keys are known elsewhere does not matter: the quorum's consent is what
-//! makes them members, and origins of transactions.
+//! The organisations that order a ledger are responsible for it, so only they vote, and none of them decides alone. The
+//! new nodes and keys need not be known elsewhere: the quorum's approval is what makes them members and origins.
 //!
-//! What is remembered is bounded: one vote for each current member, and one membership for each epoch.
+//! The state is bounded: one vote per current member, and one membership per epoch.
 
 use crate::epochs::{Term, Terms, may_follow};
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,9 +18,9 @@ use waybill_types::{Digest, Height, Membership, NodeId, Outcome, Reconfiguration
 #[derive(Clone, Debug)]
 pub(crate) struct Epochs {
     terms: Terms,
-    /// Of the current members, by node.
+    /// The votes of the current members.
     votes: BTreeMap<NodeId, Arc<Reconfiguration>>,
-    /// What a quorum has decided on in this block. None between blocks.
+    /// The reconfiguration that reached a quorum in this block. `None` between blocks.
     next: Option<Arc<Reconfiguration>>,
 }
 
@@ -31,7 +30,7 @@ impl Epochs {
         Epochs { terms: Terms::new(first), votes: BTreeMap::new(), next: None }
     }
 
-    /// Goes on from a snapshot; none if it does not continue the first epoch.
+    /// Restores from a snapshot. Returns `None` if its epochs do not follow from `first`.
     pub fn restore(first: Arc<Membership>, snapshot: Snapshot) -> Option<Self> {
         let terms = Terms::with_later(first, snapshot.later)?;
         Some(Epochs { terms, votes: snapshot.votes, next: None })
@@ -42,7 +41,7 @@ impl Epochs {
         &self.terms
     }
 
-    /// Takes the vote of `origin`. A later one of the same member counts instead of an earlier one.
+    /// Records the vote of `origin`, replacing any earlier one.
     pub fn vote(&mut self, origin: NodeId, wanted: &Reconfiguration) -> Result<Outcome, Rejection> {
         let current = self.terms.current().membership.clone();
         if current.index_of(origin).is_none() {
@@ -51,7 +50,7 @@ impl Epochs {
         if current.epoch.checked_add(1) != Some(wanted.membership.epoch) {
             return Err(Rejection::StaleVersion);
         }
-        // The epoch is over with this block: there is nothing left to vote on in it.
+        // Once the next epoch is decided, further votes in the same block are rejected.
         if self.next.is_some() || !may_follow(&current, &wanted.membership) {
             return Err(Rejection::Invalid);
         }
@@ -64,7 +63,7 @@ impl Epochs {
         Ok(Outcome::Reconfigured)
     }
 
-    /// As for a certificate: a quorum of the replicas, of as many organisations as a quorum of theirs asks for.
+    /// The same condition as for a certificate: a quorum of the replicas, from a quorum of their organisations.
     fn is_decided(&self, current: &Membership, wanted: &Reconfiguration) -> bool {
         let agrees = |node: &NodeId| self.votes.get(node).is_some_and(|vote| **vote == *wanted);
         let agreeing: Vec<_> = current.members.iter().filter(|member| agrees(&member.node)).collect();
@@ -80,23 +79,23 @@ impl Epochs {
         Some(self.terms.current().membership.clone())
     }
 
-    /// Whether nobody has ever voted, as far as it matters now.
+    /// Whether the ledger is in its first epoch with no pending votes.
     pub fn is_untouched(&self) -> bool {
         self.votes.is_empty() && self.terms.later().is_empty()
     }
 
-    /// The digest of all that is remembered.
+    /// The digest of the state.
     pub fn root(&self) -> Digest {
         Hasher::digest(b"waybill-epochs-v1", &self.snapshot().to_bytes())
     }
 
-    /// The state as it is between two blocks.
+    /// The state between two blocks.
     pub fn snapshot(&self) -> Snapshot {
         Snapshot { later: self.terms.later().to_vec(), votes: self.votes.clone() }
     }
 }
 
-/// What is remembered beside the first membership, which is known from elsewhere.
+/// The state apart from the first membership, which is known from the ledger's creation.
 #[derive(Clone, Debug)]
 pub(crate) struct Snapshot {
     later: Vec<Term>,

@@ -1,31 +1,32 @@
 //! Which offsets of a partition are erased: whole batches by the topic's owner, single records by their sender.
 //!
-//! The contract does not know who sent a batch. So each sender's erasures are kept apart, and affect only that sender's batches.
+//! The contract does not know who sent a batch. So each sender's erasures are kept separately, and affect only that
+//! sender's batches.
 
 use crate::partition::Entry;
 use std::sync::Arc;
 use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::{Height, Offset, OrgId, Rejection, codec_struct};
 
-/// How many erasures of batches a partition has at a time, and how many of records for each sender. Those before the log start are
-/// forgotten.
+/// How many batch erasures a partition can have at a time, and how many record erasures per sender. Erasures before the
+/// log start are dropped.
 pub const ERASURES_MAX: usize = 10_000;
 
 /// Offsets that were erased together.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Erasure {
-    /// Who has erased these records of its own; none if the owner has erased whole batches.
+    /// The sender that erased its own records, or `None` if the owner erased whole batches.
     pub sender: Option<OrgId>,
     /// The first offset.
     pub first: Offset,
     /// The last offset.
     pub last: Offset,
-    /// The block that says so, and why.
+    /// The block that records the erasure and its reason.
     pub height: Height,
 }
 codec_struct!(Erasure { sender, first, last, height });
 
-/// The erasures of one partition. A clone costs next to nothing.
+/// The erasures of one partition. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Erasures {
     /// By sender, then ascending and disjoint.
@@ -61,7 +62,7 @@ impl Erasures {
         &self.all[start..end]
     }
 
-    /// Those of them that have one of the offsets `first..=last`.
+    /// The erasures from [`Erasures::by`] that overlap `first..=last`.
     pub fn overlapping(&self, sender: Option<&OrgId>, first: Offset, last: Offset) -> &[Erasure] {
         let all = self.by(sender);
         let from_first = &all[all.partition_point(|erasure| erasure.last < first)..];
@@ -73,14 +74,14 @@ impl Erasures {
         !self.overlapping(None, first, last).is_empty()
     }
 
-    /// The newest block in which records of this batch were erased; 0 if none were. A payload
-    /// [from before](crate::versions::Version::erased_through) may still have them.
+    /// The newest block that erased records of this batch, or 0. A payload [written
+    /// earlier](crate::versions::Version::erased_through) may still contain them.
     pub fn newest_in(&self, batch: &Entry) -> Height {
         let erasures = self.overlapping(Some(&batch.sender), batch.base_offset, batch.last_offset());
         erasures.iter().map(|erasure| erasure.height).max().unwrap_or(0)
     }
 
-    /// Whether the sender has erased records of this batch, and has still to rewrite it.
+    /// Whether the sender has erased records of this batch and has not rewritten it yet.
     pub fn await_rewrite(&self, batch: &Entry) -> bool {
         self.newest_in(batch) > batch.version().erased_through
     }
@@ -110,7 +111,7 @@ impl Erasures {
         Ok(())
     }
 
-    /// The log begins at `offset` now.
+    /// Drops the erasures before the new log start `offset`.
     pub(super) fn cut(&mut self, offset: Offset) {
         if self.iter().any(|erasure| erasure.last < offset) {
             *self = Self::new(self.iter().filter(|erasure| erasure.last >= offset).cloned().collect());

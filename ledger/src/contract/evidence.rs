@@ -1,8 +1,8 @@
-//! Evidence of equivocation, on every ledger alike: a replica that has signed two contents for one place stays named in
-//! the contract's state, once per epoch.
+//! Evidence of equivocation, which works the same on every ledger. A replica that has signed conflicting votes is
+//! recorded in the contract's state, at most once per epoch.
 //!
-//! Anybody among the origins may bring it, since the signatures speak for themselves. What is remembered grows by one
-//! pair of numbers for each epoch and replica at most, whatever is brought.
+//! Any origin may submit a proof, since the signatures can be verified on their own. The state grows by at most one
+//! pair of numbers per epoch and replica, whatever is submitted.
 
 use super::Cluster;
 use std::collections::BTreeSet;
@@ -10,23 +10,24 @@ use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::digest::Hasher;
 use waybill_types::{Digest, Epoch, Equivocation, NodeId, PublicKey, Rejection};
 
-/// Which replicas are proved to have signed two contents for one place.
+/// The replicas that are proven to have signed conflicting votes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Evidence {
-    /// Epochs, and places in their memberships.
+    /// Pairs of epoch and replica index.
     recorded: BTreeSet<(Epoch, u8)>,
-    /// Who has brought a proof in this block that proves nothing. Two signatures are more work than any other
-    /// transaction asks for; so in each block everybody gets to make it in vain once. Empty between blocks.
-    in_vain: BTreeSet<NodeId>,
+    /// The origins that submitted an invalid proof in this block. Verifying two signatures is expensive, so each origin
+    /// gets one failed attempt per block. Empty between blocks.
+    failed_origins: BTreeSet<NodeId>,
 }
 
 impl Evidence {
     /// Called once before a block's transactions.
     pub fn begin_block(&mut self) {
-        self.in_vain.clear();
+        self.failed_origins.clear();
     }
 
-    /// Remembers a proof that `origin` brings, if it is one. `key` is that of the replica in its epoch, if there was such.
+    /// Verifies and records a proof from `origin`. `key` is the accused replica's key in that epoch, if the replica
+    /// existed.
     pub fn record(
         &mut self,
         origin: NodeId,
@@ -38,21 +39,21 @@ impl Evidence {
         if self.recorded.contains(&place) {
             return Err(Rejection::AlreadyRecorded);
         }
-        let key = key.filter(|_| !self.in_vain.contains(&origin)).ok_or(Rejection::Invalid)?;
+        let key = key.filter(|_| !self.failed_origins.contains(&origin)).ok_or(Rejection::Invalid)?;
         if !proof.verifies(cluster.network, cluster.id, key) {
-            self.in_vain.insert(origin);
+            self.failed_origins.insert(origin);
             return Err(Rejection::Invalid);
         }
         self.recorded.insert(place);
         Ok(())
     }
 
-    /// Whether nothing was ever proved.
+    /// Whether no proof has been recorded.
     pub fn is_empty(&self) -> bool {
         self.recorded.is_empty()
     }
 
-    /// The digest of all that is remembered.
+    /// The digest of the state.
     pub fn root(&self) -> Digest {
         Hasher::digest(b"waybill-evidence-v1", &self.to_bytes())
     }
@@ -68,6 +69,6 @@ impl Codec for Evidence {
         if !recorded.is_sorted_by(|left, right| left < right) {
             return Err(DecodeError::Invalid("evidence is not in ascending order"));
         }
-        Ok(Evidence { recorded: recorded.into_iter().collect(), in_vain: BTreeSet::new() })
+        Ok(Evidence { recorded: recorded.into_iter().collect(), failed_origins: BTreeSet::new() })
     }
 }

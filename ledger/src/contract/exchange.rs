@@ -19,19 +19,20 @@ use waybill_types::transaction::{Advance, Commit, Config, Destroy, Erase, Receiv
 use waybill_types::txn::Marker;
 use waybill_types::{Digest, Member, NodeId, Offset, OrgId, Outcome, Rejection, Rules, Transaction};
 
-/// How many offsets one batch can take: far more than any client puts into one, and so few that offsets cannot be used
-/// up by lying about it (2^39 batches of this size would be needed).
+/// How many offsets one batch can take. This is far more than any client sends, yet too few to exhaust the offsets by
+/// lying about the count: that would take 2^39 such batches.
 pub const RECORDS_PER_BATCH_MAX: u32 = 1 << 24;
-/// How far a batch's timestamps can be ahead of the ledger's time: Kafka's default of `message.timestamp.after.max.ms`
-/// (KIP-1030). One batch of a far future would be the answer to every search by time.
+/// How far a batch's timestamps can be ahead of the ledger's time: Kafka's default for `message.timestamp.after.max.ms`
+/// (KIP-1030). Without a limit, one batch dated far in the future would match every search by timestamp.
 pub const TIMESTAMP_AFTER_MAX_MS: u64 = 60 * 60 * 1000;
 
-/// The longest reason for an erasure, and for keeping what is erased.
+/// The longest reason for an erasure, or for keeping erased data.
 pub const ERASE_REASON_BYTES_MAX: usize = 1000;
-/// How many batches one transaction can rewrite. The receipt of each carries the whole transaction, 84 bytes for a batch.
+/// How many batches one transaction can rewrite. Each batch's receipt includes the whole transaction, at 84 bytes per
+/// batch.
 pub const BATCHES_PER_REWRITE_MAX: usize = 64;
 
-/// Kafka's batch attributes: the compression, of which there are five.
+/// The bits of Kafka's batch attributes that hold the compression codec. Five values are defined.
 const CODEC: i16 = 0x07;
 const CODEC_MAX: i16 = 4;
 
@@ -41,27 +42,27 @@ pub struct Exchange {
     config: Arc<Config>,
     /// Derived from the configuration.
     config_digest: Digest,
-    /// Who may put transactions here. Derived from the epochs, and in the first one from the configuration.
+    /// The nodes that may submit transactions. Derived from the epochs, or in the first epoch from the configuration.
     origins: Vec<Member>,
     /// Derived from the configuration and the origins.
     rights: BTreeMap<NodeId, Rights>,
     producers: Producers,
     txns: Txns,
     log_start: Offset,
-    /// Empty without a retention.
+    /// Empty if the topic has no retention limit.
     marks: Marks,
     custom: Custom,
     /// Empty between blocks.
     in_block: InBlock,
     demands: Demands,
     erasures: Erasures,
-    /// Who has ever sent a batch: they may report what they served, also when they may send no more.
+    /// The organisations that have ever sent a batch. They may report what they served even after losing write access.
     senders: BTreeSet<OrgId>,
-    /// How far a group of each organisation has ever committed.
+    /// The highest offset that any group of each organisation has committed.
     committed: BTreeMap<OrgId, Offset>,
-    /// Up to which offset those may still tell what they got who are readers no longer.
+    /// For each former reader, the offset below which it may still report deliveries.
     former_readers: BTreeMap<OrgId, Offset>,
-    /// Those in force. Derived from the epochs, and in the first one from the configuration.
+    /// The rules in force. Derived from the epochs, or in the first epoch from the configuration.
     rules: Rules,
 }
 
@@ -98,7 +99,7 @@ impl Exchange {
         self.log_start
     }
 
-    /// By which everybody can tell what retention has made due.
+    /// The marks from which any replica can tell what retention has made due for deletion.
     pub fn marks(&self) -> &Marks {
         &self.marks
     }
@@ -112,12 +113,12 @@ impl Exchange {
         &self.custom
     }
 
-    /// What readers are waiting for.
+    /// The readers' demands for batches.
     pub fn demands(&self) -> &Demands {
         &self.demands
     }
 
-    /// What is erased.
+    /// The erased offsets.
     pub fn erasures(&self) -> &Erasures {
         &self.erasures
     }
@@ -127,7 +128,7 @@ impl Exchange {
         &self.txns.pending
     }
 
-    /// Whose node this is.
+    /// The organisation of an origin.
     pub fn org_of(&self, node: NodeId) -> Option<&OrgId> {
         self.rights.get(&node).map(|rights| &rights.org)
     }
@@ -137,7 +138,7 @@ impl Exchange {
         self.committed.get(org).copied().unwrap_or(0)
     }
 
-    /// These nodes may do what their organisations may, and no others, by these rules.
+    /// Replaces the origins and the rules. Each origin gets the rights of its organisation.
     pub(super) fn admit(&mut self, origins: Vec<Member>, rules: Rules) {
         self.rights = rights_of(&self.config, &origins);
         self.origins = origins;
@@ -148,17 +149,18 @@ impl Exchange {
         self.producers.expire(time_ms);
     }
 
-    /// Aborts overdue transactions, and returns their first offsets. This comes last, since the block may have had their markers.
+    /// Aborts overdue transactions and returns their first offsets. This runs last, since the block may contain their
+    /// markers.
     pub(super) fn end_block(&mut self, time_ms: u64) -> Vec<Offset> {
         self.txns.expire(&self.config, time_ms)
     }
 
-    /// Ends the block for the topic's own contract.
+    /// Ends the block for the topic's WebAssembly contract, and returns its notices.
     pub(super) fn take_notices(&mut self) -> Vec<Notice> {
         std::mem::take(&mut self.in_block).notices
     }
 
-    /// Decides about one transaction, and changes the state accordingly.
+    /// Executes one transaction and returns its outcome.
     pub(super) fn execute(&mut self, call: &Call, transaction: &Transaction) -> Outcome {
         let Some(rights) = self.rights.get(&call.origin) else {
             return Outcome::Rejected(Rejection::NotAuthorised);
@@ -184,7 +186,7 @@ impl Exchange {
             Transaction::Marker(marker) => self.mark(call, &rights, marker).unwrap_or_else(Outcome::Rejected),
             Transaction::Expired(txn) if rights.reads => recorded(self.txns.record_expiry(txn)),
             Transaction::Expired(_) => Outcome::Rejected(Rejection::NotAuthorised),
-            // Evidence and votes are looked at before, see `Contract`.
+            // `Contract` handles evidence and votes before they get here.
             Transaction::System(_) | Transaction::Equivocation(_) | Transaction::Reconfigure(_) => {
                 Outcome::Rejected(Rejection::Invalid)
             }
@@ -202,7 +204,7 @@ impl Exchange {
         if !self.former_readers.is_empty() {
             self.former_readers.encode(&mut rest);
         }
-        // Tagged, so that none of them passes for another.
+        // The optional parts are tagged, so that one cannot be mistaken for another.
         if !self.marks.is_empty() {
             rest.extend_from_slice(b"marks");
             self.marks.encode(&mut rest);
@@ -273,7 +275,8 @@ impl Exchange {
             Some(txn) => self.txns.admits(&txn)?.then_some(txn),
             None => None,
         };
-        // The last check: the contract counts what it allows, and a denied batch must leave no other trace.
+        // This check must come last: the hook may count the batches it allows, and a denied batch must change nothing
+        // else.
         self.hooks(call, rights).produce(send)?;
         if let Some(txn) = begun {
             self.txns.begin(txn, call.next_offset, call.time_ms);
@@ -302,7 +305,7 @@ impl Exchange {
         Outcome::Appended { base_offset: call.next_offset }
     }
 
-    /// All that can be said of a batch without its producer's history.
+    /// The checks that do not depend on the producer's history.
     fn check_send(&self, call: &Call, rights: &Rights, send: &Send) -> Result<(), Rejection> {
         if !rights.writes {
             return Err(Rejection::NotAuthorised);
@@ -310,11 +313,11 @@ impl Exchange {
         if self.config.is_held(&rights.org, PartnerOperation::Write) {
             return Err(Rejection::PartnerHeld);
         }
-        // A connector speaks for itself: its node is the origin.
+        // A node can only announce payloads held by its own connector.
         if send.connector != call.origin {
             return Err(Rejection::NotAuthorised);
         }
-        // Stricter sealing is accepted, so that batches under way survive when the setting is relaxed.
+        // Stricter sealing is accepted, so that batches in flight survive when the setting is relaxed.
         let demanded = self.config.conditions.sealing.map_or(0, |sealing| sealing.attributes());
         if send.attributes & demanded != demanded {
             return Err(Rejection::NotSealed);
@@ -334,7 +337,7 @@ impl Exchange {
             return Err(Rejection::Invalid);
         }
         let latest_ms = i64::try_from(call.time_ms.saturating_add(TIMESTAMP_AFTER_MAX_MS)).unwrap_or(i64::MAX);
-        // Where the ledger's time is the batch's, what the batch says does not count.
+        // With `LogAppendTime` the batch's own timestamps are ignored.
         if send.max_timestamp_ms > latest_ms && !self.config.log_append_time {
             return Err(Rejection::InvalidTimestamp);
         }
@@ -345,8 +348,8 @@ impl Exchange {
         self.check_report(call, rights, &retrieve.receiver, retrieve.first, retrieve.last)
     }
 
-    /// A sender's statement about a reader. That these very offsets were its own is left to whoever reads the report beside the
-    /// `Send`: the state does not hold every batch's sender.
+    /// Checks a sender's statement about a reader. The state does not record each batch's sender, so whoever reads the
+    /// report must check against the `Send` that these offsets were the sender's own.
     fn check_report(
         &self,
         call: &Call,
@@ -361,8 +364,7 @@ impl Exchange {
         check_range(call, first, last)
     }
 
-    /// Whether an organisation that is no reader any more was one when the ledger had come to an offset: what it got before stays
-    /// true, and can be told.
+    /// Whether a former reader still had access when the ledger reached `offset`. It may still report such deliveries.
     fn could_read(&self, org: &OrgId, offset: Offset) -> bool {
         self.former_readers.get(org).is_some_and(|end| offset < *end)
     }
@@ -373,7 +375,8 @@ impl Exchange {
         }
         check_range(call, receive.first, receive.last)?;
         self.hooks(call, rights).deliver(receive.first, receive.last);
-        // A receipt that is signed before the key is handed out settles nothing: the key may still be withheld.
+        // A `Receive` signed before the key is handed out does not rule out a claim, because the key may still be
+        // withheld.
         let conditions = &self.config.conditions;
         if conditions.delivery_deadline_ms.is_some() && conditions.sealing != Some(Sealing::KeyOnReceipt) {
             self.demands.receive(&rights.org, receive.first, receive.last);
@@ -388,7 +391,7 @@ impl Exchange {
     fn demand(&mut self, call: &Call, rights: &Rights, demand: Demand) -> Result<(), Rejection> {
         let deadline_ms = self.deadline_for(rights)?;
         check_range(call, demand.first, demand.last)?;
-        // No deadline runs for what is held back.
+        // No deadline runs for held batches.
         if self.holds().first().is_some_and(|held| held <= demand.last) {
             return Err(Rejection::OffsetOutOfRange);
         }
@@ -405,7 +408,7 @@ impl Exchange {
         self.demands.claim(&rights.org, claim, call.time_ms)
     }
 
-    /// The topic's delivery deadline, if this origin may hold senders to it.
+    /// The topic's delivery deadline, if this origin is entitled to enforce it.
     fn deadline_for(&self, rights: &Rights) -> Result<u64, Rejection> {
         if !rights.reads {
             return Err(Rejection::NotAuthorised);
@@ -422,14 +425,14 @@ impl Exchange {
     }
 
     fn commit(&mut self, call: &Call, rights: &Rights, commit: &Commit) -> Result<(), Rejection> {
-        // A group that has passed an offset has committed the next one.
+        // A committed offset is one past the last record consumed.
         if !rights.reads && !self.could_read(&rights.org, commit.offset.saturating_sub(1)) {
             return Err(Rejection::NotAuthorised);
         }
         if !(0..=call.next_offset).contains(&commit.offset) {
             return Err(Rejection::OffsetOutOfRange);
         }
-        // A group may go back (a reset); that it had come further stays true.
+        // A group may reset its offset backwards. We keep the highest one.
         if commit.offset > self.committed(&rights.org) {
             self.committed.insert(rights.org.clone(), commit.offset);
         }
@@ -445,21 +448,21 @@ impl Exchange {
         if !is_allowed {
             return Err(Rejection::NotAuthorised);
         }
-        // Made-up names would stand in everybody's indices and audits.
+        // Otherwise made-up names would end up in every node's indices and audits.
         if !self.origins.iter().any(|member| member.org == refuse.to) {
             return Err(Rejection::Invalid);
         }
         check_range(call, refuse.offset, refuse.offset)
     }
 
-    /// The owner deletes what it likes. Others may delete what has long been due.
+    /// The owner may delete at any time. Others may only delete what is long overdue.
     fn advance(&mut self, call: &Call, rights: &Rights, advance: Advance) -> Result<(), Rejection> {
         let Advance { log_start } = advance;
         // As in Kafka, nothing beyond the high watermark is deleted.
         if !(0..=self.holds().first().unwrap_or(call.next_offset)).contains(&log_start) {
             return Err(Rejection::OffsetOutOfRange);
         }
-        // Several nodes may find the same to be due.
+        // Several nodes may submit the same deletion.
         if log_start <= self.log_start {
             return Err(Rejection::AlreadyRecorded);
         }
@@ -473,7 +476,7 @@ impl Exchange {
         Ok(())
     }
 
-    /// The owner answers for what is in its topic, whoever has sent it. A sender answers for its own records.
+    /// The owner may erase any batch in its topic. A sender may erase its own records.
     fn erase(&mut self, call: &Call, rights: &Rights, erase: &Erase) -> Result<(), Rejection> {
         let Erase { first, last, reason, records_only } = erase;
         let is_allowed =
@@ -492,7 +495,7 @@ impl Exchange {
         self.erasures.add(Erasure { sender, first: *first, last: *last, height: call.height })
     }
 
-    /// An organisation that may have had copies can answer. Whether it had any, the evidence beside its answer shows.
+    /// Any organisation that may have had copies can respond. The ledger's delivery records show whether it had any.
     fn destroy(&self, rights: &Rights, destroy: &Destroy) -> Result<(), Rejection> {
         let org = &rights.org;
         let had_copies = rights.reads || self.senders.contains(org) || self.former_readers.contains_key(org);
@@ -506,8 +509,8 @@ impl Exchange {
         Ok(())
     }
 
-    /// A batch can be rewritten on a compacted topic, or after its sender has erased records of it. That it is the sender's own is checked
-    /// by readers of the ledger: see [`versions`](crate::versions).
+    /// A batch can be rewritten on a compacted topic, or after its sender has erased records from it. Readers of the
+    /// ledger check that the batch is the sender's own: see [`versions`](crate::versions).
     fn rewrite(&self, call: &Call, rights: &Rights, rewrite: &Rewrite) -> Result<(), Rejection> {
         let Rewrite { erased_through, batches } = rewrite;
         if !self.senders.contains(&rights.org) {
@@ -530,8 +533,9 @@ impl Exchange {
         Ok(())
     }
 
-    /// The owner changes readers, writers and settings. Not the origins: whoever could put another key under another
-    /// organisation's node could speak for it. And not the owner, who is the system ledger's to change.
+    /// The owner can change readers, writers and settings. It cannot change the origins, since replacing the key of
+    /// another organisation's node would let it impersonate that node. Nor can it change the owner, which the system
+    /// ledger determines.
     fn configure(&mut self, call: &Call, rights: &Rights, config: &Config) -> Result<(), Rejection> {
         if rights.org != self.config.owner {
             return Err(Rejection::NotAuthorised);
@@ -549,7 +553,7 @@ impl Exchange {
         }
         if self.rules.policies_can_change() {
             let gone = self.config.readers.iter().filter(|org| !config.readers.contains(org));
-            // Only those who have nodes can tell anything, and their number is bounded.
+            // Only organisations with nodes can report anything, and their number is bounded.
             let gone = gone.filter(|org| self.origins.iter().any(|member| member.org == **org));
             self.former_readers.extend(gone.map(|org| (org.clone(), call.next_offset)));
             self.former_readers.retain(|org, _| !config.readers.contains(org));
@@ -577,7 +581,7 @@ fn recorded(result: Result<(), Rejection>) -> Outcome {
     }
 }
 
-/// Offsets that exist, in order.
+/// Checks that `first..=last` is a non-empty range of existing offsets.
 fn check_range(call: &Call, first: Offset, last: Offset) -> Result<(), Rejection> {
     if first < 0 || last >= call.next_offset {
         return Err(Rejection::OffsetOutOfRange);
@@ -585,7 +589,7 @@ fn check_range(call: &Call, first: Offset, last: Offset) -> Result<(), Rejection
     if first > last { Err(Rejection::Invalid) } else { Ok(()) }
 }
 
-/// The state at one height, shared with the live one as far as it is large.
+/// The state at one height. Its large parts are shared with the live state.
 #[derive(Clone, Debug)]
 pub(crate) struct Snapshot {
     config: Arc<Config>,
@@ -601,7 +605,7 @@ pub(crate) struct Snapshot {
     former_readers: BTreeMap<OrgId, Offset>,
 }
 
-/// Set in the number of senders where former readers follow the rest. No ledger has as many senders.
+/// Flag in the number of senders: the former readers follow at the end. No ledger has that many senders.
 const FORMER_READERS_FOLLOW: u32 = 0x8000_0000;
 /// The same for marks.
 const MARKS_FOLLOW: u32 = 0x4000_0000;
@@ -609,7 +613,7 @@ const MARKS_FOLLOW: u32 = 0x4000_0000;
 const ERASURES_FOLLOW: u32 = 0x2000_0000;
 /// The same for transactions.
 const TXNS_FOLLOW: u32 = 0x1000_0000;
-/// The same for the topic's own contract.
+/// The same for the topic's WebAssembly contract.
 const CUSTOM_FOLLOWS: u32 = 0x0800_0000;
 /// The same for demands.
 const DEMANDS_FOLLOW: u32 = 0x0400_0000;

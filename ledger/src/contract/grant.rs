@@ -1,4 +1,4 @@
-//! Permission to hand out one batch's bytes, as a value that only the check can make.
+//! [`Grant`]: permission to hand out one batch's payload, as a value that only the permission check can create.
 
 use super::rights::may_read;
 use crate::partition::{Entry, Withheld};
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use waybill_types::OrgId;
 use waybill_types::transaction::Config;
 
-/// Proof that the contract has allowed `reader` this batch. Connectors hand out bytes against one and nothing else.
+/// Proof that the contract allows `reader` to read this batch. Connectors never hand out a payload without one.
 #[derive(Clone, Debug)]
 pub struct Grant {
     reader: OrgId,
@@ -15,7 +15,7 @@ pub struct Grant {
 }
 
 impl Grant {
-    /// Who may have the bytes.
+    /// The organisation that may read the payload.
     pub fn reader(&self) -> &OrgId {
         &self.reader
     }
@@ -38,7 +38,7 @@ pub enum Denied {
     #[error("the organisation may not read this topic")]
     NotAReader,
     /// The configuration and the entry belong to different ledgers.
-    #[error("the configuration is of another ledger than the batch")]
+    #[error("the configuration and the batch belong to different ledgers")]
     OtherLedger,
     /// The entry has no payload.
     #[error("the entry is a transaction's marker")]
@@ -48,8 +48,8 @@ pub enum Denied {
     Withheld(Withheld),
 }
 
-/// The reasons that a [`Refuse`](waybill_types::transaction::Refuse) transaction can give. The numbers are on ledgers:
-/// never change one.
+/// The reasons that a [`Refuse`](waybill_types::transaction::Refuse) transaction can give. The numbers are stored on
+/// ledgers and must never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u16)]
 pub enum RefuseReason {
@@ -57,7 +57,7 @@ pub enum RefuseReason {
     NotAReader = 1,
     /// The request names no batch of this ledger.
     UnknownBatch = 2,
-    /// The sender has the batch no more.
+    /// The sender no longer has the batch.
     PayloadMissing = 3,
     /// The sender's copy is damaged.
     PayloadCorrupt = 4,
@@ -89,8 +89,8 @@ impl From<Denied> for RefuseReason {
     }
 }
 
-/// Decides whether `org` may have the bytes of `entry` now. Asked on every fetch and every pull, so that a revocation
-/// takes effect at once.
+/// Decides whether `org` may read the payload of `entry` now. Called on every fetch and every pull, so that a
+/// revocation takes effect at once.
 pub fn authorise(config: &Config, org: &OrgId, entry: &Arc<Entry>) -> Result<Grant, Denied> {
     if config.ledger != entry.ledger {
         return Err(Denied::OtherLedger);
@@ -107,7 +107,8 @@ pub fn authorise(config: &Config, org: &OrgId, entry: &Arc<Entry>) -> Result<Gra
     Ok(Grant { reader: org.clone(), entry: entry.clone(), config_version: config.version })
 }
 
-/// Like [`authorise`], but also grants an organisation its own batches that it may not read: to rewrite or restore them.
+/// Like [`authorise`], but also grants a sender its own batches when it may not read them, so that it can rewrite or
+/// restore them.
 pub fn authorise_sender(config: &Config, org: &OrgId, entry: &Arc<Entry>) -> Result<Grant, Denied> {
     match authorise(config, org, entry) {
         Err(Denied::NotAReader | Denied::Withheld(_)) if entry.sender == *org => {

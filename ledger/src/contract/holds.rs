@@ -1,4 +1,4 @@
-//! Batches that a contract holds: they have their offsets, and the high watermark stays before the first of them.
+//! Batches that a contract holds. They already have offsets, but the high watermark does not pass the first of them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use waybill_types::{Digest, Offset, OrgId, codec_struct};
 
 /// The longest that a batch is held, whatever its contract asks for.
 pub const HOLD_MAX_MS: u64 = 7 * 24 * 60 * 60 * 1000;
-/// How many batches of one organisation a partition holds. Its further batches are denied.
+/// How many batches of one organisation a partition can hold. Further batches are denied.
 pub const HOLDS_PER_ORGANISATION_MAX: usize = 1000;
 /// The longest reason for a decision.
 pub const DECISION_REASON_BYTES_MAX: usize = 1000;
@@ -17,13 +17,13 @@ pub const DECISION_REASON_BYTES_MAX: usize = 1000;
 pub struct Hold {
     /// Its last offset.
     pub last: Offset,
-    /// Who has sent it.
+    /// The organisation that sent it.
     pub sender: OrgId,
-    /// The pseudonym of the user who has produced it.
+    /// The pseudonym of the user who produced it.
     pub producer: Digest,
     /// The contract's reason.
     pub reason: String,
-    /// From then on it can only expire, in milliseconds since 1970.
+    /// The deadline, in milliseconds since 1970. From then on the hold can only expire.
     pub deadline_ms: u64,
 }
 codec_struct!(Hold { last, sender, producer, reason, deadline_ms });

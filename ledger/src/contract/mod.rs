@@ -1,15 +1,15 @@
-//! The deterministic rules: what becomes of each transaction, and who may read.
+//! The deterministic state machines that decide each transaction's outcome, and who may read.
 //!
-//! A contract reads its own chain and nothing else: configuration reaches it as an ordered [`Config`], time as the
-//! block's. So every replica comes to the same outcomes and the same state root.
+//! A contract reads only its own chain: configuration arrives as an ordered [`Config`], and the time is the block's. So
+//! every replica computes the same outcomes and the same state root.
 //!
 //! | ledger | contract |
 //! |---|---|
-//! | a topic's partition | [`exchange`], which asks the topic's own contract, if it has one (`custom`) |
+//! | a topic's partition | [`exchange`], which calls the topic's WebAssembly contract if it has one (`custom`) |
 //! | `__system` | [`system`] |
 //!
-//! What is the same on every ledger is decided before either of them is asked: `evidence` of replicas that have signed two
-//! contents for one place, and `epochs`, in which the replicas decide who comes after them.
+//! Two kinds of transaction work the same on every ledger and are handled first: proofs of equivocation (`evidence`)
+//! and votes for the next epoch (`epochs`).
 
 mod access;
 mod custom;
@@ -71,10 +71,10 @@ use waybill_types::{
     Origins, Outcome, PublicKey, Reconfiguration, Rejection, Rules, Transaction, codec_enum, codec_struct,
 };
 
-/// Where and by whom a transaction is executed.
+/// The context in which a transaction executes.
 #[derive(Clone, Copy, Debug)]
 pub struct Call {
-    /// The node that signed the envelope; none for the first block's configuration.
+    /// The node that signed the envelope.
     pub origin: NodeId,
     /// The block.
     pub height: Height,
@@ -84,32 +84,32 @@ pub struct Call {
     pub next_offset: Offset,
 }
 
-/// Why a ledger cannot begin with a configuration.
+/// Why a ledger's first configuration is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BeginError {
-    /// The first body carries none.
+    /// The first body has no configuration.
     #[error("the first body has no configuration")]
     Missing,
-    /// It is of another ledger.
-    #[error("the first configuration is of another ledger")]
+    /// It belongs to a different ledger.
+    #[error("the first configuration belongs to a different ledger")]
     OtherLedger,
     /// It is not version 1.
     #[error("the first configuration is not version 1")]
     NotTheFirst,
-    /// Lists that are too long, or a node that is named twice.
-    #[error("the first configuration is out of bounds or names a node twice")]
+    /// A list is too long, or a node appears twice.
+    #[error("the first configuration exceeds a limit or names a node twice")]
     Malformed,
-    /// It says rules that this program does not know.
+    /// It names rules that this build does not support.
     #[error("{}", .0.needed_by("the ledger"))]
     NewerRules(Rules),
 }
 
-/// Who begins to order a ledger: what its replicas' signatures are verified with.
+/// A ledger's identity and first replicas: what is needed to verify their signatures.
 #[derive(Clone, Debug)]
 pub(crate) struct Cluster {
     pub network: NetworkId,
     pub id: ClusterId,
-    /// Of the first epoch.
+    /// The replicas of the first epoch.
     pub membership: Arc<Membership>,
 }
 
@@ -128,26 +128,26 @@ enum State {
     System(SystemState),
 }
 
-/// What a transaction has changed beyond its outcome.
+/// A transaction's effects beyond its outcome.
 #[derive(Debug, Default)]
 pub(crate) struct Effects {
     pub config_changed: bool,
     pub system: Option<SystemEvent>,
 }
 
-/// What the contract does by itself after a block's transactions.
+/// The result of the contract's end-of-block processing.
 #[derive(Debug)]
 pub(crate) struct BlockEnd {
-    /// The next epoch's, if this one ends with the block.
+    /// The next epoch's membership, if the current epoch ends with this block.
     pub next_membership: Option<Arc<Membership>>,
     /// The first offsets of the transactions that it has aborted.
     pub expired_txns: Vec<Offset>,
-    /// What the topic's own contract has said in the block.
+    /// The notices from the topic's WebAssembly contract in this block.
     pub notices: Vec<Notice>,
 }
 
 impl Contract {
-    /// The contract that a ledger's first configuration starts.
+    /// Creates the contract from a ledger's first configuration.
     pub fn begin(cluster: Cluster, ledger: LedgerId, config: Config) -> Result<Self, BeginError> {
         if config.ledger != ledger {
             return Err(BeginError::OtherLedger);
@@ -245,7 +245,7 @@ impl Contract {
         }
     }
 
-    /// Whose node this is, by the configuration in force, or because it is a replica that came later.
+    /// The organisation of a node that is in the current configuration or joined later as a replica.
     pub fn org_of(&self, node: NodeId) -> Option<&OrgId> {
         let configured = match &self.state {
             State::Exchange(exchange) => exchange.org_of(node),
@@ -254,7 +254,7 @@ impl Contract {
         configured.or_else(|| self.epochs.terms().later_member(node).map(|member| &member.org))
     }
 
-    /// The rules by which the next block is executed. This program may not know them.
+    /// The rules for the next block. This build may not support them.
     pub fn rules(&self) -> Rules {
         self.terms().rules(self.config().rules)
     }
@@ -264,13 +264,13 @@ impl Contract {
         self.epochs.terms()
     }
 
-    /// Who may put transactions on the ledger, with which key: the configuration's nodes, and every replica that came
-    /// later. A node that came back with another key speaks with that one from then on.
+    /// The nodes that may submit transactions, with their keys: those in the configuration, and every replica that
+    /// joined later. If a node rejoined with a different key, the newest key applies.
     pub fn origins(&self) -> BTreeMap<NodeId, PublicKey> {
         self.terms().origins(&self.config().origins).into_iter().map(|(node, member)| (node, member.key)).collect()
     }
 
-    /// The digest of all that decides about later outcomes, and of nothing else.
+    /// The digest of exactly the state that can affect later outcomes.
     pub fn state_root(&mut self, origins: &Origins) -> Digest {
         let root = match &mut self.state {
             State::Exchange(exchange) => exchange.root(),
@@ -279,18 +279,18 @@ impl Contract {
         let mut hasher = Hasher::new(b"waybill-state-v1");
         hasher.update(&origins.to_bytes());
         hasher.update(&root.0);
-        // Hardly a ledger has any: the others' roots are what they were before evidence was recorded.
+        // Left out while empty, which it nearly always is, so that older state roots stay valid.
         if !self.evidence.is_empty() {
             hasher.update(&self.evidence.root().0);
         }
-        // The two digests have tags of their own: one does not pass for the other.
+        // The two digests have different domain tags, so one cannot be mistaken for the other.
         if !self.epochs.is_untouched() {
             hasher.update(&self.epochs.root().0);
         }
         hasher.finish()
     }
 
-    /// The state as it is now: cheap to take, encoded later by whoever writes it down.
+    /// The current state. Taking a snapshot is cheap; encoding it is left to whoever stores it.
     pub fn snapshot(&self) -> Snapshot {
         let state = match &self.state {
             State::Exchange(exchange) => StateSnapshot::Exchange(Box::new(exchange.snapshot())),
@@ -299,7 +299,7 @@ impl Contract {
         Snapshot { state, evidence: self.evidence.clone(), epochs: self.epochs.snapshot() }
     }
 
-    /// None if the snapshot's epochs do not follow the cluster's first.
+    /// Returns `None` if the snapshot's epochs do not follow from the cluster's first.
     pub fn restore(cluster: Cluster, snapshot: Snapshot) -> Option<Self> {
         let epochs = Epochs::restore(cluster.membership.clone(), snapshot.epochs)?;
         let state = match snapshot.state {
@@ -311,8 +311,9 @@ impl Contract {
         Some(contract)
     }
 
-    /// What begins with an epoch: who came with it may do what their organisation may, and who was left out may nothing any more. On
-    /// the system ledger its own state says that, which is computed from its blocks elsewhere, too; there newer rules begin.
+    /// Applies the start of an epoch. New nodes get the rights of their organisation, and removed nodes lose theirs. On
+    /// the system ledger only the rules change here: its origins come from its own state, which other nodes also
+    /// compute from its blocks.
     fn admit(&mut self) {
         let rules = self.rules();
         match &mut self.state {
@@ -325,7 +326,7 @@ impl Contract {
     }
 
     fn vote(&mut self, call: &Call, wanted: &Reconfiguration) -> Result<Outcome, Rejection> {
-        // A known node stays its organisation's: no key of another one may speak for it.
+        // A known node cannot move to another organisation, whose key could then sign for it.
         let moves = |member: &Member| self.org_of(member.node).is_some_and(|org| *org != member.org);
         let moved = wanted.membership.members.iter().chain(&wanted.origins).any(moves);
         let listed = wanted.origins.len().max(wanted.left.len()) <= rights::ORIGINS_MAX
@@ -346,8 +347,8 @@ impl Contract {
     }
 }
 
-/// Whether enough of those who order the system ledger are in the network after a transaction. Without them nobody could join any
-/// more, or mend anything.
+/// Whether a quorum of the system ledger's replicas remains in the network after a transaction. Without one, no
+/// organisation could ever join and nothing could be repaired.
 fn leaves_a_quorum(system: &SystemState, current: &Membership, transaction: &Transaction) -> bool {
     let Transaction::System(SystemChange::ChangeNetwork(change)) = transaction else { return true };
     let stays = |member: &&Member| match member.org == change.part.org.id {
@@ -357,7 +358,7 @@ fn leaves_a_quorum(system: &SystemState, current: &Membership, transaction: &Tra
     current.members.iter().filter(stays).count() >= current.quorum()
 }
 
-/// A contract's state at one height, shared with the live one as far as that has not changed.
+/// A contract's state at one height. Unchanged parts are shared with the live state.
 #[derive(Clone, Debug)]
 pub(crate) struct Snapshot {
     state: StateSnapshot,

@@ -9,9 +9,9 @@ use waybill_types::conditions::InstallContract;
 use waybill_types::digest::Hasher;
 use waybill_types::{Digest, OrgId, Rejection};
 
-/// How many bytes of modules one organisation can install: every node holds them in memory.
+/// How many bytes of modules one organisation can install. Every node keeps them in memory.
 pub const MODULE_BYTES_PER_ORGANISATION_MAX: usize = 16 << 20;
-/// What a smaller module counts for, which bounds their number.
+/// Smaller modules count as this size, which bounds their number.
 const COUNTED_BYTES_MIN: usize = 4096;
 
 /// Installed modules.

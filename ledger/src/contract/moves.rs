@@ -1,12 +1,12 @@
-//! Where owners want their partitions to be ordered by now. Who orders a ledger is decided on that ledger, by a quorum of its
-//! replicas (`epochs`); what stands here is the wish that they follow.
+//! The placements that owners have requested for their partitions. They are only requests: a ledger's replicas change
+//! when a quorum of the current ones votes for it on that ledger (`epochs`).
 
 use std::collections::BTreeMap;
 use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::digest::Hasher;
 use waybill_types::{Digest, LedgerId, NodeId, TopicId};
 
-/// The partitions that have been asked to move, for as long as their topic lives.
+/// The requested placements, kept for as long as the topic exists.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Moves(BTreeMap<LedgerId, Vec<NodeId>>);
 
@@ -30,7 +30,7 @@ impl Moves {
         gone.iter().for_each(|ledger| drop(self.0.remove(ledger)));
     }
 
-    /// None while nothing has ever been moved: such a network's state is what it was before there were moves.
+    /// `None` while there are no moves, so that older state roots stay valid.
     pub(super) fn root(&self) -> Option<Digest> {
         (!self.0.is_empty()).then(|| {
             let mut encoded = Vec::new();
@@ -40,11 +40,11 @@ impl Moves {
     }
 }
 
-/// Set in the list's length where something follows it in the state. No list is as long.
+/// Flag in the list's length: more state follows. No list is that long.
 const MORE_FOLLOWS: u32 = 0x8000_0000;
 
 impl Moves {
-    /// Encodes the list, and says in its length whether something follows.
+    /// Encodes the list, with a flag in its length if more state follows.
     pub(super) fn encode_before(&self, more_follows: bool, out: &mut Vec<u8>) {
         let mark = if more_follows { MORE_FOLLOWS } else { 0 };
         (self.0.len() as u32 | mark).encode(out);
@@ -54,7 +54,7 @@ impl Moves {
         }
     }
 
-    /// Decodes the list, and whether something follows.
+    /// Decodes the list, and whether more state follows.
     pub(super) fn decode_before(input: &mut Reader) -> Result<(Self, bool), DecodeError> {
         let length = u32::decode(input)?;
         let mut moves = BTreeMap::new();

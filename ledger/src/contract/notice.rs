@@ -1,24 +1,25 @@
-//! What a topic's contract has said. Leaves only have outcomes; every replica derives the same notices when it executes them.
+//! Notices from a topic's WebAssembly contract. They are not in the leaves, which only hold outcomes: every replica
+//! derives the same notices during execution.
 
 use waybill_sandbox::Event;
 use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::{Commitment, Height, Offset, OrgId, codec_struct};
 
-/// One thing that a contract has said or done.
+/// One decision or event of a contract.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notice {
     /// The block.
     pub height: Height,
     /// Its time, in milliseconds since 1970.
     pub time_ms: u64,
-    /// Whose transaction has caused it.
+    /// The organisation whose transaction caused it.
     pub org: OrgId,
-    /// What it is.
+    /// What happened.
     pub kind: NoticeKind,
 }
 codec_struct!(Notice { height, time_ms, org, kind });
 
-/// The kinds of notices. `first` and `last` are a batch's offsets. Reasons are other people's text.
+/// The kinds of notices. `first` and `last` are a batch's offsets. Reasons are untrusted text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the fields are the same throughout")]
 pub enum NoticeKind {
@@ -30,9 +31,9 @@ pub enum NoticeKind {
     Released { first: Offset, last: Offset, reason: String },
     /// A held batch will never be read.
     Rejected { first: Offset, last: Offset, reason: String },
-    /// An event of the contract's own.
+    /// The contract emitted an event.
     Emitted(Event),
-    /// Somebody was not allowed to decide about a held batch.
+    /// A user was not allowed to release or reject a held batch.
     DecisionDenied { first: Offset, reason: String },
     /// A hook has trapped, or has exceeded a limit.
     Failed { reason: String },

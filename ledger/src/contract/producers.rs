@@ -1,10 +1,9 @@
-//! Idempotent producers (KIP-98), as Kafka's `ProducerStateManager` has them, so that exactly-once appends hold
-//! against Byzantine replicas too.
+//! Idempotent producers (KIP-98), with the semantics of Kafka's `ProducerStateManager`. Deduplication is part of the
+//! contract, so exactly-once appends also hold against Byzantine replicas.
 //!
-//! Two things differ from Kafka, because organisations do not trust each other here. Producer ids are counters that
-//! anyone can guess, so each organisation has a **namespace of its own**: the same id used by another one is another
-//! producer, and nobody can fence, block or claim somebody else's. And the number of producers is bounded **per
-//! organisation**, so that none can push another's out of memory.
+//! Two things differ from Kafka, because organisations do not trust each other. Producer ids are counters that anyone
+//! can guess, so each organisation has its **own namespace** and cannot fence, block or impersonate another's
+//! producers. And the number of producers is bounded **per organisation**, so that one cannot evict another's.
 
 use super::sharded::Sharded;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,18 +12,18 @@ use waybill_types::codec_struct;
 use waybill_types::transaction::Producer;
 use waybill_types::{Digest, Offset, OrgId, Rejection};
 
-/// How many batches of a producer are remembered, to recognise a repetition (Kafka's `NUM_BATCHES_TO_RETAIN`).
+/// How many batches per producer are kept to detect duplicates (Kafka's `NUM_BATCHES_TO_RETAIN`).
 pub const PRODUCER_BATCHES_REMEMBERED: usize = 5;
-/// A producer that has appended nothing for so long, in the ledger's time, is forgotten (Kafka's default of
+/// A producer is forgotten after being idle for this long in ledger time (Kafka's default for
 /// `producer.id.expiration.ms`).
 pub const PRODUCER_EXPIRATION_MS: u64 = 24 * 60 * 60 * 1000;
-/// How many producers of one organisation a partition remembers; one more, and the longest silent is forgotten.
+/// How many producers of one organisation a partition tracks. Beyond that, the one idle for longest is evicted.
 pub const PRODUCERS_PER_ORGANISATION_MAX: usize = 4096;
 
 /// An idempotent producer's newest batch on a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LastBatch {
-    /// The producer's epoch then.
+    /// The producer's epoch at that time.
     pub epoch: i16,
     /// The sequence number of its last record.
     pub last_sequence: i32,
@@ -42,7 +41,7 @@ impl LastBatch {
     }
 }
 
-/// What the sequence of a batch says.
+/// The result of checking a batch's sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sequenced {
     /// It is the next.
@@ -56,9 +55,9 @@ pub(super) enum Sequenced {
 #[derive(Clone, Debug)]
 pub(super) struct Producers {
     states: Sharded<ProducerKey, State>,
-    /// Derived: each organisation's producers, the longest silent first.
+    /// Derived: each organisation's producers, least recently active first.
     by_age: BTreeMap<OrgId, BTreeSet<(u64, i64)>>,
-    /// Derived: nobody has been silent since before this.
+    /// Derived: a lower bound on every producer's last activity.
     oldest_ms: u64,
 }
 
@@ -77,7 +76,7 @@ codec_struct!(State { epoch, last_ms, batches });
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Batches {
     count: usize,
-    /// The first `count` of these.
+    /// Only the first `count` entries are valid.
     recent: [Batch; PRODUCER_BATCHES_REMEMBERED],
 }
 
@@ -94,8 +93,8 @@ impl Producers {
         Producers { states: Sharded::default(), by_age: BTreeMap::new(), oldest_ms: u64::MAX }
     }
 
-    /// Where a batch stands in its producer's sequence. In Kafka's order: a repetition first, then the epoch, then the
-    /// sequence. A producer that is not remembered may begin anywhere. What other organisations do does not matter.
+    /// Checks a batch against its producer's history, in Kafka's order: duplicate, then epoch, then sequence. An
+    /// unknown producer may start at any sequence number. Other organisations' producers have no effect.
     pub fn check(&self, org: &OrgId, producer: &Producer, record_count: u32) -> Sequenced {
         let Some(state) = self.states.get(&(producer.id, org.clone())) else { return Sequenced::Next };
         if producer.epoch < state.epoch {
@@ -145,7 +144,7 @@ impl Producers {
         }
     }
 
-    /// Forgets who has been silent for too long.
+    /// Forgets producers that have been idle for too long.
     pub fn expire(&mut self, time_ms: u64) {
         let Some(limit_ms) = time_ms.checked_sub(PRODUCER_EXPIRATION_MS) else { return };
         if self.oldest_ms > limit_ms {
@@ -187,7 +186,7 @@ impl Producers {
         Producers { states: snapshot.0, ..producers }
     }
 
-    /// Notes when a producer was last heard of, and makes room if it is one too many.
+    /// Records a producer's latest activity, and evicts another if the organisation is over its limit.
     fn age(&mut self, org: &OrgId, id: i64, before_ms: u64, time_ms: u64) {
         self.oldest_ms = self.oldest_ms.min(time_ms);
         if !self.by_age.contains_key(org) {
@@ -197,7 +196,7 @@ impl Producers {
         ages.remove(&(before_ms, id));
         ages.insert((time_ms, id));
         if ages.len() > PRODUCERS_PER_ORGANISATION_MAX {
-            // Of those silent since the same block the one with the smallest id goes, but not the one just heard of.
+            // Ties are broken by the smallest id. The current producer is never evicted.
             let longest_silent = ages.iter().find(|(_, other)| *other != id).copied();
             if let Some(longest_silent) = longest_silent {
                 ages.remove(&longest_silent);
@@ -223,7 +222,7 @@ impl Batches {
         &self.recent[..self.count]
     }
 
-    /// Adds the newest; the oldest goes, if it is one too many.
+    /// Adds the newest batch, dropping the oldest if the list is full.
     fn push(&mut self, batch: Batch) {
         if self.count == PRODUCER_BATCHES_REMEMBERED {
             self.recent.rotate_left(1);

@@ -1,23 +1,23 @@
-//! By which everybody can tell what retention has made due: how far the log was at times past.
+//! Marks of where the log ended at earlier times, from which any replica can tell what retention has made due.
 //!
-//! The owner's nodes delete what is due. Should none of them be there for an hour, anybody may do it in their place, and the contract
-//! must be able to check that without knowing every batch. So it keeps a few marks. A mark is coarse: it may let others delete later
-//! than the owner could, and never earlier.
+//! Normally the owner's nodes delete expired batches. If they have not done so after an hour, any node may, and the
+//! contract must be able to check that without knowing every batch. So it keeps a few marks. Marks are coarse: they may
+//! let others delete later than the owner could, but never earlier.
 
 use std::sync::Arc;
 use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::transaction::Retention;
 use waybill_types::{Offset, codec_struct};
 
-/// How long others leave it to the owner. Timestamps may be ahead of the ledger's time by as much, so that no record goes before its own
-/// time has come.
+/// How long only the owner may delete. Timestamps can be ahead of the ledger's time by this much, so the delay also
+/// keeps others from deleting a record before it has expired.
 const LEFT_TO_OWNER_MS: u64 = super::TIMESTAMP_AFTER_MAX_MS;
-/// How many marks there are within what is kept, by time and by bytes each.
+/// How many marks span the retention period, and likewise the retention size.
 const MARKS_PER_RETENTION: u64 = 64;
-/// With more marks every second one goes.
+/// Above this number, every second mark is dropped.
 const MARKS_MAX: usize = 512;
 
-/// All batches before `offset` were appended up to `time_ms`, and have so many bytes together, counted from the first mark on.
+/// All batches before `offset` were appended by `time_ms`. Their total size since the first mark is `bytes`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark {
     offset: Offset,
@@ -26,10 +26,10 @@ pub struct Mark {
 }
 codec_struct!(Mark { offset, time_ms, bytes });
 
-/// The marks of one partition, ascending. None while it has no retention.
+/// The marks of one partition, in ascending order. Empty while it has no retention limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Marks {
-    /// Those that stay. Shared with snapshots.
+    /// The marks that no longer move. Shared with snapshots.
     fixed: Arc<Vec<Mark>>,
     /// The log's end. It moves with each batch.
     end: Option<Mark>,
@@ -41,12 +41,12 @@ impl Marks {
         self.end.is_none()
     }
 
-    /// Begins where the log ends.
+    /// Starts marking at the current end of the log.
     pub(super) fn begin(&mut self, offset: Offset, time_ms: u64) {
         self.end.get_or_insert(Mark { offset, time_ms, bytes: 0 });
     }
 
-    /// The log ends at `offset` now, with so many more bytes.
+    /// Moves the end of the log to `offset`, after `bytes` more bytes.
     pub(super) fn append(&mut self, retention: Retention, offset: Offset, time_ms: u64, bytes: u64) {
         let Some(end) = self.end else { return };
         let is_apart = |last: &Mark| {
@@ -69,14 +69,14 @@ impl Marks {
         self.end = Some(Mark { offset, time_ms, bytes: end.bytes + bytes });
     }
 
-    /// The log begins at `offset` now.
+    /// Drops the marks before the new log start `offset`.
     pub(super) fn cut(&mut self, offset: Offset) {
         if self.fixed.first().is_some_and(|first| first.offset < offset) {
             Arc::make_mut(&mut self.fixed).retain(|mark| mark.offset >= offset);
         }
     }
 
-    /// Up to where everybody may delete by now.
+    /// The offset up to which any node may delete now.
     pub fn due(&self, retention: Retention, now_ms: u64) -> Option<Offset> {
         let marks = || self.fixed.iter().chain(&self.end);
         let is_past = |time_ms: u64, kept_ms: u64| {
@@ -108,7 +108,7 @@ impl Codec for Marks {
             before.offset <= after.offset && before.time_ms <= after.time_ms && before.bytes <= after.bytes
         };
         if !marks.is_sorted_by(ascend) {
-            return Err(DecodeError::Invalid("marks do not ascend"));
+            return Err(DecodeError::Invalid("retention marks are not in ascending order"));
         }
         let end = marks.pop();
         Ok(Marks { fixed: Arc::new(marks), end })

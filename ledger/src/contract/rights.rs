@@ -1,4 +1,4 @@
-//! Who may do what, by the configuration of a ledger.
+//! The rights that a ledger's configuration gives each organisation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use waybill_types::digest::Hasher;
@@ -10,8 +10,8 @@ pub(crate) const ORGANISATIONS_MAX: usize = 1024;
 /// How many nodes a configuration can name as origins.
 pub(crate) const ORIGINS_MAX: usize = 4096;
 
-/// Whether an organisation may read this ledger's batches: the owner and the readers. To have written is not enough,
-/// as Kafka's `Write` does not imply `Read`.
+/// Whether an organisation may read this ledger's batches: the owner and the readers may. As in Kafka, `Write` does not
+/// imply `Read`.
 pub fn may_read(config: &Config, org: &OrgId) -> bool {
     *org == config.owner || config.readers.contains(org)
 }
@@ -21,7 +21,7 @@ pub fn may_write(config: &Config, org: &OrgId) -> bool {
     *org == config.owner || config.writers.contains(org)
 }
 
-/// Whether a configuration is bounded and means one thing only.
+/// Whether a configuration is within its limits and unambiguous.
 pub(super) fn well_formed(config: &Config) -> bool {
     config.readers.len() <= ORGANISATIONS_MAX
         && config.writers.len() <= ORGANISATIONS_MAX
@@ -34,12 +34,13 @@ pub(super) fn well_formed(config: &Config) -> bool {
         && i32::try_from(config.batch_bytes_limit).is_ok()
 }
 
-/// What stands for a configuration in a contract's state.
+/// The digest that represents a configuration in a contract's state.
 pub(super) fn config_digest(config: &Config) -> Digest {
     Hasher::digest(b"waybill-config-v1", &config.to_bytes())
 }
 
-/// What one origin may do, looked up once per transaction instead of searched in the configuration's lists.
+/// One origin's rights, precomputed so that a transaction needs one lookup instead of a search through the
+/// configuration.
 #[derive(Clone, Debug)]
 pub(super) struct Rights {
     pub org: OrgId,
@@ -47,9 +48,9 @@ pub(super) struct Rights {
     pub writes: bool,
 }
 
-/// What each origin may do by a configuration.
+/// Computes each origin's rights from a configuration.
 pub(super) fn rights_of(config: &Config, origins: &[Member]) -> BTreeMap<NodeId, Rights> {
-    // As `may_read` and `may_write` have it, but not by searching long lists for each of many origins.
+    // Same result as `may_read` and `may_write`, without a linear search per origin.
     let (readers, writers): (BTreeSet<_>, BTreeSet<_>) =
         (config.readers.iter().collect(), config.writers.iter().collect());
     let rights = |org: &OrgId| {

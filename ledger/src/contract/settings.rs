@@ -1,4 +1,4 @@
-//! The topic settings that the ledgers themselves obey. All others are the gateways' business.
+//! The topic settings that the ledgers enforce. Gateways handle all others.
 
 use waybill_types::conditions::{Binding, Conditions, Runtime, Sealing};
 use waybill_types::transaction::Retention;
@@ -7,13 +7,13 @@ use waybill_types::{Digest, Rules};
 /// Kafka's default of `max.message.bytes`: 1 MiB and a record batch's overhead.
 pub const BATCH_BYTES_LIMIT_DEFAULT: u32 = 1_048_588;
 
-/// Who has a topic's blocks besides the nodes that order them.
+/// Which nodes, other than the replicas, get a topic's blocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Visibility {
-    /// Every node of the network, in its global ledger: whoever witnesses can tell what was delivered.
+    /// Every node of the network, in its global ledger. Any witness can audit deliveries.
     #[default]
     Network,
-    /// The nodes of those who own, read or write it. The global ledger has only headers and certificates.
+    /// Only the nodes of its owner, readers and writers. The global ledger has just headers and certificates.
     Parties,
 }
 
@@ -44,7 +44,7 @@ impl Default for Settings {
     }
 }
 
-/// A setting whose value the ledgers cannot obey.
+/// A setting has an invalid value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{name}={value} is not {expected}")]
 pub struct SettingsError {
@@ -54,7 +54,7 @@ pub struct SettingsError {
 }
 
 impl Settings {
-    /// Reads the settings given as text; those that it does not know it leaves to others.
+    /// Parses the settings that ledgers enforce, and ignores all others.
     pub fn parse(settings: &[(String, String)]) -> Result<Self, SettingsError> {
         let mut parsed = Settings::default();
         let mut retention = Retention { time_ms: None, bytes: None };
@@ -80,7 +80,8 @@ impl Settings {
                         _ => return Err(error("network or parties")),
                     };
                 }
-                // Programs of release 0.1 take whatever is said there, and all have to decide alike: gateways check it. -1 is no limit.
+                // Release 0.1 accepts any value here and all replicas must agree, so only gateways validate it. -1
+                // means no limit.
                 "retention.ms" => retention.time_ms = value.parse().ok(),
                 "retention.bytes" => retention.bytes = value.parse().ok(),
                 "cleanup.policy" => {
@@ -94,7 +95,8 @@ impl Settings {
         Ok(parsed)
     }
 
-    /// The limits that any replica may enforce in the owner's place. The contract does not know the size of a compacted partition.
+    /// The limits that any replica may enforce on the owner's behalf. They exclude the size of a compacted partition,
+    /// which the contract does not know.
     pub fn retention_for_replicas(&self) -> Option<Retention> {
         let bytes = |kept: Retention| kept.bytes.filter(|_| !self.compacted);
         let kept = self.retention.map(|kept| Retention { bytes: bytes(kept), ..kept });
@@ -102,8 +104,8 @@ impl Settings {
     }
 }
 
-/// The conditions that these settings give a ledger which follows these rules. Values that mean nothing set none: the first rules accept
-/// any, so gateways check them.
+/// The conditions that these settings impose under these rules. Invalid values are ignored: rules 0.1 accept any value,
+/// so only gateways validate them.
 pub fn conditions(settings: &[(String, String)], rules: Rules) -> Conditions {
     if !rules.know_conditions() {
         return Conditions::default();

@@ -1,5 +1,5 @@
-//! A map in shards, for state that is large and changes in few places: a checkpoint hashes, and the first change after
-//! a snapshot copies, only the shards that have changed.
+//! A sharded map, for large state that changes in few places. A checkpoint rehashes only the shards that changed, and a
+//! write after a snapshot copies only the shard that it touches.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ pub(super) const SHARDS: usize = 64;
 
 /// A key that knows its shard.
 pub(super) trait ShardKey: Ord {
-    /// Below [`SHARDS`].
+    /// The shard's index, below [`SHARDS`].
     fn shard(&self) -> usize;
 }
 
@@ -24,14 +24,14 @@ impl ShardKey for (i64, OrgId) {
     }
 }
 
-/// Topics: by the high bits, so that shard after shard is in the order of ids.
+/// Topics: by the high bits, so that iterating over the shards visits ids in order.
 impl ShardKey for TopicId {
     fn shard(&self) -> usize {
         usize::from(self.0[0]) * SHARDS / 256
     }
 }
 
-/// Names: by all characters, since they often differ in few.
+/// Names: by all characters, since names often differ in only a few.
 impl ShardKey for str {
     fn shard(&self) -> usize {
         self.bytes().fold(0, |sum: usize, byte| sum.wrapping_mul(31).wrapping_add(usize::from(byte))) % SHARDS
@@ -47,9 +47,9 @@ impl ShardKey for String {
 /// A clone shares everything with the original until one of them changes.
 #[derive(Clone, Debug)]
 pub(super) struct Sharded<K, V> {
-    /// None at all until something is inserted: a node has thousands of maps that stay empty.
+    /// Empty until the first insert, because a node has thousands of maps that are never used.
     shards: Vec<Shard<K, V>>,
-    /// The digest of the whole, unless something has changed since it was computed.
+    /// The cached digest of the whole map. Cleared by any change.
     root: Option<Digest>,
 }
 
@@ -83,7 +83,7 @@ impl<K: ShardKey + Clone, V: Clone> Sharded<K, V> {
         self.shards.iter().flat_map(|shard| shard.map.iter())
     }
 
-    /// The part of the map that has, or would have, this key; it counts as changed.
+    /// The shard for this key, which is marked as changed.
     pub fn shard_mut<Q: ShardKey + ?Sized>(&mut self, key: &Q) -> &mut BTreeMap<K, V>
     where
         K: Borrow<Q>,
@@ -108,8 +108,8 @@ impl<K: ShardKey + Clone, V: Clone> Sharded<K, V> {
         if self.contains_key(key) { self.shard_mut(key).remove(key) } else { None }
     }
 
-    /// The digest over all shards' digests. `tags` are for the whole and for a shard; `encode` gives what counts of an
-    /// entry.
+    /// The digest over all shards' digests. `tags` are the domain tags of the map and of a shard. `encode` writes the
+    /// part of an entry that is hashed.
     pub fn root(&mut self, tags: [&[u8]; 2], encode: impl Fn(&K, &V, &mut Vec<u8>)) -> Digest {
         if let Some(root) = self.root {
             return root;
@@ -168,7 +168,7 @@ impl<K: ShardKey + Clone + Codec, V: Clone + Codec> Codec for Sharded<K, V> {
             let pairs: Vec<(K, V)> = Codec::decode(input)?;
             if !pairs.is_sorted_by(|left, right| left.0 < right.0) || pairs.iter().any(|(key, _)| key.shard() != number)
             {
-                return Err(DecodeError::Invalid("a shard's entries are not in their order"));
+                return Err(DecodeError::Invalid("a shard's entries are not in ascending order"));
             }
             if let Some((first, _)) = pairs.first().cloned() {
                 *sharded.shard_mut(&first) = pairs.into_iter().collect();

@@ -1,9 +1,9 @@
-//! The contract of the system ledger: which organisations and nodes there are ([`Roster`]), which topics, whose they are, and
-//! which nodes order them.
+//! The contract of the system ledger. It tracks the organisations and nodes ([`Roster`]), the topics and their owners,
+//! and which nodes order each partition.
 //!
-//! The same state is kept in two places, by the same code: by a replica of the system ledger, which executes
-//! ([`Partition`](crate::partition::Partition)), and by every node's global ledger, which [replays](SystemState::replay)
-//! what a quorum has certified.
+//! The same code maintains this state in two places: in each replica of the system ledger, which executes blocks
+//! ([`Partition`](crate::partition::Partition)), and in every node's global ledger, which
+//! [replays](SystemState::replay) certified blocks.
 
 use super::access::{Access, Request};
 use super::modules::Modules;
@@ -37,10 +37,10 @@ use waybill_types::{
 pub const PARTITIONS_PER_TOPIC_MAX: usize = 10_000;
 /// How many partitions all topics of one organisation can have together.
 pub const PARTITIONS_PER_ORGANISATION_MAX: usize = 50_000;
-/// How many bytes all topics of one organisation can take together, encoded: every node holds them in memory.
+/// The maximum encoded size of all topics of one organisation. Every node keeps them in memory.
 pub const TOPIC_BYTES_PER_ORGANISATION_MAX: usize = 32 << 20;
-/// How many topics one organisation can have deleted: their ids are remembered, since an id used again would be the
-/// same ledger.
+/// How many topics one organisation can have deleted. Their ids are kept, because a reused id would name the same
+/// ledger.
 pub const DELETED_TOPICS_PER_ORGANISATION_MAX: usize = 100_000;
 /// How many replicas a partition can have.
 pub const REPLICAS_MAX: usize = 10;
@@ -55,24 +55,24 @@ const SEALING_KEYS_FOLLOW: u32 = 0x8000_0000;
 /// What a block of the system ledger has changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SystemEvent {
-    /// The topic exists from now on: its replicas start its partitions.
+    /// A topic was created. Its replicas start its partitions.
     TopicCreated(Arc<Topic>),
-    /// The topic has further partitions from now on: their replicas start them.
+    /// Partitions were added to a topic. Their replicas start them.
     PartitionsAdded(Arc<Topic>),
-    /// The topic is gone: its replicas stop its partitions.
+    /// A topic was deleted. Its replicas stop its partitions.
     TopicDeleted(Arc<Topic>),
-    /// Partitions of the topic are to be ordered by other nodes: their replicas vote for these.
+    /// Partitions of a topic were assigned to other nodes. The current replicas vote for the new ones.
     PartitionsMoved(Arc<Topic>),
-    /// An organisation has joined, changed or left: every ledger's replicas vote for what follows from that.
+    /// An organisation joined, changed or left. The replicas of every ledger vote for the resulting changes.
     NetworkChanged,
-    /// Who may use topics, a topic's settings or its holds on partners have changed, or somebody offers or asks for access.
+    /// Access rules, topic settings, holds on partners, offers or access requests changed.
     AccessChanged,
     /// An organisation has installed a contract.
     ContractInstalled,
 }
 
 impl SystemEvent {
-    /// The only topic that it is about; none if it may be about several.
+    /// The topic that the event concerns, or `None` if it may concern several.
     pub fn topic(&self) -> Option<&Arc<Topic>> {
         match self {
             SystemEvent::TopicCreated(topic)
@@ -92,16 +92,16 @@ pub struct SystemState {
     config_digest: Digest,
     /// Derived from the configuration.
     founders: Arc<Founders>,
-    /// Those in force. Derived from the configuration and the ledger's epochs.
+    /// The rules in force. Derived from the configuration and the ledger's epochs.
     rules: Rules,
     roster: Arc<Roster>,
-    /// Only of nodes that are in the network.
+    /// Only for nodes that are currently in the network.
     sealing_keys: Arc<BTreeMap<NodeId, SealingKey>>,
     topics: Arc<Topics>,
     moves: Arc<Moves>,
     access: Arc<Access>,
     modules: Arc<Modules>,
-    /// The digest of the state, unless it has changed since it was computed.
+    /// The cached digest of the state. Cleared by any change.
     root: Option<Digest>,
 }
 
@@ -110,9 +110,9 @@ struct Topics {
     by_id: Sharded<TopicId, Living>,
     /// Derived: ids by [`collision_key`], ascending.
     by_name: Sharded<String, Vec<TopicId>>,
-    /// Whose they were.
+    /// The ids of deleted topics, with their owners.
     deleted: Sharded<TopicId, OrgId>,
-    /// Derived: what limits are held against, so that nothing is counted over all topics.
+    /// Derived: running totals, so that checking a limit does not scan all topics.
     totals: BTreeMap<OrgId, Totals>,
 }
 
@@ -120,12 +120,12 @@ struct Topics {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Living {
     topic: Arc<Topic>,
-    /// Of its encoding: a topic can be large, and the state's root needs each one's again and again.
+    /// The digest of its encoding. Cached, because a topic can be large and every state root needs it.
     digest: Digest,
     bytes: usize,
 }
 
-/// What one organisation has.
+/// One organisation's usage of its limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Totals {
     partitions: usize,
@@ -162,7 +162,7 @@ impl SystemState {
         &self.roster
     }
 
-    /// What the network has begun with.
+    /// The nodes and rules that the network started with.
     pub fn founders(&self) -> &Founders {
         &self.founders
     }
@@ -172,7 +172,7 @@ impl SystemState {
         self.rules
     }
 
-    /// These rules are in force from the next block on.
+    /// Switches to these rules from the next block on.
     pub(super) fn follow(&mut self, rules: Rules) {
         self.rules = rules;
     }
@@ -187,12 +187,12 @@ impl SystemState {
         self.sealing_keys.get(&node).copied()
     }
 
-    /// Whose node this is, or was.
+    /// The organisation of a current or former node.
     pub fn org_of(&self, node: NodeId) -> Option<&OrgId> {
         self.roster.owner(node)
     }
 
-    /// The `beginnings` that a new or enlarged topic must have now.
+    /// The `beginnings` for a topic that is created, or given more partitions, in the current state.
     pub fn beginnings(&self, topic: Option<&Topic>) -> Vec<Beginning> {
         let next = topic.map_or(0, |topic| topic.partitions.len() as u32);
         let before = topic.map_or(self.founders(), |topic| topic.founders(next, self.founders()));
@@ -221,7 +221,7 @@ impl SystemState {
         self.topics.by_id.get(&id).map(|living| &living.topic)
     }
 
-    /// Whether there was a topic with this id.
+    /// Whether a topic with this id has been deleted.
     pub fn is_deleted(&self, id: TopicId) -> bool {
         self.topics.deleted.contains_key(&id)
     }
@@ -241,17 +241,17 @@ impl SystemState {
         self.topics_named(name).find(|topic| topic.owner == *owner)
     }
 
-    /// An organisation's topic whose name is the same as this one to Kafka's metrics, which turn `.` into `_`.
+    /// An organisation's topic whose name collides with this one in Kafka's metrics, which turn `.` into `_`.
     pub fn colliding_topic(&self, owner: &OrgId, name: &str) -> Option<&Arc<Topic>> {
         self.topics.colliding(name).find(|topic| topic.owner == *owner)
     }
 
-    /// Since which system block an organisation has had access to another one's topic, if it has.
+    /// The height of the system block since which an organisation has had access to another's topic, if it has access.
     pub fn shared_since(&self, topic: &Topic, org: &OrgId) -> Option<Height> {
         self.access.since(topic, org)
     }
 
-    /// What an owner lets its partners do: its rules, and for each topic those with whom it was created.
+    /// An owner's access rules, including implicit ones for the partners that each topic was created with.
     pub fn partner_rules(&self, owner: &OrgId) -> BTreeSet<PartnerRule> {
         let rules = self.access.rules(owner).map(|(rule, _)| rule.clone());
         let first = self.topics().filter(|topic| topic.owner == *owner).flat_map(|topic| {
@@ -266,12 +266,12 @@ impl SystemState {
         rules.chain(first).collect()
     }
 
-    /// What owners offer, with their descriptions.
+    /// All offers, with their owners and descriptions.
     pub fn offers(&self) -> impl Iterator<Item = (&OrgId, &TopicPattern, &str)> {
         self.access.offers()
     }
 
-    /// Who asks for what, of what has not been approved.
+    /// All access requests that have not been approved, with their requesters.
     pub fn access_requests(&self) -> impl Iterator<Item = (&OrgId, &AccessRequest, &Request)> {
         self.access.requests()
     }
@@ -281,24 +281,26 @@ impl SystemState {
         &self.modules
     }
 
-    /// Which nodes the owner of a partition wants to order it, if it has ever asked for others than the first.
+    /// The placement that a partition's owner has requested, if it has ever moved the partition.
     pub fn wanted(&self, ledger: LedgerId) -> Option<&[NodeId]> {
         self.moves.wanted(ledger)
     }
 
-    /// Every partition whose owner has ever asked for others than its first replicas, with those that it wants.
+    /// Every partition that its owner has ever moved, with the requested placement.
     pub fn moves(&self) -> impl Iterator<Item = (LedgerId, &[NodeId])> {
         self.moves.iter()
     }
 
-    /// Who is to order a ledger that these order now: those whom its owner wants, with the keys that they have by now. In the
-    /// place of a node that has left comes another one of its organisation, else one of an organisation without a replica, or
-    /// nobody if there is none. Where a topic is for its parties, nobody else comes to order it but at its owner's wish.
+    /// The replicas that should follow `now`: the nodes that the owner wants, with their current keys.
+    ///
+    /// A node that has left is replaced by another node of its organisation, otherwise by a node of an organisation
+    /// without a replica, otherwise by nobody. A topic with `waybill.visibility=parties` gets a replica outside its
+    /// parties only if its owner asks for it.
     pub fn successors(&self, ledger: LedgerId, now: &Membership) -> Option<Vec<Member>> {
         let ordering: Vec<NodeId> = now.members.iter().map(|member| member.node).collect();
         let wanted = self.wanted(ledger).unwrap_or(&ordering);
         let mut seats: Vec<Option<&Member>> = wanted.iter().map(|node| self.node(*node)).collect();
-        // Whoever has come in already stays, so that the next one who joins does not take the place.
+        // Prefer current replicas, so that a node that joins later does not displace an earlier replacement.
         let there = now.members.iter().filter_map(|member| self.node(member.node));
         let candidates: Vec<&Member> = there.chain(self.roster.members()).collect();
         let topic = self.topic(ledger.topic);
@@ -325,7 +327,7 @@ impl SystemState {
         self.topic(ledger.topic)?.first_membership(ledger.partition, self.founders())
     }
 
-    /// The first body of a partition's ledger: every node computes the same.
+    /// The first body of a partition's ledger. Every node computes the same one.
     pub fn first_body(&self, ledger: LedgerId) -> Option<Body> {
         let topic = self.topic(ledger.topic).filter(|topic| (ledger.partition as usize) < topic.partitions.len())?;
         Some(topic.first_body(ledger.partition, self.founders()))
@@ -337,7 +339,7 @@ impl SystemState {
         Some(topic.cluster(network, ledger.partition, self.founders()))
     }
 
-    /// What the contract would say to this transaction; the state stays as it is.
+    /// Checks a transaction without changing the state.
     pub fn check(&self, call: &Call, transaction: &Transaction) -> Result<(), Rejection> {
         let Some(Member { org, .. }) = self.node(call.origin) else { return Err(Rejection::NotAuthorised) };
         match transaction {
@@ -352,7 +354,7 @@ impl SystemState {
                     ChangeError::Invalid(_) => Rejection::Invalid,
                 })
             }
-            // Replicas agree to none of the following by older rules.
+            // Under older rules, replicas accept none of the following.
             Transaction::System(_) if !self.rules.policies_can_change() => Err(Rejection::Invalid),
             Transaction::System(SystemChange::AlterAccess(change)) => {
                 self.access.check_rules(org, change, |partner| self.roster.part(partner).is_some())
@@ -375,8 +377,8 @@ impl SystemState {
         }
     }
 
-    /// Takes over what a quorum has certified: the leaves of one block of the system ledger, in order. The first
-    /// block's configuration makes the state, so a node starts with `None`.
+    /// Applies the leaves of one certified block of the system ledger, in order. The first block's configuration
+    /// creates the state, so a node starts with `None`.
     pub fn replay(state: &mut Option<SystemState>, leaves: &[Leaf]) -> Vec<SystemEvent> {
         let mut events = Vec::new();
         for leaf in leaves {
@@ -389,7 +391,7 @@ impl SystemState {
                         Call { origin: header.origin, height: leaf.height, time_ms: leaf.time_ms, next_offset: 0 };
                     events.extend(state.change(&call, change));
                 }
-                // Nothing that is replayed depends on rules: it does not matter that they begin behind the block.
+                // New rules only start after this block, but switching early is safe: replay does not depend on them.
                 (Some(state), Some(_), Transaction::Reconfigure(next), Outcome::Reconfigured) => {
                     state.follow(wanted_rules(&next.left).map_or(state.rules, |wanted| wanted.max(state.rules)));
                 }
@@ -410,8 +412,7 @@ impl SystemState {
         (Outcome::Recorded, event)
     }
 
-    /// The digest over the whole state: of the configuration, the topics and the deleted ids. Only what has changed is
-    /// hashed again.
+    /// The digest of the whole state: configuration, topics and deleted ids. Only changed parts are rehashed.
     pub(super) fn root(&mut self) -> Digest {
         if let Some(root) = self.root {
             return root;
@@ -489,7 +490,7 @@ impl SystemState {
         if self.totals(org).deleted < DELETED_TOPICS_PER_ORGANISATION_MAX { Ok(()) } else { Err(Rejection::Invalid) }
     }
 
-    /// Nothing but the partitions may differ, and those that are there stay: their ledgers have begun.
+    /// Only the partitions may differ, and existing ones must stay, because their ledgers have started.
     fn check_add(&self, org: &OrgId, add: &AddPartitions) -> Result<(), Rejection> {
         let Living { topic, bytes, .. } = self.topics.by_id.get(&add.topic.id).ok_or(Rejection::UnknownTopic)?;
         if topic.owner != *org {
@@ -532,7 +533,8 @@ impl SystemState {
 
     fn check_settings(&self, org: &OrgId, change: &AlterSettings) -> Result<(), Rejection> {
         let topic = self.owned(org, change.topic)?;
-        // Who has a topic's blocks cannot be taken back, nor can those who came too late have had them.
+        // Visibility is fixed: blocks that were distributed cannot be recalled, and earlier ones were never sent to
+        // outsiders.
         let stays = Settings::parse(&change.applied_to(&topic.policy.settings))
             .is_ok_and(|settings| settings.visibility == topic.visibility());
         let settings = change.applied_to(&topic.policy.settings);
@@ -551,8 +553,8 @@ impl SystemState {
             && distinct.iter().all(|org| self.roster.part(org).is_some())
     }
 
-    /// Whether a partition can be ordered by these: 3f + 1 different known nodes, of as many organisations as there are at most, since two
-    /// replicas of one organisation are two faults at once.
+    /// Whether these nodes are a valid placement: 3f + 1 distinct known nodes, spread over as many organisations as
+    /// possible, since two replicas of one organisation count as two faults at once.
     pub fn check_placement(&self, placement: &[NodeId]) -> bool {
         if placement.len() % 3 != 1 || placement.len() > REPLICAS_MAX {
             return false;
@@ -568,7 +570,8 @@ impl SystemState {
         nodes.len() == placement.len() && (is_apart || is_shared && is_certifiable(replicas.into_values()))
     }
 
-    /// A network that began with fewer organisations than replicas shares trust, and its founders have said so.
+    /// Whether the network was founded with too few organisations to tolerate a faulty one. Its founders had to allow
+    /// that explicitly.
     pub fn shares_trust(&self) -> bool {
         self.founding_organisations() < BFT_FACTOR_MIN
     }
@@ -618,7 +621,7 @@ impl SystemState {
             SystemChange::ChangeNetwork(change) => {
                 Arc::make_mut(&mut self.roster).apply(change);
                 Arc::make_mut(&mut self.sealing_keys).retain(|node, _| self.roster.member(*node).is_some());
-                // A rule may name who comes or goes.
+                // An access rule may name an organisation that joins or leaves.
                 self.renew_policies(|access, topic| access.has_rules(&topic.owner));
                 Some(SystemEvent::NetworkChanged)
             }
@@ -674,7 +677,7 @@ impl SystemState {
         }
     }
 
-    /// Derives the policies in force anew, of those topics for which they may have changed.
+    /// Recomputes the policies of the topics for which `may_differ` is true.
     fn renew_policies(&mut self, may_differ: impl Fn(&Access, &Topic) -> bool) {
         if self.access.is_empty() && self.topics().all(|topic| Arc::ptr_eq(&topic.policy, &topic.created_with)) {
             return;
@@ -693,7 +696,7 @@ impl SystemState {
 }
 
 impl Topics {
-    /// Those whose names are the same to Kafka's metrics.
+    /// The topics whose names collide with this one in Kafka's metrics.
     fn colliding(&self, name: &str) -> impl Iterator<Item = &Arc<Topic>> {
         let ids = self.by_name.get(&*collision_key(name)).into_iter().flatten();
         ids.filter_map(|id| self.by_id.get(id)).map(|living| &living.topic)
@@ -713,7 +716,7 @@ impl Topics {
         self.by_id.insert(topic.id, Living { topic, digest, bytes });
     }
 
-    /// Puts a topic with another policy in the place of the same one.
+    /// Replaces a stored topic by the same topic with a different policy.
     fn replace(&mut self, topic: Arc<Topic>) {
         if let Some(living) = self.by_id.get(&topic.id).cloned() {
             self.by_id.insert(topic.id, Living { topic, ..living });
@@ -748,12 +751,12 @@ impl Topics {
     }
 }
 
-/// What a topic will take, encoded: its creation, with the owner and where it was created.
+/// The encoded size that a topic will have: its creation, owner, and creation time and height.
 fn topic_bytes(owner: &OrgId, create: &CreateTopic) -> usize {
     create.to_bytes().len() + owner.to_bytes().len() + size_of::<u64>() + size_of::<Height>()
 }
 
-/// A configuration that says nothing of it is none that a network begins with: nobody is in it.
+/// A configuration without `founding` cannot start a network, so it yields one without organisations.
 fn founding_of(config: &Config) -> Founding {
     config.founding.clone().unwrap_or(Founding { parts: Vec::new(), approval_percent: 50 })
 }
@@ -781,7 +784,7 @@ impl PartialEq for SystemState {
 
 impl Eq for SystemState {}
 
-/// Set in the number of deleted topics where installed modules follow them.
+/// Flag in the number of deleted topics: the installed modules follow them.
 const MODULES_FOLLOW: u32 = 0x8000_0000;
 
 impl Codec for SystemState {
@@ -831,7 +834,7 @@ impl Codec for SystemState {
         let mut known = Topics::default();
         for topic in topics {
             if known.colliding(&topic.name).any(|other| other.owner == topic.owner) {
-                return Err(DecodeError::Invalid("two topics of an organisation have one name"));
+                return Err(DecodeError::Invalid("two topics of one organisation have the same name"));
             }
             known.add(Arc::new(topic));
         }

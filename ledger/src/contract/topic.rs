@@ -1,4 +1,4 @@
-//! A topic: what it was created with, for good, and its policy, which its owner can change.
+//! A topic: its creation data, which never changes, and its policy, which its owner can change.
 
 use super::{PartnerHold, Settings, Visibility, conditions};
 use std::collections::BTreeMap;
@@ -13,11 +13,11 @@ use waybill_types::{
 /// A topic as the system ledger knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
-    /// Its id: a name used again is another topic.
+    /// Its id. A topic recreated under the same name gets a different one.
     pub id: TopicId,
     /// Its owner's name for it.
     pub name: String,
-    /// Whose it is.
+    /// The organisation that owns it.
     pub owner: OrgId,
     /// For each partition the nodes that run its replicas, in the order of their indices.
     pub partitions: Vec<Vec<NodeId>>,
@@ -27,18 +27,19 @@ pub struct Topic {
     pub created_height: Height,
     /// See [`CreateTopic::beginnings`].
     pub beginnings: Vec<Beginning>,
-    /// The policy with which it was created. It never changes: partitions' ledgers begin with it, and their ids derive from that.
+    /// The policy that it was created with. This never changes: it is in the partitions' first blocks, from which their
+    /// cluster ids derive.
     pub created_with: Arc<Policy>,
     /// The policy in force. Derived from the owner's rules and changes.
     pub policy: Arc<Policy>,
-    /// When what the policy allows ends, where it does, in milliseconds since 1970.
+    /// The expiry times of access granted for a limited time, in milliseconds since 1970.
     pub(super) ends: Arc<BTreeMap<(OrgId, PartnerOperation), u64>>,
     /// The latest hold on each partner, ended ones included.
     pub(super) partner_holds: Arc<BTreeMap<OrgId, PartnerHold>>,
 }
 
 impl Topic {
-    /// A topic with the policy that it is created with.
+    /// Creates a topic with its initial policy.
     pub fn new(owner: OrgId, create: &CreateTopic, created_ms: u64, created_height: Height) -> Self {
         let created_with = Arc::new(Policy {
             readers: create.readers.clone(),
@@ -65,23 +66,23 @@ impl Topic {
         (0..self.partitions.len()).map(|partition| LedgerId::new(self.id, partition as u32))
     }
 
-    /// Who has its blocks. This is decided for good when it is created.
+    /// Which nodes get its blocks. Fixed at creation.
     pub fn visibility(&self) -> Visibility {
         // The contract has checked the settings before it accepted the topic.
         Settings::parse(&self.created_with.settings).unwrap_or_default().visibility
     }
 
-    /// Who owns, reads or writes it.
+    /// Its owner, readers and writers.
     pub fn parties(&self) -> impl Iterator<Item = &OrgId> {
         [&self.owner].into_iter().chain(&self.policy.readers).chain(&self.policy.writers)
     }
 
-    /// Whether an organisation may have its blocks without having been asked to order them.
+    /// Whether an organisation may get its blocks without running one of its replicas.
     pub fn is_open_to(&self, org: &OrgId) -> bool {
         self.visibility() == Visibility::Network || self.parties().any(|party| party == org)
     }
 
-    /// Whether an organisation may read or write it at a time. The owner may always.
+    /// Whether an organisation may read or write it at the given time. The owner always may.
     pub fn allows(&self, org: &OrgId, operation: PartnerOperation, now_ms: u64) -> bool {
         let allowed = match operation {
             PartnerOperation::Read => &self.policy.readers,
@@ -91,12 +92,13 @@ impl Topic {
         *org == self.owner || allowed.contains(org) && goes_on()
     }
 
-    /// When an organisation's access ends, in milliseconds since 1970; none if it does not, or if it has none.
+    /// When an organisation's access expires, in milliseconds since 1970. `None` if it has unlimited access or none at
+    /// all.
     pub fn end(&self, org: &OrgId, operation: PartnerOperation) -> Option<u64> {
         self.ends.get(&(org.clone(), operation)).copied()
     }
 
-    /// Whether some access ends at a set time.
+    /// Whether any access has an expiry time.
     pub fn has_timed_access(&self) -> bool {
         !self.ends.is_empty()
     }
@@ -126,9 +128,10 @@ impl Topic {
         self.hold_on(org).is_some_and(|hold| hold.scope.pauses(operation))
     }
 
-    /// The configuration that a partition which follows these rules is to get from the owner; none if it has it.
+    /// The configuration that the owner should submit to a partition under these rules, or `None` if the partition is
+    /// up to date.
     pub fn next_config(&self, in_force: &Config, rules: Rules, now_ms: u64) -> Option<Config> {
-        // Most topics never get another policy, and this is asked often.
+        // Fast path: this is called often, and most topics never change their policy.
         let unchanged = Arc::ptr_eq(&self.policy, &self.created_with);
         if unchanged
             && self.ends.is_empty()
@@ -165,7 +168,8 @@ impl Topic {
         (next != *in_force).then(|| Config { version: in_force.version + 1, ..next })
     }
 
-    /// The topic that a leaf of the system ledger has created or given further partitions, by a node of `owner`.
+    /// The topic that a system ledger leaf created or added partitions to. `owner` is the organisation of the leaf's
+    /// origin.
     pub fn from_leaf(owner: &OrgId, leaf: &Leaf) -> Option<Topic> {
         match (&leaf.transaction, leaf.outcome) {
             (Transaction::System(SystemChange::CreateTopic(create)), Outcome::Recorded) => {
@@ -178,18 +182,18 @@ impl Topic {
         }
     }
 
-    /// What a partition's ledger has begun with. `founders` are those of the network itself.
+    /// The nodes and rules that a partition started with. `founders` are the network's own, which apply by default.
     pub fn founders<'a>(&'a self, partition: u32, founders: &'a Founders) -> &'a Founders {
         self.beginnings_of(partition).next().map_or(founders, |beginning| &beginning.with)
     }
 
-    /// The policy with which a partition's ledger has begun.
+    /// The policy that a partition started with.
     pub(super) fn first_policy(&self, partition: u32) -> &Policy {
         let changed = self.beginnings_of(partition).find_map(|beginning| beginning.policy.as_ref());
         changed.unwrap_or(&self.created_with)
     }
 
-    /// Those up to a partition, the last one first.
+    /// The beginnings at or before a partition, newest first.
     fn beginnings_of(&self, partition: u32) -> impl Iterator<Item = &Beginning> {
         self.beginnings.iter().rev().filter(move |beginning| beginning.partition <= partition)
     }
@@ -208,8 +212,8 @@ impl Topic {
         ClusterId::new(network, LedgerId::new(self.id, partition), Body::digest(&body))
     }
 
-    /// The first body of a partition's ledger, derived from the topic and what the network has begun with alone, so that all
-    /// replicas start the same cluster.
+    /// The first body of a partition's ledger. It depends only on the topic and the network's founders, so all replicas
+    /// start the same cluster.
     pub fn first_body(&self, partition: u32, founders: &Founders) -> Body {
         let policy = self.first_policy(partition);
         let settings = Settings::parse(&policy.settings).unwrap_or_default();
@@ -238,8 +242,8 @@ impl Topic {
         }
     }
 
-    /// What has to be ordered so that it has these partitions, too. `beginnings` are those of
-    /// [`SystemState`](super::SystemState::beginnings).
+    /// The transaction that adds these partitions to the topic. `beginnings` comes from
+    /// [`SystemState::beginnings`](super::SystemState::beginnings).
     pub fn with_added_partitions(
         &self,
         placements: impl IntoIterator<Item = Vec<NodeId>>,
@@ -262,7 +266,7 @@ impl Topic {
     }
 }
 
-/// What it was created with, and its partitions. The policy in force is derived where all of the system's state is.
+/// Encodes the creation data and the partitions. The current policy is recomputed from the system state.
 impl Codec for Topic {
     fn encode(&self, out: &mut Vec<u8>) {
         let Policy { readers, writers, settings } = &*self.created_with;

@@ -2,20 +2,20 @@
 
 use std::borrow::Cow;
 
-/// The longest name of a topic (Kafka's, since a directory is named after it).
+/// The longest topic name. Kafka sets this limit because it names directories after topics.
 pub(super) const NAME_LENGTH_MAX: usize = 249;
 
-/// Why a name is none for a topic.
+/// Why a topic name is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TopicNameError {
     /// Empty, or longer than 249 characters.
-    #[error("a topic's name has 1 to 249 characters")]
+    #[error("a topic name must have 1 to 249 characters")]
     Length,
     /// `.` or `..`.
-    #[error("a topic's name is not '.' or '..'")]
+    #[error("a topic name cannot be '.' or '..'")]
     Dots,
     /// A character outside of `a-z`, `A-Z`, `0-9`, `.`, `_`, `-`.
-    #[error("a topic's name consists of ASCII letters, digits, '.', '_' and '-'")]
+    #[error("a topic name may only contain ASCII letters, digits, '.', '_' and '-'")]
     Character,
     /// `__system` is not a topic.
     #[error("this name is reserved")]
@@ -36,7 +36,8 @@ pub fn check_topic_name(name: &str) -> Result<(), TopicNameError> {
     if collision_key(name) == "__system" { Err(TopicNameError::Reserved) } else { Ok(()) }
 }
 
-/// Two topics must differ in this: Kafka's metric names turn `.` into `_`, so it refuses names that differ only there.
+/// The key in which two topic names must differ. Kafka's metric names turn `.` into `_`, so it refuses names that
+/// differ only in that way.
 pub(super) fn collision_key(name: &str) -> Cow<'_, str> {
     if name.contains('.') { name.replace('.', "_").into() } else { name.into() }
 }

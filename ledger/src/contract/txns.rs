@@ -5,9 +5,9 @@
 //!                  └─ 15 minutes ─▶ expired ── marker, rejected ───┘
 //! ```
 //!
-//! A producer has one transaction at a time. The number of its last one is remembered, since a batch whose producer gave up on it may
-//! still be ordered after the marker, and would open a transaction that nobody ends. No number is ever used twice, so a marker proves how
-//! its batches have ended.
+//! A producer has one transaction at a time. We remember the number of its last one, because a batch that the producer
+//! gave up on may still be ordered after the marker, where it would open a transaction that nobody ends. Numbers are
+//! never reused, so a marker proves the outcome of its batches.
 
 use super::producers::{PRODUCER_EXPIRATION_MS, PRODUCERS_PER_ORGANISATION_MAX};
 use super::sharded::Sharded;
@@ -36,7 +36,7 @@ enum Phase {
     Open,
     /// Aborted by the contract.
     Expired,
-    /// The same, and a leaf says so.
+    /// Aborted by the contract, and recorded as such in a leaf.
     Recorded,
 }
 codec_tags!(Phase { 1 => Open, 2 => Expired, 3 => Recorded });
@@ -46,7 +46,7 @@ codec_tags!(Phase { 1 => Open, 2 => Expired, 3 => Recorded });
 pub struct PendingTxns(Arc<BTreeMap<TxnId, Pending>>);
 
 impl PendingTxns {
-    /// Those that hold readers back, with their first offsets.
+    /// The open transactions, which hold readers back, with their first offsets.
     pub fn open(&self) -> impl Iterator<Item = (&TxnId, Offset)> {
         self.0
             .iter()
@@ -60,7 +60,7 @@ impl PendingTxns {
         self.0.range(numbered(0)..=numbered(u64::MAX)).next().map(|(txn, pending)| (txn, pending.first_offset))
     }
 
-    /// Those that the next block would abort, and those whose abort no leaf has recorded yet.
+    /// The transactions that the next block would abort, and those whose abort no leaf has recorded yet.
     pub fn overdue(&self, config: &Config, now_ms: u64) -> impl Iterator<Item = &TxnId> {
         let is_overdue = move |(txn, pending): &(&TxnId, &Pending)| {
             pending.phase == Phase::Expired || pending.expires(txn, config, now_ms)
@@ -97,7 +97,7 @@ codec_struct!(Ended { number, time_ms });
 pub(super) struct Txns {
     pub pending: PendingTxns,
     ended: Sharded<(i64, OrgId), Ended>,
-    /// The highest number that is forgotten of each organisation. None up to it can begin.
+    /// For each organisation, the highest transaction number that was forgotten. No transaction up to it can begin.
     forgotten: BTreeMap<OrgId, u64>,
 }
 codec_struct!(Txns { pending, ended, forgotten });
@@ -126,7 +126,7 @@ impl Txns {
         self.pending_mut().insert(txn, Pending { first_offset: offset, since_ms: time_ms, phase: Phase::Open });
     }
 
-    /// Takes a marker. An organisation that may not write can only end what it has begun.
+    /// Applies a marker. An organisation without write access can only end a transaction that it has begun.
     pub fn end(&mut self, txn: TxnId, may_write: bool, time_ms: u64) -> Result<(), Rejection> {
         let phase = self.phase(&txn)?;
         if phase.is_none() && !may_write {
@@ -141,7 +141,7 @@ impl Txns {
         if phase.is_none_or(|phase| phase == Phase::Open) { Ok(()) } else { Err(Rejection::TxnExpired) }
     }
 
-    /// Aborts those that have held back others for too long, and returns their first offsets.
+    /// Aborts the transactions that have held back other organisations for too long, and returns their first offsets.
     pub fn expire(&mut self, config: &Config, time_ms: u64) -> Vec<Offset> {
         if !self.pending.0.iter().any(|(txn, pending)| pending.expires(txn, config, time_ms)) {
             return Vec::new();
@@ -175,7 +175,7 @@ impl Txns {
         Hasher::digest(b"waybill-txns-v1", &(ended, (self.pending.clone(), self.forgotten.clone())).to_bytes())
     }
 
-    /// None for a transaction that may begin.
+    /// The transaction's phase, or `None` if it has not begun and may begin.
     fn phase(&self, txn: &TxnId) -> Result<Option<Phase>, Rejection> {
         if let Some(pending) = self.pending.0.get(txn) {
             return Ok(Some(pending.phase));
@@ -190,9 +190,9 @@ impl Txns {
         }
     }
 
-    /// Forgets an organisation's producers that have long been silent, and the oldest one if there are too many.
+    /// Forgets an organisation's long-idle producers, and the oldest one if there are too many.
     fn make_room(&mut self, org: &OrgId, time_ms: u64) {
-        // Numbers are times, too. Forgetting one from a clock that was far ahead would refuse all that follow.
+        // Numbers are also times. Forgetting one from a clock that ran far ahead would refuse all later transactions.
         let own = self
             .ended
             .iter()

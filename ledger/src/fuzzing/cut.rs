@@ -1,4 +1,4 @@
-//! Fuzzing the cut from which a node goes on that lacks blocks: a peer may have written all of it.
+//! Fuzzes the cut from which a node continues when it lacks blocks. A peer controls all of it.
 
 use super::global::anchor;
 use super::{DATABASE_MEMORY_BYTES, with_archive};

@@ -1,4 +1,5 @@
-//! Fuzzing what Raft brings to the global ledger: a member of another organisation may have written all of it.
+//! Fuzzes the commands and snapshots that Raft delivers to the global ledger. A member of another organisation controls
+//! all of them.
 
 use super::{DATABASE_MEMORY_BYTES, STORY, with_archive};
 use crate::archive::Archive;

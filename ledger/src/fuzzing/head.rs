@@ -1,4 +1,4 @@
-//! Fuzzing the snapshot by which a node that is far behind votes again: a peer may have written all of it.
+//! Fuzzes the snapshot that lets a node vote again when it is far behind. A peer controls all of it.
 
 use super::execute::open;
 use super::{DATABASE_MEMORY_BYTES, STORY, with_archive};

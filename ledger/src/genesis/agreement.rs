@@ -1,5 +1,5 @@
-//! How a genesis comes to be without a central authority: each organisation signs its own part, somebody puts the parts
-//! together, and each organisation signs the whole.
+//! Creating a genesis without a central authority. Each organisation signs its own part (its `organisation.json`),
+//! anyone combines the parts, and each organisation signs the result.
 //!
 //! ```text
 //! acme's root   -> acme.json   -.
@@ -20,7 +20,7 @@ use std::path::Path;
 use waybill_types::digest::Hasher;
 use waybill_types::{Codec, NetworkChange, NodeEntry, NodeId, OrgEntry, OrgId, OrganisationNodes, Rules, Signature};
 
-/// A part's file: the same fields, and the signature of the organisation's root.
+/// The format of `organisation.json`: the organisation, its nodes, and its root key's signature.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct PartJson {
@@ -29,7 +29,7 @@ struct PartJson {
     signature: String,
 }
 
-/// Reads what an organisation says of itself, signed by its root.
+/// Reads an `organisation.json` and verifies its root key's signature.
 pub fn load_part(path: &Path) -> Result<OrganisationNodes, GenesisError> {
     let shape = |reason: String| GenesisError::Organisation { path: path.display().to_string(), reason };
     let json: PartJson = serde_json::from_str(&read(path)?).map_err(|error| shape(error.to_string()))?;
@@ -48,7 +48,7 @@ pub fn load_part(path: &Path) -> Result<OrganisationNodes, GenesisError> {
     Ok(part)
 }
 
-/// Writes what an organisation says of itself, signed by its root.
+/// Writes an `organisation.json`, signed with the organisation's root key.
 pub fn save_part(
     part: &OrganisationNodes,
     path: &Path,
@@ -67,9 +67,9 @@ fn signed(part: &OrganisationNodes) -> Vec<u8> {
 }
 
 impl Genesis {
-    /// Puts parts together. The system ledger gets a replica in each of seven organisations, or of four. A network of
-    /// fewer must say that it knows what that means: with `allow_shared_trust` several replicas are one organisation's,
-    /// or there is only one.
+    /// Combines the organisations' parts into a genesis. The system ledger gets seven or four replicas, each in a
+    /// different organisation. A network of fewer than four must set `allow_shared_trust`: then one organisation runs
+    /// several replicas, or there is only one replica.
     pub fn of_parts(
         name: String,
         created_ms: u64,
@@ -111,23 +111,24 @@ impl Genesis {
     }
 }
 
-/// A genesis, who of its organisations has signed it, and what has changed since: all that a node needs to find the others.
+/// A genesis with its signatures and all later changes: everything that a node needs to find the others.
 ///
-/// Each change is proved by the signatures beside it, from the genesis on, so it does not matter who has the file from whom.
+/// Each change is verified by its signatures, starting from the genesis, so the file need not come from a trusted
+/// source.
 #[derive(Clone, Debug)]
 pub struct Agreement {
-    /// What they agree on.
+    /// The genesis.
     pub genesis: Genesis,
     consents: BTreeMap<OrgId, Signature>,
-    /// Those that count, in order.
+    /// The approved changes, in order.
     changes: Vec<NetworkChange>,
     roster: Roster,
-    /// The next one, which is not signed by all that must.
+    /// The next change, which still lacks required signatures.
     proposed: Option<NetworkChange>,
 }
 
 impl Agreement {
-    /// Nobody has signed it yet.
+    /// Starts with an unsigned genesis.
     pub fn new(genesis: Genesis) -> Self {
         let roster = genesis.roster();
         Agreement { genesis, consents: BTreeMap::new(), changes: Vec::new(), roster, proposed: None }
@@ -157,22 +158,22 @@ impl Agreement {
         write(path, &GenesisJson { signatures, changes, ..GenesisJson::from(&self.genesis) })
     }
 
-    /// The network's organisations and nodes, after the changes that count.
+    /// The network's organisations and nodes after the approved changes.
     pub fn roster(&self) -> &Roster {
         &self.roster
     }
 
-    /// The changes that count, in order.
+    /// The approved changes, in order.
     pub fn changes(&self) -> &[NetworkChange] {
         &self.changes
     }
 
-    /// The change that is not signed by all that must.
+    /// The change that still lacks required signatures, if any.
     pub fn proposed(&self) -> Option<&NetworkChange> {
         self.proposed.as_ref()
     }
 
-    /// Takes a change that somebody wants, signed or not. It counts once all have signed who must.
+    /// Adds a change, signed or not. It takes effect once it has all required signatures.
     pub fn propose(&mut self, change: NetworkChange) -> Result<(), GenesisError> {
         if let Some(proposed) = self.proposed.as_ref().filter(|proposed| proposed.part != change.part) {
             let org = &proposed.part.org.id;
@@ -195,8 +196,8 @@ impl Agreement {
         }
     }
 
-    /// Takes what the network has come to. Own changes that it lacks stay behind that, as far as they still count; the others are
-    /// returned: they must be made anew.
+    /// Adopts the changes that the network has recorded. Our own changes that the network lacks are kept after those if
+    /// they are still valid. The others are returned, and must be made again.
     pub fn catch_up(&mut self, known: &[NetworkChange]) -> Result<Vec<NetworkChange>, GenesisError> {
         let same = self.changes.iter().zip(known).take_while(|(own, known)| is_same_change(own, known)).count();
         let own: Vec<NetworkChange> = self.changes.drain(..).skip(same).chain(self.proposed.take()).collect();
@@ -205,9 +206,11 @@ impl Agreement {
         Ok(own.into_iter().filter(|change| self.propose(change.clone()).is_err()).collect())
     }
 
-    /// An organisation agrees to what is to be signed: the genesis, or the proposed change. What these say of it and its nodes
-    /// must be what its own part says: whoever puts a file together could give it a node that is not its own. `hands_over`: the
-    /// change gives it another root, which its own part does not know of.
+    /// Signs the genesis or the proposed change on behalf of an organisation.
+    ///
+    /// What is signed must describe the organisation and its nodes exactly as `own` does, since whoever assembled the
+    /// file could have added a foreign node. Set `hands_over` if the change gives the organisation a new root key that
+    /// `own` does not have.
     pub fn sign(
         &mut self,
         own: &OrganisationNodes,
@@ -250,24 +253,24 @@ impl Agreement {
         Ok(())
     }
 
-    /// Who has not signed the genesis yet.
+    /// The organisations that have not signed the genesis yet.
     pub fn missing(&self) -> BTreeSet<&OrgId> {
         let all = self.genesis.organisations.iter().map(|org| &org.id);
         all.filter(|org| !self.consents.contains_key(*org)).collect()
     }
 }
 
-/// Whether two changes are one: others may have signed it in one copy of a file than in another.
+/// Whether two changes are the same apart from their signatures, which can differ between copies of a file.
 pub fn is_same_change(left: &NetworkChange, right: &NetworkChange) -> bool {
     (left.revision, &left.part) == (right.revision, &right.part)
 }
 
-/// Changes as text, for whoever asks a node.
+/// Renders changes as JSON, as a node serves them.
 pub fn render_changes(changes: &[NetworkChange]) -> String {
     render(&changes.iter().map(ChangeJson::from).collect::<Vec<_>>())
 }
 
-/// Reads changes from text. Whether they count is another question.
+/// Parses changes from JSON, without verifying them.
 pub fn parse_changes(text: &str) -> Result<Vec<NetworkChange>, String> {
     let changes: Vec<ChangeJson> = serde_json::from_str(text).map_err(|error| error.to_string())?;
     changes.into_iter().map(ChangeJson::into_change).collect()
@@ -397,7 +400,7 @@ mod tests {
         );
         assert_eq!(join(&[("a", &[1, 2]), ("b", &[3, 4])], true).unwrap().system_replicas.len(), 4);
         assert_eq!(join(&[("a", &[1]), ("b", &[2])], true).unwrap().system_replicas.len(), 1);
-        // Node 1 to 3 would agree without b, whose word is needed on every certificate.
+        // Nodes 1 to 3 would form a quorum without b, which must sign every certificate.
         assert_eq!(join(&[("a", &[1, 2, 3]), ("b", &[4])], true).unwrap().system_replicas.len(), 1);
         assert!(join(&[("a", &[])], true).unwrap_err().to_string().contains("a brings no node"));
         assert!(join(&[("a", &[1]), ("b", &[1])], true).unwrap_err().to_string().contains("repeated"));
@@ -421,7 +424,7 @@ mod tests {
         loaded.sign(&own[1], false, |bytes| roots[1].sign(bytes)).unwrap();
         loaded.save(&path).unwrap();
         assert!(Agreement::load(&path).unwrap().missing().is_empty());
-        // One word altered, and nobody has signed it.
+        // After one word is changed, no signature is valid.
         let altered = std::fs::read_to_string(&path).unwrap().replace("\"trade\"", "\"treason\"");
         std::fs::write(&path, altered).unwrap();
         assert_eq!(Agreement::load(&path).unwrap().missing().len(), 2);

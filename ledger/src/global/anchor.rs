@@ -1,4 +1,4 @@
-//! Applying one command: decide, stage everything it brings, write it at once, then show it.
+//! Applies one command: validates it, stages its rows, writes them atomically, then makes them visible.
 
 use super::command::{Anchor, Answer, BLOCKS_PER_ANCHOR_MAX, Command, Reason, Rejected};
 use super::deliveries::Indexer;
@@ -27,13 +27,13 @@ pub(super) struct Change {
     system: Option<Arc<SystemState>>,
 }
 
-/// Whether a command counts, or why not.
+/// Whether a command is accepted, or why it is rejected.
 pub(super) type Decided = Result<Result<(), (Reason, String)>, StoreError>;
 
 impl GlobalLedger {
-    /// Applies a command that was decoded, or was none. The caller holds the writer's lock.
+    /// Applies a decoded command, or rejects one that did not decode (`None`). The caller holds the writer lock.
     pub(super) fn apply_decoded(&self, index: Option<&[u8]>, command: Option<Command>) -> Result<Answer, StoreError> {
-        // Other nodes may accept commands that this program cannot decode: going on would make the ledgers differ.
+        // Other nodes may accept commands that this build cannot decode, so continuing would make the ledgers diverge.
         check_rules(self.system().rules())?;
         let mut stage = Stage::new(&self.archive);
         let mut change = Change::default();
@@ -44,7 +44,7 @@ impl GlobalLedger {
         let ledger_known = change.ledger.is_some();
         let mut elsewhere = self.rejected_elsewhere();
         if let (Err(rejected), false) = (&answer, ledger_known) {
-            tracing::debug!(%rejected, "the global ledger rejected an entry about no known ledger");
+            tracing::debug!(%rejected, "the global ledger rejected an entry for an unknown ledger");
             metrics::counter!("waybill_global_rejected_total").increment(1);
             elsewhere += 1;
             stage.put(&Key::RejectedElsewhere, &elsewhere);
@@ -64,7 +64,7 @@ impl GlobalLedger {
         })
     }
 
-    /// Writes and shows a change of one ledger that no command has brought. The caller holds the writer's lock.
+    /// Writes and publishes a change to one ledger that does not come from a command. The caller holds the writer lock.
     pub(super) fn commit_locally(&self, row: LedgerRow, mut stage: Stage<'_>, mut change: Change) {
         stage.put(&Key::Ledger(row.tip.ledger), &row);
         stage.commit();
@@ -72,7 +72,7 @@ impl GlobalLedger {
         self.show(change, None, self.rejected_elsewhere());
     }
 
-    /// Makes a written change visible, and tells those who watch.
+    /// Makes a written change visible, and notifies the watchers.
     pub(super) fn show(&self, change: Change, index: Option<Bytes>, rejected_elsewhere: u64) {
         let reconfigured = !change.epochs.is_empty();
         let mut changed = change.system.clone();
@@ -97,7 +97,8 @@ impl GlobalLedger {
         }
     }
 
-    /// The new height, or why not. A known ledger's row is in `change` either way, since rejections are counted.
+    /// Returns the new height, or the reason for rejection. A known ledger's row is put in `change` either way, since
+    /// rejections are counted.
     fn decide(
         &self,
         command: &Command,
@@ -113,8 +114,12 @@ impl GlobalLedger {
             (Visibility::Network, Command::Anchor(new)) => self.add_blocks(new, (&mut row, &terms), stage, change)?,
             (Visibility::Parties, Command::Headers(new)) => self.add_headers(new, (&mut row, &terms), stage)?,
             (Visibility::Parties, Command::Succession(new)) => self.succeed(new, (&row, &terms), stage, change)?,
-            (Visibility::Network, _) => Err((Reason::Visibility, "the ledger's blocks belong here whole".into())),
-            (Visibility::Parties, _) => Err((Reason::Visibility, "the ledger's blocks are for its parties".into())),
+            (Visibility::Network, _) => {
+                Err((Reason::Visibility, "this ledger must be anchored with whole blocks, not headers".into()))
+            }
+            (Visibility::Parties, _) => {
+                Err((Reason::Visibility, "this ledger is parties-only, so only its headers may be anchored".into()))
+            }
         };
         let decided = decided.map(|()| row.end().height).map_err(|(reason, detail)| {
             if matches!(reason, Reason::Unproved | Reason::Conflict) {
@@ -132,7 +137,7 @@ impl GlobalLedger {
         Ok(decided)
     }
 
-    /// What is here of a ledger, and who orders it, by the genesis and the blocks here.
+    /// A ledger's row and epochs, according to the genesis and the blocks stored here.
     pub(super) fn known(&self, ledger: LedgerId) -> Option<(LedgerRow, Terms)> {
         let terms = self.terms_of(ledger)?;
         if let Some(row) = self.memory.read().ledgers.get(&ledger) {
@@ -147,7 +152,7 @@ impl GlobalLedger {
         Some((LedgerRow::new(Tip::new(self.network, ledger, cluster)), terms))
     }
 
-    /// Adds the blocks that follow the last one here.
+    /// Adds the blocks that follow the last stored one.
     fn add_blocks(
         &self,
         new: &Anchor,
@@ -167,7 +172,8 @@ impl GlobalLedger {
         match verify_range(&row.tip, blocks, &new.certificate, &terms.current().membership) {
             Ok(verified) => {
                 let (tip, verified) = verified.into_parts();
-                // Programs that know only the rules in force reject what they cannot decode, and all nodes must decide alike.
+                // Releases that only know the rules in force reject what they cannot decode, and all nodes must decide
+                // alike.
                 let in_force = self.system().rules();
                 let newer = verified.iter().find(|block| block.rules > in_force);
                 if let Some(VerifiedBlock { header, .. }) = newer {
@@ -182,8 +188,8 @@ impl GlobalLedger {
         }
     }
 
-    /// How many of these are up to the chain's end, and so need no proof, if the last of them is the one that is here: a
-    /// header names all before it.
+    /// How many of these blocks are already stored and need no proof. Comparing the last of them is enough, since a
+    /// header commits to all earlier ones.
     pub(super) fn known_already(
         &self,
         ledger: LedgerId,
@@ -208,7 +214,7 @@ impl GlobalLedger {
             } else {
                 self.header(ledger, height)?.map(|header| header.hash())
             };
-            // A header that was cut off here cannot be compared. Such a command brings nothing new either way.
+            // A header before our cut cannot be compared. Such a command adds nothing new either way.
             if here.is_some_and(|here| here != last.hash()) {
                 return Ok(Err((Reason::Conflict, format!("another block of height {height} is here"))));
             }
@@ -234,7 +240,7 @@ impl GlobalLedger {
         for (block, verified) in blocks.iter().zip(verified) {
             let header = &verified.header;
             let key = Key::Block(ledger, header.height);
-            // Mostly the partition on this node has written it.
+            // Usually the partition on this node has already written it.
             if !stage.has(&key)? {
                 stage.put(&key, &BlockRow { block: block.clone(), skipped: verified.skipped.clone() });
             }
@@ -246,7 +252,8 @@ impl GlobalLedger {
                 stage_equivocation(stage, ledger, leaf_index, leaf, |proof| {
                     terms.of(proof.epoch).map(|term| &*term.membership)
                 });
-                // Where not everybody has the blocks, a command of its own says so, to all at once.
+                // For a ledger with `waybill.visibility=parties`, a separate command tells all nodes of the new epoch
+                // at once.
                 if row.headers.is_none()
                     && let Some(epoch) = stage_epoch(stage, ledger, leaf_index, leaf)
                 {

@@ -1,4 +1,4 @@
-//! What Raft carries to the global ledger, and the answers.
+//! The commands that Raft delivers to the global ledger, and its answers.
 
 use core::fmt;
 use waybill_types::codec::{Codec, DecodeError, Reader};
@@ -16,9 +16,9 @@ pub const ANCHOR_BYTES_MAX: usize = 64 << 20;
 pub enum Command {
     /// Certified blocks of one ledger.
     Anchor(Anchor),
-    /// Certified headers of a ledger whose blocks are for its parties alone.
+    /// Certified headers of a ledger whose blocks only its parties get.
     Headers(Headers),
-    /// Who orders such a ledger from now on.
+    /// The new replicas of such a ledger.
     Succession(Succession),
 }
 codec_enum!(Command { 1 => Anchor, 2 => Headers, 3 => Succession });
@@ -34,62 +34,62 @@ impl Command {
     }
 }
 
-/// Consecutive blocks, and a certificate over the last of them. Those that are known already are skipped.
+/// Consecutive blocks, and a certificate for the last of them. Blocks that are already stored are skipped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Anchor {
     /// The ledger.
     pub ledger: LedgerId,
     /// The blocks, in order.
     pub blocks: Vec<Block>,
-    /// Covers the last block, and by its header's link all before.
+    /// Certifies the last block, and through the hash chain all earlier ones.
     pub certificate: Certificate,
 }
 codec_struct!(Anchor { ledger, blocks, certificate });
 
-/// Consecutive headers, and a certificate over the last of them. Those that are known already are skipped.
+/// Consecutive headers, and a certificate for the last of them. Headers that are already stored are skipped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Headers {
     /// The ledger.
     pub ledger: LedgerId,
     /// The headers, in order.
     pub headers: Vec<Header>,
-    /// Covers the last one, and by its link all before.
+    /// Certifies the last header, and through the hash chain all earlier ones.
     pub certificate: Certificate,
 }
 codec_struct!(Headers { ledger, headers, certificate });
 
-/// Proves the vote that has ended an epoch with the last header here: it is in a block, which not everybody has.
+/// Proves the vote that ended an epoch at the last stored header, for nodes that do not have the block containing it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Succession {
     /// The ledger.
     pub ledger: LedgerId,
-    /// The leaf's place in the ledger's tree.
+    /// The leaf's index in the ledger's tree.
     pub leaf_index: u64,
     /// The vote, which names the next replicas.
     pub leaf: Leaf,
-    /// From the leaf to the root in the last header.
+    /// The inclusion path from the leaf to the root in the last header.
     pub path: Vec<Digest>,
 }
 codec_struct!(Succession { ledger, leaf_index, leaf, path });
 
-/// What became of a command.
+/// The result of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// The ledger reaches to this height now; it may have before.
+    /// The ledger is stored up to this height, possibly from earlier commands.
     Anchored(Height),
-    /// Nothing was taken over.
+    /// Nothing was stored.
     Rejected(Rejected),
 }
 codec_enum!(Answer { 1 => Anchored, 2 => Rejected });
 
-/// Why a command was not taken over.
+/// Why a command was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rejected {
-    /// Where the ledger's chain ends.
+    /// The height of the ledger's last stored block.
     pub height: Height,
     /// The kind of reason.
     pub reason: Reason,
-    /// The reason in words.
+    /// A human-readable reason.
     pub detail: String,
 }
 codec_struct!(Rejected { height, reason, detail });
@@ -98,19 +98,19 @@ codec_struct!(Rejected { height, reason, detail });
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Reason {
-    /// The bytes are not a command, or too many.
+    /// The bytes do not decode as a command, or exceed the size limit.
     Malformed = 1,
-    /// No blocks, too many, or not consecutive ones.
+    /// The blocks are missing, too many, or not consecutive.
     NoRange = 2,
-    /// The system ledger's blocks here know no such ledger: try again when they do.
+    /// The system ledger, as stored here, does not have this ledger yet. Retry later.
     UnknownLedger = 3,
     /// Blocks are missing between the chain's end and the first block given.
     Gap = 4,
-    /// Another block is already there.
+    /// A different block is already stored at that height.
     Conflict = 5,
     /// The blocks or the certificate do not verify.
     Unproved = 6,
-    /// Blocks that are not for everybody, or only headers of blocks that are.
+    /// Whole blocks were sent for a parties-only ledger, or only headers for a network-wide one.
     Visibility = 7,
 }
 

@@ -1,12 +1,13 @@
-//! Cuts the blocks of deleted batches off this node's copy of a ledger. No other node is asked, or hears of it.
+//! Removes the blocks of deleted batches from this node's copy of a ledger. This is purely local: no other node is
+//! involved.
 //!
 //! ```text
-//! cut     execute the blocks since the last cut again -> the state that a certificate names -> store it with its proofs
-//! sift    set apart the evidence about our own organisation, and drop the rest from the indices
+//! cut     re-execute the blocks since the last cut -> the state that a certificate names -> store it with its proofs
+//! sift    keep the evidence about our own organisation, and drop the rest from the indices
 //! remove  the blocks, their certificates, and the partition's rows
 //! ```
 //!
-//! The ledger's row says how far each step has come, and each can be repeated: after a crash the next call goes on.
+//! The ledger's row records the progress of each step. Steps are idempotent, so after a crash the next call resumes.
 
 use super::anchor::Change;
 use super::epochs::stage_epoch;
@@ -21,32 +22,32 @@ use crate::partition::{self, ApplyError, Boundary, Cut, Head, Proved, SnapshotEr
 use crate::receipt::{LedgerSource, SourceError};
 use waybill_types::{Certificate, Header, LedgerId, Offset, OrgId};
 
-/// A cut moves by about so many leaves at a time, which takes a second or two.
+/// A cut advances by about this many leaves per step, which takes a second or two.
 const LEAVES_PER_STEP: u64 = if cfg!(test) { 200 } else { 32_768 };
 
 /// How far a ledger may be cut. The log start is a further limit.
 #[derive(Clone, Copy, Debug)]
 pub struct CutLimits {
-    /// Blocks stay that were executed after this time, in milliseconds since 1970.
+    /// Blocks executed after this time are kept. In milliseconds since 1970.
     pub time_ms: u64,
-    /// So do those with batches from this offset on: without them their payloads could not be found and removed.
+    /// Blocks with batches at or after this offset are kept, so that their payloads can still be found and removed.
     pub offset: Offset,
 }
 
-/// Why a cut is not made, or not taken.
+/// Why a cut cannot be made or adopted.
 #[derive(Debug, thiserror::Error)]
 pub enum CutError {
     /// This node's storage failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// A proof cannot be read from it.
+    /// A proof cannot be read from storage.
     #[error(transparent)]
     Proof(#[from] SourceError),
     /// A stored block does not execute.
     #[error(transparent)]
     Block(#[from] ApplyError),
-    /// The cut proves nothing.
-    #[error("a ledger's cut is refused: {0}")]
+    /// The cut does not verify.
+    #[error("a ledger's cut was rejected: {0}")]
     Refused(#[from] SnapshotError),
 }
 
@@ -61,7 +62,7 @@ impl GlobalLedger {
         }
     }
 
-    /// Where a ledger is cut here; its beginning if it is not.
+    /// Where this node has cut a ledger, or the ledger's start if it has not.
     pub fn cut_at(&self, ledger: LedgerId) -> Boundary {
         self.memory.read().ledgers.get(&ledger).map(|row| row.cut).unwrap_or_default()
     }
@@ -71,16 +72,17 @@ impl GlobalLedger {
         Stage::new(&self.archive).get(&Key::Cut(ledger))
     }
 
-    /// Does one step of cutting a ledger, and keeps the evidence about `org`. False if there was nothing to do. One call at a time.
+    /// Performs one step of cutting a ledger, keeping the evidence about `org`. Returns false if there was nothing to
+    /// do. Must not be called concurrently.
     pub fn cut(&self, ledger: LedgerId, org: &OrgId, limits: CutLimits) -> Result<bool, CutError> {
-        // The system ledger has no batches, and so never any that are deleted.
+        // The system ledger has no batches, so it is never cut.
         let deleted_before = self.deleted_before(ledger);
         let may_be_cut = deleted_before > 0 && self.system().rules().ledgers_can_be_cut();
         let Some((row, terms)) = may_be_cut.then(|| self.known(ledger)).flatten() else { return Ok(false) };
         let limits = CutLimits { offset: limits.offset.min(deleted_before), ..limits };
         let mut stage = Stage::new(&self.archive);
         if row.sifted != row.cut {
-            // A cut that was taken from another node need not be within our limits.
+            // A cut adopted from another node may be outside our limits.
             if self.cut_of(ledger)?.is_none_or(|cut| !limits.allow(cut.tip.time_ms, cut.tip.next_offset)) {
                 return Ok(false);
             }
@@ -88,7 +90,7 @@ impl GlobalLedger {
             self.update(ledger, stage, |now| now.sifted = row.cut);
         } else if let Some(VerifiedCut { cut, .. }) = self.next_cut(&row, &terms, limits)? {
             let (_no_snapshots, _one_at_a_time) = (self.cutting.lock(), self.writer.lock());
-            // A snapshot may have brought a later one meanwhile.
+            // A snapshot may have installed a later cut in the meantime.
             if let Some((now, _)) = self.known(ledger).filter(|(now, _)| now.cut == row.cut) {
                 stage.put(&Key::Cut(ledger), &cut);
                 self.commit_locally(LedgerRow { cut: cut.tip.boundary(), ..now }, stage, Change::default());
@@ -103,7 +105,8 @@ impl GlobalLedger {
         Ok(true)
     }
 
-    /// Goes on from another node's cut, if that lies behind our last block. What is here stays. The caller holds the writer's lock.
+    /// Continues from another node's cut, if it is beyond our last block. Existing blocks stay. The caller holds the
+    /// writer lock.
     pub(super) fn skip_to(&self, ledger: LedgerId, cut: Cut) -> Result<(), CutError> {
         let (row, terms) = self.known(ledger).ok_or(SnapshotError::OtherLedger)?;
         if cut.height() <= row.tip.height {
@@ -114,19 +117,19 @@ impl GlobalLedger {
         let before = stage.at_or_before(&Key::Certificate(ledger, row.tip.height))?.map(|(_, certificate)| certificate);
         stage.put(&Key::Gap(ledger, cut.tip.tree.size()), &Gap { before, tree: cut.tip.tree.clone() });
         stage.put(&Key::Cut(ledger), &cut);
-        // Of a ledger that is for its parties, commands bring these to all nodes at once.
+        // For a parties-only ledger, commands deliver these to all nodes at once.
         if row.headers.is_none() {
             stage.put(&Key::Certificate(ledger, cut.height()), &cut.certificate);
             change
                 .epochs
                 .extend(cut.ended().filter_map(|end| stage_epoch(&mut stage, ledger, end.index, &end.signed.leaf)));
         }
-        tracing::info!(%ledger, first = row.tip.height + 1, last = cut.height(), "blocks are skipped: another node has cut them off");
+        tracing::info!(%ledger, first = row.tip.height + 1, last = cut.height(), "skipping blocks that another node has cut off");
         self.commit_locally(LedgerRow { cut: cut.tip.boundary(), tip: cut.tip, ..row }, stage, change);
         Ok(())
     }
 
-    /// None if the limits allow no later one, or a proof for it is not here yet.
+    /// Returns `None` if the limits allow no later cut, or a proof for it has not arrived yet.
     fn next_cut(&self, row: &LedgerRow, terms: &Terms, limits: CutLimits) -> Result<Option<VerifiedCut>, CutError> {
         let ledger = row.tip.ledger;
         let Some((header, certificate)) = self.last_to_cut(row, limits)? else { return Ok(None) };
@@ -156,7 +159,7 @@ impl GlobalLedger {
         if head.tip().height != header.height || head.membership().epoch > terms.current().membership.epoch {
             return Ok(None);
         }
-        // Others will have nothing else to start from.
+        // Verify our own cut, because other nodes will have nothing else to start from.
         Ok(Some(self.verify(Cut::new(head, header, certificate, epoch_ends, advance), row, terms)?))
     }
 
@@ -196,7 +199,7 @@ impl GlobalLedger {
         remove(Key::Block(ledger, 0), Key::Block(ledger, cut.height + 1))?;
         remove(Key::BlockOfLeaf(ledger, 0), Key::BlockOfLeaf(ledger, cut.tree_size))?;
         remove(Key::Rewritten(ledger, 0, 0), Key::Rewritten(ledger, cut.next_offset, 0))?;
-        // Outsiders must not see the cut of a ledger that is for its parties, so snapshots need all its headers and certificates.
+        // Outsiders must not see the cut of a parties-only ledger, so snapshots need all its headers and certificates.
         if row.headers.is_none() {
             remove(Key::Certificate(ledger, 0), Key::Certificate(ledger, cut.height))?;
         }

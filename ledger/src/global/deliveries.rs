@@ -1,7 +1,8 @@
-//! Who sent each offset, and who got it: indices over the leaves, for receipts and audits.
+//! Indices of who sent and who received each offset, for receipts and audits.
 //!
-//! Each organisation's evidence of a level is a track: disjoint ranges of offsets, each with the first leaf that says
-//! it. A report covers what no earlier one has, so an offset's evidence never changes, and finding it is one look-up.
+//! A *track* holds one organisation's evidence of one level: disjoint ranges of offsets, each with the first leaf that
+//! reported it. A report only adds offsets that no earlier one covered, so an offset's evidence never changes and takes
+//! one lookup to find.
 
 use super::keys::{Key, Track};
 use super::stage::{Stage, stored};
@@ -17,28 +18,27 @@ use waybill_types::{
     Codec, Commitment, DecodeError, Leaf, LedgerId, NodeId, Offset, OrgId, Outcome, Transaction, codec_struct,
 };
 
-/// How many earlier ranges one report can span. An organisation that cut its reports into more pieces and then
-/// reports over all of them is not indexed further; its reports stay on the ledger.
+/// How many existing ranges one report can span. If an organisation fragments its reports further and then reports
+/// across all of them, the rest is not indexed. The reports still stay on the ledger.
 const RANGES_PER_REPORT_MAX: usize = 4096;
 
-/// How many batches are in one row at most. One for each batch would be most of what it costs to keep the
-/// global ledger.
+/// The maximum number of batches per row. One row per batch would dominate the cost of maintaining the global ledger.
 const BATCHES_PER_ROW: usize = if cfg!(test) { 3 } else { 64 };
 
 /// A batch on a ledger.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SentBatch {
-    /// The leaf that says so.
+    /// The leaf that records it.
     pub leaf_index: u64,
     /// The block's executed time, in milliseconds since 1970.
     pub time_ms: u64,
-    /// Who sent it.
+    /// The sending organisation.
     pub sender: OrgId,
-    /// Which node of the sender.
+    /// The sending node.
     pub node: NodeId,
     /// The offset of its first record.
     pub base_offset: Offset,
-    /// What is known of it.
+    /// The batch's metadata.
     pub send: Send,
 }
 codec_struct!(SentBatch { leaf_index, time_ms, sender, node, base_offset, send });
@@ -50,12 +50,12 @@ impl SentBatch {
     }
 }
 
-/// Batches that one command brought, in the order of their offsets: the row of [`Key::Sent`].
+/// Batches that arrived in one command, in offset order. The value of [`Key::Sent`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SentRun(pub Vec<SentBatch>);
 
 impl Codec for SentRun {
-    /// One after the other and no count, so that a row can grow while it is staged.
+    /// Concatenated without a count, so that a staged row can be appended to.
     fn encode(&self, out: &mut Vec<u8>) {
         self.0.iter().for_each(|batch| batch.encode(out));
     }
@@ -89,7 +89,7 @@ pub(super) struct Indexer<'a> {
     ledger: LedgerId,
     system: &'a SystemState,
     terms: &'a Terms,
-    /// The row that grows: its first offset, and how many batches it has.
+    /// The row being appended to: its first offset and its number of batches.
     run: Option<(Offset, usize)>,
 }
 
@@ -100,7 +100,7 @@ impl<'a> Indexer<'a> {
 
     pub(super) fn leaf(&mut self, stage: &mut Stage<'_>, leaf_index: u64, leaf: &Leaf) -> Result<(), StoreError> {
         let Some((header, _)) = &leaf.origin else { return Ok(()) };
-        // Who was voted in on this ledger need not be known on the system ledger's blocks here yet.
+        // A node that was voted in on this ledger may not be in our copy of the system ledger yet.
         let joined = || self.terms.later_member(header.origin).map(|member| &member.org);
         let Some(actor) = self.system.org_of(header.origin).or_else(joined) else { return Ok(()) };
         let covered = |range: RangeInclusive<Offset>, reason| Covered {
@@ -147,7 +147,7 @@ impl<'a> Indexer<'a> {
         }
     }
 
-    /// Adds a batch to the row that this command has begun last, or to a new one.
+    /// Appends a batch to this command's latest row, or starts a new row.
     fn add(&mut self, stage: &mut Stage<'_>, batch: &SentBatch) {
         let (first, count) = self.run.filter(|(_, count)| *count < BATCHES_PER_ROW).unwrap_or((batch.base_offset, 0));
         self.run = Some((first, count + 1));
@@ -175,7 +175,7 @@ impl<'a> Indexer<'a> {
         Ok(())
     }
 
-    /// A group's position stands for all offsets before it, so only how far the track reaches matters.
+    /// A committed offset covers all earlier offsets, so only the end of the track matters.
     fn commit(&self, stage: &mut Stage<'_>, track: Track<'_>, range: Covered) -> Result<(), StoreError> {
         let key = |offset| Key::Delivered(self.ledger, track, offset);
         let reached = stage.at_or_before::<Covered>(&key(Offset::MAX))?;
@@ -187,7 +187,7 @@ impl<'a> Indexer<'a> {
     }
 }
 
-/// The batch that has an offset.
+/// The batch that contains an offset.
 pub(super) fn sent_at(stage: &Stage<'_>, ledger: LedgerId, offset: Offset) -> Result<Option<SentBatch>, StoreError> {
     if offset < 0 {
         return Ok(None);
@@ -196,7 +196,7 @@ pub(super) fn sent_at(stage: &Stage<'_>, ledger: LedgerId, offset: Offset) -> Re
     Ok(batch.filter(|batch| batch.offsets().contains(&offset)))
 }
 
-/// Of the last row that begins at or before an offset, the batches that do not end before it.
+/// The batches that end at or after `offset`, in the last row that starts at or before it.
 fn run_from(
     stage: &Stage<'_>,
     ledger: LedgerId,
@@ -222,12 +222,12 @@ fn row_from(
 }
 
 impl GlobalLedger {
-    /// The batch that has an offset.
+    /// The batch that contains an offset.
     pub fn sent_at(&self, ledger: LedgerId, offset: Offset) -> Result<Option<SentBatch>, StoreError> {
         sent_at(&Stage::new(&self.archive), ledger, offset)
     }
 
-    /// The batch that has an offset, or the next one behind it.
+    /// The batch that contains an offset, or else the next batch.
     pub fn sent_from(&self, ledger: LedgerId, offset: Offset) -> Result<Option<SentBatch>, StoreError> {
         let stage = Stage::new(&self.archive);
         let offset = offset.max(0);
@@ -238,7 +238,8 @@ impl GlobalLedger {
         Ok(next.and_then(|(_, run)| run.0.into_iter().next()))
     }
 
-    /// Batches in a row that begins like [`sent_from`](Self::sent_from): at least so many, if there are as many.
+    /// Consecutive batches starting at [`sent_from`](Self::sent_from): at least the requested number, if that many
+    /// exist.
     pub fn row_sent_from(
         &self,
         ledger: LedgerId,
@@ -260,7 +261,7 @@ impl GlobalLedger {
         Ok(payloads.collect())
     }
 
-    /// What an organisation's evidence of a level has of a batch: at most `ranges_max` ranges, in order.
+    /// The ranges of a batch that an organisation's evidence of a level covers, in order. At most `ranges_max`.
     pub fn covered(
         &self,
         ledger: LedgerId,
@@ -275,7 +276,8 @@ impl GlobalLedger {
         if found.is_empty() && level == Level::Erased && *org == batch.sender { said_by(Some(org)) } else { Ok(found) }
     }
 
-    /// The leaves that say how a batch's transaction has ended: none while it is open, and two if a commit contradicts the contract's abort.
+    /// The leaves that record how a batch's transaction ended. Empty while it is open; two if a commit contradicts the
+    /// contract's abort.
     pub fn txn_end(&self, ledger: LedgerId, batch: &SentBatch) -> Result<Vec<(Level, u64)>, StoreError> {
         let Some(txn) = batch.send.txn(&batch.sender) else { return Ok(Vec::new()) };
         let key = |leaf_index| Key::TxnEnd(ledger, &txn, leaf_index);
@@ -291,7 +293,7 @@ impl GlobalLedger {
         Ok(ends)
     }
 
-    /// Whether an organisation has signed for any of these offsets.
+    /// Whether an organisation has confirmed receiving any of these offsets.
     pub fn has_received(
         &self,
         ledger: LedgerId,
@@ -320,7 +322,7 @@ impl GlobalLedger {
         Ok(last.map(|(_, range)| range.last))
     }
 
-    /// At most `ranges_max` ranges of a track that have some of these offsets, in order.
+    /// Up to `ranges_max` ranges of a track that overlap these offsets, in order.
     pub(super) fn ranges(
         &self,
         ledger: LedgerId,
@@ -356,7 +358,7 @@ mod tests {
             time_ms: 1,
             sender: OrgId::new("acme").unwrap(),
             node: NodeId(1),
-            // Offsets 7, 17, ... are nobody's.
+            // Offsets 7, 17, ... belong to no batch.
             base_offset: 10 * number as i64,
             send: Send {
                 connector: NodeId(1),

@@ -1,4 +1,4 @@
-//! Who orders each ledger by now: the reconfigurations that its own blocks tell of.
+//! The current and past replicas of each ledger, from the reconfigurations in its blocks.
 
 use super::keys::Key;
 use super::stage::Stage;
@@ -7,12 +7,12 @@ use crate::epochs::{Term, Terms, decided};
 use std::sync::Arc;
 use waybill_types::{Epoch, Height, Leaf, LedgerId, Membership, NodeId, codec_struct};
 
-/// An epoch of a ledger behind its first.
+/// An epoch of a ledger other than its first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownEpoch {
     /// The ledger.
     pub ledger: LedgerId,
-    /// The leaf that began it, in the last block of the epoch before.
+    /// The leaf that started it, in the last block of the previous epoch.
     pub leaf_index: u64,
     /// Executed time of that block, in milliseconds since 1970.
     pub time_ms: u64,
@@ -21,7 +21,7 @@ pub struct KnownEpoch {
 }
 codec_struct!(KnownEpoch { ledger, leaf_index, time_ms, term });
 
-/// Stages the epoch that a certified leaf begins, if it does.
+/// Stages the epoch that a certified leaf starts, if any.
 pub(super) fn stage_epoch(
     stage: &mut Stage<'_>,
     ledger: LedgerId,
@@ -35,25 +35,26 @@ pub(super) fn stage_epoch(
 }
 
 impl GlobalLedger {
-    /// Who orders what comes next on a ledger, as far as its blocks are here; none of a ledger that is not known. Those who
-    /// [subscribe](GlobalLedger::subscribe) are called when it changes.
+    /// A ledger's current replicas according to the blocks stored here, or `None` if the ledger is unknown.
+    /// [Subscribers](GlobalLedger::subscribe) are notified when they change.
     pub fn membership_of(&self, ledger: LedgerId) -> Option<Arc<Membership>> {
         Some(self.terms_of(ledger)?.current().membership.clone())
     }
 
-    /// Every epoch of a ledger, as far as its blocks are here; none of a ledger that is not known.
+    /// All epochs of a ledger according to the blocks stored here, or `None` if the ledger is unknown.
     pub fn terms_of(&self, ledger: LedgerId) -> Option<Terms> {
         let first = self.first_membership(ledger)?;
         let later = self.epochs_of(ledger).iter().map(|known| known.term.clone()).collect();
         Terms::with_later(Arc::new(first), later)
     }
 
-    /// The epochs of a ledger behind its first, in order.
+    /// A ledger's epochs after the first, in order.
     pub fn epochs_of(&self, ledger: LedgerId) -> Vec<Arc<KnownEpoch>> {
         self.memory.read().epochs.get(&ledger).cloned().unwrap_or_default()
     }
 
-    /// Which ledgers a node came to order by a reconfiguration, and does now: those that its topics do not place on it.
+    /// The ledgers whose current epoch came from a reconfiguration and has this node as a replica. Their topics'
+    /// placements may not list it.
     pub fn ledgers_joined_by(&self, node: NodeId) -> Vec<LedgerId> {
         let memory = self.memory.read();
         let current = memory.epochs.iter().filter_map(|(ledger, epochs)| Some((ledger, &epochs.last()?.term)));
@@ -67,7 +68,7 @@ impl GlobalLedger {
         memory.epochs.get(&ledger)?.iter().find(|known| known.term.membership.epoch == epoch).cloned()
     }
 
-    /// The replicas that a ledger begins with, by the genesis and the system ledger's blocks here.
+    /// A ledger's first replicas, according to the genesis and the system ledger as stored here.
     fn first_membership(&self, ledger: LedgerId) -> Option<Membership> {
         if ledger == LedgerId::SYSTEM {
             return Some(self.genesis.system_membership());

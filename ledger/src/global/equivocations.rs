@@ -1,4 +1,4 @@
-//! Which replicas are proved to have signed two contents for one place, on any ledger: an index over the leaves.
+//! An index of the equivocations that have been proven on any ledger.
 
 use super::keys::{EQUIVOCATION, Key};
 use super::stage::{Stage, decode};
@@ -10,25 +10,25 @@ use waybill_types::{
 /// An equivocation that a ledger's contract has recorded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordedEquivocation {
-    /// On which ledger the replica voted, and the proof is.
+    /// The ledger on which the replica voted, which also holds the proof.
     pub ledger: LedgerId,
-    /// The leaf that says so.
+    /// The leaf that records it.
     pub leaf_index: u64,
     /// Its block.
     pub height: Height,
     /// The block's executed time, in milliseconds since 1970.
     pub time_ms: u64,
-    /// Which node brought the proof.
+    /// The node that submitted the proof.
     pub reporter: NodeId,
-    /// Who signed twice; none only if its epoch's membership is not known here.
+    /// The replica that signed both votes. `None` only if that epoch's membership is not known here.
     pub accused: Option<Member>,
     /// The two signatures.
     pub proof: Equivocation,
 }
 codec_struct!(RecordedEquivocation { ledger, leaf_index, height, time_ms, reporter, accused, proof });
 
-/// Puts a leaf into the index, if it is a proof that the contract has recorded. `membership` is the one that the proof's
-/// epoch had, as far as it is known.
+/// Indexes a leaf if it is a proof that the contract accepted. `membership` gives the replicas of the proof's epoch, if
+/// known.
 pub(super) fn stage_equivocation<'m>(
     stage: &mut Stage<'_>,
     ledger: LedgerId,
@@ -55,8 +55,7 @@ pub(super) fn stage_equivocation<'m>(
 }
 
 impl GlobalLedger {
-    /// Every recorded equivocation, in the order of ledgers and leaves, read as the iterator advances; of one ledger
-    /// only, if it is given.
+    /// Iterates lazily over all recorded equivocations, or those of one ledger, ordered by ledger and leaf.
     pub fn equivocations(
         &self,
         ledger: Option<LedgerId>,
@@ -66,7 +65,7 @@ impl GlobalLedger {
             let (key, row) = row?;
             decode(&key, &row)
         });
-        // A row is written a moment before its ledger is known to have its block, and what else there is to tell of it.
+        // A row is written just before its block becomes visible. Hide it until then.
         recorded.filter(|row: &Result<RecordedEquivocation, _>| {
             row.as_ref().map_or(true, |row| row.height <= self.whole_height(row.ledger))
         })

@@ -1,4 +1,4 @@
-//! The Merkle trees' hashes, stored as they come: no row is ever written twice.
+//! Append-only storage for the hashes of the Merkle trees. No row is ever rewritten.
 
 use super::StoreError;
 use super::keys::Key;
@@ -16,7 +16,7 @@ pub(super) fn stage_hashes(
     mut tree: Frontier,
     leaves: impl Iterator<Item = Digest>,
 ) {
-    // By level: the place of the first new hash, and the new hashes.
+    // By level: the index of the first new hash, and the new hashes.
     let mut levels: BTreeMap<u8, (u64, Vec<Digest>)> = BTreeMap::new();
     for leaf in leaves {
         let size = tree.size();

@@ -1,11 +1,11 @@
-//! The global ledger's keys in the archive. Numbers are big-endian, so that a kind's keys of one ledger ascend with them.
+//! The global ledger's keys in the archive. Numbers are big-endian, so keys of one kind and ledger sort numerically.
 
 use crate::keys::{self, BLOCK, GLOBAL};
 use crate::receipt::Level;
 use waybill_types::txn::TxnId;
 use waybill_types::{Codec, Epoch, Height, LedgerId, Offset, OrgId, TopicId};
 
-/// The first bytes of the keys' kinds; all lie from [`GLOBAL`] on, and below the organisation ledger's.
+/// The first byte of each kind of key. All are at least [`GLOBAL`] and below the organisation ledger's.
 const NETWORK: u8 = GLOBAL;
 const APPLIED: u8 = GLOBAL + 1;
 const REJECTED_ELSEWHERE: u8 = GLOBAL + 2;
@@ -27,50 +27,52 @@ const EXCERPT: u8 = GLOBAL + 19;
 const TXN_END: u8 = GLOBAL + 20;
 const OWN_TXN: u8 = GLOBAL + 21;
 
-/// A key of the global ledger. But for the first four kinds each is written once, and stays as it is until its ledger is cut.
+/// A key of the global ledger. Except for the first four kinds, a row is written once and stays unchanged until its
+/// ledger is cut.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Key<'a> {
-    /// Which network this is.
+    /// The network's id.
     Network,
     /// Raft's log id of the last command.
     Applied,
-    /// How many commands were rejected that are about no known ledger.
+    /// How many commands for unknown ledgers were rejected.
     RejectedElsewhere,
     /// A ledger's tip, and how many commands about it were rejected.
     Ledger(LedgerId),
-    /// A block, as the ledger's partition has it, too.
+    /// A block. The row is shared with the ledger's partition.
     Block(LedgerId, Height),
     /// The certificate of a height.
     Certificate(LedgerId, Height),
-    /// Hashes of a level of the Merkle tree's tiles, from a place of that level on, all of one tile.
+    /// Consecutive hashes within one tile of the Merkle tree, by level and first index.
     Hashes(LedgerId, u8, u64),
     /// The first leaf of each block that has leaves; the value is the height.
     BlockOfLeaf(LedgerId, u64),
-    /// A topic that was ever created.
+    /// A topic, whether or not it still exists.
     Topic(TopicId),
-    /// Batches that one command brought, by the base offset of the first.
+    /// Batches that arrived in one command, by the base offset of the first.
     Sent(LedgerId, Offset),
-    /// What an organisation got, from an offset on; see [`super::deliveries`].
+    /// A range of an organisation's track, by its first offset. See [`super::deliveries`].
     Delivered(LedgerId, Track<'a>, Offset),
-    /// A proof that a replica has signed two contents for one place, by the leaf that recorded it.
+    /// A proof of equivocation, by the leaf that recorded it.
     Equivocation(LedgerId, u64),
-    /// A ledger's epoch behind its first.
+    /// An epoch of a ledger other than its first.
     Epoch(LedgerId, Epoch),
-    /// A header of a ledger whose blocks are for its parties alone.
+    /// A header of a parties-only ledger.
     Header(LedgerId, Height),
-    /// What proves who orders such a ledger behind this height, where an epoch has ended.
+    /// The proof of such a ledger's next replicas, by the height at which an epoch ended.
     Succession(LedgerId, Height),
-    /// A leaf's [claim](crate::versions) about the batch that begins at an offset, as the ledger's partition has it, too.
+    /// A leaf's [claim](crate::versions) about the batch that starts at an offset. The row is shared with the ledger's
+    /// partition.
     Rewritten(LedgerId, Offset, u64),
     /// A ledger's newest [cut](crate::partition::Cut).
     Cut(LedgerId),
-    /// Leaves that this node has never had, by the first leaf behind them.
+    /// A range of leaves that this node never had, by the first leaf after it.
     Gap(LedgerId, u64),
-    /// A range of offsets before the cut that our organisation has had to do with, by the first; the value is the last.
+    /// A range of offsets before the cut that involves our organisation, by its first offset. The value is the last.
     Own(LedgerId, Offset),
     /// What is kept of a block before the cut, by its first leaf.
     Excerpt(LedgerId, u64),
-    /// A leaf that says how a transaction has ended; the value is the [`Level`].
+    /// A leaf that records how a transaction ended. The value is the [`Level`].
     TxnEnd(LedgerId, &'a TxnId, u64),
     /// A transaction with one of our own batches before the cut; the value is that batch's offset.
     OwnTxn(LedgerId, &'a TxnId),
@@ -80,9 +82,10 @@ pub(super) enum Key<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Track<'a> {
     pub level: Level,
-    /// Whom it is about.
+    /// The organisation that the evidence is about.
     pub org: &'a OrgId,
-    /// Who says so, where that counts for its own batches only. Nobody's report can hide another's.
+    /// The reporting sender, for reports that only count for the sender's own batches. This keeps one sender's report
+    /// from hiding another's.
     pub by: Option<&'a OrgId>,
 }
 
@@ -112,7 +115,7 @@ impl Key<'_> {
         key
     }
 
-    /// The key without the number at its end: what all keys share among which a number is searched.
+    /// The key without its trailing number: the common prefix for searches by number.
     pub(super) fn prefix(&self) -> Vec<u8> {
         match self {
             Key::Network => vec![NETWORK],

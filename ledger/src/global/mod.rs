@@ -1,17 +1,19 @@
 //! The global ledger: the certified blocks of every ledger of the network, on every node.
 //!
-//! A Raft group over all nodes carries [`Command`]s; this is the state machine behind it. Raft tolerates crashes only,
-//! so nothing is believed because Raft delivered it: blocks count if they continue their ledger's chain and a quorum
-//! of that ledger's replicas has certified them. Who these are follows from the genesis, from the system ledger's blocks,
-//! and from the reconfigurations among the ledger's own, that are here already, so that every node decides alike. What does not count is answered with a reason,
-//! counted, and changes nothing else. A Byzantine member of the Raft group can delay, and has nothing to forge.
+//! This is the state machine of a Raft group that spans all nodes and carries [`Command`]s. Raft only tolerates
+//! crashes, so nothing that it delivers is trusted. Blocks are accepted only if they continue their ledger's chain and
+//! a quorum of that ledger's replicas has certified them. The replicas are determined from data that is already applied
+//! (the genesis, the system ledger's blocks and the ledger's own reconfigurations), so every node decides alike. A
+//! rejected command is counted and answered with a reason, and changes nothing else. A Byzantine member of the Raft
+//! group can cause delay, but cannot forge anything.
 //!
-//! Of topics with `waybill.visibility=parties` the commands carry headers and certificates alone, see [`parties`].
+//! For topics with `waybill.visibility=parties` (*parties-only* ledgers), commands carry only headers and certificates:
+//! see [`parties`].
 //!
 //! # What is kept
-//! Blocks, certificates, each chain's tip, the Merkle trees' hashes, the topics that ever were, and indices of what
-//! was sent and delivered, of proved equivocations and of reconfigurations, for receipts and audits. Each command is one atomic batch
-//! together with Raft's log id: after a crash Raft goes on from what the archive really holds.
+//! Blocks, certificates, each chain's tip, the hashes of the Merkle trees, and all topics including deleted ones. For
+//! receipts and audits there are indices of sends, deliveries, equivocations and reconfigurations. Each command is
+//! written in one atomic batch with Raft's log id, so after a crash Raft resumes from what the archive really holds.
 //!
 //! Each node may [cut](GlobalLedger::cut) the blocks of deleted batches off its own copy.
 
@@ -63,16 +65,16 @@ use waybill_types::{
     TopicId, Transaction,
 };
 
-/// Called with the system's state after each change of it, and after each reconfiguration of a ledger.
+/// Called with the system state after each change to it, and after each reconfiguration of a ledger.
 pub type Watcher = Box<dyn Fn(&Arc<SystemState>) + Send + Sync>;
 
-/// Why the global ledger cannot go on. It is never the fault of a command.
+/// Why the global ledger cannot continue. Never caused by a bad command.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// The archive cannot be read or written.
     #[error(transparent)]
     Archive(#[from] TableError),
-    /// A stored row is not what its key says: delete the node's derived state, and let Raft bring it again.
+    /// A stored row does not decode. Delete the node's derived state, and Raft will deliver it again.
     #[error("the stored global ledger is damaged at {what}: {error}")]
     Corrupt {
         /// Which row.
@@ -80,13 +82,13 @@ pub enum StoreError {
         /// What is wrong with it.
         error: DecodeError,
     },
-    /// What is stored belongs to another network.
-    #[error("the stored global ledger is of another network")]
+    /// The stored data belongs to a different network.
+    #[error("the stored global ledger belongs to a different network")]
     OtherNetwork,
-    /// The network follows newer rules than this program knows. What is stored stays as it is.
+    /// The network follows rules that this build does not support. The stored data is left unchanged.
     #[error("{}", .0.needed_by("the network"))]
     NewerRules(Rules),
-    /// The genesis has no organisation to begin with.
+    /// The genesis has no organisations.
     #[error("the genesis has no organisations")]
     EmptyGenesis,
 }
@@ -101,7 +103,7 @@ impl From<ReadError> for StoreError {
 }
 
 impl StoreError {
-    /// A block or certificate that must be there is not.
+    /// The error for a block or certificate that should be stored but is missing.
     fn missing(ledger: LedgerId, height: Height) -> Self {
         StoreError::Corrupt { what: format!("{ledger} at {height}"), error: DecodeError::Invalid("it is missing") }
     }
@@ -115,31 +117,32 @@ pub struct GlobalLedger {
     network: NetworkId,
     /// Held while a command is applied.
     writer: Mutex<()>,
-    /// Held while a snapshot is written, and to move a cut: a snapshot needs all blocks behind the cuts that it has.
+    /// Held while writing a snapshot and while moving a cut, because a snapshot needs all blocks after the cuts that it
+    /// contains.
     cutting: Mutex<()>,
     memory: RwLock<Memory>,
     watchers: Mutex<Vec<Watcher>>,
     findings: Findings,
 }
 
-/// What is asked for all the time; all of it is in the archive, too.
+/// Frequently read state. All of it is also in the archive.
 #[derive(Debug)]
 struct Memory {
     applied: Option<Bytes>,
     ledgers: BTreeMap<LedgerId, Arc<LedgerRow>>,
-    /// Deleted ones, too: their ledgers' blocks may still come, and stay provable.
+    /// Includes deleted topics, whose blocks may still arrive and must stay provable.
     topics: BTreeMap<TopicId, Arc<KnownTopic>>,
     /// The topic that has a name, or had it last.
     names: BTreeMap<String, TopicId>,
     system: Arc<SystemState>,
-    /// Of the ledgers that have left their first one: those behind it, in order.
+    /// The epochs after the first, in order, for the ledgers that have any.
     epochs: BTreeMap<LedgerId, Vec<Arc<KnownEpoch>>>,
     rejected_elsewhere: u64,
 }
 
 impl GlobalLedger {
-    /// Opens the global ledger of the genesis' network, empty or as far as `archive` has it. The archive may have other
-    /// users: keys outside of those in [`crate::keys`] for the global ledger are never touched.
+    /// Opens the global ledger of the genesis' network, with whatever `archive` already holds. The archive may be
+    /// shared: only the global ledger's range of [`crate::keys`] is touched.
     pub fn open(archive: Archive, genesis: Arc<Genesis>) -> Result<Self, StoreError> {
         let network = genesis.network_id();
         let config = genesis.system_body().config.ok_or(StoreError::EmptyGenesis)?;
@@ -163,7 +166,8 @@ impl GlobalLedger {
         for row in stage.rows::<LedgerRow>(keys::LEDGER)? {
             memory.ledgers.insert(row.tip.ledger, Arc::new(row));
         }
-        // In the order of ledgers and epochs. They come first: by newer rules the other rows may mean something else.
+        // Read the epochs first, ordered by ledger and number: under newer rules the other rows may mean something
+        // else.
         for epoch in stage.rows::<KnownEpoch>(keys::EPOCH)? {
             if let Some(rules) = wanted_rules(&epoch.term.left).filter(|_| epoch.ledger == LedgerId::SYSTEM) {
                 check_rules(rules)?;
@@ -193,9 +197,9 @@ impl GlobalLedger {
         GlobalLedger { findings, ..self }
     }
 
-    /// Applies an encoded [`Command`] and returns the encoded [`Answer`]. `index` is Raft's log id, opaque here (Raft's
-    /// membership may be in it, too); it is stored in the same atomic step, and it is in snapshots. An error means that
-    /// the node cannot go on.
+    /// Applies an encoded [`Command`] and returns the encoded [`Answer`]. `index` is Raft's log id and is opaque here
+    /// (it may include Raft's membership). It is stored atomically with the command, and included in snapshots. An
+    /// error is fatal for the node.
     pub fn apply(&self, index: &[u8], command: &Bytes) -> Result<Bytes, StoreError> {
         let _one_at_a_time = self.writer.lock();
         let decoded = if command.len() <= ANCHOR_BYTES_MAX { Command::from_bytes(command).ok() } else { None };
@@ -203,7 +207,7 @@ impl GlobalLedger {
         Ok(answer.to_bytes())
     }
 
-    /// Notes Raft's log id for an entry that is no command of ours (a blank one, a change of members).
+    /// Records Raft's log id for an entry that carries no command, such as a blank entry or a membership change.
     pub fn advance(&self, index: &[u8]) {
         let _one_at_a_time = self.writer.lock();
         let index = Bytes::copy_from_slice(index);
@@ -216,7 +220,7 @@ impl GlobalLedger {
         self.memory.read().applied.clone()
     }
 
-    /// Makes everything durable that was applied. Before Raft may forget log entries, this must have returned.
+    /// Makes everything that was applied durable. Raft must not purge log entries before this has returned.
     pub fn flush(&self) -> Result<(), StoreError> {
         Ok(self.archive.flush()?)
     }
@@ -226,15 +230,15 @@ impl GlobalLedger {
         &self.genesis
     }
 
-    /// Where a ledger's whole blocks end here; none before the first.
+    /// The tip of a ledger's whole blocks, or `None` if none are stored.
     pub fn head(&self, ledger: LedgerId) -> Option<Tip> {
         let memory = self.memory.read();
         let row = memory.ledgers.get(&ledger)?;
         (row.tip.height > 0).then(|| row.tip.clone())
     }
 
-    /// How far a ledger is known here to have come, 0 before its first block. Of one that is for its parties the blocks may
-    /// not be here, see [`whole_height`](Self::whole_height).
+    /// A ledger's latest known height, or 0 before its first block. For a parties-only ledger the blocks may be
+    /// missing: see [`whole_height`](Self::whole_height).
     pub fn height(&self, ledger: LedgerId) -> Height {
         self.memory.read().ledgers.get(&ledger).map_or(0, |row| row.end().height)
     }
@@ -251,7 +255,7 @@ impl GlobalLedger {
         self.memory.read().ledgers.get(&ledger).map_or(0, |row| row.rejected)
     }
 
-    /// How many commands were rejected that are about no known ledger.
+    /// How many commands for unknown ledgers were rejected.
     pub fn rejected_elsewhere(&self) -> u64 {
         self.memory.read().rejected_elsewhere
     }
@@ -261,21 +265,22 @@ impl GlobalLedger {
         self.memory.read().system.clone()
     }
 
-    /// Grows whenever the system's state may have changed: the system ledger's height.
+    /// The system ledger's height, which increases whenever the system state may have changed.
     pub fn system_version(&self) -> u64 {
         self.height(LedgerId::SYSTEM)
     }
 
-    /// Calls `watcher` with the present state now, and with the new one after each change, in order, on the thread
-    /// that applies; also when another membership orders a ledger ([`GlobalLedger::membership_of`]). It must be quick, and must not subscribe.
+    /// Calls `watcher` with the current state, and then after each change, in order, on the thread that applies
+    /// commands. It is also called when a ledger's replicas change ([`GlobalLedger::membership_of`]). It must return
+    /// quickly and must not call `subscribe`.
     pub fn subscribe(&self, watcher: Watcher) {
         let mut watchers = self.watchers.lock();
         watcher(&self.system());
         watchers.push(watcher);
     }
 
-    /// The topic that has this name, or had it last. Several organisations may have one: `acme.orders` tells them apart, and so does
-    /// the topic's id.
+    /// The topic that has this name, or had it last. If several organisations use the name, pass `acme.orders` or the
+    /// topic's id instead.
     pub fn topic(&self, name: &str) -> Option<Arc<KnownTopic>> {
         let memory = self.memory.read();
         let living = memory.system.topic_named(name).map(|topic| topic.id);
@@ -290,7 +295,7 @@ impl GlobalLedger {
         of_owner.or_else(|| memory.topics.get(&TopicId(array_from_hex(name)?))).cloned()
     }
 
-    /// A topic, also a deleted one.
+    /// Looks up a topic, even if it has been deleted.
     pub fn topic_by_id(&self, id: TopicId) -> Option<Arc<KnownTopic>> {
         self.memory.read().topics.get(&id).cloned()
     }
@@ -301,7 +306,7 @@ impl GlobalLedger {
         memory.topics.values().filter(|known| memory.system.is_deleted(known.topic.id)).cloned().collect()
     }
 
-    /// The header of a block, which itself need not be here.
+    /// A block's header, even if the block itself is not stored.
     pub fn header(&self, ledger: LedgerId, height: Height) -> Result<Option<Header>, StoreError> {
         match Stage::new(&self.archive).get(&Key::Header(ledger, height))? {
             Some(header) => Ok(Some(header)),
@@ -315,7 +320,7 @@ impl GlobalLedger {
     }
 
     fn block_row(&self, ledger: LedgerId, height: Height) -> Result<Option<BlockRow>, StoreError> {
-        // A partition on this node may have more than was copied here.
+        // The partition on this node may have written blocks that have not been anchored yet.
         if height > self.whole_height(ledger) {
             return Ok(None);
         }
@@ -340,7 +345,7 @@ impl GlobalLedger {
         Stage::new(&self.archive).get(&Key::Certificate(ledger, height))
     }
 
-    /// The certificate over the last block of a ledger here.
+    /// The certificate for a ledger's last stored block.
     pub fn latest_certificate(&self, ledger: LedgerId) -> Result<Option<Certificate>, StoreError> {
         self.certificate(ledger, self.height(ledger))
     }

@@ -1,9 +1,10 @@
-//! Ledgers whose blocks are for their parties alone ([`Visibility::Parties`]).
+//! Parties-only ledgers, whose blocks are not sent to the whole network ([`Visibility::Parties`]).
 //!
-//! Everybody has their headers and certificates: how far such a ledger is, that it has one history, and who orders it. What
-//! was sent, by whom and to whom, is in the blocks; whoever keeps them [completes](GlobalLedger::complete) the global ledger
-//! for itself, and answers audits and exports receipts like for any other. Which commands count does not depend on that: it
-//! must be the same at every node.
+//! Every node has their headers and certificates, which show how far the ledger has got, that it has a single history,
+//! and who orders it. Who sent what to whom is only in the blocks. A node that has the blocks
+//! [completes](GlobalLedger::complete) its own copy of the global ledger with them, and can then answer audits and
+//! export receipts as for any other ledger. Whether a command is accepted never depends on these blocks, because every
+//! node must decide alike.
 
 use super::anchor::{Change, Decided};
 use super::command::{Headers, Reason, Succession};
@@ -20,8 +21,8 @@ use waybill_types::merkle::verify_inclusion;
 use waybill_types::{Block, Epoch, Header, Height, LedgerId};
 
 impl Succession {
-    /// The proof that an epoch begins behind the block with which the tree has `tree_size` leaves, from who has the blocks;
-    /// none if they tell of no such epoch.
+    /// Builds the proof that `epoch` starts after the block at which the tree has `tree_size` leaves. Returns `None` if
+    /// `source` has no such epoch.
     pub fn prove(source: &impl LedgerSource, epoch: Epoch, tree_size: u64) -> Result<Option<Self>, SourceError> {
         let Some(leaf_index) = source.leaf_of_epoch(epoch)? else { return Ok(None) };
         let (leaf, path) = (source.signed_leaf(leaf_index)?, source.inclusion(leaf_index, tree_size)?);
@@ -31,18 +32,18 @@ impl Succession {
 }
 
 impl GlobalLedger {
-    /// Who has a ledger's blocks.
+    /// Which nodes get a ledger's blocks.
     pub fn visibility(&self, ledger: LedgerId) -> Visibility {
         self.topic_by_id(ledger.topic).map_or(Visibility::Network, |known| known.topic.visibility())
     }
 
-    /// The height of a ledger's last whole block here; behind it there may be headers.
+    /// The height of a ledger's last whole block here. Headers may extend beyond it.
     pub fn whole_height(&self, ledger: LedgerId) -> Height {
         self.memory.read().ledgers.get(&ledger).map_or(0, |row| row.tip.height)
     }
 
-    /// Takes over the blocks that follow the last whole one here, and whose headers are here already. This is for the ledger's
-    /// parties, and nobody else hears of it. The new height of whole blocks, or why not.
+    /// Adds the blocks that follow the last whole one and whose headers are already stored. This is a local operation
+    /// of the ledger's parties. Returns the new height of whole blocks, or why the blocks were rejected.
     pub fn complete(&self, ledger: LedgerId, blocks: &[Block]) -> Result<Result<Height, VerifyError>, StoreError> {
         let _one_at_a_time = self.writer.lock();
         check_rules(self.system().rules())?;
@@ -62,7 +63,8 @@ impl GlobalLedger {
         Ok(Ok(height))
     }
 
-    /// The same where the blocks before a cut are not to be had. Does nothing until the cut's header is here.
+    /// Like [`complete`](Self::complete), when the blocks before a cut are no longer available. Does nothing until the
+    /// cut's header is stored.
     pub fn complete_from(&self, ledger: LedgerId, cut: Cut) -> Result<(), CutError> {
         let _one_at_a_time = self.writer.lock();
         if cut.height() <= self.height(ledger) { self.skip_to(ledger, cut) } else { Ok(()) }

@@ -1,16 +1,16 @@
-//! The values behind the global ledger's keys.
+//! The values stored under the global ledger's keys.
 
 use crate::contract::Topic;
 use crate::partition::{Boundary, ChainEnd, Tip};
 use waybill_types::merkle::Frontier;
 use waybill_types::{Certificate, Height, Offset, codec_struct};
 
-/// A ledger as far as it is here.
+/// This node's progress on one ledger.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LedgerRow {
     /// Where its whole blocks end.
     pub tip: Tip,
-    /// Where its headers end, if its blocks are for its parties alone.
+    /// Where its headers end, if it is a parties-only ledger.
     pub headers: Option<ChainEnd>,
     /// How many commands about it were rejected.
     pub rejected: u64,
@@ -18,9 +18,9 @@ pub(super) struct LedgerRow {
     pub log_start: Option<(Offset, u64)>,
     /// Where its cut is.
     pub cut: Boundary,
-    /// Up to where the evidence that stays is set apart. At most `cut`.
+    /// How far the evidence to keep has been extracted. At most `cut`.
     pub sifted: Boundary,
-    /// Up to where the blocks are removed. At most `sifted`.
+    /// How far the blocks have been removed. At most `sifted`.
     pub removed: Height,
 }
 codec_struct!(LedgerRow { tip, headers, rejected, log_start, cut, sifted, removed });
@@ -32,7 +32,7 @@ impl LedgerRow {
         LedgerRow { tip, headers: None, rejected: 0, log_start: None, cut, sifted, removed: 0 }
     }
 
-    /// How far the ledger is known to have come.
+    /// The latest known end of the ledger's chain.
     pub fn end(&self) -> ChainEnd {
         self.headers.unwrap_or(self.tip.end())
     }
@@ -43,12 +43,12 @@ impl LedgerRow {
 pub struct KnownTopic {
     /// The topic.
     pub topic: Topic,
-    /// The leaf of the system ledger that created it, or gave it the last of its partitions.
+    /// The system ledger leaf that created it or last added partitions to it.
     pub leaf_index: u64,
 }
 codec_struct!(KnownTopic { topic, leaf_index });
 
-/// Leaves that a node has never had, since it went on from another node's cut. No path leads across them.
+/// Leaves that a node never had, because it continued from another node's cut. No inclusion path can cross them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Gap {
     /// The last certificate before them, which proves the earlier leaves.

@@ -1,7 +1,8 @@
-//! What stays of the blocks before a cut: all that the receipts of our own organisation's batches need.
+//! Keeps, from the blocks before a cut, everything that receipts for our organisation's batches need.
 //!
-//! A batch is our own if we have sent it, or evidence about it names us. Its rows in the indices stay, the envelopes with its leaves become
-//! [`Excerpt`]s, and the lowest tiles of the Merkle tree stay where they have such leaves. The tree's upper levels stay whole.
+//! A batch is *our own* if we sent it, or if evidence about it names us. Its index rows are kept, the envelopes with
+//! its leaves become [`Excerpt`]s, and the bottom tiles of the Merkle tree are kept where they contain such leaves. The
+//! tree's upper levels are kept whole.
 
 use super::deliveries::{Covered, SentBatch, SentRun};
 use super::keys::{Key, Track, tracks_prefix, txn_ends_prefix};
@@ -14,7 +15,7 @@ use crate::tiles::TILE_WIDTH;
 use std::collections::{BTreeMap, BTreeSet};
 use waybill_types::{Codec, Digest, Leaf, LedgerId, Offset, OrgId, Outcome, Transaction};
 
-/// Rows of batches that are sifted together.
+/// How many rows of batches are sifted at a time.
 const RUNS_AT_ONCE: usize = 1024;
 
 /// The part of a ledger between two cuts.
@@ -27,7 +28,7 @@ pub(super) struct Sift<'a> {
 }
 
 impl Sift<'_> {
-    /// Each step builds on the rows that those before it have left.
+    /// Each step depends on the rows that the previous ones kept.
     pub fn run(&self) -> Result<(), StoreError> {
         self.batches()?;
         self.envelopes()?;
@@ -75,7 +76,7 @@ impl Sift<'_> {
         Ok(())
     }
 
-    /// The first and last offsets of our own among ascending batches.
+    /// The first and last offset of each of our own batches among `batches`, which must be in ascending order.
     fn own_among(&self, batches: Vec<&SentBatch>) -> Result<BTreeMap<Offset, Offset>, StoreError> {
         let (Some(first), Some(last)) = (batches.first(), batches.last()) else { return Ok(BTreeMap::new()) };
         let offsets = first.base_offset..=*last.offsets().end();
@@ -159,7 +160,7 @@ impl Sift<'_> {
     /// Drops from every track the ranges that have only others' batches.
     fn tracks(&self) -> Result<(), StoreError> {
         let (archive, all) = (&self.global.archive, tracks_prefix(self.ledger));
-        // Backwards: the rows that were dropped before lie at the front of each track, and are slow to pass.
+        // Scan backwards: previously deleted rows sit at the front of each track, and are slow to skip.
         let mut end = [&all[..], &[u8::MAX]].concat();
         while let Some((last, _)) = archive.range(all.clone()..end).next_back().transpose()? {
             let track = last[..last.len() - size_of::<Offset>()].to_vec();
@@ -178,7 +179,7 @@ impl Sift<'_> {
         Ok(())
     }
 
-    /// Drops the leaf hashes of the full tiles that no path leads through any more.
+    /// Drops the leaf hashes of full tiles that no inclusion path needs any more.
     fn tiles(&self) -> Result<(), StoreError> {
         let (archive, key) = (&self.global.archive, |leaf| Key::Hashes(self.ledger, 0, leaf));
         let stage = Stage::new(archive);

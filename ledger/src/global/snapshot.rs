@@ -1,17 +1,18 @@
-//! The whole global ledger as a stream, in bounded memory, and taking one over.
+//! Writes and installs snapshots of the whole global ledger, as a stream and in bounded memory.
 //!
-//! A snapshot certifies itself: it consists of blocks and the certificates over them, and whoever takes it over checks
-//! each chain as if its blocks came one command at a time. So it is not trusted, and it replaces nothing: blocks that
-//! are here already stay, and the others are appended behind them. If the stream ends or breaks in the middle, or the
-//! node dies, what was appended until then is certified all the same; Raft's log id is set at the very end, and
-//! commands that are applied again, or the snapshot sent again, skip what is here.
+//! A snapshot is not trusted. It consists of blocks and their certificates, and the receiver verifies each chain as if
+//! its blocks had arrived in commands. It replaces nothing: stored blocks stay, and new ones are appended. If the
+//! stream breaks or the node crashes midway, everything appended so far is still certified. Raft's log id is set last,
+//! and replayed commands or a resent snapshot skip what is already stored.
 //!
 //! # Stream
-//! Frames of `kind: u8 | length: u32 | payload | CRC-32C: u32`, big-endian, the checksum over all before it in the frame:
-//! one *begin*, then per ledger one *ledger*, *blocks* and *certificates* in the order of height, and one *end* with
-//! the SHA-256 of everything before it. The system ledger comes first, since the others' replicas are named there. Of a ledger
-//! that is for its parties there are *headers* instead of blocks, and a *succession* before the certificate that ends an epoch.
-//! A ledger that is not for its parties and is cut begins with its *cut*.
+//! The stream consists of frames `kind: u8 | length: u32 | payload | CRC-32C: u32`. Integers are big-endian, and the
+//! checksum covers the rest of the frame. It starts with a *begin* frame. Each ledger then has a *ledger* frame,
+//! followed by *blocks* and *certificates* in height order. The *end* frame holds the SHA-256 of everything before it.
+//!
+//! The system ledger comes first, since it names the other ledgers' replicas. A parties-only ledger has *headers*
+//! instead of blocks, and a *succession* before each certificate that ends an epoch. Any other ledger that has been cut
+//! starts with its *cut*.
 
 use super::command::{ANCHOR_BYTES_MAX, Anchor, Answer, BLOCKS_PER_ANCHOR_MAX, Command, Headers, Rejected, Succession};
 use super::keys::Key;
@@ -29,22 +30,22 @@ use waybill_types::{
 };
 
 const MAGIC: [u8; 8] = *b"WB-GLOB\x01";
-/// Nothing in a frame is larger than the command that brought it.
+/// A frame's content is never larger than the command that delivered it.
 const FRAME_BYTES_MAX: usize = ANCHOR_BYTES_MAX;
 
-/// What heads a snapshot.
+/// The first frame of a snapshot.
 #[derive(Debug, PartialEq, Eq)]
 struct Begin {
     magic: [u8; 8],
     network: NetworkId,
-    /// Raft's log id that the snapshot is as of.
+    /// Raft's log id at the time of the snapshot.
     applied: Option<Bytes>,
     rejected_elsewhere: u64,
     ledgers: u32,
 }
 codec_struct!(Begin { magic, network, applied, rejected_elsewhere, ledgers });
 
-/// What heads a ledger's blocks.
+/// The frame that precedes a ledger's blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct LedgerHeading {
     ledger: LedgerId,
@@ -53,7 +54,7 @@ struct LedgerHeading {
 }
 codec_struct!(LedgerHeading { ledger, height, rejected });
 
-/// A ledger's part through one certificate.
+/// A range of a ledger that ends with one certificate.
 struct Range {
     command: Command,
     succession: Option<Succession>,
@@ -71,7 +72,7 @@ mod kind {
     pub const CUT: u8 = 8;
 }
 
-/// Why a snapshot cannot be written or taken over.
+/// Why a snapshot cannot be written or installed.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     /// The stream failed.
@@ -80,30 +81,31 @@ pub enum SnapshotError {
     /// This node's own storage failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The stream is not a snapshot, or was damaged or cut.
+    /// The stream is not a snapshot, or is damaged or truncated.
     #[error("the snapshot is damaged: {0}")]
     Damaged(&'static str),
     /// A part of the stream does not decode.
     #[error("the snapshot is damaged: {0}")]
     Undecodable(#[from] DecodeError),
-    /// It is of another network.
-    #[error("the snapshot is of another network")]
+    /// It belongs to a different network.
+    #[error("the snapshot belongs to a different network")]
     OtherNetwork,
-    /// A cut in it is not taken.
+    /// A cut in it was rejected.
     #[error(transparent)]
     Cut(#[from] CutError),
-    /// Blocks that are not certified, or contradict those that are here.
-    #[error("the snapshot's blocks of {ledger} are refused: {rejected}")]
+    /// It has blocks that are not certified, or that contradict stored ones.
+    #[error("the snapshot's blocks of {ledger} were rejected: {rejected}")]
     Refused {
-        /// Of which ledger.
+        /// The ledger.
         ledger: LedgerId,
-        /// Why.
+        /// The reason.
         rejected: Rejected,
     },
 }
 
 impl GlobalLedger {
-    /// Writes everything up to now, while commands go on being applied. Returns Raft's log id that it is as of.
+    /// Writes a snapshot of the current state without blocking commands. Returns the Raft log id that it corresponds
+    /// to.
     pub fn write_snapshot(&self, out: &mut dyn Write) -> Result<Option<Bytes>, SnapshotError> {
         let _no_cuts = self.cutting.lock();
         let (begin, parts) = self.outline();
@@ -120,14 +122,14 @@ impl GlobalLedger {
         Ok(applied)
     }
 
-    /// Takes over a snapshot and returns Raft's log id that it is as of. After an error the ledger is as usable as
-    /// before, and may have some more blocks.
+    /// Installs a snapshot and returns its Raft log id. After an error the ledger is still usable, and may have gained
+    /// some blocks.
     pub fn install_snapshot(&self, input: &mut dyn Read) -> Result<Option<Bytes>, SnapshotError> {
         let _one_at_a_time = self.writer.lock();
         let mut frames = FrameReader { input, hasher: snapshot_hasher() };
         let begin: Begin = frames.expect(kind::BEGIN)?;
         if begin.magic != MAGIC {
-            return Err(SnapshotError::Damaged("it is not a snapshot, or of another version"));
+            return Err(SnapshotError::Damaged("it is not a snapshot, or has an unsupported version"));
         }
         if begin.network != self.network {
             return Err(SnapshotError::OtherNetwork);
@@ -140,12 +142,12 @@ impl GlobalLedger {
         }
         let digest = frames.hasher.clone().finish();
         if frames.expect::<Digest>(kind::END)? != digest {
-            return Err(SnapshotError::Damaged("its digest differs from its content"));
+            return Err(SnapshotError::Damaged("its digest does not match its content"));
         }
         self.finish_install(begin, &parts)
     }
 
-    /// What a snapshot holds, as of one moment. The blocks themselves never change, so they can be read later.
+    /// Captures what the snapshot will contain. Blocks never change, so they can be read later.
     fn outline(&self) -> (Begin, Vec<LedgerHeading>) {
         let memory = self.memory.read();
         let rows = memory.ledgers.values();
@@ -168,7 +170,7 @@ impl GlobalLedger {
 
     fn write_ledger(&self, part: &LedgerHeading, out: &mut FrameWriter<'_>) -> Result<(), SnapshotError> {
         let stage = Stage::new(&self.archive);
-        // Ours may have more of it than others may.
+        // As a party we may hold blocks that the receiver must not get.
         let is_for_all = self.visibility(part.ledger) == Visibility::Network;
         let mut next = 1;
         if is_for_all
@@ -210,7 +212,7 @@ impl GlobalLedger {
             }
             let range = self.read_range(part.ledger, first, frames)?;
             height = range.end;
-            // Blocks that are here already are read past, for the digest's sake.
+            // Blocks that are already stored are still read, because the digest covers them.
             let wanted = Some(range.command).filter(|_| height > self.height(part.ledger));
             for command in wanted.into_iter().chain(range.succession.map(Command::Succession)) {
                 if let Answer::Rejected(rejected) = self.apply_decoded(None, Some(command))? {
@@ -221,7 +223,7 @@ impl GlobalLedger {
         Ok(())
     }
 
-    /// What there is up to the next certificate: never more than one command has brought.
+    /// Reads up to the next certificate. That is never more than one command delivered.
     fn read_range(
         &self,
         ledger: LedgerId,
@@ -273,7 +275,7 @@ impl GlobalLedger {
         memory.rejected_elsewhere = begin.rejected_elsewhere;
         memory.applied = begin.applied.clone();
         drop(memory);
-        // Raft forgets the log entries that the snapshot stands for.
+        // Raft will purge the log entries that the snapshot replaces.
         self.flush()?;
         Ok(begin.applied)
     }
@@ -317,15 +319,15 @@ impl FrameReader<'_> {
         if length > FRAME_BYTES_MAX {
             return Err(SnapshotError::Damaged("a frame is too long"));
         }
-        // Read as it comes: a damaged length must not allocate ahead of the bytes that are there.
+        // Grow the buffer as bytes arrive: a damaged length must not cause a large allocation.
         let mut frame = head.to_vec();
         Read::take(&mut *self.input, length as u64 + 4).read_to_end(&mut frame)?;
         if frame.len() != 5 + length + 4 {
-            return Err(SnapshotError::Damaged("it is cut"));
+            return Err(SnapshotError::Damaged("it is truncated"));
         }
         let (content, checksum) = frame.split_at(5 + length);
         if crc32c::crc32c(content).to_be_bytes() != checksum {
-            return Err(SnapshotError::Damaged("a checksum differs"));
+            return Err(SnapshotError::Damaged("a checksum does not match"));
         }
         self.hasher.update(&frame);
         Ok((head[0], Bytes::from(frame).slice(5..5 + length)))

@@ -1,4 +1,5 @@
-//! Walks a ledger's batches and all its tracks side by side. A track is searched again only once its range is passed.
+//! Iterates over a ledger's batches and all its tracks in step. A track is looked up again only after its current range
+//! ends.
 
 use super::keys::Track;
 use super::{Covered, LedgerView, SentBatch, StoreError};
@@ -11,7 +12,7 @@ use waybill_types::{Offset, OrgId};
 pub(crate) struct Span {
     pub first: Offset,
     pub last: Offset,
-    /// For each level and organisation, in that order, the first leaf that says it. None is older than the sending.
+    /// The first leaf for each level and organisation, sorted in that order. None is older than the `Send`.
     pub evidence: Vec<(Level, OrgId, u64)>,
 }
 
@@ -21,7 +22,7 @@ impl Span {
     }
 }
 
-/// A track, and its first range that has not been passed.
+/// A track and its current or next range.
 type Position<'a> = (Track<'a>, Option<Covered>);
 
 impl LedgerView<'_> {
@@ -30,7 +31,7 @@ impl LedgerView<'_> {
         let (mut next, last) = offsets.into_inner();
         let batches = self.global.row_sent_from(self.ledger, next, count)?;
         let Some(first) = batches.first() else { return Ok(Vec::new()) };
-        // No path leads across a gap.
+        // No inclusion path crosses a gap.
         let leaves_end = self.gap_after(first.leaf_index)?.map_or(u64::MAX, |gap| gap.tree.size());
         let system = self.global.system();
         let (mut spans, mut by_sender) = (Vec::new(), BTreeMap::new());
@@ -51,7 +52,7 @@ impl LedgerView<'_> {
         Ok(spans)
     }
 
-    /// The tracks that count for a sender's batches and have any of these offsets.
+    /// The tracks that apply to a sender's batches and overlap these offsets.
     fn positions<'a>(
         &self,
         orgs: impl Iterator<Item = &'a OrgId>,

@@ -1,4 +1,4 @@
-//! What a command is about to write, readable as if it were written: one command can build on its own rows.
+//! A write buffer for one command. Reads see the staged rows, so a command can build on its own writes.
 
 use super::StoreError;
 use super::keys::Key;
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use waybill_types::Codec;
 
-/// Rows above those of the archive. They are written together by [`Stage::commit`], or not at all.
+/// Rows layered over the archive. [`Stage::commit`] writes them atomically.
 pub(super) struct Stage<'a> {
     archive: &'a Archive,
     rows: BTreeMap<Vec<u8>, Vec<u8>>,
@@ -25,12 +25,12 @@ impl<'a> Stage<'a> {
         self.rows.insert(key.encode(), bytes);
     }
 
-    /// Adds to the end of a row that this stage has put or begun: fewer rows are searched faster.
+    /// Appends to a staged row, creating it if needed. Fewer, larger rows are faster to search.
     pub(super) fn append(&mut self, key: &Key<'_>, part: &impl Codec) {
         part.encode(self.rows.entry(key.encode()).or_default());
     }
 
-    /// Writes all rows together.
+    /// Writes all staged rows atomically.
     pub(super) fn commit(self) {
         self.archive.write(self.rows.into_iter().map(|(key, row)| (key, Some(row))));
     }
@@ -48,18 +48,18 @@ impl<'a> Stage<'a> {
         Ok(self.rows.contains_key(&key) || self.archive.get(&key)?.is_some())
     }
 
-    /// The row of the largest number up to that of `key`, among the keys that share its prefix.
+    /// The row with the largest number at or below that of `key`, among the keys with the same prefix.
     pub(super) fn at_or_before<T: Codec>(&self, key: &Key<'_>) -> Result<Option<(u64, T)>, StoreError> {
         let range = (Bound::Included(key.prefix()), Bound::Included(key.encode()));
         let staged = self.rows.range(range.clone()).next_back();
         let stored = self.archive.range(range).next_back().transpose()?;
         let stored = stored.as_ref().map(|(key, row)| (key.as_ref(), row.as_ref()));
         let staged = staged.map(|(key, row)| (key.as_slice(), row.as_slice()));
-        // A staged row stands for the stored one under the same key.
+        // A staged row shadows a stored row with the same key.
         numbered(stored.into_iter().chain(staged).max_by_key(|(key, _)| *key))
     }
 
-    /// The row of the smallest number from that of `key` on, among the keys that share its prefix.
+    /// The row with the smallest number at or above that of `key`, among the keys with the same prefix.
     pub(super) fn at_or_after<T: Codec>(&self, key: &Key<'_>) -> Result<Option<(u64, T)>, StoreError> {
         let mut end = key.prefix();
         end.extend_from_slice(&[0xff; 8]);
@@ -81,7 +81,7 @@ impl<'a> Stage<'a> {
     }
 }
 
-/// The stored rows from one key through another of the same prefix, with the numbers of their keys.
+/// The stored rows in `first..=last`, each with the number from its key. Both keys must have the same prefix.
 pub(super) fn stored<'a, T: Codec>(
     archive: &'a Archive,
     first: &Key<'_>,

@@ -1,4 +1,4 @@
-//! One ledger of the global ledger, as receipts ask for it.
+//! A view of one ledger within the global ledger, as a source for receipts.
 
 use super::hashes::StoredTiles;
 use super::keys::Key;
@@ -45,7 +45,7 @@ impl<'a> LedgerView<'a> {
         Ok(Some(kept))
     }
 
-    /// One path for ascending leaves that no gap separates.
+    /// One inclusion path for several ascending leaves. There must be no gap between them.
     pub(crate) fn shared_path(&self, leaves: &[u64], tree_size: u64) -> Result<Vec<Digest>, SourceError> {
         let stage = Stage::new(&self.global.archive);
         let tiles = self.tiles(&stage, leaves.first().copied().unwrap_or_default())?;
@@ -53,9 +53,9 @@ impl<'a> LedgerView<'a> {
         shared_path(leaves, tree_size).into_iter().map(root).collect()
     }
 
-    /// The envelopes of a leaf's block, or the nearest that a cut has left.
+    /// The envelopes of a leaf's block or, if that was cut, the nearest remaining excerpt.
     fn excerpts_around(&self, index: u64) -> Result<Vec<Excerpt>, SourceError> {
-        // The block first: an excerpt is written before its block is removed.
+        // Try the block first: an excerpt is written before its block is removed.
         if let Some((_, height)) = self.block_of_leaf(index)?
             && let Some(row) = self.global.block_row(self.ledger, height)?
         {
@@ -75,13 +75,13 @@ impl<'a> LedgerView<'a> {
         index < self.global.cut_at(self.ledger).tree_size
     }
 
-    /// The proof of a leaf before the cut that has ended an epoch.
+    /// The proof for a leaf before the cut that ended an epoch.
     fn epoch_end(&self, index: u64) -> Result<Option<Proved>, StoreError> {
         let cut = if self.is_cut_off(index) { self.global.cut_of(self.ledger)? } else { None };
         Ok(cut.and_then(|cut| cut.epoch_ends.into_iter().find(|end| end.index == index)))
     }
 
-    /// The first gap that ends behind a leaf.
+    /// The first gap that ends after a leaf.
     pub(super) fn gap_after(&self, index: u64) -> Result<Option<Gap>, StoreError> {
         let next = Key::Gap(self.ledger, index.saturating_add(1));
         Ok(Stage::new(&self.global.archive).at_or_after(&next)?.map(|(_, gap)| gap))
@@ -102,7 +102,7 @@ impl LedgerSource for LedgerView<'_> {
         if let Some(end) = self.epoch_end(index)? {
             return Ok(Some(end.signed));
         }
-        // The block first: an excerpt is written before its block is removed.
+        // Try the block first: an excerpt is written before its block is removed.
         if let Some((_, height)) = self.block_of_leaf(index)?
             && let Some(row) = self.global.block_row(self.ledger, height)?
         {
@@ -134,7 +134,7 @@ impl LedgerSource for LedgerView<'_> {
         let Some((_, height)) = self.block_of_leaf(index)? else { return Ok(None) };
         let stage = Stage::new(&self.global.archive);
         let found = stage.at_or_after::<Certificate>(&Key::Certificate(self.ledger, height))?;
-        // Where only headers are here, nothing leads from a leaf to the certificate's tree yet.
+        // If we only have the headers up to a certificate, we cannot build a path to its root yet.
         let whole = self.global.whole_height(self.ledger);
         let found = found.filter(|(height, _)| *height <= whole).map(|(_, certificate)| certificate);
         Ok(found.filter(|certificate| certificate.checkpoint.tree_size > index))

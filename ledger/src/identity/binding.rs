@@ -1,10 +1,12 @@
-//! A key is bound to the journal that it has voted with.
+//! Binds a signing key to the journal that holds its votes.
 //!
-//! What a key has promised is in that journal and nowhere else. A node whose journal is gone or another one, and whose key
-//! is not, would vote again at places where it has voted: with it, as many nodes lie as are wiped. So beside the key
-//! stands a note of its journal, written before the key's first vote, and a node that finds another journal, or none, does
-//! not start. A journal that was restored from a backup has the right name and is too old; the others notice that, by
-//! what they show the node of its own votes.
+//! The journal is the only record of how a key has voted. If a node kept its key but lost or replaced its journal, it
+//! could vote again at the same view and sequence, so every wiped node would act like a Byzantine one. To prevent this,
+//! a note next to the key names its journal. The note is written before the first vote, and the node refuses to start
+//! if that journal is missing or different.
+//!
+//! A journal restored from a backup has the right id but is out of date. That case is detected later, when other
+//! replicas show the node votes of its own that it does not remember.
 
 use super::{Identity, Key};
 use crate::files::{self, Readers};
@@ -15,7 +17,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use waybill_types::PublicKey;
 
-/// The note's name, beside the key.
+/// The note's file name, in the key's directory.
 const NOTE: &str = "journal";
 
 /// Why a key must not vote with a journal.
@@ -26,14 +28,14 @@ pub enum BindingError {
     Note {
         /// The note.
         path: PathBuf,
-        /// What the system said, or what is wrong with it.
+        /// The I/O or parse error.
         source: io::Error,
     },
-    /// The key has voted with a journal that is not there.
+    /// The journal that the key is bound to is missing or was replaced.
     #[error(
-        "the key beside {} has voted with the journal {bound}, and the journal in {} is {}. What the key has promised is \
-         written nowhere else, so this node does not start. Put that journal back as it was when the node last ran; if \
-         it is lost, let it join as another node, with a new key in another directory",
+        "the key next to {} has voted with the journal {bound}, but the journal in {} is {}. Its votes are recorded \
+         nowhere else, so this node does not start. Put that journal back as it was when the node last ran; if it is \
+         lost, let it join as another node, with a new key in another directory",
         note.display(), journal.display(), described(found)
     )]
     AnotherJournal {
@@ -43,7 +45,7 @@ pub enum BindingError {
         journal: PathBuf,
         /// The journal that the key is bound to.
         bound: JournalId,
-        /// The journal that is there.
+        /// The journal that was found instead, if any.
         found: Option<JournalId>,
     },
 }
@@ -53,13 +55,13 @@ fn described(found: &Option<JournalId>) -> String {
 }
 
 impl Identity {
-    /// Whether the keys may vote with the journal of this id, or none, in this directory. To be asked before the journal is
-    /// opened, since that would make one. A key that was not loaded from a directory has no note, and may.
+    /// Checks that the keys may vote with the journal `found` in the directory `journal`. Call this before opening the
+    /// journal, which would create one. Keys that were not loaded from a directory have no note and always pass.
     pub fn check_journal(&self, journal: &Path, found: Option<JournalId>) -> Result<(), BindingError> {
         self.keys.read().all().try_for_each(|key| key.check_journal(journal, found))
     }
 
-    /// Notes that the keys vote with this journal. When this returns, the notes are durable.
+    /// Records that the keys vote with this journal. The notes are durable when this returns.
     pub fn bind_to_journal(&self, id: JournalId) -> Result<(), BindingError> {
         let mut keys = self.keys.write();
         keys.journal = Some(id);
@@ -83,7 +85,7 @@ impl Key {
         match read(&note)? {
             Some((key, bound)) if key == self.public && bound == id => Ok(()),
             Some((key, bound)) if key == self.public => {
-                let source = io::Error::other(format!("the key votes with another journal, {bound}"));
+                let source = io::Error::other(format!("the key is bound to a different journal, {bound}"));
                 Err(BindingError::Note { path: note, source })
             }
             _ => write(&note, &self.public, id).map_err(|source| BindingError::Note { path: note, source }),
@@ -102,7 +104,8 @@ fn read(note: &Path) -> Result<Option<(PublicKey, JournalId)>, BindingError> {
         Err(missing) if missing.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(source) => return Err(error(source)),
     };
-    let invalid = || error(io::Error::new(io::ErrorKind::InvalidData, "not a note of a key and its journal"));
+    let invalid =
+        || error(io::Error::new(io::ErrorKind::InvalidData, "invalid content: expected a key and a journal id"));
     parse(&text).map(Some).ok_or_else(invalid)
 }
 
@@ -153,7 +156,7 @@ mod tests {
             assert!(refused.contains(&bound.to_string()) && refused.contains("gone or empty"), "{refused}");
             assert!(refused.contains("Put that journal back") && refused.contains("a new key"), "{refused}");
         }
-        // Of a journal of somebody else's, too.
+        // Another node's journal is refused too.
         drop(Journal::open(&journal, Options::new("test"), &mut |_| Ok(())).unwrap());
         let refused = start(&identity, &journal).unwrap_err().to_string();
         assert!(refused.contains("another one"), "{refused}");

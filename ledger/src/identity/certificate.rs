@@ -1,4 +1,4 @@
-//! A certificate with its key that can be replaced while the process runs: each handshake shows the newest.
+//! A certificate and key that can be replaced at run time. Each handshake presents the newest.
 
 use parking_lot::RwLock;
 use rustls::SignatureScheme;
@@ -9,22 +9,22 @@ use rustls::sign::CertifiedKey;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What one side of a TLS connection shows.
+/// The certificate that our side of a TLS connection presents.
 #[derive(Debug)]
 pub struct OwnCertificate(RwLock<Arc<CertifiedKey>>);
 
 impl OwnCertificate {
-    /// To begin with, this.
+    /// Starts with this certificate.
     pub fn new(first: Arc<CertifiedKey>) -> Arc<Self> {
         Arc::new(OwnCertificate(RwLock::new(first)))
     }
 
-    /// The newest.
+    /// The current certificate and key.
     pub fn newest(&self) -> Arc<CertifiedKey> {
         self.0.read().clone()
     }
 
-    /// From the next handshake on, this is shown.
+    /// Presents `newest` from the next handshake on.
     pub fn replace(&self, newest: Arc<CertifiedKey>) {
         *self.0.write() = newest;
     }
@@ -46,9 +46,9 @@ impl ResolvesClientCert for OwnCertificate {
     }
 }
 
-/// Until when a certificate is valid, in seconds since 1970; none if it is not one.
+/// When a certificate expires, in seconds since 1970. `None` if it does not parse.
 pub fn expiry_unix_s(certificate: &CertificateDer<'_>) -> Option<u64> {
-    // The library says it of one that has expired, and at the end of time each has.
+    // webpki only reveals the expiry time in the error for an expired certificate, so verify it at the end of time.
     let end = UnixTime::since_unix_epoch(Duration::from_secs(u64::MAX));
     let certificate = webpki::EndEntityCert::try_from(certificate).ok()?;
     match certificate.verify_for_usage(&[], &[], &[], end, webpki::KeyUsage::client_auth(), None, None) {

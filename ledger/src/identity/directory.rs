@@ -1,4 +1,4 @@
-//! Who is in the network: whose certificates links accept, what signatures verify with, and where to dial.
+//! The network's current members: which certificates to accept, which keys verify signatures, and where to dial.
 
 use super::handshake::{self, Handshake};
 use super::refusal::Refusal;
@@ -15,12 +15,12 @@ use waybill_types::network::OrganisationNodes;
 use waybill_types::{NodeEntry, NodeId, OrgId, PublicKey, Signature};
 use webpki::{EndEntityCert, KeyUsage};
 
-/// Is told that something has changed.
+/// A callback for changes to the directory.
 pub type Watcher = Box<dyn Fn() + Send + Sync>;
 
 /// The organisations' CAs and their nodes, as they are now.
 pub struct Directory {
-    /// Verifiers of handshakes look at it, too.
+    /// Shared with the certificate verifiers of handshakes.
     known: Arc<RwLock<Arc<Known>>>,
     version: AtomicU64,
     watchers: Mutex<Vec<Watcher>>,
@@ -30,23 +30,23 @@ pub struct Directory {
 pub(super) struct Known {
     authorities: BTreeMap<OrgId, CertificateDer<'static>>,
     nodes: BTreeMap<NodeId, Listed>,
-    /// Keys that nodes had before and that links still accept.
+    /// Previous keys of nodes that links still accept.
     tolerated: BTreeSet<(NodeId, PublicKey)>,
     accepts_expired: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Listed {
-    /// As the network has it.
+    /// The entry as the network lists it.
     agreed: NodeEntry,
-    /// The same, but for addresses that were noted since.
+    /// The same entry, with addresses overridden by `set_addresses`.
     entry: NodeEntry,
 }
 
-/// What a link with a node rests on: with any of it the link ends.
+/// The properties of a node that a link depends on. The link is closed if any of them changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LinkTarget {
-    /// Whose node it is.
+    /// The node's organisation.
     pub org: OrgId,
     /// Where the node is dialled.
     pub address: String,
@@ -57,24 +57,24 @@ pub struct LinkTarget {
 /// A peer whose certificate was accepted.
 #[derive(Debug)]
 pub struct Admitted {
-    /// Who it is.
+    /// The peer's organisation and node.
     pub peer: Peer,
     certificates: Vec<CertificateDer<'static>>,
     at: UnixTime,
-    /// The version of the directory that has found nothing against it.
+    /// The directory version against which it was last checked.
     version: AtomicU64,
 }
 
 impl Directory {
-    /// The directory of a network that is as its genesis says.
+    /// Creates a directory with the members in the genesis.
     pub fn from_genesis(genesis: &Genesis) -> Arc<Self> {
         let directory = Directory { known: Arc::default(), version: AtomicU64::new(0), watchers: Mutex::default() };
         directory.update(&genesis.founding().parts);
         Arc::new(directory)
     }
 
-    /// Notes who is in the network now: all organisations with their nodes. Whoever is not among them is out. Addresses that
-    /// were noted by [`set_addresses`](Self::set_addresses) stay for nodes whose entry is the same.
+    /// Replaces the list of organisations and nodes. Anyone not listed is removed. Addresses from
+    /// [`set_addresses`](Self::set_addresses) are kept for nodes whose entry is unchanged.
     pub fn update(&self, parts: &[OrganisationNodes]) {
         self.change(|known| {
             let authority = |part: &OrganisationNodes| (part.org.id.clone(), part.org.ca_certificate.to_vec().into());
@@ -90,20 +90,20 @@ impl Directory {
         });
     }
 
-    /// Notes which keys that nodes had before are still accepted from them.
+    /// Sets the previous keys that are still accepted from nodes.
     pub fn tolerate(&self, tolerated: BTreeSet<(NodeId, PublicKey)>) {
         if self.known().tolerated != tolerated {
             self.change(|known| Known { tolerated, ..known.clone() });
         }
     }
 
-    /// Accepts certificates that have expired, too: those of `waybill dev` cannot be renewed, since nobody keeps the keys of its
-    /// authorities.
+    /// Also accepts expired certificates. Those of `waybill dev` cannot be renewed, because it does not keep its CA
+    /// keys.
     pub fn accept_expired(&self) {
         self.change(|known| Known { accepts_expired: true, ..known.clone() });
     }
 
-    /// Notes where a node is reached now; its keys and certificates stay what they are.
+    /// Overrides a node's addresses. Its keys and certificates are unaffected.
     pub fn set_addresses(&self, node: NodeId, peer_address: String, connector_address: Option<String>) {
         self.change(|known| {
             let mut nodes = known.nodes.clone();
@@ -126,17 +126,18 @@ impl Directory {
         self.watchers.lock().iter().for_each(|watcher| watcher());
     }
 
-    /// Grows with each change.
+    /// Increases with each change.
     pub fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
     }
 
-    /// Calls `watcher` after each change, on the thread that makes it. It must be quick, and must not subscribe.
+    /// Calls `watcher` after each change, on the thread that makes it. It must return quickly and must not call
+    /// `subscribe`.
     pub fn subscribe(&self, watcher: Watcher) {
         self.watchers.lock().push(watcher);
     }
 
-    /// What is known of a node.
+    /// Looks up a node.
     pub fn node(&self, node: NodeId) -> Option<NodeEntry> {
         self.known().nodes.get(&node).map(|listed| listed.entry.clone())
     }
@@ -146,7 +147,7 @@ impl Directory {
         self.known().nodes.iter().map(|(id, listed)| (*id, listed.entry.clone())).collect()
     }
 
-    /// What links with the nodes rest on.
+    /// The [`LinkTarget`] of every node.
     pub fn link_targets(&self) -> BTreeMap<NodeId, LinkTarget> {
         let known = self.known();
         let target = |(node, Listed { entry, .. }): (&NodeId, &Listed)| {
@@ -159,7 +160,7 @@ impl Directory {
         known.nodes.iter().map(target).collect()
     }
 
-    /// Whether a node has signed a message, with its key or one that is tolerated.
+    /// Whether a node signed this message, with its current key or a tolerated previous one.
     pub fn has_signed(&self, node: NodeId, message: &[u8], signature: &Signature) -> bool {
         let known = self.known();
         let earlier = known.tolerated.iter().filter(|(tolerated, _)| *tolerated == node).map(|(_, key)| key);
@@ -179,8 +180,9 @@ impl Directory {
         entries.filter(|entry| entry.org == *org && entry.connector_address.is_some()).map(|entry| entry.id).collect()
     }
 
-    /// Whose connector has what a node has sent: its own, or, where the node is gone or has no connector any more, that of its
-    /// organisation's newest one that has one. It was given the payloads, or has copies.
+    /// The node whose connector has the payloads that `node` sent. That is `node` itself, unless it has left or no
+    /// longer has a connector. Then it is the organisation's newest node with a connector, which was given the payloads
+    /// or has copies.
     pub fn holder(&self, node: NodeId, org: &OrgId) -> NodeId {
         let known = self.known();
         if known.nodes.get(&node).is_some_and(|listed| listed.entry.connector_address.is_some()) {
@@ -191,29 +193,30 @@ impl Directory {
         heir.map_or(node, |entry| entry.id)
     }
 
-    /// What TLS calls a node that is dialled.
+    /// The TLS server name for dialling a node.
     pub fn server_name(&self, node: NodeId) -> Result<ServerName<'static>, IdentityError> {
         let entry = self.node(node).ok_or(IdentityError::NotListed(node))?;
         ServerName::try_from(place(entry.org.as_str(), node)).map_err(|_| IdentityError::NotListed(node))
     }
 
-    /// TLS for dialling `node`, once: nobody else may answer, and our certificate is shown.
+    /// The TLS configuration for one connection to `node`. It presents our certificate and accepts only that node's.
     pub fn client_config(&self, identity: &Identity, node: NodeId) -> Result<Handshake<ClientConfig>, IdentityError> {
         handshake::dial(self.known.clone(), identity, node)
     }
 
-    /// TLS for one peer that dials: a certificate of any node of the network is asked for; then [`Self::admit`] says whose it is.
+    /// The TLS configuration for one incoming connection. It accepts the certificate of any node of the network;
+    /// [`Self::admit`] then identifies the peer.
     pub fn server_config(&self, identity: &Identity) -> Result<Handshake<ServerConfig>, IdentityError> {
         handshake::accept(self.known.clone(), identity)
     }
 
-    /// Which node a peer's certificate is, after a handshake that proved its key.
+    /// Identifies a peer by its certificates. The handshake must already have proved possession of the key.
     pub fn peer(&self, certificates: &[CertificateDer<'_>]) -> Result<Peer, Refusal> {
         self.peer_at(certificates, UnixTime::now())
     }
 
-    /// The same, for a connection that goes on while the directory changes: it is to be asked about
-    /// [again](Self::still_admits).
+    /// Like [`peer`](Self::peer), for a long-lived connection that must be [rechecked](Self::still_admits) when the
+    /// directory changes.
     pub fn admit(&self, certificates: &[CertificateDer<'_>]) -> Result<Admitted, Refusal> {
         let (version, at) = (self.version(), UnixTime::now());
         let peer = self.peer_at(certificates, at)?;
@@ -221,8 +224,8 @@ impl Directory {
         Ok(Admitted { peer, certificates, at, version: version.into() })
     }
 
-    /// Whether a peer is who it was, by what it has shown then. That its certificate has expired since ends no connection. It
-    /// costs next to nothing while the directory stays as it is.
+    /// Rechecks a peer's certificates against the current directory. Expiry since the handshake does not end a
+    /// connection. Very cheap while the directory is unchanged.
     pub fn still_admits(&self, admitted: &Admitted) -> Result<(), Refusal> {
         let version = self.version();
         if admitted.version.load(Ordering::Relaxed) == version {
@@ -240,7 +243,7 @@ impl Directory {
         self.known().recognise(leaf, intermediates, KeyUsage::client_auth(), at)
     }
 
-    /// Whether the others know a node by what it shows, if they know what we do.
+    /// Checks that nodes with the same directory would accept `shown` as this node's certificate.
     pub(super) fn check(&self, identity: &Identity, shown: &CertifiedKey) -> Result<(), IdentityError> {
         shown.keys_match().map_err(IdentityError::OwnCertificate)?;
         let found = self.peer(&shown.cert).map_err(IdentityError::OwnRefused)?;
@@ -262,7 +265,7 @@ impl std::fmt::Debug for Directory {
 }
 
 impl Known {
-    /// Whose a certificate is.
+    /// Identifies the node that a certificate belongs to.
     pub(super) fn recognise(
         &self,
         leaf: &CertificateDer<'_>,
@@ -271,7 +274,8 @@ impl Known {
         now: UnixTime,
     ) -> Result<Peer, Refusal> {
         let certificate = EndEntityCert::try_from(leaf).map_err(|_| Refusal::UnknownIssuer)?;
-        // Several, where an organisation calls another's CA its own: it cannot get in the way of that one's nodes.
+        // There can be several issuers if one organisation lists another's CA as its own. That must not lock out the
+        // other's nodes.
         let issued = |(org, authority)| Some((org, issued_by(&certificate, intermediates, authority, usage, now)?));
         let issuers: BTreeMap<&OrgId, Validity> = self.authorities.iter().filter_map(issued).collect();
         let (first, _) = issuers.first_key_value().ok_or(Refusal::UnknownIssuer)?;
@@ -295,7 +299,7 @@ impl Known {
                 _ => Ok(peer(entry)),
             };
         }
-        // It gets nobody in any more. What is left is to say why.
+        // The certificate is refused either way. What follows only picks the reason.
         let names_old_key = |entry: &&NodeEntry| {
             let place = place(entry.org.as_str(), entry.id);
             certificate.valid_dns_names().any(|name| name.split_once('.').is_some_and(|(_, rest)| rest == place))
@@ -314,7 +318,7 @@ enum Validity {
     ToCome,
 }
 
-/// None if another authority has issued it. Which one has is also said of a certificate that is not valid now.
+/// Returns `None` if this CA did not issue the certificate. Recognises the issuer even outside the validity period.
 fn issued_by(
     certificate: &EndEntityCert<'_>,
     intermediates: &[CertificateDer<'_>],
@@ -380,7 +384,7 @@ mod tests {
         assert_eq!([1, 2, 3].map(address), [None, Some("g:2".to_owned()), Some("g:3".to_owned())]);
         assert_eq!(directory.node(NodeId(2)).map(|node| node.key), Some(PublicKey([9; 32])));
 
-        // The same again is no change.
+        // Repeating an update changes nothing.
         directory.update(&[part("globex", &[(2, 9, "g:2"), (3, 3, "g:3")])]);
         assert_eq!((directory.version(), told.load(Ordering::Relaxed)), (5, 5));
     }

@@ -1,4 +1,4 @@
-//! TLS with a peer: each handshake asks the directory as it is then.
+//! TLS handshakes with peers. Each one checks against the current directory.
 
 use super::directory::Known;
 use super::refusal::{HandshakeError, Refusal};
@@ -16,16 +16,16 @@ use std::sync::{Arc, OnceLock};
 use waybill_types::NodeId;
 use webpki::KeyUsage;
 
-/// What one handshake with a peer takes, and why it has failed.
+/// The configuration for one handshake, and the reason if we refuse the peer.
 #[derive(Debug)]
 pub struct Handshake<Config> {
-    /// For the TLS library.
+    /// The rustls configuration.
     pub config: Arc<Config>,
     refusal: Arc<OnceLock<Refusal>>,
 }
 
 impl<Config> Handshake<Config> {
-    /// Who refused whom, and why, if that is the reason of an error.
+    /// Classifies a handshake error: we refused the peer, it refused us, or the connection failed.
     pub fn explain(&self, error: io::Error) -> HandshakeError {
         match self.refusal.get() {
             Some(refusal) => HandshakeError::Refused(refusal.clone()),
@@ -34,7 +34,7 @@ impl<Config> Handshake<Config> {
     }
 }
 
-/// Sessions are never resumed: that would let in who has been refused since.
+/// Sessions are never resumed, because that would let in a peer that has since been removed.
 pub(super) fn dial(
     known: Arc<RwLock<Arc<Known>>>,
     identity: &Identity,
@@ -67,7 +67,7 @@ pub(super) fn accept(
     Ok(Handshake { config: Arc::new(config), refusal })
 }
 
-/// What the node shows, if its key is the certificate's.
+/// The node's certificate, after checking that it matches its key.
 fn usable(identity: &Identity) -> Result<Arc<OwnCertificate>, IdentityError> {
     identity.shown.newest().keys_match().map_err(IdentityError::OwnCertificate)?;
     Ok(identity.shown.clone())
@@ -77,11 +77,11 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// What webpki checks, against the directory as it is at the time of the handshake.
+/// Verifies certificates with webpki, against the directory at the time of the handshake.
 #[derive(Debug)]
 struct Verifier {
     known: Arc<RwLock<Arc<Known>>>,
-    /// None on the side that was dialled: anybody of the network may come.
+    /// The expected node. `None` on the accepting side, where any node of the network may connect.
     dialled: Option<NodeId>,
     refusal: Arc<OnceLock<Refusal>>,
     algorithms: WebPkiSupportedAlgorithms,
@@ -108,14 +108,14 @@ impl Verifier {
         });
         found.map_err(|refusal| {
             let error = Error::InvalidCertificate((&refusal).into());
-            // There is one certificate in a handshake, and so one reason.
+            // A handshake verifies one certificate, so this is set at most once.
             let _ = self.refusal.set(refusal);
             error
         })
     }
 }
 
-/// Links have no older TLS than 1.3, so nobody asks for its signatures.
+/// Links only use TLS 1.3, so TLS 1.2 signatures are never verified.
 fn no_tls12() -> Error {
     Error::PeerIncompatible(PeerIncompatible::Tls12NotOffered)
 }
@@ -157,7 +157,7 @@ impl ServerCertVerifier for Verifier {
 
 impl ClientCertVerifier for Verifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        // A node has one certificate to choose from.
+        // No hints are needed: a node has only one certificate.
         &[]
     }
 

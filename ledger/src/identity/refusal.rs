@@ -1,7 +1,7 @@
-//! Why a handshake fails, in the words of either end.
+//! Why a handshake fails, as seen from either end.
 //!
-//! Who refuses a certificate knows all about it ([`Refusal`]). Who is refused gets a TLS alert, which says less, and has to do
-//! something about it ([`Complaint`]).
+//! The side that refuses a certificate knows the exact reason ([`Refusal`]). The refused side has to fix the problem,
+//! but only gets a less specific TLS alert ([`Complaint`]).
 
 use super::Peer;
 use rustls::{AlertDescription, CertificateError};
@@ -12,27 +12,27 @@ use waybill_types::{NodeId, OrgId};
 /// Why we refuse a peer's certificate.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Refusal {
-    /// It is of another network, or of none.
+    /// No CA of this network issued it.
     #[error("its certificate was issued by no organisation of this network")]
     UnknownIssuer,
-    /// Its name is no node of the organisation that issued it.
-    #[error("its certificate was issued by {org} and names no node of it")]
+    /// It does not name a node of the organisation that issued it.
+    #[error("its certificate was issued by {org} but does not name one of its nodes")]
     UnknownNode {
         /// The issuer.
         org: OrgId,
     },
-    /// Another node answers where one was dialled.
+    /// A different node answered than the one we dialled.
     #[error("its certificate is that of {found}, not of node {dialled}")]
     AnotherNode {
-        /// Who answers.
+        /// The node that answered.
         found: Peer,
-        /// Who should.
+        /// The node that we dialled.
         dialled: NodeId,
     },
-    /// It was valid once.
+    /// It has expired.
     #[error("the certificate of {0} has expired")]
     Expired(Peer),
-    /// It will be valid.
+    /// It is not valid yet.
     #[error("the certificate of {0} is not valid yet: is a clock wrong?")]
     NotValidYet(Peer),
     /// The node's signing key was replaced.
@@ -53,22 +53,22 @@ impl From<&Refusal> for CertificateError {
     }
 }
 
-/// What a peer has against our certificate, and what to do about it.
+/// Why a peer refused our certificate, and how to fix it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Complaint {
-    /// Its network, or its state of ours, does not know the CA.
+    /// The peer does not know our CA: it is in another network, or has a different view of this one.
     #[error(
-        "no organisation of its network has issued it; see whether the organisation is in that network, and if it has a new CA, \
-         get a certificate of that with `waybill org admit`"
+        "no organisation in its network has issued it; check that our organisation is in that network, and if it has \
+         a new CA, get a certificate from that CA with `waybill org admit`"
     )]
     UnknownIssuer,
-    /// It does not know the node, or has dialled another one.
+    /// The peer does not know our node, or dialled a different one.
     #[error(
-        "it names another node than is expected here, or one that is not in the network; see whether this node is, and at \
-         which address"
+        "it names a different node than the peer expects, or one that is not in the network; check that this node is \
+         in the network, and at which address"
     )]
     AnotherNode,
-    /// Or is not valid yet.
+    /// It has expired, or is not valid yet.
     #[error("it has expired, or a clock is wrong; renew it with `waybill org admit`")]
     Expired,
     /// The network has another signing key for the node.
@@ -88,15 +88,15 @@ impl Complaint {
     }
 }
 
-/// What the peer has against our certificate, if that is what an error is about, however deeply. In TLS 1.3 who dials learns
-/// it from the first read after the handshake.
+/// Searches an error and its sources for a TLS alert about our certificate. In TLS 1.3 the dialling side only sees the
+/// alert on its first read after the handshake.
 pub fn complaint(error: &(dyn Error + 'static)) -> Option<Complaint> {
     let mut next = Some(error);
     while let Some(error) = next {
         if let Some(rustls::Error::AlertReceived(alert)) = error.downcast_ref() {
             return Complaint::of(*alert);
         }
-        // An I/O error passes its content over when it is asked for its source.
+        // `io::Error::source` skips the wrapped error, so look at that directly.
         let content = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
         next = content.map(|content| content as &(dyn Error + 'static)).or_else(|| error.source());
     }
@@ -112,7 +112,7 @@ pub enum HandshakeError {
     /// It refuses us.
     #[error("it refuses our certificate: {0}")]
     RefusedByPeer(Complaint),
-    /// No certificate was the reason.
+    /// The failure had nothing to do with certificates.
     #[error(transparent)]
     Broken(io::Error),
 }

@@ -1,12 +1,12 @@
-//! The journal's directory: who holds it, which files are in it, how a segment's file comes to be.
+//! The journal's directory: its lock, its files, and the creation of segments.
 //!
 //! | name | what |
 //! |---|---|
 //! | `lock` | locked (flock) while the journal is open; contains the holder's process id |
 //! | `<16 hex digits>.segment` | a segment, by number |
-//! | `<16 hex digits>.spare` | the file of a removed segment, kept to be written again |
-//! | `next.tmp` | a segment in the making |
-//! | `id` | which journal this is, made with it: 32 hex digits |
+//! | `<16 hex digits>.spare` | the file of a removed segment, kept for reuse |
+//! | `next.tmp` | a segment that is being created |
+//! | `id` | the journal's id, written when it is created: 32 hex digits |
 
 use std::fmt;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -25,7 +25,7 @@ use super::format;
 const SEGMENT_SUFFIX: &str = "segment";
 const SPARE_SUFFIX: &str = "spare";
 
-/// Tells journals apart: random, made with the journal, and not copied from one to another.
+/// Identifies a journal. Chosen at random when the journal is created.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub struct JournalId(pub [u8; 16]);
 
@@ -42,7 +42,7 @@ impl FromStr for JournalId {
         let canonical = text.len() == 32 && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
         match u128::from_str_radix(text, 16) {
             Ok(number) if canonical => Ok(Self(number.to_be_bytes())),
-            _ => Err("this is not the id of a journal: 32 lower-case hex digits"),
+            _ => Err("invalid journal id: expected 32 lower-case hex digits"),
         }
     }
 }
@@ -59,7 +59,7 @@ pub(super) fn read_id(dir: &Path) -> Result<Option<JournalId>, OpenError> {
     id.map(Some).map_err(OpenError::io("read", &path))
 }
 
-/// Names the journal in the directory. When this returns, the name is durable.
+/// Gives the journal a new id, which is durable when this returns.
 pub(super) fn make_id(dir: &Path) -> Result<JournalId, OpenError> {
     let path = dir.join("id");
     let made = || {
@@ -75,12 +75,12 @@ pub(super) fn make_id(dir: &Path) -> Result<JournalId, OpenError> {
     made().map_err(OpenError::io("write", &path))
 }
 
-/// Holds the directory; dropping it lets go.
+/// An exclusive lock on the directory, released on drop.
 #[derive(Debug)]
 pub(super) struct DirectoryLock(File);
 
 impl DirectoryLock {
-    /// Creates the directory where it is missing and takes its lock.
+    /// Creates the directory if it is missing, and locks it.
     pub fn acquire(dir: &Path) -> Result<Self, OpenError> {
         create_durably(dir).map_err(OpenError::io("create the directory", dir))?;
         let path = dir.join("lock");
@@ -94,14 +94,15 @@ impl DirectoryLock {
             }
             Err(TryLockError::Error(source)) => return Err(OpenError::io("lock", &path)(source)),
         }
-        // The note serves people only; what counts is the lock.
+        // The process id is only for error messages. The lock is what excludes others.
         file.set_len(0).and_then(|()| write!(file, "{}", std::process::id())).map_err(OpenError::io("write", &path))?;
         Ok(Self(file))
     }
 }
 
 impl Drop for DirectoryLock {
-    /// Closing the file alone would leave the lock to a child process that is being started just now and has not let go of its copy.
+    /// Unlock explicitly. Closing the file is not enough while a newly forked child process still has a copy of the
+    /// descriptor.
     fn drop(&mut self) {
         if let Err(error) = self.0.unlock() {
             tracing::warn!(%error, "cannot unlock the journal's directory");
@@ -109,7 +110,7 @@ impl Drop for DirectoryLock {
     }
 }
 
-/// Creates the directory where it is missing. Its name must be as durable as what is to be in it.
+/// Creates the directory if it is missing, and syncs its parents so that it is as durable as its content.
 fn create_durably(dir: &Path) -> io::Result<()> {
     let missing: Vec<_> = dir.ancestors().take_while(|dir| !dir.as_os_str().is_empty() && !dir.exists()).collect();
     fs::create_dir_all(dir)?;
@@ -145,12 +146,12 @@ fn noted_holder(file: &File) -> String {
 pub(super) struct Listing {
     /// Numbers of the segments, ascending.
     pub segments: Vec<u64>,
-    /// Files that may be written again.
+    /// Files that may be reused.
     pub spares: Vec<PathBuf>,
 }
 
-/// The segments and spares of a journal's directory. Files of other names are not touched. A gap between the segments is an error,
-/// unless `may_lack` some.
+/// Lists the segments and spares in a journal's directory, ignoring other files. A gap in the segment numbers is an
+/// error unless `may_lack` is set.
 pub(super) fn list(dir: &Path, may_lack: bool) -> Result<Listing, OpenError> {
     let mut listing = Listing::default();
     for entry in fs::read_dir(dir).map_err(OpenError::io("list", dir))? {
@@ -179,7 +180,7 @@ pub(super) fn spare_path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:016x}.{SPARE_SUFFIX}"))
 }
 
-/// Where a segment is made that is not made of a spare.
+/// The temporary path of a new segment that does not reuse a spare.
 pub(super) fn making_path(dir: &Path) -> PathBuf {
     dir.join("next.tmp")
 }
@@ -189,8 +190,8 @@ pub(super) fn sync_directory(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// Creates a segment's file, or writes `spare` anew. When this returns, the file is durably there, as long as asked for, with its
-/// header in it: a segment's name never stands for anything less, whenever the machine stops.
+/// Creates a segment's file, or reuses `spare`. On return the file is durable, with its full length and its header. A
+/// crash at any point never leaves an incomplete file under a segment's name.
 pub(super) fn create_segment(
     dir: &Path,
     number: u64,
@@ -201,7 +202,7 @@ pub(super) fn create_segment(
     let fresh = spare.is_none();
     let making = spare.unwrap_or_else(|| making_path(dir));
     let mut options = OpenOptions::new();
-    // Payloads, and what log-ins are checked against: its owner's alone.
+    // Owner only: journals hold payloads and login credentials.
     options.create(true).truncate(fresh).read(true).write(true).mode(0o600);
     let file = options.open(&making)?;
     preallocate(&file, file_bytes)?;
@@ -212,12 +213,13 @@ pub(super) fn create_segment(
     Ok((file, nonce))
 }
 
-/// Reserves the blocks up to `file_bytes`, so that no later write of the segment meets a full disk, and a sync has no new length to
-/// record.
+/// Reserves the blocks up to `file_bytes`, so that later writes to the segment cannot hit a full disk, and syncs have
+/// no new length to record.
 pub(super) fn preallocate(file: &File, file_bytes: u64) -> io::Result<()> {
     match rustix::io::retry_on_intr(|| rustix::fs::fallocate(file, FallocateFlags::empty(), 0, file_bytes)) {
         Ok(()) => Ok(()),
-        // A file system without it (NFS 3, ZFS): the length at least. A full disk is then met by a write, and is as fatal.
+        // The file system has no `fallocate` (NFS 3, ZFS), so just set the length. A full disk then fails a later
+        // write, which is equally fatal.
         Err(Errno::OPNOTSUPP) if file.metadata()?.len() < file_bytes => file.set_len(file_bytes),
         Err(Errno::OPNOTSUPP) => Ok(()),
         Err(error) => Err(error.into()),
@@ -226,7 +228,9 @@ pub(super) fn preallocate(file: &File, file_bytes: u64) -> io::Result<()> {
 
 pub(super) fn random<const N: usize>() -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
-    SystemRandom::new().fill(&mut bytes).map_err(|_| io::Error::other("the system gives no random bytes"))?;
+    SystemRandom::new()
+        .fill(&mut bytes)
+        .map_err(|_| io::Error::other("the system's random number generator failed"))?;
     Ok(bytes)
 }
 

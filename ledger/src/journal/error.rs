@@ -1,11 +1,11 @@
-//! One small error per operation. Failures of the disk while the journal runs have none: they end the process (see [`fatal`]).
+//! One error type per operation. A write or sync failure at run time has none: it aborts the process (see [`fatal`]).
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use super::format::Position;
 
-/// Why a journal does not open.
+/// Why a journal cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// An option is outside its limits.
@@ -13,9 +13,9 @@ pub enum OpenError {
     Option {
         /// The field of [`Options`](super::Options).
         option: &'static str,
-        /// What was asked for.
+        /// The given value.
         value: u64,
-        /// What can be had.
+        /// The allowed range.
         limits: &'static str,
     },
     /// Another process, or another journal in this one, has the directory open.
@@ -23,20 +23,20 @@ pub enum OpenError {
     Locked {
         /// The journal's directory.
         dir: PathBuf,
-        /// Process id of the holder as it noted it, or a question mark.
+        /// The process id that the holder wrote to the lock file, or a question mark.
         holder: String,
     },
-    /// Something that had been synced is not what was written: the disk or somebody has altered it. Nothing was changed.
+    /// Synced data has been altered, by the disk or by someone. Opening has changed nothing.
     #[error("the journal is corrupt: {} at offset {offset}: {what}", file.display())]
     Corrupt {
         /// The segment's file.
         file: PathBuf,
-        /// Offset of the first thing in it that is wrong.
+        /// The offset of the first invalid data.
         offset: u64,
         /// What is wrong.
         what: &'static str,
     },
-    /// A segment between others is gone.
+    /// A segment in the middle of the journal is missing.
     #[error("the journal in {} lacks segment {segment}", dir.display())]
     MissingSegment {
         /// The journal's directory.
@@ -44,9 +44,9 @@ pub enum OpenError {
         /// The missing segment's number.
         segment: u64,
     },
-    /// The caller has state up to [`Options::scan_from`](super::Options::scan_from), and the journal does not reach that far: records
-    /// that the state was made from are gone, or it belongs to another journal.
-    #[error("the journal in {} ends at {end}: the record at {scan_from}, from which on it was to be read, is gone", dir.display())]
+    /// The journal ends before [`Options::scan_from`](super::Options::scan_from). Either records that the caller's
+    /// state was built from are gone, or that state belongs to another journal.
+    #[error("the journal in {} ends at {end}: the record at {scan_from}, where reading should start, is gone", dir.display())]
     EndsBefore {
         /// The journal's directory.
         dir: PathBuf,
@@ -62,7 +62,7 @@ pub enum OpenError {
         action: &'static str,
         /// On which file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
     /// The visitor refused a record.
@@ -84,10 +84,10 @@ impl OpenError {
     }
 }
 
-/// Why an append is refused. Nothing of it is kept, and its callback is dropped uncalled.
+/// Why an append is refused. Nothing is queued, and its callback is dropped without being called.
 #[derive(Debug, thiserror::Error)]
 pub enum AppendError {
-    /// The disk is slower than the appends: try again when some of them are done.
+    /// The disk cannot keep up. Retry after some appends have completed.
     #[error("the journal has {queued_bytes} bytes waiting to be written; its limit is {limit}")]
     QueueFull {
         /// Bytes that were waiting.
@@ -96,7 +96,7 @@ pub enum AppendError {
         limit: u64,
     },
     /// No record may be longer than [`RECORD_BYTES_MAX`](super::RECORD_BYTES_MAX).
-    #[error("a record of {bytes} bytes is more than a journal takes")]
+    #[error("a record of {bytes} bytes is too large for the journal")]
     RecordTooLarge {
         /// The record's length.
         bytes: u64,
@@ -109,10 +109,10 @@ pub enum AppendError {
 /// Why a record cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// The segment was removed, or never was.
+    /// The segment was removed, or never existed.
     #[error("the journal has no segment {}", position.segment)]
     UnknownSegment {
-        /// What was asked for.
+        /// The requested position.
         position: Position,
     },
     /// No record begins there, or its bytes are not what was written.
@@ -120,7 +120,7 @@ pub enum ReadError {
     Corrupt {
         /// The segment's file.
         file: PathBuf,
-        /// What was asked for.
+        /// The requested position.
         position: Position,
         /// What is wrong.
         what: &'static str,
@@ -130,14 +130,14 @@ pub enum ReadError {
     Io {
         /// The segment's file.
         file: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
 }
 
-/// Ends the process. After a failed write or sync nobody can say what is on the disk (the kernel may have dropped the dirty pages
-/// and reported the error once), so the only safe way on is to start again from what recovery finds.
+/// Aborts the process. After a failed write or sync the disk's content is unknown: the kernel may have dropped the
+/// dirty pages, and reports the error only once. The only safe option is to restart from what recovery finds.
 pub(super) fn fatal(journal: &str, action: &str, path: &Path, error: &io::Error) -> ! {
-    tracing::error!(journal, path = %path.display(), %error, "cannot {action}: the journal's promises no longer hold, aborting");
+    tracing::error!(journal, path = %path.display(), %error, "cannot {action}: the journal can no longer guarantee durability, aborting");
     std::process::abort()
 }

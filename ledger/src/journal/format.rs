@@ -1,15 +1,15 @@
-//! The bytes of a segment file: its header, and the header in front of each record. The picture is in the module's documentation.
+//! The format of a segment file: its header, and the header of each record. The parent module has a diagram.
 
 use std::fmt;
 
-/// What the page cache and the disk handle as one.
+/// The unit in which the page cache and the disk handle data.
 pub(super) const BLOCK_BYTES: u64 = 4096;
 
-/// Where the first record of a segment begins. The segment's own header has the block before it to itself, so that no later write
-/// touches the block that it is in.
+/// Where a segment's first record starts. The segment header has the first block to itself, so no later write touches
+/// it.
 pub(super) const FIRST_RECORD: u64 = BLOCK_BYTES;
 
-/// Bytes in front of every record's payload: it begins so far behind the record's [`Position`].
+/// The size of a record header. The payload starts this far after the record's [`Position`].
 pub const RECORD_HEADER_BYTES: u64 = 48;
 
 /// The longest payload of one record: 1 GiB. An offset in a segment must fit 32 bits whatever the last record's length.
@@ -24,8 +24,8 @@ pub const SEGMENT_BYTES_MIN: u64 = 8192;
 const SEGMENT_HEADER_BYTES: usize = 32;
 const SEGMENT_MAGIC: [u8; 8] = *b"WAYBJRN1";
 
-/// Where a record is: its segment and the offset of its header in the segment's file. Positions order as the records were appended,
-/// and so do their [encoded](Position::to_bytes) bytes.
+/// A record's location: its segment and the offset of its header in that file. Positions sort in append order, and so
+/// do their [encodings](Position::to_bytes).
 #[derive(Copy, Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position {
     /// The segment's number.
@@ -46,7 +46,8 @@ impl Position {
         bytes
     }
 
-    /// The inverse of [`to_bytes`](Self::to_bytes). Any twelve bytes are a position; whether a record is there, reading tells.
+    /// The inverse of [`to_bytes`](Self::to_bytes). Any twelve bytes decode; only reading shows whether a record is
+    /// there.
     pub fn from_bytes(bytes: [u8; Self::BYTES]) -> Self {
         let [s0, s1, s2, s3, s4, s5, s6, s7, o0, o1, o2, o3] = bytes;
         Self {
@@ -62,7 +63,7 @@ impl fmt::Display for Position {
     }
 }
 
-/// Whose record it is: the journal carries many streams and does not care what they mean.
+/// Identifies the stream that a record belongs to. The journal does not interpret it.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StreamId(pub [u8; 16]);
 
@@ -72,14 +73,14 @@ impl fmt::Debug for StreamId {
     }
 }
 
-/// What a record header stands for.
+/// The type of a record header.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     /// A record of a stream.
     Record,
-    /// Written by an orderly close: proves, through `synced`, that all before it had been synced.
+    /// Written on an orderly close. Its `synced` field proves that everything before it was synced.
     Mark,
-    /// The last of a segment: the journal goes on in the next one.
+    /// The last record of a segment. The journal continues in the next one.
     End,
 }
 
@@ -102,7 +103,7 @@ impl Kind {
     }
 }
 
-/// What stands in front of a record.
+/// The header in front of each record.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub(super) struct RecordHeader {
     pub kind: Kind,
@@ -165,7 +166,7 @@ impl RecordHeader {
     }
 }
 
-/// Room that a payload takes in a segment: its header, itself, and zeros up to a multiple of eight.
+/// The space that a payload takes in a segment, including its header and padding to a multiple of eight bytes.
 pub(super) fn framed_bytes(payload_bytes: u64) -> u64 {
     RECORD_HEADER_BYTES + payload_bytes.next_multiple_of(8)
 }

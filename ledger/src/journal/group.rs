@@ -1,4 +1,4 @@
-//! The bytes of one write: small parts copied together, large ones by reference, handed to the system as one vector.
+//! Assembles one vectored write. Small parts are copied into a shared buffer, and large ones are passed by reference.
 
 use std::fs::File;
 use std::io::{self, IoSlice};
@@ -10,19 +10,19 @@ use rustix::fs::Advice;
 
 use super::format::BLOCK_BYTES;
 
-/// Up to here copying is cheaper than one more element of the vector.
+/// Up to this size, copying is cheaper than another element in the vector.
 const COPY_BYTES_MAX: usize = 4096;
 
 /// IOV_MAX of Linux: longer vectors are refused.
 const SLICES_MAX: usize = 1024;
 
-/// Written by one call; of a larger group the disk begins with the first such piece while the second is copied.
+/// The size of one write call. In a larger group, the disk starts on one piece while the next is being copied.
 const WRITE_BYTES: usize = 2 << 20;
 
-/// What the staging buffer may keep between groups.
+/// How much capacity the staging buffer keeps between groups.
 const STAGED_BYTES_KEPT: usize = 1 << 20;
 
-/// Bytes that follow each other in the file.
+/// Bytes to be written consecutively.
 #[derive(Debug, Default)]
 pub(super) struct Group {
     staged: Vec<u8>,
@@ -53,7 +53,7 @@ impl Group {
         }
     }
 
-    /// Appends `bytes` without copying them if they are many.
+    /// Appends `bytes`, copying them only if they are small.
     pub fn push(&mut self, bytes: Bytes) {
         if bytes.len() <= COPY_BYTES_MAX {
             self.push_copy(&bytes);
@@ -62,8 +62,8 @@ impl Group {
         }
     }
 
-    /// Writes all of it at `offset`, in as few calls as the system allows, and is empty again. Of a large group the disk gets what is
-    /// written while the rest is being copied, instead of all of it at the sync.
+    /// Writes everything at `offset` in as few calls as possible, and empties the group. For a large group, write-back
+    /// starts while the rest is still being copied, instead of all at the sync.
     pub fn write_to(&mut self, file: &File, offset: u64) -> io::Result<()> {
         let (mut at, mut handed_over) = (offset, offset);
         let mut slices = Vec::new();
@@ -81,7 +81,7 @@ impl Group {
                 slices.clear();
                 bytes = 0;
                 if at - handed_over >= WRITE_BYTES as u64 {
-                    handed_over = hand_over(file, handed_over, at);
+                    handed_over = start_write_back(file, handed_over, at);
                 }
             }
         }
@@ -100,10 +100,10 @@ impl Group {
     }
 }
 
-/// Lets the system begin to write what is in the page cache between these offsets, whole blocks of it; returns where it goes on. The
-/// advice is meant for clean pages, which are forgotten, but dirty ones are first sent to the disk, without anybody waiting for it. A
-/// system that does otherwise writes at the sync.
-fn hand_over(file: &File, from: u64, to: u64) -> u64 {
+/// Starts write-back of the whole blocks between these offsets, and returns the offset to continue from.
+/// `POSIX_FADV_DONTNEED` is meant to drop clean pages, but it also starts writing dirty ones without waiting for them.
+/// A system that behaves differently simply writes them at the sync.
+fn start_write_back(file: &File, from: u64, to: u64) -> u64 {
     let (from, end) = (from.next_multiple_of(BLOCK_BYTES), to / BLOCK_BYTES * BLOCK_BYTES);
     let Some(length) = end.checked_sub(from).and_then(NonZeroU64::new) else { return from };
     match rustix::fs::fadvise(file, from, Some(length), Advice::DontNeed) {
@@ -112,7 +112,7 @@ fn hand_over(file: &File, from: u64, to: u64) -> u64 {
     }
 }
 
-/// Writes every slice. One call does it, unless the system takes less (it never takes more than 2 GiB at once).
+/// Writes all slices. One call is enough unless the write is short (Linux writes at most 2 GiB at once).
 fn write_all_at(file: &File, mut slices: &mut [IoSlice<'_>], offset: u64) -> io::Result<u64> {
     let mut written = 0;
     while !slices.is_empty() {

@@ -1,8 +1,9 @@
-//! How long what was written is there, synced or not.
+//! Detects whether data that was written but not synced may have been lost.
 //!
-//! It survives the process in the system's memory. It is lost with the machine, and may be lost when a write or a sync fails: the
-//! system says so once, and then drops what it could not write. So the time in between has a name, in a file that is in the machine's memory
-//! as well. Who finds the file has lost nothing; a container that is started again does not find it, and takes a loss for granted.
+//! Such data survives a process crash in the page cache. It is lost when the machine stops, and may be lost when a
+//! write or sync fails, since the kernel reports the error once and then drops the pages. So each loss-free period gets
+//! a random name, kept in a file that lives in memory too. If the file is still there, nothing was lost. A restarted
+//! container does not find it, and assumes a loss.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -12,10 +13,10 @@ use std::path::{Path, PathBuf};
 use super::{JournalId, directory};
 use crate::files::{self, Readers};
 
-/// Linux has a file system there that is gone with the machine.
+/// On Linux this is a tmpfs, which a reboot clears.
 const MEMORY: &str = "/dev/shm";
 
-/// Where the name is.
+/// The path of the file that holds the name.
 #[derive(Clone, Debug)]
 pub(super) struct Memory(PathBuf);
 
@@ -24,12 +25,12 @@ impl Memory {
         Self(Path::new(MEMORY).join(format!("waybill-journal-{journal}")))
     }
 
-    /// The name, which is another one each time if there is no such memory.
+    /// The name of the current period. If the file cannot be used, every call returns a different name.
     pub fn name(&self) -> [u8; 16] {
         match self.read() {
             Ok(name) => name,
             Err(error) => {
-                tracing::debug!(path = %self.0.display(), %error, "what was written and not synced counts as lost");
+                tracing::debug!(path = %self.0.display(), %error, "data that was written but not synced will be treated as lost");
                 self.begin()
             }
         }
@@ -37,9 +38,9 @@ impl Memory {
 
     fn read(&self) -> io::Result<[u8; 16]> {
         let mut file = File::open(&self.0)?;
-        // Anybody may write there.
+        // The directory is world-writable.
         if file.metadata()?.uid() != rustix::process::geteuid().as_raw() {
-            return Err(io::Error::new(io::ErrorKind::PermissionDenied, "the file is somebody else's"));
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, "the file belongs to another user"));
         }
         let mut name = [0; 16];
         file.read_exact(&mut name)?;
@@ -53,16 +54,16 @@ impl Memory {
             files::replace(&self.0, &name, Readers::Owner)
         });
         if let Err(error) = made {
-            tracing::warn!(path = %self.0.display(), %error, "the next start will take what was not synced for lost");
+            tracing::warn!(path = %self.0.display(), %error, "the next start will treat unsynced data as lost");
         }
         name
     }
 
-    /// What is not synced may be lost from here on.
+    /// Ends the period: unsynced data may have been lost.
     pub fn end(&self) {
         match fs::remove_file(&self.0) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::error!(path = %self.0.display(), %error, "remove this file before the next start: what it vouches for may be lost");
+                tracing::error!(path = %self.0.display(), %error, "remove this file before the next start: the unsynced data that it vouches for may be lost");
             }
             _ => {}
         }

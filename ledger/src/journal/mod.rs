@@ -1,15 +1,16 @@
-//! The journal: one append-only log per node that carries many streams (votes and blocks of all partitions, Raft logs), and, in a
-//! directory of its own, the payloads of a connector's disk store.
+//! An append-only log that carries many streams. Each node has one for the votes and blocks of all partitions and for
+//! its Raft logs. A connector's disk store keeps its payloads in another.
 //!
-//! It is synchronous and never awaits. [`append`](Journal::append) queues and returns; one thread takes everything that is queued,
-//! writes it with one vectored call, syncs once, and then runs the callbacks in the order of the appends (those that do not wait for a
-//! sync before it). So the cost of a sync is shared by all that came while the one before ran (group commit), over all streams.
+//! The API is synchronous and never awaits. [`append`](Journal::append) queues a record and returns. A writer thread
+//! takes everything that is queued, writes it with one vectored call, syncs once, and then runs the callbacks in append
+//! order (callbacks that need no sync run before it). All appends that arrive during one sync, from any stream, thus
+//! share the next one: group commit.
 //!
 //! # Files
-//! A journal is a directory of segments, `<number in 16 hex digits>.segment`, numbered without gaps, of
-//! [`Options::segment_bytes`] each. Their blocks are reserved when they are created. A record that is larger gets a segment of its
-//! own size. Files of removed segments may be kept and written again ([`Options::spare_segments`]): the file system then neither frees nor
-//! allocates, and has nothing to note about their blocks at a sync. What they still contain belongs to another nonce.
+//! A journal is a directory of consecutively numbered segments, `<number in 16 hex digits>.segment`, of
+//! [`Options::segment_bytes`] each. Their blocks are preallocated. A larger record gets a segment of its own size.
+//! Files of removed segments can be reused ([`Options::spare_segments`]), which spares the file system from freeing and
+//! allocating blocks and from syncing that metadata. Their old content is ignored because it has a different nonce.
 //!
 //! ```text
 //! segment   0      8        16      24    28             4096
@@ -22,52 +23,55 @@
 //!                     header
 //! ```
 //!
-//! Integers are little-endian, checksums CRC-32C. The header's covers the header without itself, the payload's the payload; both
-//! are needed, since a scan may skip payloads. `nonce` and `offset` tie a record to its place in its segment's present life: neither
-//! what a recycled file still holds, nor a piece of a journal inside somebody's payload, is ever taken for a record. A magic of `WBJM`
-//! is a mark (an orderly close writes one), `WBJE` the end mark of a segment; both have no payload.
+//! Integers are little-endian, and checksums are CRC-32C. Header and payload have separate checksums, since a scan may
+//! skip payloads. `nonce` and `offset` tie a record to its position in this use of the file, so neither stale data in a
+//! reused file nor journal bytes inside a payload can be mistaken for a record. The magic `WBJM` is a mark, written on
+//! an orderly close, and `WBJE` ends a segment. Neither has a payload.
 //!
 //! # Torn or corrupt?
-//! When a machine stops, what was written and not yet synced may be on the disk in part, *and in any order*: of a group of ten records
-//! the third may be missing while the tenth is there. Nobody was told that they are durable, so they may be cut off. The same picture
-//! in records that *were* synced means that acknowledged data is gone; to cut those off would be to forget a vote. Zeros behind the
-//! last record, reserved or stale, look the same in both cases. What tells them apart is `synced`:
+//! After a machine crash, unsynced writes may have reached the disk partly, *and in any order*: in a group of ten
+//! records, the third may be missing while the tenth is there. They were never reported as durable, so they can be
+//! truncated. The same pattern among records that *were* synced means that acknowledged data is gone, and truncating
+//! those could forget a vote. What follows the last record, zeros or stale data, looks the same in both cases. The
+//! `synced` field tells them apart:
 //!
-//! > `synced = S` in a record says: when this was written, all of this segment before offset S had been synced.
+//! > `synced = S` in a record means: when it was written, this segment had been synced up to offset S.
 //!
-//! So recovery walks to the first offset X that holds no valid record and looks for valid record *headers* anywhere behind it (whether
-//! their payloads are whole does not matter: the header alone shows that it was written, and when).
+//! Recovery scans to the first offset X that holds no valid record, and then searches for valid record *headers* after
+//! it. Their payloads do not matter: the header alone shows that the record was written, and when.
 //!
-//! - One of them has `synced > X`: X had been synced before. **Corrupt**: the journal does not open, the error names file and offset.
-//! - None has: each of them was written before a sync that would have covered X, that is, in the same unsynced group, or lazily.
-//!   **Torn**: the file is cut off at X, with a warning, and filled up with zeros.
+//! - If one has `synced > X`, then X had been synced. The journal is **corrupt** and does not open; the error names the
+//!   file and offset.
+//! - Otherwise they were all written before any sync that covered X, either in the same unsynced group or lazily. The
+//!   tail is **torn**: the file is truncated at X, with a warning, and refilled with zeros.
 //!
-//! In a [scan of headers](Scan::Headers) the second case is narrower. Its caller keeps payloads that do not depend on each other, and
-//! reads them one by one: a damaged one must be an error to whoever reads it, not to everybody who wants another. So a record whose
-//! header is valid is shown to the visitor whatever its payload is, if a later header has `synced` behind the record's end; the damage
-//! is an error in the log, a metric (`waybill_journal_damaged_payloads_total`), and [`ReadError::Corrupt`] to its readers. Should that
-//! later header itself be torn off, a mark takes its place first. Damage to the headers, which the scan needs to go from record to
-//! record, stays corrupt; and [in full](Scan::Full), as for votes, any damage does.
+//! A [header scan](Scan::Headers) tolerates more. Its caller stores independent payloads and reads them one at a time,
+//! so a damaged payload should only fail its own readers. A record with a valid header is therefore passed to the
+//! visitor regardless of its payload, provided that a later header has `synced` beyond the record's end. The damage is
+//! logged, counted in `waybill_journal_damaged_payloads_total`, and reported to readers as [`ReadError::Corrupt`]. If
+//! that later header is itself in the torn tail, a mark is written in its place first. Damaged headers still count as
+//! corruption, because the scan needs them to find the next record. In a [full scan](Scan::Full), as used for votes,
+//! any damage does.
 //!
-//! The group's number would not do: when the header at X is destroyed nobody knows which group it was of, the last synced one or the first
-//! unsynced. An offset answers that. In a segment that has a successor everything up to its end mark was synced before the
-//! successor was created, so there anything invalid is corrupt.
+//! A group number would not work in place of `synced`: if the header at X is destroyed, nothing says whether it was in
+//! the last synced group or the first unsynced one. An offset settles that. A segment is synced up to its end mark
+//! before its successor is created, so anything invalid in an earlier segment is corruption.
 //!
-//! Two limits, which no format without a second sync per group removes: damage to the *last* group, after it was synced and before
-//! another was written, cannot be told from a tear, and is cut off with the warning. (An orderly close ends with a mark, whose `synced`
-//! covers it.) And a record shares a disk block with its neighbours, so it is relied upon, as in any log that packs records, that a
-//! device does not destroy bytes of a block by writing the same bytes to them again.
+//! Two limits remain, which no format can remove without a second sync per group. First, damage to the *last* group,
+//! after it was synced and before another was written, looks like a torn write and is truncated with the warning. (An
+//! orderly close avoids this by writing a mark whose `synced` covers the group.) Second, records share disk blocks, so
+//! like any packed log we rely on the device not destroying a block's existing bytes when it rewrites them unchanged.
 //!
-//! What is found beyond the greatest `synced` is written again and synced before the journal opens: it may have been in the
-//! page cache only, marked clean by a sync that failed.
+//! Records beyond the highest `synced` are rewritten and synced before the journal opens. They may exist only in the
+//! page cache, marked clean by a failed sync.
 //!
 //! # Failures
-//! A failed write or sync while the journal runs, a full disk when a segment is created included, ends the process, with one line in
-//! the log. Damage found at opening is an [`OpenError`], damage found by reading a [`ReadError`].
+//! A write or sync failure at run time, including a full disk when creating a segment, logs one line and aborts the
+//! process. Damage found while opening is an [`OpenError`], and damage found while reading is a [`ReadError`].
 //!
 //! # Deliberately absent
-//! An index (a caller keeps [`Position`]s), atomicity of a batch across a crash (a prefix of it may survive: put into one
-//! record what must stay together), removal of single records, asynchronous anything.
+//! An index (callers keep [`Position`]s), crash atomicity for batches (a prefix may survive, so put what must stay
+//! together in one record), removal of single records, and an async API.
 
 mod directory;
 mod error;
@@ -106,16 +110,16 @@ use queue::{Draft, Entry, Queue};
 use segments::Segments;
 use writer::Writer;
 
-/// A larger record is left to the writer's thread: whoever appends has other things to do.
+/// Larger records are always left to the writer thread, so that they do not hold up the caller.
 const AT_ONCE_BYTES_MAX: u64 = 64 << 10;
 
 /// When an append counts as done.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub enum SyncMode {
-    /// When it has been synced: it survives a power failure.
+    /// Once it has been synced, so that it survives a power failure.
     Always,
-    /// When it has been written: it survives the process, and the machine from the system's next write-back on. A segment is synced
-    /// when it is full, and by [`Journal::sync`] and [`Journal::close`].
+    /// Once it has been written. It then survives a process crash, and a machine crash after the next write-back.
+    /// Segments are still synced when full, and by [`Journal::sync`] and [`Journal::close`].
     Os,
 }
 
@@ -124,8 +128,9 @@ pub enum SyncMode {
 pub enum Scan {
     /// Everything, every checksum verified.
     Full,
-    /// Of full segments only the headers: payloads are verified when they are read. The last segment is verified nevertheless, to find
-    /// a torn tail; a payload in it that was damaged after it had been synced is left to its readers too.
+    /// Only the headers of full segments. Their payloads are verified when they are read. The last segment is still
+    /// verified in full to find a torn tail, but a payload in it that was damaged after being synced also only fails
+    /// its readers.
     Headers,
 }
 
@@ -140,23 +145,23 @@ pub struct Options {
     pub sync: SyncMode,
     /// How much opening reads.
     pub scan: Scan,
-    /// Whether records are of use without each other. Then segments may be missing or damaged, and be removed in any order: the
-    /// journal opens with the others, and the log tells.
+    /// Whether records are useful on their own. If so, segments can be removed in any order, and missing or damaged
+    /// ones are logged but do not prevent opening.
     pub independent: bool,
-    /// The visitor sees the records from here on only, and full segments before are not read at all: for a caller that has
-    /// the state up to there by other means. It is the position of a record; a journal that ends before it does not open.
+    /// The position of the first record to visit, for a caller that already has the state before it. Earlier full
+    /// segments are not read at all. Opening fails if the journal ends before this position.
     pub scan_from: Option<Position>,
-    /// The number of the first segment of a new journal. Its caller may have others, with lower numbers, elsewhere.
+    /// The number of a new journal's first segment. The caller may keep lower-numbered segments elsewhere.
     pub first_segment: u64,
-    /// Appends are refused while more than this waits to be written.
+    /// Appends are refused while more than this many bytes are queued.
     pub queue_bytes_limit: u64,
-    /// Full segments to leave in the page cache; those before are read from the disk. Without a limit a journal takes all memory that
-    /// is free, and each of its writes waits for fresh memory instead of using some again.
+    /// How many full segments stay in the page cache. Older ones are read from disk. Without a limit, the journal would
+    /// fill all free memory, and each write would wait for fresh pages instead of reusing some.
     pub cached_segments: u64,
-    /// Files of removed segments to keep for reuse. Zero where removing must destroy: a spare keeps its bytes until it is written
-    /// again.
+    /// How many files of removed segments to keep for reuse. Use zero if removal must destroy the data: a spare keeps
+    /// its bytes until it is overwritten.
     pub spare_segments: usize,
-    /// For tests alone: sees each step of the writer.
+    /// For tests only: observes each step of the writer.
     pub probe: Option<Arc<dyn Probe>>,
 }
 
@@ -179,7 +184,7 @@ impl Options {
     }
 }
 
-/// Sees each record at opening, in the order of the appends. Its error ends the opening.
+/// Called for each record on opening, in append order. An error aborts the opening.
 pub type Visitor<'v> = dyn FnMut(Visited<'_>) -> Result<(), Box<dyn std::error::Error + Send + Sync>> + 'v;
 
 /// An open journal. Share it by `Arc`; its methods may be called from any thread. Appending never blocks on the disk; opening,
@@ -198,8 +203,8 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// Opens the journal in `dir`, which is created if it is missing, and shows what it contains to `visit`. If this fails, whatever
-    /// the visitor has built is of no use; no record that is in the journal's files was touched.
+    /// Opens the journal in `dir`, creating it if needed, and passes its records to `visit`. On failure, discard
+    /// whatever the visitor has built; no record in the files has been modified.
     pub fn open(dir: &Path, options: Options, visit: &mut Visitor<'_>) -> Result<Self, OpenError> {
         if !(SEGMENT_BYTES_MIN..=SEGMENT_BYTES_MAX).contains(&options.segment_bytes) {
             let (option, value) = ("segment_bytes", options.segment_bytes);
@@ -207,7 +212,7 @@ impl Journal {
         }
         let lock = Arc::new(DirectoryLock::acquire(dir)?);
         let listing = directory::list(dir, options.independent)?;
-        // The name of a journal stands before its first record: none that has a record is without.
+        // The id is written before the first record, so every journal with records has one.
         let id = match directory::read_id(dir)? {
             Some(id) if !listing.segments.is_empty() => id,
             _ => directory::make_id(dir)?,
@@ -215,7 +220,7 @@ impl Journal {
         let segments = Segments::new(dir, listing, options.spare_segments);
         let segments = Arc::new(segments.map_err(OpenError::io("delete spares in", dir))?);
         let memory = Memory::of(id);
-        // A failed sync may be found out here: the system reports it to whoever opens the file next.
+        // A failed sync can surface here, because the kernel reports it to whoever opens the file next.
         let tail = recovery::recover(&segments, &options, visit).inspect_err(|_| memory.end())?;
         let queue = Arc::new(Queue::new(options.queue_bytes_limit));
         let name = format!("journal-{}", options.name);
@@ -241,18 +246,18 @@ impl Journal {
         })
     }
 
-    /// Which journal it is: the same as long as it lives, and of no other.
+    /// The journal's id, which is unique and never changes.
     pub fn id(&self) -> JournalId {
         self.id
     }
 
-    /// Names the time in which nothing that was written to this journal is lost, synced or not: at the next opening the name is another one if the
-    /// machine has stopped, or a write or sync has failed.
+    /// Names the current period in which no written data, synced or not, has been lost. The name differs at the next
+    /// opening if the machine stopped, or a write or sync failed.
     pub fn memory(&self) -> [u8; 16] {
         *self.memory_name.get_or_init(|| self.memory.name())
     }
 
-    /// Which journal is in `dir`; none if there is not a single segment of one. Nothing is changed.
+    /// The id of the journal in `dir`, or `None` if it has no segments. Changes nothing.
     pub fn id_in(dir: &Path) -> Result<Option<JournalId>, OpenError> {
         match Self::first_segment_in(dir)? {
             Some(_) => directory::read_id(dir),
@@ -274,8 +279,9 @@ impl Journal {
         Ok(directory::list(dir, true)?.segments.first().copied())
     }
 
-    /// Appends the concatenation of `parts` as one record. Large parts are not copied on their way to the system. `done` runs on
-    /// the writer thread, after the record is as durable as [`Options::sync`] says; it must be quick, for all others wait behind it.
+    /// Appends the concatenation of `parts` as one record, without copying large parts. `done` runs on the writer
+    /// thread once the record is as durable as [`Options::sync`] requires. It must return quickly, because it blocks
+    /// all other appends.
     pub fn append(
         &self,
         stream: StreamId,
@@ -286,8 +292,8 @@ impl Journal {
         self.queue.push(Entry::Record { draft, sync: true, done: Box::new(done) })
     }
 
-    /// Appends several records, one after the other with nothing between them; `done` gets their positions in the same order.
-    /// All or none are queued. After a crash a prefix of them may be there, if `done` had not run.
+    /// Appends several records contiguously, and passes their positions to `done` in the same order. All or none are
+    /// queued. A crash before `done` has run may leave a prefix of them.
     pub fn append_batch(
         &self,
         records: Vec<(StreamId, Vec<Bytes>)>,
@@ -297,9 +303,9 @@ impl Journal {
         self.queue.push(Entry::Batch { drafts, done: Box::new(done) })
     }
 
-    /// Appends a record that is worth no sync of its own: `done` runs when it is written, and it becomes durable with the next sync.
-    /// It keeps its place among the other appends. A small one is written at once if nobody else writes: `done` then runs on the
-    /// caller's thread, before this returns.
+    /// Appends a record without triggering a sync. `done` runs once it is written, and the next sync makes it durable.
+    /// It stays in order with other appends. If the record is small and the writer is idle, it is written immediately,
+    /// and `done` runs on the caller's thread before this returns.
     pub fn append_lazily(
         &self,
         stream: StreamId,
@@ -325,18 +331,19 @@ impl Journal {
         self.queue.push(Entry::Barrier { done: Box::new(done) })
     }
 
-    /// Has the journal go on in another segment, unless this one is empty; `done` runs when all before is synced.
+    /// Starts a new segment, unless the current one is empty. `done` runs once all earlier appends are synced.
     pub fn seal(&self, done: impl FnOnce() + Send + 'static) -> Result<(), AppendError> {
         self.queue.push(Entry::Seal { done: Box::new(done) })
     }
 
-    /// The payload of the record at `position`, its checksum verified. Any record can be read whose callback has run.
+    /// Reads the payload of the record at `position` and verifies its checksum. A record is readable once its callback
+    /// has run.
     pub fn read(&self, position: Position) -> Result<Bytes, ReadError> {
         read::read(&self.segments, position)
     }
 
-    /// Up to `length` bytes of a payload from its byte `from` on; fewer, or none, where the payload ends. The record's header is
-    /// verified, the bytes are not: a checksum of the whole cannot tell about a part. Whoever assembles parts must check the whole.
+    /// Reads up to `length` bytes of a payload, starting at `from`. Returns fewer if the payload ends first. Only the
+    /// header is verified, since the checksum covers the whole payload: the caller must verify what it assembles.
     pub fn read_range(&self, position: Position, from: u64, length: usize) -> Result<Bytes, ReadError> {
         read::read_range(&self.segments, position, from, length)
     }
@@ -346,12 +353,12 @@ impl Journal {
         read::length(&self.segments, position)
     }
 
-    /// Whose record the one at `position` is.
+    /// The stream of the record at `position`.
     pub fn stream(&self, position: Position) -> Result<StreamId, ReadError> {
         read::stream(&self.segments, position)
     }
 
-    /// Bytes that wait to be written or synced.
+    /// The number of bytes waiting to be written or synced.
     pub fn queued_bytes(&self) -> u64 {
         self.queue.bytes()
     }
@@ -361,33 +368,34 @@ impl Journal {
         self.segments.numbers_range()
     }
 
-    /// Whether a segment is there.
+    /// Whether a segment exists.
     pub fn has_segment(&self, number: u64) -> bool {
         self.segments.has(number)
     }
 
-    /// The records of a segment that is not written any more.
+    /// Lists the records of a finished segment.
     pub fn records(&self, segment: u64) -> Result<Vec<Listed>, ReadError> {
         read::records(&self.segments, segment)
     }
 
-    /// A whole segment that is not written any more, to be kept elsewhere.
+    /// Reads a whole finished segment, so that it can be stored elsewhere.
     pub fn image(&self, segment: u64) -> Result<Image, ReadError> {
         read::image(&self.segments, segment)
     }
 
-    /// Shows the records of a segment that is not written any more, as an opening does. Payloads are verified when they are read.
+    /// Visits the records of a finished segment, as opening does. Payloads are verified when they are read.
     pub fn visit(&self, segment: u64, visit: &mut Visitor<'_>) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         read::visit(&self.segments, segment, visit)
     }
 
-    /// Overwrites payloads of a segment that is to be removed: their bytes must not stay on the disk.
+    /// Overwrites payloads with zeros in a segment that is about to be removed, so that their bytes do not stay on the
+    /// disk.
     pub fn blank(&self, segment: u64, records: &[Listed]) -> Result<(), ReadError> {
         read::blank(&self.segments, segment, records)
     }
 
-    /// Removes a segment of a journal of [independent](Options::independent) records. The one that is being written stays: then this is
-    /// false.
+    /// Removes a segment of a journal of [independent](Options::independent) records. Returns false for the segment
+    /// being written, which is never removed.
     pub fn remove_segment(&self, number: u64) -> io::Result<bool> {
         self.segments.remove(number)
     }
@@ -398,12 +406,13 @@ impl Journal {
         self.segments.remove_before(position.segment)
     }
 
-    /// Takes no more appends, waits until those before are written, synced and told, and ends the writer thread. What is written can
-    /// still be read. The directory stays locked until the journal is dropped, which closes it too.
+    /// Stops accepting appends, waits until earlier ones are synced and their callbacks have run, and stops the writer
+    /// thread. Reading still works. The directory stays locked until the journal is dropped, which also closes it.
     pub fn close(&self) {
         self.queue.close();
         if std::thread::current().id() == self.writer_thread {
-            // The last owner may be a callback. The writer ends, and unlocks the directory, when it has written what is left.
+            // A callback may drop the last reference. The writer then finishes the queue, exits and unlocks the
+            // directory.
             return;
         }
         // The lock is held while waiting, so that a second caller waits as well.

@@ -1,4 +1,4 @@
-//! A look over the writer's shoulder, for tests: they stop a node, or let its disk fail, between two steps of the writer.
+//! A test hook that stops a node, or injects a disk failure, between two steps of the writer.
 
 use std::fmt;
 use std::io;
@@ -7,27 +7,27 @@ use std::path::Path;
 /// What the writer does with each group of appends, in this order.
 #[derive(Copy, Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Step {
-    /// It hands the group to the system.
+    /// Writes the group.
     Write,
-    /// It waits until the disk has it. Left out for a group of which nothing asks for it.
+    /// Syncs it. Skipped if no append in the group needs a sync.
     Sync,
-    /// It runs callbacks: before the sync those that do not wait for it, and behind it the others.
+    /// Runs callbacks: before the sync for appends that do not wait for it, and after it for the others.
     Report,
 }
 
-/// The segment that is being written, and how far.
+/// The segment being written, and the writer's progress in it.
 #[derive(Copy, Clone, Debug)]
 pub struct Tail<'a> {
     /// The segment's file.
     pub file: &'a Path,
-    /// Everything before this offset is synced. What is behind it, a crash may take.
+    /// Everything before this offset is synced. A crash may lose anything after it.
     pub synced: u64,
     /// Everything before this offset is written.
     pub written: u64,
 }
 
-/// Is told before each step. In production there is none ([`Options::probe`](super::Options::probe)).
+/// Called before each step. Only tests set one ([`Options::probe`](super::Options::probe)).
 pub trait Probe: fmt::Debug + Send + Sync {
-    /// The writer is about to do `step`, and waits for this to return. An error is taken for the disk's.
+    /// Called before `step`, blocking the writer. An error is treated as a disk failure.
     fn before(&self, step: Step, tail: Tail<'_>) -> io::Result<()>;
 }

@@ -1,4 +1,4 @@
-//! What waits for the writer thread: bounded, in the order of the appends.
+//! The bounded queue of appends that wait for the writer thread.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -19,7 +19,7 @@ pub(super) struct Draft {
 }
 
 impl Draft {
-    /// Sums up the parts, on the caller's thread: the writer has one core, the callers have the others.
+    /// Checksums the parts on the caller's thread, to keep that work off the single writer thread.
     pub fn new(stream: StreamId, parts: Vec<Bytes>) -> Result<Self, AppendError> {
         let bytes = parts.iter().map(|part| part.len() as u64).sum();
         let length = u32::try_from(bytes).ok().filter(|_| bytes <= RECORD_BYTES_MAX);
@@ -37,7 +37,7 @@ pub(super) type OneDone = Box<dyn FnOnce(Position) + Send>;
 pub(super) type ManyDone = Box<dyn FnOnce(&[Position]) + Send>;
 pub(super) type BarrierDone = Box<dyn FnOnce() + Send>;
 
-/// One call of the journal's interface.
+/// One queued operation.
 pub(super) enum Entry {
     Record { draft: Draft, sync: bool, done: OneDone },
     Batch { drafts: Vec<Draft>, done: ManyDone },
@@ -46,7 +46,8 @@ pub(super) enum Entry {
 }
 
 impl Entry {
-    /// Bytes that it will take in the segment. What takes none counts as a header, so that the queue's limit bounds its length too.
+    /// The bytes that it will take in the segment. An entry that takes none counts as one header, so that the byte
+    /// limit also bounds the queue's length.
     pub fn bytes(&self) -> u64 {
         let bytes = match self {
             Entry::Record { draft, .. } => draft.framed_bytes(),
@@ -60,7 +61,7 @@ impl Entry {
 pub(super) struct Queue {
     state: Mutex<State>,
     filled: Condvar,
-    /// Bytes of entries that are queued or being written; it grows under the lock only, so that the limit is exact.
+    /// The size of the entries that are queued or being written. Only increased under the lock, so the limit is exact.
     bytes: AtomicU64,
     bytes_limit: u64,
 }
@@ -90,8 +91,8 @@ impl Queue {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Adds an entry, unless it goes beyond the limit. A single entry above the limit is taken when nothing else waits, or it could
-    /// never be written.
+    /// Adds an entry unless that exceeds the limit. An oversized entry is accepted when the queue is empty, since it
+    /// could never be written otherwise.
     pub fn push(&self, entry: Entry) -> Result<(), AppendError> {
         let entry_bytes = entry.bytes();
         let mut state = self.state.lock();
@@ -112,7 +113,7 @@ impl Queue {
         Ok(())
     }
 
-    /// Sleeps until something waits; false when there never will be anything again.
+    /// Blocks until an entry is queued. Returns false once the queue is closed and empty.
     pub fn wait(&self) -> bool {
         let mut state = self.state.lock();
         while state.entries.is_empty() {
@@ -125,7 +126,8 @@ impl Queue {
         true
     }
 
-    /// Moves all that waits into `taken`; false if there is nothing in it then. Only who writes may call this, or the order is lost.
+    /// Moves all queued entries into `taken`, and returns whether that is now non-empty. Only the holder of the writer
+    /// may call this, or the order is lost.
     pub fn take(&self, taken: &mut VecDeque<Entry>) -> bool {
         let mut state = self.state.lock();
         if taken.is_empty() {
@@ -136,18 +138,18 @@ impl Queue {
         !taken.is_empty()
     }
 
-    /// Whether an entry could be written now by who holds the writer: none waits before it.
+    /// Whether the queue is open and empty, so that the holder of the writer can write an entry directly.
     pub fn is_idle(&self) -> bool {
         let state = self.state.lock();
         state.entries.is_empty() && !state.closed
     }
 
-    /// The writer is done with entries of so many bytes.
+    /// Releases the queue space of finished entries.
     pub fn release(&self, bytes: u64) {
         self.bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// No entry is taken any more; those that are in are written.
+    /// Refuses further entries. Those already queued are still written.
     pub fn close(&self) {
         self.state.lock().closed = true;
         self.filled.notify_one();

@@ -13,7 +13,7 @@ use super::format::{FIRST_RECORD, Kind, Position, RECORD_HEADER_BYTES, RecordHea
 use super::scan::{SegmentReader, Visited};
 use super::segments::{Segment, SegmentError, Segments};
 
-/// Read at first: the header and, of most records that are not payloads, all the rest.
+/// The size of the first read. It covers the header, and all of most records other than stored payloads.
 const FIRST_READ_BYTES: usize = 4096;
 
 /// The whole payload, its checksum verified.
@@ -55,7 +55,7 @@ pub(super) fn read_range(
     Ok(Bytes::from(bytes))
 }
 
-/// Whose record it is.
+/// The record's stream.
 pub(super) fn stream(segments: &Segments, position: Position) -> Result<StreamId, ReadError> {
     let segment = open(segments, position)?;
     Ok(read_header(&segment, position)?.stream)
@@ -66,7 +66,7 @@ pub(super) fn stream(segments: &Segments, position: Position) -> Result<StreamId
 pub struct Listed {
     /// Where it is.
     pub position: Position,
-    /// Whose it is.
+    /// Its stream.
     pub stream: StreamId,
     /// Its payload's length in bytes.
     pub length: u32,
@@ -90,9 +90,10 @@ pub(super) fn image(segments: &Segments, number: u64) -> Result<Image, ReadError
     Ok(Image { bytes: Bytes::from(bytes), records })
 }
 
-/// The payload of the record at `position`, of whose [image](Image) `framed` is the part from there on; none if it is damaged.
+/// Extracts the payload of the record at `position`. `framed` is the part of the segment's [image](Image) that starts
+/// there. Returns `None` if the record is damaged.
 pub fn payload_in(framed: &Bytes, position: Position) -> Option<Bytes> {
-    // The caller knows where the part is from, so the nonce, which would tell, may be the record's own.
+    // The caller knows which segment the bytes came from, so we can take the nonce from the record itself.
     let nonce = framed.get(8..16)?.try_into().map(u64::from_le_bytes).ok()?;
     let header = RecordHeader::parse(framed, nonce, u64::from(position.offset))?;
     let from = RECORD_HEADER_BYTES as usize;
@@ -116,7 +117,7 @@ fn list(segments: &Segments, number: u64) -> Result<(Vec<Listed>, u64), ReadErro
     Ok((records, end))
 }
 
-/// Shows every record of a full segment, in order.
+/// Visits every record of a full segment, in order.
 pub(super) fn visit(
     segments: &Segments,
     number: u64,
@@ -125,7 +126,7 @@ pub(super) fn visit(
     walk(segments, number, visit).map(drop)
 }
 
-/// Shows every record of a full segment, and tells where its end mark ends.
+/// Visits every record of a full segment, and returns the offset after its end mark.
 fn walk<E: From<ReadError>>(
     segments: &Segments,
     number: u64,
@@ -201,7 +202,7 @@ fn io_error(segment: &Segment) -> impl FnOnce(io::Error) -> ReadError + '_ {
     |source| ReadError::Io { file: segment.path.clone(), source }
 }
 
-/// Fills `buffer` unless the file ends before; returns the bytes read.
+/// Fills `buffer`, or reads to the end of the file. Returns the number of bytes read.
 pub(super) fn read_up_to(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
     let mut have = 0;
     while have < buffer.len() {

@@ -1,5 +1,5 @@
-//! Opening what is there: every record is shown to the visitor, a torn tail is cut off, a corrupt middle is refused. How the two are
-//! told apart is in the module's documentation.
+//! Opens an existing journal: visits every record, truncates a torn tail, and refuses a corrupt middle. The parent
+//! module explains how the two are told apart.
 
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -13,10 +13,10 @@ use super::segments::{Segment, SegmentError, Segments};
 use super::writer::Tail;
 use super::{Options, Scan, Visitor, directory};
 
-/// Copied at once when the tail is written again.
+/// How many bytes are copied at a time when the tail is rewritten.
 const COPY_BYTES: u64 = 1 << 20;
 
-/// Damaged payloads that get a line of their own in the log; the others are counted.
+/// How many damaged payloads are logged individually. The rest are only counted.
 const DAMAGED_NAMED_MAX: u64 = 16;
 
 pub(super) fn recover(segments: &Segments, options: &Options, visit: &mut Visitor<'_>) -> Result<Tail, OpenError> {
@@ -47,14 +47,14 @@ struct Recovery<'a, 'v> {
 }
 
 impl Recovery<'_, '_> {
-    /// Goes on behind a damaged segment, if others are of use without it.
+    /// Skips the rest of a damaged segment if records are independent. Otherwise returns the error.
     fn pass_over(&self, segment: u64, error: OpenError) -> Result<(), OpenError> {
         if !self.options.independent || !matches!(error, OpenError::Corrupt { .. }) {
             return Err(error);
         }
         let name = [metrics::Label::new("journal", self.options.name.clone())];
         metrics::counter!("waybill_journal_damaged_segments_total", name.iter()).increment(1);
-        tracing::error!(journal = self.options.name, segment, %error, "what lies behind the damage in this segment cannot be read");
+        tracing::error!(journal = self.options.name, segment, %error, "the rest of this segment cannot be read because of the damage");
         Ok(())
     }
 
@@ -65,7 +65,8 @@ impl Recovery<'_, '_> {
         Ok(Tail { segment, end: FIRST_RECORD, capacity })
     }
 
-    /// A segment that has a successor was synced to its end mark before the successor was created: all of it must be valid.
+    /// Scans a segment that has a successor. It was synced up to its end mark before that was created, so all of it
+    /// must be valid.
     fn scan_sealed(&mut self, number: u64) -> Result<(), OpenError> {
         let mut reader = self.reader(number)?;
         let path = reader.segment.path.clone();
@@ -75,7 +76,7 @@ impl Recovery<'_, '_> {
                 return Err(corrupt(
                     &path,
                     at,
-                    "no valid record header is here, although the journal goes on behind it",
+                    "no valid record header is here, although the journal continues after it",
                 ));
             };
             match header.kind {
@@ -91,7 +92,8 @@ impl Recovery<'_, '_> {
         }
     }
 
-    /// In the last segment every checksum is verified whatever the scan, since the last writes may be torn.
+    /// Scans the last segment. Every checksum is verified regardless of the scan mode, since the last writes may be
+    /// torn.
     fn scan_last(&mut self, number: u64) -> Result<Tail, OpenError> {
         let mut reader = self.reader(number)?;
         let path = reader.segment.path.clone();
@@ -133,7 +135,7 @@ impl Recovery<'_, '_> {
         Ok(Tail { segment: reader.segment, end: at, capacity })
     }
 
-    /// A caller whose state goes further than the journal would build on records that are gone.
+    /// If the caller's state is ahead of the journal, it is based on records that are gone.
     fn check_scan_from(&self, end: Position) -> Result<(), OpenError> {
         match self.options.scan_from {
             Some(scan_from) if scan_from >= end => {
@@ -176,20 +178,21 @@ fn corrupt(file: &Path, offset: u64, what: &'static str) -> OpenError {
     OpenError::Corrupt { file: file.to_owned(), offset, what }
 }
 
-/// Payloads of the last segment that were whole when they were synced and are not now. A scan of headers leaves them to their readers,
-/// as it does in full segments.
+/// Payloads in the last segment that were damaged after being synced. As in full segments, a header scan leaves them to
+/// fail when read.
 #[derive(Default)]
 struct Damaged {
     count: u64,
     /// Where the last of them ends.
     last_end: u64,
-    /// The greatest `synced` behind the first of them. It serves for the others too: who has it lies behind everything before it.
+    /// The highest `synced` after the first damaged payload. It holds for the later ones too, because a header always
+    /// lies after the offset in its `synced`.
     proven: Option<u64>,
 }
 
 impl Damaged {
-    /// Takes note of the record, whose payload fails its checksum, if a later header proves that it had been synced. Otherwise it may
-    /// be torn.
+    /// Records a payload that fails its checksum, if a later header proves that it was synced. Otherwise returns false:
+    /// it may be torn.
     fn note(&mut self, reader: &mut SegmentReader, header: &RecordHeader) -> io::Result<bool> {
         let proven = match self.proven {
             Some(proven) => proven,
@@ -212,28 +215,32 @@ impl Damaged {
         metrics::counter!("waybill_journal_damaged_payloads_total", name.iter()).increment(self.count);
         if self.count > DAMAGED_NAMED_MAX {
             let (file, count) = (path.display(), self.count);
-            tracing::error!(%file, count, "so many payloads in all were damaged after they had been synced");
+            tracing::error!(%file, count, "total number of payloads that were damaged after they had been synced");
         }
     }
 }
 
-/// Whether what is at `at`, where no valid record is, remains of an unfinished write; an error if it had once been synced.
+/// Whether the invalid data at `at` is left from an unfinished write. Fails if it had been synced.
 fn is_torn(reader: &mut SegmentReader, at: u64) -> Result<bool, OpenError> {
     let path = reader.segment.path.clone();
     let behind = reader.headers_behind(at).map_err(OpenError::io("read", &path))?;
     if behind.synced_max > at {
-        return Err(corrupt(&path, at, "this had been synced, as later records prove, and is not a valid record now"));
+        return Err(corrupt(
+            &path,
+            at,
+            "this is not a valid record, although later records prove that it had been synced",
+        ));
     }
     let torn = behind.count > 0 || reader.damaged_header_at(at).map_err(OpenError::io("read", &path))?;
     if torn {
         let (file, headers) = (path.display(), behind.count);
-        tracing::warn!(%file, offset = at, headers, "the end of the journal is torn: what no record proves to have been synced is cut off");
+        tracing::warn!(%file, offset = at, headers, "the end of the journal is torn: truncating the records that are not known to have been synced");
     }
     Ok(torn)
 }
 
-/// Writes again what no record proves to have been synced. It may be in the page cache alone: after a failed sync, which ended the
-/// process before this one, the kernel takes such pages for clean and a further sync would leave them out.
+/// Rewrites the records that are not known to be synced. They may exist only in the page cache: if a failed sync
+/// aborted the previous process, the kernel considers those pages clean, and another sync would skip them.
 fn write_again(reader: &SegmentReader, synced: u64, end: u64) -> io::Result<()> {
     let mut at = synced;
     while at < end {
@@ -245,25 +252,27 @@ fn write_again(reader: &SegmentReader, synced: u64, end: u64) -> io::Result<()> 
     Ok(())
 }
 
-/// What proved that a damaged payload had been synced lies in the torn tail and goes with it. A mark takes its place before: without
-/// one the next opening would take the damage for a tear, and cut off the whole records behind it. Returns the mark's end.
+/// Writes a mark at `at` and returns its end. Needed when the header that proved a damaged payload to be synced is in
+/// the torn tail, which is about to be truncated. Without the mark, the next opening would take the damage for a torn
+/// write and truncate the valid records after it.
 fn mark_again(reader: &SegmentReader, at: u64) -> io::Result<u64> {
     let Segment { nonce, file, .. } = reader.segment.as_ref();
     file.sync_all()?;
     let (stream, offset) = (StreamId([0; 16]), at as u32);
     let mark =
         RecordHeader { kind: Kind::Mark, nonce: *nonce, stream, length: 0, payload_crc: 0, offset, synced: offset };
-    // Where it goes a torn record began, so it meets no header that proves anything, however little of it a crash lets through.
+    // A torn record started here, so even a partly written mark overwrites no header that proves anything.
     file.write_all_at(&mark.to_bytes(), at)?;
     file.sync_all()?;
     Ok(mark.next_at())
 }
 
-/// Cuts off a torn tail, gives the file its length, and syncs all that was done to it. Returns the length.
+/// Truncates a torn tail, restores the file's full length, and syncs. Returns the length.
 fn make_room(reader: &SegmentReader, end: u64, torn: bool, segment_bytes: u64) -> io::Result<u64> {
     let file = &reader.segment.file;
     if torn {
-        // Zeros from here on: a leftover record that lies exactly where a later one happens to end would otherwise count as valid.
+        // Zero the rest. Otherwise a leftover record would count as valid if a new record happened to end exactly at
+        // its start.
         file.set_len(end)?;
     }
     let needed = (end + RECORD_HEADER_BYTES).next_multiple_of(BLOCK_BYTES);

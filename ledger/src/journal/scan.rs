@@ -1,4 +1,4 @@
-//! Reading a segment from its beginning to its end.
+//! Sequential reading of a segment.
 
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -10,20 +10,20 @@ use super::format::{FIRST_RECORD, Position, RECORD_HEADER_BYTES, RecordHeader, S
 use super::read::read_up_to;
 use super::segments::Segment;
 
-/// Read at once where everything is read.
+/// The read size in a full scan.
 const WINDOW_BYTES_FULL: usize = 1 << 20;
 
-/// Read at once where large payloads are skipped.
+/// The read size in a header scan, which skips large payloads.
 const WINDOW_BYTES_HEADERS: usize = 16 << 10;
 
-/// Most of what is behind a tail.
+/// For skipping quickly over the zeros that make up most of the space after the last record.
 const ZEROS: [u8; 512] = [0; 512];
 
 /// A record that recovery found.
 pub struct Visited<'a> {
     /// Where it is.
     pub position: Position,
-    /// Whose it is.
+    /// Its stream.
     pub stream: StreamId,
     /// Its payload's length in bytes.
     pub length: u32,
@@ -38,7 +38,8 @@ impl<'a> Visited<'a> {
         Self { position, stream: header.stream, length: header.length, payload, header, reader }
     }
 
-    /// The whole payload. In a [full scan](super::Scan::Full) it is at hand, in a scan of headers it is read and verified now.
+    /// The whole payload. A [full scan](super::Scan::Full) has already read it; in a header scan this reads and
+    /// verifies it.
     pub fn payload(&mut self) -> io::Result<Bytes> {
         if let Some(payload) = &self.payload {
             return Ok(payload.clone());
@@ -50,7 +51,7 @@ impl<'a> Visited<'a> {
         Ok(payload)
     }
 
-    /// The first `length` bytes of the payload, or all of it if it is shorter. In a scan of headers nothing verifies them.
+    /// The first `length` bytes of the payload, or all of it if it is shorter. Not verified in a header scan.
     pub fn prefix(&mut self, length: usize) -> io::Result<Bytes> {
         let length = length.min(self.length as usize);
         match &self.payload {
@@ -65,7 +66,7 @@ pub(super) struct SegmentReader {
     pub segment: Arc<Segment>,
     pub file_bytes: u64,
     window: Vec<u8>,
-    /// What it holds: so many bytes, of the file from here.
+    /// The range of the file that the window holds.
     window_at: u64,
     window_filled: usize,
 }
@@ -85,22 +86,21 @@ impl SegmentReader {
         Ok(header.filter(|header| header.payload_at() + u64::from(header.length) <= file_bytes))
     }
 
-    /// Whether the damaged header of a record of this segment is at `offset`. What a recycled file still holds from its former life
-    /// has another nonce.
+    /// Whether `offset` holds a damaged header from this segment. Stale data in a reused file has a different nonce.
     pub fn damaged_header_at(&mut self, offset: u64) -> io::Result<bool> {
         let nonce = self.segment.nonce.to_le_bytes();
         Ok(self.bytes(offset, RECORD_HEADER_BYTES as usize)?.get(8..16) == Some(&nonce))
     }
 
-    /// A copy of the record's payload, or nothing if its checksum is wrong. Always a copy: a slice of the window would keep the whole
-    /// window in memory for as long as its holder keeps the record.
+    /// A copy of the record's payload, or `None` if its checksum is wrong. It is always copied, because a slice would
+    /// keep the whole window alive.
     pub fn payload(&mut self, header: &RecordHeader) -> io::Result<Option<Bytes>> {
         let payload = self.copy(header.payload_at(), header.length as usize)?;
         let whole = payload.len() == header.length as usize && crc32c::crc32c(&payload) == header.payload_crc;
         Ok(whole.then_some(payload))
     }
 
-    /// Whether the record's payload fits its checksum, in constant memory.
+    /// Whether the record's payload matches its checksum. Uses constant memory.
     pub fn verify(&mut self, header: &RecordHeader) -> io::Result<bool> {
         let (mut crc, mut at, end) = (0, header.payload_at(), header.payload_at() + u64::from(header.length));
         while at < end {
@@ -115,7 +115,7 @@ impl SegmentReader {
         Ok(crc == header.payload_crc)
     }
 
-    /// Bytes of the file, fewer than asked for where it ends.
+    /// Copies bytes from the file. Returns fewer than `length` at the end of the file.
     pub fn copy(&mut self, offset: u64, length: usize) -> io::Result<Bytes> {
         if length <= self.window.len() {
             return Ok(Bytes::copy_from_slice(self.bytes(offset, length)?));
@@ -126,11 +126,11 @@ impl SegmentReader {
         Ok(Bytes::from(bytes))
     }
 
-    /// Bytes through the window, at most as many as it has; fewer than asked for where the file ends.
+    /// Reads bytes through the window. Returns fewer than `length` if the window is smaller or the file ends.
     fn bytes(&mut self, offset: u64, length: usize) -> io::Result<&[u8]> {
         let window_end = self.window_at + self.window_filled as u64;
         if offset < self.window_at || offset + length as u64 > window_end {
-            // Where the file cannot be read, the window holds nothing.
+            // Leave the window empty if the read fails.
             self.window_filled = 0;
             self.window_filled = read_up_to(&self.segment.file, &mut self.window, offset)?;
             self.window_at = offset;
@@ -140,8 +140,8 @@ impl SegmentReader {
         Ok(&self.window[from.min(to)..to])
     }
 
-    /// Valid headers at or behind `from`: how many, and the greatest `synced` among them. After something that is no record this tells
-    /// what had been there: see the module's documentation.
+    /// Counts the valid headers at or after `from`, and finds their highest `synced`. This distinguishes a torn tail
+    /// from corruption: see the parent module.
     pub fn headers_behind(&mut self, from: u64) -> io::Result<HeadersBehind> {
         let mut behind = HeadersBehind { count: 0, synced_max: 0 };
         let mut at = from.max(FIRST_RECORD);
@@ -158,7 +158,7 @@ impl SegmentReader {
                     index += ZEROS.len();
                     continue;
                 }
-                // Nearly all that this looks at is zeros or stale: one comparison decides.
+                // Nearly all of this is zeros or stale data, which one comparison rules out.
                 if bytes[index..].starts_with(b"WBJ")
                     && let Some(header) = RecordHeader::parse(&bytes[index..], nonce, at + index as u64)
                 {

@@ -14,10 +14,11 @@ use rustix::fs::Advice;
 use super::directory;
 use super::format::{self, FIRST_RECORD};
 
-/// Files kept open for reading beside those in use. A payload store has thousands of segments, a process by default 1,024 files.
+/// How many idle files are kept open for reading. A payload store has thousands of segments, and the default limit is
+/// 1,024 open files per process.
 const OPEN_FILES_MAX: usize = 64;
 
-/// An open segment. Whoever reads holds it by `Arc`, and no file is reused while somebody does.
+/// An open segment. Readers hold it in an `Arc`, and its file is not reused while they do.
 #[derive(Debug)]
 pub(super) struct Segment {
     pub number: u64,
@@ -26,7 +27,7 @@ pub(super) struct Segment {
     pub file: File,
 }
 
-/// Why [`Segments::open`] gives no segment.
+/// Why [`Segments::open`] failed.
 #[derive(Debug)]
 pub(super) enum SegmentError {
     Unknown,
@@ -39,14 +40,14 @@ pub(super) struct Segments {
     dir: PathBuf,
     spares_max: usize,
     set: Mutex<Set>,
-    /// Held while segments are removed: two removals at once would leave gaps.
+    /// Held while removing segments, because concurrent removals could leave gaps.
     removal: Mutex<()>,
 }
 
 #[derive(Debug, Default)]
 struct Set {
-    /// Every segment of the journal. The weak side finds a file that somebody reads although it is no longer in `open`, so that
-    /// there is at most one `Segment` of a number, and its count of holders is the truth.
+    /// Every segment of the journal. The weak reference finds a segment that has left `open` but still has readers.
+    /// That way there is at most one `Segment` per number, and its reference count is accurate.
     known: BTreeMap<u64, Weak<Segment>>,
     open: HashMap<u64, OpenFile>,
     clock: u64,
@@ -55,13 +56,14 @@ struct Set {
 
 #[derive(Debug)]
 struct OpenFile {
-    /// Held, so that the file stays open.
+    /// Keeps the file open.
     _segment: Arc<Segment>,
     last_used: u64,
 }
 
 impl Segments {
-    /// The set that `listing` found. Spares above `spares_max` are deleted, and a segment that a crash left in the making.
+    /// Creates the set from a directory listing. Deletes spares beyond `spares_max`, and any half-created segment left
+    /// by a crash.
     pub fn new(dir: &Path, listing: directory::Listing, spares_max: usize) -> io::Result<Self> {
         let mut spares = listing.spares;
         for excess in spares.drain(spares_max.min(spares.len())..) {
@@ -95,7 +97,7 @@ impl Segments {
         oldest..=set.known.keys().next_back().copied().unwrap_or(0)
     }
 
-    /// The segment of this number, opened if it is not.
+    /// Returns the segment with this number, opening it if needed.
     pub fn open(&self, number: u64) -> Result<Arc<Segment>, SegmentError> {
         let mut set = self.set.lock();
         let Some(known) = set.known.get(&number) else { return Err(SegmentError::Unknown) };
@@ -117,18 +119,18 @@ impl Segments {
         Ok(segment)
     }
 
-    /// Advises the system to forget what it has cached of a synced segment. The memory then serves the segments to come, instead of
-    /// growing until the system is short of it.
+    /// Advises the kernel to drop a synced segment from the page cache, so that the memory is reused for later segments
+    /// instead of growing.
     pub fn drop_from_page_cache(&self, number: u64) {
         if let Ok(segment) = self.open(number)
             && let Err(error) = rustix::fs::fadvise(&segment.file, 0, None, Advice::DontNeed)
         {
-            tracing::debug!(path = %segment.path.display(), %error, "the page cache takes no advice");
+            tracing::debug!(path = %segment.path.display(), %error, "cannot drop a segment from the page cache");
         }
     }
 
-    /// Removes the segments below `number`, but never the newest, which is being written. Oldest first and each durably before the
-    /// next, so that a crash leaves no gap.
+    /// Removes the segments below `number`, but never the newest, which is being written. Each removal is made durable
+    /// before the next, oldest first, so a crash leaves no gap.
     pub fn remove_before(&self, number: u64) -> io::Result<usize> {
         let _one_at_a_time = self.removal.lock();
         let mut removed = 0;
@@ -156,7 +158,8 @@ impl Segments {
                 return Ok(false);
             }
             set.open.remove(&number);
-            // Still open means that somebody reads it: those bytes must not change, so the file goes when the reader has gone.
+            // A segment with readers must not be overwritten. Its file is deleted instead, and disappears after the
+            // last reader.
             let read = set.known.remove(&number).is_some_and(|segment| segment.strong_count() > 0);
             !read && set.spares.len() < self.spares_max
         };
@@ -167,7 +170,7 @@ impl Segments {
             self.set.lock().known.insert(number, Weak::new());
             return Err(error);
         }
-        // Only after this may the spare be written: before, a crash could bring it back under its old name.
+        // The spare must not be written before this sync, or a crash could bring it back under its old name.
         directory::sync_directory(&self.dir)?;
         if reusable {
             self.set.lock().spares.push(spare);

@@ -1,5 +1,7 @@
-//! Writes: takes what waits, writes it, syncs once, tells everybody. A thread does that, and whoever appends something small
-//! that needs no sync while that thread has nothing to do: handing it over would take longer than writing it.
+//! The writer: takes the queued appends, writes them, syncs once, and runs their callbacks.
+//!
+//! It normally runs on its own thread. While that thread is idle, a caller writes a small append that needs no sync
+//! itself, because handing it over would take longer than the write.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -20,14 +22,14 @@ use super::queue::{BarrierDone, Draft, Entry, ManyDone, OneDone, Queue};
 use super::segments::{Segment, Segments};
 use super::{Options, SyncMode};
 
-/// More than this is not written before the next sync: what came first is told first, and whoever waits for room in the queue gets
-/// some while the rest is written. The disk is at full speed well below.
+/// The most bytes written between two syncs. This lets early appends complete, and frees queue space, while the rest is
+/// written. Disks reach full speed well below this size.
 const GROUP_BYTES_MAX: u64 = 16 << 20;
 
-/// A sealed segment whose unused part is more than this fraction of [`Options::segment_bytes`] gives it back to the file system.
+/// A sealed segment is truncated if its unused part exceeds this fraction of [`Options::segment_bytes`].
 const UNUSED_FRACTION: u64 = 8;
 
-/// Where the journal goes on: what recovery found.
+/// Where writing resumes, as found by recovery.
 #[derive(Debug)]
 pub(super) struct Tail {
     pub segment: Arc<Segment>,
@@ -48,7 +50,7 @@ pub(super) struct Writer {
     capacity: u64,
     /// Everything before this offset is synced.
     synced: u64,
-    /// What of the current group is still to be written; it ends at `end`.
+    /// The unwritten part of the current group. It ends at `end`.
     group: Group,
     group_at: u64,
     sync_seconds: metrics::Histogram,
@@ -61,7 +63,7 @@ impl fmt::Debug for Writer {
     }
 }
 
-/// Whom to tell of a group, and when.
+/// A group's callbacks, by when they run.
 #[derive(Default)]
 struct Completions {
     written: Vec<Completion>,
@@ -94,8 +96,8 @@ impl Writer {
         }
     }
 
-    /// Runs until the queue is closed and empty. Whoever has locked the writer writes, and takes from the queue only then: so the
-    /// order of the appends is kept.
+    /// Runs until the queue is closed and empty. Entries are only taken from the queue while holding the writer's lock,
+    /// which preserves their order.
     pub fn drive(writer: &Mutex<Self>, queue: &Queue) {
         let _guard = AbortOnPanic;
         let mut taken = VecDeque::new();
@@ -109,12 +111,12 @@ impl Writer {
         writer.lock().mark_clean_end();
     }
 
-    /// Whether an entry fits into this segment: to begin the next one takes a sync.
+    /// Whether an entry fits in the current segment. Starting the next one would need a sync.
     pub fn has_room(&self, entry: &Entry) -> bool {
         self.end + entry.bytes() + RECORD_HEADER_BYTES <= self.capacity
     }
 
-    /// Writes an entry that needs no sync, and tells about it.
+    /// Writes an entry that needs no sync, and runs its callback.
     pub fn write_now(&mut self, entry: Entry) {
         let _guard = AbortOnPanic;
         let completion = self.place_entry(entry);
@@ -186,7 +188,7 @@ impl Writer {
         }
     }
 
-    /// Gives the record its place, in a new segment if this one has no room for it and its end mark.
+    /// Assigns the record its position. Starts a new segment if this one has no room for the record and an end mark.
     fn place(&mut self, draft: Draft) -> Position {
         if self.end + draft.framed_bytes() + RECORD_HEADER_BYTES > self.capacity {
             self.rotate(draft.framed_bytes());
@@ -214,13 +216,13 @@ impl Writer {
         self.push_header(kind, StreamId([0; 16]), 0, 0);
     }
 
-    /// Seals the segment and goes on in the next. The sync stands between: recovery relies on it that a segment which has a
-    /// successor is whole.
+    /// Seals the segment and starts the next, with a sync in between: recovery relies on a segment with a successor
+    /// being complete.
     fn rotate(&mut self, record_bytes: u64) {
         self.push_mark(Kind::End);
         self.flush();
         self.sync();
-        self.give_back_unused();
+        self.truncate_unused();
         let number = self.segment.number + 1;
         let needed = FIRST_RECORD + record_bytes + RECORD_HEADER_BYTES;
         let capacity = needed.next_multiple_of(BLOCK_BYTES).max(self.options.segment_bytes);
@@ -238,8 +240,9 @@ impl Writer {
         self.group_at = FIRST_RECORD;
     }
 
-    /// Matters where payloads are large: the last one that did not fit may have left half a segment unused.
-    fn give_back_unused(&self) {
+    /// Truncates the segment's unused space. This matters with large payloads, where one that did not fit can leave
+    /// half a segment empty.
+    fn truncate_unused(&self) {
         let used = self.end.next_multiple_of(BLOCK_BYTES);
         let unused = self.capacity.saturating_sub(used);
         if unused > self.options.segment_bytes / UNUSED_FRACTION
@@ -249,8 +252,8 @@ impl Writer {
         }
     }
 
-    /// Writes the group, and zeros up to the end of the last block: a block that is begun and not in the page cache, as in a reused
-    /// file, would have to be read first.
+    /// Writes the group, padded with zeros to a block boundary. Writing part of a block that is not cached, as in a
+    /// reused file, would force a read first.
     fn flush(&mut self) {
         if self.group.is_empty() {
             return;
@@ -277,7 +280,8 @@ impl Writer {
         self.synced = self.end;
     }
 
-    /// After an orderly close nothing is taken for a torn tail: the mark's `synced` vouches for all before it.
+    /// Writes a mark whose `synced` covers everything, so that nothing is mistaken for a torn tail after an orderly
+    /// close.
     fn mark_clean_end(&mut self) {
         self.sync();
         if self.end + 2 * RECORD_HEADER_BYTES <= self.capacity {
@@ -288,7 +292,7 @@ impl Writer {
     }
 }
 
-/// A callback that panics must not take the journal, and everybody else's callbacks, with it.
+/// Catches panics, so that one callback cannot take down the journal and all other callbacks.
 fn complete(completion: Completion) {
     let outcome = catch_unwind(AssertUnwindSafe(|| match completion {
         Completion::One(done, position) => done(position),
@@ -306,7 +310,7 @@ fn offset_u32(offset: u64) -> u32 {
     offset as u32
 }
 
-/// A journal without its writer would leave every append waiting for ever.
+/// Aborts the process if the writer panics, since every append would otherwise wait forever.
 struct AbortOnPanic;
 
 impl Drop for AbortOnPanic {
@@ -314,9 +318,9 @@ impl Drop for AbortOnPanic {
         if std::thread::panicking() {
             fatal(
                 "?",
-                "go on writing",
+                "continue writing",
                 "".as_ref(),
-                &io::Error::other("the writer thread panicked: a defect of the journal"),
+                &io::Error::other("the writer thread panicked: this is a bug in the journal"),
             );
         }
     }

@@ -1,6 +1,6 @@
-//! What the organisation's own users may do: Kafka's ACLs, with Kafka's meaning.
+//! Kafka ACLs for the organisation's own users, with Kafka's semantics.
 //!
-//! A rule that denies outweighs all that allow. To read, write, delete or alter something implies to describe it. Rules between
+//! Deny rules take precedence over allow rules. Read, Write, Delete and Alter each imply Describe. Rules between
 //! organisations are on the system ledger instead ([`PartnerRule`](waybill_types::access::PartnerRule)).
 
 use super::command::{Answer, Refusal};
@@ -15,7 +15,7 @@ pub const ACL_NAME_BYTES_MAX: usize = 1024;
 /// The name that stands for all resources of a kind, all users, or all hosts.
 pub const ACL_WILDCARD: &str = "*";
 
-/// An enum of Kafka's with the numbers that its protocol gives the values.
+/// Defines a Kafka enum with the numeric codes of Kafka's protocol.
 macro_rules! kafka_enum {
     ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident = $code:literal,)* }) => {
         $(#[$doc])*
@@ -24,15 +24,15 @@ macro_rules! kafka_enum {
         pub enum $name { $($(#[$variant_doc])* $variant = $code,)* }
 
         impl $name {
-            /// All of them.
+            /// All variants.
             pub const ALL: &[$name] = &[$($name::$variant),*];
 
-            /// The one with this number in Kafka's protocol.
+            /// The variant with this code in Kafka's protocol.
             pub fn from_code(code: i8) -> Option<Self> {
                 Self::ALL.iter().copied().find(|value| value.code() == code)
             }
 
-            /// Its number in Kafka's protocol.
+            /// Its code in Kafka's protocol.
             pub const fn code(self) -> i8 {
                 self as i8
             }
@@ -51,7 +51,7 @@ macro_rules! kafka_enum {
 }
 
 kafka_enum! {
-    /// What a rule is about.
+    /// The type of resource that a rule applies to.
     ResourceKind {
         /// A topic, by the name that clients use.
         Topic = 2,
@@ -97,7 +97,7 @@ kafka_enum! {
         CreateTokens = 13,
         /// Describe delegation tokens.
         DescribeTokens = 14,
-        /// Decide on a transaction from outside.
+        /// Take part in an externally coordinated two-phase commit.
         TwoPhaseCommit = 15,
     }
 }
@@ -107,13 +107,13 @@ kafka_enum! {
     PatternKind {
         /// By their whole name.
         Literal = 3,
-        /// By the beginning of their names.
+        /// By a prefix of their names.
         Prefixed = 4,
     }
 }
 
 impl AclOperation {
-    /// Whether a rule that allows this allows the other one, too.
+    /// Whether allowing this operation also allows `other`.
     fn implies(self, other: AclOperation) -> bool {
         use AclOperation::*;
         self == other
@@ -128,50 +128,50 @@ impl AclOperation {
 /// One rule.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Acl {
-    /// What it is about.
+    /// The resource type.
     pub resource: ResourceKind,
-    /// How it names that.
+    /// How `name` is matched.
     pub pattern: PatternKind,
-    /// The name, or its beginning.
+    /// The resource's name or prefix.
     pub name: String,
-    /// Who, with Kafka's type before the name: `User:alice`, or `User:*` for everybody.
+    /// The principal with its type: `User:alice`, or `User:*` for all users.
     pub principal: String,
-    /// From which address, or `*`.
+    /// The client's address, or `*`.
     pub host: String,
-    /// What.
+    /// The operation.
     pub operation: AclOperation,
     /// Whether it is allowed or denied.
     pub allow: bool,
 }
 codec_struct!(Acl { resource, pattern, name, principal, host, operation, allow });
 
-/// Rules that go and come together.
+/// An atomic change of ACLs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlterAcls {
-    /// They go, if they are there.
+    /// Rules to remove, if present.
     pub removed: Vec<Acl>,
-    /// They come.
+    /// Rules to add.
     pub added: Vec<Acl>,
 }
 codec_struct!(AlterAcls { removed, added });
 
-/// Who wants to do something.
+/// The client whose access is being checked.
 #[derive(Clone, Copy, Debug)]
 pub struct Actor<'a> {
-    /// As rules name it: `User:alice`.
+    /// The principal as rules name it: `User:alice`.
     pub principal: &'a str,
     /// The address that the request comes from.
     pub host: &'a str,
 }
 
-/// What the rules say.
+/// The result of an ACL check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// A rule allows it, and none denies it.
     Allowed,
-    /// A rule denies it, or others are allowed and this one is not.
+    /// A rule denies it, or the resource has rules and none of them allows it.
     Denied,
-    /// No rule is about this resource.
+    /// No rule applies to this resource.
     NoRule,
 }
 
@@ -200,7 +200,7 @@ impl Entry {
 
 type ByName = BTreeMap<String, BTreeSet<Entry>>;
 
-/// All rules, by what they are about.
+/// All rules, indexed by resource.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Acls {
     by_resource: BTreeMap<(ResourceKind, PatternKind), ByName>,
@@ -208,7 +208,7 @@ pub(super) struct Acls {
 }
 
 impl Acls {
-    /// All changes, or none.
+    /// Applies all changes or none.
     pub fn alter(&mut self, change: AlterAcls) -> Result<Answer, Refusal> {
         let is_short = |text: &String| (1..=ACL_NAME_BYTES_MAX).contains(&text.len());
         if !change.added.iter().all(|acl| [&acl.name, &acl.principal, &acl.host].into_iter().all(is_short)) {
@@ -263,7 +263,7 @@ impl Acls {
         })
     }
 
-    /// The rules about one resource.
+    /// The rules that apply to one resource.
     fn about(&self, resource: ResourceKind, name: &str) -> impl Iterator<Item = &Entry> {
         let literal = self.by_resource.get(&(resource, PatternKind::Literal));
         let literal = literal.into_iter().flat_map(move |names| [names.get(name), names.get(ACL_WILDCARD)]);
@@ -273,7 +273,7 @@ impl Acls {
         literal.chain(prefixed).flatten().flatten()
     }
 
-    /// What the rules say about one resource.
+    /// Checks one operation on one resource.
     pub fn decide(&self, actor: &Actor, operation: AclOperation, resource: ResourceKind, name: &str) -> Verdict {
         let (mut known, mut allowed) = (false, false);
         for entry in self.about(resource, name) {
@@ -290,7 +290,8 @@ impl Acls {
         }
     }
 
-    /// Whether any resource of a kind is allowed by a rule that no other rule takes back as a whole.
+    /// Whether the operation is allowed on at least one resource of a kind, by a rule that no deny rule cancels
+    /// entirely.
     pub fn allows_any(&self, actor: &Actor, operation: AclOperation, resource: ResourceKind) -> bool {
         [PatternKind::Literal, PatternKind::Prefixed].into_iter().any(|pattern| {
             let names = self.by_resource.get(&(resource, pattern)).into_iter().flatten();
@@ -300,7 +301,7 @@ impl Acls {
     }
 }
 
-/// As a list in order.
+/// Encoded as a sorted list.
 impl Codec for Acls {
     fn encode(&self, out: &mut Vec<u8>) {
         (self.count as u32).encode(out);

@@ -1,4 +1,4 @@
-//! What can be asked of the organisation ledger, and its answers.
+//! The commands of the organisation ledger, and its answers.
 
 use super::acls::AlterAcls;
 use super::alerts::AlertCommand;
@@ -19,37 +19,37 @@ use waybill_types::{codec_enum, codec_struct};
 pub enum Command {
     /// A group commits offsets.
     CommitOffsets(CommitOffsets),
-    /// A group forgets offsets of some partitions.
+    /// Deletes a group's offsets for some partitions.
     DeleteOffsets(DeleteOffsets),
     /// The group coordinator saves a group's state.
     SaveGroup(SaveGroup),
-    /// A group goes, with its offsets.
+    /// Deletes a group and its offsets.
     DeleteGroup(String),
-    /// A topic went: every group forgets its offsets of it.
+    /// Deletes every group's offsets for a deleted topic.
     ForgetTopic(TopicId),
-    /// A gateway takes this many producer ids, to hand out.
+    /// Reserves this many producer ids for a gateway to hand out.
     AllocateProducerIds(u32),
-    /// Users come, change or go.
+    /// Adds, changes or removes users.
     AlterUsers(Vec<UserChange>),
-    /// A node coordinates the groups from now on, in a new epoch.
+    /// Makes a node the group coordinator, in a new epoch.
     Appoint(NodeId),
-    /// What a coordinator wants done, unless another one has begun a later epoch.
+    /// A command from a coordinator. Refused if a later epoch has begun.
     AsCoordinator(AsCoordinator),
-    /// A node tells where clients reach it.
+    /// Registers the addresses at which clients reach a node.
     RegisterGateway(Registration),
-    /// A node offers a secret of 32 bytes, and is told the one that all have in common.
+    /// Proposes a 32-byte secret. The answer is the secret that all nodes share.
     ShareSecret(Bytes),
-    /// Quotas come, change or go.
+    /// Adds, changes or removes quotas.
     AlterQuotas(Vec<QuotaChange>),
-    /// The secret that all have in common is this one from now on.
+    /// Replaces the shared secret.
     ReplaceSecret(Bytes),
-    /// Names of topics get another meaning.
+    /// Changes what topic names refer to.
     AlterNames(Vec<NameChange>),
-    /// Rules of what users may do come and go.
+    /// Adds and removes ACLs.
     AlterAcls(AlterAcls),
     /// A step of a transactional producer.
     Txn(TxnCommand),
-    /// A group or broker gets other settings.
+    /// Replaces the settings of a group or broker.
     Configure(Configure),
     /// The event log changes.
     Events(EventCommand),
@@ -96,7 +96,7 @@ codec_struct!(AsCoordinator { epoch, command });
 pub struct CommitOffsets {
     /// The group.
     pub group: String,
-    /// The offsets; one that breaks a limit is left out alone.
+    /// The offsets. One that exceeds a limit is skipped without affecting the others.
     pub entries: Vec<OffsetCommit>,
 }
 codec_struct!(CommitOffsets { group, entries });
@@ -127,12 +127,12 @@ pub struct CommittedOffset {
 }
 codec_struct!(CommittedOffset { offset, leader_epoch, metadata, time_ms });
 
-/// Offsets that a group forgets.
+/// Offsets to delete from a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeleteOffsets {
     /// The group.
     pub group: String,
-    /// Topic and partition of each offset to go.
+    /// The topic and partition of each offset to delete.
     pub partitions: Vec<(TopicId, u32)>,
 }
 codec_struct!(DeleteOffsets { group, partitions });
@@ -147,7 +147,7 @@ pub struct SaveGroup {
 }
 codec_struct!(SaveGroup { group, metadata });
 
-/// What clients can give settings, besides topics.
+/// A resource that clients can configure, other than a topic.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Configured {
     /// A group. As in Kafka, it need not exist.
@@ -162,19 +162,19 @@ codec_enum!(Configured { 1 => Group, 2 => Broker, 3 => Reading });
 /// Replaces all settings of a group or broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Configure {
-    /// Whose.
+    /// The resource.
     pub resource: Configured,
     /// Names and values.
     pub settings: Vec<(String, String)>,
 }
 codec_struct!(Configure { resource, settings });
 
-/// What became of a command.
+/// The result of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// One outcome for each offset, in the order of the commit.
     OffsetsCommitted(Vec<OffsetOutcome>),
-    /// How many offsets went.
+    /// How many offsets were deleted.
     OffsetsDeleted(u32),
     /// Whether the group existed before.
     GroupSaved(bool),
@@ -188,19 +188,19 @@ pub enum Answer {
     UsersAltered(Vec<UserOutcome>),
     /// The epoch that has begun.
     Appointed(u64),
-    /// Whether anything is new.
+    /// Whether the registration changed.
     Registered(bool),
-    /// The common secret.
+    /// The shared secret.
     Secret(Bytes),
-    /// How many changes were made: all.
+    /// The number of changes, all of which were applied.
     QuotasAltered(u32),
     /// How many names have changed.
     NamesAltered(u32),
-    /// How many rules went.
+    /// How many ACLs were removed.
     AclsAltered(u32),
-    /// Who may use the transactional id now.
+    /// The producer that now holds the transactional id.
     Txn(ProducerEpoch),
-    /// Why the step was not taken.
+    /// Why the step was refused.
     TxnRefused(TxnError),
     /// Whether it had settings before.
     Configured(bool),
@@ -243,7 +243,7 @@ pub struct ProducerIds {
 }
 codec_struct!(ProducerIds { first, count });
 
-/// What became of one offset of a commit.
+/// The result for one offset of a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum OffsetOutcome {
@@ -251,7 +251,7 @@ pub enum OffsetOutcome {
     Committed = 1,
     /// The metadata string is too long (Kafka: OFFSET_METADATA_TOO_LARGE).
     MetadataTooLarge = 2,
-    /// The organisation keeps as many offsets as it may.
+    /// The organisation has reached its limit of committed offsets.
     TooManyOffsets = 3,
 }
 
@@ -269,7 +269,7 @@ impl Codec for OffsetOutcome {
     }
 }
 
-/// Why a command changed nothing.
+/// Why a command was refused. It changed nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Refusal {
@@ -277,29 +277,29 @@ pub enum Refusal {
     Malformed = 1,
     /// The group's name is empty or too long (Kafka: INVALID_GROUP_ID).
     InvalidGroup = 2,
-    /// The organisation has as many groups as it may (Kafka: GROUP_MAX_SIZE_REACHED).
+    /// The organisation has reached its limit of groups (Kafka: GROUP_MAX_SIZE_REACHED).
     TooManyGroups = 3,
-    /// The group's state is larger than a group's may be.
+    /// The group's state exceeds the size limit.
     GroupTooLarge = 4,
-    /// No ids, or too many, were asked for at once, or the organisation has used up its own.
+    /// Zero or too many ids were requested, or the organisation has run out of them.
     NoProducerIds = 5,
     /// More users than one command can change.
     TooManyChanges = 6,
-    /// Another node coordinates by now (Kafka: NOT_COORDINATOR).
+    /// Another node is now the coordinator (Kafka: NOT_COORDINATOR).
     NotCoordinator = 7,
     /// Too many nodes or listeners, or names that are empty or too long.
     InvalidRegistration = 8,
-    /// A quota of nobody or of nothing, or names that are empty or too long.
+    /// A quota has no entity or a zero limit, or a name is empty or too long.
     InvalidQuota = 9,
-    /// The organisation has as many quotas as it may.
+    /// The organisation has reached its limit of quotas.
     TooManyQuotas = 10,
-    /// A name that no topic can have.
+    /// The topic name is invalid.
     InvalidName = 11,
-    /// The organisation has as many names as it may.
+    /// The organisation has reached its limit of topic names.
     TooManyNames = 12,
     /// A rule whose names are empty or too long.
     InvalidAcl = 13,
-    /// The organisation has as many rules as it may.
+    /// The organisation has reached its limit of ACLs.
     TooManyAcls = 14,
 }
 
@@ -333,18 +333,20 @@ impl core::fmt::Display for Refusal {
         f.write_str(match self {
             Refusal::Malformed => "the command is malformed",
             Refusal::InvalidGroup => "a group's name is empty or too long",
-            Refusal::TooManyGroups => "the organisation has as many groups as it may have",
+            Refusal::TooManyGroups => "the organisation has reached its limit of groups",
             Refusal::GroupTooLarge => "the group's state is too large",
-            Refusal::NoProducerIds => "that many producer ids cannot be had",
-            Refusal::TooManyChanges => "one command cannot change so many users",
-            Refusal::NotCoordinator => "another node coordinates the groups by now",
-            Refusal::InvalidRegistration => "a node cannot be registered with such listeners",
-            Refusal::InvalidQuota => "a quota is of nobody or of nothing, or a name is too long",
-            Refusal::TooManyQuotas => "the organisation has as many quotas as it may have",
-            Refusal::InvalidName => "a topic cannot have this name",
-            Refusal::TooManyNames => "the organisation has as many names of topics as it may have",
+            Refusal::NoProducerIds => "cannot allocate that many producer ids",
+            Refusal::TooManyChanges => "too many user changes in one command",
+            Refusal::NotCoordinator => "another node is now the group coordinator",
+            Refusal::InvalidRegistration => "cannot register a node with these listeners",
+            Refusal::InvalidQuota => {
+                "a quota needs a user or client id and a positive limit, and its names cannot be empty or too long"
+            }
+            Refusal::TooManyQuotas => "the organisation has reached its limit of quotas",
+            Refusal::InvalidName => "invalid topic name",
+            Refusal::TooManyNames => "the organisation has reached its limit of topic names",
             Refusal::InvalidAcl => "a name in an ACL is empty or too long",
-            Refusal::TooManyAcls => "the organisation has as many ACLs as it may have",
+            Refusal::TooManyAcls => "the organisation has reached its limit of ACLs",
         })
     }
 }

@@ -1,4 +1,5 @@
-//! The organisation's event log: the newest events in one order, how far each ledger has been read, and how far each webhook is.
+//! The organisation's event log: recent events in a single order, a read cursor per ledger, and each webhook's
+//! progress.
 //!
 //! Raft may apply a command twice, so each of them is idempotent.
 
@@ -6,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::{Height, LedgerId, NodeId, Offset, codec_enum, codec_struct};
 
-/// One event. Its offset is its place in the log.
+/// One event. Its offset is its position in the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Event {
     /// Its type, like `sent`.
@@ -15,7 +16,7 @@ pub struct Event {
     pub time_ms: u64,
     /// What the organisation's clients call the topic; a prefix if it ends in `*`. Empty if the event is about no topic.
     pub topic: String,
-    /// The same as `owner.topic`, which never changes its meaning.
+    /// The topic as `owner.topic`, which always refers to the same owner and name.
     pub full_name: String,
     /// A JSON object on one line.
     pub data: String,
@@ -23,7 +24,7 @@ pub struct Event {
 codec_struct!(Event { kind, time_ms, topic, full_name, data });
 
 impl Event {
-    /// About how much memory it takes. The same on every machine, since it decides what the log keeps.
+    /// Its approximate size in memory. Identical on every machine, since it determines what the log retains.
     pub fn size_bytes(&self) -> u64 {
         const OVERHEAD_BYTES: usize = 128;
         (OVERHEAD_BYTES + self.kind.len() + self.topic.len() + self.full_name.len() + self.data.len()) as u64
@@ -35,7 +36,7 @@ impl Event {
 pub struct Cursor {
     /// The last block whose events are all in the log.
     pub height: Height,
-    /// How many events of the next block are, too. A block can have more than one command can carry.
+    /// How many events of the next block are in the log too. A block can have more events than fit in one command.
     pub taken: u32,
     /// Whether the organisation was a party to the topic after `height`.
     pub is_party: bool,
@@ -51,32 +52,33 @@ pub enum EventCommand {
     Start(u64),
     /// Adds events.
     Append(Append),
-    /// These are all the webhooks of a node. One that no node has is forgotten, and a new one begins at the log's start.
+    /// Sets all webhooks of a node. A webhook that no node has is removed, and a new one starts at the beginning of the
+    /// log.
     SetWebhooks((NodeId, BTreeSet<String>)),
     /// A webhook is done with the events before this offset.
     Acknowledge((String, Offset)),
 }
 codec_enum!(EventCommand { 1 => Start, 2 => Append, 3 => SetWebhooks, 4 => Acknowledge });
 
-/// Events together with the cursors behind them, so that a crash neither loses nor repeats any.
+/// Events together with the cursors after them, so that a crash neither loses nor repeats any.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Append {
-    /// The [`EventLog::revision`] that this follows. After any other it is ignored.
+    /// The [`EventLog::revision`] that this was built on. It is ignored if the log has moved on.
     pub revision: u64,
     /// In order.
     pub events: Vec<Event>,
-    /// Those that have moved.
+    /// The cursors that have moved.
     pub cursors: BTreeMap<LedgerId, Cursor>,
     /// The id of the last alert that has its event now.
     pub last_alert: u64,
-    /// Whether no ledger had more.
+    /// Whether every ledger was read to its end.
     pub is_complete: bool,
-    /// How much the log keeps from now on.
+    /// The log's size limit from now on.
     pub retention_bytes: u64,
 }
 codec_struct!(Append { revision, events, cursors, last_alert, is_complete, retention_bytes });
 
-/// What the organisation knows of a webhook. Its address and secret stay on the nodes.
+/// A webhook's shared state. Its address and secret stay on the nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WebhookState {
     /// The nodes that can call it.
@@ -113,7 +115,7 @@ impl EventLog {
         self.has_caught_up
     }
 
-    /// How many [`Append`]s it has taken.
+    /// How many [`Append`]s have been applied.
     pub fn revision(&self) -> u64 {
         self.revision
     }
@@ -133,7 +135,7 @@ impl EventLog {
         self.bytes
     }
 
-    /// Whether a webhook makes it keep more than its retention. Whoever appends has to wait then.
+    /// Whether a lagging webhook keeps the log above its size limit. If so, appends must wait.
     pub fn is_full(&self) -> bool {
         self.bytes > self.retention_bytes
     }
@@ -159,7 +161,7 @@ impl EventLog {
         &self.webhooks
     }
 
-    /// False if the command is outdated, and has changed nothing.
+    /// Applies a command. Returns false, and changes nothing, if it is outdated.
     pub(super) fn apply(&mut self, command: EventCommand) -> bool {
         match command {
             EventCommand::Start(time_ms) => self.started_ms = self.started_ms.or(Some(time_ms)),

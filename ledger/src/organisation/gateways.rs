@@ -1,5 +1,5 @@
-//! What the gateways of one organisation know of each other: where clients reach each, which one coordinates the groups,
-//! and the secret that they have in common.
+//! State shared by the gateways of one organisation: their client addresses, the group coordinator, and a shared
+//! secret.
 
 use super::command::{Answer, Refusal};
 use bytes::Bytes;
@@ -12,10 +12,10 @@ const NODES_MAX: usize = 1000;
 const LISTENERS_MAX: usize = 16;
 /// The longest name of a listener or a host, in bytes.
 const NAME_BYTES_MAX: usize = 255;
-/// The length of the secret that an organisation's nodes have in common.
+/// The length of the secret that an organisation's nodes share.
 pub const SECRET_BYTES: usize = 32;
 
-/// A listener as clients are told of it, like an entry of Kafka's `advertised.listeners`.
+/// A listener as advertised to clients, like an entry of Kafka's `advertised.listeners`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AdvertisedListener {
     /// Its name, the same at all nodes of the organisation.
@@ -45,12 +45,12 @@ impl Registration {
     }
 }
 
-/// Who coordinates the groups.
+/// The current group coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Coordination {
     /// The node.
     pub node: NodeId,
-    /// Grows by one with each appointment. What a coordinator of an earlier one still wants to write is too late.
+    /// Increases by one with each appointment. Writes from an earlier epoch's coordinator are refused.
     pub epoch: u64,
 }
 codec_struct!(Coordination { node, epoch });
@@ -95,7 +95,7 @@ impl Gateways {
         Ok(Answer::Registered(before.as_ref() != Some(&registration)))
     }
 
-    /// The first secret that was offered is everybody's, until one replaces it.
+    /// The first secret proposed becomes the shared one, until it is explicitly replaced.
     pub(super) fn share_secret(&mut self, offered: &Bytes, replaces: bool) -> Result<Answer, Refusal> {
         if offered.len() != SECRET_BYTES {
             return Err(Refusal::Malformed);
@@ -108,7 +108,7 @@ impl Gateways {
     }
 }
 
-/// As a snapshot holds them.
+/// The gateways' state as stored in a snapshot.
 pub(super) struct StoredGateways {
     coordinator: Option<Coordination>,
     registered: Vec<Registration>,

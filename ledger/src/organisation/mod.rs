@@ -1,5 +1,5 @@
-//! What is one organisation's own business: consumer groups, committed offsets, producer ids, transactions, users and what they may do, quotas,
-//! names of topics, events, and its gateways.
+//! The organisation ledger: one organisation's private state. It holds consumer groups, committed offsets, producer
+//! ids, transactions, users, ACLs, quotas, topic names, events and the list of gateways.
 //!
 //! A deterministic state machine under a Raft group of the organisation's own nodes. Commands and answers are
 //! [`Codec`] values; the state lives in memory and is small, so that a snapshot is one encoded value.
@@ -72,21 +72,22 @@ pub struct Organisation {
 }
 
 impl Organisation {
-    /// An empty ledger of an organisation that has lost all its nodes at once so many times: producer ids that it gave out before
-    /// do not come again, since partitions remember what they have had from them.
+    /// An empty ledger for an organisation that has lost all its nodes at once `times` times. It skips the producer ids
+    /// that may have been handed out before, because partitions still remember their sequence numbers.
     pub fn after_total_loss(prefix: u16, times: u16) -> Result<Self, DecodeError> {
         let ledger = Self::new(prefix)?;
         ledger.state.write().skip_producer_ids(u64::from(times) << 32);
         Ok(ledger)
     }
 
-    /// An empty ledger. `prefix` is the organisation's index in the network, and heads its producer ids: it must
-    /// differ between organisations and never change.
+    /// An empty ledger. `prefix` is the organisation's index in the network and forms the high bits of its producer
+    /// ids. It must differ between organisations and never change.
     pub fn new(prefix: u16) -> Result<Self, DecodeError> {
         Self::with_limits(prefix, Limits::default())
     }
 
-    /// As [`Organisation::new`], with other limits. They decide answers, so all nodes of the group must agree on them.
+    /// Like [`Organisation::new`], with other limits. They affect answers, so all nodes of the group must use the same
+    /// ones.
     pub fn with_limits(prefix: u16, limits: Limits) -> Result<Self, DecodeError> {
         if prefix > PRODUCER_PREFIX_MAX {
             return Err(DecodeError::Invalid("an organisation's prefix has at most 15 bits"));
@@ -94,7 +95,7 @@ impl Organisation {
         Ok(Organisation { state: RwLock::new(State::new(prefix, limits)), assignments_revision: AtomicU64::new(0) })
     }
 
-    /// Applies an encoded [`Command`] and returns the encoded [`Answer`]. Bytes that are no command change nothing.
+    /// Applies an encoded [`Command`] and returns the encoded [`Answer`]. Bytes that do not decode change nothing.
     pub fn apply(&self, command: &Bytes) -> Bytes {
         let answer = match Command::from_bytes(command) {
             Ok(command) => self.state.write().apply(command),
@@ -151,12 +152,12 @@ impl Organisation {
         self.state.read().settings.keys().filter_map(group).collect()
     }
 
-    /// Reads the transactional ids. `read` runs under the ledger's lock, and must not ask the ledger anything else.
+    /// Reads the transactional ids. `read` runs under the ledger's lock, and must not call back into the ledger.
     pub fn txns<T>(&self, read: impl FnOnce(&Txns) -> T) -> T {
         read(&self.state.read().txns)
     }
 
-    /// Reads the event log. `read` runs under the ledger's lock, and must not ask the ledger anything else.
+    /// Reads the event log. `read` runs under the ledger's lock, and must not call back into the ledger.
     pub fn events<T>(&self, read: impl FnOnce(&events::EventLog) -> T) -> T {
         read(&self.state.read().events)
     }
@@ -186,22 +187,22 @@ impl Organisation {
         self.assignments_revision.load(Ordering::Acquire)
     }
 
-    /// Who coordinates the groups; none before anybody was appointed.
+    /// The group coordinator, or `None` before the first appointment.
     pub fn coordinator(&self) -> Option<Coordination> {
         self.state.read().gateways.coordinator()
     }
 
-    /// The secret that the organisation's nodes have in common; none before one has been offered.
+    /// The secret that the organisation's nodes share, or `None` if none has been proposed yet.
     pub fn secret(&self) -> Option<Bytes> {
         self.state.read().gateways.secret().cloned()
     }
 
-    /// What a user's log-in with this mechanism is checked against.
+    /// A user's credential for this mechanism.
     pub fn credential(&self, user: &str, mechanism: ScramMechanism) -> Option<ScramCredential> {
         self.state.read().users.credential(user, mechanism).cloned()
     }
 
-    /// Every user, in the order of their names: the mechanisms they can use, and the rounds of hashing for each.
+    /// All users, sorted by name, each with their mechanisms and the iteration count of each.
     pub fn users(&self) -> Vec<(String, Vec<(ScramMechanism, u32)>)> {
         let state = self.state.read();
         let described = state.users.iter().map(|(user, credentials)| {
@@ -211,47 +212,47 @@ impl Organisation {
         described.collect()
     }
 
-    /// The quota that a user's client has; none if nobody has limited it.
+    /// The quota that applies to this user and client id, if any.
     pub fn quota(&self, user: &str, client_id: &str, key: QuotaKey) -> Option<Quota> {
         self.state.read().quotas.find(user, client_id, key)
     }
 
-    /// Every quota, in order, in bytes a second.
+    /// All quotas, sorted, in bytes per second.
     pub fn quotas(&self) -> Vec<(QuotaEntity, QuotaKey, u64)> {
         self.state.read().quotas.iter().map(|(entity, key, limit)| (entity.clone(), key, limit)).collect()
     }
 
-    /// What a name of a topic has been made to mean.
+    /// What a topic name refers to, if it is bound or awaited.
     pub fn meaning(&self, name: &str) -> Option<NameTarget> {
         self.state.read().names.meaning(name).cloned()
     }
 
-    /// Every name that has been made to mean something, in order.
+    /// All bound and awaited names, sorted.
     pub fn names(&self) -> Vec<(String, NameTarget)> {
         self.state.read().names.iter().map(|(name, meaning)| (name.clone(), meaning.clone())).collect()
     }
 
-    /// The names that a partner's topic has been given, in order.
+    /// The local names bound to a partner's topic, sorted.
     pub fn names_of(&self, topic: &PartnerTopic) -> Vec<String> {
         self.state.read().names.of(topic).cloned().collect()
     }
 
-    /// What the rules say about one resource.
+    /// Checks one operation on one resource against the ACLs.
     pub fn decide(&self, actor: &Actor, operation: AclOperation, resource: ResourceKind, name: &str) -> Verdict {
         self.state.read().acls.decide(actor, operation, resource, name)
     }
 
-    /// Whether rules allow something for any resource of a kind.
+    /// Whether the ACLs allow the operation on at least one resource of a kind.
     pub fn allows_any(&self, actor: &Actor, operation: AclOperation, resource: ResourceKind) -> bool {
         self.state.read().acls.allows_any(actor, operation, resource)
     }
 
-    /// Every rule, in order.
+    /// All ACLs, sorted.
     pub fn acls(&self) -> Vec<Acl> {
         self.state.read().acls.iter().collect()
     }
 
-    /// The whole state in its one encoding: equal states give equal bytes on every node.
+    /// The canonical encoding of the whole state. Equal states give equal bytes on every node.
     pub fn snapshot(&self) -> Bytes {
         self.state.read().to_bytes()
     }

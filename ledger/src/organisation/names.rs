@@ -1,4 +1,4 @@
-//! What names of topics mean to the organisation's clients, where they are not those of its own topics.
+//! The topic names that the organisation's clients use for anything other than its own topics.
 
 use super::command::{Answer, Refusal};
 use crate::contract::check_topic_name;
@@ -10,20 +10,20 @@ use waybill_types::{codec_enum, codec_struct};
 /// How many names an organisation can keep.
 pub const NAMES_MAX: usize = 100_000;
 
-/// What a name means.
+/// What a name refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NameTarget {
     /// Another organisation's topic.
     Partner(PartnerTopic),
-    /// No topic yet: a client has asked for it, and it shows as an empty one.
+    /// A topic that does not exist yet. A client has asked for it, and it appears as an empty topic.
     Awaited(AwaitedTopic),
 }
 codec_enum!(NameTarget { 1 => Partner, 2 => Awaited });
 
-/// Another organisation's topic, by its name there: one that is deleted and created again is found.
+/// Another organisation's topic. It is identified by name, so a binding survives deleting and recreating the topic.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PartnerTopic {
-    /// Whose it is.
+    /// The topic's owner.
     pub owner: OrgId,
     /// Its owner's name for it.
     pub name: String,
@@ -33,9 +33,9 @@ codec_struct!(PartnerTopic { owner, name });
 /// A topic that clients wait for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AwaitedTopic {
-    /// The id that it will have if it becomes the organisation's own: what groups have committed stays valid then.
+    /// The id that it will have if the organisation creates it itself, so that committed offsets stay valid.
     pub id: TopicId,
-    /// How many partitions it shows, and will have.
+    /// How many partitions it appears to have, and will be created with.
     pub partitions: u32,
 }
 codec_struct!(AwaitedTopic { id, partitions });
@@ -43,11 +43,11 @@ codec_struct!(AwaitedTopic { id, partitions });
 /// A change of one name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NameChange {
-    /// It means a partner's topic from now on, unless it means another one already.
+    /// Binds the name to a partner's topic, unless it is already bound to one.
     Bind(BindName),
-    /// It is awaited, unless it means something already.
+    /// Marks the name as awaited, unless it is already in use.
     Await(AwaitName),
-    /// It means nothing any more.
+    /// Frees the name.
     Free(String),
 }
 codec_enum!(NameChange { 1 => Bind, 2 => Await, 3 => Free });
@@ -55,9 +55,9 @@ codec_enum!(NameChange { 1 => Bind, 2 => Await, 3 => Free });
 /// See [`NameChange::Bind`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BindName {
-    /// The clients' name.
+    /// The name that clients use.
     pub name: String,
-    /// What it means.
+    /// The topic to bind it to.
     pub topic: PartnerTopic,
 }
 codec_struct!(BindName { name, topic });
@@ -65,14 +65,14 @@ codec_struct!(BindName { name, topic });
 /// See [`NameChange::Await`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AwaitName {
-    /// The clients' name.
+    /// The name that clients use.
     pub name: String,
-    /// What it shows.
+    /// The placeholder that clients see.
     pub topic: AwaitedTopic,
 }
 codec_struct!(AwaitName { name, topic });
 
-/// All names that mean something.
+/// All bound and awaited names.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Names {
     by_name: BTreeMap<String, NameTarget>,
@@ -81,7 +81,7 @@ pub(super) struct Names {
 }
 
 impl Names {
-    /// All changes, or none.
+    /// Applies all changes or none.
     pub fn alter(&mut self, changes: Vec<NameChange>) -> Result<Answer, Refusal> {
         let name = |change: &NameChange| match change {
             NameChange::Bind(BindName { name, .. })
@@ -98,7 +98,7 @@ impl Names {
         Ok(Answer::NamesAltered(changes.into_iter().map(|change| u32::from(self.change(change))).sum()))
     }
 
-    /// Whether anything is new.
+    /// Applies one change, and returns whether it had any effect.
     fn change(&mut self, change: NameChange) -> bool {
         match change {
             NameChange::Bind(BindName { name, topic }) => {
@@ -149,13 +149,13 @@ impl Names {
         self.by_name.iter()
     }
 
-    /// The names that a partner's topic has been given, in order.
+    /// The local names bound to a partner's topic, sorted.
     pub fn of(&self, topic: &PartnerTopic) -> impl Iterator<Item = &String> {
         self.of_partners.get(topic).into_iter().flatten()
     }
 }
 
-/// As a list in the order of names.
+/// Encoded as a list sorted by name.
 impl Codec for Names {
     fn encode(&self, out: &mut Vec<u8>) {
         (self.by_name.len() as u32).encode(out);

@@ -1,4 +1,4 @@
-//! How much users and clients may send and get (KIP-13, KIP-546). The ledger keeps it; each gateway holds its clients to it.
+//! Byte-rate quotas for users and clients (KIP-13, KIP-546). The ledger stores them, and each gateway enforces them.
 
 use super::command::{Answer, Refusal};
 use std::collections::BTreeMap;
@@ -14,14 +14,14 @@ pub const QUOTA_NAME_BYTES_MAX: usize = 1024;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum QuotaKey {
-    /// Kafka's `producer_byte_rate`: bytes a second that are sent to one gateway.
+    /// Kafka's `producer_byte_rate`: bytes per second sent to one gateway.
     ProducerByteRate = 1,
-    /// Kafka's `consumer_byte_rate`: bytes a second that one gateway answers.
+    /// Kafka's `consumer_byte_rate`: bytes per second fetched from one gateway.
     ConsumerByteRate = 2,
 }
 
 impl QuotaKey {
-    /// All of them.
+    /// All variants.
     pub const ALL: [QuotaKey; 2] = [QuotaKey::ProducerByteRate, QuotaKey::ConsumerByteRate];
 }
 
@@ -35,24 +35,25 @@ impl Codec for QuotaKey {
     }
 }
 
-/// Whom a quota is about: a user, a client by what it calls itself, or that client of that user.
+/// What a quota applies to: a user, a client id, or a combination of both.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QuotaEntity {
-    /// Which user, if it matters; without a name it is each who has no quota of his own.
+    /// `None` if the quota does not depend on the user. `Some(None)` is the default for users without a quota of their
+    /// own.
     pub user: Option<Option<String>>,
     /// The same for the client id.
     pub client_id: Option<Option<String>>,
 }
 codec_struct!(QuotaEntity { user, client_id });
 
-/// One limit that comes, changes or goes.
+/// Adds, changes or removes one quota.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuotaChange {
-    /// For whom.
+    /// The entity.
     pub entity: QuotaEntity,
-    /// Of what.
+    /// The rate to limit.
     pub key: QuotaKey,
-    /// Bytes a second; none takes the limit away.
+    /// Bytes per second. `None` removes the quota.
     pub limit: Option<u64>,
 }
 codec_struct!(QuotaChange { entity, key, limit });
@@ -60,9 +61,9 @@ codec_struct!(QuotaChange { entity, key, limit });
 /// The limit that a client has.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Quota {
-    /// Bytes a second.
+    /// Bytes per second.
     pub limit: u64,
-    /// Who shares it: everybody with this user and this client id, as far as they matter.
+    /// The user and client id that share this limit. `None` for a part that the quota does not depend on.
     pub shared_by: (Option<String>, Option<String>),
 }
 
@@ -71,7 +72,7 @@ pub struct Quota {
 pub(super) struct Quotas(BTreeMap<(QuotaEntity, QuotaKey), u64>);
 
 impl Quotas {
-    /// All changes, or none.
+    /// Applies all changes or none.
     pub fn alter(&mut self, changes: Vec<QuotaChange>) -> Result<Answer, Refusal> {
         let names = |entity: &QuotaEntity| {
             let mut named = [&entity.user, &entity.client_id].into_iter().flatten().flatten();
@@ -106,7 +107,7 @@ impl Quotas {
         self.0.iter().map(|((entity, key), limit)| (entity, *key, *limit))
     }
 
-    /// The most specific quota counts, in Kafka's order: the user before the client, a name before the default.
+    /// Finds the most specific quota, in Kafka's order: user before client id, and a name before the default.
     pub fn find(&self, user: &str, client_id: &str, key: QuotaKey) -> Option<Quota> {
         if self.is_empty() {
             return None;

@@ -23,10 +23,10 @@ use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::codec_struct;
 use waybill_types::ids::TopicId;
 
-/// What heads a snapshot, before the version of its encoding.
+/// The start of a snapshot, before the encoding's version.
 const MAGIC: [u8; 7] = *b"WB-ORG\x00";
-/// The first version that has users. Each version adds to the end, and the oldest one that can hold the state is written, so that
-/// earlier releases can read it.
+/// The first version that has users. Each version appends to the previous one. We write the oldest version that can
+/// hold the state, so that earlier releases can read it.
 const WITH_USERS: u8 = 2;
 const WITH_GATEWAYS: u8 = 3;
 const WITH_QUOTAS: u8 = 4;
@@ -36,14 +36,14 @@ const WITH_EVENTS: u8 = 7;
 const WITH_ALERTS: u8 = 8;
 const WITH_LEADERS: u8 = 9;
 
-/// How much an organisation may keep.
+/// Limits on an organisation's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The most groups.
+    /// The maximum number of groups.
     pub groups_max: usize,
-    /// The most committed offsets, over all groups.
+    /// The maximum number of committed offsets, across all groups.
     pub offsets_max: usize,
-    /// The most credentials, over all users.
+    /// The maximum number of credentials, across all users.
     pub credentials_max: usize,
 }
 
@@ -61,7 +61,7 @@ pub(super) struct Group {
 }
 
 impl Group {
-    /// A group of nothing is no group.
+    /// A group with neither offsets nor metadata is removed.
     fn is_empty(&self) -> bool {
         self.offsets.is_empty() && self.metadata.is_none()
     }
@@ -72,7 +72,7 @@ pub(super) struct State {
     prefix: u16,
     limits: Limits,
     producer_ids_used: u64,
-    /// The sum of all groups' offsets, kept so that the limit costs nothing to check.
+    /// The number of offsets in all groups, kept so that the limit is cheap to check.
     offset_count: usize,
     pub(super) groups: BTreeMap<String, Group>,
     pub(super) users: Users,
@@ -135,7 +135,7 @@ impl State {
             Command::Appoint(node) => Ok(self.gateways.appoint(node)),
             Command::AsCoordinator(asked) => {
                 let command = Command::from_bytes(&asked.command).map_err(|_| Refusal::Malformed);
-                // One in another would nest without end.
+                // Refuse nesting, which would be unbounded.
                 let command = command.and_then(|command| match command {
                     Command::AsCoordinator(_) => Err(Refusal::Malformed),
                     command => Ok(command),
@@ -168,10 +168,10 @@ impl State {
         answer.unwrap_or_else(Answer::Refused)
     }
 
-    /// Takes over a snapshot's content; the limits are this node's configuration and stay.
+    /// Replaces the state with a snapshot's. The limits are this node's configuration, and stay.
     pub(super) fn replace(&mut self, installed: State) -> Result<(), DecodeError> {
         if installed.prefix != self.prefix {
-            return Err(DecodeError::Invalid("the snapshot is of another organisation"));
+            return Err(DecodeError::Invalid("the snapshot belongs to a different organisation"));
         }
         *self = State { limits: self.limits, ..installed };
         Ok(())
@@ -225,7 +225,7 @@ impl State {
             return Err(Refusal::GroupTooLarge);
         }
         let group = self.group_mut(&save.group)?;
-        // A detached copy: the command's bytes are a piece of a larger buffer, which the state must not keep alive.
+        // Copy the bytes: the command is a slice of a larger buffer, which the state must not keep alive.
         let before = group.metadata.replace(Bytes::copy_from_slice(&save.metadata));
         Ok(Answer::GroupSaved(before.is_some()))
     }
@@ -357,16 +357,16 @@ impl Codec for State {
         }
     }
 
-    /// The limits are not in a snapshot: they come from where it is installed.
+    /// Snapshots do not include the limits. The node that installs one keeps its own.
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let (magic, version) = <([u8; 7], u8)>::decode(input)?;
         if magic != MAGIC || !(1..=WITH_LEADERS).contains(&version) {
-            return Err(DecodeError::Invalid("not a snapshot of an organisation ledger, or of another version"));
+            return Err(DecodeError::Invalid("not a snapshot of an organisation ledger, or an unsupported version"));
         }
         let mut state = State::new(u16::decode(input)?, Limits::default());
         state.producer_ids_used = u64::decode(input)?;
         if state.producer_ids_used > PRODUCER_IDS_MAX {
-            return Err(DecodeError::Invalid("more producer ids than there are"));
+            return Err(DecodeError::Invalid("the next producer id is out of range"));
         }
         let groups: Vec<StoredGroup> = Codec::decode(input)?;
         if !groups.is_sorted_by(|left, right| left.name < right.name) {

@@ -1,10 +1,11 @@
-//! The state of Kafka's transaction coordinator (KIP-98, KIP-360, KIP-890), and all its decisions.
+//! The state machine of Kafka's transaction coordinator (KIP-98, KIP-360, KIP-890).
 //!
 //! ```text
 //! Empty, or Complete ── partitions or offsets ──▶ Ongoing ── end, time-out, new producer ──▶ Prepare ── markers written ──▶ Complete
 //! ```
 //!
-//! Since the ledger itself decides, any of the organisation's nodes can ask it, and any can write the markers of what is prepared.
+//! The ledger makes all decisions, so any of the organisation's nodes can submit a step, and any can write the markers
+//! of a prepared transaction.
 
 use super::command::{CommitOffsets, CommittedOffset};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,13 +13,13 @@ use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::txn::{Ending, Marker};
 use waybill_types::{LedgerId, codec_enum, codec_struct, codec_tags};
 
-/// A transactional id that is not used for so long is forgotten: Kafka's `transactional.id.expiration.ms`.
+/// A transactional id expires after being unused for this long: Kafka's `transactional.id.expiration.ms`.
 pub const TRANSACTIONAL_ID_EXPIRATION_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 /// The longest transactional id, in bytes.
 pub const TRANSACTIONAL_ID_BYTES_MAX: usize = 1024;
-/// Flink takes a new one for each checkpoint of each task.
+/// Generous, because Flink uses a new id for each checkpoint of each task.
 const TRANSACTIONAL_IDS_MAX: usize = 1_000_000;
-/// The groups for which one transaction can commit offsets.
+/// How many groups one transaction can commit offsets for.
 const GROUPS_PER_TXN_MAX: usize = 100;
 /// As in Kafka, no producer gets the highest epoch: it gets a new id instead.
 const EPOCH_MAX: i16 = i16::MAX - 1;
@@ -38,14 +39,14 @@ codec_struct!(ProducerEpoch { id, epoch });
 pub struct TxnCommand {
     /// The client's `transactional.id`.
     pub id: String,
-    /// The time at the node that asks, in milliseconds since 1970.
+    /// The submitting node's clock, in milliseconds since 1970.
     pub time_ms: u64,
-    /// What is asked.
+    /// The step.
     pub step: TxnStep,
 }
 codec_struct!(TxnCommand { id, time_ms, step });
 
-/// What can be asked for a transactional id.
+/// The operations on a transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TxnStep {
     /// InitProducerId.
@@ -54,7 +55,7 @@ pub enum TxnStep {
     Add(AddToTxn),
     /// EndTxn.
     End(EndTxn),
-    /// This marker is on all partitions.
+    /// This marker has been written to all partitions.
     Complete(Marker),
     /// Aborts this producer's transaction if it has timed out, or forgets its id if that has expired.
     Expire(ProducerEpoch),
@@ -66,17 +67,17 @@ codec_enum!(TxnStep { 1 => Init, 2 => Add, 3 => End, 4 => Complete, 5 => Expire 
 pub struct InitTxn {
     /// Its `transaction.timeout.ms`.
     pub timeout_ms: u32,
-    /// What it was so far, if it only wants a new epoch.
+    /// Its current id and epoch, if it only wants to bump the epoch.
     pub current: Option<ProducerEpoch>,
 }
 codec_struct!(InitTxn { timeout_ms, current });
 
-/// More for a transaction.
+/// Adds partitions or offsets to a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddToTxn {
-    /// Who asks.
+    /// The producer.
     pub producer: ProducerEpoch,
-    /// Whether this may begin one.
+    /// Whether this may start a new transaction.
     pub may_begin: bool,
     /// Partitions that are to get its marker.
     pub partitions: Vec<LedgerId>,
@@ -88,11 +89,11 @@ codec_struct!(AddToTxn { producer, may_begin, partitions, offsets });
 /// A producer ends its transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EndTxn {
-    /// Who asks.
+    /// The producer.
     pub producer: ProducerEpoch,
-    /// How.
+    /// Commit or abort.
     pub ending: Ending,
-    /// Whether it goes on in a new epoch, as in version 2 of the protocol.
+    /// Whether the producer continues with a new epoch, as in version 2 of the transaction protocol.
     pub bumps_epoch: bool,
 }
 codec_struct!(EndTxn { producer, ending, bumps_epoch });
@@ -106,14 +107,14 @@ pub enum TxnError {
     Fenced,
     /// The markers of the last transaction have to be written first.
     Prepared,
-    /// No transaction is open, or it has ended in the other way.
+    /// No transaction is open, or it ended with the opposite result.
     InvalidState,
-    /// The organisation has as many transactional ids, groups or offsets as it may.
+    /// The organisation has reached its limit of transactional ids, groups or offsets.
     Full,
 }
 codec_tags!(TxnError { 1 => UnknownProducer, 2 => Fenced, 3 => Prepared, 4 => InvalidState, 5 => Full });
 
-/// How far a transaction is.
+/// The phase of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TxnPhase {
     /// The producer has not begun one.
@@ -133,17 +134,18 @@ pub type TxnOffsets = BTreeMap<String, BTreeMap<LedgerId, CommittedOffset>>;
 /// A transactional id, and its current or last transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Txn {
-    /// Who may use it.
+    /// The producer that holds the id.
     pub producer: ProducerEpoch,
-    /// The same instance before its last bump, of which it may not have heard.
+    /// The same producer before its last epoch bump, in case it missed the response.
     previous: Option<ProducerEpoch>,
     /// Its `transaction.timeout.ms`.
     pub timeout_ms: u32,
-    /// How far the transaction is.
+    /// The transaction's phase.
     pub phase: TxnPhase,
-    /// The transaction's marker. The ending counts from [`TxnPhase::Prepare`] on.
+    /// The transaction's marker. Its `ending` is valid from [`TxnPhase::Prepare`] on.
     pub marker: Marker,
-    /// When the transaction began, or the producer if it has begun none, in milliseconds since 1970.
+    /// When the transaction began or, if there is none yet, when the producer was initialised. In milliseconds since
+    /// 1970.
     pub since_ms: u64,
     /// The partitions that need the marker.
     pub partitions: BTreeSet<LedgerId>,
@@ -152,7 +154,7 @@ pub struct Txn {
 }
 codec_struct!(Txn { producer, previous, timeout_ms, phase, marker, since_ms, partitions, offsets });
 
-/// Gives out a producer id.
+/// Allocates a producer id.
 type NewId<'a> = &'a mut dyn FnMut() -> Result<i64, TxnError>;
 
 impl Txn {
@@ -299,7 +301,7 @@ pub struct Txns {
 }
 
 impl Txns {
-    /// One of them.
+    /// Looks up a transactional id.
     pub fn get(&self, id: &str) -> Option<&Txn> {
         self.by_id.get(id)
     }
@@ -319,7 +321,7 @@ impl Txns {
         self.active().filter_map(|(_, txn)| txn.offsets.get(group)).flat_map(BTreeMap::keys).copied().collect()
     }
 
-    /// Takes offsets out of all transactions: what is deleted or committed later wins, as in Kafka.
+    /// Removes matching offsets from all transactions, so that a later delete or commit wins, as in Kafka.
     pub(super) fn drop_offsets(&mut self, goes: impl Fn(&str, LedgerId) -> bool) {
         for id in &self.active {
             let Some(txn) = self.by_id.get_mut(id) else { continue };
@@ -330,7 +332,7 @@ impl Txns {
         }
     }
 
-    /// Returns who may use the id now, and the offsets that have been committed.
+    /// Applies a step. Returns the producer that now holds the id, and any offsets that were committed.
     pub(super) fn apply(
         &mut self,
         command: TxnCommand,
@@ -363,7 +365,7 @@ impl Txns {
                 }
                 txn.bump(new_id).map(|()| txn.prepare(Ending::Abort))
             }
-            // Another node was quicker.
+            // Another node has already done it.
             TxnStep::Complete(_) | TxnStep::Expire(_) => Ok(()),
         };
         if txn.is_active() {

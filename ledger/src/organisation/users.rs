@@ -1,7 +1,7 @@
-//! The organisation's users: what their log-ins are checked against (RFC 5802, KIP-554).
+//! The organisation's users and their SCRAM credentials (RFC 5802, KIP-554).
 //!
-//! Passwords never come here. A credential is what SCRAM lets a server keep: it can check a log-in, and whoever reads
-//! it still has to guess the password.
+//! Passwords are never stored. A SCRAM credential lets a server verify a login, but anyone who reads it still has to
+//! guess the password.
 
 use super::Refusal;
 use bytes::Bytes;
@@ -12,11 +12,11 @@ use waybill_types::{codec_enum, codec_struct};
 
 /// The longest name of a user, in bytes: what RFC 4616 requires of a server.
 pub const USER_NAME_BYTES_MAX: usize = 255;
-/// The longest salt, in bytes. Kafka's tools make some 26.
+/// The longest salt, in bytes. Kafka's tools use about 26.
 pub const SALT_BYTES_MAX: usize = 255;
-/// The fewest rounds of hashing behind a credential (RFC 7677, section 4; Kafka's minimum).
+/// The minimum iteration count (RFC 7677, section 4; also Kafka's minimum).
 pub const SCRAM_ITERATIONS_MIN: u32 = 4_096;
-/// The most rounds: each log-in with PLAIN costs them (Kafka's maximum).
+/// The maximum iteration count, as in Kafka. Every PLAIN login has to compute them all.
 pub const SCRAM_ITERATIONS_MAX: u32 = 16_384;
 /// How many users one command can change.
 pub const USERS_PER_COMMAND_MAX: usize = 1_000;
@@ -32,10 +32,10 @@ pub enum ScramMechanism {
 }
 
 impl ScramMechanism {
-    /// Both.
+    /// All variants.
     pub const ALL: [ScramMechanism; 2] = [ScramMechanism::Sha256, ScramMechanism::Sha512];
 
-    /// The mechanism with this number of Kafka's.
+    /// The mechanism with this number in Kafka's protocol.
     pub fn from_number(number: i8) -> Option<Self> {
         Self::ALL.into_iter().find(|mechanism| *mechanism as i8 == number)
     }
@@ -59,12 +59,12 @@ impl Codec for ScramMechanism {
     }
 }
 
-/// What a user's log-in with one mechanism is checked against.
+/// A user's credential for one mechanism.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ScramCredential {
     /// Mixed into the password, so that equal passwords have different keys.
     pub salt: Bytes,
-    /// Rounds of hashing, from [`SCRAM_ITERATIONS_MIN`] to [`SCRAM_ITERATIONS_MAX`].
+    /// The iteration count, from [`SCRAM_ITERATIONS_MIN`] to [`SCRAM_ITERATIONS_MAX`].
     pub iterations: u32,
     /// Proves the client to the server.
     pub stored_key: Bytes,
@@ -73,7 +73,7 @@ pub struct ScramCredential {
 }
 codec_struct!(ScramCredential { salt, iterations, stored_key, server_key });
 
-/// Whoever reads a log has no business with keys.
+/// Omits the keys, so that they never reach a log.
 impl fmt::Debug for ScramCredential {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "ScramCredential({} iterations, keys not shown)", self.iterations)
@@ -102,9 +102,9 @@ impl ScramCredential {
 /// One change of one user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum UserChange {
-    /// The user logs in with this from now on.
+    /// Sets a credential.
     Set(SetCredential),
-    /// The user logs in with this mechanism no more.
+    /// Deletes a credential.
     Delete(DeleteCredential),
 }
 codec_enum!(UserChange {
@@ -113,7 +113,7 @@ codec_enum!(UserChange {
 });
 
 impl UserChange {
-    /// Whom it changes.
+    /// The affected user.
     pub fn user(&self) -> &str {
         match self {
             UserChange::Set(set) => &set.user,
@@ -127,34 +127,34 @@ impl UserChange {
 pub struct SetCredential {
     /// The user's name.
     pub user: String,
-    /// What it is for.
+    /// The mechanism.
     pub mechanism: ScramMechanism,
     /// The credential.
     pub credential: ScramCredential,
 }
 codec_struct!(SetCredential { user, mechanism, credential });
 
-/// A credential that goes.
+/// A credential to delete.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeleteCredential {
     /// The user's name.
     pub user: String,
-    /// What it was for.
+    /// The mechanism.
     pub mechanism: ScramMechanism,
 }
 codec_struct!(DeleteCredential { user, mechanism });
 
-/// What became of one change. Those of one user that follow each other in a command are made together or not at all.
+/// The result of one change. Consecutive changes to the same user in a command are applied atomically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum UserOutcome {
-    /// It is done.
+    /// The change was applied.
     Changed = 1,
     /// There was nothing to delete (Kafka: RESOURCE_NOT_FOUND).
     NotFound = 2,
     /// Name, salt, iterations or keys are out of bounds (Kafka: UNACCEPTABLE_CREDENTIAL).
     Unacceptable = 3,
-    /// The organisation has as many credentials as it may have.
+    /// The organisation has reached its limit of credentials.
     TooManyUsers = 4,
 }
 
@@ -176,9 +176,9 @@ impl Codec for UserOutcome {
 /// All users, by name.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Users {
-    /// No user is without a credential.
+    /// Every user has at least one credential.
     by_name: BTreeMap<String, BTreeMap<ScramMechanism, ScramCredential>>,
-    /// The sum of all users' credentials, kept so that the limit costs nothing to check.
+    /// The number of credentials of all users, kept so that the limit is cheap to check.
     count: usize,
 }
 
@@ -203,8 +203,8 @@ impl Users {
         self.by_name.iter()
     }
 
-    /// All of these changes, or none: then each has the outcome of the first that cannot be made. Else a password could
-    /// be another one although its change was answered with an error.
+    /// Applies all of one user's changes or none. If one fails, all get its outcome. Otherwise a password could change
+    /// although the client was sent an error.
     fn alter_user(&mut self, changes: &[UserChange], credentials_max: usize) -> Vec<UserOutcome> {
         let Some(user) = changes.first().map(UserChange::user) else { return Vec::new() };
         let before = self.by_name.get(user).cloned();
@@ -257,7 +257,7 @@ impl Users {
     }
 }
 
-/// As a list in the order of names and mechanisms.
+/// Encoded as a list sorted by name and mechanism.
 impl Codec for Users {
     fn encode(&self, out: &mut Vec<u8>) {
         (self.count as u32).encode(out);
@@ -288,7 +288,7 @@ impl Codec for Users {
 
 #[cfg(test)]
 mod tests {
-    //! Users come, change and go within limits, and their encodings are pinned.
+    //! Adding, changing and removing users within the limits, and golden vectors of the encodings.
 
     use super::super::{Answer, Command, Limits, Organisation};
     use super::*;

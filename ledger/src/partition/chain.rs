@@ -1,5 +1,5 @@
-//! The chain's arithmetic: how a body becomes a block. Replicas that execute and nodes that verify walk it with the
-//! same code; they differ in where outcomes come from.
+//! How a body becomes a block. Replicas that execute and nodes that only verify share this code. They differ only in
+//! where the outcomes come from.
 
 use bytes::Bytes;
 use waybill_types::codec_struct;
@@ -10,7 +10,7 @@ use waybill_types::{
     Transaction,
 };
 
-/// Where a chain ends: all that is needed to add a block to it, or to verify one that follows.
+/// The end of a chain: everything needed to append or verify the next block.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tip {
     /// The network.
@@ -29,7 +29,7 @@ pub struct Tip {
     pub next_offset: Offset,
     /// The Merkle tree of all leaves.
     pub tree: Frontier,
-    /// How far each origin has come.
+    /// The next expected envelope of each origin.
     pub origins: Origins,
 }
 codec_struct!(Tip { network, ledger, cluster, height, head, time_ms, next_offset, tree, origins });
@@ -50,13 +50,13 @@ impl Tip {
         }
     }
 
-    /// Whether this body may begin the chain: the cluster is named after it.
+    /// Whether this is the chain's first body, from which the cluster id derives.
     pub(super) fn begins_with(&self, body: Digest) -> bool {
         self.cluster == ClusterId::new(self.network, self.ledger, body)
     }
 }
 
-/// Decodes a body. The null body of a view change may come without a single byte.
+/// Decodes a body. The null body of a view change may be encoded as zero bytes.
 pub fn decode_body(encoded: &Bytes) -> Result<Body, DecodeError> {
     if encoded.is_empty() { Ok(Body::default()) } else { Body::from_bytes(encoded) }
 }
@@ -66,7 +66,7 @@ pub(super) fn decode_agreed(encoded: &Bytes) -> Result<Body, DecodeError> {
     if encoded.is_empty() { Ok(Body::default()) } else { Body::from_agreed(encoded) }
 }
 
-/// Where a transaction stands while its block is walked.
+/// A transaction's position in the block being processed.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Place<'a> {
     pub height: Height,
@@ -76,24 +76,24 @@ pub(super) struct Place<'a> {
     pub envelope: Option<&'a EnvelopeHeader>,
 }
 
-/// Who says what becomes of the transactions of a body.
+/// Supplies the outcomes of a body's transactions, and receives the results.
 pub(super) trait Execution {
     type Error;
     /// The outcome of the next transaction.
     fn outcome(&mut self, place: &Place, transaction: &Transaction) -> Result<Outcome, Self::Error>;
-    /// The transaction is in the tree, at this index.
+    /// Called when a transaction has been added to the tree at this index.
     fn leaf(&mut self, leaf_index: u64, leaf: Leaf);
     /// A hash for the tree's tiles: the root of a perfect subtree of 256^level leaves.
     fn tile_hash(&mut self, level: u8, hash: Digest);
-    /// The envelope at this index is not the next of its origin, and leaves no trace.
+    /// Called when the envelope at this index is skipped, because it is not the next of its origin.
     fn skipped(&mut self, index: u32, envelope: &EnvelopeHeader);
 }
 
 impl Tip {
-    /// Adds the block that `body`, whose digest is given, becomes. After an error the tip is of no use any more.
+    /// Appends the block for `body`, which has the given digest. After an error the tip must be discarded.
     ///
-    /// A configuration counts in the first body only, and an envelope counts in its own cluster only: PBFT's replicas
-    /// refuse a body that has either elsewhere, and if one got through it must mean the same to all.
+    /// A configuration outside the first body, and an envelope for another cluster, are ignored. Replicas refuse such
+    /// bodies, but if one gets through, every node must treat it alike.
     pub(super) fn advance<E: Execution>(
         &mut self,
         digest: Digest,

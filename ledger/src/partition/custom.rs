@@ -1,6 +1,7 @@
-//! A topic's own contract as readers see it.
+//! Read access to the state of a topic's WebAssembly contract.
 //!
-//! Entries are never changed. Held batches are in the contract's state, rejected ones have a row each, and all others can be read.
+//! Stored entries never change. Held batches are listed in the contract's state, rejected ones have a row each, and all
+//! others are readable.
 
 use super::{Entry, ReadError, Reader, Withheld};
 use crate::contract::{FetchDenied, Fuel, Holds, Notice};
@@ -35,7 +36,7 @@ impl Reader {
         self.shared.overlay.read().custom.holds.clone()
     }
 
-    /// Asks the contract's `on_fetch`. Fetches are not ordered, so the time is this node's.
+    /// Runs the contract's `on_fetch`. Fetches are not ordered on the ledger, so it uses this node's clock.
     pub fn may_fetch(&self, org: &OrgId, entry: &Entry, now_ms: u64) -> Result<(), FetchDenied> {
         let bound = {
             let overlay = self.shared.overlay.read();
@@ -45,7 +46,7 @@ impl Reader {
         bound.map_or(Ok(()), |(config, custom)| custom.may_fetch(&config, org, entry, now_ms))
     }
 
-    /// What the contract has said in these blocks, in order.
+    /// The contract's notices in these blocks, in order.
     pub fn notices(&self, heights: RangeInclusive<Height>) -> Result<Vec<Notice>, ReadError> {
         let (recent, first_in_memory): (Vec<_>, _) = {
             let overlay = self.shared.overlay.read();
@@ -71,7 +72,7 @@ impl Reader {
         let mut judged = entries.iter().filter(|entry| entry.send.declaration.is_some()).map(|entry| entry.base_offset);
         let Some(first) = judged.next() else { return Ok(entries) };
         let last = judged.next_back().unwrap_or(first);
-        // Memory first: rows move from there to the archive.
+        // Read memory first, so that a row moving to the archive is not missed.
         let (holds, mut rejected): (_, BTreeSet<_>) = {
             let overlay = self.shared.overlay.read();
             (overlay.custom.holds.clone(), overlay.notices.iter().filter_map(Notice::rejected).collect())

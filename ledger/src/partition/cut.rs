@@ -1,13 +1,14 @@
-//! A cut stands for the blocks of a ledger up to a height, so that nodes can do without them.
+//! A *cut* replaces a ledger's blocks up to some height, so that nodes can drop them.
 //!
-//! It certifies itself, from the ledger's first replicas on:
+//! It can be verified knowing only the ledger's first replicas:
 //!
 //! ```text
 //! first replicas -> the vote that ended each epoch -> the replicas at the cut -> certificate -> contract state, end of chain and tree
 //!                                                  -> the replicas at an `Advance` -> all batches before the cut are deleted
 //! ```
 //!
-//! So a dishonest node cannot make another one skip a batch that is still in the log. The [global ledger](crate::global) makes cuts.
+//! So a dishonest node cannot make another one skip a batch that is still in the log. Cuts are created by the [global
+//! ledger](crate::global).
 
 use super::head::{Head, Snapshot, SnapshotError};
 use super::{SignedLeaf, Tip};
@@ -20,17 +21,17 @@ use waybill_types::{
     Certificate, Codec, Digest, Header, Height, LedgerId, Membership, Offset, Outcome, Transaction, codec_struct,
 };
 
-/// A ledger's certified state at a height before which all batches are deleted. Nothing in it is proved before it is verified.
+/// A ledger's certified state at a height before which all batches are deleted. Untrusted until it is verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cut {
     pub(crate) certificate: Certificate,
     header: Header,
     pub(crate) tip: Tip,
-    /// Encoded, since most readers have no use for it.
+    /// The contract's state. Kept encoded, since most users do not need it.
     contract: Bytes,
     /// The votes that ended epochs, in order, each under the certificate of its block.
     pub(crate) epoch_ends: Vec<Proved>,
-    /// Moved the log start to the cut, or beyond it. None if the whole topic is deleted.
+    /// The `Advance` that moved the log start to the cut or beyond. `None` if the whole topic is deleted.
     pub(crate) advance: Option<Proved>,
 }
 codec_struct!(Cut { certificate, header, tip, contract, epoch_ends, advance });
@@ -45,34 +46,34 @@ pub(crate) struct Proved {
 }
 codec_struct!(Proved { index, signed, path, certificate });
 
-/// A cut whose proofs hold.
+/// A cut that has been verified.
 #[derive(Debug)]
 pub struct VerifiedCut {
     pub(crate) cut: Cut,
     pub(crate) head: Head,
 }
 
-/// The place behind a block, in each of the ways that a ledger counts.
+/// The position just after a block, as a height, an offset and a leaf index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Boundary {
     /// The block; 0 at the ledger's beginning.
     pub height: Height,
-    /// The first offset behind it.
+    /// The first offset after it.
     pub next_offset: Offset,
-    /// The first leaf behind it.
+    /// The first leaf after it.
     pub tree_size: u64,
 }
 codec_struct!(Boundary { height, next_offset, tree_size });
 
 impl Tip {
-    /// The place behind the last block.
+    /// The position after the last block.
     pub fn boundary(&self) -> Boundary {
         Boundary { height: self.height, next_offset: self.next_offset, tree_size: self.tree.size() }
     }
 }
 
 impl Cut {
-    /// The cut behind the last block that `head` has executed.
+    /// Creates the cut after the last block that `head` has executed.
     pub(crate) fn new(
         head: Head,
         header: Header,
@@ -83,7 +84,7 @@ impl Cut {
         Cut { certificate, header, contract: head.contract.snapshot().to_bytes(), tip: head.tip, epoch_ends, advance }
     }
 
-    /// The last block that it stands for.
+    /// The last block that it replaces.
     pub fn height(&self) -> Height {
         self.tip.height
     }
@@ -93,7 +94,7 @@ impl Cut {
         self.tip.time_ms
     }
 
-    /// Checks it against what is known of a ledger without any of its blocks.
+    /// Verifies the cut against the ledger's identity and first replicas.
     pub(crate) fn verify(
         self,
         ledger: LedgerId,
@@ -132,21 +133,21 @@ impl Cut {
         Ok(VerifiedCut { cut: self, head })
     }
 
-    /// The votes of the epochs that had ended by the cut. Later ones only lead to the `Advance`.
+    /// The votes of the epochs that had ended by the cut. Later ones are only needed to verify the `Advance`.
     pub(crate) fn ended(&self) -> impl Iterator<Item = &Proved> {
         self.epoch_ends.iter().take_while(|end| end.signed.leaf.height <= self.height())
     }
 }
 
 impl VerifiedCut {
-    /// The certificate of the last block that it stands for.
+    /// The certificate of the last block that the cut replaces.
     pub fn certificate(&self) -> &Certificate {
         &self.cut.certificate
     }
 }
 
 impl Proved {
-    /// Where the log starts by this leaf, if it is an `Advance` that the contract has recorded.
+    /// The new log start, if this leaf is an accepted `Advance`.
     pub fn log_start(&self) -> Option<Offset> {
         match (&self.signed.leaf.transaction, self.signed.leaf.outcome) {
             (Transaction::Advance(advance), Outcome::Recorded) => Some(advance.log_start),
@@ -154,7 +155,7 @@ impl Proved {
         }
     }
 
-    /// Receipts show the origin's signature, which the leaf's hash does not cover.
+    /// Checks the origin's signature. Receipts include it, but the leaf's hash does not cover it.
     fn is_signed_by(&self, replicas: &Membership) -> bool {
         let Some((signature, branch)) = self.signed.signed.clone() else { return false };
         let proof =

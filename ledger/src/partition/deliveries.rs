@@ -1,12 +1,12 @@
-//! Which leaf proves that an offset reached an organisation: the first one that does, for each kind of evidence.
+//! An index that finds the first leaf proving that an offset reached an organisation, for each kind of evidence.
 //!
-//! Reports cover ranges that may overlap, repeat and come in any order, and whoever makes them may mean harm. A range
-//! is kept at one node of the binary tree over all offsets: the smallest that contains it. So it contains the node's
-//! middle, and to the left of it only its first offset matters, to the right only its last. Of what is already kept at a
-//! node, a new report is worth keeping only if it reaches further; then the later a report, the further it reaches, and
-//! the first one that covers an offset is the one that reaches just far enough.
+//! Reports cover ranges that may overlap, repeat and arrive in any order, and may be malicious. The index is an
+//! interval tree: each range is stored at the smallest node that contains it, in a binary tree over all offsets. The
+//! range then spans the node's middle, so only its first offset matters in the left half, and only its last in the
+//! right half. A new report is stored only if it reaches further than those already at the node. Later reports
+//! therefore reach further, and the first report to cover an offset is the one that reaches just far enough.
 //!
-//! So a report costs at most two rows and two look-ups, whatever was reported before, and a search two look-ups per
+//! A report thus costs at most two rows and two lookups, whatever was reported before. A search costs two lookups per
 //! level and organisation.
 
 use super::overlay::Delivery;
@@ -17,7 +17,7 @@ use lsm_tree::Slice;
 use std::collections::BTreeMap;
 use waybill_types::{LedgerId, Offset, OrgId};
 
-/// A node of the tree over all offsets: those whose higher bits are `index`.
+/// A node of the tree. It spans the offsets whose high bits equal `index`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Node {
     level: u8,
@@ -92,7 +92,7 @@ pub(super) fn new_rows(
     Ok(rows)
 }
 
-/// Removes the nodes that have only offsets before `end`.
+/// Removes the nodes whose offsets are all before `end`.
 pub(super) fn remove_before(archive: &Archive, ledger: LedgerId, end: u64) -> Result<(), TableError> {
     /// Index, half and reach.
     const BYTES_BEHIND_LEVEL: usize = 17;
@@ -107,7 +107,7 @@ pub(super) fn remove_before(archive: &Archive, ledger: LedgerId, end: u64) -> Re
     Ok(())
 }
 
-/// How far the ranges at a half of a node reach.
+/// The furthest reach of the ranges in one half of a node.
 fn farthest(archive: &Archive, prefix: &[u8], half: Half) -> Result<Option<u64>, TableError> {
     let mut rows = archive.scan(prefix);
     let row = match half {
@@ -117,8 +117,8 @@ fn farthest(archive: &Archive, prefix: &[u8], half: Half) -> Result<Option<u64>,
     Ok(row.transpose()?.and_then(|(key, _)| keys::trailing_number(&key)))
 }
 
-/// The first evidence of one kind, said by `by`, that covers `offset`, for each receiver; `end` is the next offset.
-/// None in the answer's place: a row is damaged.
+/// For each receiver, the first evidence of one kind reported by `by` that covers `offset`. `end` is the ledger's next
+/// offset. Returns `None` if a row is damaged.
 pub(super) fn stored(
     archive: &Archive,
     ledger: LedgerId,
@@ -138,7 +138,7 @@ pub(super) fn stored(
             let first = leaves.entry(org.clone()).or_insert(leaf_index);
             *first = leaf_index.min(*first);
         }
-        // No level is 255: the next receiver's keys are behind.
+        // No level is 255, so this key is after all of this receiver's rows.
         let mut behind = track.prefix(ledger);
         behind.push(u8::MAX);
         next = archive.range(behind..).next().transpose()?.filter(|(key, _)| key.starts_with(&tracks));
@@ -217,7 +217,7 @@ mod tests {
         assert_eq!(write(&archive, std::slice::from_ref(&all)), 2);
         let again: Vec<_> = (2..100).map(|leaf_index| Delivery { leaf_index, ..all.clone() }).collect();
         assert_eq!(write(&archive, &again), 0);
-        // However a range is cut, however it lies: two rows at most.
+        // Any range takes at most two rows.
         for (number, (first, last)) in [(0, 1 << 40), (1, (1 << 40) - 1), (12_345, 1 << 62)].into_iter().enumerate() {
             assert!(write(&archive, &[delivery(None, "reader", first, last, 200 + number as u64)]) <= 2);
         }

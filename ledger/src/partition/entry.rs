@@ -1,4 +1,4 @@
-//! The place of one batch or marker on a partition's ledger.
+//! [`Entry`]: one batch or marker on a partition's ledger.
 
 use crate::versions::Version;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use waybill_types::transaction::Send;
 use waybill_types::txn::Ending;
 use waybill_types::{Height, LedgerId, NodeId, Offset, OrgId};
 
-/// A batch or a transaction's marker that was appended: what the ledger knows of it, and where it is.
+/// An appended batch or transaction marker: its metadata and its position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// The partition.
@@ -19,7 +19,8 @@ pub struct Entry {
     pub leaf_index: u64,
     /// The block's executed time, in milliseconds since 1970.
     pub time_ms: u64,
-    /// Whether the topic was set to `LogAppendTime` when the batch was appended: its records then bear `time_ms`.
+    /// Whether the topic used `LogAppendTime` when the batch was appended. If so, its records' timestamps are
+    /// `time_ms`.
     pub log_append_time: bool,
     /// The organisation that sent it.
     pub sender: OrgId,
@@ -31,16 +32,16 @@ pub struct Entry {
     pub versions: Option<Arc<[Version]>>,
     /// The transaction that it is part of.
     pub txn: Option<InTxn>,
-    /// Why no consumer could get it when the entry was read.
+    /// Why the batch was withheld from consumers when the entry was read, if it was.
     pub withheld: Option<Withheld>,
 }
 
-/// What keeps an appended batch from all consumers.
+/// Why an appended batch is withheld from all consumers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Withheld {
     /// It waits for a decision.
     Held,
-    /// That has gone against it.
+    /// It was held, and then rejected.
     Rejected,
 }
 
@@ -75,7 +76,8 @@ impl Entry {
         self.versions.as_deref().and_then(<[_]>::last).copied().unwrap_or(sent)
     }
 
-    /// The payloads that were replaced, oldest first. A receiver serves such a copy until it has checked the current one.
+    /// The payloads that were replaced, oldest first. A receiver serves such a copy until it has verified the current
+    /// one.
     pub fn former(&self) -> &[Version] {
         self.versions.as_deref().and_then(<[_]>::split_last).map_or(&[], |(_, former)| former)
     }

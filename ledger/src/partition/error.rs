@@ -1,4 +1,4 @@
-//! Why something about a partition could not be done, one enum per operation.
+//! The errors of a partition, one enum per operation.
 
 use crate::contract::BeginError;
 use crate::table::TableError;
@@ -11,66 +11,68 @@ pub enum OpenError {
     /// The archive cannot be read.
     #[error(transparent)]
     Archive(#[from] TableError),
-    /// What is stored contradicts itself: [`forget`](super::forget) the ledger and rebuild it from the journal.
+    /// The stored data is inconsistent: [`forget`](super::forget) the ledger and rebuild it from the journal.
     #[error("the derived state is damaged: {0}")]
     Corrupt(&'static str),
-    /// It is of another network or cluster.
-    #[error("the derived state is of another cluster")]
+    /// It belongs to a different network or cluster.
+    #[error("the derived state belongs to a different cluster")]
     OtherCluster,
 }
 
-/// Why a body cannot be applied. Nothing has changed, and nothing after it can be applied either.
+/// Why a body cannot be applied. Nothing has changed, and no later body can be applied either.
 #[derive(Debug, thiserror::Error)]
 pub enum ApplyError {
-    /// Bodies come one by one.
+    /// Bodies must be applied in order, without gaps.
     #[error("sequence {got} cannot follow height {height}")]
     OutOfOrder {
         /// The last block.
         height: Height,
-        /// What came.
+        /// The sequence that was given.
         got: Height,
     },
-    /// The ledger follows newer rules than this program knows.
+    /// The ledger follows rules that this build does not support.
     #[error("{}", .0.needed_by("the ledger"))]
     NewerRules(Rules),
-    /// The bytes are no body, although PBFT has decided on them.
+    /// PBFT decided on bytes that do not decode as a body.
     #[error("the body does not decode: {0}")]
     Body(#[from] DecodeError),
-    /// The first body is not the one that the cluster is named after.
-    #[error("the first body is of another cluster")]
+    /// The first body is not the one that the cluster id derives from.
+    #[error("the first body belongs to a different cluster")]
     OtherBeginning,
-    /// The first body's configuration starts no contract.
+    /// The first body's configuration is invalid.
     #[error(transparent)]
     Begin(#[from] BeginError),
 }
 
-/// Why a certificate says nothing about this partition's blocks.
+/// Why a certificate cannot be applied to this partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CertifiedError {
-    /// It is of another network, ledger, cluster or epoch.
-    #[error("the certificate is of another cluster or epoch")]
+    /// It belongs to a different network, ledger, cluster or epoch.
+    #[error("the certificate belongs to a different cluster or epoch")]
     OtherCluster,
-    /// It is of a later epoch, and the epoch that ended at this height has not been certified to its end.
-    #[error("the certificate is of a later epoch than the one whose last height, {0}, is not certified yet")]
+    /// It belongs to a later epoch, but the last block of the previous one, at this height, is not certified yet.
+    #[error(
+        "the certificate belongs to a later epoch, but the previous epoch's last height, {0}, is not certified yet"
+    )]
     EpochNotCertified(Height),
     /// Its block is not executed yet.
-    #[error("the certificate is of height {0}, which is not executed")]
+    #[error("the certificate is for height {0}, which has not been executed")]
     NotExecuted(Height),
     /// No checkpoint was made at its height.
-    #[error("the certificate is of height {0}, where no checkpoint was made")]
+    #[error("the certificate is for height {0}, where no checkpoint was made")]
     NoCheckpoint(Height),
-    /// A quorum has certified something else than what was executed here. The replica must stop and say so.
+    /// A quorum certified a different state than this replica computed. The replica must stop and report it.
     #[error("what was executed differs from what a quorum has certified at height {0}")]
     Diverged(Height),
 }
 
-/// Why a reader has no answer.
+/// Why a read failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// The archive cannot be read.
     #[error(transparent)]
     Archive(#[from] TableError),
-    /// A stored row is not what its key says.
+    /// A stored row is damaged.
     #[error("a stored row is damaged: {0}")]
     Corrupt(&'static str),
 }
@@ -81,48 +83,48 @@ pub enum VerifyError {
     /// There is no block.
     #[error("no blocks were given")]
     Empty,
-    /// The certificate is of another network, ledger or cluster.
-    #[error("the certificate is of another cluster")]
+    /// The certificate belongs to a different network, ledger or cluster.
+    #[error("the certificate belongs to a different cluster")]
     OtherCluster,
-    /// The certificate proves nothing.
-    #[error("the certificate proves nothing: {0}")]
+    /// The certificate is invalid.
+    #[error("invalid certificate: {0}")]
     Certificate(#[from] CertificateError),
-    /// The last block is not the one that the certificate is about.
+    /// The last block is not the certified one.
     #[error("the last block, of height {0}, is not the certified one")]
     NotCertified(Height),
-    /// Blocks of two epochs: this one's was over before the last block.
-    #[error("the epoch ends with height {0}, and other blocks follow")]
+    /// The blocks span two epochs: the first one ends at this height.
+    #[error("the epoch ends at height {0}, but more blocks follow")]
     CrossesEpoch(Height),
-    /// Heights do not follow each other.
+    /// The heights are not consecutive.
     #[error("height {got} does not follow height {height}")]
     NotContiguous {
         /// The chain's height.
         height: Height,
-        /// What came.
+        /// The height that was given.
         got: Height,
     },
     /// A block of another ledger.
-    #[error("the block of height {0} is of another ledger")]
+    #[error("the block at height {0} belongs to a different ledger")]
     OtherLedger(Height),
-    /// A block does not name the one before it.
-    #[error("the block of height {0} follows another block")]
+    /// A block's `previous` hash does not match the preceding block.
+    #[error("the block at height {0} does not link to the preceding block")]
     WrongPrevious(Height),
     /// A body is not the one that its header names.
-    #[error("the body of height {0} is not the one of its header")]
+    #[error("the body at height {0} does not match its header")]
     WrongBody(Height),
-    /// The first body is not the one that the cluster is named after.
-    #[error("the first body is of another cluster")]
+    /// The first body is not the one that the cluster id derives from.
+    #[error("the first body belongs to a different cluster")]
     OtherBeginning,
     /// A body does not decode.
-    #[error("the body of height {0} does not decode")]
+    #[error("the body at height {0} does not decode")]
     Undecodable(Height),
-    /// Outcomes are too few, too many, or cannot be those of their transactions.
-    #[error("the outcomes of height {0} do not fit its transactions")]
+    /// There are too few or too many outcomes, or one is impossible for its transaction.
+    #[error("the outcomes at height {0} do not match its transactions")]
     WrongOutcomes(Height),
-    /// Transactions and outcomes do not lead to the header's tree.
-    #[error("the transactions and outcomes of height {0} are not those of its tree")]
+    /// The transactions and outcomes do not produce the header's tree root.
+    #[error("the transactions and outcomes at height {0} do not match its tree root")]
     WrongTree(Height),
     /// The header's time or offset is not what execution derives.
-    #[error("the header of height {0} is not what its body leads to")]
+    #[error("the header at height {0} does not match the result of executing its body")]
     WrongHeader(Height),
 }

@@ -1,4 +1,4 @@
-//! Takes a stored block apart into its leaves, envelope by envelope.
+//! Splits a stored block into its leaves, envelope by envelope.
 
 use super::chain::decode_agreed;
 use super::{BlockRow, ReadError, SignedLeaf};
@@ -7,7 +7,7 @@ use waybill_types::{Body, Envelope, Header, Height, Leaf, Outcome, Transaction, 
 
 const MISFIT: ReadError = ReadError::Corrupt("a block's outcomes");
 
-/// One executed envelope: the least of a block from which its leaves can be shown with their origin's signature.
+/// One executed envelope. This is the smallest part of a block that can show leaves with their origin's signature.
 #[derive(Clone, Debug)]
 pub(crate) struct Excerpt {
     pub height: Height,
@@ -19,7 +19,7 @@ pub(crate) struct Excerpt {
 codec_struct!(Excerpt { height, time_ms, first_leaf, envelope, outcomes });
 
 impl Excerpt {
-    /// The places of its leaves in the ledger's tree.
+    /// The indices of its leaves in the ledger's tree.
     pub fn indices(&self) -> Range<u64> {
         self.first_leaf..self.first_leaf + self.outcomes.len() as u64
     }

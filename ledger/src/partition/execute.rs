@@ -1,4 +1,4 @@
-//! Runs a block's transactions through the contract and collects what comes of them.
+//! Runs a block's transactions through the contract and collects the results.
 
 use super::chain::{Execution, Place};
 use super::overlay::Delivery;
@@ -18,7 +18,7 @@ use waybill_types::{
     Checkpoint, Codec, Digest, Header, Leaf, LedgerId, Membership, NodeId, Offset, Outcome, Rejection, Transaction,
 };
 
-/// What one executed body has led to.
+/// The result of executing one body.
 #[derive(Clone, Debug)]
 pub struct Applied {
     /// The block's header.
@@ -27,36 +27,36 @@ pub struct Applied {
     pub outcomes: Vec<Outcome>,
     /// The envelopes that executed, in order.
     pub envelopes: Vec<ExecutedEnvelope>,
-    /// The envelopes that did not, because they were not the next of their origin, or were of another cluster.
+    /// The envelopes that were skipped, because they were not the next of their origin or belonged to another cluster.
     pub skipped: Vec<EnvelopeHeader>,
     /// The batches and markers that were appended, in order.
     pub entries: Vec<Arc<Entry>>,
     /// Transactions whose commit came after the contract had aborted them.
     pub contradicted: Vec<TxnId>,
-    /// Whether another configuration is in force now.
+    /// Whether the configuration changed.
     pub config_changed: bool,
     /// What has changed in the network, if this is the system ledger.
     pub system: Vec<SystemEvent>,
     /// The state to sign, if a checkpoint falls here.
     pub checkpoint: Option<Checkpoint>,
-    /// Who orders the next block, if this one was the last of its epoch. Then a checkpoint falls here, too: the old
-    /// epoch's.
+    /// The next epoch's replicas, if this block ended its epoch. Such a block always has a checkpoint, signed by the
+    /// old epoch.
     pub next_membership: Option<Arc<Membership>>,
 }
 
 /// An envelope that executed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExecutedEnvelope {
-    /// Whose it is, and which.
+    /// The envelope's header.
     pub header: EnvelopeHeader,
     /// Where its outcomes are in [`Applied::outcomes`]: one for each of its transactions, in order.
     pub outcomes: Range<usize>,
-    /// The bytes of its transactions that no honest node would have sent, see [`Applied::wasted`].
+    /// The size of its transactions that an honest node would not have sent: see [`Applied::wasted`].
     pub wasted_bytes: u64,
 }
 
 impl Applied {
-    /// For each executed transaction the envelope, its place in it, and its outcome: to answer who waits for it.
+    /// The envelope, index and outcome of each executed transaction, for answering those who wait for it.
     pub fn answers(&self) -> impl Iterator<Item = (&EnvelopeHeader, u32, Outcome)> {
         self.envelopes.iter().flat_map(|envelope| {
             let outcomes = self.outcomes.get(envelope.outcomes.clone()).unwrap_or_default();
@@ -64,9 +64,9 @@ impl Applied {
         })
     }
 
-    /// How many bytes each origin has wasted on transactions that an honest node sends by mistake at most: its organisation has no
-    /// right to them, or they say nothing. What clients get wrong, a sequence or a timestamp, does not count: one client would
-    /// slow down all others of its organisation.
+    /// How many bytes each origin wasted on transactions that an honest node would only send by mistake: unauthorised
+    /// or meaningless ones. Client errors, such as a wrong sequence number or timestamp, do not count, or one client
+    /// could slow down its whole organisation.
     pub fn wasted(&self) -> BTreeMap<NodeId, u64> {
         let mut wasted = BTreeMap::new();
         for envelope in self.envelopes.iter().filter(|envelope| envelope.wasted_bytes > 0) {
@@ -76,7 +76,7 @@ impl Applied {
     }
 }
 
-/// What a body has led to, before it is shared out between readers and shell.
+/// The result of executing a body, before it is split between the readers' overlay and the caller.
 #[derive(Debug, Default)]
 pub(super) struct Executed {
     pub outcomes: Vec<Outcome>,
@@ -127,13 +127,13 @@ pub(super) struct Executing<'a> {
     ledger: LedgerId,
     /// How far the organisation of the current transaction had committed before it.
     committed_before: Offset,
-    /// Where the Kafka transaction of the current batch or marker had begun before it.
+    /// The first offset of the Kafka transaction that the current batch or marker belongs to, if it had already begun.
     txn_begun_at: Option<Offset>,
     executed: Executed,
 }
 
 impl<'a> Executing<'a> {
-    /// `count` transactions are to come, about.
+    /// `count` is an estimate of the number of transactions.
     pub fn new(contract: &'a mut Contract, ledger: LedgerId, totals: Totals, count: usize) -> Self {
         let executed = Executed {
             totals,
@@ -159,7 +159,7 @@ impl<'a> Executing<'a> {
         exchange.pending_txns().of(exchange.org_of(origin)?, producer_id).map(|(_, first_offset)| first_offset)
     }
 
-    /// An entry, a delivery or a rewrite, if the transaction is one.
+    /// Records the entry, delivery or rewrite that a leaf represents, if any.
     fn note(&mut self, leaf_index: u64, leaf: Leaf, origin: &EnvelopeHeader) {
         let (height, outcome) = (leaf.height, leaf.outcome);
         let org = || self.contract.org_of(origin.origin).cloned();
@@ -217,7 +217,8 @@ impl<'a> Executing<'a> {
             (Transaction::Refuse(refuse), Outcome::Recorded) if refuse.reason == RefuseReason::FailedCheck as u16 => {
                 (DeliveryKind::FailedCheck, None, org(), refuse.offset, refuse.offset)
             }
-            // Only the offsets that no group of the organisation had passed before: the first evidence counts.
+            // Index only the offsets that no group of the organisation had committed before, since the first evidence
+            // counts.
             (Transaction::Commit(commit), Outcome::Recorded) if commit.offset > self.committed_before => {
                 (DeliveryKind::Committed, None, org(), self.committed_before, commit.offset - 1)
             }
@@ -233,7 +234,7 @@ impl Execution for Executing<'_> {
     type Error = Infallible;
 
     fn outcome(&mut self, place: &Place, transaction: &Transaction) -> Result<Outcome, Infallible> {
-        // The first block's configuration has started the contract.
+        // The first block's configuration has already been applied, when the contract was created.
         let Some(envelope) = place.envelope else { return Ok(Outcome::Recorded) };
         if let (Transaction::Commit(_), Some(exchange)) = (transaction, self.contract.exchange()) {
             self.committed_before = exchange.org_of(envelope.origin).map_or(0, |org| exchange.committed(org));

@@ -1,5 +1,5 @@
-//! The way of executed blocks into the archive: taken by the partition's task, written by another thread, then dropped from
-//! memory by the partition's task.
+//! Moves executed blocks to the archive. The partition's task takes a [`Flush`], another thread writes it, and the task
+//! then drops the blocks from memory.
 
 use super::deliveries::new_rows;
 use super::overlay::Delivery;
@@ -15,8 +15,8 @@ use bytes::Bytes;
 use std::sync::Arc;
 use waybill_types::{Certificate, Codec, Digest, Height, LedgerId};
 
-/// Everything of one ledger that is not yet in the archive, up to its stable height. One is under way at a time; dropping it
-/// unwritten loses nothing, the next one takes the same again.
+/// One ledger's data that is not in the archive yet, up to its stable height. Only one flush exists at a time. Dropping
+/// it unwritten loses nothing: the next one includes the same data.
 #[derive(Debug)]
 #[must_use = "a flush does nothing until it is written"]
 pub struct Flush {
@@ -33,17 +33,17 @@ pub struct Flush {
     pub(super) certificates: Vec<Arc<Certificate>>,
     /// The encoded cut that the partition skips to.
     pub(super) cut: Option<Bytes>,
-    /// Shared with the partition, which sees by it that a flush is under way.
+    /// Shared with the partition, which uses the reference count to tell that a flush is in progress.
     pub(super) under_way: Arc<()>,
 }
 
-/// A flush that is in the archive: give it back to [`Partition::flushed`](super::Partition::flushed).
+/// A flush that has been written. Pass it to [`Partition::flushed`](super::Partition::flushed).
 #[derive(Debug)]
 #[must_use = "what was flushed stays in memory until the partition is told"]
 pub struct Flushed {
     pub(super) height: Height,
     pub(super) tree_size: u64,
-    /// How much of it is written each time, however little is new.
+    /// The size of the contract's state, which every flush rewrites in full.
     pub(super) contract_bytes: usize,
     _under_way: Arc<()>,
 }
@@ -54,7 +54,8 @@ impl Flush {
         self.applied.tip.height
     }
 
-    /// Writes everything together. Not for the consensus thread: it takes a while, and waits if the disk is far behind.
+    /// Writes everything atomically. Do not call this on a consensus thread: it is slow, and blocks if the disk is far
+    /// behind.
     pub fn write(self) -> Result<Flushed, TableError> {
         let contract = self.applied.contract.to_bytes();
         let contract_bytes = contract.len();

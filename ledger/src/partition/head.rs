@@ -1,7 +1,8 @@
-//! The end of a ledger without its history: enough to execute what comes next and to sign it.
+//! The *head* of a ledger: its latest state without the history, which is enough to execute and sign further blocks.
 //!
-//! A replica that is very far behind votes again as soon as it has this, while its ledger still copies what is missing,
-//! block by block. It trusts no one peer: the state is the one that a quorum has certified, down to the contract's.
+//! A replica that is far behind can vote again as soon as it has the head, while its ledger is still fetching the
+//! missing blocks. It need not trust the peer that sent it: a quorum has certified the whole state, including the
+//! contract's.
 
 use super::chain::{Tip, decode_agreed};
 use super::error::ApplyError;
@@ -17,7 +18,7 @@ use waybill_types::{
     Body, Certificate, Checkpoint, Codec, Header, Height, LedgerId, Membership, NodeId, PublicKey, codec_struct,
 };
 
-/// A ledger's state at a certified height, as one node gives it to another.
+/// A ledger's state at a certified height, as sent between nodes.
 #[derive(Clone, Debug)]
 pub(super) struct Snapshot {
     pub certificate: Certificate,
@@ -27,7 +28,7 @@ pub(super) struct Snapshot {
 }
 codec_struct!(Snapshot { certificate, header, tip, contract });
 
-/// The newest certified state, kept to be given away.
+/// The newest certified state, kept for peers that ask for a snapshot.
 #[derive(Debug)]
 pub(super) struct Certified {
     pub certificate: Arc<Certificate>,
@@ -35,38 +36,38 @@ pub(super) struct Certified {
     pub applied: Arc<AppliedRow>,
 }
 
-/// Why a snapshot is not taken.
+/// Why a snapshot is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
-    /// It does not decode, or its epochs do not follow each other.
-    #[error("it is no snapshot")]
+    /// It does not decode, or its epochs are not consecutive.
+    #[error("it is not a valid snapshot")]
     Garbled,
-    /// It is of another ledger.
-    #[error("it is of another ledger or cluster")]
+    /// It belongs to a different ledger.
+    #[error("it belongs to a different ledger or cluster")]
     OtherLedger,
     /// No quorum of the expected epoch has signed its checkpoint.
-    #[error("its certificate does not hold: {0}")]
+    #[error("its certificate is invalid: {0}")]
     Certificate(#[from] CertificateError),
-    /// The checkpoint is about another state.
+    /// The named part does not match the checkpoint.
     #[error("its {0} is not what was certified")]
     Altered(&'static str),
-    /// A cut lacks one of its proofs, or that does not hold.
+    /// A proof in a cut is missing or invalid.
     #[error("it does not prove {0}")]
     Unproved(&'static str),
 }
 
-/// What one more block has led to.
+/// The result of applying one block to a head.
 #[derive(Clone, Debug)]
 pub struct Advanced {
     /// The block's header.
     pub header: Header,
     /// The state to sign, if a checkpoint falls here.
     pub checkpoint: Option<Checkpoint>,
-    /// Whether others may submit now.
+    /// Whether the configuration changed, and with it possibly the origins.
     pub config_changed: bool,
 }
 
-/// A chain that goes on from a snapshot.
+/// A chain that continues from a snapshot.
 #[derive(Debug)]
 pub struct Head {
     pub(super) tip: Tip,
@@ -80,7 +81,7 @@ impl Reader {
         let certified = self.shared.overlay.read().certified.clone()?;
         let Certified { certificate, header, applied } = &*certified;
         let mut out = Vec::new();
-        // As `Snapshot` has them.
+        // In the order of `Snapshot`'s fields.
         certificate.encode(&mut out);
         header.encode(&mut out);
         applied.tip.encode(&mut out);
@@ -88,7 +89,7 @@ impl Reader {
         Some(out.into())
     }
 
-    /// Takes a peer's snapshot of this ledger, certified by a quorum of `membership`.
+    /// Continues from a peer's snapshot of this ledger, which a quorum of `membership` must have certified.
     pub fn follow(
         &self,
         snapshot: &Bytes,
@@ -101,7 +102,7 @@ impl Reader {
 }
 
 impl Snapshot {
-    /// Checks that it is of this ledger, and the state that a quorum of `membership` has certified.
+    /// Checks that the snapshot belongs to this ledger, and that a quorum of `membership` has certified it.
     pub fn verify(
         self,
         ledger: LedgerId,
@@ -120,7 +121,8 @@ impl Snapshot {
         certificate.verify(membership)?;
         let mut contract = Contract::restore(ordered_by, contract).ok_or(SnapshotError::Garbled)?;
         let parts = [
-            // The header names offset, time and tree; the tree's size alone would not bind its shape.
+            // The header commits to the offset, time and tree root. The tree's size alone would not pin down the
+            // frontier.
             ("header", header.hash() == checkpoint.head && header.height == checkpoint.height),
             ("chain", (tip.height, tip.head, tip.time_ms) == (header.height, checkpoint.head, header.time_ms)),
             ("next offset", tip.next_offset == header.next_offset),
@@ -135,7 +137,7 @@ impl Snapshot {
 }
 
 impl Head {
-    /// A chain without blocks, to which this body is to be applied first.
+    /// An empty chain whose first block will be `first_body`.
     pub(crate) fn before(first_body: &Bytes, ledger: LedgerId, ordered_by: Cluster) -> Result<Self, ApplyError> {
         let config = decode_agreed(first_body)?.config.ok_or(BeginError::Missing)?;
         let tip = Tip::new(ordered_by.network, ledger, ordered_by.id);
@@ -154,7 +156,7 @@ impl Head {
         let decoded = decode_agreed(body)?;
         let checkpoint_falls = decoded.asks_checkpoint() || sequence.is_multiple_of(self.checkpoint_interval);
         self.contract.begin_block(self.tip.time_ms.max(decoded.proposed_time_ms));
-        // Nobody reads entries here: what they come to is of no use.
+        // A head does not serve entries, so their totals do not matter.
         let mut executing = Executing::new(&mut self.contract, self.tip.ledger, Totals::default(), 0);
         let header = match self.tip.advance(Body::digest(body), decoded, &mut executing) {
             Ok(header) => header,
@@ -171,12 +173,12 @@ impl Head {
         &self.tip
     }
 
-    /// Who orders the next block.
+    /// The replicas that order the next block.
     pub fn membership(&self) -> &Arc<Membership> {
         &self.contract.terms().current().membership
     }
 
-    /// Who may submit, see [`Partition::origins`](super::Partition::origins).
+    /// The nodes that may submit: see [`Partition::origins`](super::Partition::origins).
     pub fn origins(&self) -> BTreeMap<NodeId, PublicKey> {
         self.contract.origins()
     }
@@ -188,7 +190,7 @@ pub(super) fn checkpoint(tip: &Tip, contract: &mut Contract, header: &Header) ->
         network: tip.network,
         ledger: tip.ledger,
         cluster: tip.cluster,
-        // That of the block, which may have ended it just now.
+        // The block's own epoch, which the block may just have ended.
         epoch: contract.terms().at(header.height).membership.epoch,
         height: header.height,
         head: tip.head,

@@ -1,31 +1,32 @@
-//! One local ledger: applies the bodies that PBFT has decided, in order, and reads what came of them.
+//! One local ledger. It executes the bodies that PBFT has decided, in order, and serves reads of the results.
 //!
 //! | who | holds | does |
 //! |---|---|---|
-//! | the partition's task | [`Partition`], alone | [`apply`](Partition::apply), [`certified`](Partition::certified), [`take_flush`](Partition::take_flush) |
-//! | a thread for slow things | a [`Flush`] | [`write`](Flush::write)s it to the [archive](crate::archive) |
+//! | the partition's task | the only [`Partition`] | [`apply`](Partition::apply), [`certified`](Partition::certified), [`take_flush`](Partition::take_flush) |
+//! | a blocking thread | a [`Flush`] | [`write`](Flush::write)s it to the [archive](crate::archive) |
 //! | gateway, connector, anchor, receipts | [`Reader`], cloned | read |
 //!
-//! # The way of a block
-//! Executed blocks live in memory (the overlay), shared with the readers under a short lock. When a quorum has certified
-//! a checkpoint ([`certified`](Partition::certified)), everything up to it can be flushed to the archive, all together, and
-//! leaves the memory. Nothing above a stable checkpoint is ever in the archive.
+//! # The life of a block
+//! Executed blocks are kept in memory (the *overlay*), which readers share under a briefly held lock. Once a quorum has
+//! certified a checkpoint ([`certified`](Partition::certified)), everything up to it can be flushed atomically to the
+//! archive and dropped from memory. The archive never holds anything above a stable checkpoint.
 //!
 //! # Epochs
-//! A block in which a quorum of the current members has decided on the next membership is the last one of its epoch. The
-//! next block, and its checkpoint, are of the next. So the certificate of an epoch's last height is by its own replicas, and
-//! the membership that follows is in the state under it. [`Applied::next_membership`] says so when it happens, and
-//! [`Partition::ended`] while that certificate is awaited.
+//! An epoch ends with the block in which a quorum of its members agrees on the next membership. The next block and its
+//! checkpoint belong to the next epoch. So an epoch's own replicas certify its last height, and the certified state
+//! includes their successors. [`Applied::next_membership`] reports the change, and [`Partition::ended`] reports the old
+//! epoch until that certificate arrives.
 //!
-//! # Far behind
-//! A replica that has missed very much takes a peer's [snapshot](Reader::snapshot) of a certified height, and a [`Head`]
-//! executes what follows, so that it votes again at once. The ledger itself copies every block that a peer still has, and
-//! [skips](Partition::skip_to) to a [`Cut`] only where none has.
+//! # Catching up from far behind
+//! A replica that is far behind takes a peer's [snapshot](Reader::snapshot) of a certified height, and executes later
+//! blocks on a [`Head`], so that it can vote again at once. The ledger itself fetches every block that a peer still
+//! has, and only [skips](Partition::skip_to) to a [`Cut`] if no peer has them.
 //!
 //! # Recovery
-//! [`Partition::open`] takes the state of the last flush from the archive, or an empty one. The shell then applies the
-//! journal's bodies above [`executed_height`](Partition::executed_height) again, and may skip those below while it
-//! scans the journal ([`applied_heights`]). So the archive may be old, or deleted ([`forget`]): the same blocks come out.
+//! [`Partition::open`] loads the state of the last flush from the archive, or starts empty. The caller then replays the
+//! journal's bodies above [`executed_height`](Partition::executed_height), and can skip the lower ones while it scans
+//! the journal ([`applied_heights`]). The result is the same even if the archive is out of date or was deleted
+//! ([`forget`]).
 
 mod chain;
 mod custom;
@@ -86,10 +87,10 @@ use waybill_types::{
     NodeId, PublicKey, Rules,
 };
 
-/// Derived state goes to the archive when this much of it has gathered.
+/// The minimum amount of derived state that is worth a flush to the archive.
 const FLUSH_BYTES: usize = 256 << 10;
 
-/// One local ledger, owned by one task. Nothing here waits, and nothing but [`Partition::open`] reads the disk.
+/// One local ledger, owned by one task. No method blocks, and only [`Partition::open`] reads the disk.
 #[derive(Debug)]
 pub struct Partition {
     shared: Arc<Shared>,
@@ -111,7 +112,7 @@ pub struct Partition {
     flush_under_way: Arc<()>,
 }
 
-/// A checkpoint made here, and the state that it speaks of.
+/// A checkpoint made here, and the state that it describes.
 #[derive(Debug)]
 struct Pending {
     checkpoint: Checkpoint,
@@ -119,9 +120,9 @@ struct Pending {
 }
 
 impl Partition {
-    /// Opens a ledger as its last flush left it, or empty. `membership` are the replicas of its first epoch, as the system
-    /// ledger or the genesis names them: later ones are on the ledger itself. A checkpoint falls at every
-    /// `checkpoint_interval`-th height, besides those that bodies ask for.
+    /// Opens a ledger in the state of its last flush, or empty. `membership` is that of its first epoch, from the
+    /// system ledger or the genesis; later ones are on the ledger itself. A checkpoint is made every
+    /// `checkpoint_interval` heights, and whenever a body asks for one.
     pub fn open(
         archive: Archive,
         network: NetworkId,
@@ -136,7 +137,7 @@ impl Partition {
             Some(row) => {
                 let ordered_by = Cluster { network, id: cluster, membership: membership.clone() };
                 let contract = Contract::restore(ordered_by, row.contract);
-                let contract = contract.ok_or(OpenError::Corrupt("its epochs do not follow each other"))?;
+                let contract = contract.ok_or(OpenError::Corrupt("its epochs are not consecutive"))?;
                 (row.tip, Some(contract), row.totals)
             }
             None => (Tip::new(network, ledger, cluster), None, Totals::default()),
@@ -172,10 +173,11 @@ impl Partition {
         Ok((partition, reader))
     }
 
-    /// Executes the body of the next sequence, which a quorum has agreed on: PBFT, or the certificate of the blocks that
-    /// were fetched, has checked it.
+    /// Executes the body of the next sequence. A quorum must have agreed on it, either through PBFT or in the
+    /// certificate of fetched blocks.
     ///
-    /// After an error nothing has changed; PBFT had checked what is checked here, so the replica must stop.
+    /// An error changes nothing, but the replica must stop: PBFT should already have checked everything that is checked
+    /// here.
     pub fn apply(&mut self, sequence: Height, body: Bytes) -> Result<Applied, ApplyError> {
         if self.tip.height.checked_add(1) != Some(sequence) {
             return Err(ApplyError::OutOfOrder { height: self.tip.height, got: sequence });
@@ -212,8 +214,8 @@ impl Partition {
         Ok(executed.into_applied(header, checkpoint, next_membership))
     }
 
-    /// Takes note that a quorum has certified a checkpoint: what lies below can be flushed. The certificate's signatures
-    /// have been verified. An older one than the newest known is ignored.
+    /// Records that a quorum has certified a checkpoint, so that everything up to it can be flushed. The caller must
+    /// have verified the signatures. A certificate older than the newest known one is ignored.
     pub fn certified(&mut self, certificate: &Certificate) -> Result<(), CertifiedError> {
         let checkpoint = &certificate.checkpoint;
         let height = checkpoint.height;
@@ -257,7 +259,8 @@ impl Partition {
         Ok(())
     }
 
-    /// Everything up to the stable height that is not in the archive; none if that is nothing, or a flush is under way.
+    /// Takes everything up to the stable height that is not in the archive yet. Returns `None` if there is nothing, or
+    /// a flush is in progress.
     pub fn take_flush(&mut self) -> Option<Flush> {
         self.stable.clone().filter(|_| !self.is_flushing()).map(|applied| self.flush_of(applied))
     }
@@ -310,7 +313,7 @@ impl Partition {
         self.tip.height
     }
 
-    /// What was executed at the newest checkpoints that no quorum has certified, ascending.
+    /// The recent checkpoints that no quorum has certified yet, in ascending order.
     pub fn uncertified(&self) -> impl Iterator<Item = &Checkpoint> {
         self.pending.iter().map(|pending| &pending.checkpoint)
     }
@@ -325,18 +328,18 @@ impl Partition {
         self.flushed_height
     }
 
-    /// Who orders the next block.
+    /// The replicas that order the next block.
     pub fn membership(&self) -> &Arc<Membership> {
         &self.terms.current().membership
     }
 
-    /// The last height of the epoch before; 0 in the first.
+    /// The last height of the previous epoch, or 0 in the first.
     pub fn epoch_base(&self) -> Height {
         self.terms.current().base
     }
 
-    /// The epoch that has ended without a certificate of its last height, which is [`Partition::epoch_base`]: its
-    /// replicas have to go on until they have made one. None if no epoch is at its end.
+    /// The epoch that has ended, if its last height ([`Partition::epoch_base`]) is not certified yet. Its replicas must
+    /// keep running until they have certified it.
     pub fn ended(&self) -> Option<&Term> {
         self.epoch_to_certify().map(|last| self.terms.at(last))
     }
@@ -346,8 +349,8 @@ impl Partition {
         &self.terms
     }
 
-    /// Who may put transactions on the ledger, with which key: the nodes of the configuration in force, and every replica
-    /// that came with a later epoch. Empty before the first block.
+    /// The nodes that may submit transactions, with their keys: those in the current configuration, and every replica
+    /// that joined in a later epoch. Empty before the first block.
     pub fn origins(&self) -> BTreeMap<NodeId, PublicKey> {
         self.contract.as_ref().map(Contract::origins).unwrap_or_default()
     }
@@ -358,7 +361,7 @@ impl Partition {
         over.into_iter().find(|last| *last > self.stable_height)
     }
 
-    /// The rules by which the next block is executed, which this program may not know; none before the first block, which says them.
+    /// The rules for the next block, which this build may not support. `None` before the first block, which names them.
     pub fn rules(&self) -> Option<Rules> {
         self.contract.as_ref().map(Contract::rules)
     }
@@ -378,12 +381,13 @@ impl Partition {
         self.contract.as_ref().and_then(Contract::system)
     }
 
-    /// How many bytes of memory wait to be flushed, about.
+    /// The approximate number of bytes in memory that wait to be flushed.
     pub fn overlay_bytes(&self) -> usize {
         self.shared.overlay.read().bytes()
     }
 
-    /// Whether enough has gathered for a flush: as much as the contract's state has, which is written with it, and [`FLUSH_BYTES`] at least.
+    /// Whether enough has accumulated for a flush: at least [`FLUSH_BYTES`], and at least the size of the contract's
+    /// state, which every flush rewrites.
     pub fn should_flush(&self) -> bool {
         self.overlay_bytes() >= self.flushed_contract_bytes.max(FLUSH_BYTES)
     }
@@ -402,8 +406,8 @@ impl Partition {
         let applied =
             Arc::new(AppliedRow { tip: self.tip.clone(), totals: self.totals, contract: contract.snapshot() });
         self.pending.push_back(Pending { checkpoint: checkpoint.clone(), applied });
-        // PBFT executes at most two intervals beyond its stable checkpoint, so no certificate will come for an older
-        // one. While the journal is applied again none comes at all: without this the states would pile up.
+        // PBFT executes at most two intervals beyond its stable checkpoint, so no certificate will arrive for older
+        // ones. During journal replay none arrives at all, and the states would otherwise pile up.
         let oldest = header.height.saturating_sub(self.checkpoint_interval.saturating_mul(4).max(64));
         while self.pending.front().is_some_and(|pending| pending.checkpoint.height < oldest) {
             self.pending.pop_front();
@@ -411,7 +415,7 @@ impl Partition {
         checkpoint
     }
 
-    /// Lets the readers see the block.
+    /// Makes the block visible to readers.
     fn publish(&self, header: &Header, body: Bytes, executed: &execute::Executed, contract: &Contract) {
         let block = Block { header: header.clone(), body, outcomes: executed.outcomes.clone() };
         let mut overlay = self.shared.overlay.write();
@@ -433,18 +437,18 @@ impl Partition {
     }
 }
 
-/// Deletes everything that the archive has of a ledger, so that it is rebuilt from the journal and from other nodes. Nobody may have it open.
+/// Deletes a ledger from the archive, so that it is rebuilt from the journal and from other nodes. The ledger must not
+/// be open.
 pub fn forget(archive: &Archive, ledger: LedgerId) -> Result<(), TableError> {
-    // The state goes first: without it the other rows mean nothing, whatever happens in the middle.
+    // Delete the state first. The other rows are ignored without it, so a crash midway is harmless.
     keys::prefixes(ledger).try_for_each(|prefix| archive.remove(prefix.clone()..[&prefix[..], &[u8::MAX; 9]].concat()))
 }
 
-/// How far the archive has each ledger, in the order of ledgers: the journal's records of blocks up to there need not be
-/// remembered while it is scanned. Reads one small row per ledger.
+/// The archived height of each ledger, sorted by ledger. A journal scan can skip the blocks up to these heights. Reads
+/// one small row per ledger.
 ///
-/// A ledger that is missing here is not in the archive, or was written by another version, and [`Partition::open`] starts it
-/// empty. One that turns out to be damaged when it is opened must be [forgotten](forget), and its records be found by
-/// another scan.
+/// A ledger is omitted if it is not in the archive or was written in another format; [`Partition::open`] then starts it
+/// empty. If a ledger turns out to be damaged when opened, [`forget`] it and scan the journal again for its records.
 pub fn applied_heights(archive: &Archive) -> Result<Vec<(LedgerId, Height)>, TableError> {
     let mut heights = Vec::new();
     for row in archive.scan(&keys::applied_prefix()) {
@@ -464,7 +468,7 @@ fn load(
 ) -> Result<Option<AppliedRow>, OpenError> {
     let Some(row) = archive.get(Key::Applied(ledger).encode())? else { return Ok(None) };
     let Some(row) = applied_tip(&row) else {
-        tracing::info!(%ledger, "the derived state is of another version, and is built anew");
+        tracing::info!(%ledger, "the derived state has a different format, and will be rebuilt");
         forget(archive, ledger)?;
         return Ok(None);
     };
@@ -479,7 +483,7 @@ fn load(
     Ok(Some(AppliedRow { tip, totals, contract }))
 }
 
-/// The tiles that the tree goes on growing from.
+/// Loads the last tile of each level, which the tree continues to fill.
 fn load_tiles(archive: &Archive, ledger: LedgerId, tree_size: u64) -> Result<MemoryTiles, OpenError> {
     let mut growing = Vec::new();
     for tile in tiles::growing_tiles(tree_size) {
@@ -490,16 +494,16 @@ fn load_tiles(archive: &Archive, ledger: LedgerId, tree_size: u64) -> Result<Mem
         };
         match hashes {
             Some(hashes) if hashes.len() == width => growing.push((tile, hashes)),
-            _ => return Err(OpenError::Corrupt("a tile has another width than the tree's size asks for")),
+            _ => return Err(OpenError::Corrupt("a tile's width does not match the size of the tree")),
         }
     }
     Ok(MemoryTiles::new(growing))
 }
 
-/// The stored tiles must lead to the root of the stored state.
+/// Checks that the stored tiles produce the root in the stored state.
 fn check_tree(reader: &Reader, tip: &Tip) -> Result<(), OpenError> {
     let root = tiles::root(reader, tip.tree.size()).map_err(open_error)?;
-    if root == tip.tree.root() { Ok(()) } else { Err(OpenError::Corrupt("the tiles lead to another root")) }
+    if root == tip.tree.root() { Ok(()) } else { Err(OpenError::Corrupt("the tiles do not match the tree's root")) }
 }
 
 fn open_error(error: ReadError) -> OpenError {

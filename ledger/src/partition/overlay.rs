@@ -1,7 +1,8 @@
-//! What is executed and not yet in the archive, with the newest entries: the part of a ledger that is read most.
+//! The in-memory part of a ledger: everything executed but not yet archived, plus the newest entries, which are read
+//! most.
 //!
-//! Rows move from here to the archive and never back: written there first, dropped here afterwards. Whoever does not find a
-//! row here finds it there.
+//! Rows only move from here to the archive, and are written there before they are dropped here. So a reader that misses
+//! a row here will find it there.
 
 use super::head::Certified;
 use super::rows::{BlockRow, TimedEntry, Totals};
@@ -19,13 +20,13 @@ use waybill_types::{Certificate, Height, Offset, OrgId};
 /// How many of the newest entries stay in memory after they are flushed: consumers read the end of the log. Small,
 /// since a node has thousands of partitions, and the archive has a cache too.
 const RECENT_ENTRIES: usize = 256;
-/// What an entry takes in memory, about.
+/// The approximate size of an entry in memory.
 const ENTRY_BYTES: usize = 320;
-/// What a delivery takes in memory, about.
+/// The approximate size of a delivery in memory.
 const DELIVERY_BYTES: usize = 96;
-/// What a notice takes in memory, about.
+/// The approximate size of a notice in memory.
 const NOTICE_BYTES: usize = 256;
-/// What a block takes in memory beside its body and outcomes, about.
+/// The approximate size of a block in memory, excluding its body and outcomes.
 const BLOCK_BYTES: usize = 320;
 
 #[derive(Debug, Default)]
@@ -35,7 +36,7 @@ pub(super) struct Overlay {
     pub log_start: Offset,
     pub tree_size: u64,
     pub totals: Totals,
-    /// What of the log everybody may delete, see [`Marks`].
+    /// How much of the log any node may delete: see [`Marks`].
     pub marks: Marks,
     pub custom: Custom,
     pub demands: Demands,
@@ -65,7 +66,7 @@ pub(super) struct Overlay {
 #[derive(Clone, Debug)]
 pub(super) struct Delivery {
     pub kind: DeliveryKind,
-    /// Who says so, if not the receiver itself.
+    /// The reporting organisation, if it is not the receiver itself.
     pub by: Option<OrgId>,
     pub org: OrgId,
     pub first: Offset,
@@ -81,7 +82,7 @@ impl Delivery {
 }
 
 impl Overlay {
-    /// Of a ledger that is in the archive up to its end.
+    /// The overlay of a ledger that is completely archived.
     pub fn at(tip: &Tip, totals: Totals, contract: Option<&Contract>, base: Option<Tip>) -> Self {
         let Boundary { height, next_offset, tree_size } = tip.boundary();
         let mut overlay = Overlay { height, next_offset, tree_size, totals, base, ..Overlay::default() };
@@ -89,7 +90,7 @@ impl Overlay {
         overlay
     }
 
-    /// Shows readers what they need of the contract's state.
+    /// Copies the parts of the contract's state that readers need.
     pub fn show(&mut self, contract: &Contract) {
         self.config = Some(contract.config().clone());
         if let Some(exchange) = contract.exchange() {
@@ -98,7 +99,7 @@ impl Overlay {
             self.demands = exchange.demands().clone();
             self.erasures = exchange.erasures().clone();
             self.pending_txns = exchange.pending_txns().clone();
-            // The block that deletes the batches before a cut may still be to come.
+            // The `Advance` that deletes the batches before a cut may not have been executed here yet.
             self.log_start = exchange.log_start().max(self.skipped().next_offset);
         }
     }
@@ -107,7 +108,7 @@ impl Overlay {
         self.custom.holds.first().unwrap_or(self.next_offset).max(self.log_start)
     }
 
-    /// Up to where blocks were skipped.
+    /// The end of the skipped blocks.
     pub fn skipped(&self) -> Boundary {
         self.base.as_ref().map(Tip::boundary).unwrap_or_default()
     }
@@ -157,13 +158,13 @@ impl Overlay {
         self.blocks.get(at).filter(|block| block.first_leaf() <= leaf_index)
     }
 
-    /// The place of the entry that contains `offset`, if it is here.
+    /// The index of the entry that contains `offset`, if it is in memory.
     pub fn place_of(&self, offset: Offset) -> Option<usize> {
         let after = self.entries.partition_point(|timed| timed.entry.base_offset <= offset);
         after.checked_sub(1).filter(|at| self.entries[*at].entry.last_offset() >= offset)
     }
 
-    /// How many bytes all this takes, about.
+    /// The overlay's approximate size in memory.
     pub fn bytes(&self) -> usize {
         self.block_bytes
             + self.entries.len() * ENTRY_BYTES

@@ -1,4 +1,4 @@
-//! Reads a partition's ledger: a cheap clone for gateways, connectors, the anchor and receipts.
+//! Read access to a partition's ledger, for gateways, connectors, the anchor and receipts.
 
 use super::Entry;
 use super::deliveries;
@@ -25,24 +25,25 @@ use waybill_types::{
     OrgId, Outcome, Rules, Signature, Transaction, codec_struct,
 };
 
-/// Reads everything that has been executed. Each answer is of one moment; two answers may be of two.
+/// Reads everything that has been executed. Cheap to clone. Each call sees a consistent state, but the ledger may
+/// advance between calls.
 #[derive(Clone)]
 pub struct Reader {
     pub(super) shared: Arc<Shared>,
 }
 
-/// What the partition and its readers have in common.
+/// State shared between the partition and its readers.
 pub(super) struct Shared {
     pub archive: Archive,
     pub network: NetworkId,
     pub ledger: LedgerId,
     pub cluster: ClusterId,
-    /// Of the first epoch.
+    /// The replicas of the first epoch.
     pub membership: Arc<Membership>,
     pub terms: RwLock<Terms>,
-    /// Held for moments only: nothing reads the disk or hashes under it.
+    /// Only held briefly: never while reading the disk or hashing.
     pub overlay: RwLock<Overlay>,
-    /// No rewrite lies at this leaf or behind it; 0 if there is none at all.
+    /// Every rewrite is in a leaf below this index. 0 if there are no rewrites.
     pub rewritten: AtomicU64,
     pub saved: Mutex<Saved>,
 }
@@ -58,8 +59,8 @@ impl fmt::Debug for Shared {
 pub struct SignedLeaf {
     /// The leaf.
     pub leaf: Leaf,
-    /// The envelope's signature, and the path from the transaction to the envelope's root; none for the first block's
-    /// configuration, which nobody signs: the cluster is named after it.
+    /// The envelope's signature, and the path from the transaction to the envelope's root. `None` for the first block's
+    /// configuration, which is unsigned: the cluster id commits to it.
     pub signed: Option<(Signature, Vec<Digest>)>,
 }
 codec_struct!(SignedLeaf { leaf, signed });
@@ -70,7 +71,7 @@ impl fmt::Debug for Reader {
     }
 }
 
-/// Where the ledger stands.
+/// The ledger's current state.
 impl Reader {
     /// The network.
     pub fn network(&self) -> NetworkId {
@@ -87,12 +88,12 @@ impl Reader {
         self.shared.cluster
     }
 
-    /// Who orders the next block.
+    /// The replicas that order the next block.
     pub fn membership(&self) -> Arc<Membership> {
         self.shared.terms.read().current().membership.clone()
     }
 
-    /// Who orders a height, or has ordered it.
+    /// The replicas that ordered, or will order, a height.
     pub fn membership_at(&self, height: Height) -> Arc<Membership> {
         self.shared.terms.read().at(height).membership.clone()
     }
@@ -117,7 +118,7 @@ impl Reader {
         self.shared.overlay.read().next_offset
     }
 
-    /// Whether there is no batch that is not deleted.
+    /// Whether the log is empty, or all its batches are deleted.
     pub fn is_empty(&self) -> bool {
         let overlay = self.shared.overlay.read();
         overlay.log_start >= overlay.next_offset
@@ -128,7 +129,7 @@ impl Reader {
         self.shared.overlay.read().log_start
     }
 
-    /// What is erased.
+    /// The erased offsets.
     pub fn erasures(&self) -> Erasures {
         self.shared.overlay.read().erasures.clone()
     }
@@ -169,7 +170,7 @@ impl Reader {
         self.shared.overlay.read().latest_certificate.clone()
     }
 
-    /// How many bytes of memory wait to be flushed, about.
+    /// The approximate number of bytes in memory that wait to be flushed.
     pub fn overlay_bytes(&self) -> usize {
         self.shared.overlay.read().bytes()
     }
@@ -177,7 +178,7 @@ impl Reader {
 
 /// Batches.
 impl Reader {
-    /// The batch that contains `offset`, or the next one after it; none from the log's end on.
+    /// The batch that contains `offset`, or else the next one. `None` at or beyond the end of the log.
     pub fn entry_at(&self, offset: Offset) -> Result<Option<Arc<Entry>>, ReadError> {
         let sent = self.timed_entry_at(offset)?.map(|timed| timed.entry);
         Ok(self.as_of_now(sent.into_iter().collect())?.pop())
@@ -209,8 +210,8 @@ impl Reader {
                     break;
                 }
             }
-            // It was flushed, or it is beyond the end. Between the flushed ones and those in memory is no gap: what has
-            // left the memory meanwhile is found in the next round.
+            // The offset was flushed, or is beyond the end. There is no gap between archive and memory: anything
+            // flushed in the meantime is found in the next iteration.
             self.stored_entries(at, wanted, &mut entries)?;
             let skipped_to = self.shared.overlay.read().skipped().next_offset;
             match entries.last() {
@@ -229,12 +230,12 @@ impl Reader {
         Ok(self.as_of_now(sent.into_iter().collect())?.pop())
     }
 
-    /// Bytes of the payloads that are not deleted.
+    /// The total size of the payloads that are not deleted.
     pub fn log_bytes(&self) -> Result<u64, ReadError> {
         Ok(self.bytes_sent_from(self.log_start_offset())?.saturating_sub(self.saved_bytes()?))
     }
 
-    /// Bytes of the batches from an offset on as they were sent.
+    /// The total size of the batches from an offset on, as originally sent.
     pub fn bytes_sent_from(&self, offset: Offset) -> Result<u64, ReadError> {
         // A batch counts as a whole, also if the offset lies within it.
         let Some(first) = self.timed_entry_at(offset)? else { return Ok(0) };
@@ -242,8 +243,8 @@ impl Reader {
         Ok(self.shared.overlay.read().totals.bytes.saturating_sub(before))
     }
 
-    /// From where on a partition is to be kept that keeps so much: all before is older, or more than as many bytes. Kafka deletes
-    /// by segments; this is as if each batch were one.
+    /// The log start that this retention calls for: everything before it is too old or exceeds the size limit. Kafka
+    /// deletes whole segments; this treats each batch as a segment.
     pub fn log_start_by(&self, retention: Retention, now_ms: u64) -> Result<Offset, ReadError> {
         let Some(kept) = retention.bytes.filter(|_| self.is_rewritten()) else {
             return self.tail_start(retention, now_ms);
@@ -253,7 +254,7 @@ impl Reader {
             .max(self.last_bytes(kept)?.min(self.high_watermark())))
     }
 
-    /// The same by the sizes of batches as they were sent.
+    /// Like [`log_start_by`](Self::log_start_by), using the sizes of the batches as originally sent.
     pub fn tail_start(&self, retention: Retention, now_ms: u64) -> Result<Offset, ReadError> {
         let (log_start, end, bytes) = {
             let overlay = self.shared.overlay.read();
@@ -268,21 +269,22 @@ impl Reader {
             None => log_start,
         };
         let by_bytes = match retention.bytes.and_then(|kept| bytes.checked_sub(kept)) {
-            // The first with which more would go than may.
+            // The first batch whose deletion would remove more than the excess.
             Some(excess) => begin(self.first_entry(|so_far| so_far.bytes > excess)?),
             None => log_start,
         };
         Ok(by_time.max(by_bytes).min(self.high_watermark()).max(log_start))
     }
 
-    /// From where on a partition must be kept that keeps so much, as far as everybody can tell by the ledger's time.
+    /// The offset up to which any node may delete at the given ledger time, if it is beyond the log start.
     pub fn log_start_due(&self, now_ms: u64) -> Option<Offset> {
         let overlay = self.shared.overlay.read();
         let due = overlay.marks.due(overlay.config.as_ref()?.retention?, now_ms)?.min(overlay.high_watermark());
         (due > overlay.log_start).then_some(due)
     }
 
-    /// The first batch that is not deleted for which a condition holds that holds for all behind it, too: a search by bisection.
+    /// Binary search for the first undeleted batch that satisfies `holds`, which must then hold for all later batches
+    /// too.
     fn first_entry(&self, holds: impl Fn(Totals) -> bool) -> Result<Option<Arc<Entry>>, ReadError> {
         let (mut low, mut high) = {
             let overlay = self.shared.overlay.read();
@@ -325,7 +327,7 @@ impl Reader {
         Ok(row.into_iter().flatten().find(|timed| timed.entry.last_offset() >= offset))
     }
 
-    /// The run of batches in the archive that begins at `offset`, or with the last batch before it.
+    /// The archived run of batches that starts at `offset`, or else the last run before it.
     fn stored_run(&self, offset: Offset) -> Result<Option<Vec<TimedEntry>>, ReadError> {
         let first = Key::Entries(self.shared.ledger, 0).encode();
         let last = Key::Entries(self.shared.ledger, offset).encode();
@@ -366,13 +368,13 @@ impl Reader {
         Ok(self.row(height)?.map(|row| row.block.header.clone()))
     }
 
-    /// A block as others verify it.
+    /// A block in the form that other nodes can verify.
     pub fn block(&self, height: Height) -> Result<Option<Block>, ReadError> {
         Ok(self.row(height)?.map(|row| row.block.clone()))
     }
 
-    /// Blocks from `first` to at most `last`, as many as have no more than `max_bytes` of bodies and outcomes together,
-    /// but at least one, if it exists.
+    /// Blocks from `first` up to at most `last`, stopping before their bodies and outcomes exceed `max_bytes`. Returns
+    /// at least one if `first` exists.
     pub fn blocks(&self, first: Height, last: Height, max_bytes: usize) -> Result<Vec<Block>, ReadError> {
         let (mut blocks, mut bytes) = (Vec::new(), 0usize);
         for height in first..=last {
@@ -396,7 +398,7 @@ impl Reader {
         Ok(self.signed_leaf(index)?.map(|signed| signed.leaf))
     }
 
-    /// A leaf with the signature of whoever put it on the ledger.
+    /// A leaf with its origin's signature.
     pub fn signed_leaf(&self, index: u64) -> Result<Option<SignedLeaf>, ReadError> {
         let Some(row) = self.row_of_leaf(index)? else { return Ok(None) };
         Ok(Some(row.signed_leaf(index)?.ok_or(ReadError::Corrupt("a block's outcomes"))?))
@@ -418,7 +420,8 @@ impl Reader {
 
     /// The first certificate of this height or above.
     pub fn certificate_covering(&self, height: Height) -> Result<Option<Arc<Certificate>>, ReadError> {
-        // Those in memory are newer than those in the archive, and move there; so memory is looked at first, and counts last.
+        // Read memory first, because certificates move from there to the archive. But prefer an archived one, which is
+        // older.
         let recent = {
             let overlay = self.shared.overlay.read();
             let covering = |certificate: &&Arc<Certificate>| certificate.checkpoint.height >= height;
@@ -432,16 +435,16 @@ impl Reader {
         }
     }
 
-    /// The certificate of an epoch's last height, by that epoch's replicas: none if it is not over, or not certified to its
-    /// end yet. Whoever is still in that epoch learns from it where it ended.
+    /// The certificate of an epoch's last height, signed by that epoch's replicas. `None` if the epoch has not ended or
+    /// its end is not certified yet. It tells a replica that is still in that epoch where it ended.
     pub fn last_of_epoch(&self, epoch: Epoch) -> Result<Option<Arc<Certificate>>, ReadError> {
         let Some(last) = self.shared.terms.read().last_of(epoch) else { return Ok(None) };
         let certificate = self.certificate_covering(last)?;
         Ok(certificate.filter(|certificate| certificate.checkpoint.height == last))
     }
 
-    /// The leaf that began an epoch: the vote with which it was decided, in the last block of the epoch before. None if
-    /// it has not begun, and for the first.
+    /// The leaf that started an epoch: the deciding vote, in the last block of the previous epoch. `None` for the first
+    /// epoch, or one that has not started.
     pub fn leaf_of_epoch(&self, epoch: Epoch) -> Result<Option<u64>, ReadError> {
         let base = self.shared.terms.read().of(epoch).map(|term| term.base).filter(|base| *base > 0);
         let Some(row) = base.map(|base| self.row(base)).transpose()?.flatten() else { return Ok(None) };
@@ -458,7 +461,7 @@ impl Reader {
     }
 
     fn row(&self, height: Height) -> Result<Option<Arc<BlockRow>>, ReadError> {
-        // The global ledger may have blocks that were not executed here: they do not count.
+        // Ignore blocks that the global ledger has stored but this partition has not executed.
         if height > self.executed_height() || height <= self.skipped_height() {
             return Ok(None);
         }
@@ -489,10 +492,10 @@ impl Reader {
     }
 }
 
-/// What was delivered: for each organisation the leaf that first proves it.
+/// Deliveries. Each method returns, per organisation, the first leaf that proves one.
 impl Reader {
-    /// To whom the batch at `offset` was served, by its sender's word ([`Retrieve`](waybill_types::transaction::Retrieve)):
-    /// what others say of somebody else's batch does not count.
+    /// The organisations to which the sender reports having served the batch at `offset`
+    /// ([`Retrieve`](waybill_types::transaction::Retrieve)). Reports by anyone other than its sender are ignored.
     pub fn retrieves(&self, offset: Offset) -> Result<BTreeMap<OrgId, u64>, ReadError> {
         match self.entry_at(offset)?.filter(|entry| entry.base_offset <= offset) {
             Some(entry) => self.delivered(DeliveryKind::Retrieved, Some(&entry.sender), offset),
@@ -505,8 +508,8 @@ impl Reader {
         self.delivered(DeliveryKind::Received, None, offset)
     }
 
-    /// Which organisation's groups have passed `offset` ([`Commit`](waybill_types::transaction::Commit)): the first
-    /// commit, by any group of the organisation, of a higher offset.
+    /// The organisations with a group that has committed past `offset`
+    /// ([`Commit`](waybill_types::transaction::Commit)), each with the first such commit.
     pub fn commits(&self, offset: Offset) -> Result<BTreeMap<OrgId, u64>, ReadError> {
         self.delivered(DeliveryKind::Committed, None, offset)
     }
@@ -521,7 +524,7 @@ impl Reader {
         self.delivered(DeliveryKind::FailedCheck, None, offset)
     }
 
-    /// What readers are waiting for.
+    /// The readers' demands for batches.
     pub fn demands(&self) -> Demands {
         self.shared.overlay.read().demands.clone()
     }
@@ -543,7 +546,7 @@ impl Reader {
                     && (delivery.first..=delivery.last).contains(&offset)
             };
             for found in overlay.deliveries.iter().filter(covers) {
-                // In the order of their leaves: the first counts.
+                // These are in leaf order, and the first one counts.
                 leaves.entry(found.org.clone()).or_insert(found.leaf_index);
             }
             overlay.next_offset
@@ -576,7 +579,7 @@ impl Tiles for Reader {
 }
 
 impl Shared {
-    /// Who begins to order the ledger.
+    /// The ledger's identity and first replicas.
     pub fn ordered_by(&self) -> Cluster {
         Cluster { network: self.network, id: self.cluster, membership: self.membership.clone() }
     }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use waybill_types::{Codec, Offset, OrgId};
 
-/// Batches that are read at a time in a walk over the log.
+/// How many batches a scan of the log reads at a time.
 const AT_ONCE: usize = 1024;
 
 /// Caches [`Reader::saved_bytes`] until the log start moves or another batch is rewritten.
@@ -28,7 +28,8 @@ impl Reader {
         self.shared.rewritten.load(Ordering::Relaxed) > 0
     }
 
-    /// The first offsets of the batches that rewrites from this leaf on have named, and the leaf to ask with next.
+    /// The first offsets of the batches named by rewrites at or after `from_leaf`, and the `from_leaf` for the next
+    /// call.
     pub fn rewritten_since(&self, from_leaf: u64) -> Result<(BTreeSet<Offset>, u64), ReadError> {
         let end = self.shared.rewritten.load(Ordering::Relaxed);
         let mut offsets = BTreeSet::new();
@@ -66,7 +67,7 @@ impl Reader {
     pub(super) fn with_current_payloads(&self, sent: Vec<Arc<Entry>>) -> Result<Vec<Arc<Entry>>, ReadError> {
         let (Some(first), Some(last), true) = (sent.first(), sent.last(), self.is_rewritten()) else { return Ok(sent) };
         let offsets = first.base_offset..=last.base_offset;
-        // Memory first: what leaves it meanwhile is in the archive.
+        // Read memory first, so that a row moving to the archive is not missed.
         let (recent, tree_size) = {
             let overlay = self.shared.overlay.read();
             (overlay.rewrites.clone(), overlay.tree_size)
@@ -95,7 +96,8 @@ impl Reader {
         Ok(bytes)
     }
 
-    /// Where the last `kept` bytes begin, by current sizes. Running totals are of the sizes as sent, so this walks the log.
+    /// The offset at which the last `kept` bytes start, using current sizes. The running totals use the original sizes,
+    /// so this scans the log.
     pub(super) fn last_bytes(&self, kept: u64) -> Result<Offset, ReadError> {
         let mut excess = self.log_bytes()?.saturating_sub(kept);
         let mut begin = self.log_start_offset();

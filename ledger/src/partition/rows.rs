@@ -1,4 +1,4 @@
-//! The values of the partitions' [keys](crate::keys::Key).
+//! The values stored under the partitions' [keys](crate::keys::Key).
 
 use super::{Entry, InTxn, Tip};
 use crate::contract::Snapshot;
@@ -6,18 +6,18 @@ use bytes::Bytes;
 use std::sync::Arc;
 use waybill_types::{Block, Codec, DecodeError, Digest, LedgerId, Offset, codec::Reader, codec_struct};
 
-/// Changes with every change of a row. What another format says is not read, and comes from other nodes where the journal has it no more:
-/// so a release that changes this one has to migrate its rows.
+/// The version of the rows' format: increase it whenever a row changes. Rows in another format are ignored, and must be
+/// fetched from other nodes if the journal no longer has them. So a release that changes this has to migrate its rows.
 const FORMAT: u8 = 6;
-/// How many batches are in one row at most: a row costs far more than a batch in it.
+/// The maximum number of batches per row. A row costs far more than a batch within one.
 pub(super) const ENTRIES_PER_ROW: usize = if cfg!(test) { 3 } else { 64 };
 
-/// What all batches so far come to. Neither ever falls, so both can be searched by bisection.
+/// Running totals over all batches so far. Neither field ever decreases, so both allow binary search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Totals {
-    /// The largest timestamp; the least there is before the first batch.
+    /// The largest timestamp, or `i64::MIN` before the first batch.
     pub max_timestamp_ms: i64,
-    /// Bytes of their payloads.
+    /// The total size of their payloads.
     pub bytes: u64,
 }
 codec_struct!(Totals { max_timestamp_ms, bytes });
@@ -29,7 +29,7 @@ impl Default for Totals {
 }
 
 impl Totals {
-    /// With one batch more.
+    /// The totals after one more batch.
     pub fn with(self, entry: &Entry) -> Self {
         Totals {
             max_timestamp_ms: self.max_timestamp_ms.max(entry.max_timestamp_ms()),
@@ -38,8 +38,9 @@ impl Totals {
     }
 }
 
-/// The state at a height, for [`Key::Applied`](crate::keys::Key::Applied) and
-/// [`Key::Contract`](crate::keys::Key::Contract). The encoding is that of the first, which tells where the second stands.
+/// The state at a height, stored under [`Key::Applied`](crate::keys::Key::Applied) and
+/// [`Key::Contract`](crate::keys::Key::Contract). The encoding here is that of the first row, which gives the height of
+/// the second.
 #[derive(Clone, Debug)]
 pub(super) struct AppliedRow {
     pub tip: Tip,
@@ -56,7 +57,7 @@ impl AppliedRow {
     }
 }
 
-/// Where a chain ends in the archive, and what its batches come to; none if another version wrote it.
+/// Decodes an archived chain's tip and totals. Returns `None` if the row has a different format.
 pub(super) fn applied_tip(row: &[u8]) -> Option<Result<(Tip, Totals), DecodeError>> {
     let row = row.strip_prefix(&[FORMAT])?;
     Some(Codec::from_bytes(&Bytes::copy_from_slice(row)))
@@ -78,15 +79,15 @@ impl BlockRow {
     }
 }
 
-/// An entry, and what all entries up to it come to, itself among them.
+/// An entry, and the running totals up to and including it.
 #[derive(Clone, Debug)]
 pub(super) struct TimedEntry {
     pub entry: Arc<Entry>,
     pub so_far: Totals,
 }
 
-/// The value of [`Key::Entries`](crate::keys::Key::Entries): batches that follow each other. Ledger and base offset of
-/// the first are in the key.
+/// Encodes the value of [`Key::Entries`](crate::keys::Key::Entries): consecutive batches. The ledger and the first base
+/// offset are in the key.
 pub(super) fn entries_row(run: &[TimedEntry]) -> Vec<u8> {
     let mut out = Vec::with_capacity(160 * run.len());
     (run.len() as u32).encode(&mut out);
@@ -110,7 +111,7 @@ pub(super) fn row_entries(ledger: LedgerId, first: Offset, row: &Bytes) -> Resul
     let mut input = Reader::new(row.clone());
     let count = u32::decode(&mut input)? as usize;
     if !(1..=ENTRIES_PER_ROW).contains(&count) {
-        return Err(DecodeError::Invalid("a row of batches has none, or too many"));
+        return Err(DecodeError::Invalid("a row has no batches, or too many"));
     }
     let (mut entries, mut base_offset) = (Vec::with_capacity(count), first);
     for _ in 0..count {
@@ -138,12 +139,12 @@ pub(super) fn row_entries(ledger: LedgerId, first: Offset, row: &Bytes) -> Resul
     Ok(entries)
 }
 
-/// A tile's row is its hashes, one after the other, as `tlog-tiles` serves them.
+/// Encodes a tile as its concatenated hashes, as in C2SP `tlog-tiles`.
 pub(super) fn tile_row(hashes: &[Digest]) -> Vec<u8> {
     hashes.iter().flat_map(|hash| hash.0).collect()
 }
 
-/// The hashes of a tile's row; none if it is no row of hashes.
+/// Decodes a tile's row. Returns `None` if it is not a whole number of hashes.
 pub(super) fn tile_hashes(row: &[u8]) -> Option<Vec<Digest>> {
     let hashes = row.chunks_exact(32);
     if !hashes.remainder().is_empty() {

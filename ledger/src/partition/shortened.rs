@@ -19,12 +19,12 @@ impl Reader {
         Cut::from_bytes(cut).map_err(|_| SnapshotError::Garbled)?.verify(self.ledger(), self.shared.ordered_by(), false)
     }
 
-    /// The cut that the partition has [skipped to](Partition::skip_to) last.
+    /// The last cut that the partition [skipped to](Partition::skip_to).
     pub fn cut(&self) -> Result<Option<Cut>, ReadError> {
         stored_cut(&self.shared.archive, self.ledger())
     }
 
-    /// Its height; 0 if there is none.
+    /// The height of that cut, or 0 if there is none.
     pub fn skipped_height(&self) -> Height {
         self.shared.overlay.read().skipped().height
     }
@@ -36,8 +36,8 @@ pub(super) fn stored_cut(archive: &Archive, ledger: LedgerId) -> Result<Option<C
 }
 
 impl Partition {
-    /// Goes on from a cut, since nobody has the blocks before it any more. False if that would not bring it forward, or a flush is under
-    /// way. The cut's certificate must be durable in the journal.
+    /// Continues from a cut, because no node has the blocks before it any more. Returns false if the cut is not ahead
+    /// of this partition, or a flush is in progress. The cut's certificate must already be durable in the journal.
     pub fn skip_to(&mut self, VerifiedCut { cut, head }: VerifiedCut) -> Result<bool, TableError> {
         let Boundary { height, tree_size, .. } = cut.tip.boundary();
         if height < self.tip.height || height <= self.stable_height || self.is_flushing() {
@@ -47,7 +47,7 @@ impl Partition {
         overlay.tiles = MemoryTiles::new(blank_tiles(tree_size));
         overlay.latest_certificate = Some(Arc::new(cut.certificate.clone()));
         let certificates = cut.ended().map(|end| &end.certificate).chain([&cut.certificate]);
-        // The batches that were executed here go to the archive, too: their payloads have still to be found and removed.
+        // Archive the batches executed here too: their payloads must still be found and removed.
         let flush = Flush {
             tiles: blank_tiles(tree_size).collect(),
             certificates: certificates.cloned().map(Arc::new).collect(),
@@ -69,7 +69,7 @@ impl Partition {
     }
 }
 
-/// Removes a partition's own rows before a cut, as far as it has flushed. It may be running.
+/// Removes a partition's own flushed rows before a cut. The partition may be running.
 pub(crate) fn remove_before(
     archive: &Archive,
     ledger: LedgerId,

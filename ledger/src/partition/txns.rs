@@ -1,7 +1,7 @@
-//! Transactions and producers as readers see them.
+//! Read access to Kafka transactions and producers.
 //!
-//! An entry is stored with the first offset of its transaction, and never changed. How that has ended is looked up when it is read: open
-//! transactions are in the contract's state, aborted ones have a row each, and all others are committed.
+//! An entry is stored with the first offset of its transaction, and never changes. The outcome is looked up on each
+//! read: open transactions are in the contract's state, aborted ones have a row each, and all others are committed.
 
 use super::{Entry, InTxn, ReadError, Reader};
 use crate::archive::Archive;
@@ -84,7 +84,7 @@ impl Reader {
     }
 }
 
-/// What stands for a marker in its entry.
+/// The metadata of the control batch that represents a marker.
 pub(super) fn control_batch(marker: &Marker, origin: NodeId, time_ms: u64) -> Send {
     let time_ms = i64::try_from(time_ms).unwrap_or(i64::MAX);
     let producer = Producer {

@@ -1,4 +1,5 @@
-//! Verifies blocks that someone else has executed, by a quorum's certificate: for catch-up and for the global ledger.
+//! Verifies blocks that other nodes executed against a quorum's certificate. Used for catching up and by the global
+//! ledger.
 
 use super::chain::{Execution, Place, Tip, decode_body};
 use super::error::VerifyError;
@@ -18,7 +19,7 @@ pub struct Verified {
     next_membership: Option<Membership>,
 }
 
-/// A certified block, taken apart.
+/// A certified block, decoded.
 #[derive(Clone, Debug)]
 pub struct VerifiedBlock {
     /// The header.
@@ -27,7 +28,7 @@ pub struct VerifiedBlock {
     pub leaves: Vec<Leaf>,
     /// The indices of the body's envelopes that did not execute.
     pub skipped: Vec<u32>,
-    /// The oldest rules whose programs can decode the body.
+    /// The oldest rules under which the body can be decoded.
     pub rules: Rules,
 }
 
@@ -42,18 +43,18 @@ impl Verified {
         &self.blocks
     }
 
-    /// Who orders the next block, if the epoch ends with the last one.
+    /// The next epoch's replicas, if the last block ends its epoch.
     pub fn next_membership(&self) -> Option<&Membership> {
         self.next_membership.as_ref()
     }
 
-    /// Tip and blocks, for those who keep them.
+    /// Splits this into the tip and the blocks.
     pub fn into_parts(self) -> (Tip, Vec<VerifiedBlock>) {
         (self.tip, self.blocks)
     }
 }
 
-/// Where a chain ends whose blocks need not be here.
+/// The end of a chain of headers, whose blocks may not be stored here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChainEnd {
     /// The last header's height; 0 before the first.
@@ -64,7 +65,7 @@ pub struct ChainEnd {
 codec_struct!(ChainEnd { height, head });
 
 impl ChainEnd {
-    /// Whether a header follows directly, on this ledger.
+    /// Checks that a header belongs to this ledger and directly follows this end.
     fn check_next(self, ledger: LedgerId, header: &Header) -> Result<(), VerifyError> {
         let height = header.height;
         if self.height.checked_add(1) != Some(height) {
@@ -80,8 +81,9 @@ impl ChainEnd {
     }
 }
 
-/// Checks that `headers` continue a chain that ends at `end`, and that `certificate`, by `membership`, is about the last of
-/// them. `tip` says whose chain it is: it may end before. What the blocks hold is not known then, and that is the point.
+/// Checks that `headers` continue the chain from `end`, and that `certificate` is signed by `membership` and covers the
+/// last of them. `tip` only identifies the chain, and may be behind `end`. This reveals nothing about the blocks'
+/// content, as parties-only ledgers require.
 pub fn verify_headers(
     tip: &Tip,
     mut end: ChainEnd,
@@ -106,7 +108,7 @@ pub fn verify_headers(
     Ok(end)
 }
 
-/// Checks that `blocks` continue the chain that ends at `tip`, and that they are those of `headers`, which a quorum has certified.
+/// Checks that `blocks` continue the chain from `tip` and match `headers`, which must already be certified.
 pub fn verify_known(tip: &Tip, blocks: &[Block], headers: &[Header]) -> Result<(Tip, Vec<VerifiedBlock>), VerifyError> {
     let mut tip = tip.clone();
     let mut verified = Vec::with_capacity(blocks.len());
@@ -119,7 +121,7 @@ pub fn verify_known(tip: &Tip, blocks: &[Block], headers: &[Header]) -> Result<(
     Ok((tip, verified))
 }
 
-/// Whether a quorum has signed that the chain of `tip` has this header last.
+/// Checks that a quorum has certified `last` as the head of the chain that `tip` identifies.
 fn check_certificate<'c>(
     tip: &Tip,
     last: &Header,
@@ -137,13 +139,13 @@ fn check_certificate<'c>(
     Ok(checkpoint)
 }
 
-/// Checks that `blocks` continue the chain that ends at `tip`, and that `certificate`, by `membership`, is about the
-/// last of them. It covers the others, since each header names the one before.
+/// Checks that `blocks` continue the chain from `tip`, and that `certificate` is signed by `membership` and covers the
+/// last of them. Through the hash chain it also covers the others.
 ///
-/// Bodies are held against the headers, transactions and outcomes against the tree, times and offsets against what
-/// the bodies lead to. Whether the outcomes are those of the contract is what the quorum vouches for.
+/// Bodies are checked against the headers, transactions and outcomes against the tree, and times and offsets against
+/// the bodies. The contract is not run: the quorum vouches for the outcomes.
 ///
-/// `membership` is that of the epoch which the blocks are of: if the epoch ends, then with the last block.
+/// `membership` is that of the blocks' epoch. Only the last block may end the epoch.
 pub fn verify_range(
     tip: &Tip,
     blocks: &[Block],
@@ -172,7 +174,7 @@ pub fn verify_range(
 }
 
 impl VerifiedBlock {
-    /// Who orders the next block, if the epoch ends with this one.
+    /// The next epoch's replicas, if this block ends its epoch.
     fn next_membership(&self) -> Option<&Membership> {
         self.leaves.iter().find_map(decided).map(|next| &next.membership)
     }
@@ -239,7 +241,8 @@ impl Execution for Recorded<'_> {
     }
 }
 
-/// Whether a contract can have come to this outcome: batches and markers get the next offset, nothing else gets one.
+/// Whether this outcome is possible for the transaction: batches and markers get the next offset, and nothing else gets
+/// one.
 fn may_become(place: &Place, transaction: &Transaction, outcome: Outcome) -> bool {
     match (transaction, outcome) {
         (_, Outcome::Appended { base_offset }) => base_offset == place.next_offset && transaction.offset_count() > 0,

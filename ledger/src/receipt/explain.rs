@@ -1,4 +1,4 @@
-//! A story in sentences, for readers who know nothing of ledgers.
+//! Renders a [`Story`] as sentences, for readers who know nothing about ledgers.
 
 use super::{Event, Level, Story, refusal, utc};
 use waybill_types::Transaction;
@@ -6,7 +6,7 @@ use waybill_types::conditions::Ruling;
 use waybill_types::transaction::Send;
 
 impl Story {
-    /// What happened, in the order of time, and whose word each part is.
+    /// Describes what happened, in time order, and who vouches for each part.
     pub fn explain(&self) -> String {
         let mut events: Vec<_> = self.events.iter().collect();
         events.sort_by_key(|event| event.time_ms);
@@ -23,7 +23,7 @@ impl Story {
     }
 }
 
-/// The first goes on from "By that time,". What others wrote is quoted and escaped.
+/// The sentences for one event. The first continues "By that time,". Text from other parties is quoted and escaped.
 fn sentences(event: &Event) -> Vec<String> {
     let (org, actor) = (&event.org, &event.actor.org);
     let signers_word = || format!("This rests on the word of {actor}.");

@@ -1,4 +1,4 @@
-//! Making a receipt from what a node holds.
+//! Builds a receipt from a node's ledgers.
 
 use super::verify::{VerifyError, verify};
 use super::{Evidence, Level, Note, Proof, Receipt, Step};
@@ -9,10 +9,10 @@ use waybill_types::{
     Certificate, Codec, Digest, Epoch, Leaf, LedgerId, Member, Membership, Offset, OrgId, Transaction,
 };
 
-/// What a source of evidence failed with.
+/// An error from a source of evidence.
 pub type SourceError = Box<dyn std::error::Error + Send + Sync>;
 
-/// One ledger, as far as receipts need it.
+/// The parts of a ledger that receipts need.
 pub trait LedgerSource {
     /// Which ledger it is.
     fn ledger(&self) -> LedgerId;
@@ -20,22 +20,22 @@ pub trait LedgerSource {
     fn signed_leaf(&self, index: u64) -> Result<Option<SignedLeaf>, SourceError>;
     /// The inclusion path of a leaf in the tree of `tree_size` leaves.
     fn inclusion(&self, index: u64, tree_size: u64) -> Result<Option<Vec<Digest>>, SourceError>;
-    /// The first certificate kept whose tree has the leaf.
+    /// The first stored certificate that covers the leaf.
     fn certificate_covering(&self, index: u64) -> Result<Option<Certificate>, SourceError>;
-    /// The leaf that began an epoch; none if it has not begun, and for the first.
+    /// The leaf that started an epoch. `None` for the first epoch, or one that has not started.
     fn leaf_of_epoch(&self, epoch: Epoch) -> Result<Option<u64>, SourceError>;
 }
 
-/// The system ledger, as far as receipts need it.
+/// The parts of the system ledger that receipts need.
 pub trait SystemSource: LedgerSource {
-    /// The leaf that created the topic that has this name now, or had it last, or that gave it the last of its partitions.
+    /// The leaf that created, or last added partitions to, the topic that has this name now or had it last.
     fn topic_created(&self, name: &str) -> Result<Option<u64>, SourceError>;
 }
 
-/// A partition's ledger, as far as receipts need it.
+/// The parts of a partition's ledger that receipts need.
 pub trait Deliveries: LedgerSource {
-    /// What happened to an offset: for each level and organisation the index of the first leaf that says it. Only the
-    /// sender's word counts for what was retrieved and refused.
+    /// The evidence for an offset: the index of the first leaf for each level and organisation. For retrievals and
+    /// refusals, only the sender's reports count.
     fn deliveries(&self, offset: Offset) -> Result<Vec<(Level, OrgId, u64)>, SourceError>;
     /// Before this offset the ledger is cut, and only some evidence is left.
     fn cut_before(&self) -> Offset {
@@ -49,7 +49,7 @@ pub enum ExportError {
     /// No topic of this name was ever created, as far as this node knows.
     #[error("unknown topic {0}")]
     UnknownTopic(String),
-    /// The topic has no such partition, or the ledger given is another one's.
+    /// The topic has no such partition, or the given ledger belongs to another one.
     #[error("topic {topic} has no partition {partition} here")]
     UnknownPartition {
         /// The topic.
@@ -66,11 +66,11 @@ pub enum ExportError {
     /// The ledger is cut here, and this offset's evidence was not kept.
     #[error("offset {0} lies before the cut of this node's ledger: ask a node of its sender or of a receiver")]
     CutOff(Offset),
-    /// It was sent, and no certificate is over it yet: ask again in a moment.
-    #[error("offset {0} is not under a certificate yet")]
+    /// The batch is not certified yet. Retry in a moment.
+    #[error("offset {0} is not certified yet")]
     NotCertified(Offset),
-    /// This node no longer has, or does not have yet, a part that the proof needs.
-    #[error("the ledger {ledger} here lacks {what}")]
+    /// This node lacks a part of the proof: it no longer has it, or does not have it yet.
+    #[error("this node's copy of ledger {ledger} lacks {what}")]
     Missing {
         /// The ledger.
         ledger: LedgerId,
@@ -80,12 +80,12 @@ pub enum ExportError {
     /// The node's storage failed.
     #[error("the ledger cannot be read: {0}")]
     Source(#[from] SourceError),
-    /// What the node holds does not make a valid receipt: its storage is damaged.
-    #[error("the receipt made does not verify: {0}")]
+    /// The node's data does not produce a valid receipt, so its storage is damaged.
+    #[error("the exported receipt does not verify: {0}")]
     DoesNotVerify(#[from] VerifyError),
 }
 
-/// Makes the receipt for one offset in format 1, and verifies it before it is handed out.
+/// Builds and verifies a format 1 receipt for one offset.
 pub fn export(
     genesis: &Genesis,
     system: &dyn SystemSource,
@@ -134,7 +134,7 @@ fn prove_created(
     topic: &str,
 ) -> Result<(Proof, Leaf, Certificate), ExportError> {
     let certificate = system.certificate_covering(index)?;
-    // The node knows of the topic from certified blocks only: a moment later it has the certificate, too.
+    // Nodes only learn of topics from certified blocks, so the certificate will be stored in a moment.
     let certificate = certificate.ok_or_else(|| ExportError::UnknownTopic(topic.to_owned()))?;
     let (proof, leaf) = prove(system, index, certificate.checkpoint.tree_size)?;
     Ok((proof, leaf, certificate))
@@ -166,8 +166,8 @@ fn prove_deliveries(partition: &dyn Deliveries, offset: Offset) -> Result<(Vec<E
     Ok((evidence, certificate))
 }
 
-/// How a ledger came from its first replicas to those who signed the certificate: its steps, and these replicas. Who came on
-/// the way is added to `nodes`.
+/// The steps from a ledger's first replicas to those that signed the certificate, and those replicas. Nodes that joined
+/// along the way are added to `nodes`.
 fn steps<S: LedgerSource + ?Sized>(
     source: &S,
     first: Membership,

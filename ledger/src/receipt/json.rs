@@ -1,4 +1,4 @@
-//! A story for programs. `docs/receipts.md` lists the fields.
+//! Renders a [`Story`] as JSON. `docs/receipts.md` lists the fields.
 
 use super::{Event, Story};
 use serde_json::{Value, json};

@@ -1,22 +1,23 @@
 //! Receipts: files that prove what happened to offsets, and verify offline against the genesis alone.
 //!
-//! `docs/receipt-format.md` specifies both formats, and `compat-tests/receipt/verify.py` implements it independently. A change of what is
-//! accepted here belongs in all three.
+//! `docs/receipt-format.md` specifies both formats, and `compat-tests/receipt/verify.py` is an independent
+//! implementation. Any change to what is accepted must be made in all three.
 //!
 //! | format | holds | written by | read by |
 //! |---|---|---|---|
 //! | 1, text | one offset, with a Merkle path for each entry | [`export()`] | [`verify()`], [`stories`] |
 //! | 2, binary | any offsets of a topic, whose entries share their paths | [`export_bundle`] | [`stories`] |
 //!
-//! # What rests on what
+//! # The chain of trust
 //! Genesis -> system ledger's certificate -> topic's creation -> partition's replicas and first body -> cluster ->
-//! (certificate -> the next epoch's replicas ->) partition's certificate -> leaf -> envelope's signature by the actor's own key.
-//! Checksums only tell a damaged file from a forged one.
+//! (certificate -> the next epoch's replicas ->) partition's certificate -> leaf -> envelope's signature by the actor's
+//! own key. Checksums only distinguish a damaged file from a forged one. A verified receipt yields a [`Story`].
 //!
-//! # What can grow
-//! Asking twice gives the same bytes while the evidence is the same. When more happens to an offset, an entry is added, and the
-//! checkpoint is the first that covers it. An organisation's earliest evidence of a level stays the one that is shown. Where a node has
-//! cut its ledger behind the newest entry, the checkpoint is that of the cut.
+//! # When a receipt changes
+//! Exporting twice gives the same bytes as long as the evidence is the same. New evidence for an offset adds an entry,
+//! and the receipt then uses the first checkpoint that covers it. For each organisation and level, the earliest
+//! evidence is always the one shown. If a node has cut its ledger after the newest entry, the receipt uses the cut's
+//! checkpoint.
 
 mod bundle;
 mod explain;
@@ -59,10 +60,10 @@ use waybill_types::{Leaf, NetworkId, Offset, OrgId, Outcome, Rejection, TopicId,
 /// The largest receipt of format 1 that is read, in bytes.
 pub const RECEIPT_BYTES_MAX: usize = 1 << 20;
 
-/// Everything that a file of format 1 holds. Nothing in it is proved before [`verify`] has said so.
+/// The content of a format 1 file. Untrusted until [`verify`] has accepted it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Receipt {
-    /// The network's name, for people.
+    /// The network's human-readable name.
     pub network_name: String,
     /// The genesis' digest.
     pub network: NetworkId,
@@ -72,36 +73,36 @@ pub struct Receipt {
     pub topic_id: TopicId,
     /// The partition's index.
     pub partition: u32,
-    /// The offset that this is about.
+    /// The offset that the receipt is about.
     pub offset: Offset,
-    /// Who created the topic and owns it.
+    /// The organisation that created and owns the topic.
     pub owner: OrgId,
-    /// How the system ledger came to the epoch of its checkpoint: one step for each epoch behind the first.
+    /// The system ledger's epoch changes up to its checkpoint: one step for each epoch after the first.
     pub system_steps: Vec<Step>,
-    /// The transaction that created the topic, or the last that gave it more partitions.
+    /// The transaction that created the topic, or last added partitions to it.
     pub created: Proof,
-    /// The system ledger's checkpoint over it.
+    /// The system ledger's checkpoint that covers `created`.
     pub system_note: Note,
-    /// How the partition came to the epoch of its checkpoint.
+    /// The partition's epoch changes up to its checkpoint.
     pub partition_steps: Vec<Step>,
     /// What happened to the offset, by level and organisation.
     pub evidence: Vec<Evidence>,
-    /// The partition's checkpoint over it.
+    /// The partition's checkpoint that covers `evidence`.
     pub partition_note: Note,
 }
 
 /// One thing that happened to the offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Evidence {
-    /// What.
+    /// What happened.
     pub level: Level,
-    /// Whom it is about: the sender, or the organisation that retrieved, received, committed or was refused.
+    /// The organisation concerned: the sender, or the one that retrieved, received, committed or was refused.
     pub org: OrgId,
     /// The transaction.
     pub proof: Proof,
 }
 
-/// How far a delivery came, for one organisation. The numbers are in stored keys.
+/// The kind of evidence about a batch, for one organisation. The numbers are part of stored keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Level {
@@ -109,17 +110,17 @@ pub enum Level {
     Sent = 1,
     /// The sender served it on a signed request.
     Retrieved = 2,
-    /// The receiver's connector verified the bytes, and signed that.
+    /// The receiver's connector verified the payload and signed a confirmation.
     Received = 3,
-    /// A consumer group of the receiver passed it.
+    /// A consumer group of the receiver committed past it.
     Committed = 4,
     /// The organisation was refused it.
     Refused = 5,
     /// The topic's owner or its sender had it erased.
     Erased = 6,
-    /// After that the organisation has destroyed its copies, and signed that.
+    /// After the erasure, the organisation confirmed that it destroyed its copies.
     Destroyed = 7,
-    /// The organisation keeps its copies, and has signed why.
+    /// After the erasure, the organisation declared that it keeps its copies, and why.
     Kept = 8,
     /// The sender has replaced the batch's payload by one with fewer records.
     Rewritten = 9,
@@ -166,7 +167,7 @@ impl Level {
         Level::Rejected,
     ];
 
-    /// The transaction whose end a leaf by this organisation proves, and how it has ended.
+    /// If this leaf by `actor` ends a Kafka transaction, returns the transaction and its outcome.
     pub(crate) fn of_txn(leaf: &Leaf, actor: &OrgId) -> Option<(TxnId, Level)> {
         const EXPIRED: Outcome = Outcome::Rejected(Rejection::TxnExpired);
         match &leaf.transaction {
@@ -194,7 +195,7 @@ impl Level {
         matches!(self, Level::Retrieved | Level::Refused | Level::Rewritten | Level::Disputed | Level::Answered)
     }
 
-    /// The word for it, in receipts and in audits.
+    /// The level's name in receipts and audits.
     pub const fn word(self) -> &'static str {
         match self {
             Level::Sent => "sent",

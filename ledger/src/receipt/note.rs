@@ -7,7 +7,7 @@ use waybill_types::{
     Certificate, Checkpoint, ClusterId, DecodeError, Digest, LedgerId, Membership, NetworkId, Signature, TopicId,
 };
 
-/// A cluster has far fewer replicas.
+/// A parsing limit, far above the number of replicas in any cluster.
 const COSIGNATURES_MAX: usize = 255;
 
 /// A signed note.
@@ -15,7 +15,7 @@ const COSIGNATURES_MAX: usize = 255;
 pub struct Note {
     /// What is signed.
     pub checkpoint: Checkpoint,
-    /// By whom.
+    /// The replicas' signatures.
     pub cosignatures: Vec<Cosignature>,
 }
 
@@ -33,13 +33,13 @@ impl Note {
     pub fn new(certificate: &Certificate, membership: &Membership) -> Result<Self, DecodeError> {
         let text = certificate.note(membership)?;
         let mut lines = Lines::new(&text);
-        Note::parse(&mut lines).map_err(|_| DecodeError::Invalid("a certificate is no signed note"))
+        Note::parse(&mut lines).map_err(|_| DecodeError::Invalid("the certificate is not a valid signed note"))
     }
 
-    /// The certificate that this note is, if it is one under `membership`: a quorum of its replicas' signatures, of
-    /// enough different organisations.
+    /// Converts the note to a certificate and verifies it: a quorum of `membership` must have signed, from enough
+    /// distinct organisations.
     pub(super) fn certificate(&self, membership: &Membership) -> Result<Certificate, CertificateError> {
-        // Before the names, which are those of another epoch's replicas then.
+        // Check the epoch first, for a better error: another epoch has other replica names.
         if self.checkpoint.epoch != membership.epoch {
             return Err(CertificateError::WrongEpoch);
         }
@@ -54,7 +54,7 @@ impl Note {
         }
         let certificate = Certificate { checkpoint: self.checkpoint.clone(), signatures };
         certificate.verify(membership)?;
-        // The short hashes of the keys are under no signature: they are right if the certificate's own note has them.
+        // No signature covers the short key hashes, so check them by rebuilding the note from the certificate.
         let same = Note::new(&certificate, membership).is_ok_and(|note| note == *self);
         if same { Ok(certificate) } else { Err(CertificateError::UnknownSigner(0)) }
     }
@@ -68,7 +68,7 @@ impl Note {
         }
     }
 
-    /// Takes a note; it ends before the first line that is no cosignature.
+    /// Parses a note. It ends before the first line that is not a cosignature.
     pub(super) fn parse(lines: &mut Lines<'_>) -> Result<Self, ParseError> {
         let checkpoint = parse_checkpoint(lines)?;
         lines.empty()?;

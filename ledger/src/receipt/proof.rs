@@ -1,4 +1,4 @@
-//! One transaction with its place in a ledger's tree and its actor's signature.
+//! One transaction with its inclusion proof and its actor's signature.
 
 use super::text::{Lines, ParseError, base64, line};
 use super::verify::{BAD_SIGNATURE, NOT_IN_ENVELOPE, NOT_IN_TREE};
@@ -8,10 +8,10 @@ use waybill_types::envelope::EnvelopeHeader;
 use waybill_types::merkle::{leaf_hash, verify_inclusion};
 use waybill_types::{Certificate, Codec, Digest, Leaf, Member, Signature};
 
-/// No tree of ours is higher.
+/// No tree is higher than this.
 const PATH_MAX: usize = 64;
 
-/// A leaf, proved by a checkpoint that is elsewhere.
+/// A leaf and its proofs. The checkpoint that they lead to is stored separately.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proof {
     /// The encoded [`Leaf`].
@@ -27,14 +27,14 @@ pub struct Proof {
 }
 
 impl Proof {
-    /// The leaf and who signed it, if both proofs and the signature hold.
+    /// Verifies both paths and the signature, and returns the leaf and its signer.
     pub(crate) fn verify(&self, certificate: &Certificate, members: &[Member]) -> Result<(Leaf, Member), &'static str> {
         let checkpoint = &certificate.checkpoint;
         let hash = leaf_hash(&self.leaf);
         if !verify_inclusion(&hash, self.index, checkpoint.tree_size, &self.path, &checkpoint.tree_root) {
             return Err(NOT_IN_TREE);
         }
-        let leaf = Leaf::from_bytes(&self.leaf).map_err(|_| "the entry is not a ledger's")?;
+        let leaf = Leaf::from_bytes(&self.leaf).map_err(|_| "the entry does not decode as a ledger entry")?;
         let (header, place) = leaf.origin.as_ref().ok_or("the entry has no actor")?;
         if header.cluster != checkpoint.cluster {
             return Err("the actor signed for another ledger");
@@ -60,7 +60,7 @@ impl Proof {
         }
     }
 
-    /// Takes a proof and the empty line after it.
+    /// Parses a proof and the empty line after it.
     pub(super) fn parse(lines: &mut Lines<'_>) -> Result<Self, ParseError> {
         let leaf = lines.field("entry", "entry")?;
         let leaf = STANDARD.decode(leaf).map_err(|_| lines.expected("base64 of an entry"))?.into();
@@ -81,7 +81,7 @@ impl Proof {
     }
 }
 
-/// The node that has signed an envelope. A node that has lost its key is among `members` once with each of its keys.
+/// The node that signed an envelope. A node whose key was replaced appears in `members` once per key.
 pub(super) fn signer<'a>(
     members: &'a [Member],
     header: &EnvelopeHeader,

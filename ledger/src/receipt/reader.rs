@@ -26,7 +26,7 @@ impl LedgerSource for Reader {
     }
 }
 
-/// Without refusals and the ends of transactions, which a partition does not index: the global ledger has them.
+/// Omits refusals and the ends of transactions, which only the global ledger indexes.
 impl Deliveries for Reader {
     fn deliveries(&self, offset: Offset) -> Result<Vec<(Level, OrgId, u64)>, SourceError> {
         let Some(entry) = self.entry_at(offset)?.filter(|entry| entry.base_offset <= offset && !entry.is_marker())

@@ -1,4 +1,4 @@
-//! What a leaf says about offsets. The index, the cut and the verifier must agree on that.
+//! What a leaf reports about offsets. The index, the cut and the verifier all use this, so that they agree.
 
 use super::Level;
 use crate::contract::RefuseReason;
@@ -16,14 +16,15 @@ pub(crate) struct Report<'a> {
 
 #[derive(Clone, Copy)]
 pub(crate) enum About {
-    /// From the first through the last.
+    /// An inclusive range of offsets.
     Offsets(Offset, Offset),
     /// The whole batch that has this offset.
     Batch(Offset),
 }
 
 impl<'a> Report<'a> {
-    /// What a leaf by `actor` reports. Sends, rewrites and the ends of transactions do not have this shape.
+    /// What a leaf by `actor` reports. Returns `None` for sends, rewrites and the ends of transactions, which are
+    /// handled separately.
     pub fn of(leaf: &'a Leaf, actor: &'a OrgId) -> Option<Self> {
         use About::{Batch, Offsets};
         if leaf.outcome != Outcome::Recorded {

@@ -1,5 +1,5 @@
-//! From one epoch of a ledger to the next: the transaction that decided on the next replicas, under the certificate of the
-//! last height of those before.
+//! A step from one epoch of a ledger to the next: the transaction that decided the new replicas, with the old replicas'
+//! certificate for their last height.
 
 use super::Note;
 use super::proof::Proof;
@@ -9,19 +9,19 @@ use super::verify::{Trusted, VerifyError};
 use crate::epochs::{self, may_follow};
 use waybill_types::{Certificate, Epoch, Leaf, Member, Membership, Reconfiguration};
 
-/// More epochs than any honest ledger has; a file cannot make us work for longer.
+/// More epochs than any honest ledger has. Bounds the work that a file can cause.
 const STEPS_MAX: usize = 1024;
 /// What a step's first line starts with.
 const LABEL: &str = "epoch";
 
-/// How an epoch began.
+/// The proof of an epoch's start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
     /// The epoch that began.
     pub epoch: Epoch,
-    /// The vote with which it was decided.
+    /// The deciding vote.
     pub proof: Proof,
-    /// The checkpoint of the last height of the epoch before.
+    /// The checkpoint of the previous epoch's last height.
     pub note: Note,
 }
 
@@ -34,7 +34,7 @@ impl Step {
         text.push('\n');
     }
 
-    /// Takes the steps that stand here, each with the empty line after it.
+    /// Parses all consecutive steps, each with the empty line after it.
     pub(super) fn parse_all(lines: &mut Lines<'_>) -> Result<Vec<Self>, ParseError> {
         let mut steps = Vec::new();
         while lines.peek()?.split_once(' ').is_some_and(|(label, _)| label == LABEL) {
@@ -51,7 +51,7 @@ impl Step {
     }
 }
 
-/// Follows a ledger from its first replicas through all steps. What is trusted ends with those of the last epoch.
+/// Verifies all steps from a ledger's first replicas on. Afterwards `trusted` holds the last epoch's replicas.
 pub(super) fn follow(steps: &[Step], trusted: &mut Trusted) -> Result<(), VerifyError> {
     steps.iter().try_for_each(|step| take(step, trusted))
 }
@@ -83,17 +83,18 @@ pub(super) fn hand_over(
         height: leaf.height,
         witnesses: Witnesses::new(certificate, &trusted.membership),
     };
-    // Newer keys first: a node that came back with another one speaks with either.
+    // Newer keys first. A node that rejoined with a different key may have signed with either.
     trusted.members.splice(0..0, next.members.iter().cloned().chain(origins));
     trusted.membership = next;
     trusted.handovers.push(handover);
     Ok(())
 }
 
-/// What follows `current`, if the leaf decided on it in the last block that `current` has certified.
+/// The reconfiguration that follows `current`, provided that the leaf decided it in the last block that `current`
+/// certified.
 fn decided(leaf: &Leaf, certificate: &Certificate, current: &Membership) -> Result<Reconfiguration, &'static str> {
     let next = epochs::decided(leaf).ok_or("the entry decides on no replicas")?;
-    // An epoch ends with the block that decides so: its certificate is the last one of the epoch.
+    // An epoch ends with the deciding block, so that block's certificate is the epoch's last.
     if leaf.height != certificate.checkpoint.height {
         return Err("the checkpoint is not that of the epoch's last block");
     }

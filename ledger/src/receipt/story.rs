@@ -1,4 +1,4 @@
-//! What a verified receipt says, in plain words.
+//! [`Story`]: what a verified receipt proves, and its rendering as text.
 
 use super::{Level, utc};
 use crate::contract::RefuseReason;
@@ -13,7 +13,7 @@ use waybill_types::{
     Transaction,
 };
 
-/// What a receipt proves. Only verification makes one.
+/// What a receipt proves. Only verification creates one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Story {
@@ -27,23 +27,23 @@ pub struct Story {
     pub topic_id: TopicId,
     /// The partition's index.
     pub partition: u32,
-    /// The first offset that this is about.
+    /// The first offset that the story covers.
     pub offset: Offset,
-    /// The last. All are of one batch, and each event holds for all of them.
+    /// The last offset. All offsets are in one batch, and each event applies to all of them.
     pub last_offset: Offset,
     /// Who created the topic.
     pub owner: OrgId,
     /// When the topic was created, in milliseconds since 1970.
     pub created_ms: u64,
-    /// What happened; the sender's is the first.
+    /// The events, starting with the send.
     pub events: Vec<Event>,
-    /// The partition's checkpoint that all of it is under.
+    /// The partition's checkpoint that covers all events.
     pub checkpoint: Checkpoint,
     /// Who signed that checkpoint.
     pub witnesses: Witnesses,
-    /// Who signed the system ledger's checkpoint over the topic's creation.
+    /// The signers of the system ledger's checkpoint that covers the topic's creation.
     pub system_witnesses: Witnesses,
-    /// How the replicas of both ledgers changed before that, in order: the system ledger's first.
+    /// The earlier changes of replicas, in order: first the system ledger's, then the partition's.
     pub handovers: Vec<Handover>,
 }
 
@@ -54,13 +54,13 @@ pub struct Handover {
     pub ledger: LedgerId,
     /// The replicas from then on.
     pub members: Vec<Member>,
-    /// The node whose vote made it a quorum.
+    /// The node whose vote completed the quorum.
     pub actor: Member,
     /// When the ledger recorded it, in milliseconds since 1970.
     pub time_ms: u64,
-    /// The last block of those before.
+    /// The last block of the previous replicas.
     pub height: Height,
-    /// Those before who signed that.
+    /// The previous replicas that certified that block.
     pub witnesses: Witnesses,
 }
 
@@ -69,13 +69,14 @@ pub struct Handover {
 pub struct Event {
     /// What happened.
     pub level: Level,
-    /// To or by which organisation.
+    /// The organisation concerned.
     pub org: OrgId,
     /// The node that signed the transaction.
     pub actor: Member,
-    /// By when it had happened, in milliseconds since 1970. The leaf has the time at which it was recorded.
+    /// The latest time at which it can have happened, in milliseconds since 1970. The leaf has the time when it was
+    /// recorded.
     pub time_ms: u64,
-    /// In which block.
+    /// The block that recorded it.
     pub height: Height,
     /// The offsets of the batch, the same in all events of a receipt.
     pub offsets: RangeInclusive<Offset>,
@@ -84,13 +85,13 @@ pub struct Event {
 }
 
 impl Event {
-    /// The receiver's node whose signed request a retrieval has. Under rules 0.1 it has none.
+    /// For a retrieval, the receiver's node that signed the request. `None` under rules 0.1.
     pub fn requested_by(&self) -> Option<NodeId> {
         let Transaction::Retrieve(retrieve) = &self.leaf.transaction else { return None };
         if let Request::Signed(request) = &retrieve.request { Some(request.signer) } else { None }
     }
 
-    /// The batch's transaction, if this event is its sending.
+    /// The batch's Kafka transaction, if this event is its send.
     pub(super) fn txn(&self) -> Option<TxnId> {
         if let Transaction::Send(send) = &self.leaf.transaction { send.txn(&self.org) } else { None }
     }
@@ -105,12 +106,12 @@ pub struct Witnesses {
     pub signatures: usize,
     /// How many replicas order the ledger.
     pub replicas: usize,
-    /// Of how many organisations they are.
+    /// How many organisations those replicas belong to.
     pub replica_organisations: usize,
 }
 
 impl Witnesses {
-    /// Reads them off a certificate that `membership` verified.
+    /// Collects the signers of a certificate that has been verified against `membership`.
     pub(super) fn new(certificate: &Certificate, membership: &Membership) -> Self {
         let signers =
             certificate.signatures.iter().filter_map(|(index, _)| membership.members.get(usize::from(*index)));
@@ -170,7 +171,7 @@ impl Story {
             && !self.events.iter().any(|event| event.level.is_of_txn())
     }
 
-    /// Says where fewer parties were involved than a reader would think.
+    /// Warnings for cases where fewer independent parties were involved than a reader would assume.
     pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
         let before = self.handovers.iter().map(|handover| (handover.ledger_name(), &handover.witnesses));
         let now = [("partition", &self.witnesses), ("system ledger", &self.system_witnesses)];
@@ -356,13 +357,13 @@ impl fmt::Display for Event {
                 write!(f, "by the contract: nobody released it before its deadline")
             }
             Transaction::Decide(decide) => write!(f, "by {org} (node {}): {:?}", actor.node, decide.reason),
-            // `verify` makes no event of anything else.
+            // `verify` creates no events from other transactions.
             other => write!(f, "{org}: {other:?}"),
         }
     }
 }
 
-/// The reason of a refusal, in words.
+/// Describes the reason for a refusal.
 pub fn refusal(reason: u16) -> String {
     let words = match RefuseReason::from_number(reason) {
         Some(RefuseReason::NotAReader) => "the organisation may not read this topic",

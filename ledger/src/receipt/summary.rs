@@ -1,11 +1,11 @@
-//! What a whole receipt proves, on one screen.
+//! A one-screen summary of a whole receipt.
 
 use super::{Level, Story};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use waybill_types::{Offset, OrgId};
 
-/// The stories of one receipt, counted. A single story is shown whole.
+/// Counts of the stories in one receipt. A single story is shown in full.
 #[derive(Debug, Default)]
 pub struct Summary {
     first: Option<Story>,

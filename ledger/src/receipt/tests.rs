@@ -163,7 +163,7 @@ fn every_flipped_bit_under_a_fitting_digest_is_refused() {
     let (genesis, receipt) = receipt(7);
     let text = receipt.to_text();
     for at in 0..text.rfind("digest ").unwrap() {
-        // Each byte in one way, the way moving along: all ways take a minute.
+        // Alter each byte in just one way, rotating through the ways. Trying all of them would take a minute.
         let mut bytes = text.clone().into_bytes();
         bytes[at] ^= 1 << (at % 8);
         let Ok(flipped) = String::from_utf8(bytes) else { continue };

@@ -1,4 +1,4 @@
-//! A receipt as text, and back: one spelling for each receipt.
+//! Renders and parses receipt format 1. Each receipt has exactly one valid text.
 
 use super::note::Note;
 use super::proof::Proof;
@@ -11,7 +11,7 @@ use waybill_types::digest::Hasher;
 use waybill_types::{DecodeError, Digest, NetworkId, OrgId, TopicId};
 
 const TITLE: &str = "waybill-receipt@v1";
-/// More than any honest receipt has; a file cannot make us work for longer.
+/// More than any honest receipt has. Bounds the work that a file can cause.
 const EVIDENCE_MAX: usize = 1024;
 
 /// Where and why a file is not a receipt.
@@ -20,21 +20,21 @@ pub enum ParseError {
     /// More bytes than a receipt can have.
     #[error("the file is larger than any receipt")]
     TooLarge,
-    /// A line is not what must stand there.
+    /// A line has unexpected content.
     #[error("line {line}: expected {expected}")]
     Line {
         /// The line, from 1.
         line: usize,
-        /// What must stand there.
+        /// What was expected.
         expected: &'static str,
     },
-    /// The digest in the last line is not that of the lines before.
-    #[error("the file was altered or damaged: its digest does not fit its content")]
+    /// The digest in the last line does not match the preceding lines.
+    #[error("the file was altered or damaged: its digest does not match its content")]
     Altered,
-    /// The content is spelled in a way that no receipt is.
+    /// The text is not the canonical form of its content.
     #[error("the file is not in the canonical form of a receipt")]
     NotCanonical,
-    /// A file of format 2 breaks its encoding.
+    /// A format 2 file has an invalid encoding.
     #[error("{0}")]
     Encoding(#[from] DecodeError),
 }
@@ -68,7 +68,7 @@ impl Receipt {
         }
         let mut lines = Lines::new(text);
         let receipt = parse_lines(&mut lines)?;
-        // Bases, numbers and labels have several spellings; a receipt has one.
+        // Base64, numbers and labels can be spelled in several ways. Accept only the canonical one.
         if receipt.to_text() == text { Ok(receipt) } else { Err(ParseError::NotCanonical) }
     }
 }
@@ -188,12 +188,12 @@ impl<'a> Lines<'a> {
         Lines { all: text, rest: text, number: 0 }
     }
 
-    /// The error that the line just read is not `expected`.
+    /// An error saying that the line just read is not `expected`.
     pub(super) fn expected(&self, expected: &'static str) -> ParseError {
         ParseError::Line { line: self.number, expected }
     }
 
-    /// The next line, which stays.
+    /// The next line, without consuming it.
     pub(super) fn peek(&self) -> Result<&'a str, ParseError> {
         let end = self.rest.find('\n');
         let end = end.ok_or(ParseError::Line { line: self.number + 1, expected: "a line ended by a newline" })?;

@@ -1,20 +1,21 @@
-//! The times of one delivery, in the order in which its steps happen.
+//! Adjusts the times of one delivery to the order in which its steps really happen.
 //!
 //! Sender and receiver report independently, so their reports reach the ledger in any order. A leaf's time only says "no later than".
 //! Such a bound stays true when it is raised, and an undisputed `Receive` bounds the retrieval too.
 
 use super::{Event, Level};
 
-/// Takes the times at which one organisation's retrieved, received and committed were recorded, and returns bounds that never fall.
+/// Takes the recorded times of one organisation's retrieved, received and committed events, and returns upper bounds
+/// that never decrease.
 pub(crate) fn reconcile([retrieved, received, committed]: [Option<u64>; 3], is_disputed: bool) -> [Option<u64>; 3] {
     let at_least = |time: Option<u64>, earlier: Option<u64>| time.and(time.max(earlier));
     let retrieved = retrieved.map(|time| time.min(received.filter(|_| !is_disputed).unwrap_or(time)));
     let received = at_least(received, retrieved);
-    // A commit lowers nothing: a group can skip records that it has never read.
+    // A commit does not bound the earlier steps: a group can skip records that it never read.
     [retrieved, received, at_least(committed, received.or(retrieved))]
 }
 
-/// The same for all organisations among events that are sorted by level and organisation.
+/// Applies [`reconcile`] to every organisation. `events` must be sorted by level and organisation.
 pub(super) fn reconcile_events(events: &mut [Event]) {
     const STEPS: [Level; 3] = [Level::Retrieved, Level::Received, Level::Committed];
     for index in 0..events.len() {

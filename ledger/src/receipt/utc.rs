@@ -1,4 +1,4 @@
-//! Ledger time for people: ISO 8601 in UTC, with milliseconds.
+//! Formats and parses ledger time as ISO 8601 in UTC, with milliseconds.
 
 const MS_PER_DAY: u64 = 86_400_000;
 
@@ -10,7 +10,7 @@ pub fn utc(time_ms: u64) -> String {
     format!("{year:04}-{month:02}-{day:02}T{hours:02}:{minutes:02}:{seconds:02}.{:03}Z", ms % 1_000)
 }
 
-/// The same back: `2023-11-14`, `2023-11-14T22:13Z`, `2023-11-14T22:13:20Z` and `2023-11-14T22:13:20.000Z` are known.
+/// Parses `2023-11-14`, `2023-11-14T22:13Z`, `2023-11-14T22:13:20Z` or `2023-11-14T22:13:20.000Z`.
 pub fn parse_utc(text: &str) -> Option<u64> {
     let digits = |text: &str, length: usize| {
         let valid = text.len() == length && text.bytes().all(|byte| byte.is_ascii_digit());
@@ -27,7 +27,7 @@ pub fn parse_utc(text: &str) -> Option<u64> {
     let (hours, minutes) = (digits(clock.next()?, 2)?, digits(clock.next()?, 2)?);
     let seconds = clock.next().map_or(Some(0), |seconds| digits(seconds, 2))?;
     let is_time = date.next().is_none() && clock.next().is_none() && hours < 24 && minutes < 60 && seconds < 60;
-    // Of the days that the year can begin with, the one that comes out as this date.
+    // Search the days around that year for the one with this date.
     let first = year.checked_sub(1970)? * 365;
     let day = (first..first + 900).find(|days| is_time && civil(*days) == (year, month, day))?;
     Some(day * MS_PER_DAY + hours * 3_600_000 + minutes * 60_000 + seconds * 1_000 + ms)

@@ -1,4 +1,4 @@
-//! From a receipt's text to its story, trusting the genesis alone.
+//! Verifies a receipt's text and returns its [`Story`], trusting only the genesis.
 
 use super::step::follow;
 use super::story::{Event, Handover, Story, Witnesses};
@@ -20,27 +20,27 @@ pub(super) const BAD_SIGNATURE: &str = "the actor's signature does not verify";
 const BAD_REQUEST: &str = "the receiver has not signed a request for these offsets";
 const ONE_SENDER: &str = "a receipt starts with one sender";
 
-/// Why a file proves nothing.
+/// Why a receipt is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VerifyError {
     /// Reading it failed.
     #[error("it cannot be read: {0}")]
     Unreadable(String),
-    /// The file is no receipt, or was altered.
+    /// The file is not a receipt, or was altered.
     #[error("not a receipt: {0}")]
     Text(#[from] ParseError),
-    /// The receipt is of another network than the genesis.
-    #[error("the receipt is of network {found}, the genesis of network {expected}")]
+    /// The receipt and the genesis belong to different networks.
+    #[error("the receipt belongs to network {found}, but the genesis to network {expected}")]
     OtherNetwork {
         /// The genesis' network.
         expected: String,
-        /// The receipt's.
+        /// The receipt's network.
         found: String,
     },
-    /// A checkpoint of another ledger than it must be.
-    #[error("the checkpoint of {0} is of another ledger")]
+    /// A checkpoint belongs to the wrong ledger.
+    #[error("the checkpoint of {0} belongs to a different ledger")]
     OtherLedger(LedgerId),
-    /// A checkpoint's signatures do not make a certificate.
+    /// A checkpoint's signatures do not form a valid certificate.
     #[error("the checkpoint of {ledger}: {reason}")]
     Certificate {
         /// The ledger.
@@ -48,7 +48,7 @@ pub enum VerifyError {
         /// What is wrong.
         reason: CertificateError,
     },
-    /// An entry's proof does not hold, or the entry does not say what its section says.
+    /// An entry's proof is invalid, or the entry does not match its section.
     #[error("{section}: {reason}")]
     Evidence {
         /// Which part of the file.
@@ -81,7 +81,7 @@ impl VerifyError {
     }
 }
 
-/// Checks a receipt of format 1 and tells its story. `genesis` is all that is trusted.
+/// Verifies a format 1 receipt and returns its story. Only `genesis` is trusted.
 pub fn verify(text: &str, genesis: &Genesis) -> Result<Story, VerifyError> {
     let receipt = Receipt::parse(text)?;
     let network = genesis.network_id();
@@ -153,7 +153,7 @@ impl Created {
         })
     }
 
-    /// The story that proved events tell. They are sorted by level and organisation.
+    /// Builds the story from verified events, which must be sorted by level and organisation.
     pub(super) fn story(
         &self,
         partition: &Trusted,
@@ -184,13 +184,13 @@ impl Created {
     }
 }
 
-/// What is believed of one ledger, by all that was verified so far.
+/// What has been verified about one ledger so far.
 #[derive(Debug)]
 pub(super) struct Trusted {
     pub(super) ledger: LedgerId,
     pub(super) network: NetworkId,
     pub(super) cluster: ClusterId,
-    /// Who orders it in the epoch that we have come to.
+    /// Its replicas in the epoch reached so far.
     pub(super) membership: Membership,
     /// Every node that may have signed a transaction, with its keys.
     pub(super) members: Vec<Member>,
@@ -211,7 +211,8 @@ impl Trusted {
         }
     }
 
-    /// Checks the receiver's request in a `Retrieve`, if it has one. The contract has done so too, but that is the replicas' word.
+    /// Checks the receiver's request in a `Retrieve`, if it has one. The contract checked it too, but relying on that
+    /// would mean trusting the replicas.
     pub(super) fn check_request(&self, leaf: &Leaf, actor: &Member) -> Result<(), &'static str> {
         let Transaction::Retrieve(retrieve) = &leaf.transaction else { return Ok(()) };
         let Some(signed) = retrieve.signed_request(self.network, self.ledger, actor.node) else { return Ok(()) };
@@ -222,7 +223,7 @@ impl Trusted {
         if holds { Ok(()) } else { Err(BAD_REQUEST) }
     }
 
-    /// The certificate that a note is, of this ledger and by its replicas.
+    /// Converts a note to a certificate, checking that it is for this ledger and signed by its replicas.
     pub(super) fn certified(&self, note: &Note) -> Result<Certificate, VerifyError> {
         let (checkpoint, ledger) = (&note.checkpoint, self.ledger);
         if (checkpoint.network, checkpoint.ledger, checkpoint.cluster) != (self.network, ledger, self.cluster) {
@@ -242,7 +243,7 @@ fn check_topic(receipt: &Receipt, topic: &Topic) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// What a proved entry says of all these offsets. The first event must be the sending.
+/// The event that a verified entry proves for all of these offsets. The first event must be the send.
 pub(super) fn event(
     leaf: Leaf,
     actor: Member,
@@ -276,7 +277,7 @@ pub(super) fn event(
         }
     };
     if !fits {
-        return Err("the entry is not about this offset, or not by whom it must be");
+        return Err("the entry is not about this offset, or has the wrong signer");
     }
     let org = org.clone();
     Ok(Event { level, org, actor, time_ms: leaf.time_ms, height: leaf.height, offsets, leaf })

@@ -1,4 +1,4 @@
-//! Votes for the next epoch's replicas: whose count, how often, for what, and that the state remembers them.
+//! Votes for the next epoch's replicas: whose votes count, how often and for what, and that they are part of the state.
 
 use super::super::{Cluster, Contract, Snapshot};
 use super::*;

@@ -1,4 +1,4 @@
-//! Equivocations that are brought to a contract: what counts, how often, and that the state remembers it.
+//! Proofs of equivocation: which are accepted, how often, and that they are part of the state.
 
 use super::super::{Cluster, Contract, Snapshot};
 use super::*;
@@ -159,7 +159,7 @@ fn a_replica_answers_for_each_epoch_with_the_key_that_it_had_in_it() {
         }
         for proof in [
             proof_by(STRANGER, 3, EPOCH + 1),
-            // It has left, and its signatures of that time still speak.
+            // It has left, but its earlier signatures are still evidence.
             proof_by(WITNESS, 3, EPOCH),
             proof_by(OWNER, 0, EPOCH),
             proof_by(OWNER, 0, EPOCH + 1),

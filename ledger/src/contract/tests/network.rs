@@ -1,4 +1,4 @@
-//! Who is in the network decides who orders its ledgers.
+//! Changes to the network's members, and their effect on each ledger's replicas.
 
 use super::*;
 use crate::contract::SystemState;

@@ -1,4 +1,4 @@
-//! Topics come, are found, and go.
+//! Creating, finding and deleting topics.
 
 use super::super::system::{
     PARTITIONS_PER_TOPIC_MAX, SETTING_BYTES_MAX, SystemEvent, SystemState, TOPIC_BYTES_PER_ORGANISATION_MAX,

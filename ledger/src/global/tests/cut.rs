@@ -1,4 +1,4 @@
-//! Ledgers without their first blocks: what goes, what can still be proved, and how other nodes go on from there.
+//! Cut ledgers: what is removed, what can still be proved, and how other nodes continue from a cut.
 
 use super::parties::{headers, tell, tells_of_batches, told};
 use super::*;

@@ -1,4 +1,4 @@
-//! Ledgers that change hands: their later blocks count under the replicas that their own blocks have named.
+//! Ledgers whose replicas change: later blocks are verified against the replicas that the ledger's own blocks name.
 
 use super::*;
 use crate::global::keys::Key;

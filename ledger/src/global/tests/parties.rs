@@ -1,4 +1,4 @@
-//! Ledgers whose blocks are for their parties: what the others see, and what the parties have for themselves.
+//! Parties-only ledgers: what other nodes see, and what the parties keep for themselves.
 
 use super::*;
 use crate::partition::VerifyError;

@@ -1,4 +1,4 @@
-//! The network goes on to newer rules.
+//! The network switches to newer rules.
 
 use super::*;
 use waybill_types::{Reconfiguration, Rules};

@@ -1,4 +1,4 @@
-//! Appending and reading while nothing goes wrong; and what happens when the disk does.
+//! Appending and reading, normally and when the disk fails.
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::Command;

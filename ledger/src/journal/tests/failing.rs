@@ -1,4 +1,4 @@
-//! A disk that refuses: the process ends at once, with a line that says what, and tells nobody that a record is durable.
+//! A failing disk: the process aborts at once, logs the reason, and never reports the record as durable.
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, Output};
@@ -23,7 +23,7 @@ fn append_refused_at(step: Step) {
     println!("memory {:?}", journal.memory());
     let (send, receive) = mpsc::channel();
     journal.append(STREAM, vec!["a vote".into()], move |_| send.send(()).unwrap()).unwrap();
-    // It ends when the process does, or with the lie.
+    // This returns only if the record is wrongly reported as durable. Otherwise the process aborts.
     receive.recv().unwrap();
     println!("told that it is durable");
 }

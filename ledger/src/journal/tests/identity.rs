@@ -1,4 +1,4 @@
-//! Which journal it is: kept as long as it lives, and never that of another.
+//! A journal's id is unique, and stays the same for as long as the journal exists.
 
 use super::*;
 
@@ -28,6 +28,6 @@ fn an_id_that_is_none_is_an_error_and_nothing_is_made_in_its_place() {
     let dir = TempDir::new().unwrap();
     drop(open(dir.path()).unwrap());
     fs::write(dir.path().join("id"), "0123").unwrap();
-    assert!(open(dir.path()).unwrap_err().to_string().contains("not the id of a journal"));
+    assert!(open(dir.path()).unwrap_err().to_string().contains("invalid journal id"));
     assert_eq!(fs::read(dir.path().join("id")).unwrap(), b"0123");
 }

@@ -1,4 +1,4 @@
-//! Records that are of use without each other: segments may be missing or damaged, and go in any order.
+//! Journals of independent records: segments may be missing or damaged, and can be removed in any order.
 
 use super::*;
 

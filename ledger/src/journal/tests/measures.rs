@@ -1,4 +1,4 @@
-//! What the journal tells the metrics, which dashboards and alarms rely on; and through them, when it syncs.
+//! The journal's metrics, which dashboards and alerts rely on. They also show when it syncs.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,5 @@
-//! Random appends, random crashes: what was synced is there, what was not is there up to some point, nothing else ever is.
+//! Random appends and crashes: all synced records survive, a prefix of the unsynced ones does, and nothing else ever
+//! appears.
 
 use proptest::prelude::*;
 

@@ -1,4 +1,4 @@
-//! Removal of segments and the second life of their files.
+//! Removing segments and reusing their files.
 
 use super::*;
 

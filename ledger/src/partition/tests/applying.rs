@@ -1,4 +1,4 @@
-//! What becomes of bodies, the odd ones too, and of certificates.
+//! Applying bodies, including unusual ones, and certificates.
 
 use super::super::{ApplyError, CertifiedError, Partition};
 use super::fixture::*;

@@ -1,4 +1,4 @@
-//! A topic's own contract: its verdicts, holds and faults, and that every replica comes to the same.
+//! A topic's WebAssembly contract: its verdicts, holds and faults, and that every replica gets the same result.
 
 use super::fixture::*;
 use super::txns::{certify, upgraded};

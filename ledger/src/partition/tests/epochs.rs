@@ -1,4 +1,4 @@
-//! A ledger that changes hands: the block that ends an epoch, its certificate, and what must hold across it.
+//! A ledger whose replicas change: the block that ends an epoch, its certificate, and the invariants across it.
 
 use super::super::{CertifiedError, OpenError, Partition, Tip, VerifyError, verify_range};
 use super::fixture::*;

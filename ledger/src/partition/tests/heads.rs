@@ -1,4 +1,4 @@
-//! Going on from a snapshot: the same as with all the history, and nothing that a quorum has not certified.
+//! Continuing from a snapshot gives the same results as the full history, and only certified state is accepted.
 
 use super::super::SnapshotError;
 use super::fixture::*;
@@ -26,7 +26,7 @@ fn a_head_comes_to_the_same_blocks_and_checkpoints_as_the_whole_ledger() {
     let snapshot = replica.reader.snapshot().unwrap();
     let (mut head, certificate) = newcomer.reader.follow(&snapshot, &membership(), INTERVAL).unwrap();
     assert_eq!((head.tip(), certificate.checkpoint.height), (replica.partition.tip(), 5));
-    // A repetition that only who knows the producers takes for one, a commit, and a block at which a checkpoint falls.
+    // A duplicate that can only be detected with the producers' state, a commit, and a block with a checkpoint.
     let producer = Producer { id: 3, epoch: 0, base_sequence: 5, txn_number: None };
     for transactions in [vec![send_as(OWNER, 1, producer)], vec![commit(2)], vec![send(OWNER, 1)], vec![]] {
         let envelopes = if transactions.is_empty() { vec![] } else { vec![(OWNER, transactions)] };

@@ -237,7 +237,7 @@ fn a_body_that_is_not_the_blocks_is_not_handed_on_as_leaves() {
     assert!(error.contains("another block's body"), "{error}");
 }
 
-/// Rows move from memory to sled under the readers' eyes.
+/// Rows move from memory to the archive while readers read them.
 #[test]
 fn readers_see_no_gap_while_blocks_are_applied_and_flushed() {
     let (mut replica, mut bodies) = (Replica::started(), Bodies::default());

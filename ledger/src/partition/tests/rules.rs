@@ -1,4 +1,4 @@
-//! A ledger that goes on to newer rules.
+//! A ledger that switches to newer rules.
 
 use super::super::{ApplyError, Partition};
 use super::fixture::*;

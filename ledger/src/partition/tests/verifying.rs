@@ -1,4 +1,4 @@
-//! Blocks that others have executed are taken over with a quorum's certificate, or not at all.
+//! Blocks that other nodes executed are only accepted with a quorum's certificate.
 
 use super::super::{Tip, VerifyError, verify_range};
 use super::fixture::*;

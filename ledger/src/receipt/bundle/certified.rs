@@ -38,7 +38,7 @@ codec_struct!(Certified { epoch, height, head, time_ms, tree_size, tree_root, st
 pub(crate) struct Extract {
     pub height: Height,
     pub time_ms: u64,
-    /// The index of the envelope's first transaction in the ledger's tree.
+    /// The leaf index of the envelope's first transaction.
     pub first_leaf: u64,
     pub origin: NodeId,
     pub incarnation: u64,
@@ -46,14 +46,14 @@ pub(crate) struct Extract {
     pub count: u32,
     pub signature: Signature,
     pub entries: Vec<Entry>,
-    /// From the entries' transactions to the root that the origin has signed.
+    /// The path from the entries' transactions to the root that the origin signed.
     pub branch: Vec<Digest>,
 }
 codec_struct!(Extract { height, time_ms, first_leaf, origin, incarnation, number, count, signature, entries, branch });
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
-    /// In its envelope, from 0.
+    /// The transaction's index in its envelope.
     pub place: u32,
     pub transaction: Transaction,
     pub outcome: Outcome,
@@ -103,7 +103,7 @@ impl Certified {
 }
 
 impl Extract {
-    /// Of the leaf with this index alone; none if it was in no envelope.
+    /// An extract of just this leaf. `None` if the leaf was not in an envelope.
     pub fn of_leaf(index: u64, SignedLeaf { leaf, signed }: SignedLeaf) -> Option<Self> {
         let Leaf { height, time_ms, origin, transaction, outcome } = leaf;
         let ((EnvelopeHeader { origin, incarnation, number, count, .. }, place), (signature, branch)) =
@@ -112,7 +112,7 @@ impl Extract {
         Some(Extract { height, time_ms, first_leaf, origin, incarnation, number, count, signature, entries, branch })
     }
 
-    /// Of those among ascending leaves that an excerpt has.
+    /// An extract of the `wanted` leaves (in ascending order) that the excerpt contains.
     pub fn of_excerpt(excerpt: Excerpt, wanted: &[u64]) -> Self {
         let Excerpt { height, time_ms, first_leaf, envelope, outcomes } = excerpt;
         let (EnvelopeHeader { origin, incarnation, number, count, .. }, signature) =
@@ -140,7 +140,7 @@ impl Extract {
         let Extract { height, time_ms, first_leaf, .. } = *self;
         self.entries.iter().cloned().map(move |Entry { place, transaction, outcome }| {
             let leaf = Leaf { height, time_ms, origin: Some((header, place)), transaction, outcome };
-            // No tree has a leaf at the largest index.
+            // Saturating is safe: no tree has a leaf at the largest index.
             (first_leaf.saturating_add(place.into()), leaf)
         })
     }

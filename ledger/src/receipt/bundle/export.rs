@@ -10,18 +10,19 @@ use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 use waybill_types::{Codec, Epoch, LedgerId, Offset};
 
-/// Which offsets a bundle is about.
+/// The offsets that a bundle covers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Selection {
     /// The topic's name.
     pub topic: String,
     /// One partition; all if none.
     pub partition: Option<u32>,
-    /// Of each partition. Those without evidence here are left out: markers, what is cut off, and what is not certified yet.
+    /// The offsets in each partition. Those without evidence here are omitted: markers, and batches that are cut off or
+    /// not certified yet.
     pub offsets: RangeInclusive<Offset>,
 }
 
-/// Hands a receipt of format 2 to `write` piece by piece, each verified first. Nothing is written unless there is some evidence.
+/// Streams a format 2 receipt to `write`, verifying each piece first. Writes nothing if there is no evidence.
 pub fn export_bundle(
     global: &GlobalLedger,
     selection: &Selection,
@@ -44,7 +45,7 @@ pub fn export_bundle(
     for ledger in known.topic.ledgers().filter(|ledger| partition.is_none_or(|only| only == ledger.partition)) {
         let view = global.view(ledger);
         is_cut |= (0..view.cut_before()).contains(&first);
-        // Fixed now, or a busy partition would never end.
+        // Fix the end now, or the export of a busy partition would never finish.
         let last = last.min(global.head(ledger).map_or(0, |tip| tip.next_offset) - 1);
         let mut cursor = Cursor { view, next: first, last, newest_leaf: 0 };
         while let Some(section) = cursor.next_section(verifier.epoch_of(ledger.partition))? {
@@ -62,12 +63,12 @@ pub fn export_bundle(
     }
 }
 
-/// How far one partition is exported.
+/// The progress of one partition's export.
 struct Cursor<'a> {
     view: LedgerView<'a>,
     next: Offset,
     last: Offset,
-    /// Of the sections so far. Later checkpoints cover it too, so that epochs never go back.
+    /// The newest leaf in the sections so far. Later checkpoints must cover it too, so that epochs never go back.
     newest_leaf: u64,
 }
 
@@ -102,7 +103,7 @@ impl Cursor<'_> {
             last: span.last,
             leaves: span.leaves().filter(|index| *index < tree_size).collect(),
         };
-        // A span's oldest leaf is the sending.
+        // A span's oldest leaf is its `Send`.
         let claims = spans.iter().map(claim).take_while(|claim| !claim.leaves.is_empty()).collect();
         let extracts = view.map_excerpts(&leaves, |excerpt| Extract::of_excerpt(excerpt, &leaves))?;
         let extracts = extracts.ok_or_else(|| missing(view, "an entry"))?;

@@ -1,4 +1,4 @@
-//! A bundle's outer form: a title, then frames of length, body and checksum. An empty body ends the file.
+//! A bundle's framing: a title, then frames of length, body and checksum. An empty body ends the file.
 
 use crate::receipt::{ParseError, VerifyError};
 use bytes::Bytes;
@@ -10,7 +10,8 @@ pub(crate) const TITLE: &[u8] = b"waybill-receipt@v2\n";
 /// The largest body. It bounds a verifier's memory.
 pub(super) const FRAME_BYTES_MAX: usize = 4 << 20;
 
-/// Each covers the one before, so that a lost frame is noticed. It guards against damage only.
+/// Each checksum also covers the previous one, so that a missing frame is detected. It guards against damage, not
+/// forgery.
 type Checksum = [u8; 8];
 
 fn checksum(previous: Checksum, body: &[u8]) -> Checksum {
@@ -55,7 +56,7 @@ pub(crate) struct FrameReader<R> {
 }
 
 impl<R: Read> FrameReader<R> {
-    /// `input` stands behind the title.
+    /// `input` must be positioned just after the title.
     pub fn new(input: R) -> Self {
         FrameReader { input, checksum: Checksum::default() }
     }
@@ -96,7 +97,7 @@ pub(super) fn decode<T: Codec>(bytes: &Bytes) -> Result<T, ParseError> {
     Ok(T::from_bytes(bytes)?)
 }
 
-/// An altered bundle with the checksums that a forger would give it.
+/// Recomputes the checksums of an altered bundle, as a forger would.
 #[cfg(feature = "fuzzing")]
 pub(crate) fn with_checksums(file: &[u8]) -> Vec<u8> {
     let frames = Bytes::copy_from_slice(file.get(TITLE.len()..).unwrap_or_default());

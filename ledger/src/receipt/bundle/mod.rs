@@ -1,5 +1,6 @@
-//! Format 2: a [`Head`] that proves the topic, then [`Section`]s with the evidence of a few hundred batches each. Both sides hold one
-//! section at a time, so a bundle of any size takes the same memory.
+//! Receipt format 2 (a *bundle*): a [`Head`] that proves the topic, then [`Section`]s with the evidence for a few
+//! hundred batches each. Writer and verifier hold one section at a time, so memory use does not depend on the bundle's
+//! size.
 //!
 //! Whatever a verifier can derive is left out: the ledger's identity, the roots of envelopes, levels and organisations.
 
@@ -26,9 +27,9 @@ use waybill_types::{NetworkId, Offset, codec_struct};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Head {
     pub network: NetworkId,
-    /// The vote that ended each epoch of the system ledger before that of `created`.
+    /// The votes that ended the system ledger's epochs before that of `created`.
     pub steps: Vec<Certified>,
-    /// The transaction that created the topic, or the last that gave it more partitions.
+    /// The transaction that created the topic, or last added partitions to it.
     pub created: Certified,
 }
 codec_struct!(Head { network, steps, created });
@@ -40,7 +41,7 @@ pub(super) struct Section {
     /// The votes that ended epochs since the partition's previous section.
     pub steps: Vec<Certified>,
     pub evidence: Certified,
-    /// Ascending by partition and offset through the whole file, so that no offset counts twice.
+    /// Sorted by partition and offset across the whole file, so that no offset is counted twice.
     pub claims: Vec<Claim>,
 }
 codec_struct!(Section { partition, steps, evidence, claims });

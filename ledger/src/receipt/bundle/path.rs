@@ -1,4 +1,4 @@
-//! One Merkle path for many leaves: the roots of the largest subtrees that have none of them.
+//! One Merkle path for many leaves: the roots of the largest subtrees that contain none of them.
 //!
 //! The tree is walked depth first. The left half comes first, unless it has none of the leaves. For a single leaf that gives the
 //! inclusion path of RFC 6962.
@@ -7,7 +7,7 @@ use std::ops::Range;
 use waybill_types::Digest;
 use waybill_types::merkle::{node_hash, split_point};
 
-/// The subtrees whose roots make the path of these leaves, which ascend and lie in a tree of `size`.
+/// The subtrees whose roots form the path for these leaves, which must be ascending and within a tree of `size` leaves.
 pub(crate) fn shared_path(leaves: &[u64], size: u64) -> Vec<Range<u64>> {
     fn walk(leaves: &[u64], tree: Range<u64>, path: &mut Vec<Range<u64>>) {
         if leaves.is_empty() {
@@ -27,7 +27,8 @@ pub(crate) fn shared_path(leaves: &[u64], size: u64) -> Vec<Range<u64>> {
     path
 }
 
-/// The root that a path leads to from leaves, given by index and hash. None unless they ascend within the tree and use up the path.
+/// Computes the root from a path and leaves, given by index and hash. Returns `None` unless the leaves are ascending
+/// and within the tree, and the whole path is used.
 pub(super) fn root(leaves: &[(u64, Digest)], size: u64, mut path: &[Digest]) -> Option<Digest> {
     fn fold(leaves: &[(u64, Digest)], tree: Range<u64>, path: &mut &[Digest]) -> Option<Digest> {
         let Some((_, first)) = leaves.first() else { return path.split_off_first().copied() };

@@ -1,4 +1,4 @@
-//! From a file of either format to its stories.
+//! Verifies a receipt of either format and yields its [`Story`] values.
 
 use super::frames::{FrameReader, TITLE, decode, read_up_to};
 use super::{Certified, Claim, Head, Section};
@@ -11,10 +11,10 @@ use bytes::Bytes;
 use std::io::Read;
 use waybill_types::{Certificate, DecodeError, Epoch, Leaf, Member, Offset};
 
-/// The most claims of one section.
+/// The maximum number of claims per section.
 pub(super) const CLAIMS_MAX: usize = 256;
 
-/// Verifies a receipt of any format while it is read. `genesis` is all that is trusted.
+/// Verifies a receipt of any format while reading it. Only `genesis` is trusted.
 pub fn stories<R: Read>(mut input: R, genesis: &Genesis) -> Result<Stories<R>, VerifyError> {
     let malformed = |what| ParseError::Encoding(DecodeError::Invalid(what));
     let mut start = read_up_to(&mut input, TITLE.len())?;
@@ -32,7 +32,8 @@ pub fn stories<R: Read>(mut input: R, genesis: &Genesis) -> Result<Stories<R>, V
     Ok(Stories { ready: Vec::new().into_iter(), rest: Some(Rest { frames, verifier, next }) })
 }
 
-/// The stories of a receipt, by partition and offset. Each is proved when it is yielded; the file is whole only if no error follows.
+/// The stories of a receipt, by partition and offset. Each is verified before it is yielded, but the file is only known
+/// to be intact if the iterator ends without an error.
 #[derive(Debug)]
 pub struct Stories<R> {
     ready: std::vec::IntoIter<Story>,
@@ -43,7 +44,7 @@ pub struct Stories<R> {
 struct Rest<R> {
     frames: FrameReader<R>,
     verifier: Verifier,
-    /// Read ahead, so that a file of one section tells nothing unless it is whole.
+    /// The next frame, read ahead so that a file with one section yields nothing unless it is intact.
     next: Bytes,
 }
 
@@ -72,7 +73,7 @@ impl<R: Read> Iterator for Stories<R> {
 #[derive(Debug)]
 pub(super) struct Verifier {
     created: Created,
-    /// That of the previous section.
+    /// The partition of the previous section.
     partition: Option<Trusted>,
     /// Partition and last offset of the previous claim.
     reached: Option<(u32, Offset)>,
@@ -99,7 +100,7 @@ impl Verifier {
         current.map_or(1, |trusted| trusted.membership.epoch)
     }
 
-    /// At least one story.
+    /// Verifies a section, and returns at least one story.
     pub fn section(&mut self, section: &Section) -> Result<Vec<Story>, VerifyError> {
         let partition = section.partition;
         if !(1..=CLAIMS_MAX).contains(&section.claims.len()) {

@@ -66,7 +66,8 @@ fn every_flipped_bit_of_a_step_is_refused() {
             bytes[at] ^= 1 << bit;
             let Ok(flipped) = String::from_utf8(bytes) else { continue };
             assert!(verify(&flipped, genesis).is_err(), "bit {bit} of byte {at}");
-            // Under a fitting digest each byte in one way, the way moving along: all ways take a minute.
+            // With the digest corrected, alter each byte in just one way, rotating through the ways. Trying all would
+            // take a minute.
             if bit == at % 8 {
                 let forged = verify(&resealed(&flipped), genesis);
                 assert!(forged.is_err(), "bit {bit} of byte {at}, under a fitting digest");
