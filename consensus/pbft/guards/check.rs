@@ -1,4 +1,4 @@
-//! The table of guards fits the source. What each guard is good for is shown by `just guards`, see `main.rs`.
+//! Checks that the table of guards matches the source. `just guards` shows that each guard is needed: see `main.rs`.
 
 mod table;
 

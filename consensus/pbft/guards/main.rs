@@ -1,4 +1,4 @@
-//! Proves the tests: takes each guard of `guards.txt` away in turn, and shows which tests and which seeds notice.
+//! Mutation testing: disables each guard in `guards.txt` in turn, and shows which tests and seeds notice.
 //!
 //! ```text
 //! just guards                    all of them; fails if one is not caught by the tests and the seed that the table names
@@ -7,14 +7,14 @@
 //! just guards --search --record  the same, and writes what catches each guard into the table
 //! ```
 //!
-//! Of a guard for which the table names nothing, everything is searched. Of those that the table calls redundant nothing is,
-//! unless with `--search`.
+//! If the table names nothing for a guard, all tests and seeds are searched. Guards marked as redundant are skipped
+//! unless `--search` is given.
 //!
-//! All guards are switched in one build: a copy of the crate in which `if «condition»` reads
-//! `if (if guard_is_off(17) { false } else { condition })`. Which one is off is told by the environment.
+//! One build covers all guards: in a copy of the crate, `if «condition»` becomes `if (if guard_is_off(17) { false }
+//! else { condition })`. An environment variable selects the guard to disable.
 //!
-//! A test that has not ended after five minutes without its guard counts as failed: a guard against talking without end is
-//! caught so. The slow tests (the fixed set of seeds, the model) are left out: the seeds are run by themselves.
+//! A test that runs for five minutes without its guard counts as failed, which catches guards against endless message
+//! loops. The slow tests (the fixed set of seeds, and the model) are skipped, and seeds are run separately.
 
 mod copy;
 mod run;

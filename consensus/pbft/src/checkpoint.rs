@@ -1,4 +1,4 @@
-//! Garbage collection (4.3): checkpoints, their certificates, and the watermarks.
+//! Garbage collection: checkpoints, their certificates, and the watermarks.
 
 use crate::io::{Event, Output, Signatures};
 use crate::journal::Then;
@@ -11,25 +11,25 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use waybill_types::{Certificate, Checkpoint, Digest, Origins};
 
-/// What is known of checkpoints.
+/// The replica's checkpoint state.
 #[derive(Debug, Default)]
 pub(crate) struct Checkpoints {
-    /// The newest certified one that we have executed; none at the epoch's base.
+    /// The newest certified checkpoint that we have executed. `None` at the epoch's base.
     pub stable: Option<Certificate>,
-    /// The newest certified one that we have not executed.
+    /// The newest certified checkpoint that we have not executed.
     pub ahead: Option<Certificate>,
-    /// Our own after the stable one.
+    /// Our own checkpoints after the stable one.
     pub own: BTreeMap<Sequence, CheckpointVote>,
-    /// Verified votes between the watermarks, ours when it is durable.
+    /// Verified votes between the watermarks. Ours is added once it is durable.
     votes: BTreeMap<Sequence, BTreeMap<ReplicaIndex, CheckpointVote>>,
-    /// The highest height that a record of ours says we have signed.
+    /// The highest height that we have signed, according to our records.
     pub signed: Sequence,
-    /// Each peer's newest verified vote above the high watermark: it tells that we are behind.
+    /// Each peer's newest verified vote above the high watermark, which shows that we are behind.
     beyond: BTreeMap<ReplicaIndex, CheckpointVote>,
 }
 
 impl Checkpoints {
-    /// A quorum of equal votes at a sequence, as a certificate.
+    /// A certificate for this checkpoint, if a quorum has voted for it.
     fn certificate(&self, checkpoint: &Checkpoint, quorum: usize) -> Option<Certificate> {
         let within = self.votes.get(&checkpoint.height).into_iter().flatten();
         let mut signatures: BTreeMap<_, _> = within
@@ -55,19 +55,19 @@ impl Checkpoints {
         within || self.beyond.len() > f
     }
 
-    /// Our own vote, from a durable record.
+    /// Restores our own vote from a durable record.
     pub(crate) fn restore(&mut self, me: ReplicaIndex, vote: CheckpointVote) {
         self.own.insert(vote.checkpoint.height, vote.clone());
         self.votes.entry(vote.checkpoint.height).or_default().insert(me, vote);
     }
 
-    /// How many votes are held per height, and those beyond the log together.
+    /// The number of votes held for each height, followed by the number beyond the log.
     #[cfg(feature = "simulator")]
     pub(crate) fn held(&self) -> impl Iterator<Item = usize> {
         self.votes.values().map(BTreeMap::len).chain((!self.beyond.is_empty()).then_some(self.beyond.len()))
     }
 
-    /// Forgets what lies at or below the new low watermark.
+    /// Discards everything at or below the new low watermark.
     fn prune(&mut self, low: Sequence) {
         self.own = self.own.split_off(&(low + 1));
         self.votes = self.votes.split_off(&(low + 1));
@@ -77,7 +77,7 @@ impl Checkpoints {
 }
 
 impl<S: Signatures> Replica<S> {
-    /// The ledger has executed a body; if a checkpoint falls there, we sign it.
+    /// Handles an executed body, and signs its checkpoint if it has one.
     pub(crate) fn handle_executed(
         &mut self,
         sequence: Sequence,
@@ -111,7 +111,7 @@ impl<S: Signatures> Replica<S> {
         self.accept_offers(out);
     }
 
-    /// Signs what was executed before a restart and has no signature of ours.
+    /// Signs checkpoints that were executed before a restart but never signed.
     pub(crate) fn sign_missing(&mut self, checkpoints: Vec<Checkpoint>, out: &mut Vec<Output>) {
         for checkpoint in checkpoints {
             let height = checkpoint.height;
@@ -131,7 +131,7 @@ impl<S: Signatures> Replica<S> {
         self.journal.persist(&Record::Checkpoint(vote.clone()), Then::Checkpoint(vote), out);
     }
 
-    /// `<CHECKPOINT, n, d, i>`, in whatever view.
+    /// Handles `<CHECKPOINT, n, d, i>`, regardless of the view.
     pub(crate) fn on_checkpoint(&mut self, from: ReplicaIndex, vote: CheckpointVote, out: &mut Vec<Output>) {
         let height = vote.checkpoint.height;
         if height <= self.log.low() {
@@ -158,7 +158,7 @@ impl<S: Signatures> Replica<S> {
         self.count_checkpoint(from, vote, out);
     }
 
-    /// A verified or own durable vote counts. A quorum of equal ones is a certificate.
+    /// Counts a peer's verified vote or our own durable one. A quorum of matching votes forms a certificate.
     pub(crate) fn count_checkpoint(&mut self, from: ReplicaIndex, vote: CheckpointVote, out: &mut Vec<Output>) {
         let checkpoint = vote.checkpoint.clone();
         if checkpoint.height <= self.log.low() {
@@ -174,7 +174,7 @@ impl<S: Signatures> Replica<S> {
         }
     }
 
-    /// A peer's newest stable checkpoint.
+    /// Handles a peer's newest stable checkpoint.
     pub(crate) fn on_stable(&mut self, from: ReplicaIndex, certificate: Certificate, out: &mut Vec<Output>) {
         let known = self.checkpoints.ahead.as_ref().map_or(0, |ahead| ahead.checkpoint.height);
         if certificate.checkpoint.height <= self.log.low().max(known) {
@@ -201,7 +201,8 @@ impl<S: Signatures> Replica<S> {
             && checkpoint.height > self.config.base
     }
 
-    /// A verified certificate: stable if we have executed as much, else a target.
+    /// Handles a verified certificate. It becomes stable if we have executed that far, and a target to catch up to
+    /// otherwise.
     pub(crate) fn on_certificate(&mut self, certificate: Certificate, out: &mut Vec<Output>) {
         let height = certificate.checkpoint.height;
         if height <= self.log.low() || !self.remembers_checkpoint(&certificate, out) {
@@ -224,7 +225,7 @@ impl<S: Signatures> Replica<S> {
         self.make_stable(certificate, out);
     }
 
-    /// Beyond the high watermark no vote can bring us there; below it the votes under way may.
+    /// Requests a sync if the height is above the high watermark. Below it, the votes in flight may still get us there.
     fn sync_if_out_of_reach(&mut self, height: Sequence, out: &mut Vec<Output>) {
         if height > self.log.high() && self.timers.sync.is_none() {
             self.timers.sync = Some(self.now + self.config.timing.sync_delay_ms);
@@ -232,7 +233,7 @@ impl<S: Signatures> Replica<S> {
         }
     }
 
-    /// The checkpoint is stable: the watermarks move, and all that lies below is discarded.
+    /// Makes a checkpoint stable: moves the watermarks and discards everything below.
     fn make_stable(&mut self, certificate: Certificate, out: &mut Vec<Output>) {
         let height = certificate.checkpoint.height;
         self.log.advance(height);
@@ -240,18 +241,18 @@ impl<S: Signatures> Replica<S> {
         self.checkpoints.stable = Some(certificate.clone());
         self.checkpoints.prune(height);
         let mark = StableMark { view: self.view, changing: self.changing, certificate: certificate.clone() };
-        // Nothing waits for it.
+        // No sync: nothing waits for this record.
         self.journal.record(&Record::Stable(mark), false, out);
         out.push(Output::Stable(certificate));
         self.timers.coverage = None;
         self.timers.uncovered_since = None;
         self.on_progress();
-        // The window has moved: what the view's opening proposes above the old one has its place now.
+        // The watermarks have moved, so more of the proposals in the view's opening may now fit.
         self.adopt_opening(out);
         self.retire(out);
     }
 
-    /// The shell has executed certified blocks that it fetched.
+    /// Handles certified blocks that the shell has fetched and executed.
     pub(crate) fn handle_synced(
         &mut self,
         certificate: Certificate,

@@ -1,4 +1,4 @@
-//! What one replica of one epoch is told when it starts. Nothing here changes while it runs, except the origins.
+//! The configuration of one replica for one epoch. Only the origins can change while it runs.
 
 use crate::{ReplicaIndex, Sequence, View};
 use alloc::collections::BTreeMap;
@@ -8,54 +8,55 @@ use waybill_types::digest::Hasher;
 use waybill_types::membership::{Membership, faults, quorum};
 use waybill_types::{Body, ClusterId, Codec, Digest, Envelope, LedgerId, NetworkId, NodeId, PublicKey, Rules};
 
-/// Why an envelope is neither held nor agreed to, although it decodes here: replicas that know no newer rules cannot read it.
+/// Why an envelope is refused although this build can decode it: replicas on the rules in force may be unable to.
 pub(crate) const NEWER_THAN_THE_RULES: &str = "a transaction that the rules in force do not know";
 
-/// One replica's place, and the rules that all replicas of its cluster share.
+/// One replica's identity, and the parameters that all replicas of its cluster share.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The network.
     pub network: NetworkId,
     /// The ledger that the cluster orders.
     pub ledger: LedgerId,
-    /// The cluster: network, ledger and first body together.
+    /// The cluster id, derived from the network, the ledger and the first body.
     pub cluster: ClusterId,
-    /// The epoch and its replicas. A `Replica` lives in one epoch; the next epoch has another one.
+    /// The epoch and its replicas. Each epoch has its own `Replica`.
     pub membership: Membership,
-    /// The rules that the ledger follows in this epoch: its transactions are those that they know.
+    /// The rules of this epoch. They determine which transactions are allowed.
     pub rules: Rules,
-    /// Our place in the membership.
+    /// Our index in the membership.
     pub me: ReplicaIndex,
-    /// The last sequence of the epoch before; 0 in the first epoch. It counts as stable without a certificate of ours.
+    /// The last sequence of the previous epoch, or 0 in the first. It counts as stable without a certificate from this
+    /// epoch.
     pub base: Sequence,
     /// Every node that may submit, with its key. [`Input::SetOrigins`](crate::Input::SetOrigins) replaces them.
     pub origins: BTreeMap<NodeId, PublicKey>,
     /// The encoded body of sequence 1, the only one acceptable there.
     pub first_body: Bytes,
-    /// A checkpoint is made at every sequence that this divides (the paper's K), besides those that a body asks for.
+    /// A checkpoint is made at every multiple of this (K), and whenever a body asks for one.
     pub checkpoint_interval: u64,
-    /// How much is held and accepted.
+    /// Limits on memory and message sizes.
     pub limits: Limits,
-    /// How long things may take.
+    /// Timeouts and intervals.
     pub timing: Timing,
 }
 
-/// How much a replica holds and accepts, so that no peer and no origin makes it grow.
+/// Limits on what a replica holds and accepts, so that no peer or origin can make its memory grow without bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// How many proposals of a primary may be unexecuted at a time. Smaller is larger batches.
+    /// How many of a primary's proposals may be unexecuted at a time. A smaller window gives larger batches.
     pub window: u64,
     /// The largest encoded body.
     pub body_bytes: usize,
-    /// The most envelopes in a body.
+    /// The maximum number of envelopes in a body.
     pub body_envelopes: usize,
-    /// The most unexecuted envelopes held for one origin.
+    /// The maximum number of unexecuted envelopes held per origin.
     pub origin_envelopes: usize,
-    /// The most bytes of unexecuted envelopes held for one origin.
+    /// The maximum size of the unexecuted envelopes held per origin.
     pub origin_bytes: usize,
-    /// The most bodies kept for one sequence: each view may have proposed another one.
+    /// The maximum number of bodies kept per sequence. Each view may have proposed a different one.
     pub slot_bodies: usize,
-    /// How many verified signatures are remembered, so that each is verified once.
+    /// How many verified signatures are cached, to avoid verifying them again.
     pub verified_signatures: usize,
     /// How many bodies a peer may fetch from us within one status interval.
     pub peer_fetches: u32,
@@ -76,23 +77,24 @@ impl Default for Limits {
     }
 }
 
-/// How long things may take, in milliseconds.
+/// Timeouts and intervals, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// Without progress for so long, a replica asks for the next view. It doubles with each failed view.
+    /// After this long without progress, a replica wishes for the next view. Doubles with each failed view.
     pub view_timeout_ms: u64,
-    /// How often it doubles at most.
+    /// The maximum number of doublings.
     pub view_timeout_doublings_max: u32,
-    /// An own submission that is not executed after this goes to all replicas.
+    /// If one of our submissions is not executed within this time, we send it to all replicas.
     pub complaint_timeout_ms: u64,
-    /// The primary covers executed blocks with a checkpoint when nothing has followed them for so long, and asks for no
-    /// more checkpoints than one in this time while the queue keeps running empty.
+    /// The primary asks for a checkpoint when the ledger has been idle for this long. It is also the minimum interval
+    /// between checkpoints while the queue keeps running empty.
     pub checkpoint_idle_ms: u64,
-    /// Without progress for so long while something is awaited, a replica tells the others what it has.
+    /// After waiting this long without progress, a replica sends its status to the others.
     pub status_interval_ms: u64,
-    /// A body that did not come is asked from the next peer after this.
+    /// If a requested body does not arrive within this time, we ask the next peer.
     pub fetch_retry_ms: u64,
-    /// Without progress for so long behind a certified checkpoint, the shell is asked to fetch blocks, and again.
+    /// After this long behind a certified checkpoint without progress, we ask the shell to fetch blocks. Also the retry
+    /// interval.
     pub sync_delay_ms: u64,
     /// How far a fresh proposal's time may be from our clock.
     pub proposed_time_tolerance_ms: u64,
@@ -116,25 +118,25 @@ impl Default for Timing {
 /// Why a replica cannot start from a configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigError {
-    /// Our index is not one of the membership, or there are more than 100 members.
+    /// Our index is not in the membership, or there are more than 100 members.
     Membership,
     /// The first body is not a canonical [`Body`].
     FirstBody,
-    /// The cluster is not the one of this network, ledger and first body.
+    /// The cluster id does not match the network, ledger and first body.
     Cluster,
-    /// A limit or an interval is zero, or beyond what makes sense (a day, a million).
+    /// A limit or an interval is zero or unreasonably large (over a day, or over a million).
     Range,
-    /// The ledger follows newer rules than this program knows.
+    /// The ledger follows rules that this build does not support.
     NewerRules(Rules),
 }
 
 impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            ConfigError::Membership => "our index is not one of the membership",
+            ConfigError::Membership => "our index is not in the membership",
             ConfigError::FirstBody => "the first body is not canonically encoded",
-            ConfigError::Cluster => "the cluster is not that of this network, ledger and first body",
-            ConfigError::Range => "a limit or an interval is zero, or beyond what makes sense",
+            ConfigError::Cluster => "the cluster id does not match the network, ledger and first body",
+            ConfigError::Range => "a limit or an interval is zero or too large",
             ConfigError::NewerRules(rules) => return f.write_str(&rules.needed_by("the ledger")),
         })
     }
@@ -177,7 +179,7 @@ impl Config {
         if sensible { Ok(()) } else { Err(ConfigError::Range) }
     }
 
-    /// Whether the ledger can have what is in an envelope now.
+    /// Whether the rules in force allow all of an envelope's transactions.
     pub(crate) fn allows(&self, envelope: &Envelope) -> bool {
         envelope.transactions.iter().all(|transaction| self.rules.allow(transaction))
     }
@@ -192,12 +194,12 @@ impl Config {
         faults(self.n())
     }
 
-    /// How many of them decide.
+    /// The quorum size.
     pub fn quorum(&self) -> usize {
         quorum(self.n())
     }
 
-    /// How many sequences lie between the watermarks (the paper's L = 2K).
+    /// How many sequences lie between the watermarks (L = 2K).
     pub fn log_length(&self) -> u64 {
         self.checkpoint_interval.saturating_mul(2)
     }
@@ -218,7 +220,7 @@ impl Config {
         Body::digest(&self.first_body)
     }
 
-    /// The largest message that a peer has a reason to send: a full body, or a new view over full logs.
+    /// The largest message that a correct peer can send: a full body, or a new view over full logs.
     pub fn message_bytes_limit(&self) -> usize {
         const FRAME_BYTES: usize = 4096;
         const VOTE_BYTES: usize = 65;

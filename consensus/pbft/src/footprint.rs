@@ -1,4 +1,4 @@
-//! What a replica holds, against its limits: the simulator asks after every event.
+//! Measures what a replica holds in memory. The simulator checks it against the limits after every event.
 
 use crate::config::Config;
 use crate::io::Signatures;
@@ -7,19 +7,19 @@ use crate::replica::Replica;
 /// Counts of everything that a peer or an origin could make grow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Footprint {
-    /// Sequences of which something is known.
+    /// Sequences with a slot in the log.
     pub slots: usize,
-    /// The most bodies of one sequence.
+    /// The highest number of bodies in one slot.
     pub slot_bodies: usize,
     /// The largest body.
     pub body_bytes: usize,
-    /// The most prepares, commits and reports of one sequence.
+    /// The highest number of prepares, commits and reports in one slot.
     pub slot_votes: usize,
-    /// Origins with envelopes that wait.
+    /// Origins with waiting envelopes.
     pub origins: usize,
-    /// The most envelopes of one origin.
+    /// The highest number of envelopes of one origin.
     pub origin_envelopes: usize,
-    /// The most bytes of one origin's envelopes.
+    /// The largest total size of one origin's envelopes.
     pub origin_bytes: usize,
     /// View changes, and wishes for views.
     pub view_votes: usize,
@@ -27,7 +27,7 @@ pub(crate) struct Footprint {
     pub view_change_bytes: usize,
     /// Heights with votes on a checkpoint, and votes beyond the log.
     pub checkpoints: usize,
-    /// The most votes on one checkpoint's height.
+    /// The highest number of votes for one checkpoint height.
     pub checkpoint_votes: usize,
     /// Bodies to fetch.
     pub wanted: usize,
@@ -68,9 +68,10 @@ impl<S: Signatures> Replica<S> {
 }
 
 impl Footprint {
-    /// Whether every count is within what the configuration allows; if not, which one.
+    /// Checks every count against the configuration's limits, and names the one that exceeds its limit.
     pub(crate) fn within(&self, config: &Config) -> Result<(), String> {
-        // What a slot refers to stays, whatever the limit: the newest body, an offer, what was accepted, prepared, decided.
+        // Bodies that a slot refers to are kept regardless of the limit: the newest, offered, accepted, prepared and
+        // decided one.
         const REFERRED: usize = 5;
         let (n, limits, length) = (config.n(), &config.limits, config.log_length() as usize);
         let table = [

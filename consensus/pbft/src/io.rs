@@ -1,4 +1,4 @@
-//! What goes into a replica and what comes out of it. The shell around it owns sockets, disk and clock.
+//! A replica's inputs and outputs. The *shell*, the code that drives it, owns the sockets, the disk and the clock.
 
 use crate::{ReplicaIndex, Sequence, View};
 use alloc::boxed::Box;
@@ -8,8 +8,8 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use waybill_types::{Certificate, Checkpoint, Digest, Envelope, NodeId, Origins, PublicKey, Signature};
 
-/// Signs with our node's key and verifies with others'. Ed25519 in production; deterministic, because a replica that
-/// restarts signs again and must send identical bytes.
+/// Signs with our node's key and verifies other nodes' signatures. Ed25519 in production. Signing must be
+/// deterministic, because a restarted replica signs again and must send identical bytes.
 pub trait Signatures {
     /// Signs with our own key.
     fn sign(&self, preimage: &[u8]) -> Signature;
@@ -35,81 +35,82 @@ impl<T: Signatures + ?Sized> Signatures for Arc<T> {
     }
 }
 
-/// Names one [`Output::Persist`]. Grows by one each time, from 1 with each start.
+/// Identifies one [`Output::Persist`]. Counts up from 1 after each start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PersistId(pub u64);
 
-/// What a replica finds when it starts. A new one finds the default.
+/// The state that a replica restarts from. Use the default for a new replica.
 #[derive(Clone, Debug, Default)]
 pub struct Restored {
     /// The newest stable checkpoint that the shell has kept.
     pub stable: Option<Certificate>,
-    /// The last sequence that the ledger has executed, durably: at least the height of each checkpoint of ours whose
-    /// record is durable. (A journal in which executions stand before that record gives this for nothing.) Else the
-    /// blocks under a certificate could be lost at all who signed it.
+    /// The last sequence that the ledger has durably executed. It must be at least the height of every checkpoint of
+    /// ours with a durable record, or all signers of a certificate could lose the blocks under it. A journal that
+    /// stores executions before that record guarantees this.
     pub executed: Sequence,
-    /// The ledger has ended this epoch with that sequence.
+    /// Whether the ledger ended this epoch at `executed`.
     pub ends_epoch: bool,
-    /// How far each origin had come then.
+    /// Each origin's next expected envelope after `executed`.
     pub origins: Origins,
-    /// The ledger's state at each checkpoint of this epoch after the stable one, up to `executed`. A process can end after a block
-    /// was executed and before its checkpoint was signed; what nobody signs never becomes stable.
+    /// The ledger's state at each checkpoint of this epoch after the stable one, up to `executed`. A process can stop
+    /// between executing a block and signing its checkpoint, and an unsigned checkpoint never becomes stable.
     pub checkpoints: Vec<Checkpoint>,
-    /// The records of this replica, in the order in which they were persisted: all those for which
-    /// [`record::needed`](crate::record::needed) holds, and any number of others.
+    /// This replica's records, in the order in which they were persisted. Must include all for which
+    /// [`record::needed`](crate::record::needed) is true, and may include others.
     pub records: Vec<Bytes>,
-    /// Names the time that we are in, in which nothing that was written has been lost. It ends with the run of the machine, and with a write or a
-    /// sync that fails: the system may have dropped what it could not write. A shell that cannot tell names each of its own runs.
+    /// Identifies the current period in which no written data has been lost. It must change when the machine restarts,
+    /// and when a write or sync fails, since the kernel may then have dropped data. A shell that cannot tell uses a new
+    /// value for each of its own runs.
     pub boot: [u8; 16],
 }
 
 /// What the shell tells a replica.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// A peer's message. The link authenticates the peer, so `from` is true.
+    /// A peer's message. The link authenticates the peer, so `from` can be trusted.
     Message {
         /// The peer's index.
         from: ReplicaIndex,
         /// What it sent, unparsed.
         bytes: Bytes,
     },
-    /// An envelope to bring to execution, of our own node, or of a node without a replica here that chose ours. The
-    /// shell signs and numbers its own without gaps, and asks [`Replica::room`](crate::Replica::room) first.
+    /// An envelope to order, from our own node or from a node without a replica that submits through ours. The shell
+    /// signs its own envelopes, numbers them without gaps, and checks [`Replica::room`](crate::Replica::room) first.
     Submit(Envelope),
     /// Time has passed: [`Replica::next_timeout`](crate::Replica::next_timeout) is reached.
     Tick,
-    /// This record, and every one before it, is written: it survives the end of this process, and not yet that of the
-    /// machine. Needs to be said of those only that are not synced.
+    /// This record and all earlier ones are written: they survive a process crash, but not yet a machine crash. Only
+    /// needs to be reported for records that are not synced.
     Written(PersistId),
-    /// This record, and every one before it, is durable.
+    /// This record and all earlier ones are durable.
     Persisted(PersistId),
     /// The ledger has executed the next body of [`Output::Execute`].
     Executed {
         /// Its sequence.
         sequence: Sequence,
-        /// The state after it, if a checkpoint falls here: at every K-th sequence, and where the body asks for one.
+        /// The state after it, if a checkpoint is due: at every K-th sequence, and whenever the body asks for one.
         checkpoint: Option<Checkpoint>,
-        /// The ledger ends the epoch with it. Only a closing body can do that (`Body::closes`).
+        /// Whether it ends the epoch. Only a closing body can do that (`Body::closes`).
         ends_epoch: bool,
     },
-    /// The ledger has rejected transactions that no honest node sends: how many bytes of each origin. Said before the
-    /// [`Input::Executed`] of their body, and never needed: without it such an origin waits for nothing.
+    /// How many bytes each origin wasted on rejected transactions that no honest node sends. Reported before the body's
+    /// [`Input::Executed`]. Optional: without it, such origins are not throttled.
     Rejected(BTreeMap<NodeId, u64>),
-    /// The link to a peer was lost or has dropped something, and works again. The shell promises this, on both ends,
-    /// after every loss of a message; without it a replica that waits for nothing would never learn what it missed.
+    /// The link to a peer works again after losing messages. The shell must report this at both ends after every loss.
+    /// Otherwise an idle replica would never learn what it missed.
     Reconnected {
         /// The peer's index.
         peer: ReplicaIndex,
     },
-    /// The shell has fetched certified blocks elsewhere, verified and executed them.
+    /// The shell has fetched, verified and executed certified blocks.
     Synced {
         /// Certifies the last block fetched.
         certificate: Certificate,
-        /// How far each origin has come after it.
+        /// Each origin's next expected envelope after `executed`.
         origins: Origins,
         /// The last sequence executed: that of the certificate, or later.
         executed: Sequence,
-        /// The ledger has ended this epoch with that sequence.
+        /// Whether the ledger ended this epoch at `executed`.
         ends_epoch: bool,
     },
     /// A replica, which may be this one, says that it gives up a view. If that is the present view and it is the primary, we wish
@@ -120,12 +121,12 @@ pub enum Input {
         /// The view, of this epoch.
         view: View,
     },
-    /// An executed configuration has changed who may submit. A node that may no longer stays in the map until that
-    /// change is under a stable checkpoint: a primary that has not executed it yet may still propose its envelopes.
+    /// An executed configuration has changed who may submit. A removed node must stay in the map until that change has
+    /// a stable checkpoint, because a primary that has not executed it yet may still propose its envelopes.
     SetOrigins(BTreeMap<NodeId, PublicKey>),
 }
 
-/// Whom a message is for.
+/// The recipients of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum To {
     /// Every other replica.
@@ -137,39 +138,39 @@ pub enum To {
 /// What a replica asks of the shell.
 ///
 /// # Order
-/// - The shell performs outputs in the order in which they come, over all calls of `handle`.
-/// - **The replica itself waits for the disk**: a `Send` comes out only when everything that it promises has been
-///   reported, by [`Input::Persisted`] or, if it binds for one view only, by [`Input::Written`]; an `Execute` when its body is
-///   durable. The shell sends what it is given and has no condition to check.
+/// - The shell performs outputs in order, across all calls of `handle`.
+/// - **The replica itself waits for the disk.** It only emits a `Send` once the records behind the message have been
+///   reported: with [`Input::Persisted`], or with [`Input::Written`] if the message only binds it for one view. It only
+///   emits an `Execute` once the body is durable. The shell sends whatever it is given, without checks of its own.
 /// - The shell writes and syncs records in order, and may report only the newest of a group.
-/// - A `Persist` that fails ends the process. A replica that goes on after a lost record is a Byzantine one.
-/// - `Execute` comes once per sequence and start, without gaps. One whose sequence the ledger already has (it
-///   was fetched meanwhile) is dropped silently: the `Synced` that is under way says all there is to say.
+/// - If a `Persist` fails, the process must stop. A replica that continues after losing a record is Byzantine.
+/// - `Execute` is emitted once per sequence and start, without gaps. If the ledger already has that sequence because it
+///   was fetched in the meantime, the shell silently drops it: the pending `Synced` covers it.
 #[derive(Clone, Debug)]
 pub enum Output {
     /// Append the record to the journal, then report it.
     Persist {
-        /// To be reported.
+        /// The id to report.
         id: PersistId,
-        /// See [`record`](crate::record) for what can be read from it.
+        /// The record. See [`record`](crate::record) for what the shell can read from it.
         record: Bytes,
-        /// It is worth a sync: report [`Input::Persisted`]. Else report [`Input::Written`]; it becomes durable with the next one
-        /// that is synced. A shell may sync it nevertheless.
+        /// If true, sync it and report [`Input::Persisted`]. Otherwise report [`Input::Written`]; the next sync makes
+        /// it durable. The shell is free to sync it anyway.
         sync: bool,
     },
-    /// Something waits for the last records that were not worth a sync: make durable what is written up to this one, and
-    /// report [`Input::Persisted`].
+    /// Sync all records up to this one and report [`Input::Persisted`]. Emitted when something waits for records that
+    /// were written without a sync.
     Sync(PersistId),
     /// Send the message. It may be lost, repeated or late, see [`Input::Reconnected`].
     Send {
-        /// To whom.
+        /// The recipients.
         to: To,
-        /// What.
+        /// The encoded message.
         message: Bytes,
     },
     /// The body is decided, and it is in a durable record: apply it to the ledger, then report [`Input::Executed`].
     Execute {
-        /// Its place: one after the previous.
+        /// Its sequence, one higher than the previous.
         sequence: Sequence,
         /// The view that decided it.
         view: View,
@@ -180,50 +181,50 @@ pub enum Output {
     },
     /// A checkpoint that we have executed is certified. The shell keeps the newest for [`Restored`].
     Stable(Certificate),
-    /// Votes cannot bring us forward any more: fetch the certified blocks after `executed` up to the certificate's and
-    /// report [`Input::Synced`]. Repeated while it stays so.
+    /// Votes can no longer bring us up to date. Fetch the certified blocks from after `executed` up to the certificate,
+    /// and report [`Input::Synced`]. Repeated until that happens.
     NeedSync {
-        /// What the others have reached.
+        /// The checkpoint that the others have reached.
         certificate: Certificate,
         /// The last sequence that we have executed.
         executed: Sequence,
-        /// Whom to ask: first those who signed the certificate, so had the blocks, then the others.
+        /// The replicas to ask: first the certificate's signers, which had the blocks, then the others.
         candidates: Vec<ReplicaIndex>,
     },
-    /// A replica has signed two contents for one place.
+    /// A replica has signed conflicting votes.
     Evidence(Evidence),
-    /// What we executed differs from what a quorum has certified. The replica has stopped for good.
+    /// Our execution differs from what a quorum has certified. The replica has stopped permanently.
     Diverged {
-        /// What the quorum says.
+        /// What the quorum certified.
         certificate: Certificate,
         /// What we computed.
         own: Checkpoint,
     },
-    /// The last checkpoint of the epoch is stable: this replica has done its duty and says nothing any more. The shell
-    /// starts the next epoch's, whose [`Config::base`](crate::Config::base) is the certificate's height, and answers
-    /// those who still speak in this epoch with a [`Message::Stable`](crate::message::Message::Stable) of it.
+    /// The epoch's last checkpoint is stable, and this replica emits nothing more. The shell starts the next epoch's
+    /// replica, with the certificate's height as [`Config::base`](crate::Config::base). It answers peers that are still
+    /// in this epoch with the certificate, in a [`Message::Stable`](crate::message::Message::Stable).
     EpochEnded(Certificate),
-    /// A peer has shown us a signature of ours that we know nothing of: our memory is older than our promises. The
-    /// replica has stopped for good; its node returns with a new key, in a new epoch.
+    /// A peer has shown us a signature of ours that we have no record of, so our journal is out of date. The replica
+    /// has stopped permanently. Its node can rejoin with a new key, in a new epoch.
     Forgotten {
         /// What our key has signed.
         what: &'static str,
-        /// In which view, if it was a vote of one.
+        /// The view, if the signature belongs to one.
         view: View,
-        /// At which sequence.
+        /// The sequence.
         sequence: Sequence,
     },
     /// For logs and metrics.
     Event(Event),
 }
 
-/// Proof of equivocation: two signatures of one replica over two digests for one place. Both preimages follow from
-/// these fields and the cluster's identity ([`vote::preimage`](crate::vote::preimage)).
+/// Proof of equivocation: one replica's signatures over two different digests for the same kind, view and sequence.
+/// Both preimages follow from these fields and the cluster's identity ([`vote::preimage`](crate::vote::preimage)).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Evidence {
-    /// Who.
+    /// The replica that signed both.
     pub replica: ReplicaIndex,
-    /// Of which kind both votes are.
+    /// The kind of both votes.
     pub kind: crate::vote::Kind,
     /// The view.
     pub view: View,
@@ -235,45 +236,45 @@ pub struct Evidence {
     pub second: (Digest, Signature),
 }
 
-/// What happened, for logs and metrics. Nothing depends on it.
+/// An event for logs and metrics. The protocol does not depend on it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// We would rather be in a later view, and go on voting in this one.
+    /// We wish for a later view, but keep voting in this one.
     ViewWished {
         /// The view wished for.
         view: View,
-        /// Why.
+        /// The reason.
         reason: Reason,
     },
-    /// A quorum wishes so: we ask for a view and no longer vote in those before.
+    /// A quorum wishes for a later view. We send a view change and stop voting in earlier views.
     ViewChangeStarted {
         /// The view asked for.
         view: View,
-        /// Why.
+        /// The reason.
         reason: Reason,
     },
-    /// We vote in a view.
+    /// We have started voting in a view.
     ViewEntered {
         /// The view.
         view: View,
         /// Its primary.
         primary: ReplicaIndex,
     },
-    /// The primary's proposal is not acceptable, now.
+    /// The primary's proposal is not acceptable at the moment.
     ProposalRefused {
         /// Its sequence.
         sequence: Sequence,
-        /// Why.
+        /// The reason.
         why: &'static str,
     },
-    /// A peer has sent what no correct one sends. A metric per peer; log it at a limited rate.
+    /// A peer sent something that no correct replica sends. Count it per peer, and rate-limit any logging.
     PeerMisbehaved {
-        /// Who.
+        /// The peer.
         peer: ReplicaIndex,
-        /// What.
+        /// What it sent.
         what: &'static str,
     },
-    /// An envelope was not taken.
+    /// An envelope was dropped.
     SubmissionDropped {
         /// Its origin.
         origin: NodeId,
@@ -281,7 +282,7 @@ pub enum Event {
         incarnation: u64,
         /// Its number.
         number: u64,
-        /// Why.
+        /// The reason.
         why: &'static str,
     },
     /// The shell has broken its contract; the input was ignored.
@@ -293,15 +294,15 @@ pub enum Event {
 pub enum Reason {
     /// A proposal was not executed in time.
     Execution,
-    /// An executed block was not covered by a checkpoint in time.
+    /// An executed block did not get a stable checkpoint in time.
     Coverage,
     /// A submission was not executed in time.
     Submission,
-    /// The view asked for did not begin in time.
+    /// The requested view did not start in time.
     NewView,
-    /// More than f others wish so.
+    /// More than f other replicas wish for a later view.
     Joined,
-    /// We may have lost what we said in this view, and are silent about what comes next.
+    /// We may have lost our votes in this view, so we cannot vote on the next sequences.
     Loss,
     /// The primary has given up its view.
     HandOver,

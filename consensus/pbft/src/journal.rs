@@ -1,4 +1,4 @@
-//! Holds back what may not be said yet: until its record is written, or until it is durable (see [`silence`](crate::silence)).
+//! Holds messages and actions back until their records are written or durable. See [`silence`](crate::silence).
 
 use crate::io::{Output, PersistId};
 use crate::message::{CheckpointVote, ViewChange};
@@ -9,20 +9,20 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use waybill_types::{Digest, Epoch, Signature};
 
-/// What happens when a record is durable.
+/// An action that waits for a record.
 #[derive(Debug)]
 pub(crate) enum Then {
-    /// The proposal that we made (a pre-prepare to send, if it is fresh) or agree to (a prepare). A written record is enough.
+    /// Send our proposal (a pre-prepare, if it is fresh) or our prepare. The record only has to be written.
     Voted { view: View, sequence: Sequence, digest: Digest, message: Option<Bytes>, prepare: Option<Signature> },
-    /// A body is durable: it may execute.
+    /// A body is durable, so it may execute.
     Stored { sequence: Sequence, digest: Digest },
-    /// A prepared certificate: commit.
+    /// A prepared certificate is durable, so we commit.
     Prepared { view: View, sequence: Sequence, digest: Digest },
-    /// Our request for a view.
+    /// Send our view change.
     ViewChange(ViewChange),
-    /// The view that we open.
+    /// Send our new view.
     NewView { view: View, message: Bytes },
-    /// Our checkpoint.
+    /// Send our checkpoint.
     Checkpoint(CheckpointVote),
 }
 
@@ -33,20 +33,20 @@ pub(crate) struct Journal {
     issued: u64,
     written: u64,
     durable: u64,
-    /// Up to here the shell was asked to sync.
+    /// The last record that the shell was asked to sync.
     synced: u64,
-    /// The newest record that must be durable before anything is said early.
+    /// The newest record that must be durable before any vote is sent early, that is, before its own record is synced.
     floor: u64,
     early: VecDeque<Early>,
-    /// What waits until its record is durable.
+    /// Actions that wait for their record to be durable.
     late: VecDeque<(u64, Then)>,
 }
 
-/// What waits until its record is written.
+/// An action that waits for its record to be written.
 #[derive(Debug)]
 struct Early {
     written: u64,
-    /// This one must be durable as well.
+    /// The record that must also be durable.
     floor: u64,
     then: Then,
 }
@@ -57,7 +57,7 @@ impl Journal {
         Journal { epoch, issued: 0, written: 0, durable: 0, synced: 0, floor: 0, early, late }
     }
 
-    /// Has a record written. One that is not worth a sync becomes durable with the next one that is.
+    /// Asks the shell to write a record. Without `sync`, it becomes durable with the next record that is synced.
     pub(crate) fn record(&mut self, record: &Record, sync: bool, out: &mut Vec<Output>) -> PersistId {
         self.issued += 1;
         if sync {
@@ -71,13 +71,13 @@ impl Journal {
         id
     }
 
-    /// Has a record written and synced, and does something then.
+    /// Asks the shell to write and sync a record, and queues an action for afterwards.
     pub(crate) fn persist(&mut self, record: &Record, then: Then, out: &mut Vec<Output>) {
         self.record(record, true, out);
         self.when_durable(then);
     }
 
-    /// Has everything up to a record synced, unless that is under way.
+    /// Asks the shell to sync up to a record, unless that was already requested.
     pub(crate) fn sync(&mut self, id: PersistId, out: &mut Vec<Output>) {
         if id.0 > self.synced {
             self.synced = self.issued;
@@ -85,17 +85,17 @@ impl Journal {
         }
     }
 
-    /// Says something when all records so far are written.
+    /// Queues an action for when all records so far are written.
     pub(crate) fn when_written(&mut self, then: Then) {
         self.early.push_back(Early { written: self.issued, floor: self.floor, then });
     }
 
-    /// Does something when all records so far are durable.
+    /// Queues an action for when all records so far are durable.
     pub(crate) fn when_durable(&mut self, then: Then) {
         self.late.push_back((self.issued, then));
     }
 
-    /// Whether this record was ever asked for.
+    /// Whether this id was ever issued.
     pub(crate) fn knows(&self, id: PersistId) -> bool {
         id.0 <= self.issued
     }
@@ -111,7 +111,7 @@ impl Journal {
         self.on_written(id);
     }
 
-    /// The next thing that may be said or done now, in the order of their records.
+    /// The next action that is ready, in the order of the records.
     pub(crate) fn pop(&mut self) -> Option<Then> {
         let early = self.early.front().filter(|early| early.written <= self.written && early.floor <= self.durable);
         let early = early.map(|early| early.written);

@@ -1,68 +1,86 @@
-//! Waybill's PBFT replica: Castro and Liskov's protocol ("Practical Byzantine Fault Tolerance", OSDI 1999) with public-key
-//! signatures, adapted to a ledger, without I/O, clock or threads.
+//! Waybill's PBFT replica, without I/O, clock or threads.
 //!
-//! A [`Replica`] takes an [`Input`] and the time and gives [`Output`]s; [`Replica::next_timeout`] says when it wants to be
-//! called again, if at all. The shell around it owns sockets, disk and clock, and performs the outputs in order. The
-//! same inputs give the same outputs, on every machine: there is no hash-ordered collection and no clock in here.
+//! It implements Castro and Liskov's protocol ("Practical Byzantine Fault Tolerance", OSDI 1999) with public-key
+//! signatures, adapted to a ledger.
+//!
+//! A [`Replica`] takes an [`Input`] and the current time, and produces [`Output`]s. [`Replica::next_timeout`] says when
+//! to call it again, if at all. The *shell* around it owns the sockets, the disk and the clock, and performs the
+//! outputs in order. The same inputs give the same outputs on every machine, since there are no hash-ordered
+//! collections either.
 //!
 //! ```text
 //!   envelope -> SUBMIT -> primary: PRE-PREPARE -> backups: PREPARE -> all: COMMIT -> Execute -> Executed -> CHECKPOINT
 //!                         write first             write first         sync first                  sync first      Stable
 //! ```
 //!
-//! # The protocol, by the paper's sections
-//! | section | here |
+//! # Terms
+//! | term | meaning |
 //! |---|---|
-//! | 4.1 the client | `request`, `submissions`: envelopes of origins instead of requests of clients; contiguous per origin; complaint instead of multicast; `pauses`, for origins whose transactions are rejected |
-//! | 4.2 normal case | `normal`, `proposal` (when a backup agrees), `log` |
-//! | 4.3 garbage collection | `checkpoint`: what is signed is the ledger's tree head, so that the proof of stability is the ledger's certificate too |
-//! | 4.4 view changes | `view_change` (with state), `new_view` (what follows from what, without) |
-//! | 4.5.2 liveness | `timer`, and `wish` in `view_change`; [`patience`] fits time-outs to the load of a whole node |
-//! | 4.6 non-determinism | `proposal`: the primary proposes the time, and backups look whether it can be |
-//! | the proofs' assumption that a correct replica remembers | `journal`, `record`, `recover`; `silence`, for one whose machine has stopped; `memory`, for one that has forgotten more |
-//! | not in the paper | `sync`: status messages bring again what was lost, bodies come by digest, state by certified blocks, which is the shell's part; `epoch`: who the replicas are changes by what they order |
+//! | origin | a node that submits transactions, in signed and numbered *envelopes* |
+//! | body | the batch of envelopes that a primary proposes for one sequence number |
+//! | offer | a proposal that a backup has received but not accepted yet |
+//! | opening | the NEW-VIEW message that starts a view |
+//! | wish | an unsigned signal that a replica wants a later view; it keeps voting meanwhile |
+//! | complaint | an envelope sent to all replicas because the primary has not ordered it in time |
+//! | written, durable | a journal record that survives a process crash; one that also survives a machine crash |
+//!
+//! # Layout
+//! | part of the protocol | modules |
+//! |---|---|
+//! | requests | `request`, `submissions`: envelopes replace client requests, and complaints replace their multicast; `pauses` throttles origins whose transactions are rejected |
+//! | normal case | `normal`, `proposal` (when a backup accepts one), `log` |
+//! | garbage collection | `checkpoint`: replicas sign the ledger's tree head, so a stable checkpoint is also the ledger's certificate |
+//! | view changes | `view_change` (the state machine), `new_view` (pure verification and choice of proposals) |
+//! | liveness | `timer`, and `wish` in `view_change`; [`patience`] adapts timeouts to the load of the whole node |
+//! | non-determinism | `proposal`: the primary proposes the time, and backups check that it is plausible |
+//! | persistence | `journal`, `record`, `recover`; `silence` after a machine crash; `memory` detects a lost or outdated journal |
+//! | our additions | `sync`: status messages recover lost messages, bodies are fetched by digest, and the shell fetches certified blocks; `epoch`: membership changes through ordered transactions |
 //!
 //! # Invariants
-//! - Nothing is sent before what it promises is kept. What binds for one view, a proposal or a prepare, is kept when it is
-//!   written, because a replica that loses it is silent in that view (`silence`); all else when it is durable. An own vote
-//!   counts only then, and a body executes when it is durable.
-//! - A sequence is the height of its block: whatever a view change decides, null requests included, executes as a block.
-//! - Within one view a replica accepts one proposal per sequence, restarts included; it votes in no view below one that
-//!   it has asked for.
-//! - A prepared certificate and a view change convince any member; commits are link-authenticated and convince nobody
-//!   else, for the checkpoint certificate is what is shown to third parties.
+//! - No message is sent before it is recorded. A proposal or prepare only binds for one view, so its record only has to
+//!   be written: a replica that loses it stays silent in that view (`silence`). Everything else must be durable first.
+//!   Our own vote counts only from then on, and a body executes only once it is durable.
+//! - A sequence number is the height of its block. Whatever a view change decides executes as a block, including null
+//!   requests.
+//! - A replica accepts one proposal per view and sequence, even across restarts. It never votes in a view below one
+//!   that it has sent a view change for.
+//! - Any member can verify a prepared certificate or a view change. Commits are only authenticated by their link and
+//!   cannot be forwarded as proof: third parties get the checkpoint certificate instead.
 //! - Every signature is over kind, network, cluster, epoch, view, sequence and digest ([`vote::preimage`]).
-//! - No vote crosses an epoch. The height that ends an epoch is certified by that epoch, and executes before anything is
-//!   proposed after it.
-//! - What a peer or an origin can make us hold is bounded ([`Limits`]); votes of one peer displace only its own.
+//! - No vote crosses an epoch. An epoch certifies its own last height, which executes before anything after it is
+//!   proposed.
+//! - The memory that a peer or an origin can make us use is bounded ([`Limits`]). A peer's votes only displace its own.
 //!
 //! # Evidence
-//! Whoever signs two proposals, prepares, view changes or openings for one place is proved to have lied, or forgotten
-//! ([`Output::Evidence`]), to anybody who knows its key. Two checkpoints for one height, and two envelopes of one number, are refused and
-//! told as an [`Event`]: nothing of them is kept that would convince a third party.
+//! Two conflicting proposals, prepares, view changes or openings from one replica prove, to anyone who knows its key,
+//! that it lied or lost its journal ([`Output::Evidence`]). Two checkpoints for one height, or two envelopes with the
+//! same number, are refused and reported as an [`Event`], but no proof of them is kept.
 //!
-//! # Where this differs from the paper
-//! - A timed-out replica first *wishes* for the next view and goes on voting; it asks for the view when a quorum wishes so
-//!   (see `view_change`).
-//! - A replica that has missed a view's opening, or waits for one, votes in no view and still executes what a quorum of
-//!   others commits.
-//! - Proposals and prepares are said when they are written and not yet durable, which saves a sync per round; a replica whose machine
-//!   has stopped is silent about the sequences that it may have spoken of (`silence`). Commits, checkpoints and view changes wait.
+//! # Differences from Castro and Liskov
+//! - After a timeout, a replica first *wishes* for the next view and keeps voting. It only sends a view change once a
+//!   quorum has the same wish (see `view_change`).
+//! - A replica that has missed a view's opening, or is waiting for one, does not vote, but still executes what a quorum
+//!   of others commits.
+//! - Proposals and prepares are sent once they are written, before they are durable, which saves one sync per round.
+//!   After a machine crash, a replica stays silent on the sequences that it may have voted on (`silence`). Commits,
+//!   checkpoints and view changes wait for the sync.
 //! - The quorum is `ceil((n + f + 1) / 2)`, which is 2f + 1 for n = 3f + 1.
-//! - Checkpoints fall at every K-th sequence *and* where a body asks for one, so that an idle ledger is soon covered.
+//! - Checkpoints are made at every K-th sequence *and* whenever a body asks for one, so that an idle ledger is soon
+//!   certified.
 //! - Sequence 1 has one possible body, agreed outside of the protocol.
-//! - Membership is not fixed. A body with a reconfiguration drains the pipeline (`epoch`); where the ledger ends the epoch
-//!   with it, the replica goes on until that height is stable and then says [`Output::EpochEnded`].
+//! - Membership can change. A body with a reconfiguration drains the pipeline (`epoch`). If it ends the epoch, the
+//!   replica continues until that height is stable and then emits [`Output::EpochEnded`].
 //!
 //! # Time
-//! `now_ms` is milliseconds since 1970 and does not fall within one run: a monotonic clock anchored at the start, or the
-//! larger of the wall clock and the last value. It drives the timers, and is what a fresh proposal's time is compared to.
+//! `now_ms` is in milliseconds since 1970 and must not decrease within one run. Use a monotonic clock anchored at the
+//! start, or the larger of the wall clock and the previous value. It drives the timers, and fresh proposals' times are
+//! checked against it.
 //!
 //! # Deliberately absent
-//! - Two epochs in one replica: a `Replica` lives in one epoch. The next epoch is another one, whose
-//!   [`Config::base`] is the last sequence of this one. Who may change the membership is the contract's to say.
-//! - MAC authenticators, tentative execution, read-only requests, proactive recovery: the paper's optimisations that a
-//!   ledger with batches of signed envelopes does not need.
+//! - Several epochs in one replica. Each epoch has its own `Replica`, whose [`Config::base`] is the last sequence of
+//!   the previous one. The contract decides who may change the membership.
+//! - MAC authenticators, tentative execution, read-only requests and proactive recovery. A ledger with batches of
+//!   signed envelopes does not need these optimisations.
 //! - State transfer: blocks certified by checkpoints are fetched and verified by the shell ([`Output::NeedSync`]).
 //!
 //! # Trying it
@@ -114,9 +132,9 @@ pub use io::{Event, Evidence, Input, Output, PersistId, Reason, Restored, Signat
 pub use recover::StartError;
 pub use replica::Replica;
 
-/// A replica's place in its membership.
+/// A replica's index in its membership.
 pub type ReplicaIndex = u8;
 /// A view, from 0. Its primary is [`Config::primary`].
 pub type View = u64;
-/// A place in the order, from 1. It is the height of the block that its body becomes.
+/// A sequence number, from 1. It is the height of the block that its body becomes.
 pub type Sequence = u64;

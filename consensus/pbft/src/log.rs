@@ -1,4 +1,4 @@
-//! The message log between the watermarks (4.2, 4.3): one slot per sequence.
+//! The message log between the watermarks: one slot per sequence.
 
 use crate::io::PersistId;
 use crate::message::Prepared;
@@ -39,7 +39,7 @@ impl Log {
         self.end
     }
 
-    /// The epoch ends here: whatever was voted on beyond is void, since nobody executes it in this epoch.
+    /// Ends the epoch here. Votes on later sequences are void, since no replica executes them in this epoch.
     pub(crate) fn end_at(&mut self, sequence: Sequence) {
         self.end = Some(sequence);
         self.slots.split_off(&sequence.saturating_add(1));
@@ -50,17 +50,17 @@ impl Log {
         sequence > self.low && sequence <= self.high()
     }
 
-    /// A slot that something is known of.
+    /// The slot of a sequence, if it exists.
     pub(crate) fn get(&self, sequence: Sequence) -> Option<&Slot> {
         self.slots.get(&sequence)
     }
 
-    /// The same, to change.
+    /// The slot of a sequence, mutably.
     pub(crate) fn get_mut(&mut self, sequence: Sequence) -> Option<&mut Slot> {
         self.slots.get_mut(&sequence)
     }
 
-    /// The slot of a sequence between the watermarks, made if need be.
+    /// The slot of a sequence between the watermarks, created if needed.
     pub(crate) fn open(&mut self, sequence: Sequence) -> Option<&mut Slot> {
         self.contains(sequence).then(|| self.slots.entry(sequence).or_default())
     }
@@ -70,36 +70,36 @@ impl Log {
         self.slots.range(sequence.saturating_add(1)..).map(|(sequence, slot)| (*sequence, slot))
     }
 
-    /// All slots, to change.
+    /// All slots, mutably.
     pub(crate) fn slots_mut(&mut self) -> impl Iterator<Item = &mut Slot> {
         self.slots.values_mut()
     }
 
-    /// Moves the low watermark up and discards what lies below (4.3).
+    /// Raises the low watermark and discards the slots at or below it.
     pub(crate) fn advance(&mut self, low: Sequence) {
         self.low = self.low.max(low);
         self.slots = self.slots.split_off(&self.low.saturating_add(1));
     }
 }
 
-/// What is known of one sequence.
+/// The protocol state of one sequence.
 #[derive(Debug, Default)]
 pub(crate) struct Slot {
-    /// Bodies by digest; several views can have proposed several.
+    /// Bodies by digest. Different views may have proposed different ones.
     bodies: BTreeMap<Digest, StoredBody>,
-    /// The current primary's proposal, while it is not acceptable or not yet its turn.
+    /// The current primary's proposal, while it is not acceptable or earlier sequences are missing.
     pub offer: Option<Offer>,
     /// The newest proposal that we made or agreed to.
     pub accepted: Option<Accepted>,
     /// Each backup's prepare of the highest view.
     pub prepares: BTreeMap<ReplicaIndex, PrepareVote>,
-    /// The certificate of the highest view: an element of P (4.4).
+    /// The prepared certificate of the highest view. View changes carry these as P.
     pub prepared: Option<Prepared>,
     /// Each replica's commit of the highest view, ours once its certificate is durable.
     pub commits: BTreeMap<ReplicaIndex, (View, Digest)>,
     /// What a quorum has committed.
     pub decided: Option<(View, Digest)>,
-    /// Whose equivocation here was reported.
+    /// The replicas whose equivocation at this sequence has been reported.
     pub reported: BTreeSet<ReplicaIndex>,
 }
 
@@ -111,7 +111,7 @@ impl Slot {
         [accepted, offered].into_iter().flatten().find(|known| known.0 == view).map(|known| (known.1, known.2))
     }
 
-    /// The digest that stands here as far as we know: decided, or accepted in this view.
+    /// The digest that is decided for this sequence, or else accepted in this view.
     pub(crate) fn digest(&self, view: View) -> Option<Digest> {
         let accepted = self.accepted.as_ref().filter(|accepted| accepted.view == view).map(|accepted| accepted.digest);
         self.decided.map(|decided| decided.1).or(accepted)
@@ -128,14 +128,14 @@ impl Slot {
         self.bodies.values()
     }
 
-    /// Notes how far a body is on its way to the disk.
+    /// Records a body's progress towards being durable.
     pub(crate) fn set_durability(&mut self, digest: &Digest, durability: Durability) {
         if let Some(stored) = self.bodies.get_mut(digest) {
             stored.durability = stored.durability.max(durability);
         }
     }
 
-    /// Keeps a body. Beyond the limit, one that nothing refers to goes, of the lowest view.
+    /// Stores a body. Above the limit, the unreferenced body of the lowest view is evicted.
     pub(crate) fn keep(&mut self, view: View, content: Content, limit: usize) -> Digest {
         let digest = content.digest;
         let stored = self.bodies.entry(digest).or_insert(StoredBody { content, view, durability: Durability::Loose });
@@ -166,7 +166,7 @@ pub(crate) struct Offer {
     pub digest: Digest,
     pub proposal: Signature,
     pub body: Body,
-    /// Its refusal has been told.
+    /// Whether its refusal has been reported.
     pub refused: bool,
 }
 
@@ -188,7 +188,7 @@ pub(crate) struct PrepareVote {
     pub signature: Signature,
 }
 
-/// A body and where it is.
+/// A body and its durability.
 #[derive(Debug)]
 pub(crate) struct StoredBody {
     pub content: Content,
@@ -197,7 +197,7 @@ pub(crate) struct StoredBody {
     pub durability: Durability,
 }
 
-/// How far a body is on its way to the disk.
+/// A body's progress towards being durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Durability {
     /// In memory only.
@@ -213,15 +213,15 @@ pub(crate) enum Durability {
 pub(crate) struct Content {
     pub digest: Digest,
     pub bytes: Bytes,
-    /// A checkpoint falls after it.
+    /// Whether a checkpoint follows it.
     pub checkpoint: bool,
-    /// Nothing follows it before it is executed: it may end the epoch.
+    /// Whether it may end the epoch, so that nothing may follow until it has executed.
     pub closes: bool,
     pub headers: Vec<EnvelopeHeader>,
 }
 
 impl Content {
-    /// Notes the essentials of a decoded body.
+    /// Extracts what the core needs from a decoded body.
     pub(crate) fn new(digest: Digest, bytes: Bytes, body: &Body) -> Self {
         let headers = body.envelopes.iter().map(|envelope| envelope.header).collect();
         Content { digest, bytes, checkpoint: body.asks_checkpoint(), closes: body.closes(), headers }
@@ -238,33 +238,33 @@ impl Content {
         Self::parse_as(Body::digest(bytes), bytes)
     }
 
-    /// The same where the digest was computed before: it covers every byte, and a body may have a million of them.
+    /// Like `parse`, with a digest that is already known. Hashing a large body again would be expensive.
     pub(crate) fn parse_as(digest: Digest, bytes: &Bytes) -> Option<(Self, Body)> {
         let body = Body::from_bytes(bytes).ok()?;
         Some((Self::new(digest, bytes.clone(), &body), body))
     }
 
-    /// The null request (4.4): it executes as an empty block.
+    /// The null request, which fills gaps in a view change and executes as an empty block.
     pub(crate) fn null() -> Self {
         Self::encode(&Body::default())
     }
 }
 
-/// A point in the order, and what follows from the bodies up to it.
+/// A position in the order, and the state derived from the bodies up to it.
 #[derive(Clone, Debug)]
 pub(crate) struct Position {
     /// The last sequence.
     pub sequence: Sequence,
-    /// How far each origin has come.
+    /// Each origin's next expected envelope.
     pub origins: Origins,
-    /// The last sequence at which a checkpoint falls.
+    /// The last sequence with a checkpoint.
     pub checkpoint: Sequence,
-    /// The last sequence that closes; 0 if none does.
+    /// The last sequence with a closing body, or 0.
     pub closing: Sequence,
 }
 
 impl Position {
-    /// Goes on to the next sequence. Envelopes out of order are skipped, as the ledger skips them.
+    /// Advances to the next sequence. Out-of-order envelopes are skipped, as in the ledger.
     pub(crate) fn advance(&mut self, content: &Content, interval: u64) {
         self.sequence += 1;
         for header in &content.headers {

@@ -1,8 +1,9 @@
-//! A replica that has forgotten what it said (restored from a backup, or started with an empty disk and its old key) must
-//! not vote: it could contradict itself. It cannot know that by itself, but its peers show its own signatures back to it:
-//! in certificates, in the proofs of view changes, below the prepares that answered its proposals, and in reminders of
-//! its prepares. One that it has no memory of ends it. This is the second line of defence: the first is that the shell
-//! binds a key to its journal.
+//! Detects that this replica has lost its own votes.
+//!
+//! A replica that was restored from a backup, or started with an empty disk and its old key, must not vote, because it
+//! could contradict itself. It cannot detect this alone, but peers show it its own signatures: in certificates, in view
+//! changes, in the prepares that answer its proposals, and in reminders of its prepares. It halts on seeing one that it
+//! has no record of. This is the second line of defence. The first is that the shell binds each key to its journal.
 
 use crate::io::{Output, Signatures};
 use crate::message::{Prepared, Reminder};
@@ -14,7 +15,7 @@ use alloc::vec::Vec;
 use waybill_types::Certificate;
 
 impl<S: Signatures> Replica<S> {
-    /// Whether we know of our own signature on a verified certificate above the low watermark, if there is one.
+    /// Checks that we remember our signature, if there is one, on a verified certificate above the low watermark.
     pub(crate) fn remembers_checkpoint(&mut self, certificate: &Certificate, out: &mut Vec<Output>) -> bool {
         let (me, height) = (self.config.me, certificate.checkpoint.height);
         let signed = certificate.signatures.iter().any(|(index, _)| *index == me);
@@ -25,7 +26,7 @@ impl<S: Signatures> Replica<S> {
         !forgotten
     }
 
-    /// Whether we know of our own signatures in a verified opening, if there are any.
+    /// Checks that we remember our signatures, if there are any, in a verified opening.
     pub(crate) fn remembers_opening(&mut self, view: View, opening: &VerifiedOpening, out: &mut Vec<Output>) -> bool {
         if view > self.view && opening.replicas.contains(&self.config.me) {
             self.forget("a view change", view, 0, out);
@@ -34,13 +35,13 @@ impl<S: Signatures> Replica<S> {
         self.remembers_claims(&opening.claims, out)
     }
 
-    /// Whether we know of our own signatures in what view changes prove, if there are any.
+    /// Checks that we remember our signatures, if there are any, in verified view changes.
     pub(crate) fn remembers_claims(&mut self, claims: &[Claim], out: &mut Vec<Output>) -> bool {
         let prepared = claims.iter().flat_map(|claim| &claim.prepared);
         prepared.into_iter().all(|prepared| self.remembers_prepared(prepared, out))
     }
 
-    /// Whether we know of our own prepare or proposal in a verified prepared certificate, if there is one.
+    /// Checks that we remember our prepare or proposal, if there is one, in a verified prepared certificate.
     fn remembers_prepared(&mut self, prepared: &Prepared, out: &mut Vec<Output>) -> bool {
         let Prepared { view, sequence, prepares, .. } = prepared;
         let me = self.config.me;
@@ -48,8 +49,8 @@ impl<S: Signatures> Replica<S> {
         !signed || self.remembers_vote(*view, *sequence, out)
     }
 
-    /// A peer has a prepare of ours where we have told it that we know of no proposal, or where we have now agreed to another. What a
-    /// status says is older than its answer, so we may know by now.
+    /// Handles a peer's reminder of one of our prepares. It sends one if our status showed no proposal there, or if we
+    /// have since prepared a different one. The status may be out of date, so we may know the vote by now.
     pub(crate) fn on_reminder(&mut self, from: ReplicaIndex, reminder: Reminder, out: &mut Vec<Output>) {
         let Reminder { view, sequence, digest, signature } = reminder;
         if !self.log.contains(sequence) || view < self.view {
@@ -65,11 +66,11 @@ impl<S: Signatures> Replica<S> {
         self.remembers_vote(view, sequence, out);
     }
 
-    /// Whether we know that we have proposed or agreed to something at this place, in this view or a later one. Our
-    /// signature on it has been verified.
+    /// Checks that we remember proposing or accepting something at this sequence, in this view or a later one. The
+    /// caller has verified our signature on it.
     pub(crate) fn remembers_vote(&mut self, view: View, sequence: Sequence, out: &mut Vec<Output>) -> bool {
         let accepted = self.log.get(sequence).and_then(|slot| slot.accepted.as_ref());
-        // What was said in earlier views may have gone from the journal with the record of how that view began.
+        // Votes from earlier views may have been dropped from the journal, along with those views' openings.
         let known = view < self.view
             || !self.log.contains(sequence)
             || self.is_silent_about(sequence)

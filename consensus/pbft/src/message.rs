@@ -9,26 +9,26 @@ use waybill_types::{
     Certificate, Checkpoint, Codec, DecodeError, Digest, Envelope, Epoch, Signature, codec_enum, codec_struct,
 };
 
-/// One message. On the wire an epoch stands before it: no vote crosses an epoch, the unsigned commits included.
+/// One message. On the wire it is preceded by its epoch, so that no vote crosses epochs, not even an unsigned commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// An envelope for the primary to propose (the paper's REQUEST).
+    /// An envelope for the primary to propose (PBFT's REQUEST).
     Submit(Envelope),
-    /// An envelope that the primary has left waiting: keep it, forward it, and start a timer.
+    /// An envelope that the primary has not ordered in time. The receiver keeps it, forwards it and starts a timer.
     Complain(Envelope),
-    /// The primary's proposal (4.2).
+    /// The primary's proposal.
     PrePrepare(PrePrepare),
-    /// A backup's agreement to it (4.2).
+    /// A backup's agreement to it.
     Prepare(Prepare),
-    /// The sender has a prepared certificate (4.2).
+    /// The sender has a prepared certificate.
     Commit(Commit),
-    /// The sender's state at a checkpoint (4.3).
+    /// The sender's state at a checkpoint.
     Checkpoint(CheckpointVote),
-    /// A request for a view (4.4).
+    /// A request to move to a later view.
     ViewChange(ViewChange),
-    /// The opening of a view (4.4).
+    /// The opening of a view.
     NewView(NewView),
-    /// What the sender has, for the others to send what it lacks.
+    /// The sender's progress, so that others can send what it lacks.
     Status(Status),
     /// A request for a body that was voted on.
     Fetch(Fetch),
@@ -36,7 +36,7 @@ pub enum Message {
     Body(FetchedBody),
     /// The newest stable checkpoint, for a replica that is behind it.
     Stable(Certificate),
-    /// What the receiver has agreed to where it says that it knows of no proposal, or agrees to another.
+    /// One of the receiver's own prepares, which it seems to have forgotten or has contradicted.
     Reminder(Reminder),
 }
 codec_enum!(Message {
@@ -64,7 +64,7 @@ impl Message {
         Bytes::from(bytes)
     }
 
-    /// The epoch that a message on the wire belongs to, if it says so.
+    /// The epoch of an encoded message, if it is long enough to have one.
     pub fn epoch_of(bytes: &Bytes) -> Option<Epoch> {
         Epoch::decode(&mut Reader::new(bytes.clone())).ok()
     }
@@ -84,7 +84,7 @@ pub struct PrePrepare {
     pub sequence: Sequence,
     /// The body's digest.
     pub digest: Digest,
-    /// The primary's.
+    /// The primary's signature.
     pub signature: Signature,
     /// The encoded body.
     pub body: Bytes,
@@ -100,15 +100,15 @@ pub struct Prepare {
     pub sequence: Sequence,
     /// The body's digest.
     pub digest: Digest,
-    /// The primary's signature on the proposal that this answers: where two backups were told different things, each
-    /// learns the proof from the other.
+    /// The primary's signature on the proposal. If the primary sent two backups different proposals, each gets the
+    /// proof from the other's prepare.
     pub proposal: Signature,
-    /// The sender's.
+    /// The sender's signature.
     pub signature: Signature,
 }
 codec_struct!(Prepare { view, sequence, digest, proposal, signature });
 
-/// The receiver's own prepare. One that has no memory of it has lost its journal, and must not vote.
+/// The receiver's own prepare. If the receiver has no record of it, it has lost its journal and must not vote.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reminder {
     /// The view.
@@ -117,7 +117,7 @@ pub struct Reminder {
     pub sequence: Sequence,
     /// The body's digest.
     pub digest: Digest,
-    /// The receiver's.
+    /// The receiver's signature.
     pub signature: Signature,
 }
 codec_struct!(Reminder { view, sequence, digest, signature });
@@ -139,13 +139,13 @@ codec_struct!(Commit { view, sequence, digest });
 pub struct CheckpointVote {
     /// The state.
     pub checkpoint: Checkpoint,
-    /// The sender's.
+    /// The sender's signature.
     pub signature: Signature,
 }
 codec_struct!(CheckpointVote { checkpoint, signature });
 
-/// A prepared certificate: the proposal's signature and those of a quorum less one of distinct backups. It proves to
-/// anyone that at most this digest can have been committed at its view and sequence.
+/// A prepared certificate: the primary's signature on a proposal, and prepares from quorum - 1 distinct backups. It
+/// proves to anyone that no other digest can have been committed at this view and sequence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Prepared {
     /// The view.
@@ -161,28 +161,28 @@ pub struct Prepared {
 }
 codec_struct!(Prepared { view, sequence, digest, proposal, prepares });
 
-/// `<VIEW-CHANGE, v, n, C, P, i>`. Its content stays as it was received, because others show it on.
+/// `<VIEW-CHANGE, v, n, C, P, i>`. The content is kept as received, because it is forwarded inside new views.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ViewChange {
-    /// Who asks (i).
+    /// The sender (i).
     pub replica: ReplicaIndex,
-    /// For which view (v).
+    /// The requested view (v).
     pub view: View,
     /// An encoded [`ViewChangeContent`].
     pub content: Bytes,
-    /// The sender's, over [`ViewChange::digest`].
+    /// The sender's signature over [`ViewChange::digest`].
     pub signature: Signature,
 }
 codec_struct!(ViewChange { replica, view, content, signature });
 
 impl ViewChange {
-    /// What is signed.
+    /// The digest that is signed.
     pub fn digest(content: &[u8]) -> Digest {
         Hasher::digest(b"waybill-view-change-v1", content)
     }
 }
 
-/// What a replica brings into a view.
+/// The state that a replica carries into a new view.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ViewChangeContent {
     /// Its stable checkpoint (C, and with it n); none at the epoch's base.
@@ -199,24 +199,25 @@ pub struct NewView {
     pub view: View,
     /// An encoded [`NewViewContent`].
     pub content: Bytes,
-    /// The new primary's, over [`NewView::digest`].
+    /// The new primary's signature over [`NewView::digest`].
     pub signature: Signature,
 }
 codec_struct!(NewView { view, content, signature });
 
 impl NewView {
-    /// What is signed.
+    /// The digest that is signed.
     pub fn digest(content: &[u8]) -> Digest {
         Hasher::digest(b"waybill-new-view-v1", content)
     }
 }
 
-/// Why a view may begin, and with what.
+/// The proof that a view may start, and its initial proposals.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewViewContent {
     /// View changes of a quorum, ascending by replica (V).
     pub view_changes: Vec<ViewChange>,
-    /// What follows from them (O): every sequence from min-s + 1 to max-s.
+    /// The proposals that follow from them (O): one for each sequence after the highest stable checkpoint (min-s), up
+    /// to the highest prepared sequence (max-s).
     pub proposals: Vec<Proposal>,
 }
 codec_struct!(NewViewContent { view_changes, proposals });
@@ -228,25 +229,25 @@ pub struct Proposal {
     pub sequence: Sequence,
     /// The body's digest.
     pub digest: Digest,
-    /// The primary's, as on a [`PrePrepare`].
+    /// The primary's signature, as on a [`PrePrepare`].
     pub signature: Signature,
 }
 codec_struct!(Proposal { sequence, digest, signature });
 
-/// What a replica has.
+/// A replica's progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// The view in which it votes or for which it has asked.
+    /// The view that it votes in or has requested.
     pub view: View,
-    /// It has asked for the view and waits for it to begin.
+    /// Whether it has requested the view and is waiting for it to start.
     pub changing: bool,
-    /// The view in which it would rather be: its own or a later one.
+    /// The view that it wishes for: its current one or a later one.
     pub wish: View,
     /// Its stable checkpoint's sequence.
     pub stable: Sequence,
     /// The last sequence that it has executed.
     pub executed: Sequence,
-    /// How far it is with each sequence after that: one of [`Status::NOTHING`] and its siblings.
+    /// Its state for each later sequence, one byte each: [`Status::NOTHING`] or one of the constants after it.
     pub slots: Bytes,
 }
 codec_struct!(Status { view, changing, wish, stable, executed, slots });
@@ -254,9 +255,9 @@ codec_struct!(Status { view, changing, wish, stable, executed, slots });
 impl Status {
     /// There is no accepted proposal in the current view.
     pub const NOTHING: u8 = 0;
-    /// There is, and no prepared certificate of this view.
+    /// A proposal is accepted, but there is no prepared certificate in this view.
     pub const ACCEPTED: u8 = 1;
-    /// There is one, and no quorum of commits.
+    /// There is a prepared certificate, but no quorum of commits.
     pub const PREPARED: u8 = 2;
     /// It is decided and waits for a body or for its predecessors.
     pub const DECIDED: u8 = 3;
@@ -265,17 +266,17 @@ impl Status {
 /// A request for a body that was voted on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fetch {
-    /// Where it stands.
+    /// Its sequence.
     pub sequence: Sequence,
     /// Its digest.
     pub digest: Digest,
 }
 codec_struct!(Fetch { sequence, digest });
 
-/// A body by request.
+/// The reply to a [`Fetch`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchedBody {
-    /// Where it stands.
+    /// Its sequence.
     pub sequence: Sequence,
     /// The encoded body.
     pub body: Bytes,

@@ -1,4 +1,4 @@
-//! What a view change proves, and what follows from a quorum of them (4.4): the same at every replica.
+//! Verifies view changes, and derives a new view's proposals from a quorum of them. Every replica gets the same result.
 
 use crate::config::Config;
 use crate::io::Signatures;
@@ -10,7 +10,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use waybill_types::{Certificate, Codec, Digest, Signature};
 
-/// A view change's content whose every certificate has been verified.
+/// The content of a view change, with all its certificates verified.
 #[derive(Clone, Debug)]
 pub(crate) struct Claim {
     /// The stable checkpoint's sequence (n).
@@ -21,7 +21,7 @@ pub(crate) struct Claim {
     pub prepared: Vec<Prepared>,
 }
 
-/// Verifies all that a view change claims. Its own signature has been verified.
+/// Verifies a view change's content. The caller has verified its signature.
 pub(crate) fn prove<S: Signatures>(config: &Config, keys: &mut Keys<S>, message: &ViewChange) -> Option<Claim> {
     let ViewChangeContent { stable, prepared } = ViewChangeContent::from_bytes(&message.content).ok()?;
     let low = stable.as_ref().map_or(config.base, |certificate| certificate.checkpoint.height);
@@ -44,8 +44,8 @@ pub(crate) fn prove<S: Signatures>(config: &Config, keys: &mut Keys<S>, message:
     proven.then_some(Claim { low, stable, prepared })
 }
 
-/// Whether a prepared certificate holds: the primary's signature, and those of a quorum less one of distinct backups, all
-/// over the same view, sequence and digest. A primary's prepare never counts.
+/// Verifies a prepared certificate: the primary's signature and those of quorum - 1 distinct backups, all over the same
+/// view, sequence and digest. A prepare from the primary never counts.
 pub(crate) fn is_prepared<S: Signatures>(config: &Config, keys: &mut Keys<S>, prepared: &Prepared) -> bool {
     let Prepared { view, sequence, digest, proposal, prepares } = prepared;
     let primary = config.primary(*view);
@@ -59,9 +59,9 @@ pub(crate) fn is_prepared<S: Signatures>(config: &Config, keys: &mut Keys<S>, pr
         && prepares.iter().all(|(index, signature)| verifies(keys, *index, Kind::Prepare, signature))
 }
 
-/// What a new view proposes: min-s is the highest proven stable checkpoint, max-s the highest prepared sequence, and each
-/// sequence between gets the digest of its certificate of the highest view, or the null request. Sequence 1 never is
-/// null: there is one body only that it can have.
+/// Chooses a new view's proposals, from after the highest proven stable checkpoint (min-s) up to the highest prepared
+/// sequence (max-s). Each sequence gets the digest of its prepared certificate with the highest view, or else the null
+/// request. Sequence 1 is never null, since it has only one possible body.
 pub(crate) fn choose(config: &Config, claims: &[Claim]) -> (Option<Certificate>, Vec<(Sequence, Digest)>) {
     let highest = claims.iter().max_by_key(|claim| claim.low);
     let min = highest.map_or(config.base, |claim| claim.low);
@@ -81,7 +81,7 @@ pub(crate) fn choose(config: &Config, claims: &[Claim]) -> (Option<Certificate>,
     (highest.and_then(|claim| claim.stable.clone()), chosen.collect())
 }
 
-/// What a verified new view says.
+/// The content of a verified new view.
 pub(crate) struct VerifiedOpening {
     /// The highest stable checkpoint that its view changes prove; none at the base.
     pub stable: Option<Certificate>,
@@ -89,12 +89,12 @@ pub(crate) struct VerifiedOpening {
     pub proposals: Vec<Proposal>,
     /// What each view change claims.
     pub claims: Vec<Claim>,
-    /// Whose view changes it rests on.
+    /// The replicas whose view changes it includes.
     pub replicas: Vec<ReplicaIndex>,
 }
 
-/// Verifies an opening: a quorum of proven view changes for its view, and exactly the proposals that follow from them.
-/// What is cheap comes first, and what needs a quorum's signatures before what needs many.
+/// Verifies an opening: it needs a quorum of valid view changes for its view, and exactly the proposals that follow
+/// from them. Cheap checks come first, then the quorum's own signatures, and only then the many signatures inside.
 pub(crate) fn verify_opening<S: Signatures>(
     config: &Config,
     keys: &mut Keys<S>,

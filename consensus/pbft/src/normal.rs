@@ -1,4 +1,4 @@
-//! Normal-case operation (4.2): pre-prepare, prepare, commit, execute.
+//! Normal-case operation: pre-prepare, prepare, commit, execute.
 
 use crate::io::{Event, Evidence, Output, Signatures, To};
 use crate::journal::Then;
@@ -12,16 +12,16 @@ use crate::{ReplicaIndex, Sequence, View};
 use alloc::vec::Vec;
 use waybill_types::{Body, Digest, Signature};
 
-/// How many windows a proposal may be ahead of what we have executed: a correct primary is ahead by one window of what
-/// *it* has executed, and we may lag behind it. It bounds the bodies that a primary can make us hold.
+/// How many windows a proposal may be ahead of our execution. A correct primary is at most one window ahead of its
+/// *own* execution, but we may lag behind it. This bounds the bodies that a primary can make us hold.
 const WINDOWS_AHEAD: u64 = 4;
 
-/// At most so long an origin without a replica waits for the checkpoint that covers its envelope.
+/// The longest that an origin without a replica waits for the checkpoint that covers its envelope.
 const LEARNERS_WAIT_MS: u64 = 5;
 
 impl<S: Signatures> Replica<S> {
-    /// As primary: assigns sequences to what waits, while the window is open. A batch is whatever waits, so batches
-    /// grow by themselves when the window is full.
+    /// As primary, proposes the waiting envelopes while the window has room. Each batch takes whatever is waiting, so
+    /// batches grow when the window is full.
     pub(crate) fn propose(&mut self, out: &mut Vec<Output>) {
         while let Some(body) = self.next_proposal() {
             let content = Content::encode(&body);
@@ -60,7 +60,7 @@ impl<S: Signatures> Replica<S> {
             && self.log.get(sequence).is_none_or(|slot| slot.digest(self.view).is_none())
     }
 
-    /// The checkpoint flag: rare under load, prompt when the queue runs empty.
+    /// Whether to set the checkpoint flag: rarely under load, and promptly when the queue runs empty.
     fn wants_checkpoint(&self, body: &Body) -> bool {
         if body.envelopes.is_empty() {
             return true;
@@ -68,7 +68,7 @@ impl<S: Signatures> Replica<S> {
         let mut after = self.tip.origins.clone();
         let advanced = body.envelopes.iter().filter(|envelope| after.advance(&envelope.header)).count();
         let runs_empty = advanced == body.envelopes.len() && self.submissions.is_empty_after(&after, self.now);
-        // Whoever has no replica learns of a block by its certificate: the origin waits for that.
+        // An origin without a replica only learns of a block through its certificate, so it is waiting for one.
         let has_replica = |origin| self.config.membership.index_of(origin).is_some();
         let all_have = body.envelopes.iter().all(|envelope| has_replica(envelope.header.origin));
         let idle_ms = self.config.timing.checkpoint_idle_ms;
@@ -93,7 +93,7 @@ impl<S: Signatures> Replica<S> {
         self.advance_tip();
     }
 
-    /// `<<PRE-PREPARE, v, n, d>, m>`. Its signature tells whose it is, so anyone may hand it on.
+    /// Handles `<<PRE-PREPARE, v, n, d>, m>`. It is signed, so any replica may forward it.
     pub(crate) fn on_pre_prepare(&mut self, from: ReplicaIndex, message: PrePrepare, out: &mut Vec<Output>) {
         let PrePrepare { view, sequence, digest, signature, body } = message;
         if self.is_beyond(view) || sequence > self.log.high() {
@@ -128,13 +128,13 @@ impl<S: Signatures> Replica<S> {
             return self.blame(primary, "a body that does not decode", out);
         };
         let (current, me, limit) = (self.view, self.config.me, self.config.limits.slot_bodies);
-        // It may overtake the opening of its view.
+        // It may arrive before the opening of its view.
         let votable = view == current && primary != me;
         let f = self.config.f();
         let Some(slot) = self.log.open(sequence) else { return };
         let committed = slot.commits.values().filter(|vote| vote.1 == digest).count() > f;
         if view < current && !committed {
-            // Nobody needs it; and whoever once was primary could fill our memory with such.
+            // We do not need it, and any former primary could fill our memory with such proposals.
             return;
         }
         slot.keep(view, content, limit);
@@ -145,7 +145,7 @@ impl<S: Signatures> Replica<S> {
         self.accept_offers(out);
     }
 
-    /// Whether a vote of this view tells of a view whose opening we have missed.
+    /// Whether a vote in this view shows that we have missed the view's opening.
     fn is_beyond(&self, view: View) -> bool {
         view > self.view || (view == self.view && self.changing)
     }
@@ -155,7 +155,7 @@ impl<S: Signatures> Replica<S> {
         self.delivered.sequence.saturating_add(WINDOWS_AHEAD * self.config.limits.window)
     }
 
-    /// Agrees to proposals in the order of their sequences, as far as they are acceptable.
+    /// Accepts offers in sequence order, stopping at the first that is missing or unacceptable.
     pub(crate) fn accept_offers(&mut self, out: &mut Vec<Output>) {
         while self.is_voting() {
             self.advance_tip();
@@ -197,8 +197,8 @@ impl<S: Signatures> Replica<S> {
         slot.accepted = Some(Accepted { view, digest, proposal, voted: false });
     }
 
-    /// Records an accepted proposal with its body, and speaks of it as soon as that is written, where we may: the certificate
-    /// that follows makes it durable.
+    /// Records an accepted proposal with its body. Where allowed, our vote is sent as soon as the record is written:
+    /// the sync for the prepared certificate will make it durable.
     pub(crate) fn record_accepted(
         &mut self,
         sequence: Sequence,
@@ -224,7 +224,7 @@ impl<S: Signatures> Replica<S> {
         self.journal.when_durable(Then::Stored { sequence, digest });
     }
 
-    /// Our vote on a proposal may be said: it counts now.
+    /// Counts our vote on a proposal, now that it may be sent.
     pub(crate) fn on_voted(
         &mut self,
         view: View,
@@ -244,7 +244,7 @@ impl<S: Signatures> Replica<S> {
         self.check_prepared(sequence, out);
     }
 
-    /// A body is durable: it may execute.
+    /// A body is durable, so it may execute.
     pub(crate) fn on_stored(&mut self, sequence: Sequence, digest: Digest, out: &mut Vec<Output>) {
         self.silence.on_durable(sequence);
         if let Some(slot) = self.log.get_mut(sequence) {
@@ -253,7 +253,7 @@ impl<S: Signatures> Replica<S> {
         self.deliver(out);
     }
 
-    /// `<PREPARE, v, n, d, i>`. A primary's prepare never counts: its pre-prepare does.
+    /// Handles `<PREPARE, v, n, d, i>`. A prepare from the primary never counts: its pre-prepare is its vote.
     pub(crate) fn on_prepare(&mut self, from: ReplicaIndex, message: Prepare, out: &mut Vec<Output>) {
         let Prepare { view, sequence, digest, proposal, signature } = message;
         if sequence > self.log.high() {
@@ -299,8 +299,8 @@ impl<S: Signatures> Replica<S> {
         self.check_prepared(sequence, out);
     }
 
-    /// `prepared(m, v, n, i)`: the proposal and a quorum less one of matching prepares of distinct backups, our own
-    /// among them only when it may be said.
+    /// Checks `prepared(m, v, n, i)`: the proposal and quorum - 1 matching prepares from distinct backups. Our own
+    /// prepare only counts once it may be sent.
     pub(crate) fn check_prepared(&mut self, sequence: Sequence, out: &mut Vec<Output>) {
         if !self.is_voting() {
             return;
@@ -325,7 +325,7 @@ impl<S: Signatures> Replica<S> {
         self.journal.persist(&Record::Prepared(prepared), then, out);
     }
 
-    /// `<COMMIT, v, n, d, i>`.
+    /// Handles `<COMMIT, v, n, d, i>`.
     pub(crate) fn on_commit(&mut self, from: ReplicaIndex, message: Commit, out: &mut Vec<Output>) {
         let Commit { view, sequence, digest } = message;
         if self.is_beyond(view) || sequence > self.log.high() {
@@ -334,8 +334,9 @@ impl<S: Signatures> Replica<S> {
         self.count_commit(from, view, sequence, digest, out);
     }
 
-    /// `committed-local(m, v, n, i)`, in whatever view: a quorum of commits of one view implies that more than f correct
-    /// replicas have prepared, so no view can decide otherwise, and whoever sees it may execute.
+    /// Counts a commit and checks `committed-local(m, v, n, i)`, for any view. A quorum of commits in one view implies
+    /// that more than f correct replicas have prepared. No later view can then decide differently, so any replica that
+    /// sees the quorum may execute.
     pub(crate) fn count_commit(
         &mut self,
         from: ReplicaIndex,
@@ -362,9 +363,9 @@ impl<S: Signatures> Replica<S> {
         self.accept_offers(out);
     }
 
-    /// Executes what is decided, in the order of sequences, each with its body in a durable record.
+    /// Delivers decided bodies for execution in sequence order, each once it is durable.
     pub(crate) fn deliver(&mut self, out: &mut Vec<Output>) {
-        // A closing body may be the epoch's last: the ledger says so when it has executed it.
+        // A closing body may be the epoch's last. We only know once the ledger has executed it.
         while self.delivered.closing <= self.executed {
             let sequence = self.delivered.sequence + 1;
             let Some(slot) = self.log.get(sequence) else { return };
@@ -389,13 +390,13 @@ impl<S: Signatures> Replica<S> {
         }
     }
 
-    /// Whether something that waited when this view began is still to be executed.
+    /// Whether anything that was waiting when this view started is still unexecuted.
     fn has_backlog(&self) -> bool {
         let brought_back = self.opening.as_ref().and_then(|opening| opening.proposals.last());
         brought_back.is_some_and(|last| last.sequence > self.delivered.sequence) || self.submissions.has_backlog()
     }
 
-    /// Writes a body down that was decided without our vote.
+    /// Records a body that was decided without our vote.
     fn learn(&mut self, view: View, sequence: Sequence, digest: Digest, out: &mut Vec<Output>) {
         let Some(slot) = self.log.get_mut(sequence) else { return };
         let Some(body) = slot.body(&digest).map(|stored| stored.content.bytes.clone()) else { return };
@@ -405,7 +406,7 @@ impl<S: Signatures> Replica<S> {
         self.journal.when_durable(Then::Stored { sequence, digest });
     }
 
-    /// Follows the accepted and decided bodies as far as there is no gap.
+    /// Advances the tip over accepted and decided bodies, up to the first gap.
     pub(crate) fn advance_tip(&mut self) {
         if self.tip.sequence < self.delivered.sequence {
             self.tip = self.delivered.clone();
@@ -418,7 +419,7 @@ impl<S: Signatures> Replica<S> {
         }
     }
 
-    /// Whether the primary has already signed something else for this place; that is reported.
+    /// Whether the primary has already signed a different digest for this view and sequence. If so, reports it.
     fn contradicts_proposal(
         &mut self,
         view: View,
@@ -433,7 +434,8 @@ impl<S: Signatures> Replica<S> {
         true
     }
 
-    /// Tells of an equivocation: once per replica and sequence, and once per replica of its votes about views.
+    /// Reports an equivocation: at most once per replica and sequence, and once per replica for view changes and
+    /// openings.
     pub(crate) fn report(&mut self, evidence: Evidence, out: &mut Vec<Output>) {
         if evidence.replica == self.config.me {
             return self.forget("two contents for one place", evidence.view, evidence.sequence, out);
@@ -446,7 +448,7 @@ impl<S: Signatures> Replica<S> {
             return;
         }
         if evidence.kind == Kind::Prepare {
-            // If it has not lied but forgotten, it is to stop.
+            // If it has lost its journal rather than lied, the reminder makes it halt.
             let Evidence { replica, view, sequence, first: (digest, signature), .. } = evidence;
             self.send(To::One(replica), &Message::Reminder(Reminder { view, sequence, digest, signature }), out);
         }

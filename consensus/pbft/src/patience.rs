@@ -1,15 +1,16 @@
-//! How long a node waits for each leader, judged over all of its partitions.
+//! Adaptive view timeouts: how long a node waits for each leader, based on all of its partitions.
 //!
-//! One partition cannot tell a faulty leader from a busy machine. The node can: if its own work is late, or other leaders are as slow, a
-//! view change would only add to the load. A leader has no say in its own time-out, so it cannot raise it by slowing down step by step,
-//! nor hide one starved partition behind many fast ones.
+//! A single partition cannot tell a faulty leader from a busy machine, but the node can. If its own work is late, or
+//! other leaders are just as slow, a view change would only add to the load. A leader's own speed does not affect its
+//! timeout, so it cannot raise the timeout by slowing down gradually, or hide one starved partition behind many fast
+//! ones.
 //!
-//! | the leader | time-out |
+//! | the leader | timeout |
 //! |---|---|
-//! | has been silent for the base time-out plus our own delay | [`SILENT_MS`] |
-//! | otherwise | the base time-out plus our own delay, or four times the median time to execution under the other leaders; at most [`TIMEOUT_MS_MAX`] |
+//! | has been silent for the base timeout plus our own delay | [`SILENT_MS`] |
+//! | otherwise | the base timeout plus our own delay, or four times the median time to execution under the other leaders; at most [`TIMEOUT_MS_MAX`] |
 //!
-//! Time-outs decide only when a view ends, never what is executed.
+//! Timeouts only decide when a view ends, never what is executed.
 
 use crate::{Input, Output, Replica, Signatures};
 use alloc::collections::{BTreeMap, VecDeque};
@@ -19,18 +20,18 @@ use waybill_types::NodeId;
 
 /// How often a node pings its peers and probes its own delay.
 pub const PING_INTERVAL_MS: u64 = 250;
-/// The time-out for a silent leader. Failed views double it like any other, so that a slow network still comes to a view.
+/// The timeout for a silent leader. Failed views double it as usual, so that a slow network still settles on a view.
 pub const SILENT_MS: u64 = 100;
-/// The longest time-out, before failed views double it.
+/// The longest timeout, before failed views double it.
 pub const TIMEOUT_MS_MAX: u64 = 10_000;
 /// How many times slower than the others a leader may be.
 const SLOWER_MAX: u64 = 4;
-/// A block passes the queues of its machines this often: submit, pre-prepare, prepare, sync, commit, and some to spare.
+/// How many queues a block passes through: submit, pre-prepare, prepare, sync and commit, plus a margin.
 const HOPS: u64 = 8;
-/// Measurements kept of each kind.
+/// How many measurements of each kind are kept.
 const SAMPLES_MAX: usize = 16;
 
-/// What a node has seen of itself and of its peers. Times are milliseconds of one clock.
+/// A node's measurements of itself and its peers. All times are in milliseconds on one clock.
 #[derive(Debug)]
 pub struct Patience {
     base_ms: u64,
@@ -38,42 +39,43 @@ pub struct Patience {
     delays: Samples,
     /// When the next probe should be back.
     probe_due: Option<u64>,
-    /// When each peer was last heard of whose silence counts.
+    /// When we last heard from each peer whose silence counts.
     heard: BTreeMap<NodeId, u64>,
     /// Times to execution, by leader.
     executions: BTreeMap<NodeId, Samples>,
 }
 
 impl Patience {
-    /// `base_ms` is the time-out on a quiet machine.
+    /// `base_ms` is the timeout on an idle machine.
     pub fn new(base_ms: u64) -> Self {
         let (heard, executions) = Default::default();
         Patience { base_ms, delays: Samples::default(), probe_due: None, heard, executions }
     }
 
-    /// A probe has passed this node's queues for processor and disk. The next one is due [`PING_INTERVAL_MS`] later.
+    /// Records that a probe has passed through this node's CPU and disk queues. The next is due [`PING_INTERVAL_MS`]
+    /// later.
     pub fn on_probe(&mut self, now: u64) {
         if let Some(due) = self.probe_due.replace(now + PING_INTERVAL_MS) {
             self.delays.add(now, now.saturating_sub(due));
         }
     }
 
-    /// A peer's silence counts from now on: it sends pings, or cannot be reached.
+    /// Starts counting a peer's silence, because it sends pings or cannot be reached.
     pub fn expect(&mut self, peer: NodeId, now: u64) {
         self.heard.entry(peer).or_insert(now);
     }
 
-    /// A peer's silence means nothing: it may run a release without pings.
+    /// Stops counting a peer's silence, because it may run a release without pings.
     pub fn exempt(&mut self, peer: NodeId) {
         self.heard.remove(&peer);
     }
 
-    /// Something has come from a peer.
+    /// Records that a message arrived from a peer.
     pub fn on_heard(&mut self, peer: NodeId, now: u64) {
         self.heard.entry(peer).and_modify(|at| *at = now);
     }
 
-    /// A block of this leader was executed after we had waited so long for it.
+    /// Records how long we waited for a block of this leader to execute.
     pub(crate) fn on_executed(&mut self, leader: NodeId, waited_ms: u64, now: u64) {
         self.executions.entry(leader).or_default().add(now, waited_ms);
     }
@@ -83,29 +85,30 @@ impl Patience {
         self.heard.get(&peer).is_some_and(|at| now >= at + self.base_ms + self.own_delay_ms(now))
     }
 
-    /// The view time-out of the partitions that a node leads.
+    /// The view timeout for the partitions that `leader` leads.
     pub(crate) fn timeout_ms(&self, leader: NodeId, now: u64) -> u64 {
         if self.is_silent(leader, now) {
             return SILENT_MS;
         }
-        // One value for each leader: a faulty one counts once, however many blocks it makes.
+        // One value per leader, so a faulty one counts once however many blocks it makes.
         let others = self.executions.iter().filter(|(other, _)| **other != leader);
         let usual_ms = median(others.filter_map(|(_, samples)| median(samples.recent(now)))).unwrap_or(0);
         let timeout_ms = (self.base_ms + HOPS * self.own_delay_ms(now)).max(SLOWER_MAX * usual_ms);
         timeout_ms.min(TIMEOUT_MS_MAX).max(self.base_ms)
     }
 
-    /// How long work has lately waited in this node. A probe that is still out counts, so a stall does at once.
+    /// How long work has recently waited in this node. An overdue probe counts, so a stall shows up immediately.
     pub fn own_delay_ms(&self, now: u64) -> u64 {
         let overdue = self.probe_due.map_or(0, |due| now.saturating_sub(due));
-        // A delay fades over as many hops as it may hold up.
+        // A delay decays over `HOPS` times its length, since it can hold up that many hops.
         let faded = self.delays.0.iter().map(|(at, delay)| delay.saturating_sub(now.saturating_sub(*at) / HOPS));
         faded.fold(overdue, u64::max).min(TIMEOUT_MS_MAX)
     }
 }
 
 impl<S: Signatures> Replica<S> {
-    /// [`Replica::handle`] with the time-outs of a node. `patience` may take a lock: it is asked seldom, and not held while the input is handled.
+    /// [`Replica::handle`] with adaptive timeouts. `patience` may take a lock: it is rarely called, and its guard is
+    /// not held while the input is handled.
     pub fn handle_patiently<P: DerefMut<Target = Patience>>(
         &mut self,
         patience: impl Fn() -> P,
@@ -113,7 +116,7 @@ impl<S: Signatures> Replica<S> {
         input: Input,
         out: &mut Vec<Output>,
     ) {
-        // Before a timer starts, and before one runs out.
+        // Update the timeout before a timer starts, and before one expires.
         if self.next_timeout().is_none_or(|at| at <= now_ms) {
             self.fit_timeout(&patience(), now_ms);
         }
@@ -126,7 +129,7 @@ impl<S: Signatures> Replica<S> {
         }
     }
 
-    /// Takes the time-out that the node has for our leader now. To be called when a peer has fallen silent.
+    /// Applies the node's current timeout for our leader. Call this when a peer has fallen silent.
     pub fn fit_timeout(&mut self, patience: &Patience, now_ms: u64) {
         self.set_view_timeout(patience.timeout_ms(self.leader(), now_ms));
     }
@@ -153,7 +156,7 @@ impl Samples {
     }
 }
 
-/// The lower one of two in the middle.
+/// The median, or the lower of the two middle values.
 fn median(values: impl Iterator<Item = u64>) -> Option<u64> {
     let mut values: Vec<u64> = values.collect();
     let middle = values.len().checked_sub(1)? / 2;

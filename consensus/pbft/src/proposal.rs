@@ -1,4 +1,5 @@
-//! When a backup agrees to a fresh proposal. What a new view proposes again was agreed to before, and is not judged.
+//! The checks that a backup applies to a fresh proposal. Proposals carried over by a new view were accepted before, and
+//! are not checked again.
 
 use crate::Sequence;
 use crate::config::NEWER_THAN_THE_RULES;
@@ -7,8 +8,8 @@ use crate::log::{Content, Offer};
 use crate::replica::Replica;
 
 impl<S: Signatures> Replica<S> {
-    /// Whether the offer for the sequence after the tip is acceptable, or why not now. A correct primary's is, as soon as
-    /// we have executed what it has: it knows the same order up to there.
+    /// Checks the offer for the sequence after the tip, and says why it is not acceptable now. A correct primary's
+    /// offer passes once we have executed as far as it has, since we then know the same order.
     pub(crate) fn judge(&mut self, sequence: Sequence, offer: &Offer) -> Result<Content, &'static str> {
         let known = self.log.get(sequence).and_then(|slot| slot.body(&offer.digest));
         let content = known.map(|stored| stored.content.clone()).ok_or("its body is gone")?;
@@ -45,7 +46,7 @@ impl<S: Signatures> Replica<S> {
         Ok(content)
     }
 
-    /// Every envelope is for this cluster, the next of its origin, and signed by it.
+    /// Checks that every envelope is for this cluster, is the next of its origin, and is signed by it.
     fn judge_envelopes(&mut self, offer: &Offer) -> Result<(), &'static str> {
         let mut after = self.tip.origins.clone();
         for envelope in &offer.body.envelopes {

@@ -1,4 +1,5 @@
-//! What a replica writes to its journal before it says anything: enough to say the same again after a restart.
+//! The records that a replica writes to its journal before sending anything. They let it send the same messages after a
+//! restart.
 //!
 //! A body is stored once, in the record that accepts or learns it; the block store refers to that record.
 
@@ -31,8 +32,8 @@ pub fn accepted(record: &Bytes) -> Option<Stored> {
     Some(Stored { view, sequence, digest: Body::digest(&body), body })
 }
 
-/// Whether [`Restored::records`](crate::Restored::records) must have this record when the stable checkpoint is at
-/// `stable`. Of those for which this is always true, the ones that a later record [`outdates`] may go.
+/// Whether [`Restored::records`](crate::Restored::records) must include this record when the stable checkpoint is at
+/// `stable`. Records for which this is always true can be dropped once a later record [`outdates`] them.
 pub fn needed(record: &Bytes, stable: Sequence) -> bool {
     match Record::parse(record).map(|(_, record)| record) {
         Ok(Record::Accepted(accepted)) => accepted.sequence > stable,
@@ -40,18 +41,18 @@ pub fn needed(record: &Bytes, stable: Sequence) -> bool {
         Ok(Record::Prepared(prepared)) => prepared.sequence > stable,
         Ok(Record::Checkpoint(signed)) => signed.checkpoint.height > stable,
         Ok(Record::Stable(mark)) => mark.certificate.checkpoint.height >= stable,
-        // A record that cannot be read is for `Replica::start` to complain about.
+        // Keep unreadable records, so that `Replica::start` reports them.
         Ok(Record::ViewChange(_) | Record::NewView(_) | Record::Boot(_)) | Err(_) => true,
     }
 }
 
-/// The epoch in which a record was written; none if it is no record.
+/// The epoch in which a record was written, or `None` if it does not decode.
 pub fn epoch(record: &Bytes) -> Option<Epoch> {
     Record::parse(record).ok().map(|(epoch, _)| epoch)
 }
 
-/// Which earlier records a record makes useless, if it does that: how a view began, what was said about views before; the
-/// run of a machine, those before.
+/// A predicate for the earlier records that this one makes obsolete, if any. A new view replaces earlier view changes
+/// and new views. A boot record replaces earlier boot records.
 pub fn outdates(record: &Bytes) -> Option<fn(&Bytes) -> bool> {
     match Record::parse(record).ok()?.1 {
         Record::NewView(_) => {
@@ -62,7 +63,7 @@ pub fn outdates(record: &Bytes) -> Option<fn(&Bytes) -> bool> {
     }
 }
 
-/// The height of our own checkpoint in a record, if it holds one: the ledger had executed up to there.
+/// The height of our own checkpoint, if the record holds one. The ledger had executed at least that far.
 pub fn checkpointed(record: &Bytes) -> Option<Sequence> {
     match Record::parse(record) {
         Ok((_, Record::Checkpoint(vote))) => Some(vote.checkpoint.height),
@@ -70,7 +71,7 @@ pub fn checkpointed(record: &Bytes) -> Option<Sequence> {
     }
 }
 
-/// The epoch that a record speaks of. A replica of a later epoch needs none of it.
+/// The record's epoch. A replica of a later epoch does not need it.
 pub fn epoch_of(record: &Bytes) -> Option<Epoch> {
     Record::parse(record).ok().map(|(epoch, _)| epoch)
 }
@@ -80,19 +81,19 @@ pub fn epoch_of(record: &Bytes) -> Option<Epoch> {
 pub(crate) enum Record {
     /// A proposal that we made or agree to.
     Accepted(Accepted),
-    /// A body that others have decided, or a view's opening demands.
+    /// A body that others have decided, or that a view's opening requires.
     Learned(Learned),
-    /// A prepared certificate: we commit.
+    /// A prepared certificate, recorded before we commit.
     Prepared(Prepared),
-    /// Our own request for a view.
+    /// Our own view change.
     ViewChange(ViewChange),
-    /// The opening of a view in which we vote; with it we accept all its proposals whose bodies we have.
+    /// The opening of a view that we vote in. It implies accepting all its proposals whose bodies we have.
     NewView(NewView),
     /// Our own checkpoint.
     Checkpoint(CheckpointVote),
-    /// The log up to here is not needed any more.
+    /// A stable checkpoint. The log up to it is no longer needed.
     Stable(StableMark),
-    /// In which run of the machine we are.
+    /// The current boot of the machine.
     Boot(Boot),
 }
 codec_enum!(Record {
@@ -137,7 +138,7 @@ pub(crate) struct Learned {
 }
 codec_struct!(Learned { view, sequence, body });
 
-/// The view stands in it too: whatever the journal drops, a restarted replica never votes below it.
+/// Includes the view, so that a restarted replica never votes below it, whatever the journal has dropped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct StableMark {
     pub view: View,
@@ -146,7 +147,7 @@ pub(crate) struct StableMark {
 }
 codec_struct!(StableMark { view, changing, certificate });
 
-/// With it stands what we must be silent about, if the run before has ended with a loss.
+/// Includes the sequences that we must stay silent on, if the previous run may have lost data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Boot {
     pub boot: [u8; 16],

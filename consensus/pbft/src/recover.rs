@@ -1,5 +1,5 @@
-//! Starting, with nothing or with what a journal holds: a restarted replica says again what it has said, and nothing
-//! that contradicts it.
+//! Starts a replica, either fresh or from its journal. A restarted replica repeats its earlier votes, and never
+//! contradicts them.
 
 use crate::checkpoint::Checkpoints;
 use crate::config::{Config, ConfigError};
@@ -25,11 +25,11 @@ use waybill_types::{Codec, DecodeError, Epoch, Signature};
 /// Why a replica cannot start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StartError {
-    /// The configuration makes no sense.
+    /// The configuration is invalid.
     Config(ConfigError),
-    /// A journal record is not one of ours: the journal is corrupt, and voting without it would break promises.
+    /// A journal record does not decode. The journal is corrupt, and voting without it could contradict earlier votes.
     Record(DecodeError),
-    /// The stable checkpoint is not of this ledger, or its signatures do not verify.
+    /// The stable checkpoint belongs to a different ledger, or its signatures do not verify.
     Stable,
 }
 
@@ -38,7 +38,9 @@ impl fmt::Display for StartError {
         match self {
             StartError::Config(error) => write!(f, "{error}"),
             StartError::Record(error) => write!(f, "a record of the journal is corrupt: {error}"),
-            StartError::Stable => write!(f, "the stable checkpoint is not one of this ledger's quorum"),
+            StartError::Stable => {
+                write!(f, "the stable checkpoint is not certified by a quorum of this ledger's replicas")
+            }
         }
     }
 }
@@ -46,7 +48,7 @@ impl fmt::Display for StartError {
 impl core::error::Error for StartError {}
 
 impl<S: Signatures> Replica<S> {
-    /// Starts a replica, new or again. The outputs are to be performed like those of [`Replica::handle`].
+    /// Starts or restarts a replica. Perform the outputs like those of [`Replica::handle`].
     pub fn start(
         config: Config,
         signatures: S,
@@ -107,7 +109,7 @@ impl<S: Signatures> Replica<S> {
         }
     }
 
-    /// The newest certificate comes first: it says which records still matter.
+    /// Restores the newest certificate. This comes first, because it determines which records still matter.
     fn restore_stable(&mut self, restored: Restored, records: &[Record]) -> Result<(), StartError> {
         let marks = records.iter().filter_map(|record| match record {
             Record::Stable(mark) => Some(mark.certificate.clone()),
@@ -123,7 +125,7 @@ impl<S: Signatures> Replica<S> {
         if !self.is_certified(&newest) {
             return Err(StartError::Stable);
         }
-        // Promises above it are kept even if the ledger has lost what was certified; its blocks come from the others.
+        // Keep our votes above it even if the ledger has lost the certified blocks. Those are fetched from peers.
         self.log.advance(height);
         self.silence.on_durable(height);
         if height > self.executed {
@@ -214,7 +216,7 @@ impl<S: Signatures> Replica<S> {
         self.view_changes.insert(self.config.me, ReceivedViewChange { message, claim: None });
     }
 
-    /// With a durable opening its proposals are accepted, as far as their bodies were durable by then.
+    /// Replays an opening. Its proposals count as accepted if their bodies were durable by then.
     fn replay_new_view(&mut self, message: NewView) -> Result<(), StartError> {
         if message.view < self.view {
             return Ok(());
@@ -237,13 +239,13 @@ impl<S: Signatures> Replica<S> {
         Ok(())
     }
 
-    /// Takes up where the records end.
+    /// Resumes from where the records end.
     fn resume(&mut self, out: &mut Vec<Output>) {
         self.tip = self.delivered.clone();
         let own_request = self.view_changes.get(&self.config.me).is_some_and(|own| own.message.view == self.view);
         let known = if self.changing { own_request } else { self.view == 0 || self.opening.is_some() };
         if !known {
-            // The record of how we came here is gone, and with it what we promised: only a later view is safe.
+            // The record of how this view started is gone, and our votes with it. Only a later view is safe.
             self.start_view_change(self.view.saturating_add(1), out);
         }
         self.restore_prepares();
@@ -261,7 +263,8 @@ impl<S: Signatures> Replica<S> {
         self.settle(out);
     }
 
-    /// Our prepares of this view follow from what we have accepted: the same key over the same bytes.
+    /// Recreates our prepares in this view from the accepted proposals. Signing is deterministic, so they are
+    /// identical.
     fn restore_prepares(&mut self) {
         let (view, me, low) = (self.view, self.config.me, self.log.low());
         if !self.is_voting() || self.primary() == me {
@@ -280,7 +283,7 @@ impl<S: Signatures> Replica<S> {
         }
     }
 
-    /// Alone, an own checkpoint is a certificate. Others' votes would come again; ours does not.
+    /// With a single replica, our own checkpoint is a certificate. Recount it, since no peer's vote will trigger that.
     fn recount_checkpoint(&mut self, out: &mut Vec<Output>) {
         let me = self.config.me;
         let newest = self.checkpoints.durable_own(me).last().cloned();
@@ -289,7 +292,7 @@ impl<S: Signatures> Replica<S> {
         }
     }
 
-    /// Alone, an own commit is a quorum.
+    /// With a single replica, our own commit is a quorum.
     fn recount_commits(&mut self, sequence: Sequence) {
         let alone = self.config.quorum() == 1;
         if let Some(slot) = self.log.get_mut(sequence).filter(|_| alone) {
@@ -298,7 +301,7 @@ impl<S: Signatures> Replica<S> {
     }
 }
 
-/// The records of this epoch. Those of earlier ones have done their duty.
+/// Parses the records of this epoch, and skips those of earlier ones.
 fn own_records(records: &[Bytes], epoch: Epoch) -> Result<Vec<Record>, DecodeError> {
     let mut own = Vec::with_capacity(records.len());
     for record in records {

@@ -1,4 +1,4 @@
-//! The replica's state, and where each input goes.
+//! The replica's state, and the dispatch of its inputs.
 
 use crate::checkpoint::Checkpoints;
 use crate::config::Config;
@@ -22,36 +22,37 @@ use waybill_types::{Digest, NodeId, PublicKey};
 pub struct Replica<S> {
     pub(crate) config: Config,
     pub(crate) keys: Keys<S>,
-    /// Who may submit.
+    /// The nodes that may submit, with their keys.
     pub(crate) origins: BTreeMap<NodeId, PublicKey>,
     /// The time of the input being handled.
     pub(crate) now: u64,
-    /// The view in which we vote, or for which we have asked.
+    /// The view that we vote in, or have requested.
     pub(crate) view: View,
-    /// The primary of view 0: finding it takes a hash.
+    /// The primary of view 0, cached because computing it takes a hash.
     pub(crate) first_primary: ReplicaIndex,
-    /// From our VIEW-CHANGE for `view` until its NEW-VIEW: we vote in no view, and learn from others' commits.
+    /// True from our VIEW-CHANGE for `view` until its NEW-VIEW. Meanwhile we do not vote, but learn from others'
+    /// commits.
     pub(crate) changing: bool,
-    /// The view that we would rather be in: `view`, or a later one.
+    /// The view that we wish for: `view` or a later one.
     pub(crate) wish: View,
-    /// Why.
+    /// The reason for that wish.
     pub(crate) wish_reason: Reason,
     /// What each peer has last wished for.
     pub(crate) wishes: BTreeMap<ReplicaIndex, View>,
-    /// How `view` began; none in view 0, and while changing.
+    /// The opening of `view`. `None` in view 0, and while changing views.
     pub(crate) opening: Option<Opening>,
     /// Each replica's VIEW-CHANGE of the highest view, ours once it is durable.
     pub(crate) view_changes: BTreeMap<ReplicaIndex, ReceivedViewChange>,
-    /// Who is reported for two contents in votes about a view.
+    /// The replicas already reported for conflicting view changes or openings.
     pub(crate) reported: BTreeSet<ReplicaIndex>,
-    /// How many views we have asked for since one has executed all that waited at its start.
+    /// How many views we have requested since a view last executed its whole initial backlog.
     pub(crate) failed_views: u32,
     pub(crate) log: Log,
     /// What the shell was told to execute.
     pub(crate) delivered: Position,
     /// What the shell has reported as executed.
     pub(crate) executed: Sequence,
-    /// What follows when everything accepted in this view executes: new proposals start here.
+    /// The position after everything accepted in this view has executed. New proposals start here.
     pub(crate) tip: Position,
     pub(crate) checkpoints: Checkpoints,
     pub(crate) submissions: Submissions,
@@ -61,12 +62,12 @@ pub struct Replica<S> {
     pub(crate) peers: Peers,
     /// Bodies to fetch.
     pub(crate) wanted: BTreeSet<(Sequence, Digest)>,
-    /// Our state contradicts a certificate: we say nothing any more.
+    /// Set when the replica has stopped permanently, for example because its state contradicts a certificate.
     pub(crate) halted: bool,
 }
 
 impl<S: Signatures> Replica<S> {
-    /// Handles one input at time `now_ms` (milliseconds since 1970, never falling within one run).
+    /// Handles one input at time `now_ms` (milliseconds since 1970, never decreasing within one run).
     pub fn handle(&mut self, now_ms: u64, input: Input, out: &mut Vec<Output>) {
         if self.halted {
             return;
@@ -103,7 +104,7 @@ impl<S: Signatures> Replica<S> {
         }
     }
 
-    /// When to call [`Replica::handle`] with [`Input::Tick`] at the latest; none while nothing is awaited.
+    /// The latest time at which to call [`Replica::handle`] with [`Input::Tick`]. `None` while the replica is idle.
     pub fn next_timeout(&self) -> Option<u64> {
         if self.halted {
             None
@@ -112,14 +113,14 @@ impl<S: Signatures> Replica<S> {
         }
     }
 
-    /// How many own envelopes can be submitted now.
+    /// How many more of our own envelopes can be submitted now.
     pub fn room(&self) -> usize {
         let own = self.config.membership.members.get(usize::from(self.config.me)).map(|member| member.node);
         let waiting = own.map_or(0, |node| self.submissions.count(node));
         self.config.limits.origin_envelopes.saturating_sub(waiting)
     }
 
-    /// The current view: voted in, or asked for.
+    /// The current view: the one that we vote in, or have requested.
     pub fn view(&self) -> View {
         self.view
     }
@@ -150,12 +151,13 @@ impl<S: Signatures> Replica<S> {
         self.is_voting() && self.primary() == self.config.me
     }
 
-    /// Brings the state to rest after an input: what is durable is said, timers fire, the primary proposes.
+    /// Finishes handling an input: sends what has become durable, fires timers, and proposes if we are the primary.
     pub(crate) fn settle(&mut self, out: &mut Vec<Output>) {
         self.drain_journal(out);
         self.fire_timers(out);
         self.propose(out);
-        // With nothing left to persist (n = 1 of a shell that reports at once) the last step may have freed more.
+        // The last step may have released more actions, if there was nothing left to persist (n = 1 with a shell that
+        // reports at once).
         self.drain_journal(out);
         self.rearm();
     }
@@ -166,7 +168,7 @@ impl<S: Signatures> Replica<S> {
         }
     }
 
-    /// Does what waited for the disk.
+    /// Performs an action that was waiting for the disk.
     pub(crate) fn perform(&mut self, then: Then, out: &mut Vec<Output>) {
         match then {
             Then::Voted { view, sequence, digest, message, prepare } => {
@@ -199,17 +201,17 @@ impl<S: Signatures> Replica<S> {
 
     fn handle_message(&mut self, from: ReplicaIndex, bytes: &Bytes, out: &mut Vec<Output>) {
         if usize::from(from) >= self.config.n() || from == self.config.me {
-            out.push(Output::Event(Event::ShellMisbehaved("gave a message of nobody's")));
+            out.push(Output::Event(Event::ShellMisbehaved("passed a message from an invalid sender")));
             return;
         }
         if bytes.len() > self.config.message_bytes_limit() {
-            return self.blame(from, "a message beyond every limit", out);
+            return self.blame(from, "a message that exceeds the size limit", out);
         }
         let message = match Message::from_wire(bytes) {
             Ok((epoch, message)) if epoch == self.config.membership.epoch => message,
-            // It has heard of the next epoch before us; our status makes it tell us how ours ended.
+            // The peer is already in the next epoch. Sending our status makes it tell us how ours ended.
             Ok((epoch, _)) if epoch > self.config.membership.epoch => return self.ask(from, out),
-            // It has not heard of ours yet, and does nothing wrong.
+            // The peer is still in an earlier epoch, which is not misbehaviour.
             Ok(_) => return,
             Err(_) => return self.blame(from, "a message that does not decode", out),
         };
@@ -244,7 +246,7 @@ impl<S: Signatures> Replica<S> {
         out.push(Output::Event(Event::PeerMisbehaved { peer, what }));
     }
 
-    /// The body of a sequence that needs no proposal to be known: the first one, and the null request.
+    /// The body with this digest, if it is known without a proposal: the first body, or the null request.
     pub(crate) fn given_body(&self, sequence: Sequence, digest: &Digest) -> Option<Content> {
         let given = if sequence == 1 { Content::parse(&self.config.first_body)?.0 } else { Content::null() };
         (given.digest == *digest).then_some(given)

@@ -1,8 +1,8 @@
-//! Requests on their way to the primary (4.1), and what happens when it leaves them waiting.
+//! Gets envelopes to the primary, and handles a primary that does not order them.
 //!
-//! The replica that an envelope was submitted to is in charge of it: it sends it to each primary, and when it is not
-//! executed in time it complains to all. They forward it and start a timer, so that a primary that censors an origin
-//! loses its view although everything else goes on.
+//! The replica that an envelope was submitted to is responsible for it. It sends the envelope to each new primary, and
+//! complains to all replicas if it is not executed in time. They forward it and start a timer, so a primary that
+//! censors one origin loses its view even though everything else makes progress.
 
 use crate::config::NEWER_THAN_THE_RULES;
 use crate::io::{Event, Output, Signatures, To};
@@ -16,7 +16,7 @@ use waybill_types::{Codec, Envelope};
 const COMPLAINTS_MAX: usize = 64;
 
 impl<S: Signatures> Replica<S> {
-    /// An envelope of our own node, or of one that chose ours.
+    /// Handles an envelope from our own node, or from a node that submits through ours.
     pub(crate) fn handle_submit(&mut self, envelope: Envelope, out: &mut Vec<Output>) {
         let own = self.config.membership.members.get(usize::from(self.config.me));
         if let Some(own) = own.filter(|own| own.node == envelope.header.origin) {
@@ -28,19 +28,19 @@ impl<S: Signatures> Replica<S> {
         }
     }
 
-    /// An envelope for us as primary. If we are not, we may be soon.
+    /// Handles an envelope sent to us as primary. We keep it even if we are not, since we may be soon.
     pub(crate) fn on_submit(&mut self, envelope: Envelope, bytes: usize, out: &mut Vec<Output>) {
         self.take_envelope(&envelope, bytes, (false, false), out);
     }
 
-    /// An envelope that the primary has left waiting.
+    /// Handles an envelope that the primary has not ordered in time.
     pub(crate) fn on_complain(&mut self, envelope: Envelope, bytes: usize, out: &mut Vec<Output>) {
         if self.take_envelope(&envelope, bytes, (false, true), out) && self.is_voting() {
             self.forward(envelope, out);
         }
     }
 
-    /// Holds an envelope. True if it is held now, whether or not it was before.
+    /// Validates and stores an envelope. Returns true if it is now held, whether or not it is new.
     fn take_envelope(
         &mut self,
         envelope: &Envelope,
@@ -70,7 +70,8 @@ impl<S: Signatures> Replica<S> {
         true
     }
 
-    /// Sends an envelope to the primary. Between views nobody knows who that is, so all get it.
+    /// Sends an envelope to the primary. During a view change the next primary is uncertain, so it goes to all
+    /// replicas.
     fn forward(&mut self, envelope: Envelope, out: &mut Vec<Output>) {
         let to = if self.is_voting() { To::One(self.primary()) } else { To::All };
         if to != To::One(self.config.me) {
@@ -78,7 +79,7 @@ impl<S: Signatures> Replica<S> {
         }
     }
 
-    /// Sends what we are in charge of to the primary: it is new, or the link to it was lost.
+    /// Resends the envelopes that we are responsible for, because the primary is new or the link to it was lost.
     pub(crate) fn resubmit(&mut self, out: &mut Vec<Output>) {
         let ours: Vec<Envelope> = self.submissions.ours().cloned().collect();
         for envelope in ours {
@@ -86,7 +87,7 @@ impl<S: Signatures> Replica<S> {
         }
     }
 
-    /// Tells all replicas of what the primary has left waiting.
+    /// Complains to all replicas about overdue envelopes.
     pub(crate) fn fire_complaints(&mut self, out: &mut Vec<Output>) {
         let now = self.now;
         let mut complaints = Vec::new();

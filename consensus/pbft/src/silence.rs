@@ -1,23 +1,24 @@
-//! How a replica can speak before its disk has synced, and what it does not say after a loss.
+//! Lets a replica vote before its disk has synced, by keeping it silent after it may have lost such votes.
 //!
-//! A record is *written* when it survives the end of the process, and *durable* when it survives that of the machine, and a failure of the disk,
-//! which takes a sync: most of what a commit costs. What a replica says about a sequence in one view, a proposal or a prepare, binds
-//! it only as long as that view lasts. So a written record is enough to say it, and the one sync on the way to a commit is that
-//! of the prepared certificate, which covers the proposal before it. Whatever binds beyond a view (a commit, a view change, a
-//! view's opening, a checkpoint) is said when it is durable, and a body executes when it is.
+//! A record is *written* once it survives a process crash. It is *durable* once it also survives a machine crash or a
+//! disk failure. That takes a sync, which is most of the cost of a commit. A proposal or a prepare only binds a replica
+//! for one view, so it can be sent *early*, as soon as its record is written. The only sync on the way to a commit is
+//! then that of the prepared certificate, which also covers the proposal. Anything that binds beyond a view (a commit,
+//! a view change, an opening, a checkpoint) is only sent once it is durable, and a body only executes once it is
+//! durable.
 //!
-//! A replica whose machine has stopped, or whose disk has failed, may have lost its last proposals and prepares. It keeps the promise in them by silence: in the
-//! view that it was in, it says nothing new about any sequence that it can have spoken of. Which those are follows from what
-//! it has not lost, by these rules:
-//! - Nothing is said in a view before the record of its opening is durable. So a replica that has lost something is still in
-//!   the view in which it said that.
-//! - Nothing is said early in an epoch before a body of that epoch is durable, nor about a sequence farther than
-//!   [`WINDOWS_EARLY`] windows behind the last one that is.
-//! - Since when nothing written has been lost ([`Restored::boot`](crate::Restored::boot)) is durable before anything is said early, with
-//!   what we are silent about. Another name at the next start is a loss, if the replica has not ended in order
-//!   ([`Replica::close`]).
+//! After a machine crash or a disk failure, a replica may have lost its latest proposals and prepares. To avoid
+//! contradicting them, it casts no new vote in that view on any sequence that it may have voted on. These rules let it
+//! work out which sequences those are from what is still on disk:
+//! - It sends nothing in a view before the opening's record is durable. So after a loss, it is still in the view of the
+//!   lost votes.
+//! - It sends no early vote in an epoch before one of that epoch's bodies is durable, nor for a sequence more than
+//!   [`WINDOWS_EARLY`] windows beyond the last durable body.
+//! - Before any early vote, it durably records the current boot ([`Restored::boot`](crate::Restored::boot)) and the
+//!   sequences that it is silent on. A different boot at the next start means a loss, unless the replica was shut down
+//!   cleanly ([`Replica::close`]).
 //!
-//! The others decide these sequences without it, or the view ends.
+//! The other replicas decide those sequences without it, or else the view ends.
 
 use crate::io::{Output, Reason, Signatures};
 use crate::record::{self, Record};
@@ -25,30 +26,30 @@ use crate::replica::Replica;
 use crate::{Sequence, View};
 use alloc::vec::Vec;
 
-/// How far a replica speaks ahead of its last durable body, in windows of proposals.
+/// How far early votes may be ahead of the last durable body, in windows of proposals.
 const WINDOWS_EARLY: u64 = 4;
 
-/// Stands for a run of the machine when the replica has ended in order.
+/// Recorded in place of the boot after a clean shutdown.
 const CLOSED: [u8; 16] = [0; 16];
 
-/// What a replica may say before it is durable, and what it may not say at all.
+/// Tracks which votes may be sent early, and which may not be sent at all.
 #[derive(Debug, Default)]
 pub(crate) struct Silence {
-    /// The run of the machine that was noted last.
+    /// The last recorded boot.
     boot: Option<[u8; 16]>,
-    /// The highest sequence of this epoch with a durable body, as far as we are told.
+    /// The highest sequence of this epoch whose body is known to be durable.
     durable: Option<Sequence>,
-    /// In this view, up to this sequence, we say nothing new.
+    /// In this view, we cast no new vote up to this sequence.
     silent: (View, Sequence),
 }
 
 impl Silence {
-    /// A body of this epoch is durable, or a stable checkpoint of it was when we started.
+    /// Records that a body of this epoch is durable, or that a stable checkpoint was at startup.
     pub(crate) fn on_durable(&mut self, sequence: Sequence) {
         self.durable = self.durable.max(Some(sequence));
     }
 
-    /// What the last start has noted.
+    /// Restores the boot record of the previous start.
     pub(crate) fn replay(&mut self, boot: record::Boot) {
         self.boot = Some(boot.boot);
         self.silent = (boot.view, boot.silent_until);
@@ -60,24 +61,24 @@ impl Silence {
 }
 
 impl<S: Signatures> Replica<S> {
-    /// Whether a vote on a fresh proposal may be said when it is written.
+    /// Whether a vote on a fresh proposal may be sent as soon as it is written.
     pub(crate) fn may_speak_early(&self, sequence: Sequence) -> bool {
         sequence <= self.silence.reach(self.config.limits.window)
     }
 
-    /// Whether we may have said something about this sequence in this view that we have lost.
+    /// Whether we may have lost a vote on this sequence in this view.
     pub(crate) fn is_silent_about(&self, sequence: Sequence) -> bool {
         let (view, until) = self.silence.silent;
         view == self.view && sequence <= until
     }
 
-    /// Finds out whether something was lost since the last start, and notes in which run of the machine we are now.
+    /// Checks whether data may have been lost since the last start, and records the current boot.
     pub(crate) fn begin_run(&mut self, boot: [u8; 16], out: &mut Vec<Output>) {
         let before = self.silence.boot;
         if before == Some(boot) {
             return;
         }
-        // Alone nobody was told anything, nor was anybody in a view that has not begun.
+        // A single replica has sent no votes, and neither has one whose view has not started.
         if before != Some(CLOSED) && self.config.n() > 1 && self.is_voting() {
             self.silence.silent = (self.view, self.silence.reach(self.config.limits.window));
         }
@@ -87,8 +88,8 @@ impl<S: Signatures> Replica<S> {
         }
     }
 
-    /// Ends the replica in order: once this is durable, the machine may stop as well, and nothing is lost. Only its
-    /// [`Output::Persist`] is to be performed.
+    /// Shuts the replica down cleanly. Once this record is durable, a machine restart does not count as a loss. The
+    /// shell only needs to perform the [`Output::Persist`].
     pub fn close(mut self, out: &mut Vec<Output>) {
         if !self.halted {
             self.note_run(CLOSED, false, out);

@@ -8,16 +8,16 @@ use alloc::vec::Vec;
 use waybill_types::envelope::EnvelopeHeader;
 use waybill_types::{Envelope, NodeId, Origins};
 
-/// What an encoded body has besides its envelopes, at most.
+/// An upper bound on the size of an encoded body without its envelopes.
 pub(crate) const BODY_FRAME_BYTES: usize = 32;
 
-/// Per origin, what is known beyond what was executed.
+/// The unexecuted envelopes of each origin.
 #[derive(Debug, Default)]
 pub(crate) struct Submissions {
     queues: BTreeMap<NodeId, Queue>,
-    /// Whose turn it is to come first in a body.
+    /// The origin whose turn it is to come first in a body.
     turn: Option<NodeId>,
-    /// Whose envelopes are not proposed now.
+    /// The origins that are currently throttled.
     pub pauses: Pauses,
 }
 
@@ -27,9 +27,9 @@ pub(crate) struct Queue {
     incarnation: u64,
     waiting: BTreeMap<u64, Waiting>,
     bytes: usize,
-    /// When to complain to all replicas about what we are in charge of.
+    /// When to complain to all replicas about the envelopes that we are responsible for.
     pub complain_at: Option<u64>,
-    /// When to ask for another view because the primary leaves the next envelope waiting.
+    /// When to wish for another view because the primary has not ordered the next envelope.
     pub expire_at: Option<u64>,
     /// The last envelope that the primary owed when its view began.
     backlog: Option<u64>,
@@ -40,27 +40,27 @@ pub(crate) struct Queue {
 pub(crate) struct Waiting {
     pub envelope: Envelope,
     pub bytes: usize,
-    /// Our own shell gave it to us: we see that it gets executed.
+    /// Whether our own shell submitted it, which makes us responsible for getting it executed.
     pub ours: bool,
-    /// All replicas have been told of it: it must be executed within the view timeout.
+    /// Whether it was sent to all replicas. If so, it must execute within the view timeout.
     pub complained: bool,
 }
 
-/// What became of an envelope that came in.
+/// The result of receiving an envelope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Taken {
     /// It is new.
     New,
-    /// It was known.
+    /// We already hold it.
     Known,
     /// It was executed, or its incarnation has ended.
     Stale,
-    /// It cannot be held.
+    /// It is refused, for this reason.
     Refused(&'static str),
 }
 
 impl Submissions {
-    /// Whether an envelope would be taken, before its signature is looked at.
+    /// Checks whether an envelope would be accepted, before its signature is verified.
     pub(crate) fn judge(&self, header: &EnvelopeHeader, bytes: usize, done: &Origins, limits: &Limits) -> Taken {
         if bytes + BODY_FRAME_BYTES > limits.body_bytes {
             return Taken::Refused("larger than a body may be");
@@ -86,8 +86,8 @@ impl Submissions {
                 Taken::Refused("its origin has signed another one of this number")
             };
         }
-        // Without a gap: else an origin could lure a correct primary into waiting for a number that never comes, while
-        // it shows the backups another incarnation that they wait for.
+        // Refuse gaps. Otherwise an origin could make a correct primary wait for a number that never comes, while the
+        // backups wait for another incarnation that the origin has shown only to them.
         let follows = queue.is_some_and(|queue| queue.waiting.contains_key(&header.number.wrapping_sub(1)));
         if header.number != first && !follows {
             return Taken::Refused("its predecessor is not known");
@@ -98,7 +98,8 @@ impl Submissions {
         Taken::New
     }
 
-    /// Takes a verified envelope that [`Submissions::judge`] called new or known. A new incarnation ends the one before.
+    /// Stores a verified envelope that [`Submissions::judge`] found to be new or known. A new incarnation replaces the
+    /// previous one.
     pub(crate) fn insert(&mut self, envelope: Envelope, bytes: usize, ours: bool, complained: bool) {
         let header = envelope.header;
         let queue = self.queues.entry(header.origin).or_default();
@@ -117,7 +118,7 @@ impl Submissions {
         }
     }
 
-    /// Forgets what an executed body contained, and what can never execute any more. The origin's timers start anew.
+    /// Drops an origin's executed envelopes and those that can no longer execute, and restarts its timers.
     pub(crate) fn on_executed(&mut self, origin: NodeId, done: &Origins) {
         let Some(queue) = self.queues.get_mut(&origin) else { return };
         let (incarnation, next) = done.next_of(origin);
@@ -140,7 +141,7 @@ impl Submissions {
         }
     }
 
-    /// All origins may have moved: the ledger was synced.
+    /// Updates every origin after the ledger was synced.
     pub(crate) fn on_synced(&mut self, done: &Origins) {
         let origins: Vec<NodeId> = self.queues.keys().copied().collect();
         for origin in origins {
@@ -148,14 +149,14 @@ impl Submissions {
         }
     }
 
-    /// Whether [`Submissions::next_batch`] would find anything.
+    /// Whether [`Submissions::next_batch`] would find nothing.
     pub(crate) fn is_empty_after(&self, tip: &Origins, now: u64) -> bool {
         let waits = |origin: &NodeId| self.pauses.until(*origin, now).is_some();
         !self.queues.iter().any(|(origin, queue)| !waits(origin) && queue.following(*origin, tip).next().is_some())
     }
 
-    /// The envelopes that may follow `tip`, up to the limits, in the order of each origin; origins take turns to come
-    /// first, so that one that sends much cannot shut out the others.
+    /// The envelopes that may follow `tip`, up to the limits, each origin's in order. Origins take turns to come first,
+    /// so that a busy one cannot starve the others.
     pub(crate) fn next_batch(
         &mut self,
         tip: &Origins,
@@ -180,7 +181,8 @@ impl Submissions {
         batch
     }
 
-    /// A view begins. Envelopes that only we may know of do not count: its primary cannot execute them.
+    /// Records the backlog at the start of a view. Envelopes that only we may know of do not count, since the primary
+    /// cannot order them.
     pub(crate) fn note_backlog(&mut self) {
         for queue in self.queues.values_mut() {
             let owed = queue.waiting.iter().rfind(|(_, waiting)| waiting.ours || waiting.complained);
@@ -188,7 +190,7 @@ impl Submissions {
         }
     }
 
-    /// Whether an envelope still waits that did when the view began.
+    /// Whether an envelope from the start of the view is still waiting.
     pub(crate) fn has_backlog(&self) -> bool {
         self.queues.values().any(|queue| queue.backlog.is_some_and(|last| queue.waiting.contains_key(&last)))
     }
@@ -204,7 +206,7 @@ impl Submissions {
         queues.iter_mut().map(move |(origin, queue)| (*origin, queue, pauses.until(*origin, now).is_some()))
     }
 
-    /// The earliest time at which one of them wants something, the end of a pause included.
+    /// The earliest timer of any origin, including the end of a pause.
     pub(crate) fn next_timeout(&self, now: u64) -> Option<u64> {
         let wanted =
             |(origin, queue): (&NodeId, &Queue)| [queue.complain_at, queue.expire_at, self.pauses.until(*origin, now)];
@@ -229,7 +231,7 @@ impl Submissions {
 }
 
 impl Queue {
-    /// The envelopes that follow what `tip` says of their origin, without a gap.
+    /// The consecutive envelopes that follow `tip` for this origin.
     fn following(&self, origin: NodeId, tip: &Origins) -> impl Iterator<Item = &Waiting> {
         let (incarnation, next) = tip.next_of(origin);
         let first = if self.incarnation == incarnation { next } else { 0 };
@@ -243,12 +245,12 @@ impl Queue {
         self.waiting.values().filter(|waiting| waiting.ours).map(|waiting| &waiting.envelope)
     }
 
-    /// Whether the next envelope to execute is one that all replicas were told of.
+    /// Whether the next envelope to execute was sent to all replicas.
     pub(crate) fn is_complained(&self, origin: NodeId, done: &Origins) -> bool {
         self.following(origin, done).next().is_some_and(|waiting| waiting.complained)
     }
 
-    /// Notes that all replicas were told of what we are in charge of, and gives the first of those envelopes.
+    /// Marks up to `count_limit` of our envelopes as sent to all replicas, and returns them.
     pub(crate) fn complain(&mut self, count_limit: usize) -> Vec<Envelope> {
         let ours = self.waiting.values_mut().filter(|waiting| waiting.ours).take(count_limit);
         ours.map(|waiting| {

@@ -1,4 +1,4 @@
-//! What was lost on a link, and bodies by digest: status exchange, fetching, and the request to sync.
+//! Recovers from lost messages: status exchange, fetching bodies by digest, and asking the shell to sync.
 
 use crate::io::{Output, Signatures, To};
 use crate::log::Content;
@@ -10,18 +10,18 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use waybill_types::Digest;
 
-/// How many messages of a peer that ask for more are answered within one status interval.
+/// How many requests from one peer are answered per status interval.
 const ANSWERS_MAX: u32 = 4;
 /// How many bodies are asked for at a time.
 const FETCHES_MAX: usize = 16;
-/// How many own checkpoints are repeated to a peer.
+/// How many of our own checkpoints are resent to a peer.
 const CHECKPOINTS_MAX: usize = 16;
 
-/// How much each peer has asked of us lately, and when we asked it.
+/// Rate limits for each peer: how much it has recently asked of us, and when we last asked it.
 #[derive(Debug)]
 pub(crate) struct Peers {
     peers: Vec<Peer>,
-    /// Whom we ask for bodies next.
+    /// The peer to ask for bodies next.
     turn: usize,
 }
 
@@ -48,7 +48,7 @@ impl Peers {
 }
 
 impl<S: Signatures> Replica<S> {
-    /// Messages of this peer and to it may have been lost.
+    /// Handles a reconnect: messages to and from this peer may have been lost.
     pub(crate) fn handle_reconnected(&mut self, peer: ReplicaIndex, out: &mut Vec<Output>) {
         if usize::from(peer) >= self.config.n() || peer == self.config.me {
             return;
@@ -60,13 +60,13 @@ impl<S: Signatures> Replica<S> {
         }
     }
 
-    /// Tells all what we have.
+    /// Sends our status to all replicas.
     pub(crate) fn tell_status(&mut self, out: &mut Vec<Output>) {
         let status = self.status();
         self.send(To::All, &Message::Status(status), out);
     }
 
-    /// A peer knows more than we do: tells it what we have, at a limited rate.
+    /// Sends our status to a peer that is ahead of us, so that it sends what we lack. Rate-limited.
     pub(crate) fn ask(&mut self, peer: ReplicaIndex, out: &mut Vec<Output>) {
         let (now, interval) = (self.now, self.config.timing.status_interval_ms);
         let Some(counters) = self.peers.counters(peer, now, interval) else { return };
@@ -110,7 +110,7 @@ impl<S: Signatures> Replica<S> {
     pub(crate) fn on_status(&mut self, from: ReplicaIndex, status: Status, out: &mut Vec<Output>) {
         self.on_wish(from, status.wish.max(status.view), out);
         if !self.may_answer(from) {
-            // Whatever it wanted to know, or to tell, comes with our next broadcast.
+            // Rate-limited. Our next status broadcast will restart the exchange.
             self.timers.behind = true;
             return;
         }
@@ -144,7 +144,7 @@ impl<S: Signatures> Replica<S> {
             && proposed.any(|sequence| self.log.contains(sequence) && self.slot_status(sequence) == Status::NOTHING)
     }
 
-    /// Whether a peer has not asked too much of us within this interval.
+    /// Whether a peer is still within its rate limit for this interval.
     pub(crate) fn may_answer(&mut self, peer: ReplicaIndex) -> bool {
         let (now, interval) = (self.now, self.config.timing.status_interval_ms);
         let Some(counters) = self.peers.counters(peer, now, interval) else { return false };
@@ -152,7 +152,7 @@ impl<S: Signatures> Replica<S> {
         counters.answers <= ANSWERS_MAX
     }
 
-    /// How our view began, or our request for it.
+    /// Sends a peer the opening of our view, or else our view change.
     pub(crate) fn show_view(&mut self, to: ReplicaIndex, out: &mut Vec<Output>) {
         let own = self.view_changes.get(&self.config.me).filter(|own| own.message.view == self.view);
         let message = match (&self.opening, own) {
@@ -165,7 +165,8 @@ impl<S: Signatures> Replica<S> {
     }
 
     fn show_checkpoints(&mut self, to: ReplicaIndex, stable: Sequence, out: &mut Vec<Output>) {
-        // One that we have not executed may be what those lack who have: its voters can be down.
+        // Include a certificate that we have not executed. Replicas that have executed it may lack it, since its
+        // signers can be down.
         let known = self.checkpoints.ahead.as_ref().or(self.checkpoints.stable.as_ref());
         let newer = known.filter(|known| known.checkpoint.height > stable);
         let certificate = newer.map(|certificate| Message::Stable(certificate.clone()));
@@ -177,7 +178,7 @@ impl<S: Signatures> Replica<S> {
         }
     }
 
-    /// Our votes on what the peer has not executed.
+    /// Resends our votes for the sequences that the peer has not executed.
     fn show_votes(&mut self, to: ReplicaIndex, status: &Status, out: &mut Vec<Output>) {
         let me = self.config.me;
         let same_view = status.view == self.view && !status.changing && self.is_voting();
@@ -191,7 +192,7 @@ impl<S: Signatures> Replica<S> {
                 slot.accepted.as_ref().filter(|accepted| same_view && accepted.view == self.view && accepted.voted);
             if let Some(accepted) = accepted {
                 let (view, digest, proposal) = (accepted.view, accepted.digest, accepted.proposal);
-                // It comes before anything that would have the peer vote again.
+                // Send the reminder before anything that could make the peer vote again.
                 let forgets = known == Status::NOTHING || slot.reported.contains(&to);
                 let forgotten = slot.prepares.get(&to).filter(|its| its.view == view && forgets);
                 messages.extend(forgotten.map(|its| {
@@ -226,13 +227,13 @@ impl<S: Signatures> Replica<S> {
         }
     }
 
-    /// A body is missing that was voted on: asks one peer after the other.
+    /// Requests a missing body that was voted on, from one peer after another.
     pub(crate) fn want(&mut self, sequence: Sequence, digest: Digest, out: &mut Vec<Output>) {
         let peer = self.peer_in_turn();
         self.want_from(peer, sequence, digest, out);
     }
 
-    /// The same, where a peer says that it has it.
+    /// Like `want`, starting with a peer that claims to have the body.
     pub(crate) fn want_from(&mut self, peer: ReplicaIndex, sequence: Sequence, digest: Digest, out: &mut Vec<Output>) {
         if self.wanted.insert((sequence, digest)) {
             self.send(To::One(peer), &Message::Fetch(Fetch { sequence, digest }), out);
@@ -248,7 +249,7 @@ impl<S: Signatures> Replica<S> {
         }
     }
 
-    /// Whom we ask for bodies now. Alone, nobody is asked.
+    /// The peer to ask for bodies now. A single replica has nobody to ask.
     fn peer_in_turn(&self) -> ReplicaIndex {
         let others = self.config.n().saturating_sub(1).max(1);
         self.config.peers().nth(self.peers.turn % others).unwrap_or(self.config.me)
@@ -285,7 +286,7 @@ impl<S: Signatures> Replica<S> {
         self.accept_offers(out);
     }
 
-    /// A body has come, from its primary or by request.
+    /// Handles the arrival of a body, from its primary or in reply to a fetch.
     pub(crate) fn on_body_known(&mut self, sequence: Sequence, digest: Digest, out: &mut Vec<Output>) {
         self.wanted.remove(&(sequence, digest));
         if self.is_voting() {
@@ -297,7 +298,7 @@ impl<S: Signatures> Replica<S> {
         self.deliver(out);
     }
 
-    /// Votes cannot bring us to the certificate that we know: the shell must fetch blocks.
+    /// Asks the shell to fetch blocks, because votes cannot bring us up to the newest known certificate.
     pub(crate) fn request_sync(&mut self, out: &mut Vec<Output>) {
         let Some(certificate) = self.checkpoints.ahead.clone() else { return };
         let signed = |peer: &ReplicaIndex| certificate.signatures.iter().any(|(index, _)| index == peer);

@@ -1,7 +1,7 @@
-//! When to act without being asked (4.4 for view changes; liveness, 4.5.2).
+//! The timers that drive view changes, retries and idle checkpoints.
 //!
-//! Idle costs nothing: each timer runs only while its condition holds. Progress stops it, and it starts anew if its
-//! condition still holds then.
+//! An idle replica has no timers: each one only runs while its condition holds. Progress resets a timer, and it
+//! restarts if its condition still holds.
 
 use crate::config::Timing;
 use crate::io::{Output, Reason, Signatures};
@@ -14,25 +14,25 @@ const LAZY_CHECKPOINT_MS: u64 = 500;
 /// Deadlines, in milliseconds.
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
-    /// The view time-out in force, before failed views double it.
+    /// The current view timeout, before failed views double it.
     pub view_timeout_ms: u64,
-    /// Whether nobody waits for this ledger's certificates.
+    /// Whether checkpoints may be delayed, because no node is waiting for this ledger's certificates.
     pub lazy_checkpoints: bool,
     /// A proposal of this view must be executed by then.
     pub execution: Option<u64>,
-    /// What we have executed must be under a stable checkpoint by then.
+    /// What we have executed must have a stable checkpoint by then.
     pub coverage: Option<u64>,
-    /// The view that we have asked for, as a quorum wished, must begin by then.
+    /// The view that we have requested must start by then.
     pub new_view: Option<u64>,
-    /// We tell the others what we have.
+    /// When to send our status.
     pub status: Option<u64>,
-    /// We ask the next peer for bodies.
+    /// When to ask the next peer for bodies.
     pub fetch: Option<u64>,
-    /// We ask the shell to fetch blocks.
+    /// When to ask the shell to fetch blocks.
     pub sync: Option<u64>,
-    /// As primary we cover what was executed by a checkpoint.
+    /// When to request a checkpoint for the executed blocks, as primary.
     pub idle: Option<u64>,
-    /// We begin to wait for a lazy checkpoint.
+    /// When to start expecting a lazy checkpoint.
     pub lazy: Option<u64>,
     /// When we last proposed.
     pub proposed_at: u64,
@@ -42,7 +42,7 @@ pub(crate) struct Timers {
     pub flagged_at: Option<u64>,
     /// When the oldest executed block without a stable checkpoint was executed.
     pub uncovered_since: Option<u64>,
-    /// How often we have told the others since the last progress.
+    /// How many status messages we have sent since the last progress.
     pub statuses: u32,
     /// We know of a view, proposal or checkpoint beyond what we have.
     pub behind: bool,
@@ -69,18 +69,19 @@ fn arm(timer: &mut Option<u64>, condition: bool, at: u64) {
     }
 }
 
-/// Gives a running timer another length, from the same start.
+/// Changes a running timer's duration, keeping its start.
 fn stretch(timer: &mut Option<u64>, before_ms: u64, after_ms: u64) {
     *timer = timer.map(|at| at.saturating_add(after_ms).saturating_sub(before_ms));
 }
 
-/// Whether a timer has run out; it is stopped then.
+/// Whether a timer has expired. If so, it is cleared.
 fn expired(timer: &mut Option<u64>, now: u64) -> bool {
     timer.take_if(|at| *at <= now).is_some()
 }
 
 impl<S: Signatures> Replica<S> {
-    /// Replaces [`Timing::view_timeout_ms`], also for what is awaited already. Complaints and status messages follow.
+    /// Replaces [`Timing::view_timeout_ms`], including for running timers. The complaint and status intervals scale
+    /// with it.
     pub(crate) fn set_view_timeout(&mut self, timeout_ms: u64) {
         let lengths = |replica: &Self| (replica.view_timeout(), replica.complaint_timeout(), replica.status_interval());
         let (view_before, complaint_before, status_before) = lengths(self);
@@ -96,7 +97,8 @@ impl<S: Signatures> Replica<S> {
         }
     }
 
-    /// Lets a block wait up to a second for its checkpoint, if the rules allow that. For ledgers that nobody follows by their certificates.
+    /// Lets a block wait up to a second for its checkpoint, if the rules allow it. Meant for ledgers that no node
+    /// follows through their certificates.
     pub fn set_lazy_checkpoints(&mut self, lazy: bool) {
         self.timers.lazy_checkpoints = lazy && self.config.rules.let_checkpoints_wait();
     }
@@ -106,8 +108,8 @@ impl<S: Signatures> Replica<S> {
         self.timers.execution.map(|at| (now_ms + self.view_timeout()).saturating_sub(at))
     }
 
-    /// When to repeat something. On a busy machine it is late and not lost, and repeating it adds to the load: so most of the time that a
-    /// view gains goes by first.
+    /// The retry interval under the current timeout. On a busy machine messages are late rather than lost, and
+    /// resending adds load, so the interval grows by most of the extra time that the view gets.
     fn repeat_after(&self, configured_ms: u64) -> u64 {
         let (timeout_ms, base_ms) = (self.timers.view_timeout_ms, self.config.timing.view_timeout_ms);
         match timeout_ms.checked_sub(base_ms) {
@@ -120,13 +122,13 @@ impl<S: Signatures> Replica<S> {
         self.repeat_after(self.config.timing.complaint_timeout_ms)
     }
 
-    /// Never shorter than configured: peers answer only so often.
+    /// Never shorter than configured, because peers rate-limit their answers.
     fn status_interval(&self) -> u64 {
         let configured_ms = self.config.timing.status_interval_ms;
         self.repeat_after(configured_ms).max(configured_ms) << self.timers.statuses.min(4)
     }
 
-    /// The least time between checkpoints if they are lazy, and else 0.
+    /// The minimum time between lazy checkpoints, or 0 if checkpoints are not lazy.
     pub(crate) fn lazy_ms(&self) -> u64 {
         if self.timers.lazy_checkpoints { LAZY_CHECKPOINT_MS } else { 0 }
     }
@@ -146,7 +148,7 @@ impl<S: Signatures> Replica<S> {
         self.timers.statuses = 0;
     }
 
-    /// A view has begun: everything gets its full time again.
+    /// Restarts the timers for a new view, so that everything gets its full time again.
     pub(crate) fn restart_view_timers(&mut self) {
         self.timers.execution = None;
         self.timers.coverage = None;
@@ -165,7 +167,7 @@ impl<S: Signatures> Replica<S> {
         let now = self.now;
         let timing = self.config.timing;
         let timeout = self.view_timeout();
-        // Alone there is nobody to change to.
+        // A single replica never changes views.
         let votes = self.is_voting() && self.config.n() > 1;
         let awaits_execution = self.awaits_execution();
         let uncovered = self.executed > self.log.low();
@@ -205,7 +207,7 @@ impl<S: Signatures> Replica<S> {
         let done = &self.delivered.origins;
         let several = self.config.n() > 1;
         for (origin, queue, paused) in self.submissions.queues_by_pause(self.now) {
-            // A correct primary leaves them waiting, too.
+            // A correct primary also delays a paused origin.
             let runs = !paused;
             let ours = runs && several && queue.ours().next().is_some();
             let complained = runs && votes && queue.is_complained(origin, done);
@@ -214,7 +216,7 @@ impl<S: Signatures> Replica<S> {
         }
     }
 
-    /// Acts on what has run out.
+    /// Acts on the expired timers.
     pub(crate) fn fire_timers(&mut self, out: &mut Vec<Output>) {
         let now = self.now;
         if expired(&mut self.timers.fetch, now) {
@@ -257,15 +259,15 @@ impl<S: Signatures> Replica<S> {
             || beyond.into_iter().any(|(_, slot)| slot.proposal(view).is_some())
     }
 
-    /// Whether more than f others, so a correct one, have voted on what we have not executed. A primary that omits us, and
-    /// withholds its own votes from us, leaves us without anything else to wait for.
+    /// Whether more than f other replicas, so at least one correct one, have voted on something that we have not
+    /// executed. If the primary leaves us out entirely, this is our only sign that we are missing something.
     fn is_left_out(&self) -> bool {
         let f = self.config.f();
         let voted = self.log.after(self.executed).any(|(_, slot)| slot.prepares.len() > f || slot.commits.len() > f);
         self.config.n() > 1 && (voted || self.checkpoints.has_votes_after(self.executed, f))
     }
 
-    /// As primary: when to propose an empty body so that what was executed gets covered.
+    /// As primary, when to propose an empty body so that the executed blocks get a checkpoint.
     fn idle_checkpoint_at(&self) -> Option<u64> {
         let tip = &self.tip;
         let idle = self.can_propose() && tip.sequence == self.executed && tip.sequence > self.log.low();
@@ -274,8 +276,8 @@ impl<S: Signatures> Replica<S> {
         }
         let timing = &self.config.timing;
         if tip.checkpoint == tip.sequence {
-            // One that should be under way and does not come can have died with its voters: ask for another. Counted from the
-            // execution, or where rounds are slow each would be followed by the next.
+            // An expected checkpoint may have been lost when its voters crashed, so ask for another. Measure from the
+            // last progress, or with slow rounds each request would trigger the next.
             return Some(self.timers.progress_at + self.repeat_after(timing.view_timeout_ms / 2));
         }
         Some(self.timers.proposed_at + timing.checkpoint_idle_ms.max(self.lazy_ms()))
@@ -285,7 +287,7 @@ impl<S: Signatures> Replica<S> {
         self.idle_checkpoint_at().is_some_and(|at| self.now >= at)
     }
 
-    /// Whether the backups begin to wait for a checkpoint, so that it comes even if the queue never runs empty.
+    /// Whether the backups will soon be waiting for a checkpoint. This forces one even if the queue never runs empty.
     pub(crate) fn covering_is_late(&self) -> bool {
         let limit = (self.config.timing.view_timeout_ms / 4).max(self.lazy_ms());
         let long = |since: u64| self.now >= since + limit;

@@ -1,12 +1,12 @@
-//! View changes (4.4): wishing for a view, asking for it, and entering it.
+//! View changes: wishing for a view, requesting it, and entering it.
 //!
-//! We go further than the paper in one step. A replica whose timer runs out first only *wishes* for the next view, in its
-//! status messages, and goes on voting; it sends its VIEW-CHANGE, and with it gives up the view, when a quorum wishes
-//! for that view or a later one. In the paper a replica that was cut off for a while gives up its view alone, and stays
-//! mute after its return until the others happen to change views too. A wish promises nothing, so it is neither signed
-//! nor stored; safety rests on the VIEW-CHANGE alone, as in the paper.
+//! We add one step to classic PBFT. When its timer expires, a replica first only *wishes* for the next view, in its
+//! status messages, and keeps voting. It sends its VIEW-CHANGE, which gives up the current view, once a quorum wishes
+//! for that view or a later one. Without this step, a replica that was cut off for a while would leave its view alone,
+//! and after reconnecting could not vote until the others happened to change views too. A wish promises nothing, so it
+//! is neither signed nor stored. Safety still rests on the VIEW-CHANGE alone.
 //!
-//! What a view change proves and what follows from a quorum of them is in [`new_view`](crate::new_view), without state.
+//! The stateless part, verifying view changes and choosing proposals, is in [`new_view`](crate::new_view).
 
 use crate::io::{Event, Evidence, Output, Reason, Signatures};
 use crate::journal::Then;
@@ -21,11 +21,11 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use waybill_types::{Certificate, Codec, Digest, Signature};
 
-/// A view change whose signature has been verified. What it claims is looked at when a new view may depend on it.
+/// A view change whose signature has been verified. Its content is only verified once a new view may depend on it.
 #[derive(Debug)]
 pub(crate) struct ReceivedViewChange {
     pub message: ViewChange,
-    /// Its proven content, or none if it proves nothing.
+    /// `None` until the content is checked, then `Some(None)` if it is invalid.
     pub claim: Option<Option<Claim>>,
 }
 
@@ -33,17 +33,17 @@ pub(crate) struct ReceivedViewChange {
 #[derive(Debug)]
 pub(crate) struct Opening {
     pub message: NewView,
-    /// Anyone may hand it on. Its own primary may when it is durable: until then it has not promised it.
+    /// Whether we may send it. Backups always may. Its primary must wait until it is durable.
     pub shown: bool,
-    /// Where its proposals begin (min-s). What lies at or below was decided before: nothing is proposed there in this
-    /// view, even if we, or its primary, have not executed as much yet.
+    /// The sequence after which its proposals start (min-s). Everything up to there is already decided, so nothing is
+    /// proposed there in this view, even if we or the primary have not executed that far.
     pub min: Sequence,
     /// What it proposes again, in the order of sequences (O).
     pub proposals: Vec<Proposal>,
 }
 
 impl<S: Signatures> Replica<S> {
-    /// A timer has run out: the current view should end.
+    /// Wishes for the next view, after a timer has expired.
     pub(crate) fn wish_next(&mut self, reason: Reason, out: &mut Vec<Output>) {
         self.wish(self.view.saturating_add(1), reason, out);
         self.check_wishes(out);
@@ -65,14 +65,14 @@ impl<S: Signatures> Replica<S> {
         }
     }
 
-    /// A peer wishes for a view, or is in it.
+    /// Records that a peer wishes for a view, or is in it.
     pub(crate) fn on_wish(&mut self, from: ReplicaIndex, view: View, out: &mut Vec<Output>) {
         self.wishes.insert(from, view);
         self.check_wishes(out);
     }
 
-    /// Joins a wish that more than f others share: one of them is correct (4.5.2). The faulty ones alone move nobody.
-    /// What a quorum wishes for is asked for.
+    /// Joins a wish that more than f others share: at least one of them is correct, so faulty replicas alone cannot
+    /// cause a view change. Requests the view once a quorum wishes for it.
     fn check_wishes(&mut self, out: &mut Vec<Output>) {
         let mut wishes: Vec<View> = self.wishes.values().copied().collect();
         wishes.sort_unstable_by(|left, right| right.cmp(left));
@@ -87,7 +87,7 @@ impl<S: Signatures> Replica<S> {
         }
     }
 
-    /// Stops voting in every view below, and asks for this one with all that we have prepared (P).
+    /// Stops voting in all earlier views, and requests this one with all our prepared certificates (P).
     pub(crate) fn start_view_change(&mut self, view: View, out: &mut Vec<Output>) {
         self.view = view;
         self.wish = self.wish.max(view);
@@ -106,7 +106,7 @@ impl<S: Signatures> Replica<S> {
         out.push(Output::Event(Event::ViewChangeStarted { view, reason: self.wish_reason }));
     }
 
-    /// The proposals of the views before do not lead to a vote any more.
+    /// Drops the proposals of earlier views, which we will no longer vote on.
     fn forget_proposals(&mut self) {
         let view = self.view;
         for slot in self.log.slots_mut() {
@@ -114,12 +114,12 @@ impl<S: Signatures> Replica<S> {
         }
         self.tip = self.delivered.clone();
         let low = self.log.low();
-        // Only what is decided is still to be fetched; a new view will say what else.
+        // Only fetch decided bodies for now. The new view will say which others are needed.
         let decided: Vec<_> = self.log.after(low).filter_map(|(at, slot)| Some((at, slot.decided?.1))).collect();
         self.wanted.retain(|wanted| decided.contains(wanted));
     }
 
-    /// `<VIEW-CHANGE, v, n, C, P, i>` from its sender.
+    /// Handles `<VIEW-CHANGE, v, n, C, P, i>`, which must come directly from its signer.
     pub(crate) fn on_view_change(&mut self, from: ReplicaIndex, message: ViewChange, out: &mut Vec<Output>) {
         if message.replica != from {
             return self.blame(from, "another replica's view change", out);
@@ -147,7 +147,7 @@ impl<S: Signatures> Replica<S> {
         self.count_view_change(message, out);
     }
 
-    /// A verified or own durable view change counts.
+    /// Counts a peer's verified view change, or our own durable one.
     pub(crate) fn count_view_change(&mut self, message: ViewChange, out: &mut Vec<Output>) {
         let known = self.view_changes.get(&message.replica).map(|known| known.message.view);
         if known.is_some_and(|view| view >= message.view) {
@@ -161,9 +161,9 @@ impl<S: Signatures> Replica<S> {
         self.open_view(out);
     }
 
-    /// As the new primary: opens the view when a quorum's view changes are proven, and we have the bodies that they may bring
-    /// back. Who has prepared one can show it; a faulty replica may hold the last trace of one that all others have lost with
-    /// their machines.
+    /// As the new primary, opens the view once we have a quorum of valid view changes and the bodies that they may
+    /// carry over. We wait for the bodies because a correct replica that prepared one can supply it, whereas a faulty
+    /// one may hold the only trace of a body that all others lost in machine crashes.
     pub(crate) fn open_view(&mut self, out: &mut Vec<Output>) {
         if !self.changing || self.primary() != self.config.me {
             return;
@@ -199,7 +199,7 @@ impl<S: Signatures> Replica<S> {
         self.enter_view(NewView { view, content, signature }, stable, proposals, out);
     }
 
-    /// The bodies between our watermarks that a claim may bring back and that we do not have.
+    /// The missing bodies between our watermarks that a claim may carry over.
     fn lacking(&self, claim: &Claim) -> impl Iterator<Item = (Sequence, Digest)> {
         let prepared = claim.prepared.iter().map(|prepared| (prepared.sequence, prepared.digest));
         prepared.filter(|(sequence, digest)| {
@@ -208,7 +208,7 @@ impl<S: Signatures> Replica<S> {
         })
     }
 
-    /// `<NEW-VIEW, v, V, O>`. Its signatures tell whose it is, so anyone may hand it on.
+    /// Handles `<NEW-VIEW, v, V, O>`. It is signed, so any replica may forward it.
     pub(crate) fn on_new_view(&mut self, from: ReplicaIndex, message: NewView, out: &mut Vec<Output>) {
         let awaited = message.view > self.view || (message.view == self.view && self.changing);
         if !awaited {
@@ -227,7 +227,7 @@ impl<S: Signatures> Replica<S> {
         }
     }
 
-    /// Two votes about one view that say different things are reported, if the second is signed as well.
+    /// Reports two conflicting votes about one view, if the second one's signature is valid too.
     fn compare(
         &mut self,
         (replica, kind, view): (ReplicaIndex, Kind, View),
@@ -249,7 +249,7 @@ impl<S: Signatures> Replica<S> {
         self.opening.as_ref().map_or(self.config.base, |opening| opening.min)
     }
 
-    /// Begins to vote in a view: its opening is durable before anything that we say in it.
+    /// Starts voting in a view. Its opening is made durable before we send anything in it.
     fn enter_view(
         &mut self,
         message: NewView,
@@ -276,7 +276,7 @@ impl<S: Signatures> Replica<S> {
         out.push(Output::Event(Event::ViewEntered { view, primary }));
         if let Some(stable) = stable {
             self.on_certificate(stable, out);
-            // No vote of this view will bring us there.
+            // No votes in this view can bring us up to that checkpoint.
             self.request_sync(out);
         }
         self.adopt_opening(out);
@@ -284,7 +284,7 @@ impl<S: Signatures> Replica<S> {
         self.accept_offers(out);
     }
 
-    /// Enters what the view proposes again, as far as it lies between our watermarks, and votes where the body is there.
+    /// Accepts the opening's proposals between our watermarks, and votes on those whose bodies we have.
     pub(crate) fn adopt_opening(&mut self, out: &mut Vec<Output>) {
         if self.changing {
             return;
@@ -329,7 +329,7 @@ impl<S: Signatures> Replica<S> {
         if durability == Durability::Loose {
             self.record_accepted(sequence, digest, proposal, then, out);
         } else {
-            // The record of the opening says it all.
+            // The opening's record already covers this vote.
             self.journal.when_written(then);
         }
     }

@@ -1,4 +1,4 @@
-//! What a replica signs, and the check of what others signed, each signature once.
+//! Signs our votes and verifies others'. Verified signatures are cached.
 
 use crate::config::Config;
 use crate::io::Signatures;
@@ -66,7 +66,7 @@ impl<S: Signatures> Keys<S> {
         self.verified.young.len() + self.verified.old.len()
     }
 
-    /// Our own node has just signed this envelope.
+    /// Caches the signature of an envelope that our own node has just signed.
     pub(crate) fn trust_envelope(&mut self, key: &PublicKey, envelope: &Envelope) {
         self.verified.insert(Verified::name(key, &envelope.header.preimage(), &envelope.signature));
     }
@@ -83,7 +83,7 @@ impl<S: Signatures> Keys<S> {
     }
 }
 
-/// Two generations of verified signatures; when the younger is full the older is forgotten.
+/// A cache of verified signatures in two generations. When the young one is full, the old one is dropped.
 #[derive(Debug)]
 struct Verified {
     young: BTreeSet<Digest>,

@@ -1,4 +1,4 @@
-//! One seed is one run: the binary prints the same bytes in every process.
+//! A seed determines the whole run: the binary prints the same bytes in every process.
 
 use std::process::{Command, Output};
 

@@ -1,8 +1,9 @@
 //! What the core costs, without disk and network: `cargo bench -p waybill-pbft --bench core`.
 //!
-//! A round is that of the whole cluster: one envelope from its submission until every replica has executed it. A view
-//! change is that of the whole cluster, too, each replica with a prepared certificate for every sequence between the
-//! watermarks. `toy` signatures are a hash, and leave what the protocol itself costs; Ed25519 shows what signatures add.
+//! A round covers the whole cluster: one envelope, from its submission until every replica has executed it. A view
+//! change also covers the whole cluster, and each replica has a prepared certificate for every sequence between the
+//! watermarks. `toy` signatures are just a hash, which isolates the cost of the protocol; Ed25519 shows what signatures
+//! add.
 
 #![allow(missing_docs)] // What criterion generates has none.
 

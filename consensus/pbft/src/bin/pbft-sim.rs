@@ -60,7 +60,7 @@ fn main() -> ExitCode {
     ExitCode::from(u8::from(failures > 0))
 }
 
-/// Whoever reads this may stop before the end.
+/// Prints a line, ignoring a closed pipe.
 fn say(line: &str) {
     let _closed = writeln!(std::io::stdout(), "{line}");
 }
@@ -76,7 +76,7 @@ impl Total {
     }
 }
 
-/// Runs the seeds on several threads, and tells of each in the order of seeds, as soon as that is known.
+/// Runs the seeds on several threads, and reports each result in seed order as soon as it is available.
 fn run_all(arguments: &Arguments, mut tell: impl FnMut(Result<Report, Failure>)) {
     let next = AtomicU64::new(arguments.seeds.start);
     let (sender, receiver) = mpsc::channel();
@@ -131,7 +131,7 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
             "--n" => arguments.n = number(&value()?)? as usize,
             "--jobs" => arguments.jobs = number(&value()?)? as usize,
             "--ed25519" => arguments.real_keys = true,
-            _ => return Err(format!("{word} is unknown")),
+            _ => return Err(format!("unknown option {word}")),
         }
     }
     if arguments.seeds.is_empty() || !matches!(arguments.n, 1 | 4 | 7) || arguments.jobs == 0 {

@@ -1,9 +1,11 @@
-//! Fuzzing the core: one replica, its disk and its ledger, two correct peers and a Byzantine one, which the input plays.
+//! Fuzzes the core: one replica with its disk and ledger, two correct peers, and a Byzantine peer that the input
+//! controls.
 //!
 //! # Properties
-//! It does not panic, and holds no more memory than its limits let it; its shell's contract is kept, so it never
-//! complains about it; what it has sent it never contradicts, restarts included; at each sequence it executes what the
-//! correct members have decided, or what they never contradict; it never stops as diverged or as having forgotten.
+//! The replica never panics, and stays within its memory limits. It never reports a broken shell contract, since the
+//! shell keeps it. It never contradicts its own messages, even across restarts. At each sequence it executes what the
+//! correct members decided, or something that they never contradict. It never halts as diverged or as having lost its
+//! votes.
 
 use super::peers::{Correct, Key, Ledger, config, envelope, sign};
 use crate::config::Config;
@@ -192,7 +194,7 @@ impl World {
                     && signature == sign(&self.config, self.byzantine, (Kind::PrePrepare, view, sequence, &digest)) =>
             {
                 self.correct.bodies.insert(digest, body);
-                // They judge a proposal as the replica does; whether they got it first is the input's to say.
+                // They check a proposal as the replica does. The input decides whether they saw it first.
                 self.heard(view, sequence, digest);
             }
             Ok((1, Message::ViewChange(message))) if message.replica == self.byzantine => {
@@ -370,7 +372,7 @@ impl World {
         self.deliver(Vec::from_iter(message.map(|message| (from, message))), 0);
     }
 
-    /// A message of the Byzantine member, signed where it can sign: about places near those that matter.
+    /// A message from the Byzantine member, signed where possible, for views and sequences near the current ones.
     fn lie(&self, choices: &mut Choices<'_>) -> Message {
         let (config, me) = (&self.config, self.byzantine);
         let near = |from: u64, offset: u8| match offset {

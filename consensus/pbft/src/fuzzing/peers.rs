@@ -1,5 +1,5 @@
-//! The two correct members beside the replica under test and the Byzantine one: they move together, one step for each
-//! choice of the input, and keep the protocol's promises. Without them nothing would ever be decided.
+//! The two correct members next to the replica under test and the Byzantine one. They move in lockstep, one step per
+//! choice of the input, and follow the protocol. Without them nothing would ever be decided.
 
 use crate::config::{Config, Limits, Timing};
 use crate::io::Signatures;
@@ -22,7 +22,7 @@ use waybill_types::{
     Origins, PublicKey, Rules, Signature, Transaction,
 };
 
-/// A member's key: a hash with it is a signature, and nobody here forges one.
+/// A member's key. Signatures are keyed hashes, which nothing here forges.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Key(PublicKey);
 

@@ -1,5 +1,5 @@
-//! A journal's disk: what is queued may be lost when the process ends, what is written when the machine does, and what is
-//! synced never.
+//! A simulated journal. Queued records can be lost in a process crash, written ones in a machine crash, and synced ones
+//! never.
 
 use super::random::Random;
 use crate::config::Config;
@@ -11,7 +11,7 @@ use bytes::Bytes;
 use std::collections::BTreeSet;
 use waybill_types::{Body, Digest, Epoch};
 
-/// What a record lets its replica say, in an epoch.
+/// The message that a record allows its replica to send, in an epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Promise {
     /// A body is there: to propose it, agree to it, execute it.
@@ -43,7 +43,7 @@ pub(crate) struct Disk {
     pub busy_until: u64,
 }
 
-/// What a crash has taken.
+/// What a crash has lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Loss {
     /// The machine has stopped: whatever was not synced is gone.
@@ -52,7 +52,7 @@ pub(crate) enum Loss {
     Part,
     /// The process has ended: what was written is there, and perhaps more.
     Unwritten,
-    /// It was stopped in order, and the machine then.
+    /// Nothing: the replica shut down cleanly before the machine stopped.
     Nothing,
 }
 
@@ -100,7 +100,8 @@ impl Disk {
         self.durable_promises.contains(&Promise::Body(epoch, sequence, *digest))
     }
 
-    /// Whether what a message of this replica says is in a record that is durable or, if it binds for one view only, written.
+    /// Whether a message of this replica is backed by a durable record or, if it only binds for one view, by a written
+    /// one.
     pub(crate) fn vouches_for(&self, config: &Config, message: &Message) -> bool {
         let epoch = config.membership.epoch;
         let is_written = |sequence, digest| self.written_promises.contains(&Promise::Body(epoch, sequence, digest));

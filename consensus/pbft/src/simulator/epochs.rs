@@ -36,7 +36,7 @@ impl World {
         Ok(())
     }
 
-    /// What a faulty member would like best: to decide alone, or by rules that not all know.
+    /// A faulty member's vote: to be the only member, or to use rules that not all support.
     fn usurpation(&mut self, epoch: Epoch, number: u8) -> Reconfiguration {
         if self.random.permille(300) {
             let planned = self.plan.planned(epoch).unwrap_or_else(|| self.plan.genesis().into());

@@ -1,4 +1,4 @@
-//! Crashes, partitions, corrupt journals and old copies of disks, and the end of it all.
+//! Injects crashes, partitions, corrupt journals and old copies of disks, and heals them at the end.
 
 use super::byzantine::Behaviour;
 use super::disk::Loss;

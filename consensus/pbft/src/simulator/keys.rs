@@ -10,7 +10,7 @@ use waybill_types::{PublicKey, Signature};
 pub enum Keys {
     /// A hash with the public key, for bulk: nobody in the simulator forges one.
     Cheap(PublicKey),
-    /// The real thing.
+    /// A real Ed25519 key.
     Real(Box<Ed25519KeyPair>),
 }
 

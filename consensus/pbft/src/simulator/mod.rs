@@ -1,14 +1,14 @@
-//! A deterministic simulator around the production core: one heap of events, one seed, one run.
+//! A deterministic simulator around the production core. A single event heap and a seed determine the whole run.
 //!
-//! A run has two phases. In the first, links lose, repeat, reorder, delay and part; disks are slow and forget what was not
-//! synced; nodes crash and restart; memberships change; up to f nodes of each membership are faulty, from silence to
-//! collusion. [`oracle`] checks safety after every event. In the second, everything heals except the faulty nodes, and
-//! then every correct replica must converge, serve new requests and miss none.
+//! A run has two phases. In the first, links drop, duplicate, reorder, delay and partition; disks are slow and lose
+//! unsynced data; nodes crash and restart; memberships change; and up to f nodes of each membership are faulty, from
+//! silent to colluding. [`oracle`] checks safety after every event. In the second phase everything heals except the
+//! faulty nodes. Every correct replica must then converge, and execute all old and new requests.
 //!
 //! # Layout
 //! | module | holds |
 //! |---|---|
-//! | [`plan`] | what a seed stands for: limits, delays, faults, reconfigurations |
+//! | [`plan`] | the parameters that a seed generates: limits, delays, faults, reconfigurations |
 //! | [`world`] | the event heap, and a run from its start to its end |
 //! | `network` | links: what they do to messages, and what faulty nodes do to theirs |
 //! | `shell` | a toy shell: performs a replica's outputs, executes, fetches blocks, submits |
@@ -21,8 +21,8 @@
 //! | [`keys`] | cheap signatures for bulk, Ed25519 for some |
 //!
 //! # What a run does not show
-//! Time passes only between events: nothing here races, nothing is slow by itself. The journal's own faults (checksums,
-//! torn writes, a failing sync) are the ledger crate's tests; here a crash leaves whole records.
+//! Time only passes between events, so there are no races and no computation takes time. Faults inside the journal
+//! (checksums, torn writes, a failing sync) are tested in the ledger crate; here a crash leaves whole records.
 
 pub mod byzantine;
 mod contract;

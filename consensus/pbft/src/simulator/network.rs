@@ -1,4 +1,5 @@
-//! Links between nodes: they lose, repeat, reorder, delay and part. What faulty nodes say is distorted here.
+//! Links between nodes, which drop, duplicate, reorder, delay and partition. Faulty nodes' messages are tampered with
+//! here.
 
 use super::byzantine::{Attacker, Behaviour, Sent};
 use super::describe::describe_message;
@@ -53,7 +54,7 @@ impl World {
         Ok(())
     }
 
-    /// Accomplices think with one mind.
+    /// Accomplices share one `Mind`.
     pub(super) fn mind_of(&self, number: u8) -> usize {
         if self.plan.collusion { 0 } else { usize::from(number) }
     }
@@ -117,14 +118,14 @@ impl World {
         if let Some(epoch) = Message::epoch_of(&bytes).filter(|epoch| *epoch < own) {
             return self.answer(node, from, epoch, &bytes);
         }
-        // A message of somebody who is no member here is for another time.
+        // Messages from nodes that are not members of this epoch are not delivered to the replica.
         match listener.index_of(from) {
             Some(from) if listener.replica.is_some() => self.input(node, Input::Message { from, bytes }),
             _ => Ok(()),
         }
     }
 
-    /// Somebody speaks in an epoch that is over: it is told how that ended.
+    /// Tells a node that is still in an old epoch how that epoch ended.
     fn answer(&mut self, node: usize, from: u8, epoch: Epoch, bytes: &Bytes) -> Result<(), String> {
         let last = self.nodes[node].ended.get(&epoch);
         let answer = last.and_then(|last| answer_straggler(bytes, last));

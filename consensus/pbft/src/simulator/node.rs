@@ -31,7 +31,7 @@ pub(crate) struct Node {
     pub config: Option<Config>,
     /// None while it is down or not a member.
     pub replica: Option<Replica<Keys>>,
-    /// Grows with each crash and each start of a replica: events for the life before are void.
+    /// Increases with each crash and each start of a replica. Events for an earlier life are ignored.
     pub life: u64,
     pub disk: Disk,
     /// How often its machine has stopped.
@@ -54,7 +54,7 @@ pub(crate) struct Node {
     /// The epoch for which it has voted in this incarnation.
     pub voted: Epoch,
     clock: Clock,
-    /// Told apart by this from the other half of a twin.
+    /// Distinguishes the two halves of a twin.
     half: u8,
 }
 
@@ -174,8 +174,8 @@ impl Node {
         checkpoints.filter_map(|height| self.ledger.checkpoint(config, height)).collect()
     }
 
-    /// Loses what was not synced, of records and of blocks, or part of it; or only the process; or stops in order. Blocks under
-    /// a stable checkpoint, or one that it has signed, are not lost.
+    /// Crashes the machine (losing all or part of the unsynced records and blocks), crashes only the process, or shuts
+    /// down cleanly. Blocks under a stable checkpoint, or under one that it has signed, are never lost.
     pub(crate) fn crash(&mut self, random: &mut Random) -> Loss {
         self.up = false;
         self.crash_after = None;

@@ -1,4 +1,4 @@
-//! What must hold whatever happens. A violation ends the run.
+//! The invariants that must always hold. A violation ends the run.
 
 use super::keys::Keys;
 use super::ledger::Ledger;
@@ -20,7 +20,7 @@ use waybill_types::{Certificate, Digest, Epoch, Membership, NodeId, Rules};
 /// An envelope by origin, incarnation and number.
 type Name = (NodeId, u64, u64);
 
-/// What correct replicas have said and done, over all their lives.
+/// Everything that correct replicas have sent and executed, across restarts.
 #[derive(Debug)]
 pub struct Oracle {
     plan: Plan,
@@ -84,8 +84,8 @@ impl Oracle {
         self.acknowledged.extend(own.map(|envelope| (*envelope, sequence)));
     }
 
-    /// A correct replica sends a message: no two votes of it contradict each other, restarts included, and whatever it
-    /// shows as a proof is one.
+    /// Checks a correct replica's message: its votes never contradict each other, even across restarts, and every proof
+    /// that it sends is valid.
     pub(crate) fn on_send(
         &mut self,
         config: &Config,
@@ -146,8 +146,8 @@ impl Oracle {
         }
     }
 
-    /// Anyone may hand an opening on, and it follows from its view changes. To all it goes by the view's primary, for whom
-    /// its proposals are votes.
+    /// Checks that an opening follows from its view changes. Any replica may forward one. Only the view's primary
+    /// broadcasts it, and its proposals then count as that primary's votes.
     fn on_opening(&mut self, config: &Config, from: u8, to: To, vote: &NewView, bytes: &Bytes) -> Result<(), String> {
         if self.verified.insert(compared(bytes)) {
             let mut keys = vote::Keys::new(Keys::of(0, self.plan.real_keys), config);
@@ -181,7 +181,7 @@ impl Oracle {
         self.on_foreign_certificate(certificate)
     }
 
-    /// A certificate is the word of a quorum of its epoch.
+    /// Checks that a quorum of its epoch signed a certificate.
     pub(crate) fn on_foreign_certificate(&mut self, certificate: &Certificate) -> Result<(), String> {
         let name = compared(&waybill_types::Codec::to_bytes(certificate));
         if self.verified.contains(&name) {
@@ -203,7 +203,7 @@ impl Oracle {
         Ok(())
     }
 
-    /// A correct replica accuses: the accused is faulty, and has signed both.
+    /// Checks a correct replica's accusation: the accused is faulty, and signed both votes.
     pub fn on_evidence(&self, evidence: &Evidence, config: &Config) -> Result<(), String> {
         let accused = &config.membership.members[usize::from(evidence.replica)];
         if self.plan.is_correct(accused.node.0 as u8) {
@@ -283,8 +283,8 @@ impl Oracle {
         Ok(())
     }
 
-    /// At the end: every correct node that has converged holds the same chain without a gap, and in it, once and where it
-    /// was, whatever was acknowledged.
+    /// At the end: all converged correct nodes hold the same gapless chain, which contains each acknowledged envelope
+    /// exactly once, at the acknowledged height.
     pub(crate) fn nothing_lost(&self, nodes: &[Node]) -> Result<(), String> {
         for node in nodes.iter().filter(|node| node.correct && node.ledger.height() >= self.height()) {
             let mut places = BTreeMap::new();

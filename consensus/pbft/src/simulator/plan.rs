@@ -1,4 +1,4 @@
-//! What a seed stands for.
+//! The parameters that a seed generates.
 
 use super::byzantine::Behaviour;
 use super::keys::Keys;
@@ -22,7 +22,7 @@ pub struct Plan {
     pub collusion: bool,
     /// Ed25519 instead of the cheap signatures.
     pub real_keys: bool,
-    /// The paper's K.
+    /// The checkpoint interval (K).
     pub checkpoint_interval: u64,
     /// Limits of the core.
     pub limits: Limits,
@@ -38,7 +38,7 @@ pub struct Plan {
     pub delay_us_max: u64,
     /// How many times a node crashes.
     pub crashes: u64,
-    /// How many times the network parts.
+    /// How many times the network is partitioned.
     pub partitions: u64,
     /// For how long both halves of a twin see the same part of the network.
     pub twin_phase_us: u64,
@@ -46,7 +46,7 @@ pub struct Plan {
     pub changes: Vec<Change>,
 }
 
-/// One node's hardware and character.
+/// One node's hardware and behaviour.
 #[derive(Clone, Debug)]
 pub struct NodePlan {
     /// What it does against the protocol; it is faulty if this is not empty.

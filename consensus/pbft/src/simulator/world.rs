@@ -21,8 +21,8 @@ const SETTLING_US: u64 = 5_000_000;
 /// How long a request waits for a node that takes it.
 const RETRY_US: u64 = 100_000;
 
-/// Something that is going to happen. A `node` is a replica's place in [`World::nodes`]; `from` and `to` are numbers of
-/// nodes, behind which twins are two.
+/// A scheduled event. `node` is an index into [`World::nodes`]. `from` and `to` are node numbers, which both halves of
+/// a twin share.
 #[derive(Clone, Debug)]
 pub(super) enum Event {
     Deliver { from: u8, to: u8, bytes: Bytes },
@@ -84,7 +84,7 @@ pub struct World {
     pub(super) plan: Plan,
     pub(super) random: Random,
     pub(super) now_us: u64,
-    /// By time, then by a seeded tie-break, then by order of birth.
+    /// Ordered by time, then by a seeded tie-break, then by insertion.
     heap: BTreeMap<(u64, u64, u64), Event>,
     born: u64,
     /// One per number, and after them the second halves of twins.
@@ -196,7 +196,8 @@ impl World {
         Ok(converged_at.map_or(0, |at| (at - healed_at) / 1000))
     }
 
-    /// Idle costs nothing: where all are correct, and all is done, no voting replica waits for anything.
+    /// Checks that idle replicas have no timers: if all nodes are correct and all work is done, no voting replica waits
+    /// for anything.
     fn at_rest(&self) -> Result<(), String> {
         let all_correct = self.nodes.iter().all(|node| node.correct && !node.refused);
         let replicas = self.nodes.iter().filter_map(|node| node.replica.as_ref());

@@ -1,4 +1,4 @@
-//! What a peer is answered, and what it is not: as much as it lacks, at a limited rate, and nothing that it has.
+//! Answers to peers: they contain what the peer lacks and nothing that it has, and are rate-limited.
 
 use super::cluster::{Cluster, body};
 use super::normal::{has_sent, pre_prepare, prepare};

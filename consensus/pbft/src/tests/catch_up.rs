@@ -1,5 +1,5 @@
-//! Byzantine plan, row 14, as far as it is the core's: whom the shell is asked to fetch blocks from, how often, and what
-//! the replica does with what it is told then. What a range of blocks proves is tested where it is verified, in the ledger.
+//! Catching up (row 14 of the test plan in `mod.rs`): which peers the shell is asked to fetch blocks from, how often,
+//! and how the replica handles the result. The ledger crate tests the verification of the blocks.
 
 use super::cluster::{Cluster, Step};
 use super::normal::signed;

@@ -1,4 +1,4 @@
-//! Checkpoints (4.3), catch-up, divergence.
+//! Checkpoints, catch-up and divergence.
 
 use super::cluster::{Cluster, envelope};
 use crate::message::{CheckpointVote, Message};

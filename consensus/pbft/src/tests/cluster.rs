@@ -1,4 +1,5 @@
-//! A cluster in a test's hand: time stands still, links deliver at once, disks are as quick as the test allows.
+//! A cluster under a test's control: time only passes on request, links deliver instantly, and the test decides when
+//! disks sync.
 
 use crate::epoch::answer_straggler;
 use crate::io::{Event, Evidence, Input, Output, PersistId, Restored, To};
@@ -109,7 +110,7 @@ pub(super) enum Step {
     Lost(ReplicaIndex, ReplicaIndex, Message),
     /// A node crashed; so many written records and executed blocks are gone.
     Crashed(usize, u64, u64),
-    /// It is so late now.
+    /// Time has advanced to this value.
     Tick(u64),
 }
 

@@ -1,5 +1,5 @@
-//! Byzantine plan, row 12: a crash before any output of any replica, with all that was written or only with what was
-//! synced, costs nothing that was promised: the replica says identical bytes again, and nothing that contradicts them.
+//! Crashes (row 12 of the test plan in `mod.rs`). A replica may crash before any output, keeping either all written
+//! records or only the synced ones. It then resends identical bytes, and never contradicts them.
 
 use super::cluster::Cluster;
 use crate::io::Input;
@@ -8,7 +8,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use waybill_types::Codec;
 
-/// All votes of a node, in all its lives: what it says twice it says in the same bytes.
+/// Checks a node's votes across all restarts: a repeated vote has the same bytes.
 fn assert_never_contradicts_itself(cluster: &Cluster, index: usize, what: &str) {
     let mut said = BTreeMap::new();
     let own_view_change = |replica: u8| usize::from(replica) == index;

@@ -1,4 +1,4 @@
-//! Golden vectors: a change of one is a change of protocol, or of what old journals mean.
+//! Golden vectors. Changing one changes the protocol, or the meaning of old journals.
 
 use crate::message::{
     Commit, Fetch, FetchedBody, Message, NewView, PrePrepare, Prepare, Prepared, Reminder, Status, ViewChange,

@@ -1,4 +1,4 @@
-//! Epochs: who the replicas are changes by what the ledger itself says, and no vote crosses.
+//! Epochs: the ledger's own transactions change the replicas, and no vote crosses an epoch.
 
 use super::cluster::{Cluster, NOW_MS};
 use super::normal::{prepare, signed};

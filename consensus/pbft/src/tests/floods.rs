@@ -1,5 +1,5 @@
-//! Byzantine plan, row 17: whatever one peer sends, and however much of it, takes bounded memory and bounded answers,
-//! displaces nothing of the others, and leaves a cluster that works without that peer.
+//! Floods (row 17 of the test plan in `mod.rs`). Whatever one peer sends, memory use and answers stay bounded, other
+//! peers' data is not displaced, and the cluster keeps working without that peer.
 
 use super::cluster::{Cluster, NOW_MS, envelope};
 use super::normal::{pre_prepare, prepare, signed};

@@ -1,5 +1,5 @@
-//! Whatever of its own a replica is shown that it has no memory of ends it; what it remembers, or need not, does not. And
-//! what is said across the end of an epoch.
+//! A replica halts when shown a signature of its own that it has no record of, unless it need not remember it. Also
+//! covers messages that cross the end of an epoch.
 
 use super::cluster::{Cluster, body};
 use super::normal::{has_sent, pre_prepare, prepare, signed};

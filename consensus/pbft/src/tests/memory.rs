@@ -1,4 +1,4 @@
-//! Amnesia: a replica whose memory is older than its promises meets its own signatures, and stops.
+//! Amnesia: a replica with an outdated journal is shown its own signatures, and halts.
 
 use super::cluster::Cluster;
 use super::silence::propose;

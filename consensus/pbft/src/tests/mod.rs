@@ -1,5 +1,4 @@
-//! Cases that a reader can follow, on a cluster whose links and disks the test commands; and a fixed set of the
-//! simulator's seeds.
+//! Readable test cases on a cluster whose links and disks the test controls, and a fixed set of simulator seeds.
 //!
 //! | file | what it shows |
 //! |---|---|
@@ -33,7 +32,7 @@
 //! | `simulation` | seeds |
 //!
 //! # The Byzantine test plan
-//! Each row, and the tests that show it.
+//! Each numbered row is a property, with the tests that show it. Test files refer to these numbers.
 //!
 //! | row | tests |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Normal-case operation (4.2): what counts towards a quorum, and what must be durable first.
+//! Normal-case operation: what counts towards a quorum, and what must be durable first.
 
 use super::cluster::{Cluster, body, envelope};
 use crate::Sequence;

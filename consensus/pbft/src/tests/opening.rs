@@ -1,4 +1,4 @@
-//! What a view change proves and what a new view must propose (4.4), as functions.
+//! The pure functions that verify a view change and choose a new view's proposals.
 
 use crate::config::Config;
 use crate::io::Signatures;

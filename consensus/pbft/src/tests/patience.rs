@@ -1,4 +1,4 @@
-//! Load ends no view, and excuses no faulty leader.
+//! Adaptive timeouts: load alone never ends a view, and never protects a faulty leader.
 
 use super::cluster::Cluster;
 use super::machines::Machines;

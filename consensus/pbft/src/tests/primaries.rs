@@ -1,4 +1,4 @@
-//! Byzantine plan, rows 7, 9 and 10: what a faulty primary can do, and that it gains nothing by it.
+//! Faulty primaries (rows 7, 9 and 10 of the test plan in `mod.rs`): what they can try, and that it gains them nothing.
 
 use super::cluster::{Cluster, NOW_MS, body};
 use super::normal::{has_sent, pre_prepare, prepare, signed};
@@ -125,12 +125,12 @@ fn a_body_beyond_the_limit_is_not_held_and_its_primary_is_named() {
     assert!(cluster.replica(me).log.get(at).is_none_or(|slot| slot.body(&digest).is_none()));
     let named = |event: &Event| matches!(event, Event::PeerMisbehaved { peer, .. } if usize::from(*peer) == primary);
     assert!(cluster.nodes[me].events.iter().any(named));
-    // A frame beyond every message is not even decoded.
+    // An oversized frame is not even decoded.
     let limit = cluster.nodes[me].config.message_bytes_limit();
     let frame = Message::Body(crate::message::FetchedBody { sequence: at, body: vec![0; limit].into() });
     let before = cluster.nodes[me].events.len();
     cluster.inject(primary, me, &frame);
-    let beyond = Event::PeerMisbehaved { peer: primary as u8, what: "a message beyond every limit" };
+    let beyond = Event::PeerMisbehaved { peer: primary as u8, what: "a message that exceeds the size limit" };
     assert_eq!(cluster.nodes[me].events[before..], [beyond]);
 }
 

@@ -1,4 +1,4 @@
-//! Restarts: a replica says again what it has said, and nothing that contradicts it.
+//! Restarts: a replica repeats its earlier votes, and never contradicts them.
 
 use super::cluster::{Cluster, body};
 use super::normal::pre_prepare;

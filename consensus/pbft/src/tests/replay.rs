@@ -1,7 +1,8 @@
-//! Byzantine plan, row 16: what was signed for one network, cluster, epoch, view, sequence or type counts for no other.
+//! Replay (row 16 of the test plan in `mod.rs`): a signature for one network, cluster, epoch, view, sequence or type is
+//! not valid for any other.
 //!
-//! Each kind of message is made as if its signature had been given for something else. The one that was meant has its
-//! effect, so that the table cannot be satisfied by replicas that do nothing; none of the replayed ones has.
+//! Each kind of message is built with a signature that was made for something else, and must have no effect. The
+//! genuine message must have its effect, so that a replica that ignores everything cannot pass.
 
 use super::cluster::{Cluster, body};
 use super::normal::signed;

@@ -1,4 +1,4 @@
-//! Restarts, record by record: what each is needed for, and what must not come of it.
+//! Restarts, record by record: why each is needed, and what it must not cause.
 
 use super::cluster::{Cluster, body};
 use super::normal::{has_sent, pre_prepare, prepare};

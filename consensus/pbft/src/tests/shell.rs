@@ -1,4 +1,4 @@
-//! What a replica does with a shell that breaks its contract: it names it, and keeps its own promises.
+//! A shell that breaks its contract: the replica reports it, and still never contradicts its own votes.
 
 use super::cluster::{Cluster, body};
 use super::normal::{has_sent, pre_prepare};

@@ -1,4 +1,4 @@
-//! What is said before it is durable, and what a replica does not say any more after its machine has stopped.
+//! Votes that are sent before they are durable, and a replica's silence after a machine crash.
 
 use super::cluster::{Cluster, body};
 use super::normal::{has_sent, pre_prepare, prepare};

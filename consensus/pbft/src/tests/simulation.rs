@@ -94,7 +94,7 @@ const EXERCISED: &[&str] = &[
     "a certificate that does not verify",
     "a checkpoint of another ledger, cluster or epoch",
     "a checkpoint that it has not signed",
-    "a message beyond every limit",
+    "a message that exceeds the size limit",
     "a message that does not decode",
     "a new view that does not follow from its view changes",
     "a new view that its primary has not signed",

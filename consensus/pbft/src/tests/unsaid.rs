@@ -1,4 +1,4 @@
-//! Bugs that the simulator's seeds have found, each in its smallest form. Those of a subject that has tests of its own are there:
+//! Minimal regression tests for bugs that the simulator found. Some live in the file for their subject:
 //!
 //! | seeds | what happened | test |
 //! |---|---|---|

@@ -1,4 +1,4 @@
-//! View changes (4.4) and their liveness (4.5.2).
+//! View changes and their liveness.
 
 use super::cluster::Cluster;
 use super::normal::{pre_prepare, signed};
@@ -277,7 +277,7 @@ fn a_primary_that_is_behind_its_view_proposes_nothing_that_was_decided_before() 
     let decided = cluster.heights()[others[0]];
     assert_eq!(cluster.replica(others[0]).stable(), decided);
     assert!(cluster.nodes[behind].ledger.height() < decided);
-    // The first primary stops; the behind one takes over, and hears of the checkpoint in a view change.
+    // The first primary stops. The lagging replica takes over, and learns of the checkpoint from a view change.
     cluster.cut_off(&[first]);
     cluster.submit(others[1]);
     cluster.submit(behind);

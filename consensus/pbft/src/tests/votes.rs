@@ -1,5 +1,5 @@
-//! One vote after the other: which of two votes of a replica stands, what a certificate and a decision rest on, and what
-//! is asked for when a vote cannot be taken.
+//! Individual votes: which of a replica's two votes counts, what a certificate and a decision need, and what is
+//! requested when a vote cannot be used.
 
 use super::cluster::{Cluster, body};
 use super::normal::{has_sent, pre_prepare, prepare, signed};

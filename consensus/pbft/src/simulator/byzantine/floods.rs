@@ -1,4 +1,4 @@
-//! Much of everything, and views that nobody asked for.
+//! Floods of every kind of message, and unsolicited views.
 
 use super::{Attacker, Sent};
 use crate::message::{Fetch, Message, Status, ViewChange};

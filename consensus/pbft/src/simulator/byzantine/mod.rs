@@ -1,9 +1,9 @@
-//! What a faulty node makes of what its replica says. It has its own key and, if it colludes, its accomplice's; nobody
-//! else's.
+//! How a faulty node tampers with its replica's messages. It only has its own key and, if it colludes, its
+//! accomplice's.
 //!
-//! A faulty node runs a replica like everybody, and its behaviours stand between that replica and the network, one after
-//! the other: each takes a message to one peer and gives what goes there instead. So every attack happens where the
-//! protocol is, with the right views, sequences and digests, and mostly with valid signatures.
+//! A faulty node runs an ordinary replica. Its behaviours form a chain between that replica and the network: each takes
+//! a message for one peer and returns what is sent instead. So every attack tracks the protocol's current views,
+//! sequences and digests, and mostly has valid signatures.
 //!
 //! | module | attacks |
 //! |---|---|
@@ -13,8 +13,8 @@
 //! | `floods` | much of everything |
 //! | `mutations` | any message, one field of it changed, and signed again where it can be |
 //!
-//! Two more are not about messages and live with the nodes: a twin is two replicas with one key, an amnesiac returns with
-//! an old copy of its disk.
+//! Two more behaviours do not involve messages, and are implemented with the nodes: a *twin* is two replicas with one
+//! key, and an *amnesiac* restarts from an old copy of its disk.
 
 mod bodies;
 mod floods;
@@ -36,7 +36,7 @@ use waybill_types::{Body, Certificate, Digest, Envelope, NodeId, Signature, Tran
 
 /// How many messages a faulty node remembers, to repeat them.
 const SEEN_MAX: usize = 128;
-/// How many messages it sends of its own accord: each run must end.
+/// How many extra messages it may inject. The limit ensures that each run ends.
 const INJECTED_MAX: u32 = 1500;
 
 /// What a faulty node does against the protocol.
@@ -48,9 +48,9 @@ pub enum Behaviour {
     Equivocating,
     /// It leaves its certificates out of view changes, and opens views with proposals that do not follow.
     Lying,
-    /// As primary it proposes just before its backups lose patience.
+    /// As primary, it proposes just before its backups time out.
     Slow,
-    /// It has never seen anything of one origin.
+    /// It ignores everything from one origin.
     Censoring,
     /// As primary it leaves sequences out.
     LeavingHoles,
@@ -94,7 +94,7 @@ impl Behaviour {
         Behaviour::Mutating,
     ];
 
-    /// How it is counted.
+    /// Its name in the run's counts.
     pub fn name(self) -> &'static str {
         match self {
             Behaviour::Silent => "node: silent",
@@ -124,7 +124,7 @@ pub(crate) struct Sent {
     pub delay_us: u64,
 }
 
-/// What a faulty node knows and intends; colluding ones share it.
+/// A faulty node's knowledge and plans. Colluding nodes share one.
 #[derive(Debug, Default)]
 pub(crate) struct Mind {
     /// How the correct nodes are split.
@@ -163,7 +163,7 @@ impl Mind {
     }
 }
 
-/// One faulty node at the moment at which it speaks.
+/// One faulty node at the moment when it sends a message.
 pub(crate) struct Attacker<'a> {
     pub config: &'a Config,
     pub keys: &'a Keys,
@@ -211,7 +211,7 @@ impl Attacker<'_> {
         *self.counts.entry(what).or_default() += 1;
     }
 
-    /// Whether there is something left to send unasked, `permille` times of 1,000.
+    /// Whether to inject a message: true `permille` times in 1,000, until the limit is reached.
     fn injects(&mut self, permille: u64) -> bool {
         let injects = self.random.permille(permille) && self.mind.injected < INJECTED_MAX;
         self.mind.injected += u32::from(injects);
@@ -222,7 +222,7 @@ impl Attacker<'_> {
         self.config.primary(view) == self.config.me
     }
 
-    /// A number that is the same for all accomplices, at each telling.
+    /// A deterministic number that is the same for all accomplices.
     fn split(&self, view: View, sequence: Sequence, to: ReplicaIndex) -> u64 {
         mix(self.mind.split ^ mix(view ^ mix(sequence ^ mix(u64::from(to)))))
     }

@@ -10,8 +10,8 @@ use waybill_types::{Body, Codec, Digest};
 const NOTHING: Digest = Digest([0xee; 32]);
 
 impl Attacker<'_> {
-    /// One thing to some peers and another to others, both to some, nothing to a few. All accomplices split alike, so
-    /// that each half hears one story.
+    /// Sends one version to some peers and another to the rest; some get both and a few get neither. All accomplices
+    /// split the peers alike, so each half sees a consistent history.
     pub(super) fn equivocate(&mut self, sent: Sent, message: Message) -> Vec<Sent> {
         let place = match &message {
             Message::PrePrepare(it) => (it.view, it.sequence),
@@ -75,7 +75,7 @@ impl Attacker<'_> {
         Message::Checkpoint(CheckpointVote { checkpoint, signature })
     }
 
-    /// Its own proposals come when the backups have almost given up.
+    /// Delays its own proposals until the backups have almost timed out.
     pub(super) fn dawdle(&mut self, mut sent: Sent, message: &Message) -> Vec<Sent> {
         if matches!(message, Message::PrePrepare(it) if self.leads(it.view)) {
             let patience_us = self.config.timing.view_timeout_ms * 1000;
@@ -96,7 +96,7 @@ impl Attacker<'_> {
         }
     }
 
-    /// The same, farther away than anybody should look.
+    /// Repeats the message at a later sequence, often far beyond the watermarks or the window.
     pub(super) fn overreach(&mut self, sent: Sent, message: Message) -> Vec<Sent> {
         if !self.injects(300) {
             return vec![sent];

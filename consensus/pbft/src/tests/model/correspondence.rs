@@ -1,5 +1,5 @@
-//! The model has no signatures. What it takes for a certificate and for an opening is held against the core's checks here,
-//! with signatures.
+//! The model has no signatures. These tests compare its notion of a valid certificate or opening with the core's checks
+//! on real signatures.
 
 use super::rules::{Rules, SEQUENCE, digest};
 use super::state::{Certified, REPLICAS, State, VIEWS, Value, correct};

@@ -1,4 +1,4 @@
-//! Goes through all states that can be reached, the nearest first, and so finds a shortest way to a bad one.
+//! Explores all reachable states breadth first, so that it finds a shortest path to a bad one.
 
 use super::rules::{Rules, Steps};
 use super::state::{State, VIEWS, Value};

@@ -1,52 +1,54 @@
-//! A model of the view change, small enough to be gone through without a gap: four replicas of which one is faulty, three
-//! views, one sequence. Seeds and scripts show that some runs are safe; here all are, within these bounds, and every
-//! rule that is broken is seen to matter.
+//! A model of the view change that is small enough to explore exhaustively: four replicas of which one is faulty, three
+//! views, one sequence. Seeds and scripts show that some runs are safe. The model shows that all are, within these
+//! bounds, and that each rule is necessary.
 //!
 //! # What is checked
 //! - **Agreement**: no two values are committed at the sequence, in whatever views.
 //! - No view has prepared certificates of two values.
 //! - Each value can be committed in each view (else the model would prove nothing).
-//! - With each of nine rules broken, two values get committed, and the shortest way there is known.
+//! - Breaking any one of nine rules lets two values be committed, and the shortest path to that is known.
 //!
 //! The faulty replica is each of the four in turn: primary of view 0, 1 or 2, or of none. 3,499,868 states in all.
 //!
 //! # What the faulty replica may do
-//! At any time it has said everything that its key can sign: every proposal in its view, to each whatever it likes; prepares
-//! and commits of everything; requests for every view, with every certificate for which the signatures exist, whoever
-//! had it first, or with none; an opening over each quorum of the requests that there are, another to each. As primary
-//! it proposes anything where its opening leaves the sequence free.
+//! It can send anything that its key can sign, at any time: any proposal in its view, to any replica; prepares and
+//! commits for anything; view changes for any view, with any certificate whose signatures exist, or with none; and a
+//! different opening to each replica, over any quorum of the existing view changes. As primary it can propose anything
+//! where its opening leaves the sequence free.
 //!
 //! # What the network may do
-//! Lose, repeat, delay and reorder: what was ever said can arrive at any later time, or never. So there are no messages in
-//! a state; they follow from what the correct replicas have said ([`state`]). All timers run out at any time: a correct
-//! replica may ask for any later view at any moment, without the quorum of wishes that the core waits for.
+//! It can drop, duplicate, delay and reorder: any message ever sent can arrive at any later time, or never. So a state
+//! holds no messages; they follow from what the correct replicas have sent ([`state`]). Timers can expire at any time:
+//! a correct replica may request any later view at any moment, without the quorum of wishes that the core waits for.
 //!
-//! # What is the core's
-//! The quorum, who leads a view, and what a view opens with ([`new_view::choose`](crate::new_view::choose)). Certificates and
-//! openings are held against the core's own checks of signatures in [`correspondence`]. The rest, when a correct replica
-//! accepts, commits and asks, is written again in [`rules`], in forty lines. [`refinement`] holds it against real replicas in
-//! random runs ([`chaos`]), with crashes and slow disks: each thing that they say must be a step of the model.
+//! # What is shared with the core
+//! The quorum size, the primary of each view, and a new view's proposals
+//! ([`new_view::choose`](crate::new_view::choose)). [`correspondence`] compares certificates and openings with the
+//! core's signature checks. The rest (when a correct replica accepts, commits and requests a view) is restated in
+//! [`rules`], in forty lines. [`refinement`] compares it with real replicas in random runs ([`chaos`]) with crashes and
+//! slow disks: each message that they send must be a step of the model.
 //!
-//! # Why one sequence stands for all
-//! What happens at other sequences reaches this one in one way only: a certificate above it makes a gap a null request. The
-//! model leaves open whether there is one, each time a view may open, so that every run of any number of sequences, seen at
-//! one of them, is a run of the model. Where a view opens with null somewhere, that is the third value.
+//! # Why one sequence is enough
+//! Other sequences affect this one in only one way: a certificate above it turns a gap into a null request. Each time a
+//! view may open, the model allows both cases. So any run with any number of sequences, viewed at one of them, is a run
+//! of the model. The null request is the third value.
 //!
-//! Each of these makes more possible than the core allows, never less, so that agreement here is agreement there:
-//! - A replica takes what its view proposes whether or not it has executed something at the place before.
-//! - Of a replica's votes of several views every one counts; the core keeps the newest.
-//! - A new primary opens with any quorum that there is, not with the first; an opening that leaves the sequence free, and
-//!   the fresh proposal after it, are one step, for nothing follows from the first without the second.
-//! - Two values suffice for what primaries propose by themselves. If two were committed in some run with many, call one of
-//!   them A and all others B: every step of that run is still one of the model, and A and B are committed.
+//! Each of these simplifications allows more than the core does, never less, so agreement in the model implies
+//! agreement in the core:
+//! - A replica accepts its view's proposal whether or not it has already executed something at that sequence.
+//! - All of a replica's votes from different views count; the core keeps only the newest.
+//! - A new primary may open with any available quorum, not just the first. An opening that leaves the sequence free and
+//!   the fresh proposal after it are one step, since the first has no effect without the second.
+//! - Two values suffice for fresh proposals. If a run with many values committed two, call one of them A and all others
+//!   B: every step of that run is still a step of the model, and both A and B are committed.
 //!
 //! # What is not covered
-//! More than three views, seven replicas, checkpoints within the bounds (the low watermark stands still), crashes and the
-//! journal, state transfer, epochs, liveness. The journal's promise makes a restart a long pause; that it is kept is tested in
-//! `recovery`, the scripts and the simulator.
+//! More than three views, seven replicas, checkpoints within the bounds (the low watermark is fixed), crashes and the
+//! journal, state transfer, epochs and liveness. The journal makes a restart equivalent to a long pause, which
+//! `recovery`, the scripts and the simulator test.
 //!
-//! Written here instead of with a library (`stateright`: twelve direct dependencies, a web server among them): a state is one
-//! number, and going through all of them takes forty lines.
+//! We do not use a library (`stateright` has twelve direct dependencies, including a web server): a state is one
+//! number, and exploring all of them takes forty lines.
 
 mod chaos;
 mod correspondence;
@@ -74,8 +76,8 @@ fn config() -> Config {
     config
 }
 
-/// The faulty replica, and how many states can be reached then. A change of these numbers is a change of the model or of
-/// the core's rules: understand it before you write the new ones down.
+/// The number of reachable states for each faulty replica. These only change with the model or the core's rules:
+/// understand why before updating them.
 const STATES: [(ReplicaIndex, usize); 4] = [(0, 852_803), (1, 1_303_964), (2, 996_560), (3, 346_541)];
 
 #[test]

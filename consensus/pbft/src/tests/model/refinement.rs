@@ -1,5 +1,6 @@
-//! The core against the model: random runs of real replicas, seen at one sequence at a time. Whatever a correct replica
-//! says must be a step that the model allows there and then. So the model leaves out nothing that these runs do.
+//! Checks the core against the model: random runs of real replicas, viewed at one sequence at a time. Every message of
+//! a correct replica must be a step that the model allows at that point, so the model covers everything that these runs
+//! do.
 
 use super::Break;
 use super::chaos::Chaos;

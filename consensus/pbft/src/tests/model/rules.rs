@@ -1,4 +1,4 @@
-//! What can happen in a state. The quorum and what an opening proposes are the core's own.
+//! The model's transitions. The quorum size and an opening's proposals come from the core.
 
 use super::state::{Certified, REPLICAS, Replica, State, VIEWS, Value, correct};
 use crate::config::Config;
@@ -152,7 +152,7 @@ impl<'a> Steps<'a> {
                     next(&|replica| replica.slots[view as usize].prepared = true);
                 }
             }
-            // It loses patience.
+            // It times out.
             for view in view + 1..VIEWS {
                 let shown = replica.certificate_below(view).filter(|_| self.rules.view_changes_prove);
                 next(&|replica| {

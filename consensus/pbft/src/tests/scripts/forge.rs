@@ -1,4 +1,4 @@
-//! What a faulty node says: messages made from a short notation, signed with its own key and nobody else's.
+//! Builds a faulty node's messages from a short notation. They can only be signed with its own key.
 
 use super::notation::{nodes, numbered};
 use super::runner::Stuck;

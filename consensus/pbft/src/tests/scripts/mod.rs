@@ -1,11 +1,11 @@
-//! Golden scripts: the hard cases of the protocol as stories that can be read. Each `.txt` file beside this one is a list of
-//! commands with what followed from each, indented, one line per transition.
+//! Golden scripts: the protocol's hard cases in readable form. Each `.txt` file in this directory is a list of
+//! commands. Each is followed by its effects, indented, one line per transition.
 //!
-//! A script that runs differently than recorded fails with the difference. When the difference is understood and meant:
-//! `WAYBILL_PBFT_RECORD=1 cargo test -p waybill-pbft --lib scripts`, and read what `git diff` says.
+//! A script whose run differs from the recording fails and shows the difference. If the difference is intended, run
+//! `WAYBILL_PBFT_RECORD=1 cargo test -p waybill-pbft --lib scripts` and review `git diff`.
 //!
-//! After each command it is checked that no two correct ledgers differ, and that no correct node has signed two digests for
-//! one place, whatever was recorded.
+//! Regardless of the recording, each command is followed by a check that no two correct ledgers differ, and that no
+//! correct node has signed conflicting votes.
 //!
 //! # Commands
 //! | command | does |
@@ -45,7 +45,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use std::{env, fs, path::PathBuf};
 
-/// Makes a test of each script, and one that none is left out.
+/// Generates a test for each script, and one that checks that none is missing from the list.
 macro_rules! scripts {
     ($($name:ident)*) => {
         $(
