@@ -1,5 +1,5 @@
-//! What every run of a target is held to, and the replay of a corpus: for the fuzzer, and for the tests of each crate
-//! (`tests/corpus.rs`), which take this file in.
+//! The checks for every run of a fuzz target, and the replay of a corpus. Included by the fuzzer and by each crate's
+//! `tests/corpus.rs`.
 //!
 //! It counts what the allocator hands out to the thread that runs the target.
 
@@ -17,7 +17,7 @@ thread_local! {
 struct Counting;
 
 fn count(bytes: isize) {
-    // A thread that ends frees memory when its counters are gone.
+    // An exiting thread may free memory after its counters are destroyed.
     let _ = HELD.try_with(|held| {
         held.set(held.get() + bytes);
         PEAK.with(|peak| peak.set(peak.get().max(held.get())));
@@ -41,7 +41,7 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// Runs one input; whether it was understood.
+/// Runs one input, and returns whether it was valid.
 ///
 /// # Panics
 /// If a property of the target does not hold, or if it took more memory than it may.
@@ -61,7 +61,7 @@ pub fn run(target: &Target, input: &[u8]) -> bool {
     understood
 }
 
-/// Runs a target's seeds, all of which it must understand, and every file of its corpus.
+/// Runs a target's seeds, which must all be valid, and every file of its corpus.
 ///
 /// # Panics
 /// As [`run`] does, and if there is no corpus.

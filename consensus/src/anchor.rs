@@ -1,12 +1,12 @@
-//! Copies certified blocks of local ledgers into the global ledger (the paper's 4.3), in batches.
+//! The *anchor* task: copies certified blocks of local ledgers into the global ledger, in batches.
 //!
-//! The paper's three steps: of each partition, find the last copied block, look for new ones, copy them. Here a stable
-//! checkpoint says when to look, the global ledger itself says what was copied, and only whole certified ranges are. The
-//! primary's node copies; others do where nothing has come for a while. Copying twice does no harm: the global
-//! ledger skips what it has.
+//! For each partition it finds the last copied block, looks for newer ones and copies them. A stable checkpoint
+//! triggers this, the global ledger says what has been copied, and only whole certified ranges are copied. Normally the
+//! primary's node does it, and other nodes step in if nothing has been copied for a while. Copying twice is harmless:
+//! the global ledger skips what it already has.
 //!
-//! Of a topic that is for its parties only headers are copied, and the votes that have ended epochs. Each of its nodes completes
-//! its own copy of the global ledger with the blocks that it has.
+//! For a parties-only topic, only headers and the votes that ended epochs are copied. Each of the topic's nodes then
+//! completes its own copy of the global ledger from the blocks that it has.
 
 use crate::node::Shared;
 use crate::raft::COMMAND_BYTES_MAX;
@@ -22,29 +22,30 @@ use waybill_ledger::global::{Anchor, Answer, BLOCKS_PER_ANCHOR_MAX, Command, Glo
 use waybill_ledger::partition::Reader;
 use waybill_types::{Codec, Height, LedgerId};
 
-/// After a pass, stable checkpoints gather for so long before the next, unless one is of the system ledger.
+/// The minimum time between passes. A checkpoint of the system ledger starts one immediately.
 const PASS_INTERVAL: Duration = Duration::from_millis(50);
-/// If no more has been copied for so long, other nodes than the primary's do it.
+/// If nothing has been copied for this long, nodes other than the primary's step in.
 const STEP_IN_AFTER: Duration = Duration::from_secs(2);
-/// One command copies about this much.
+/// The approximate size of one command.
 const ANCHOR_BYTES: usize = 1 << 20;
-/// How long the last blocks of a deleted topic may take: then nobody takes them any more.
+/// How long we keep trying to copy the last blocks of a deleted topic.
 const AFTER_DELETION: Duration = Duration::from_secs(30);
-/// Each may hold a command's worth of blocks.
+/// How many ledgers are handled concurrently. Each may hold one command's worth of blocks in memory.
 const LOOKS_AT_A_TIME: usize = 32;
-/// One ledger is copied for so long before the others have their turn.
+/// How long one ledger is copied before the others get their turn.
 const TURN: Duration = Duration::from_millis(500);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A ledger of which the global ledger may lack certified blocks, here or everywhere.
+/// A ledger with certified blocks that the global ledger may lack, on this node or on all.
 struct Lagging {
     /// It may outlive its topic.
     replica: ReplicaHandle,
-    /// How far it was copied when it was looked at last, as far as that has come here.
+    /// The copied height in our global ledger when we last checked.
     copied: Height,
-    /// Since when no more has come.
+    /// When that height last advanced.
     since: Instant,
-    /// How far we have copied it, as the leader says: that need not have come here, nor be true.
+    /// How far we have copied it, according to the Raft leader. That may not have been applied here yet, and may be
+    /// false.
     told: Height,
 }
 
@@ -86,10 +87,10 @@ pub(crate) async fn drive(shared: Arc<Shared>, mut stable: mpsc::UnboundedReceiv
     }
 }
 
-/// Looks at every ledger that lags, several at a time. True if there is more to do at once.
+/// Handles every lagging ledger, several at a time. Returns true if there is more to do right away.
 async fn pass(shared: &Shared, lagging: &mut BTreeMap<LedgerId, Lagging>) -> bool {
     let looks = std::mem::take(lagging).into_iter().map(|(ledger, known)| look(shared, ledger, known));
-    // One that is slow must not keep the others waiting, least of all the system ledger.
+    // A slow ledger must not hold up the others, least of all the system ledger.
     let mut looks = stream::iter(looks).buffer_unordered(LOOKS_AT_A_TIME);
     let mut more = false;
     while let Some((ledger, known, next)) = looks.next().await {
@@ -101,7 +102,7 @@ async fn pass(shared: &Shared, lagging: &mut BTreeMap<LedgerId, Lagging>) -> boo
     more
 }
 
-/// When a ledger is to be looked at again.
+/// When to check a ledger again.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Next {
     AtOnce,
@@ -126,13 +127,13 @@ async fn bring_up_to_date(shared: &Shared, ledger: LedgerId, known: &mut Lagging
         match complete(shared, &known.replica, copied).await {
             Ok(true) => next = Next::AtOnce,
             Ok(false) => {}
-            Err(reason) => tracing::warn!(%ledger, %reason, "blocks cannot be kept for audits and receipts yet"),
+            Err(reason) => tracing::warn!(%ledger, %reason, "cannot store blocks for audits and receipts yet"),
         }
         is_whole = shared.global.whole_height(ledger) >= progress.stable;
         let members = shared.global.membership_of(ledger).map(|members| members.epoch);
         knows_members = members >= Some(known.replica.membership().epoch);
     }
-    // Learners know of a certificate when members do, who are enough to copy.
+    // Learners leave copying to the members, which see each certificate no later than they do.
     let is_copied = progress.learner || copied >= progress.stable && knows_members;
     let is_over = shared.replica(ledger).is_none() && known.since.elapsed() > AFTER_DELETION;
     if is_over || is_copied && is_whole {
@@ -163,8 +164,8 @@ async fn bring_up_to_date(shared: &Shared, ledger: LedgerId, known: &mut Lagging
     next
 }
 
-/// Copies certified ranges until the newest certificate, or for a while; returns the last copied height, and whether there may be
-/// more.
+/// Copies certified ranges up to the newest certificate, or until the turn is over. Returns the last copied height, and
+/// whether there may be more.
 async fn copy(shared: &Shared, replica: &ReplicaHandle, copied: Height) -> Result<(Height, bool), String> {
     let (mut copied, since) = (copied, Instant::now());
     while since.elapsed() < TURN {
@@ -182,7 +183,7 @@ async fn copy(shared: &Shared, replica: &ReplicaHandle, copied: Height) -> Resul
     Ok((copied, true))
 }
 
-/// What is to be copied next, and up to where.
+/// The next command to submit, and the height that it reaches.
 fn next_command(global: &GlobalLedger, reader: &Reader, copied: Height) -> Result<Option<(Command, Height)>, String> {
     let ledger = reader.ledger();
     let for_parties = global.visibility(ledger) == Visibility::Parties;
@@ -204,7 +205,7 @@ fn next_command(global: &GlobalLedger, reader: &Reader, copied: Height) -> Resul
     Ok(Some((command, end)))
 }
 
-/// Brings our copy of the global ledger some of the blocks whose headers it has. True if there are more.
+/// Adds some of the blocks whose headers our global ledger already has. Returns true if there are more.
 async fn complete(shared: &Shared, replica: &ReplicaHandle, copied: Height) -> Result<bool, String> {
     let (global, reader) = (shared.global.clone(), replica.reader.clone());
     let completed = tokio::task::spawn_blocking(move || {
@@ -227,7 +228,7 @@ async fn complete(shared: &Shared, replica: &ReplicaHandle, copied: Height) -> R
     completed.await.map_err(|error| error.to_string())?
 }
 
-/// The next range: as many blocks as one command carries, through the certificate that covers them.
+/// The next range: as many blocks as fit in one command, up to a certificate that covers them.
 fn build(reader: &Reader, copied: Height) -> Result<Option<Anchor>, String> {
     let text = |error: waybill_ledger::partition::ReadError| error.to_string();
     let Some(newest) = reader.latest_certificate() else { return Ok(None) };
@@ -235,7 +236,7 @@ fn build(reader: &Reader, copied: Height) -> Result<Option<Anchor>, String> {
     if newest <= copied {
         return Ok(None);
     }
-    // A command's blocks are of one epoch: its certificate speaks for no other.
+    // A command's blocks must be from one epoch, because its certificate is only valid for that one.
     let newest = newest.min(reader.terms().end_of(copied + 1).unwrap_or(Height::MAX));
     let mut blocks = reader.blocks(copied + 1, newest, ANCHOR_BYTES).map_err(text)?;
     let Some(fits) = blocks.last().map(|block| block.header.height) else { return Ok(None) };
@@ -245,7 +246,7 @@ fn build(reader: &Reader, copied: Height) -> Result<Option<Anchor>, String> {
         blocks.extend(reader.blocks(fits + 1, end, COMMAND_BYTES_MAX).map_err(text)?);
     }
     if blocks.last().map(|block| block.header.height) != Some(end) {
-        return Err(format!("the blocks through height {end} are more than one command carries"));
+        return Err(format!("the blocks up to height {end} do not fit in one command"));
     }
     Ok(Some(Anchor { ledger: reader.ledger(), blocks, certificate: certificate.as_ref().clone() }))
 }

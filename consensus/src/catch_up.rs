@@ -1,7 +1,7 @@
-//! Certified blocks from peers: for a replica that votes cannot bring forward any more.
+//! Fetches certified blocks from peers, for a replica that is too far behind to catch up through votes.
 //!
-//! The asker trusts nobody: blocks count only as a gapless chain from its own head to a certificate of its cluster, and a
-//! snapshot only if it is the state that a certificate names. It takes a cut only if no peer has the blocks.
+//! No peer is trusted. Blocks are only accepted as a gapless chain from our own head to a certificate of our cluster,
+//! and a snapshot only if it matches a certificate. A cut is only used if no peer has the blocks.
 
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
@@ -25,12 +25,12 @@ const ANSWER_BYTES: usize = 8 << 20;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long one peer may take for a range, however many answers it needs.
 const RANGE_TIMEOUT: Duration = Duration::from_secs(120);
-/// A peer that has said nothing for so long keeps nobody else from being asked.
-const SILENCE: Duration = Duration::from_millis(300);
-/// Learners fetch a few blocks all the time: from so many on the log tells.
-const WORTH_TELLING: usize = 100;
-/// A range ends at the first certificate behind one answer's worth of blocks: at a full answer and a checkpoint interval
-/// of the largest bodies it is not half as long.
+/// If a peer has not answered within this time, we also ask the next one.
+const ASK_NEXT_AFTER: Duration = Duration::from_millis(300);
+/// Fetches of at least this many blocks are logged. Learners fetch a few all the time.
+const LOGGED_BLOCKS_MIN: usize = 100;
+/// The size limit of one range. A range ends at the first certificate after one answer's worth of blocks, so even a
+/// full answer plus a checkpoint interval of the largest bodies is under half of this.
 const RANGE_BYTES_MAX: usize = 512 << 20;
 /// What a block takes in memory besides its body and its outcomes.
 const BLOCK_BYTES: usize = size_of::<Block>();
@@ -39,17 +39,17 @@ const BLOCK_BYTES: usize = size_of::<Block>();
 #[derive(Debug)]
 pub(crate) struct Wanted {
     pub(crate) ledger: LedgerId,
-    /// Who orders what follows our chain's end. An answer ends where their epoch ends.
+    /// The replicas that order the blocks after our tip. An answer stops at the end of their epoch.
     pub(crate) membership: Membership,
     /// Where our own chain ends.
     pub(crate) tip: Tip,
     /// The certified height that others have reached.
     pub(crate) target: Height,
-    /// Who has the blocks.
+    /// The nodes that should have the blocks.
     pub(crate) candidates: Vec<NodeId>,
 }
 
-/// What a fetch has brought.
+/// The result of a fetch.
 #[derive(Debug)]
 pub(crate) enum Fetched {
     Blocks(Box<Certified>),
@@ -57,7 +57,7 @@ pub(crate) enum Fetched {
     Cut(Box<VerifiedCut>),
 }
 
-/// Verified blocks, with the places of their bodies in our journal.
+/// Verified blocks, with the positions of their bodies in our journal.
 #[derive(Debug)]
 pub(crate) struct Certified {
     pub(crate) blocks: Vec<(Block, Position)>,
@@ -69,7 +69,7 @@ pub(crate) struct Certified {
 pub(crate) struct Request {
     pub(crate) ledger: LedgerId,
     pub(crate) from: Height,
-    /// The range's end, when an earlier answer has fixed it.
+    /// The end of the range, if an earlier answer has fixed it.
     to: Option<Height>,
 }
 codec_struct!(Request { ledger, from, to });
@@ -81,8 +81,8 @@ struct Answer {
 }
 codec_struct!(Answer { blocks, certificate });
 
-/// Answers a peer's request from what we have under certificates: blocks of one epoch, that of the height asked for, since
-/// the asker knows no other's replicas before it has seen how this one ended.
+/// Answers a peer's request from our certified blocks. The answer stays within the epoch of the requested height,
+/// because the peer only learns the next replicas from how that epoch ended.
 pub(crate) fn serve(request: &Request, reader: &Reader) -> Option<Bytes> {
     let mut answer = Answer { blocks: Vec::new(), certificate: None };
     let latest = reader.latest_certificate()?;
@@ -92,7 +92,8 @@ pub(crate) fn serve(request: &Request, reader: &Reader) -> Option<Bytes> {
     answer.blocks = reader.blocks(request.from, end, ANSWER_BYTES).ok()?;
     let last = answer.blocks.last()?.header.height;
     if request.to.is_none() {
-        // The nearest certificate at or above what fits: the asker gets the rest of that range with `to`.
+        // Use the nearest certificate at or above the last block that fits. The peer requests the rest of the range
+        // with `to`.
         let certificate = reader.certificate_covering(last).ok().flatten()?;
         let epoch = terms.at(request.from).membership.epoch;
         answer.certificate = Some(Some(certificate).filter(|found| found.checkpoint.epoch == epoch)?.as_ref().clone());
@@ -100,12 +101,12 @@ pub(crate) fn serve(request: &Request, reader: &Reader) -> Option<Bytes> {
     Some(answer.to_bytes())
 }
 
-/// The answer to a request for blocks that are cut off here: it has none.
+/// The answer to a request for blocks that we have cut off: an empty list.
 pub(crate) fn cut_off() -> Bytes {
     Answer { blocks: Vec::new(), certificate: None }.to_bytes()
 }
 
-/// The cut behind which we have all blocks: our own, or the one that the partition has skipped to.
+/// The cut after which we have all blocks: our own, or the one that the partition skipped to.
 pub(crate) fn serve_cut(global: &GlobalLedger, reader: &Reader) -> Option<Bytes> {
     let cuts = [global.cut_of(reader.ledger()).ok()?, reader.cut().ok()?];
     cuts.into_iter().flatten().max_by_key(Cut::height).map(|cut| cut.to_bytes())
@@ -132,31 +133,31 @@ async fn fetch_blocks(
     let mut have_nothing = 0;
     loop {
         let all_are_asked = candidates.len() == 0;
-        // One of f + 1 is correct: what is certified and long known, it has.
+        // Of f + 1 peers at least one is correct, and it would have any blocks that were certified a while ago.
         let is_level = have_nothing > faults(wanted.membership.size());
         let begun = tokio::select! {
             answered = asked.next() => answered?,
-            () = tokio::time::sleep(SILENCE), if all_are_asked && is_level => return None,
-            () = tokio::time::sleep(SILENCE), if !all_are_asked => Begun::Nothing,
+            () = tokio::time::sleep(ASK_NEXT_AFTER), if all_are_asked && is_level => return None,
+            () = tokio::time::sleep(ASK_NEXT_AFTER), if !all_are_asked => FirstAnswer::Nothing,
         };
         match begun {
-            Begun::Range(candidate, range) => {
-                let fetched = tokio::time::timeout(RANGE_TIMEOUT, go_on(peers, candidate, *range, wanted)).await;
+            FirstAnswer::Range(candidate, range) => {
+                let fetched = tokio::time::timeout(RANGE_TIMEOUT, fetch_rest(peers, candidate, *range, wanted)).await;
                 if let Ok(Some((blocks, certificate))) = fetched {
                     let bodies = blocks.iter().map(|block| fetched_record(block.header.height, block.body.clone()));
                     let positions = store(journal, wanted.ledger, bodies.collect()).await?;
                     return Some(Certified { blocks: blocks.into_iter().zip(positions).collect(), certificate });
                 }
             }
-            Begun::CutOff(candidate) => have_cut.push(candidate),
-            Begun::Refused => have_nothing += 1,
-            Begun::Nothing => {}
+            FirstAnswer::CutOff(candidate) => have_cut.push(candidate),
+            FirstAnswer::Refused => have_nothing += 1,
+            FirstAnswer::Nothing => {}
         }
         asked.extend(candidates.next());
     }
 }
 
-/// The earliest of the candidates' cuts that stands for the block at `height`: it skips the fewest.
+/// Fetches the earliest of the candidates' cuts that covers `height`, since that skips the fewest blocks.
 async fn fetch_cut(
     peers: &Peers,
     journal: &Arc<Journal>,
@@ -170,7 +171,7 @@ async fn fetch_cut(
         let reader = reader.clone();
         match tokio::task::spawn_blocking(move || reader.verify_cut(&cut)).await.ok()? {
             Ok(cut) => cuts.push(cut),
-            Err(error) => tracing::warn!(%ledger, peer = %candidate, %error, "a peer's cut proves nothing"),
+            Err(error) => tracing::warn!(%ledger, peer = %candidate, %error, "a peer sent an invalid cut"),
         }
     }
     let height_of = |cut: &VerifiedCut| cut.certificate().checkpoint.height;
@@ -179,8 +180,8 @@ async fn fetch_cut(
     Some(Fetched::Cut(Box::new(cut)))
 }
 
-/// Fetches the certificate of an epoch's last height, for a node that has executed it and does not know whether others have: none
-/// if no candidate has it.
+/// Fetches the certificate of an epoch's last height, for a node that has executed that height but has no certificate
+/// for it. Returns `None` if no candidate has it.
 pub(crate) async fn fetch_end(
     peers: &Peers,
     journal: &Arc<Journal>,
@@ -203,7 +204,7 @@ pub(crate) async fn fetch_end(
     fetch_cut(peers, journal, reader, last, have_cut).await
 }
 
-/// Fetches and verifies the newest certified state; none if no candidate has one that is worth it: beyond `least`.
+/// Fetches and verifies the newest certified state. Returns `None` if no candidate has one beyond `least`.
 pub(crate) async fn fetch_snapshot(
     peers: &Peers,
     reader: &Reader,
@@ -216,44 +217,51 @@ pub(crate) async fn fetch_snapshot(
         let answer = peers.call(candidate, Service::Snapshot, ledger.to_bytes(), ANSWER_TIMEOUT).await;
         let Ok(snapshot) = answer else { continue };
         let (reader, membership) = (reader.clone(), membership.clone());
-        // A system ledger's may have thousands of topics.
+        // This can be slow: the system ledger's snapshot may have thousands of topics.
         let follow = move || reader.follow(&snapshot, &membership, checkpoint_interval);
         match tokio::task::spawn_blocking(follow).await.ok()? {
             Ok((head, certificate)) if head.tip().height > least => {
-                tracing::info!(%ledger, peer = %candidate, height = head.tip().height, "goes on from a snapshot");
+                tracing::info!(%ledger, peer = %candidate, height = head.tip().height, "continuing from a snapshot");
                 return Some((head, certificate));
             }
             Ok(_) => {}
-            Err(error) => tracing::warn!(%ledger, peer = %candidate, %error, "a peer's snapshot proves nothing"),
+            Err(error) => tracing::warn!(%ledger, peer = %candidate, %error, "a peer sent an invalid snapshot"),
         }
     }
     None
 }
 
 /// A peer's first answer.
-enum Begun {
+enum FirstAnswer {
     /// It has blocks.
     Range(NodeId, Box<Range>),
     /// It has cut them off.
     CutOff(NodeId),
     /// It says that it has none.
     Refused,
-    /// It says nothing, or nothing of use.
+    /// It did not answer, or its answer was invalid.
     Nothing,
 }
 
-async fn begin(peers: &Peers, peer: NodeId, wanted: &Wanted) -> Begun {
+async fn begin(peers: &Peers, peer: NodeId, wanted: &Wanted) -> FirstAnswer {
     let mut range = Range::new(&wanted.tip);
     match range.ask(peers, peer, wanted).await {
-        Ok(answer) if answer == cut_off() => Begun::CutOff(peer),
-        Ok(answer) => range.add(&answer, wanted).map_or(Begun::Nothing, |()| Begun::Range(peer, Box::new(range))),
-        Err(CallError::Refused) => Begun::Refused,
-        Err(_) => Begun::Nothing,
+        Ok(answer) if answer == cut_off() => FirstAnswer::CutOff(peer),
+        Ok(answer) => {
+            range.add(&answer, wanted).map_or(FirstAnswer::Nothing, |()| FirstAnswer::Range(peer, Box::new(range)))
+        }
+        Err(CallError::Refused) => FirstAnswer::Refused,
+        Err(_) => FirstAnswer::Nothing,
     }
 }
 
-/// The rest of what it has begun, verified.
-async fn go_on(peers: &Peers, peer: NodeId, mut range: Range, wanted: &Wanted) -> Option<(Vec<Block>, Certificate)> {
+/// Fetches the rest of a range from the peer that started it, and verifies it.
+async fn fetch_rest(
+    peers: &Peers,
+    peer: NodeId,
+    mut range: Range,
+    wanted: &Wanted,
+) -> Option<(Vec<Block>, Certificate)> {
     let (blocks, certificate) = loop {
         match range.take_whole() {
             Some(whole) => break whole,
@@ -261,17 +269,17 @@ async fn go_on(peers: &Peers, peer: NodeId, mut range: Range, wanted: &Wanted) -
         }
     };
     if let Err(error) = verify_range(&wanted.tip, &blocks, &certificate, &wanted.membership) {
-        tracing::warn!(ledger = %wanted.ledger, %peer, %error, "a peer's blocks prove nothing");
+        tracing::warn!(ledger = %wanted.ledger, %peer, %error, "a peer sent invalid blocks");
         return None;
     }
-    if blocks.len() >= WORTH_TELLING {
+    if blocks.len() >= LOGGED_BLOCKS_MIN {
         tracing::info!(ledger = %wanted.ledger, %peer, blocks = blocks.len(), target = wanted.target, "blocks were fetched");
     }
     Some((blocks, certificate))
 }
 
-/// What one peer has answered so far. It is asked for no more than a verified certificate covers, and each answer must go
-/// on where the last one ended: a peer can neither keep us asking for ever nor fill our memory.
+/// What one peer has sent so far. We request no more than a verified certificate covers, and each answer must continue
+/// the previous one, so a peer can neither keep us asking forever nor fill our memory.
 struct Range {
     next: Height,
     certificate: Option<Certificate>,
@@ -290,7 +298,7 @@ impl Range {
 
     fn add(&mut self, answer: &Bytes, wanted: &Wanted) -> Option<()> {
         self.take(Answer::from_bytes(answer).ok()?, &wanted.tip, &wanted.membership)?;
-        // A peer that has more must fill its answer: a little at a time would keep us from asking others.
+        // A peer that has more must fill its answer. Otherwise it could trickle blocks and keep us from asking others.
         (answer.len() >= ANSWER_BYTES / 2 || self.is_whole()).then_some(())
     }
 
@@ -299,7 +307,7 @@ impl Range {
         Request { ledger, from: self.next, to }
     }
 
-    /// Takes an answer; none if no correct peer gives it.
+    /// Adds an answer. Returns `None` if no correct peer would have sent it.
     fn take(&mut self, answer: Answer, tip: &Tip, membership: &Membership) -> Option<()> {
         if self.certificate.is_none() {
             self.certificate = answer.certificate.filter(|given| is_certified(given, tip, membership));
@@ -321,14 +329,14 @@ impl Range {
         self.certificate.as_ref().is_some_and(|certificate| certificate.checkpoint.height < self.next)
     }
 
-    /// Blocks and certificate, when there is nothing left to ask for.
+    /// The blocks and their certificate, once the range is complete.
     fn take_whole(&mut self) -> Option<(Vec<Block>, Certificate)> {
         let certificate = self.certificate.take_if(|certificate| certificate.checkpoint.height < self.next)?;
         Some((std::mem::take(&mut self.blocks), certificate))
     }
 }
 
-/// Whether a quorum says that the chain of `tip` has come so far.
+/// Whether the certificate is valid and belongs to the chain of `tip`.
 fn is_certified(certificate: &Certificate, tip: &Tip, membership: &Membership) -> bool {
     let checkpoint = &certificate.checkpoint;
     (checkpoint.network, checkpoint.ledger, checkpoint.cluster) == (tip.network, tip.ledger, tip.cluster)
@@ -340,7 +348,7 @@ async fn store(journal: &Arc<Journal>, ledger: LedgerId, records: Vec<Vec<Bytes>
     let records = records.into_iter().map(|record| (stream_of(ledger), record));
     let (stored, positions) = oneshot::channel();
     let done = move |positions: &[Position]| {
-        // The fetch may have been given up.
+        // The fetch may have been cancelled.
         let _ = stored.send(positions.to_vec());
     };
     journal.append_batch(records.collect(), done).ok()?;
@@ -493,7 +501,7 @@ mod tests {
         range.take(answer(1..=2, Some(certificate(&tip, &pair, 5))), &tip, &membership).unwrap();
         assert!(range.take_whole().is_none());
         assert_eq!(range.missing(LEDGER), Request { ledger: LEDGER, from: 3, to: Some(5) });
-        // What lies behind the certificate is left out.
+        // Blocks beyond the certificate are ignored.
         range.take(answer(3..=7, None), &tip, &membership).unwrap();
         let (blocks, certificate) = range.take_whole().unwrap();
         assert_eq!((blocks.len(), certificate.checkpoint.height), (5, 5));
@@ -525,7 +533,7 @@ mod tests {
     fn the_blocks_of_a_range_take_no_more_than_a_range_can_be_long() {
         let (tip, pair, membership) = cluster();
         let mut range = Range::new(&tip);
-        // One body, shared, so that the test does not take what it forbids.
+        // Share one body, so that the test does not itself use the memory that it guards against.
         let large = block(0, 16 << 20);
         let taken = (1..).find(|height| {
             let mut block = large.clone();

@@ -1,4 +1,4 @@
-//! A clock that never goes back: the wall clock at the start, and from there the machine's monotonic one.
+//! A clock that never goes back. It reads the wall clock at startup, and then follows the monotonic clock.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::time::Instant;
@@ -17,20 +17,21 @@ impl Clock {
         Clock { started: Instant::now(), started_ms: wall.as_millis() as u64 }
     }
 
-    /// A clock that starts from this time instead of the wall's.
+    /// A clock that starts at this time instead of the wall clock's.
     #[cfg(test)]
     pub(crate) fn start_at(now_ms: u64) -> Self {
         Clock { started: Instant::now(), started_ms: now_ms }
     }
 
-    /// Now.
+    /// The current time, in milliseconds since 1970.
     pub fn now_ms(&self) -> u64 {
         self.started_ms + self.started.elapsed().as_millis() as u64
     }
 
-    /// When it will be `at_ms`.
+    /// The instant at which this clock will read `at_ms`.
     pub fn instant(&self, at_ms: u64) -> Instant {
-        // A millisecond is cut off by `now_ms`: without it a timer would fire just before its time, again and again.
+        // `now_ms` rounds down, so it reads `at_ms` from exactly this instant on. A timer set earlier would fire
+        // repeatedly.
         self.started + std::time::Duration::from_millis(at_ms.saturating_sub(self.started_ms))
     }
 }

@@ -1,4 +1,4 @@
-//! The fuzz targets of this crate. Only with the feature `fuzzing`, and no part of the interface.
+//! The fuzz targets of this crate. Only built with the feature `fuzzing`, and not part of the API.
 
 use crate::{catch_up, peers, raft};
 use waybill_types::fuzzing::Target;

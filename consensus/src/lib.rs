@@ -1,9 +1,18 @@
 //! Runs consensus: the shell around the PBFT core, the links between nodes, Raft groups, and the anchor.
 //!
-//! The protocol is in `waybill-pbft`, what it orders means something in `waybill-ledger`; here are the tasks, sockets
-//! and the journal that carry both.
+//! The protocol itself is in `waybill-pbft`, and `waybill-ledger` executes what it orders. This crate has the tasks,
+//! sockets and journal access that connect the two.
 //!
-//! # How data walks
+//! # Terms
+//! | term | meaning |
+//! |---|---|
+//! | replica, member | a node that votes on a ledger's blocks in the current epoch |
+//! | learner | a node that keeps a ledger by fetching its certified blocks, without voting |
+//! | core | the PBFT state machine of one replica for one epoch |
+//! | anchor | the task that copies certified blocks into the global ledger |
+//! | generation | one of the successive sets of nodes that a Raft group is to consist of |
+//!
+//! # Data flow
 //! ```text
 //! submit(transactions) -> replica task: envelope (one signature) -> core -> Persist -> journal (group commit)
 //!        peers -> link -> replica inbox -> core -> Send -> peers (coalesced per peer, mutual TLS)
@@ -13,16 +22,17 @@
 //! ```
 //!
 //! # Invariants
-//! - **A partition's state belongs to its task** ([`replica`]); others see it through a `Reader` and a handle.
-//! - **Write or sync before send, sync before execute**: the core says which, the task obeys in order.
-//! - **Sending never waits**: a peer that does not read loses its connection and is told the rest by a summary when it
-//!   is back ([`peers`]). So no slow organisation holds up another.
-//! - **Bulk payloads never come here**: connectors have links of their own.
+//! - **Each partition's state is owned by its task** ([`replica`]). Other code goes through a `Reader` and a handle.
+//! - **Write or sync before sending, and sync before executing.** The core says which, and the task performs its
+//!   outputs in order.
+//! - **Sending never blocks.** A peer that does not read loses its connection, and catches up from a status exchange
+//!   when it reconnects ([`peers`]). So a slow organisation cannot hold up the others.
+//! - **Payloads never use these links.** Connectors have their own.
 //!
 //! # Layout
 //! | module | holds |
 //! |---|---|
-//! | [`peers`] | one mutual-TLS link per direction and pair of nodes, all partitions on it |
+//! | [`peers`] | one mutual-TLS link per direction and pair of nodes, shared by all partitions |
 //! | [`replica`] | the task of one partition, and its roles: voting, journal, execution, submissions, fetching |
 //! | [`node`] | all replicas of one node: recovery from the journal, start of new partitions, routing |
 //! | [`load`] | what the node measures of itself and of the others, so that work avoids slow nodes |
@@ -30,7 +40,7 @@
 //! | [`anchor`] | copies certified blocks of local ledgers into the global ledger |
 //!
 //! # Deliberately absent
-//! Kafka, payloads, permissions: gateway, connector, contract.
+//! Kafka's protocol (in the gateway), payloads (in the connector) and permissions (in the ledger's contracts).
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 

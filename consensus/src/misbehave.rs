@@ -1,6 +1,7 @@
-//! What a node does wrong when a test tells it to, so that the others are seen to contain it and to say so. Never in a release.
+//! Byzantine behaviour that tests can switch on, to check that other nodes contain and report it. Never part of a
+//! release build.
 //!
-//! Whatever was done is counted in `waybill_misdeeds_total`: else nobody could tell that a misdeed was contained from that it
+//! Each misdeed is counted in `waybill_misdeeds_total`, so that a test can tell one that was contained from one that
 //! never happened.
 
 #[cfg(not(debug_assertions))]
@@ -19,36 +20,36 @@ use waybill_pbft::vote::{Kind, preimage};
 use waybill_pbft::{self as pbft, To, View};
 use waybill_types::{Body, Codec, Digest, NodeId, Rules};
 
-/// As a primary, proposes two bodies for one place: each of the others is told of one.
+/// As primary, proposes two different bodies for one sequence, and sends each backup one of them.
 pub static EQUIVOCATE: AtomicBool = AtomicBool::new(false);
-/// Passes over what the node [`CENSORED`] submits, and what others complain of that.
+/// Ignores the submissions of node [`CENSORED`], and others' complaints about them.
 pub static CENSOR: AtomicBool = AtomicBool::new(false);
-/// Offers the global ledger blocks that nobody has certified.
+/// Submits uncertified blocks to the global ledger.
 pub static FORGE: AtomicBool = AtomicBool::new(false);
-/// Votes for rules that no program knows yet.
+/// Votes for rules that no release supports.
 pub static FORESEE: AtomicBool = AtomicBool::new(false);
 
 const CENSORED: NodeId = NodeId(1);
 
-/// At every so many sequences most of the others get the second body, and not only one of them: then the view has to end.
+/// Once in this many sequences, most backups get the second body instead of just one. That forces a view change.
 const MOST_ARE_LIED_TO_EVERY: u64 = 32;
 
 const FORGERY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The digests of second bodies: a node that heard of them in its own name would stop itself.
+/// The digests of the second bodies. The node would halt if it were shown its own signature on one.
 static SECOND_BODIES: Mutex<BTreeSet<Digest>> = Mutex::new(BTreeSet::new());
 
 fn did(what: &'static str) {
     metrics::counter!("waybill_misdeeds_total", "kind" => what).increment(1);
 }
 
-/// The rules that this node wants instead of those that all know.
+/// The unknown rules to vote for, if that misdeed is switched on.
 pub(crate) fn foreseen_rules() -> Option<Rules> {
     const NEVER: NodeId = NodeId(0x8000_0903);
     FORESEE.load(Ordering::Relaxed).then(|| Rules::from_node(NEVER)).flatten()
 }
 
-/// What is sent instead of a message, and to whom.
+/// The messages to send in place of this one, with their recipients.
 pub(crate) fn instead_of(config: &pbft::Config, identity: &Identity, to: To, message: Bytes) -> Vec<(To, Bytes)> {
     let lies = EQUIVOCATE.load(Ordering::Relaxed) && to == To::All;
     let Some((sequence, second)) = lies.then(|| second_proposal(config, identity, &message)).flatten() else {
@@ -60,7 +61,7 @@ pub(crate) fn instead_of(config: &pbft::Config, identity: &Identity, to: To, mes
     config.peers().enumerate().map(told).collect()
 }
 
-/// Another proposal for the place of this one, which is as acceptable, if the message is a proposal of ours.
+/// If the message is our proposal, an equally acceptable but different one for the same sequence.
 fn second_proposal(config: &pbft::Config, identity: &Identity, message: &Bytes) -> Option<(u64, Bytes)> {
     let (epoch, Message::PrePrepare(first)) = Message::from_wire(message).ok()? else { return None };
     let mut body = Body::from_bytes(&first.body).ok()?;
@@ -74,7 +75,7 @@ fn second_proposal(config: &pbft::Config, identity: &Identity, message: &Bytes) 
     Some((sequence, Message::PrePrepare(second).to_wire(epoch)))
 }
 
-/// Whether a message to this node's replica is passed over.
+/// Whether our replica should ignore this message.
 pub(crate) fn ignores(config: &pbft::Config, view: View, message: &Bytes) -> bool {
     let censors = CENSOR.load(Ordering::Relaxed);
     if !censors && SECOND_BODIES.lock().is_empty() {
@@ -95,7 +96,8 @@ pub(crate) fn ignores(config: &pbft::Config, view: View, message: &Bytes) -> boo
     config.primary(view) == config.me && SECOND_BODIES.lock().contains(&digest)
 }
 
-/// Offers the global ledger the next blocks of a ledger without what was submitted, under the signatures for the true ones.
+/// Submits a ledger's next blocks to the global ledger with their transactions removed, under the real blocks'
+/// signatures.
 pub(crate) async fn offer_forged(shared: &Shared, next: impl FnOnce() -> Option<Anchor>) {
     if !FORGE.load(Ordering::Relaxed) {
         return;

@@ -1,5 +1,5 @@
-//! All of one node's consensus: what the journal holds is handed to its owners, replicas start and stop with the topics,
-//! messages find their replica.
+//! The consensus layer of one node. It recovers its state from the journal, starts and stops replicas as topics come
+//! and go, and routes messages to them.
 
 mod activity;
 mod contacts;
@@ -61,37 +61,38 @@ use waybill_pbft as pbft;
 use waybill_pbft::patience::Patience;
 use waybill_types::{Body, ClusterId, Codec, LedgerId, Membership, NetworkId, NodeId, OrgId, Reconfiguration, Rules};
 
-/// A checkpoint falls at least at every so many blocks. The ledgers' certificates depend on it: another number needs newer
+/// The maximum number of blocks between checkpoints. The ledgers' certificates depend on it, so changing it needs new
 /// [`Rules`].
 pub const CHECKPOINT_INTERVAL: u64 = 128;
-/// Proposals under way at a time: fewer are larger, and each costs every replica its signatures and syncs.
+/// How many proposals can be in flight. Fewer proposals are larger, and each costs every replica signatures and syncs.
 const WINDOW: u64 = 8;
-/// A client waits for each change of the system ledger, which shows when it is certified.
+/// Short, because clients wait for each change of the system ledger, which only becomes visible once it is certified.
 const SYSTEM_CHECKPOINT_IDLE_MS: u64 = 5;
 
-/// What a node's consensus starts from.
+/// Everything needed to start a node's consensus.
 pub struct NodeParts {
     /// The node's keys.
     pub identity: Arc<Identity>,
-    /// The network's beginning.
+    /// The network's genesis.
     pub genesis: Arc<Genesis>,
-    /// Its organisations and nodes, as far as is known before the node has heard of the others.
+    /// The organisations and nodes, as far as they are known before contacting any peer.
     pub roster: Arc<Roster>,
-    /// Who is who, and where.
+    /// The peers' certificates and addresses.
     pub directory: Arc<Directory>,
-    /// Where journal, derived state and snapshots live.
+    /// The directory for the journal, derived state and snapshots.
     pub dir: PathBuf,
-    /// Where other nodes dial in.
+    /// The listener for connections from other nodes.
     pub listener: TcpListener,
     /// The limits of links.
     pub limits: Limits,
-    /// How long PBFT waits for what.
+    /// PBFT's timeouts.
     pub timing: pbft::Timing,
-    /// How many bytes of the global ledger's log gather before a snapshot stands for them; a quarter is kept behind it.
+    /// How many bytes of the global ledger's Raft log accumulate before a snapshot replaces them. A quarter of this is
+    /// kept after the snapshot.
     pub metadata_log_bytes: u64,
 }
 
-/// The usual [`NodeParts::metadata_log_bytes`].
+/// The default for [`NodeParts::metadata_log_bytes`].
 pub const METADATA_LOG_BYTES: u64 = 256 << 20;
 
 /// Why a node cannot start.
@@ -100,10 +101,11 @@ pub enum NodeError {
     /// The journal does not open.
     #[error("{0}")]
     Journal(#[from] waybill_ledger::journal::OpenError),
-    /// What the node had promised before its journal's oldest segment is not known any more.
+    /// The node's votes from before the journal's oldest segment are no longer known.
     #[error(
-        "the journal in {} begins with segment {first}. What this node has promised before is in {}, which is gone or damaged, so \
-         it does not start. Put that file back; if it is lost, let the node join as another one, with a new key in another directory",
+        "the journal in {} begins with segment {first}. This node's earlier votes are recorded in {}, which is gone \
+         or damaged, so it does not start. Put that file back; if it is lost, let the node join as another one, with \
+         a new key in another directory",
         dir.display(), note.display()
     )]
     PromisesLost {
@@ -111,29 +113,29 @@ pub enum NodeError {
         dir: PathBuf,
         /// The oldest segment.
         first: u64,
-        /// Where it was noted.
+        /// The file that should hold them.
         note: PathBuf,
     },
     /// The derived state does not open, and cannot be put aside.
     #[error("the derived state in {dir} cannot be opened: {reason}")]
     State {
-        /// Where.
+        /// Its directory.
         dir: PathBuf,
-        /// Why.
+        /// The reason.
         reason: String,
     },
-    /// The network follows newer rules than this program knows.
+    /// The network follows rules that this build does not support.
     #[error("{}", .0.needed_by("the network"))]
     Outdated(Rules),
     /// A Raft group does not start.
     #[error("the Raft group {group}: {reason}")]
     Raft {
-        /// Which.
+        /// The group's name.
         group: &'static str,
-        /// Why.
+        /// The reason.
         reason: String,
     },
-    /// The key has voted with another journal.
+    /// The key is bound to a different journal.
     #[error(transparent)]
     Binding(#[from] waybill_ledger::identity::BindingError),
     /// Keys or certificates cannot be used.
@@ -153,7 +155,7 @@ pub struct Node {
 pub(crate) struct Shared {
     identity: Arc<Identity>,
     genesis: Arc<Genesis>,
-    /// The network as an operator's file has told of it last.
+    /// The roster from the operator's genesis file, as last loaded.
     told: Mutex<Arc<Roster>>,
     followed: Mutex<Followed>,
     directory: Arc<Directory>,
@@ -179,14 +181,14 @@ pub(crate) struct Shared {
     peers: OnceLock<Peers>,
     stable: mpsc::UnboundedSender<LedgerId>,
     system_changed: watch::Sender<u64>,
-    /// Whether Kafka clients are let in.
+    /// Whether Kafka clients are accepted.
     open: AtomicBool,
     /// Whether some nodes are learners only so that they can end their transactions.
     has_former_writers: AtomicBool,
     siblings: watch::Sender<Siblings>,
     /// The nodes for which newer rules do not wait.
     left_out: Mutex<BTreeSet<NodeId>>,
-    /// Since when the same ones have served clients.
+    /// When the set of our organisation's nodes that serve clients last changed.
     serving_since: Mutex<Instant>,
     /// The erasures that this node has carried out.
     erased: DashMap<LedgerId, HashSet<Erasure>>,
@@ -197,11 +199,11 @@ pub(crate) struct Shared {
 struct Running {
     handle: ReplicaHandle,
     stop: watch::Sender<bool>,
-    /// For whom we have voted last in this run.
+    /// Our last vote for the next epoch since this node started.
     voted: Mutex<Option<Reconfiguration>>,
-    /// Whether it has had all that the others had, at some time since the start.
+    /// Whether it has caught up with the others at some point since this node started.
     has_been_level: AtomicBool,
-    /// Since when its topic is known to be deleted.
+    /// When we learned that its topic was deleted.
     deleted: OnceLock<Instant>,
 }
 
@@ -216,7 +218,7 @@ impl Node {
         Self::start_experiment(parts, Experiment::default()).await
     }
 
-    /// The same for a measurement, with deviations that no production node may have.
+    /// Like [`start`](Self::start), with changes for benchmarks that are unsafe in production.
     pub async fn start_experiment(parts: NodeParts, experiment: Experiment) -> Result<Self, NodeError> {
         let NodeParts { identity, genesis, roster, directory, dir, listener, limits, timing, metadata_log_bytes } =
             parts;
@@ -280,7 +282,7 @@ impl Node {
         let _ = shared.groups.set(groups);
         let (events, changed) = (shared.events.clone(), shared.system_changed.clone());
         shared.global.subscribe(Box::new(move |_| {
-            // In this order: a task that the second wakes may ask a `Selection`.
+            // The order matters: a task woken by the second call may query a `Selection`.
             events.system_changed();
             changed.send_modify(|version| *version += 1);
         }));
@@ -300,8 +302,8 @@ impl Node {
         Ok(Node { shared })
     }
 
-    /// Takes the network as an operator's file has it, if that is ahead of what has come here: a node that the others let in no
-    /// more, because its organisation has another CA, would hear of that from nobody else.
+    /// Adopts the roster from an operator's file if it is newer than ours. A node that peers refuse because its
+    /// organisation has a new CA could not learn of that change in any other way.
     pub fn adopt_roster(&self, roster: Roster) {
         self.shared.adopt_roster(roster);
     }
@@ -349,12 +351,12 @@ impl Node {
         &self.shared.findings
     }
 
-    /// This node's number.
+    /// This node's id.
     pub fn id(&self) -> NodeId {
         self.shared.me()
     }
 
-    /// Kafka clients are let in from now on: other nodes of the organisation may send them here.
+    /// Marks this node as accepting Kafka clients, so that the organisation's other nodes may send them here.
     pub fn open(&self) {
         self.shared.open.store(true, Ordering::Relaxed);
     }
@@ -369,7 +371,8 @@ impl Node {
         self.shared.siblings.subscribe()
     }
 
-    /// How long the same nodes of our organisation have served clients: where they change, clients do, too.
+    /// How long the set of our organisation's nodes that serve clients has been unchanged. Clients move when it
+    /// changes.
     pub fn serving_for(&self) -> Duration {
         self.shared.serving_since.lock().elapsed()
     }
@@ -379,7 +382,7 @@ impl Node {
         self.shared.organisation_size()
     }
 
-    /// Who leads the group of our organisation's own ledger, and in which term.
+    /// Watches the leader and term of the organisation ledger's Raft group.
     pub fn organisation_status(&self) -> Option<raft::StatusWatch> {
         self.shared.groups.get().map(|groups| groups.organisation.watch())
     }
@@ -405,24 +408,25 @@ impl Node {
         groups.organisation.write(command, timeout).await
     }
 
-    /// Waits until the organisation's ledger here has all that was written to it before this call. After a start it may
-    /// not: how far it was committed need not have reached the disk, and is known again when its group has a leader.
+    /// Waits until our copy of the organisation ledger has everything that was written before this call. After a
+    /// restart it may not: the commit index is not always synced, and is only known again once the group has a leader.
     pub async fn organisation_barrier(&self, timeout: Duration) -> Result<(), raft::BarrierError> {
         let groups = self.shared.groups.get().ok_or(raft::BarrierError::Stopped)?;
         groups.organisation.barrier(timeout).await
     }
 
-    /// The network's rules, and who keeps newer ones from coming into force.
+    /// The network's rules, and the nodes that hold back newer ones.
     pub fn rules(&self) -> RulesStatus {
         self.shared.rules_status()
     }
 
-    /// This node votes for newer rules without waiting for these nodes, as long as they are away.
+    /// Makes this node vote for newer rules without waiting for these nodes, as long as they are away.
     pub fn leave_out(&self, nodes: BTreeSet<NodeId>) -> Result<(), LeaveOutError> {
         self.shared.leave_out(nodes)
     }
 
-    /// Waits until the network follows newer rules than this program knows, and says which program it takes.
+    /// Waits until the network follows rules that this build does not support, and returns a message that names the
+    /// required release.
     pub async fn outdated(&self) -> String {
         let mut events = self.topic_events();
         loop {
@@ -437,7 +441,7 @@ impl Node {
         }
     }
 
-    /// Who orders the global ledger now, as far as this node knows.
+    /// The leader of the global ledger's Raft group, as far as this node knows.
     pub fn global_leader(&self) -> Option<u64> {
         self.shared.groups.get().and_then(|groups| groups.global.leader())
     }
@@ -457,27 +461,27 @@ impl Node {
         self.shared.system_changed.subscribe()
     }
 
-    /// Tells of changes to topics and to this node's replicas.
+    /// Subscribes to changes of topics and of this node's replicas.
     pub fn topic_events(&self) -> TopicEvents {
         self.shared.events.subscribe()
     }
 
-    /// Links that stand now.
+    /// The peers that we are currently connected to.
     pub fn connected(&self) -> Vec<NodeId> {
         self.shared.peers.get().map(Peers::connected).unwrap_or_default()
     }
 
-    /// The links themselves: what has gone over them and come, and what waits.
+    /// The links, for their traffic and queue statistics.
     pub fn links(&self) -> Option<&Peers> {
         self.shared.peers.get()
     }
 
-    /// Whose node this is.
+    /// This node's organisation.
     pub fn org(&self) -> &OrgId {
         &self.shared.identity.org
     }
 
-    /// Whether a topic is known here whose partitions' replicas have not all started yet.
+    /// Whether any replica of a known topic that should run here has not started yet.
     pub fn has_unstarted(&self) -> bool {
         self.shared.has_unstarted()
     }
@@ -508,14 +512,14 @@ impl Node {
             shared.archive.flush()
         });
         if let Ok(Err(error)) = closed.await {
-            // It is derived: the journal has it all.
+            // Not fatal: the state can be rebuilt from the journal.
             tracing::warn!(%error, "the derived state could not be flushed");
         }
     }
 }
 
-/// An archive that does not open, or is of a version that kept it otherwise, is put aside and built anew: from the journal, from Raft's snapshot
-/// and log, and from other nodes.
+/// Opens the archive. One that is damaged or has another format is put aside, and rebuilt from the journal, Raft's
+/// snapshot and log, and other nodes.
 fn open_archive(dir: &Path, genesis: &Arc<Genesis>) -> Result<(Archive, GlobalLedger), NodeError> {
     let open = || {
         let archive = Archive::open(dir)?;
@@ -535,7 +539,7 @@ fn open_archive(dir: &Path, genesis: &Arc<Genesis>) -> Result<(Archive, GlobalLe
     }
 }
 
-/// Releases before 0.2 had the derived state in a database of another kind. It is of no use any more.
+/// Deletes the derived state of releases before 0.2, which used a different database.
 fn remove_old_state(dir: &Path) {
     match std::fs::remove_dir_all(dir) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
@@ -616,9 +620,9 @@ impl Shared {
         self.replicas.get(&ledger).map(|running| running.handle.clone())
     }
 
-    /// Why this program is too old for the network, if it is.
+    /// The error message if this build is too old for the network.
     fn outdated(&self) -> Option<String> {
-        // Our replica knows first, and the global ledger learns nothing while it has no quorum.
+        // Check our replica too: it finds out first, and the global ledger learns nothing while it has no quorum.
         let halted = self.replica(LedgerId::SYSTEM).filter(|replica| replica.progress().borrow().halted);
         let rules = halted.and_then(|replica| replica.reader.rules()).max(Some(self.global.system().rules()))?;
         (!rules.are_known()).then(|| rules.needed_by("the network"))
@@ -628,7 +632,7 @@ impl Shared {
         self.stop.subscribe()
     }
 
-    /// Whether a ledger's blocks are copied into the global ledger: always, but in an experiment without.
+    /// Whether a ledger's blocks are copied into the global ledger. Only an experiment turns this off.
     pub(crate) fn anchors(&self, ledger: LedgerId) -> bool {
         ledger == LedgerId::SYSTEM || !self.experiment.leaves_topics_out_of_the_global_ledger
     }
@@ -655,7 +659,7 @@ impl Shared {
             membership,
             me: 0,
             base: 0,
-            // Until the first block says who they are.
+            // Used until the first block names the origins.
             origins: self.roster().members().iter().map(|member| (member.node, member.key)).collect(),
             rules: first_body.config.as_ref().map_or(Rules::FIRST, |config| config.rules),
             first_body: first_body.to_bytes(),
@@ -702,7 +706,7 @@ impl Shared {
             },
         );
         self.events.replica_changed(ledger);
-        // What is stable from before the restart may not be in the global ledger yet.
+        // Blocks that were stable before the restart may not be in the global ledger yet.
         let _ = self.stable.send(ledger);
         Ok(Some(handle))
     }
@@ -711,16 +715,17 @@ impl Shared {
 /// How long a runtime may take to drop its tasks.
 const RUNTIME_END: Duration = Duration::from_secs(1);
 
-/// A group that stops by itself has lost its storage or its machine: the node must not look alive without it.
+/// Stops the node if a Raft group stops by itself. The group has lost its storage or state machine, and the node must
+/// not appear healthy without it.
 async fn watch_group(shared: Arc<Shared>, mut status: raft::StatusWatch) {
     let mut stop = shared.stopped();
     let failed = tokio::select! {
         stopped = status.wait_for(|status| status.stopped.is_some()) => stopped.and_then(|status| status.stopped),
         _ = stop.wait_for(|stop| *stop) => return,
     };
-    // A program that is too old shuts down normally.
+    // A build that is too old for the network shuts down normally.
     if !*stop.borrow() && shared.outdated().is_none() {
-        // Where the whole runtime ends, its groups stop, too: then this task ends while it waits.
+        // Groups also stop when the whole runtime shuts down. In that case this task is dropped while it sleeps.
         tokio::time::sleep(RUNTIME_END).await;
         let reason = failed.unwrap_or_else(|| "it ended without a reason".into());
         tracing::error!(%reason, "a Raft group of this node has stopped: so does the node");
@@ -731,7 +736,8 @@ async fn watch_group(shared: Arc<Shared>, mut status: raft::StatusWatch) {
 impl Handler for Shared {
     fn on_message(&self, from: NodeId, cluster: ClusterId, message: Bytes, room: QueuePermit) {
         self.on_heard(from, cluster, &message);
-        // A cluster that is not here yet, or no more: summaries repeat what matters once it is.
+        // The cluster has not started here yet, or has stopped. Once it runs, the status exchange recovers what
+        // matters.
         let Some(replica) = self.by_cluster.get(&cluster) else { return };
         if replica.concerns(from) {
             replica.inbox.put(from, message, room);
@@ -747,7 +753,7 @@ impl Handler for Shared {
                 }
                 Service::Presence if from.org == self.identity.org => Some(self.presence()),
                 Service::Erased if from.org == self.identity.org => self.erased_here(&request),
-                // Links answer the last one themselves.
+                // `About` is answered by the links themselves.
                 Service::OrganisationRaft | Service::Presence | Service::Erased | Service::About => None,
                 Service::Detector if from.org == self.identity.org => self.on_detector_call(request).await,
                 Service::Detector => None,
@@ -820,7 +826,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let state = dir.path().join("archive");
         let (archive, global) = open_archive(&state, &genesis).unwrap();
-        // Where the global ledger keeps how far each ledger is.
+        // The key of the global ledger's row for each ledger.
         let mut key = vec![waybill_ledger::keys::GLOBAL + 3];
         key.extend(LedgerId::SYSTEM.to_bytes());
         archive.write([(key, Some(b"something else".to_vec()))]);

@@ -1,4 +1,5 @@
-//! Nodes go on from a cut where nobody has the blocks that they lack: after a time away, without their archive, and as new replicas.
+//! Nodes continue from a cut when no peer has the blocks that they lack: after being away, after losing their archive,
+//! and as new replicas.
 
 mod network;
 #[path = "network/story.rs"]

@@ -1,5 +1,5 @@
-//! Who orders a topic changes under load, three times: a replica is replaced, four become seven, seven become four. The
-//! sender goes on all the while and misses nothing, and a receipt leads from the first replicas to the last.
+//! A topic's replicas change three times under load: one is replaced, four become seven, and seven become four. The
+//! sender keeps sending and loses nothing, and a receipt leads from the first replicas to the last.
 
 mod network;
 #[path = "network/story.rs"]

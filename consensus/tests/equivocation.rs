@@ -1,6 +1,5 @@
-//! One organisation's node lies: it signs two contents for one place, as a topic's first primary or as a backup. The
-//! other three nodes are real. They go on without the liar, and its two signatures end on every ledger, where an audit
-//! shows them.
+//! One organisation's node signs conflicting votes, either as a topic's first primary or as a backup. The other three
+//! nodes are real. They continue without it, and the proof ends up on every ledger, where an audit shows it.
 
 mod network;
 #[path = "network/story.rs"]

@@ -1,5 +1,5 @@
-//! What one peer, or a stranger, can do to a node's links, over real TLS: its own queues stay within their limits, and the
-//! others' messages arrive.
+//! A hostile peer or stranger on a node's links, over real TLS: the queues stay within their limits, and other peers'
+//! messages still arrive.
 
 #[path = "network/mod.rs"]
 mod network;

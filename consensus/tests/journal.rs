@@ -1,4 +1,4 @@
-//! A journal loses its old segments, and its node forgets nothing that it has promised, nor any block.
+//! A journal drops its old segments without its node losing any vote or block.
 
 mod network;
 #[path = "network/story.rs"]

@@ -1,4 +1,4 @@
-//! A node without a replica reads and writes like the others: it learns what they certify, and submits through them.
+//! A node without a replica can still read and write: it follows what the replicas certify, and submits through them.
 
 mod network;
 #[path = "network/story.rs"]
@@ -79,7 +79,7 @@ async fn what_is_for_the_parties_of_a_topic_stays_among_their_nodes() {
     assert_eq!(eventually("the next epoch", members).await, sender.replica(ORDERS).unwrap().membership());
     send(sender, 1).await;
     everybody_is_level().await;
-    // Who asks for blocks gets them if he keeps the topic; who has ordered it, up to where his epoch ended.
+    // A node gets blocks if it keeps the topic. A former replica gets them up to the end of its epoch.
     let end = sender.replica(ORDERS).unwrap().reader.terms().end_of(1).unwrap();
     let asks = async |number: u32, from: u64| {
         let request = ((ORDERS, from), None::<u64>).to_bytes();

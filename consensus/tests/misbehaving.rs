@@ -1,6 +1,5 @@
-//! Four nodes, of which one misbehaves on its links in every way that we can think of. The other three are real and go on:
-//! transactions are executed and certified at all of them meanwhile, and what waits for the fourth, or has come from it,
-//! stays within its limits.
+//! Four nodes, one of which misbehaves on its links in every way that we can think of. The other three are real. They
+//! keep executing and certifying transactions, and their queues to and from the fourth stay within their limits.
 
 #[path = "network/mod.rs"]
 mod network;

@@ -1,5 +1,5 @@
-//! Links follow the network while it runs, over real TLS on loopback: who joins, leaves, or moves; and certificates that are
-//! refused, of which both ends say why in their logs, until they are renewed.
+//! Links follow changes in a running network, over real TLS on loopback: nodes join, leave and move. When a certificate
+//! is refused, both ends log the reason until it is renewed.
 
 mod network;
 
@@ -22,7 +22,7 @@ use waybill_types::network::{NodeEntry, OrgEntry, OrganisationNodes};
 use waybill_types::{ClusterId, NodeId, OrgId, PublicKey, Rules};
 
 const PATIENCE: Duration = Duration::from_secs(60);
-/// How long a link may go on that rests on nothing any more.
+/// How long a link may stay up after its peer is no longer accepted.
 const NOTICE: Duration = Duration::from_secs(1);
 
 /// What is said on this thread, by all nodes of a test.
@@ -184,8 +184,8 @@ async fn refused(spoil: impl FnOnce(&Member), for_us: &str, for_them: &str) {
     log.says(&["link", "refused", for_us, "127.0.0.1:"]).await;
     log.says(&["WARN", "node 1 of acme refuses our certificate", for_them]).await;
     // Acme dials.
-    log.says(&["WARN", "who answers for node 2 of globex is refused", for_us, "127.0.0.1:"]).await;
-    log.says(&["WARN", "a node that dials refuses our certificate", for_them]).await;
+    log.says(&["WARN", "refusing the peer at the address of node 2 of globex", for_us, "127.0.0.1:"]).await;
+    log.says(&["WARN", "an incoming peer refuses our certificate", for_them]).await;
     assert_eq!((acme.linked(), globex.linked()), (vec![], vec![]));
     assert!(!log.text().contains("link is up") && !log.text().contains("fatal alert"), "{}", log.text());
     globex.renew();
@@ -199,7 +199,7 @@ async fn a_certificate_of_another_network_is_refused() {
         let (_, elsewhere) = authority();
         globex.certify(&elsewhere, node_name("globex", NodeId(2), &globex.key()), 2100);
     };
-    refused(spoil, "issued by no organisation of this network", "no organisation of its network has issued it").await;
+    refused(spoil, "issued by no organisation of this network", "no organisation in its network has issued it").await;
 }
 
 #[tokio::test]
@@ -207,7 +207,12 @@ async fn a_certificate_for_another_organisations_node_is_refused() {
     let spoil = |globex: &Member| {
         globex.certify(&globex.issuer, node_name("acme", NodeId(1), &globex.key()), 2100);
     };
-    refused(spoil, "issued by globex and names no node of it", "it names another node than is expected here").await;
+    refused(
+        spoil,
+        "issued by globex but does not name one of its nodes",
+        "it names a different node than the peer expects",
+    )
+    .await;
 }
 
 #[tokio::test]
@@ -238,8 +243,9 @@ async fn who_answers_at_the_address_of_another_node_is_refused_until_the_address
     acme.start(&misled);
     globex.start(&known);
     notary.start(&known);
-    log.says(&["who answers for node 2 of globex is refused: its certificate is that of node 3 of notary"]).await;
-    log.says(&["a node that dials refuses our certificate: it names another node"]).await;
+    log.says(&["refusing the peer at the address of node 2 of globex: its certificate is that of node 3 of notary"])
+        .await;
+    log.says(&["an incoming peer refuses our certificate: it names a different node"]).await;
     assert_eq!(globex.links_from(acme), 0);
     misled.set_addresses(globex.node, globex.part.nodes[0].peer_address.clone(), None);
     stand(&log, acme, globex).await;
@@ -255,7 +261,7 @@ async fn links_follow_who_joins_replaces_its_key_and_leaves() {
         member.start(&known);
     }
     stand(&log, acme, globex).await;
-    log.says(&["node 1 of acme refuses our certificate: no organisation of its network has issued it"]).await;
+    log.says(&["node 1 of acme refuses our certificate: no organisation in its network has issued it"]).await;
     let before = acme.peers.as_ref().unwrap().traffic(globex.node).unwrap();
 
     known.update(&[acme.part.clone(), globex.part.clone(), notary.part.clone()]);

@@ -1,4 +1,5 @@
-//! Nodes of different releases, over real TLS: each learns what the others run, and sends none what it would not understand.
+//! Nodes of different releases, over real TLS: each learns what the others run, and never sends a call that the peer
+//! would not understand.
 
 #[path = "network/mod.rs"]
 mod network;

@@ -34,7 +34,7 @@ fn a_node_that_was_away_for_long_goes_on_from_a_snapshot_while_records_flow() {
             nodes[3].wait_until_open();
             eventually("the observer goes on from a snapshot", LIMIT, || {
                 let log = fs::read_to_string(organisations.log("observer")).expect("a log");
-                log.contains("goes on from a snapshot").then_some(())
+                log.contains("continuing from a snapshot").then_some(())
             });
         });
     });

@@ -68,7 +68,7 @@ fn a_node_restored_from_an_old_backup_with_its_old_keys_does_not_vote_and_the_ot
     eventually("the node is shown what it has signed", LIMIT, || {
         (total(&organisations, leader, "waybill_replicas_halted_total") > 0.0).then_some(())
     });
-    expect_log(&organisations, leader, &["the replica stops", "of which its journal knows nothing"]);
+    expect_log(&organisations, leader, &["the replica stops", "its journal has no record of that"]);
     alerts::expect(&organisations.http(leader), "replica-halted", Some(leader));
     start(&organisations, &mut nodes, other);
     under_load(&organisations, "returns", PARTITIONS, |exchange| exchange.goes_on("with one that has forgotten"));
@@ -201,7 +201,7 @@ impl Story<'_> {
         self.while_doing("observer", "seize-topics", || {
             self.globex_counts("waybill_unauthorised_transactions_total{node=\"4\"}");
         });
-        expect_log(self.organisations, "globex", &["a node wanted what its organisation may not", "node=4"]);
+        expect_log(self.organisations, "globex", &["its organisation is not allowed to", "node=4"]);
         self.somebody_is_alerted("denied-transaction", Some("observer"));
         let observer = self.organisations.kafka("observer");
         let read = try_kcat(&["-b", &observer, "-C", "-t", self.topic, "-o", "beginning", "-e"], b"");

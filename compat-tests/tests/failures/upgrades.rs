@@ -157,5 +157,8 @@ fn a_program_that_is_too_old_for_its_network_ends_and_names_the_release_that_it_
         said.clone().count() == 2 && said.clone().all(|line| line.ends_with("install Waybill 9.3 or later")),
         "{told}"
     );
-    assert!(!told.contains("two contents") && !told.contains("differs from what a quorum"), "it blames nobody: {told}");
+    assert!(
+        !told.contains("conflicting votes") && !told.contains("differs from what a quorum"),
+        "it blames nobody: {told}"
+    );
 }

@@ -14,7 +14,7 @@ const PATIENCE: Duration = Duration::from_secs(120);
 /// How long a node may take to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A running cluster. Its processes and its directory go with it.
+/// A running cluster. Dropping it stops its processes and removes its directory.
 pub struct Cluster {
     nodes: Vec<Process>,
     _dir: TempDir,
@@ -49,7 +49,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Loads all nodes at once, each in its way.
+    /// Applies one load to each node, all at the same time.
     pub fn load(&mut self, loads: &[Load]) -> Result<Vec<Measured>, Failure> {
         let answers = self.all(|index| Command::Load(loads[index]))?;
         let measured = answers.into_iter().map(|answer| match answer {
@@ -121,7 +121,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended by itself; then both say so.
+        // It may already have exited, in which case both calls fail.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

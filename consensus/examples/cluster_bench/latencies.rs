@@ -1,32 +1,32 @@
-//! Latencies by the thousand, merged over nodes: a histogram whose buckets are less than 1.6% wide.
+//! A latency histogram that can be merged across nodes. Its buckets are less than 1.6% wide.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Below this each microsecond is a bucket; above, each power of two has half as many.
+/// Below this, each microsecond has a bucket. Above it, each power of two has half this many.
 const EXACT: u64 = 128;
 
-/// How many took how long.
+/// Counts of latencies by bucket.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Latencies {
     buckets: BTreeMap<u64, u64>,
 }
 
 impl Latencies {
-    /// Notes one.
+    /// Records one latency.
     pub fn record(&mut self, took: Duration) {
         *self.buckets.entry(bucket(took.as_micros() as u64)).or_default() += 1;
     }
 
-    /// Takes in what others noted.
+    /// Adds another histogram to this one.
     pub fn merge(&mut self, other: &Latencies) {
         for (bucket, count) in &other.buckets {
             *self.buckets.entry(*bucket).or_default() += count;
         }
     }
 
-    /// What this part of them stayed below, in milliseconds; none if there are none.
+    /// The given quantile in milliseconds, or `None` if the histogram is empty.
     pub fn quantile_ms(&self, part: f64) -> Option<f64> {
         let count: u64 = self.buckets.values().sum();
         let rank = (part * count as f64).ceil().max(1.0) as u64;
@@ -39,7 +39,7 @@ impl Latencies {
     }
 }
 
-/// The longest time, in microseconds, of the bucket that a time is in.
+/// The upper bound of the bucket that contains `us`, in microseconds.
 fn bucket(us: u64) -> u64 {
     let width = (us.max(1).ilog2() + 1).saturating_sub(EXACT.ilog2());
     ((us >> width) << width) + (1 << width) - 1

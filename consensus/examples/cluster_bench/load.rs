@@ -1,4 +1,4 @@
-//! The load of one node: so many transactions under way, each followed by the next.
+//! The load on one node: a fixed number of transactions in flight, each replaced as soon as it completes.
 
 use crate::Failure;
 use crate::latencies::Latencies;
@@ -53,7 +53,7 @@ impl Senders {
     }
 }
 
-/// What came of it.
+/// The result of a load.
 pub struct Loaded {
     /// Transactions that committed within the measured time.
     pub committed: u64,
@@ -63,8 +63,8 @@ pub struct Loaded {
 
 /// Submits until the time is over, and waits for the rest.
 ///
-/// Outcomes are taken block by block, when the replica has told that it is further: a waiter woken for each transaction
-/// would be measured instead of the cluster.
+/// Outcomes are collected once per block, when the replica reports progress. Waking a waiter for each transaction would
+/// measure the waiter instead of the cluster.
 pub async fn run(replica: &ReplicaHandle, senders: &mut Senders, load: Load) -> Result<Loaded, Failure> {
     let from = Instant::now() + Duration::from_millis(load.warm_up_ms);
     let until = from + Duration::from_millis(load.measured_ms);

@@ -1,10 +1,10 @@
 //! Throughput and latency of a cluster: `just cluster-bench`, or
 //! `cargo run --release -p waybill-consensus --example cluster_bench -- [OPTIONS]` (`--help` lists them).
 //!
-//! Every node is a process of its own: links over mutual TLS on loopback, a journal on disk, the contract of a topic with
-//! one partition, whose `Send` transactions come through `ReplicaHandle::submit`. The nodes, the load and whatever else the
-//! machine does share its cores, so that a figure means something beside another one of the same run only:
-//! `--against PROGRAM` takes turns with another build of this program and prints ratios.
+//! Each node is a separate process, with mutual TLS links on loopback and a journal on disk. The load submits `Send`
+//! transactions to a one-partition topic through `ReplicaHandle::submit`. The nodes, the load and everything else on
+//! the machine share its cores, so figures are only comparable within one run: `--against PROGRAM` alternates with
+//! another build of this program and prints ratios.
 
 mod cluster;
 mod latencies;
@@ -37,7 +37,7 @@ fn main() -> Result<(), Failure> {
         for round in 0..options.rounds {
             let others = options.against.iter().map(|other| (other.as_path(), true));
             let both = std::iter::once((program.as_path(), false)).chain(others);
-            // Whoever comes second may find the machine warmer, so they take turns at that, too.
+            // The second build may benefit from a warm machine, so alternate which goes first.
             let mut both: Vec<_> = both.collect();
             if round % 2 == 1 {
                 both.reverse();
@@ -55,8 +55,8 @@ fn main() -> Result<(), Failure> {
     Ok(())
 }
 
-/// One run of one scenario on a fresh cluster: one transaction at a time, then the load from all nodes. After that the global ledger would
-/// still be busy with what it has left behind.
+/// Runs one scenario on a fresh cluster: first one transaction at a time, then the load from all nodes. In the other
+/// order, the global ledger would still be working off the load's backlog.
 fn measure(program: &Path, options: &Options, scenario: &Setup) -> Result<Run, Failure> {
     let mut cluster = Cluster::start(program, scenario, options.dir.as_deref())?;
     let loaders = options.loaders.unwrap_or(scenario.nodes).clamp(1, scenario.nodes);

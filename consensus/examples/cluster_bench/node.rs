@@ -1,4 +1,4 @@
-//! One node, as a process of its own: does what comes on standard input, and answers on standard output.
+//! One node as a separate process. It reads commands from standard input and answers on standard output.
 
 use crate::Failure;
 use crate::load::{self, Senders};
@@ -21,7 +21,7 @@ const TOPIC: TopicId = TopicId([7; 16]);
 const LEDGER: LedgerId = LedgerId::new(TOPIC, 0);
 /// How long anything that is not the load may take.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// How often something is looked at that nobody tells of.
+/// The polling interval for changes that have no notification.
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Runs until standard input says so or ends.
@@ -133,7 +133,7 @@ impl Bench {
         }
     }
 
-    /// The partition's replica here, when its progress is such.
+    /// Waits until the local replica's progress satisfies the condition, and returns the replica.
     async fn topic(
         &self,
         reached: impl Fn(&waybill_consensus::replica::Progress) -> bool,

@@ -54,7 +54,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// None if there is nothing to do but to have shown the help.
+    /// Returns `None` if it has only printed the help.
     pub fn parse(arguments: &[String]) -> Result<Option<Self>, Failure> {
         let mut options = Options {
             sizes: vec![4, 7],
@@ -124,15 +124,15 @@ impl Options {
         scenarios
     }
 
-    /// How many transactions are under way in the whole cluster: enough that blocks of this size wait for each other,
-    /// and that adaptive ones become as large as they want to be.
+    /// How many transactions are in flight in the whole cluster. Enough to keep fixed-size blocks queued, and to let
+    /// adaptive blocks reach their full size.
     pub fn in_flight(&self, scenario: &Setup) -> usize {
         let usual = scenario.block_transactions.map_or(16 << 10, |block| (block * 64).max(256));
         self.in_flight.unwrap_or(usual)
     }
 }
 
-/// Nodes have machines of their own. Those that share one would stand in each other's way with as many threads as it has cores.
+/// The worker threads per node. Nodes that share a machine would compete if each used all its cores.
 fn share_of_cores(nodes: usize) -> usize {
     let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
     (cores / nodes).max(1)

@@ -1,4 +1,4 @@
-//! What the benchmark and its nodes say to each other: a line of JSON at a time, through standard input and output.
+//! The protocol between the benchmark and its nodes: one line of JSON per message, over standard input and output.
 
 use crate::latencies::Latencies;
 use serde::{Deserialize, Serialize};
@@ -51,7 +51,7 @@ pub enum Command {
 /// How to submit.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Load {
-    /// So many transactions are under way at a time; with none the node only watches itself.
+    /// How many transactions are in flight at a time. With 0 the node only measures itself.
     pub in_flight: usize,
     /// Between the end of one transaction and the next, where one is under way at a time.
     pub pause_ms: u64,
@@ -71,9 +71,9 @@ pub enum Answer {
     },
     /// It has done what it was asked.
     Done,
-    /// What a load has come to.
+    /// The result of a load.
     Measured(Measured),
-    /// It cannot.
+    /// The command failed.
     Failed {
         /// Why.
         reason: String,

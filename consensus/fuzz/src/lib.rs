@@ -1,4 +1,4 @@
-//! The loop of every fuzz target. What they run is in the module `fuzzing` of the crate that decodes.
+//! The main loop of every fuzz target. The targets themselves are in each crate's `fuzzing` module.
 
 #[path = "../replay.rs"]
 pub mod replay;

@@ -14,9 +14,10 @@ const BEHIND_MAX: usize = 1024;
 /// What has changed since a subscriber last asked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Changed {
-    /// These replicas have started or stopped, or have another role, epoch, configuration, log start or erasure, or their first record or rewrite.
+    /// These replicas have started or stopped; have a new role, epoch, configuration, log start or erasure; or have
+    /// their first record or rewrite.
     Replicas(BTreeSet<LedgerId>),
-    /// Topics, organisations or nodes, and any replica. Each subscription begins with this.
+    /// Topics, organisations, nodes or any replica may have changed. Every subscription starts with this.
     Anything,
 }
 
@@ -50,12 +51,12 @@ impl EventSender {
 pub struct TopicEvents {
     events: broadcast::Receiver<Option<LedgerId>>,
     changed: Option<Changed>,
-    /// Keeps the channel open, so that its only error is a subscriber that is behind.
+    /// Keeps the channel open, so that the only possible error is a lagging subscriber.
     _open: EventSender,
 }
 
 impl TopicEvents {
-    /// Waits for changes. Cancelling it loses none.
+    /// Waits for changes. Cancel-safe.
     pub async fn next(&mut self) -> Changed {
         loop {
             if let Some(changed) = self.take() {
@@ -94,7 +95,7 @@ impl Changed {
     }
 }
 
-/// The replicas of a node for which a condition holds, for work that is done at intervals.
+/// The replicas of a node that satisfy a condition, cached for periodic work.
 pub struct Selection {
     node: Node,
     events: TopicEvents,
@@ -103,12 +104,12 @@ pub struct Selection {
 }
 
 impl Selection {
-    /// The condition is asked again only for what has [`Changed`].
+    /// The condition is only evaluated again for replicas that have [`Changed`].
     pub fn new(node: &Node, condition: fn(&Node, &ReplicaHandle) -> bool) -> Self {
         Selection { node: node.clone(), events: node.topic_events(), condition, selected: BTreeMap::new() }
     }
 
-    /// Those for which it holds now.
+    /// The replicas that currently satisfy the condition.
     pub fn replicas(&mut self) -> Vec<ReplicaHandle> {
         if let Some(changed) = self.events.take() {
             self.selected.retain(|ledger, _| matches!(&changed, Changed::Replicas(some) if !some.contains(ledger)));

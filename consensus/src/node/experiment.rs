@@ -3,20 +3,20 @@
 use waybill_ledger::journal::{Options, SyncMode};
 use waybill_pbft::Limits;
 
-/// Deviations from how nodes run, for measurements alone: see [`Node::start_experiment`](super::Node::start_experiment).
-/// The default deviates in nothing. All nodes of a network must deviate alike.
+/// Changes to a node's behaviour, for benchmarks only: see [`Node::start_experiment`](super::Node::start_experiment).
+/// The default changes nothing. All nodes of a network must use the same values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Experiment {
-    /// The most transactions in one envelope.
+    /// The maximum number of transactions per envelope.
     pub envelope_transactions_max: usize,
-    /// The most envelopes in one block.
+    /// The maximum number of envelopes per block.
     pub block_envelopes_max: usize,
-    /// Votes count before they are synced. After a power failure the node contradicts what it has signed: it is a
-    /// Byzantine node then. It shows what the syncs cost, and is good for nothing else.
+    /// Counts votes before they are synced. After a power failure the node can contradict its own signatures, which
+    /// makes it Byzantine. Only useful for measuring the cost of syncs.
     pub forgets_votes_at_power_failure: bool,
-    /// Blocks of topics' partitions are not copied into the global ledger: what the ordering alone costs.
+    /// Does not copy partitions' blocks into the global ledger, to measure the cost of ordering alone.
     pub leaves_topics_out_of_the_global_ledger: bool,
-    /// The length of the journal's segments. Those that are full are removed when nothing of them is needed any more.
+    /// The size of the journal's segments. Full ones are removed once nothing in them is needed.
     pub journal_segment_bytes: u64,
 }
 

@@ -1,7 +1,8 @@
-//! The nodes of an organisation: which of them serve a ledger to its clients, with a vote in it or without, and which answer.
+//! The nodes of our organisation: which of them serve each ledger to clients, and which are reachable.
 //!
-//! An organisation has one replica of a partition at most (decision 1), and clients that must get on when that node is away.
-//! So all its nodes keep what it may see, as learners. An organisation without a replica has learners alone.
+//! Faults are counted per organisation, so an organisation normally runs at most one replica of a partition. Its
+//! clients must keep working when that node is down. So all its nodes follow the ledgers that it may see, as
+//! *learners*, which get blocks but do not vote. An organisation without a replica has only learners.
 
 use super::{Running, Shared};
 use crate::peers::Service;
@@ -15,17 +16,17 @@ use std::time::{Duration, Instant};
 use waybill_ledger::contract::SystemState;
 use waybill_types::{LedgerId, Membership, NodeId};
 
-/// How often the organisation's other nodes are asked whether they are there.
+/// How often we poll the organisation's other nodes.
 const ASK_EVERY: Duration = Duration::from_millis(500);
-/// How long a node that does not answer may be restarting. Kafka has `broker.session.timeout.ms`, of 9 s.
+/// How long an unresponsive node is assumed to be restarting. Kafka's `broker.session.timeout.ms` is 9 s.
 const GONE_AFTER: Duration = Duration::from_secs(10);
-/// What a node answers that clients can be sent to.
+/// The answer of a node that serves clients.
 const SERVING: &[u8] = b"serving";
-/// What another one answers.
+/// The answer of a node that is running but does not serve clients.
 const THERE: &[u8] = b"there";
-/// How long one may take to answer.
+/// How long a node may take to answer.
 const PATIENCE: Duration = Duration::from_millis(1500);
-/// After so many answers that did not come, the next one that does not means that a node is away: its clients go elsewhere.
+/// How many missed answers are tolerated. After one more, the node is considered away and its clients go elsewhere.
 const MISSED_MAX: u32 = 1;
 
 impl Shared {
@@ -33,12 +34,12 @@ impl Shared {
         self.roster().nodes_of(&self.identity.org).len()
     }
 
-    /// Our organisation's nodes through which its clients use a ledger, the preferred one first: that with a replica, then the
-    /// others, in an order that differs from partition to partition.
+    /// Our organisation's nodes that serve a ledger to clients, in order of preference: the one with a replica, then
+    /// the others in an order that varies by partition.
     pub(super) fn gateways(&self, ledger: LedgerId, members: &Membership) -> Vec<NodeId> {
         let roster = self.roster();
         let nodes = roster.nodes_of(&self.identity.org);
-        // Where an organisation trades, a node without a connector has nothing for its clients.
+        // If the organisation has connectors, a node without one cannot serve its clients.
         let trades = nodes.iter().any(|node| node.connector_address.is_some());
         let serving = nodes.iter().filter(|node| !trades || node.connector_address.is_some());
         let mut nodes = preferred(serving.map(|node| node.id).collect(), ledger, members);
@@ -50,8 +51,8 @@ impl Shared {
         nodes
     }
 
-    /// Who is told of each certificate of a ledger, and may copy its blocks and submit through its members: every node of an
-    /// organisation that may see it, and those that are to order it.
+    /// The nodes that get each certificate of a ledger, and may fetch its blocks and submit through its members: every
+    /// node of an organisation that may see it, and its future replicas.
     pub(super) fn learners(&self, system: &SystemState, ledger: LedgerId) -> BTreeSet<NodeId> {
         let roster = self.roster();
         if ledger == LedgerId::SYSTEM {
@@ -62,25 +63,25 @@ impl Shared {
         keep_it.chain(system.wanted(ledger).into_iter().flatten().copied()).collect()
     }
 
-    /// What we say to another node of our organisation that asks whether we are there.
+    /// Our answer to a presence poll from another node of our organisation.
     pub(super) fn presence(&self) -> Bytes {
         Bytes::from_static(if self.serves_clients() { SERVING } else { THERE })
     }
 
-    /// Whether clients can be sent here: they are let in, no replica has stopped, and what was missed while the node was
-    /// away is here.
+    /// Whether clients can be sent here: the node accepts them, no replica has halted, and it has caught up since it
+    /// started.
     pub(super) fn serves_clients(&self) -> bool {
         if !self.open.load(Ordering::Relaxed) {
             return false;
         }
         let serves = |running: &RefMulti<'_, LedgerId, Running>| {
             let progress = *running.handle.progress.borrow();
-            // Once level, it is never far behind again: a learner is always a little.
+            // Only the first catch-up counts, since a learner is always slightly behind.
             let has_been_level =
                 running.has_been_level.fetch_or(!progress.behind, Ordering::Relaxed) || !progress.behind;
             has_been_level && !progress.halted
         };
-        // All of them are looked at: each is level at a moment of its own.
+        // Do not short-circuit: each replica must be checked, because each catches up at a different moment.
         self.replicas.iter().filter(|running| !serves(running)).count() == 0
     }
 }
@@ -95,7 +96,7 @@ fn preferred(mut nodes: Vec<NodeId>, ledger: LedgerId, members: &Membership) -> 
     nodes
 }
 
-/// The nodes of our organisation, this one among them.
+/// The status of our organisation's nodes, including this one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Siblings {
     /// Those that answer.
@@ -112,8 +113,8 @@ impl Siblings {
     }
 }
 
-/// Finds out which nodes of our organisation are there, and which serve clients, until the node stops. A link that stands does
-/// not say that.
+/// Polls our organisation's nodes to find out which are running and which serve clients, until the node stops. An open
+/// link alone shows neither.
 pub(super) async fn follow_presence(shared: Arc<Shared>) {
     let me = shared.me();
     let Some(peers) = shared.peers.get() else { return };

@@ -1,4 +1,4 @@
-//! The network as it changes: links and Raft groups follow its roster.
+//! Keeps links and Raft groups in step with the network's roster.
 
 use super::Shared;
 use std::collections::BTreeSet;
@@ -9,22 +9,22 @@ use waybill_ledger::roster::Roster;
 use waybill_types::digest::Hasher;
 use waybill_types::{Member, NodeId, OrgId, OrganisationNodes, PublicKey};
 
-/// Organisations that came later have a prefix from here on, by their name.
+/// Organisations that joined after the genesis get a prefix in this upper range, derived from their name.
 const LATER_PREFIXES: u16 = 0x4000;
 
-/// So long a node is let in with a key that was replaced: it may have to hear of that first.
-const REPLACED_KEYS_COUNT: Duration = Duration::from_secs(60);
+/// How long a replaced key is still accepted, since its node may not have heard of the change yet.
+const REPLACED_KEY_GRACE: Duration = Duration::from_secs(60);
 
-/// How soon to look again whether old keys still have votes.
+/// How often to check whether old keys still vote on any ledger.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// A Raft group's members after each change of them, the first being those that it began with.
+/// A Raft group's initial members, followed by its members after each change.
 type GroupMembers = Arc<Vec<BTreeSet<u64>>>;
 
-/// The network that links and groups follow.
+/// The roster that links and groups currently follow.
 pub(super) struct Followed {
     roster: Arc<Roster>,
-    /// Keys that nodes had a moment ago, and when they got others.
+    /// Recently replaced keys, with the time of their replacement.
     replaced: Vec<(Instant, (NodeId, PublicKey))>,
 }
 
@@ -34,7 +34,7 @@ impl Followed {
     }
 }
 
-/// Who belongs to the node's Raft groups, as told to them.
+/// Publishes the membership of the node's Raft groups to those groups.
 pub(super) struct Generations {
     pub(super) global: watch::Sender<GroupMembers>,
     pub(super) organisation: watch::Sender<GroupMembers>,
@@ -59,8 +59,8 @@ fn of_groups(roster: &Roster, org: &OrgId) -> (GroupMembers, GroupMembers) {
     (Arc::new(global), Arc::new(own_group(roster, org).0))
 }
 
-/// The members of an organisation's group after each change of them, and how often it has begun anew: that is where all of its nodes
-/// were replaced at once, so that nobody was left who could bring the new ones in.
+/// The members of an organisation's group after each change, and how often the group has restarted from scratch. That
+/// happens when all its nodes are replaced at once, so that none is left to add the new ones.
 fn own_group(roster: &Roster, org: &OrgId) -> (Vec<BTreeSet<u64>>, u16) {
     let (mut members, mut anew) = (Vec::<BTreeSet<u64>>::new(), 0_u16);
     for nodes in roster.generations() {
@@ -81,7 +81,7 @@ fn raft_ids<'a>(nodes: impl Iterator<Item = &'a NodeId>) -> BTreeSet<u64> {
     nodes.map(|node| u64::from(node.0)).collect()
 }
 
-/// Has links and groups follow until the node stops.
+/// Applies roster changes to links and groups until the node stops.
 pub(super) async fn follow(shared: Arc<Shared>) {
     let (mut changed, mut stop) = (shared.system_changed.subscribe(), shared.stopped());
     loop {
@@ -89,7 +89,7 @@ pub(super) async fn follow(shared: Arc<Shared>) {
         let is_passing = shared.follow_roster();
         tokio::select! {
             Ok(()) = changed.changed() => {}
-            // Our replicas hear of their next epoch at their own time.
+            // Poll, because each replica reaches its next epoch in its own time.
             () = tokio::time::sleep(LOOK_EVERY), if is_passing => {}
             _ = stop.wait_for(|stop| *stop) => return,
         }
@@ -97,8 +97,8 @@ pub(super) async fn follow(shared: Arc<Shared>) {
 }
 
 impl Shared {
-    /// The network's organisations and nodes: as the system ledger has them here, or an operator's file if that is ahead of it,
-    /// as a newcomer's is.
+    /// The current roster: from our copy of the system ledger, or from the operator's file if that is newer, as on a
+    /// newly joined node.
     pub(super) fn roster(&self) -> Arc<Roster> {
         let (ledgered, told) = (self.global.system().roster().clone(), self.told.lock().clone());
         if ledgered.revision() >= told.revision() { ledgered } else { told }
@@ -115,12 +115,12 @@ impl Shared {
         self.follow_roster();
     }
 
-    /// Brings links and groups to the network as it is now. True as long as keys count that nodes had before.
+    /// Applies the current roster to links and groups. Returns true while replaced keys are still accepted.
     fn follow_roster(&self) -> bool {
         let Followed { roster: followed, replaced } = &mut *self.followed.lock();
         let (roster, now) = (self.roster(), Instant::now());
         replaced.extend(replaced_keys(followed.members(), &roster).map(|key| (now, key)));
-        replaced.retain(|(since, _)| since.elapsed() < REPLACED_KEYS_COUNT);
+        replaced.retain(|(since, _)| since.elapsed() < REPLACED_KEY_GRACE);
         let mut counting = self.voting_keys(&roster);
         counting.extend(replaced.iter().map(|(_, key)| *key));
         let is_passing = !counting.is_empty();
@@ -132,21 +132,21 @@ impl Shared {
         self.directory.update(&parts);
         self.identity.follow(&self.directory);
         self.generations.follow(&roster, &self.identity.org);
-        self.tell_who_we_are(&roster);
+        self.log_own_standing(&roster);
         *followed = roster;
         is_passing
     }
 
-    /// The keys that nodes had before, and with which they have a vote on some ledger still. Without them a ledger could lack the
-    /// votes to go on to the new ones.
+    /// The replaced keys that still vote on some ledger. If we refused them, a ledger might lack the votes to switch to
+    /// the new keys.
     fn voting_keys(&self, roster: &Roster) -> BTreeSet<(NodeId, PublicKey)> {
         let members = self.replicas.iter().map(|running| running.handle.membership());
         let members: Vec<Member> = members.flat_map(|membership| membership.members.clone()).collect();
         replaced_keys(&members, roster).collect()
     }
 
-    /// Says it where an operator looks when a node does not do what it did.
-    fn tell_who_we_are(&self, roster: &Roster) {
+    /// Logs this node's standing in the roster, which is where an operator looks when its behaviour changes.
+    fn log_own_standing(&self, roster: &Roster) {
         let (node, revision) = (self.me(), roster.revision());
         match roster.member(node) {
             Some(member) if member.key == self.identity.public_key() => {
@@ -154,26 +154,27 @@ impl Shared {
             }
             Some(_) => tracing::error!(
                 %node, revision,
-                "the network knows this node by a key that it does not have: start it with that one, this one's votes end"
+                "the network lists a key for this node that it does not have: start it with that key, since this one \
+                 can no longer vote"
             ),
             None => tracing::error!(%node, revision, "this node is not in the network, or not any more"),
         }
     }
 }
 
-/// Those keys of members in whose place the nodes have others by now.
+/// The keys of these members that the roster has since replaced.
 fn replaced_keys(members: &[Member], roster: &Roster) -> impl Iterator<Item = (NodeId, PublicKey)> {
     let is_replaced = |member: &&Member| roster.member(member.node).is_some_and(|now| now.key != member.key);
     members.iter().filter(is_replaced).map(|member| (member.node, member.key))
 }
 
-/// How often an organisation's group has begun anew.
+/// How often an organisation's group has restarted from scratch.
 pub(super) fn beginnings(roster: &Roster, org: &OrgId) -> u16 {
     own_group(roster, org).1
 }
 
-/// Heads the producer ids of an organisation, so that they differ in the whole network: its place among the founders, or what
-/// follows from its name.
+/// The high bits of an organisation's producer ids, which keep them distinct across the network: its index among the
+/// founders, or a hash of its name.
 pub(super) fn prefix(founders: &[OrgId], org: &OrgId) -> u16 {
     let place = founders.iter().position(|founder| founder == org).and_then(|place| u16::try_from(place).ok());
     let digest = Hasher::digest(b"waybill-producer-prefix-v1", org.as_str().as_bytes()).0;

@@ -42,7 +42,8 @@ impl Shared {
         loop {
             tokio::time::sleep(INTERVAL).await;
             let (roster, now, mut patience) = (self.roster(), self.clock.now_ms(), self.patience.lock());
-            // Under the lock: a peer that is excused for its new link must not be taken for one without.
+            // Hold the lock, so that a peer that was just exempted for its new link is not taken for a disconnected
+            // one.
             let connected = peers.connected();
             let others = roster.members().iter().map(|member| member.node).filter(|node| *node != self.me());
             others.clone().filter(|peer| !connected.contains(peer)).for_each(|peer| patience.expect(peer, now));
@@ -57,7 +58,7 @@ impl Shared {
         }
     }
 
-    /// A probe goes the way of a vote: through the journal's sync, and back into the queue of tasks.
+    /// A probe takes the same path as a vote: through the journal's sync, and back into the task queue.
     async fn probe(&self) {
         loop {
             self.patience.lock().on_probe(self.clock.now_ms());

@@ -1,9 +1,9 @@
-//! Which replicas run here: they start and stop as topics come and go.
+//! Starts and stops this node's replicas as topics are created and deleted.
 //!
-//! A topic may bring thousands of partitions at once, and each begins with a block of its own, for which four nodes vote.
-//! Started all together they would make each other miss the view timer, and the view changes would keep them so; therefore
-//! only so many are on the way to their first block at a time. Every node starts them in the same order, so that those under
-//! way are the same everywhere.
+//! A topic may add thousands of partitions at once, and each needs a round of votes for its first block. If all started
+//! together, they would miss their view timers, and the resulting view changes would keep them overloaded. So only a
+//! limited number wait for their first block at a time. Every node starts them in the same order, so the same ones are
+//! in progress everywhere.
 
 use super::{NodeError, Shared};
 use crate::replica::{Placement, Progress, ReplicaHandle};
@@ -16,19 +16,19 @@ use tokio::sync::watch;
 use waybill_ledger::contract::SystemState;
 use waybill_types::{LedgerId, Membership, NodeId};
 
-/// Replicas that are on the way to their first block at a time.
+/// How many replicas can be waiting for their first block at a time.
 const BEGINNING_MAX: usize = 64;
-/// How long the others wait for one that does not begin, as where too few nodes are up.
+/// How long the queue waits for a replica that gets no first block, for example because too few nodes are up.
 const BEGINNING_WAIT: Duration = Duration::from_secs(2);
-/// What was under way when a topic was deleted comes within this time.
+/// Transactions that were in flight when a topic was deleted arrive within this time.
 const LAST_BLOCKS_WITHIN: Duration = Duration::from_secs(1);
-/// How long the replicas of a deleted topic may take to certify its last blocks. Only certified blocks come to the global ledger, where
-/// nodes look for the payloads that have to go.
+/// How long the replicas of a deleted topic may take to certify its last blocks. Only certified blocks reach the global
+/// ledger, where nodes look up the payloads to delete.
 const LAST_CERTIFICATE_WITHIN: Duration = Duration::from_secs(10);
-/// How often it is looked whether they have.
+/// How often to check whether they have.
 const LOOK_AT_ENDING_EVERY: Duration = Duration::from_millis(250);
 
-/// How often to check whether organisations that were shut out of a topic have ended their transactions.
+/// How often to check whether organisations that lost access to a topic have ended their transactions.
 const LOOK_AT_FORMER_WRITERS_EVERY: Duration = Duration::from_secs(5);
 
 /// Starts and stops replicas as topics come and go, until the node stops; then stops them all.
@@ -87,7 +87,8 @@ impl Shared {
         ledgers.any(|ledger| placed(ledger) && !self.replicas.contains_key(&ledger))
     }
 
-    /// Stops the replicas whose topic is gone, once their last blocks are certified. True if some are not yet.
+    /// Stops the replicas of deleted topics once their last blocks are certified. Returns true if some are still
+    /// waiting for that.
     fn stop_deleted(&self, system: &SystemState) -> bool {
         let (mut ends_some, mut ended) = (false, Vec::new());
         self.replicas.retain(|ledger, running| {
@@ -110,8 +111,8 @@ impl Shared {
         ends_some
     }
 
-    /// Which ledgers are kept here, by their first members and their learners: those of which we are one, and those that we
-    /// have joined since. A ledger that we have left stays: others may still lack what we have of it.
+    /// A predicate for the ledgers that this node keeps: those where it is an initial member or a learner, and those
+    /// that it joined later. It also keeps a ledger that it has left, because others may still need its blocks.
     pub(super) fn placed_here(&self) -> impl Fn(LedgerId, &Membership, &BTreeSet<NodeId>) -> bool + use<> {
         let me = self.me();
         let joined: BTreeSet<LedgerId> = self.global.ledgers_joined_by(me).into_iter().collect();
@@ -120,10 +121,10 @@ impl Shared {
         }
     }
 
-    /// Tells a replica what the global ledger knows and it does not: members of a later epoch, of whom it may be one, and
-    /// other learners.
+    /// Passes on to a replica what only the global ledger knows: the members of a later epoch, which may include this
+    /// node, and changed learners.
     fn tell_placement(&self, ledger: LedgerId, replica: &ReplicaHandle, mut learners: BTreeSet<NodeId>) {
-        // An organisation that is shut out stays a learner while it may have a transaction to end.
+        // An organisation that has lost access stays a learner while it may have a transaction to end.
         let (config, pending, roster) = (replica.reader.config(), replica.reader.pending_txns(), self.roster());
         let writers = config.iter().flat_map(|config| &config.writers).chain(pending.open().map(|(txn, _)| &txn.org));
         for node in writers.flat_map(|org| roster.nodes_of(org)) {
@@ -185,7 +186,7 @@ impl Beginning {
         self.replicas.push_back((Instant::now(), progress));
     }
 
-    /// Waits until one more may start. True if the node stops instead.
+    /// Waits until another replica may start. Returns true if the node stops instead.
     fn wait_for_room_or_stop(&mut self) -> bool {
         while self.replicas.len() >= BEGINNING_MAX
             && let Some((started, mut progress)) = self.replicas.pop_front()
@@ -208,14 +209,14 @@ impl Beginning {
 mod tests {
     use super::*;
 
-    /// As many as may begin at a time, each with this progress, and what stops the node.
+    /// A full queue, the senders of its replicas' progress, and the node's stop signal.
     fn full() -> (Beginning, Vec<watch::Sender<Progress>>, watch::Sender<bool>) {
         let stop = watch::Sender::new(false);
         let mut beginning = Beginning::new(stop.subscribe());
         let progress = || watch::Sender::new(Progress::default());
         let replicas: Vec<_> = std::iter::repeat_with(progress).take(BEGINNING_MAX).collect();
         for replica in &replicas {
-            // So late that no test sees its time run out, but the one that says so.
+            // Far in the future, so that it only times out in the test for that.
             let started = Instant::now() + Duration::from_secs(3_600);
             beginning.replicas.push_back((started, replica.subscribe()));
         }

@@ -1,7 +1,8 @@
-//! What a node still needs of its journal: the next start reads no more than that, and segments go of which nothing is needed.
+//! Tracks what the node still needs from its journal, so that a restart reads only that, and unneeded segments can be
+//! removed.
 //!
-//! An opening shows the journal's records to whom they belong: Raft's logs, and the replicas of ledgers. What these keep of them is noted in a
-//! file whenever a segment is full, and the next start goes on from there.
+//! Opening the journal passes each record to its owner: a Raft log or a ledger's replica. Whenever a segment fills up,
+//! what the owners retain is saved in a file called a *note*. The next start resumes from there.
 //!
 //! ```text
 //! segments   | 7 | 8 | 9 | 10 | 11 (being written)
@@ -9,12 +10,13 @@
 //!                earlier     newest: all that was needed of 1 to 10
 //! ```
 //!
-//! A segment is removed when the archive has its blocks, and the earlier of the two newest notes has everything else: above all what
-//! the node has promised about views. Replicas and logs that still need something of an old segment, as idle ones do, write it again.
+//! A segment is removed once the archive has its blocks and the older of the two newest notes has everything else,
+//! above all the node's votes about views. Replicas and logs that still need something from an old segment, as idle
+//! ones do, write it to the journal again.
 //!
-//! As long as the journal is whole, a note that is missing, damaged, or of another journal is not needed: all of it is read. Later one of
-//! the two must be there. Without them the node could vote twice, so it does not start. Blocks that the archive has lost come from
-//! other nodes then.
+//! While no segment has been removed, a missing, damaged or foreign note is harmless: the whole journal is read
+//! instead. After that, one of the two notes must be valid. Without either, the node could vote twice, so it refuses to
+//! start. Blocks that the archive has lost are then fetched from other nodes.
 
 use super::{Experiment, NodeError, Shared};
 use crate::raft::{GroupId, LogRecovery};
@@ -33,21 +35,22 @@ use waybill_types::codec::{DecodeError, Reader};
 use waybill_types::digest::Hasher;
 use waybill_types::{Codec, Digest, Height, LedgerId, OrgId};
 
-/// Changes with what is noted.
+/// Change this whenever the format of a note changes.
 const MAGIC: [u8; 8] = *b"WBRECOV1";
-/// Every journal begins with it.
+/// The number of every journal's first segment.
 const FIRST_SEGMENT: u64 = 1;
-/// How often it is looked for full segments.
+/// How often to check for full segments.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Full segments of which nothing is written again: what was written lately is soon not needed any more.
+/// How many of the newest full segments are exempt from rewriting. Recent records soon become obsolete anyway.
 const RECENT_SEGMENTS: u64 = 2;
-/// A Raft log that has more than this part of a segment in old ones keeps them: its next snapshot frees them, and costs less.
+/// A Raft log is not rewritten if it has more than this fraction of a segment in old segments. Its next snapshot frees
+/// them more cheaply.
 const WRITTEN_AGAIN_FRACTION: u64 = 4;
 
-/// How far the archive has each ledger, by the ledger's stream.
+/// The archived height of each ledger, by the ledger's stream.
 pub(super) type Applied = HashMap<StreamId, Height>;
 
-/// What the journal's records come to, by owner.
+/// The state recovered from the journal's records, by owner.
 #[derive(Debug)]
 pub(super) struct Recovery {
     streams: Streams,
@@ -58,7 +61,7 @@ pub(super) struct Recovery {
     last: Option<Position>,
 }
 
-/// Whose streams are no ledgers'.
+/// The streams that do not belong to a ledger.
 #[derive(Clone, Copy, Debug)]
 struct Streams {
     global: StreamId,
@@ -75,7 +78,7 @@ impl Recovery {
         Recovery { streams, global, organisation, ledgers: HashMap::new(), last: None }
     }
 
-    /// Takes in the next record. Those that are in already are passed over.
+    /// Applies the next record. Records that were already applied are skipped.
     fn visit(&mut self, applied: &Applied, visited: &mut Visited<'_>) -> Result<(), VisitError> {
         let (stream, position) = (visited.stream, visited.position);
         if self.last >= Some(position) {
@@ -89,14 +92,14 @@ impl Recovery {
             let record = visited.payload()?;
             let new = || Recovered::new(applied.get(&stream).copied().unwrap_or_default());
             if !self.ledgers.entry(stream).or_insert_with(new).visit(position, record) {
-                return Err(format!("the record at {position} is none that this version writes").into());
+                return Err(format!("the record at {position} has a format that this release does not know").into());
             }
         }
         self.last = Some(position);
         Ok(())
     }
 
-    /// Forgets what the archive has by now. False if it has less than when this was noted.
+    /// Drops what the archive now has. Returns false if the archive has less than when the note was written.
     fn advance(&mut self, applied: &Applied) -> bool {
         self.ledgers.iter_mut().all(|(stream, recovered)| {
             let applied = applied.get(stream).copied().unwrap_or_default();
@@ -110,7 +113,7 @@ impl Recovery {
         self.last?.to_bytes().encode(&mut note);
         self.global.encode(&mut note);
         self.organisation.encode(&mut note);
-        // In an order of their own, so that equal states are equal notes.
+        // Sorted, so that equal states give equal notes.
         let ledgers: BTreeMap<[u8; 16], &Recovered> = self.ledgers.iter().map(|(id, found)| (id.0, found)).collect();
         (ledgers.len() as u32).encode(&mut note);
         for (stream, recovered) in ledgers {
@@ -129,7 +132,7 @@ impl Recovery {
         }
         let mut input = Reader::new(note.slice(..content));
         if <[u8; 8]>::decode(&mut input)? != MAGIC || <[u8; 16]>::decode(&mut input)? != journal.0 {
-            return Err(DecodeError::Invalid("it is of another version or journal"));
+            return Err(DecodeError::Invalid("it belongs to a different version or journal"));
         }
         let mut recovery = Recovery::new(org);
         recovery.last = Some(Position::from_bytes(Codec::decode(&mut input)?));
@@ -142,13 +145,13 @@ impl Recovery {
         Ok(recovery)
     }
 
-    /// The oldest segment of which something is needed that is not in here.
+    /// The oldest segment with records that are still needed and are not in this note.
     fn oldest_segment(&self) -> Option<u64> {
         let ledgers = self.ledgers.values().filter_map(Recovered::oldest_segment);
         ledgers.chain(self.global.oldest_segment()).chain(self.organisation.oldest_segment()).min()
     }
 
-    /// The archive may have lost blocks of segments that are gone.
+    /// Forgets the blocks in removed segments, which the archive may have lost.
     fn forget_before(&mut self, segment: u64) {
         self.ledgers.values_mut().for_each(|recovered| recovered.forget_before(segment));
     }
@@ -169,12 +172,13 @@ impl Notes {
         }
     }
 
-    /// From where a journal is to be read on, of which `first` is the oldest segment. None if nobody knows what was before that.
+    /// The state from which to resume reading a journal whose oldest segment is `first`. Returns `None` if nothing
+    /// records what came before that segment.
     fn resume(&self, org: &OrgId, journal: Option<JournalId>, first: u64, applied: &Applied) -> Option<Recovery> {
         let is_whole = first <= FIRST_SEGMENT;
         let read = |file| journal.and_then(|journal| Self::read(file, org, journal));
         let noted = read(&self.newest).or_else(|| read(&self.earlier));
-        // What the archive has lost since is read again where that is possible.
+        // If the archive has lost data since the note was written, reread the journal where possible.
         let of_use = |noted: &mut Recovery| noted.advance(applied) || !is_whole;
         let noted = noted.and_then(|mut noted| of_use(&mut noted).then_some(noted));
         match noted.filter(|noted| noted.last.is_some_and(|last| last.segment >= first)) {
@@ -187,13 +191,13 @@ impl Notes {
         let note = std::fs::read(file).ok()?;
         let recovery = Recovery::from_note(org, journal, &note.into());
         recovery
-            .inspect_err(|error| tracing::warn!(file = %file.display(), %error, "a note of the journal is of no use"))
+            .inspect_err(|error| tracing::warn!(file = %file.display(), %error, "ignoring an unusable recovery note of the journal"))
             .ok()
     }
 
-    /// Keeps a note, and the one before it.
+    /// Saves a new note, and keeps the previous one.
     fn replace(&self, note: &[u8], org: &OrgId, journal: JournalId) -> Result<(), VisitError> {
-        // A damaged one must not take the place of the one that stands in for it.
+        // A damaged note must not overwrite its fallback.
         if Self::read(&self.newest, org, journal).is_some() {
             std::fs::rename(&self.newest, &self.earlier)?;
         }
@@ -205,7 +209,7 @@ fn digest_of(note: &[u8]) -> Digest {
     Hasher::digest(b"waybill-recovery-v1", note)
 }
 
-/// Opens the journal, and reads what was not noted yet.
+/// Opens the journal, and reads the records that no note covers yet.
 pub(super) fn open_journal(
     dir: &Path,
     identity: &Identity,
@@ -216,7 +220,7 @@ pub(super) fn open_journal(
     identity.check_journal(dir, id)?;
     let notes = Notes::of(dir);
     let open = |mut recovery: Recovery| {
-        // The bound of what waits is the replicas' and groups' own: a record that is refused would stop its replica.
+        // A generous limit: replicas and groups bound their own queues, and a refused record would stop its replica.
         let options = Options {
             queue_bytes_limit: 4 << 30,
             sync: experiment.sync(),
@@ -233,17 +237,17 @@ pub(super) fn open_journal(
         return Err(NodeError::PromisesLost { dir: dir.to_owned(), first, note: notes.newest });
     };
     let opened = match open(resumed) {
-        // Its last records are gone: a replica tells whether it can go on without.
+        // The journal's last records are gone. Each replica decides whether it can continue without them.
         Err(OpenError::EndsBefore { .. }) if first <= FIRST_SEGMENT => open(Recovery::new(&identity.org)),
         opened => opened,
     };
     let (journal, recovery) = opened?;
-    // Before the key's first vote: nothing runs yet.
+    // This precedes the key's first vote, since nothing is running yet.
     identity.bind_to_journal(journal.id())?;
     Ok((Arc::new(journal), recovery))
 }
 
-/// Notes what full segments hold, and removes those that are not needed any more, until the node stops.
+/// Writes notes for full segments and removes unneeded ones, until the node stops.
 pub(super) async fn follow(shared: Arc<Shared>, dir: PathBuf) {
     let mut stop = shared.stopped();
     let mut noted = 0;
@@ -261,22 +265,23 @@ pub(super) async fn follow(shared: Arc<Shared>, dir: PathBuf) {
         match outcome.unwrap_or_else(|panicked| Err(panicked.into())) {
             Ok(()) => noted = newest,
             Err(error) => {
-                tracing::warn!(%error, "the journal could not be noted; it grows, and the next start reads more of it")
+                tracing::warn!(%error, "cannot write the journal's recovery note; the journal keeps growing, and the next start will \
+                     read more of it")
             }
         }
     }
 }
 
 impl Shared {
-    /// Notes everything before the newest segment, and removes those of which nothing is needed.
+    /// Writes a note for everything before the newest segment, and removes the segments that are no longer needed.
     fn shorten_journal(&self, notes: &Notes, newest: u64) -> Result<(), VisitError> {
-        // Else the archive could have less after a crash, and the note would be of no use.
+        // Flush first. Otherwise a crash could leave the archive behind the note, making it unusable.
         self.archive.flush()?;
         let applied = applied_by_stream(applied_heights(&self.archive)?);
         let (org, id) = (&self.identity.org, self.journal.id());
         let first = *self.journal.segment_numbers().start();
         let resumed = notes.resume(org, Some(id), first, &applied);
-        let mut recovery = resumed.ok_or("what was noted of the segments that are gone is gone, too")?;
+        let mut recovery = resumed.ok_or("the recovery note for the removed segments is missing")?;
         let noted_before = recovery.last.map_or(first, |last| last.segment);
         for segment in noted_before..newest {
             self.journal.visit(segment, &mut |mut visited| recovery.visit(&applied, &mut visited))?;
@@ -298,7 +303,8 @@ impl Shared {
         self.leave_segments_before(newest.saturating_sub(RECENT_SEGMENTS), &recovery)
     }
 
-    /// Has replicas and logs write again what they need of old segments, so that these can go once it is noted.
+    /// Makes replicas and logs rewrite what they need from old segments, so that those can be removed after the next
+    /// note.
     fn leave_segments_before(&self, segment: u64, recovery: &Recovery) -> Result<(), VisitError> {
         for running in &self.replicas {
             let recovered = recovery.ledgers.get(&stream_of(*running.key()));
@@ -317,7 +323,7 @@ impl Shared {
     }
 }
 
-/// By the streams of the ledgers.
+/// Keys the heights by each ledger's stream.
 pub(super) fn applied_by_stream(heights: Vec<(LedgerId, Height)>) -> Applied {
     heights.into_iter().map(|(ledger, height)| (stream_of(ledger), height)).collect()
 }

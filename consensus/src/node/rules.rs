@@ -1,13 +1,14 @@
-//! When ledgers go on to newer rules, and who holds that back.
+//! Decides when ledgers switch to newer rules, and reports the nodes that hold that back.
 //!
 //! ```text
-//! every node of the network runs a program that knows them -> the system ledger's replicas vote for them
+//! every node of the network runs a release that supports them -> the system ledger's replicas vote for them
 //!     -> they are in force there -> every other ledger's replicas vote for the same
 //! ```
-//! All nodes have to know them, with a vote or without: each keeps the global ledger, which has every ledger's blocks.
+//! All nodes must support the rules, whether or not they vote, because each keeps the global ledger with every ledger's
+//! blocks.
 //!
-//! An operator can have a node vote without waiting for one that is away. It takes a quorum of such votes, and whoever was left
-//! out cannot take part again before it is upgraded.
+//! An operator can make a node vote without waiting for one that is away. A quorum must vote that way, and the node
+//! that was left out cannot take part again until it is upgraded.
 
 use super::Shared;
 use crate::peers::{About, Peers};
@@ -16,69 +17,69 @@ use waybill_ledger::contract::SystemState;
 use waybill_types::membership::quorum;
 use waybill_types::{LedgerId, Member, NodeId, OrgId, Rules};
 
-/// The rules of a network, and what its nodes know.
+/// The rules of a network, and the rules that its nodes support.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RulesStatus {
-    /// What the system ledger follows.
+    /// The rules that the system ledger follows.
     pub in_force: Rules,
-    /// The newest that this node's program knows.
+    /// The newest rules that this build supports.
     pub newest: Rules,
     /// Every node.
     pub nodes: Vec<NodeStatus>,
 }
 
-/// What is known of a node's program.
+/// What is known about a node's release.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeStatus {
     /// The node.
     pub node: NodeId,
-    /// Whose it is.
+    /// Its organisation.
     pub org: OrgId,
-    /// Which release it runs, by its own word; none if it was not there since this node has started.
+    /// The release that it reports. `None` if we have not heard from it since this node started.
     pub about: Option<About>,
     /// Whether there is a link to it now.
     pub is_there: bool,
-    /// Newer rules do not wait for it: an operator has said so here.
+    /// Whether this node's operator has said not to wait for it.
     pub is_left_out: bool,
 }
 
 /// Why a node cannot be left out.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LeaveOutError {
-    /// It is none of the network's.
+    /// It is not in the network.
     #[error("there is no node {0} in the network")]
     Unknown(NodeId),
-    /// There is nothing to wait for.
+    /// There are no newer rules to wait for.
     #[error("rules {0} are in force already, and this node's program knows no newer ones")]
     InForce(Rules),
-    /// It does not hold anything back.
+    /// It already supports the newer rules.
     #[error("node {0} knows the newer rules: they do not wait for it")]
     Knows(NodeId),
-    /// It takes part.
+    /// It is connected.
     #[error("node {0} is there: its organisation has to upgrade it")]
     IsThere(NodeId),
-    /// Too few would be left.
-    #[error("{known} of the nodes that order the system ledger know rules {rules}, and {needed} have to")]
+    /// Too few nodes would be left for a quorum.
+    #[error("only {known} of the nodes that order the system ledger know rules {rules}, and {needed} are needed")]
     NoQuorum {
         /// The newer rules.
         rules: Rules,
-        /// How many know them.
+        /// How many support them.
         known: usize,
-        /// How many it takes.
+        /// How many are needed.
         needed: usize,
     },
 }
 
 impl RulesStatus {
-    /// The newest rules that all nodes know, but for those that were left out.
+    /// The newest rules that all nodes support, not counting those that were left out.
     fn known_to_all(&self) -> Rules {
         let counted = self.nodes.iter().filter(|node| !node.is_left_out);
         let known = counted.map(|node| node.about.as_ref().map_or(Rules::FIRST, |about| about.rules));
         known.fold(self.newest, Rules::min)
     }
 
-    /// The nodes that have to be upgraded: newer rules wait for them, or they are too old for those in force. One that is there and has
-    /// not said yet what it knows is none of them.
+    /// The nodes that must be upgraded, because newer rules wait for them or they are too old for the current ones. A
+    /// connected node that has not reported its release yet is not included.
     pub fn outdated(&self) -> impl Iterator<Item = &NodeStatus> {
         let is_away = |node: &NodeStatus| self.in_force < self.newest && !node.is_there;
         self.nodes.iter().filter(move |node| match &node.about {
@@ -107,7 +108,7 @@ impl Shared {
         }
     }
 
-    /// The rules that a ledger should follow by now.
+    /// The rules that a ledger should now follow.
     pub(super) fn wanted_rules(&self, system: &SystemState, ledger: LedgerId) -> Rules {
         #[cfg(feature = "misbehave")]
         if let Some(foreseen) = crate::misbehave::foreseen_rules() {
@@ -116,7 +117,7 @@ impl Shared {
         if ledger == LedgerId::SYSTEM { self.rules_status().known_to_all() } else { system.rules() }
     }
 
-    /// A peer's link is new. Whoever was left out because it was away counts again.
+    /// A peer has connected. If it was left out for being away, it counts again.
     pub(super) fn count_again(&self, peer: NodeId) {
         if self.left_out.lock().remove(&peer) {
             self.system_changed.send_modify(|version| *version += 1);
@@ -151,7 +152,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Logs which rules are in force, and who keeps newer ones from that, when it changes.
+    /// Logs changes in the rules in force, and in the nodes that hold back newer ones.
     pub(super) fn report_rules(&self, (in_force, told): &mut (Rules, Vec<String>)) {
         let status = self.rules_status();
         if status.in_force > *in_force {

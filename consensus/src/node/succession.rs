@@ -1,11 +1,11 @@
-//! Who is to order each ledger next, and who may speak on it: its replicas vote for what follows from the system ledger.
+//! Votes for each ledger's next replicas, origins and rules, so that they match the system ledger.
 //!
 //! ```text
 //! the owner wants other nodes; or an organisation has joined, changed or left; or all know newer [rules](super::rules)
 //!     -> the nodes that are to order the ledger learn it -> a quorum of them has it
 //!     -> each replica votes for them on the ledger itself -> a quorum's votes end the epoch
 //! ```
-//! So a ledger never goes to nodes that are not there, and does not stand still while they copy.
+//! So a ledger never moves to nodes that are down, and keeps running while they copy it.
 
 use super::{Running, Shared};
 use crate::peers::Service;
@@ -20,12 +20,12 @@ use waybill_ledger::epochs::may_follow;
 use waybill_types::membership::quorum;
 use waybill_types::{Codec, Height, LedgerId, Member, Membership, NodeId, Reconfiguration, Transaction};
 
-/// How soon to look again whether the wanted nodes are ready.
+/// How often to check whether the wanted nodes are ready.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_secs(2);
-/// Ledgers whose wanted nodes are asked at a time.
+/// How many ledgers are checked concurrently.
 const LOOKS_AT_A_TIME: usize = 32;
-/// Who lacks no more blocks than this has caught up: more come while it is asked.
+/// A node that lacks at most this many blocks counts as caught up, since more arrive while we ask.
 const LAG_MAX: Height = 1024;
 
 /// Votes until the node stops.
@@ -38,7 +38,7 @@ pub(super) async fn follow(shared: Arc<Shared>) {
         releases.borrow_and_update();
         shared.report_rules(&mut told);
         let system = shared.global.system();
-        // Where a node is away, each look takes a while.
+        // Run these concurrently: each check is slow if a node is away.
         let looks = shared.unsettled(&system).into_iter().map(|replica| shared.vote(&system, replica));
         let looks = stream::iter(looks).buffer_unordered(LOOKS_AT_A_TIME);
         let under_way = looks.fold(false, |some, one| async move { some || one }).await || shared.has_unstarted();
@@ -52,22 +52,23 @@ pub(super) async fn follow(shared: Arc<Shared>) {
 }
 
 impl Shared {
-    /// The replicas of ledgers that may need another epoch: where nobody has joined, changed or left, what was moved and what
-    /// follows older rules.
+    /// The replicas of ledgers that may need a new epoch. If the roster has never changed, these are only the moved
+    /// ledgers and those on older rules.
     fn unsettled(&self, system: &SystemState) -> Vec<ReplicaHandle> {
         let all = self.replicas.iter().map(|running| running.handle.clone());
         if system.roster().revision() > 0 {
             return all.collect();
         }
         let moved: BTreeSet<LedgerId> = system.moves().map(|(ledger, _)| ledger).collect();
-        // Before its first block a ledger does not say its rules.
+        // A ledger's rules are unknown before its first block.
         let newest = |replica: &ReplicaHandle| {
             replica.reader.rules().is_some_and(|rules| rules >= self.wanted_rules(system, replica.ledger))
         };
         all.filter(|replica| moved.contains(&replica.ledger) || !newest(replica)).collect()
     }
 
-    /// As one of a ledger's replicas: votes for what is to follow, if that is ready. True as long as it has not begun.
+    /// Votes for the ledger's next epoch if we are a replica and the new members are ready. Returns true while that
+    /// epoch has not started.
     async fn vote(&self, system: &SystemState, replica: ReplicaHandle) -> bool {
         let current = replica.membership();
         let Some(members) = system.successors(replica.ledger, &current) else { return false };
@@ -78,14 +79,15 @@ impl Shared {
         }
         let Some(rules) = replica.reader.rules() else { return true };
         let wanted = self.wanted_rules(system, replica.ledger);
-        // They get an epoch of their own: replicas may not agree yet on who knows them, and members must change all the same.
+        // New rules get their own epoch. Replicas may not yet agree on who supports them, and that must not block a
+        // change of members.
         if there && rules < wanted {
             left.push(wanted.as_node());
             there = false;
         }
         let membership = Membership { epoch: current.epoch + 1, members };
         if !may_follow(&current, &membership) {
-            // The ledger would reject the vote, as where there are ten replicas.
+            // The ledger would reject the vote, for example with ten replicas.
             return false;
         }
         let next = Reconfiguration { membership, origins, left };
@@ -95,25 +97,26 @@ impl Shared {
         if there && voted.is_none_or(|voted| voted == next) {
             return false;
         }
-        // Back where it is, with votes for elsewhere on the ledger: these must not be the beginning of a quorum's.
+        // If the ledger is to stay where it is, vote for that too, so that earlier votes to move it cannot later form a
+        // quorum.
         if there || self.are_ready(&replica, &next.membership.members).await {
             self.submit_vote(&replica, next);
         }
         true
     }
 
-    /// A vote that is on its way or recorded is not given again in this run.
+    /// Submits a vote, unless we have already submitted the same one since this node started.
     fn submit_vote(&self, replica: &ReplicaHandle, next: Reconfiguration) {
         let Some(running) = self.replicas.get(&replica.ledger) else { return };
         let mut voted = running.voted.lock();
-        // Whoever waits for the outcome sees the next epoch begin.
+        // We do not wait for the outcome: it shows when the next epoch starts.
         if voted.as_ref() != Some(&next) && replica.submit(Transaction::Reconfigure(next.clone())).is_ok() {
-            tracing::info!(ledger = %replica.ledger, epoch = next.membership.epoch, "votes for the next epoch");
+            tracing::info!(ledger = %replica.ledger, epoch = next.membership.epoch, "voting for the next epoch");
             *voted = Some(next);
         }
     }
 
-    /// Whether a quorum of these nodes has the ledger, as far as we have.
+    /// Whether a quorum of these nodes has caught up with our copy of the ledger.
     async fn are_ready(&self, replica: &ReplicaHandle, members: &[Member]) -> bool {
         let Some(peers) = self.peers.get() else { return false };
         let least = replica.progress().borrow().executed.saturating_sub(LAG_MAX).max(1);
@@ -126,10 +129,10 @@ impl Shared {
     }
 }
 
-/// Who may speak on a ledger from its next epoch on and may not now, and who may no more: those that are in the network may.
+/// The origins to add and to remove in the next epoch, so that exactly the network's nodes may submit.
 fn new_origins(system: &SystemState, replica: &ReplicaHandle, members: &[Member]) -> (Vec<Member>, Vec<NodeId>) {
     let Some(config) = replica.reader.config() else { return (Vec::new(), Vec::new()) };
-    // A replica that is gone stays one where nobody can take its place.
+    // A node that has left stays a replica if no other can take its place.
     let wanted = system.roster().members().iter().chain(members);
     let wanted: BTreeMap<NodeId, &Member> = wanted.map(|member| (member.node, member)).collect();
     let known = replica.reader.terms().origins(&config.origins);

@@ -1,4 +1,4 @@
-//! Which release a node runs: it says so itself, and is asked whenever the link to it is new.
+//! The release that each node runs. We ask a peer each time the link to it is established.
 
 use super::protocol::{Protocol, Service};
 use super::{CallError, Peers};
@@ -7,27 +7,27 @@ use std::time::Duration;
 use waybill_types::codec::Reader;
 use waybill_types::{Codec, DecodeError, NodeId, Rules};
 
-/// What a node says of the program that it runs. Nobody can check it: a node of another organisation may claim anything.
+/// What a node reports about its release. This cannot be verified: a node of another organisation may claim anything.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct About {
-    /// The release. Another node chooses this text itself: up to 64 characters of printable ASCII, without spaces.
+    /// The release. Untrusted text from the peer: up to 64 characters of printable ASCII, without spaces.
     pub program: String,
-    /// The newest rules that the program knows.
+    /// The newest rules that it supports.
     pub rules: Rules,
 }
 
 const PROGRAM_BYTES_MAX: usize = 64;
-/// The longest that one question waits for its answer.
+/// The longest timeout for one request.
 const PATIENCE_MAX: Duration = Duration::from_secs(60);
 
 impl About {
-    /// What this node says of itself.
+    /// What this node reports about itself.
     pub fn this_program() -> Self {
         // All crates have the version of the release.
         About { program: env!("CARGO_PKG_VERSION").into(), rules: Rules::NEWEST }
     }
 
-    /// The release whose nodes cannot be asked.
+    /// Release 0.1, which does not have this call.
     pub fn first_release() -> Self {
         About { program: "0.1".into(), rules: Rules::FIRST }
     }
@@ -39,10 +39,10 @@ impl About {
         answer.into()
     }
 
-    /// Later releases may append fields: what follows those that we know is ignored.
+    /// Decodes an answer. Trailing bytes are ignored, since later releases may append fields.
     pub(super) fn from_answer(answer: Bytes) -> Result<Self, DecodeError> {
         let mut input = Reader::new(answer);
-        // Checked before it is copied: an answer may be as long as a frame.
+        // Check the length before copying: an answer can be as long as a frame.
         let program = Bytes::decode(&mut input)?;
         if program.len() > PROGRAM_BYTES_MAX || !program.iter().all(u8::is_ascii_graphic) {
             return Err(DecodeError::Invalid("a release is up to 64 characters of printable ASCII"));
@@ -52,7 +52,7 @@ impl About {
     }
 }
 
-/// Notes which release a peer runs, after the link to it has come up.
+/// Records which release a peer runs, once the link to it is up.
 pub(super) async fn learn(peers: &Peers, node: NodeId, protocol: Protocol) {
     let about = if protocol < Service::About.since() { Some(About::first_release()) } else { ask(peers, node).await };
     if let (Some(about), Some(link)) = (about, peers.shared.link(node))
@@ -63,8 +63,8 @@ pub(super) async fn learn(peers: &Peers, node: NodeId, protocol: Protocol) {
     }
 }
 
-/// Asks until there is an answer: one that was under way is lost if the peer's own link to us breaks. While that link does not
-/// stand, each question keeps one of the peer's [`calls_per_peer`](super::Limits::calls_per_peer) busy, so they must be few.
+/// Retries until there is an answer, since one in flight is lost if the peer's link to us breaks. While that link is
+/// down, each request occupies one of the peer's [`calls_per_peer`](super::Limits::calls_per_peer), so we back off.
 async fn ask(peers: &Peers, node: NodeId) -> Option<About> {
     let mut patience = Duration::from_secs(5);
     loop {

@@ -1,4 +1,4 @@
-//! Links follow the directory: one towards each node that it has, which rests on what it says of the node.
+//! Keeps one outgoing link to each node in the directory, and restarts it when the node's entry changes.
 
 use super::outbound::{Dialler, Outbound};
 use super::{Handler, Limits, Peers, Shared, stopped};
@@ -8,14 +8,14 @@ use tokio::sync::watch;
 use waybill_ledger::identity::{Directory, Identity, LinkTarget};
 use waybill_types::NodeId;
 
-/// Opens and ends the links that we dial.
+/// Opens and closes the outgoing links.
 pub(super) struct Follower {
     shared: Arc<Shared>,
     identity: Arc<Identity>,
     directory: Arc<Directory>,
     limits: Limits,
     handler: Arc<dyn Handler>,
-    /// A link ends when it is dropped here.
+    /// Removing an entry closes its link.
     link_targets: BTreeMap<NodeId, watch::Sender<LinkTarget>>,
 }
 
@@ -40,14 +40,14 @@ impl Follower {
         }
     }
 
-    /// Brings the links to what the directory says now.
+    /// Updates the links to match the directory.
     pub(super) fn follow(&mut self) {
         let mut listed = self.directory.link_targets();
         listed.remove(&self.identity.node);
         self.link_targets.retain(|node, _| {
             let stays = listed.contains_key(node);
             if !stays {
-                tracing::info!(peer = %node, "the node is no longer in the network: its links end");
+                tracing::info!(peer = %node, "the node is no longer in the network: closing its links");
             }
             stays
         });
@@ -69,7 +69,7 @@ impl Follower {
         let (link, queue) = Outbound::new(node, self.limits.queue_bytes);
         let (sender, target) = watch::channel(target);
         self.link_targets.insert(node, sender);
-        // Before anybody dials: the dialler looks for it.
+        // Insert it before spawning the dialler, which looks it up.
         self.shared.outbound.write().insert(node, Arc::new(link));
         let (identity, directory, handler) = (self.identity.clone(), self.directory.clone(), self.handler.clone());
         let peers = Peers { shared: self.shared.clone() };

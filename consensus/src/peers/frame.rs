@@ -3,7 +3,8 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use waybill_types::{ClusterId, Digest};
 
-/// One frame. A call has the number of a [`Service`](super::Service), or of one that only later releases know.
+/// One frame. A call carries the number of a [`Service`](super::Service), which may be one that only later releases
+/// know.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Frame {
     Message { cluster: ClusterId, message: Bytes },
@@ -11,7 +12,7 @@ pub(super) enum Frame {
     Answer { id: u64, answer: Bytes },
 }
 
-/// Why bytes are not frames.
+/// Why bytes are not a valid frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum FrameError {
     #[error("a frame of {0} bytes is above the limit")]
@@ -23,7 +24,7 @@ pub(super) enum FrameError {
 }
 
 const LENGTH_BYTES: usize = 4;
-/// From this size on a frame shares the memory of the buffer that it came in.
+/// Frames of at least this size share the read buffer's memory instead of being copied.
 const SHARED_BYTES_MIN: usize = 128 << 10;
 
 impl Frame {
@@ -71,13 +72,13 @@ impl Frame {
             return Err(FrameError::TooLong(length));
         }
         if buffer.len() < LENGTH_BYTES + length {
-            // What a frame says of its length is only a claim: the buffer grows with what has come.
+            // The length is untrusted, so grow the buffer only in proportion to what has arrived.
             let missing = LENGTH_BYTES + length - buffer.len();
             buffer.reserve(missing.min(buffer.len().max(SHARED_BYTES_MIN)));
             return Ok(None);
         }
         buffer.advance(LENGTH_BYTES);
-        // Replicas keep messages for a while: a small one must not keep the buffer alive that it was read into.
+        // Copy small frames. Replicas hold on to messages, and a small one must not keep the whole read buffer alive.
         let content = if length < SHARED_BYTES_MIN {
             let content = Bytes::copy_from_slice(&buffer[..length]);
             buffer.advance(length);

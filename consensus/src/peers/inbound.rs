@@ -1,12 +1,13 @@
-//! The links that peers dial: who it is, then frames to the handler.
+//! Incoming links: authenticates the peer, then passes its frames to the handler.
 //!
-//! A stranger costs a handshake of limited time, and of those there are only so many: more, and the oldest goes, so that
-//! nobody who dawdles keeps others out. A peer costs one link, the newest that it has dialled, and [`Rooms`].
+//! An unauthenticated connection costs one handshake, with a time limit. Their number is limited too, and the oldest is
+//! dropped first, so slow clients cannot lock others out. An authenticated peer costs one link, its newest, and its
+//! share of memory ([`PeerBudget`]).
 
 use super::frame::Frame;
 use super::protocol::Protocol;
-use super::room::{QueuePermit, Rooms};
-use super::{About, Handler, Limits, REFUSAL_INTERVAL, Service, Shared, Tasks, WELCOME, stopped, take_leave};
+use super::room::{PeerBudget, QueuePermit};
+use super::{About, Handler, Limits, REFUSAL_INTERVAL, Service, Shared, Tasks, WELCOME, linger, stopped};
 use bytes::{Bytes, BytesMut};
 use std::collections::VecDeque;
 use std::collections::btree_map::{BTreeMap, Entry};
@@ -27,11 +28,11 @@ use waybill_types::NodeId;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const READ_BYTES: usize = 256 << 10;
-/// With less room than this in the buffer it is moved or made anew.
+/// The read buffer is compacted or reallocated when it has less free space than this.
 const READ_BYTES_MIN: usize = 16 << 10;
-/// Connections whose handshake is not done yet: strangers cost no more than this.
+/// The maximum number of unfinished handshakes, which bounds the cost of unauthenticated connections.
 const HANDSHAKES_MAX: usize = 256;
-/// Lines in the log about links that were refused or broke: one in this time.
+/// At most one log line about refused or broken links is written per interval.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Accepts links.
@@ -39,35 +40,35 @@ pub(super) struct Acceptor {
     pub(super) shared: Arc<Shared>,
     pub(super) identity: Arc<Identity>,
     pub(super) directory: Arc<Directory>,
-    /// Of the directory.
+    /// Signals changes to the directory.
     pub(super) changed: watch::Receiver<()>,
     pub(super) limits: Limits,
     pub(super) handler: Arc<dyn Handler>,
 }
 
-/// A peer that has shown who it is, and where it comes from.
-type Guest = (Admitted, TlsStream<TcpStream>, SocketAddr);
+/// An authenticated peer, its stream and its address.
+type Authenticated = (Admitted, TlsStream<TcpStream>, SocketAddr);
 
-/// What has come from a peer, and what of it waits, since the node started.
+/// Statistics of one peer's incoming links since this node started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Received {
     /// How many links it has dialled. Only the newest is read.
     pub links: u64,
-    /// How many of them are read now: one, or none.
+    /// How many of them are being read now: one or none.
     pub links_open: u64,
-    /// How much of its messages and calls waits in this node now.
+    /// The size of its messages and calls that are queued in this node now.
     pub waiting_bytes: usize,
-    /// The most that ever waited.
+    /// The highest value of `waiting_bytes` so far.
     pub waiting_bytes_max: usize,
 }
 
-/// What one peer has here, whatever link it comes by.
+/// One peer's state, shared by all its incoming links.
 pub(super) struct Dialled {
-    rooms: Rooms,
+    rooms: PeerBudget,
     calls: Arc<Semaphore>,
     /// Counts its links.
     links: watch::Sender<u64>,
-    /// Whose holder is being read.
+    /// Held by the link that is being read.
     turn: Mutex<()>,
     links_open: AtomicU64,
 }
@@ -88,13 +89,13 @@ impl Drop for Open<'_> {
     }
 }
 
-/// Why somebody at an address has no link, or no longer.
+/// The address of a connection, and why it was refused or closed.
 type Ended = (SocketAddr, HandshakeError);
 
 impl Acceptor {
     pub(super) async fn drive(self, listener: TcpListener, mut stop: watch::Receiver<bool>) {
         let this = Arc::new(self);
-        let (mut handshakes, mut pending) = (JoinSet::<Result<Guest, Ended>>::new(), VecDeque::new());
+        let (mut handshakes, mut pending) = (JoinSet::<Result<Authenticated, Ended>>::new(), VecDeque::new());
         let mut links = JoinSet::<Result<(), Ended>>::new();
         let mut reports = Reports::default();
         loop {
@@ -113,7 +114,7 @@ impl Acceptor {
                 Some(greeted) = handshakes.join_next() => match greeted {
                     Ok(Ok(guest)) => drop(links.spawn(this.clone().serve(guest))),
                     Ok(Err((address, error))) => reports.refused(Some(address), &error),
-                    // It had to make room.
+                    // It was aborted to make room for a newer one.
                     Err(_) => reports.refused(None, &io::Error::from(io::ErrorKind::ResourceBusy).into()),
                 },
                 Some(ended) = links.join_next() => if let Ok(Err((address, error))) = ended {
@@ -121,11 +122,11 @@ impl Acceptor {
                 },
             }
         }
-        // Handshakes and links end with their sets.
+        // Dropping the join sets aborts all handshakes and links.
     }
 
-    /// Asks who it is, for a limited time.
-    async fn greet(&self, stream: TcpStream, address: SocketAddr) -> Result<Guest, HandshakeError> {
+    /// Performs the handshake, with a time limit, and identifies the peer.
+    async fn greet(&self, stream: TcpStream, address: SocketAddr) -> Result<Authenticated, HandshakeError> {
         stream.set_nodelay(true)?;
         let tls = self.directory.server_config(&self.identity).map_err(io::Error::other)?;
         let accepting = TlsAcceptor::from(Protocol::accept(&tls.config)).accept(stream).into_fallible();
@@ -136,14 +137,14 @@ impl Acceptor {
                 Ok((admitted, stream, address))
             }
             Err((error, stream)) => {
-                take_leave(stream).await;
+                linger(stream).await;
                 Err(tls.explain(error))
             }
         }
     }
 
-    /// Reads a peer's link until it breaks, the peer has dialled another, or it is not that peer's any more.
-    async fn serve(self: Arc<Self>, (admitted, stream, address): Guest) -> Result<(), Ended> {
+    /// Reads a peer's link until it breaks, the peer dials a new one, or its certificate is no longer accepted.
+    async fn serve(self: Arc<Self>, (admitted, stream, address): Authenticated) -> Result<(), Ended> {
         let peer = &admitted.peer;
         let dialled =
             self.shared.dialled.entry(peer.node).or_insert_with(|| Arc::new(Dialled::new(&self.limits))).clone();
@@ -155,9 +156,9 @@ impl Acceptor {
         });
         let ended = tokio::select! {
             _ = links.wait_for(|newest| *newest > number) => Ok(()),
-            refusal = self.disowned(&admitted) => Err(refusal.into()),
+            refusal = self.until_refused(&admitted) => Err(refusal.into()),
             read = async {
-                // The older one gives its turn back when it has seen that it is not the newest.
+                // The previous link releases the lock once it sees that it has been replaced.
                 let _turn = dialled.turn.lock().await;
                 let _open = Open::new(&dialled.links_open);
                 self.read(peer, &dialled, stream).await
@@ -166,8 +167,8 @@ impl Acceptor {
         ended.map_err(|error| (address, error))
     }
 
-    /// Returns when the peer would be refused now for what it has shown.
-    async fn disowned(&self, admitted: &Admitted) -> Refusal {
+    /// Returns once the peer's certificate is no longer accepted.
+    async fn until_refused(&self, admitted: &Admitted) -> Refusal {
         let mut changed = self.changed.clone();
         loop {
             if let Err(refusal) = self.directory.still_admits(admitted) {
@@ -219,7 +220,7 @@ impl Acceptor {
         }
     }
 
-    /// Only who was asked can answer.
+    /// Only the node that was asked may answer.
     fn on_answer(&self, from: NodeId, id: u64, answer: Bytes) {
         if let Some((_, (_, waiting))) = self.shared.calls.remove_if(&id, |_, (asked, _)| *asked == from) {
             // The caller may have given up.
@@ -236,13 +237,14 @@ impl Acceptor {
             // The peer runs a later release.
             None => None,
         };
-        // An empty answer says that there is none, so that the caller need not wait: a service's answers are never empty.
+        // An empty answer means a refusal, so that the caller need not wait for a timeout. Real answers are never
+        // empty.
         let frame = Frame::Answer { id, answer: answer.unwrap_or_default() };
         if frame.wire_bytes() > self.limits.frame_bytes {
-            // The peer would close the link, and votes come by it as well.
-            tracing::warn!(peer = %node, ?service, bytes = frame.wire_bytes(), "an answer is too large to be given");
+            // The peer would close the link, which also carries votes.
+            tracing::warn!(peer = %node, ?service, bytes = frame.wire_bytes(), "an answer is too large to send");
         } else if let Some(link) = self.shared.link(node) {
-            // The asker's link may stand before ours does. This wait ends with the asker's link.
+            // The caller's link may be up before ours. This wait is cancelled if the caller's link closes.
             link.connected().await;
             link.queue(frame);
         }
@@ -253,7 +255,7 @@ impl Dialled {
     fn new(limits: &Limits) -> Self {
         let calls = Arc::new(Semaphore::new(limits.calls_per_peer));
         Dialled {
-            rooms: Rooms::new(limits.inbound_bytes),
+            rooms: PeerBudget::new(limits.inbound_bytes),
             calls,
             links: watch::Sender::new(0),
             turn: Mutex::new(()),
@@ -271,7 +273,8 @@ impl Dialled {
     }
 }
 
-/// Ends the oldest handshake if there are too many. A correct peer's takes milliseconds and is not among them.
+/// Aborts the oldest handshake if there are too many. A correct peer's takes milliseconds, so it will not be the
+/// oldest.
 fn make_room(pending: &mut VecDeque<AbortHandle>) {
     if pending.len() >= HANDSHAKES_MAX {
         pending.retain(|handshake| !handshake.is_finished());
@@ -283,13 +286,13 @@ fn make_room(pending: &mut VecDeque<AbortHandle>) {
     }
 }
 
-/// Tells of links that were refused or broke, at a limited rate: whoever causes them must not fill the log.
+/// Logs refused and broken links at a limited rate, so that whoever causes them cannot flood the log.
 #[derive(Default)]
 struct Reports {
     last_at: Option<Instant>,
     untold: u64,
-    /// What somebody has to mend, and when it was said last. It is not to go unheard among strangers. There are a few kinds of
-    /// it for each node of the directory.
+    /// Refusals that an operator has to fix, and when each was last logged. They are limited separately so that noise
+    /// from strangers cannot hide them. There are only a few kinds per node of the directory.
     refusals: BTreeMap<String, Instant>,
 }
 
@@ -301,7 +304,7 @@ impl Reports {
             HandshakeError::Refused(Refusal::UnknownIssuer) | HandshakeError::Broken(_) => None,
             HandshakeError::Refused(refusal) => Some(format!("a node's link is refused: {refusal}")),
             HandshakeError::RefusedByPeer(complaint) => {
-                Some(format!("a node that dials refuses our certificate: {complaint}"))
+                Some(format!("an incoming peer refuses our certificate: {complaint}"))
             }
         };
         if let Some(refusal) = refusal {
@@ -314,7 +317,7 @@ impl Reports {
         }
         self.untold += 1;
         if self.last_at.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
-            tracing::info!(address, reason = %error, count = self.untold, "nodes' links were refused or broke; the last one's reason");
+            tracing::info!(address, reason = %error, count = self.untold, "incoming links were refused or broke; the reason is that of the last one");
             (self.last_at, self.untold) = (Some(Instant::now()), 0);
         }
     }

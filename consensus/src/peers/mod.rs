@@ -1,27 +1,29 @@
 //! Links between nodes: TCP, TLS 1.3 with certificates on both sides, length-delimited frames.
 //!
-//! Each node dials every other node and sends on the connection that it dialled; it reads from those that it accepted.
-//! All partitions share the link; whatever is queued for a peer when the writer gets to it leaves in one write.
-//! A queue that outgrows its limit costs the connection, not memory: after a reconnect the replicas exchange summaries.
+//! Each node dials every other node. It sends on the connections that it dialled, and reads from those that it
+//! accepted. All partitions share one link, and everything queued for a peer goes out in a single write. If a queue
+//! exceeds its limit, the connection is dropped rather than using more memory. After reconnecting, the replicas
+//! exchange their status to recover what was lost.
 //!
-//! Links follow the [`Directory`] while it changes: to and from whoever joins, to new addresses, and no longer to or from who
-//! has left or has another key. Who refuses a link says why in its log, and so does who is refused.
+//! Links follow changes in the [`Directory`]: they open for nodes that join, move to new addresses, and close for nodes
+//! that leave or change their key. When a link is refused, both ends log the reason.
 //!
 //! # Nodes of different releases
-//! Each organisation upgrades on a day of its own. The TLS handshake of a link agrees on what both of its ends understand
-//! (`protocol`), and [`Peers::call`] sends no call that the other node would not. A node asks each peer which release it runs
-//! whenever the link to it is new: [`Peers::about`].
+//! Organisations upgrade independently. A link's TLS handshake negotiates a version that both ends support
+//! (`protocol`), and [`Peers::call`] never sends a call that the other node would not understand. Each time a link is
+//! established, a node asks the peer which release it runs: [`Peers::about`].
 //!
 //! # What one peer can cost
-//! | what | at most |
+//! | resource | limit |
 //! |---|---|
-//! | waits for it, or is being written to it | [`Limits::queue_bytes`]; beyond it its link starts over |
-//! | of its messages and calls waits in this node | [`Limits::inbound_bytes`], over all partitions; beyond it its link is not read |
-//! | of a frame that is not whole yet | [`Limits::frame_bytes`], as far as it has come, on its one link |
-//! | answers under way | [`Limits::calls_per_peer`], each below a frame |
-//! | another peer's message waits behind its flood | for one of its messages (`replica::inbox`) |
+//! | data queued for it or being written to it | [`Limits::queue_bytes`]; beyond that, its link is reset |
+//! | its messages and calls queued in this node | [`Limits::inbound_bytes`] across all partitions; beyond that, we stop reading its link |
+//! | a partly received frame | [`Limits::frame_bytes`], on its one link, allocated as the data arrives |
+//! | answers in progress | [`Limits::calls_per_peer`], each smaller than a frame |
+//! | delay of another peer's message during its flood | one of its messages (`replica::inbox`) |
 //!
-//! Whoever has not shown a certificate yet costs a handshake of five seconds, of 256; the oldest makes room.
+//! An unauthenticated connection costs one of 256 handshake slots, for up to five seconds. When all are taken, the
+//! oldest is dropped.
 
 mod about;
 mod follow;
@@ -60,14 +62,14 @@ use tokio::task::JoinSet;
 use waybill_ledger::identity::{Directory, Identity, IdentityError, Peer};
 use waybill_types::{ClusterId, NodeId};
 
-/// What waits for frames from other nodes.
+/// Receives messages and calls from other nodes.
 pub trait Handler: Send + Sync + 'static {
-    /// Takes a PBFT message of `from` for a cluster. Its `room` is held as long as the message waits: it is what bounds how
-    /// much of one peer's can wait in this node.
+    /// Handles a PBFT message from `from` for a cluster. Hold `room` for as long as the message is queued: it bounds
+    /// how much one peer can have queued in this node.
     fn on_message(&self, from: NodeId, cluster: ClusterId, message: Bytes, room: QueuePermit);
-    /// Answers a call; none means that this node cannot. [`Service::About`] does not come here.
+    /// Answers a call, or returns `None` if this node cannot. Never called for [`Service::About`].
     fn on_call(&self, from: Peer, service: Service, request: Bytes) -> BoxFuture<'_, Option<Bytes>>;
-    /// The link towards `peer` is new: what was sent before may be lost.
+    /// The link to `peer` has been established. Anything sent earlier may have been lost.
     fn on_connected(&self, peer: NodeId);
 }
 
@@ -79,9 +81,10 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 pub struct Limits {
     /// The largest frame; a longer one closes the link.
     pub frame_bytes: usize,
-    /// How much may wait for one peer before its connection is given up.
+    /// How much may be queued for one peer before its connection is dropped.
     pub queue_bytes: usize,
-    /// How much of one peer's may wait in this node, over all its partitions and calls; then its link is read no further.
+    /// How much from one peer may be queued in this node, across all partitions and calls. Beyond that, we stop reading
+    /// its link.
     pub inbound_bytes: usize,
     /// How many calls of one peer are answered at a time.
     pub calls_per_peer: usize,
@@ -96,13 +99,13 @@ impl Default for Limits {
 /// Why a call got no answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// The node is not in the directory, or is ourselves.
+    /// The node is not in the directory, or is this node.
     #[error("there is no link to this node")]
     NoLink,
-    /// No answer came in time, the link broke, or it does not stand.
+    /// The call timed out, or the link broke or is down.
     #[error("the node did not answer")]
     NoAnswer,
-    /// The node has nothing to answer with, or its release does not know the service.
+    /// The node has no answer, or its release does not support the service.
     #[error("the node cannot answer this")]
     Refused,
 }
@@ -117,17 +120,17 @@ pub(crate) struct Shared {
     me: NodeId,
     /// Locked for writing only when nodes join or leave.
     outbound: RwLock<BTreeMap<NodeId, Arc<Outbound>>>,
-    /// Who was asked, and who waits for the answer.
+    /// Pending calls: the node that was asked, and the waiting caller.
     calls: DashMap<u64, (NodeId, oneshot::Sender<Bytes>)>,
     next_call: AtomicU64,
-    /// By peers that have dialled since they are in the directory.
+    /// The peers that have dialled us since they were added to the directory.
     dialled: DashMap<NodeId, Arc<inbound::Dialled>>,
     about_changed: watch::Sender<()>,
     stop: watch::Sender<bool>,
 }
 
 impl Peers {
-    /// Opens the links: dials every other node of the directory, over and over, and accepts on `listener`.
+    /// Starts the links: keeps dialling every other node in the directory, and accepts connections on `listener`.
     pub fn start(
         identity: Arc<Identity>,
         directory: Arc<Directory>,
@@ -135,7 +138,7 @@ impl Peers {
         limits: Limits,
         handler: Arc<dyn Handler>,
     ) -> Result<Self, IdentityError> {
-        // What no link would stand with is said now.
+        // Fail early if our own certificate could never work.
         directory.server_config(&identity)?;
         let shared = Arc::new(Shared::new(identity.node));
         let (changes, changed) = watch::channel(());
@@ -148,8 +151,8 @@ impl Peers {
         Ok(Peers { shared })
     }
 
-    /// Queues a PBFT message. Never waits; without a link the message is dropped, and the peer learns what it missed
-    /// when the link is back.
+    /// Queues a PBFT message without blocking. If the link is down the message is dropped, and the peer learns what it
+    /// missed after reconnecting.
     pub fn send(&self, to: NodeId, cluster: ClusterId, message: Bytes) {
         if let Some(link) = self.shared.outbound.read().get(&to) {
             link.queue(Frame::Message { cluster, message });
@@ -170,7 +173,7 @@ impl Peers {
         }
         let id = self.shared.next_call.fetch_add(1, Ordering::Relaxed);
         let (answer, answered) = oneshot::channel();
-        // Whoever waits for what was lost with its link would, for that time, not ask again.
+        // Stop waiting if the link breaks, so that the caller can retry without waiting for the timeout.
         let lost = link.end();
         let _registered = Registered { calls: &self.shared.calls, id };
         self.shared.calls.insert(id, (to, answer));
@@ -190,7 +193,7 @@ impl Peers {
         self.shared.me
     }
 
-    /// Which peers the link towards stands now.
+    /// The peers whose outgoing link is up.
     pub fn connected(&self) -> Vec<NodeId> {
         let links = self.shared.outbound.read();
         links.iter().filter(|(_, link)| link.is_connected()).map(|(node, _)| *node).collect()
@@ -207,17 +210,17 @@ impl Peers {
         if node == self.me() { Some(About::this_program()) } else { self.shared.link(node)?.about() }
     }
 
-    /// Changes when [`about`](Self::about) does for some node in the directory.
+    /// Signals when [`about`](Self::about) changes for any node in the directory.
     pub fn about_changed(&self) -> watch::Receiver<()> {
         self.shared.about_changed.subscribe()
     }
 
-    /// What has gone over the link towards a node, and what waits for it.
+    /// Statistics of the outgoing link to a node.
     pub fn traffic(&self, to: NodeId) -> Option<Traffic> {
         self.shared.link(to).map(|link| link.traffic())
     }
 
-    /// What has come from a node, if it has ever dialled.
+    /// Statistics of the incoming links from a node, if it has ever dialled us.
     pub fn received(&self, from: NodeId) -> Option<Received> {
         self.shared.dialled.get(&from).map(|dialled| dialled.received())
     }
@@ -246,7 +249,7 @@ impl Shared {
     }
 }
 
-/// Takes a call off the table when its caller stops waiting, whatever the reason.
+/// Removes a pending call when its caller stops waiting, for whatever reason.
 struct Registered<'a> {
     calls: &'a DashMap<u64, (NodeId, oneshot::Sender<Bytes>)>,
     id: u64,
@@ -258,7 +261,7 @@ impl Drop for Registered<'_> {
     }
 }
 
-/// Runs until `stop` says so; tasks spawned into the set end with it.
+/// Resolves when `stop` is set.
 async fn stopped(stop: &mut watch::Receiver<bool>) {
     // An error means that the sender is gone, which is as good as a stop.
     let _ = stop.wait_for(|stop| *stop).await;
@@ -266,22 +269,22 @@ async fn stopped(stop: &mut watch::Receiver<bool>) {
 
 type Tasks = JoinSet<()>;
 
-/// The only byte that comes on a link that we have dialled: the peer reads it. In TLS 1.3 we are done with the handshake
-/// before the peer has seen our certificate.
+/// The only byte that the accepting side sends: it confirms that the link was accepted. In TLS 1.3 the dialler finishes
+/// its handshake before the peer has checked its certificate.
 const WELCOME: u8 = 1;
 
-/// Somebody whose certificate has to be renewed tries again and again: one line in this time.
+/// A node whose certificate needs renewing keeps retrying, so log its refusal only once per interval.
 const REFUSAL_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Lets the peer read why a handshake has failed, for a limited time: with bytes left unread, a socket that is closed takes
-/// back what it has sent.
-async fn take_leave(mut stream: TcpStream) {
-    const FAREWELL: Duration = Duration::from_secs(1);
+/// Gives the peer a limited time to read why a handshake failed. Closing a socket with unread data resets the
+/// connection, which discards the alert that we sent.
+async fn linger(mut stream: TcpStream) {
+    const LINGER_MAX: Duration = Duration::from_secs(1);
     let mut rest = [0; 4096];
     let left = async {
-        // It is the peer's loss.
+        // A failure here only affects the peer.
         let _ = stream.shutdown().await;
         while stream.read(&mut rest).await.is_ok_and(|read| read > 0) {}
     };
-    let _ = tokio::time::timeout(FAREWELL, left).await;
+    let _ = tokio::time::timeout(LINGER_MAX, left).await;
 }

@@ -1,9 +1,9 @@
-//! The link that we dial: a bounded queue, and a writer that sends everything queued in one write.
+//! An outgoing link: a bounded queue, and a writer that sends everything queued in one write.
 
 use super::about::{self, About};
 use super::frame::Frame;
 use super::protocol::Protocol;
-use super::{Handler, Peers, REFUSAL_INTERVAL, WELCOME, take_leave};
+use super::{Handler, Peers, REFUSAL_INTERVAL, WELCOME, linger};
 use bytes::{Buf, BytesMut};
 use parking_lot::Mutex;
 use std::io;
@@ -20,38 +20,38 @@ use tokio_rustls::client::TlsStream;
 use waybill_ledger::identity::{Directory, HandshakeError, Identity, LinkTarget};
 use waybill_types::NodeId;
 
-/// One write takes at most about this much.
+/// The approximate size limit of one write.
 const WRITE_BYTES: usize = 1 << 20;
 const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 const REDIAL_FIRST: Duration = Duration::from_millis(50);
 const REDIAL_MAX: Duration = Duration::from_secs(2);
-/// A write that makes no progress for so long is the end of the link.
+/// The link is closed if a write makes no progress for this long.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
-/// What was sent and not confirmed by the peer's machine for so long is the end of the link. Left alone, TCP tries again after
-/// ever longer pauses: a machine that was cut off for a minute would then hear nothing for another. A peer that is too busy to
-/// read counts as silent, too, so it cannot be much less.
+/// The link is closed if sent data stays unacknowledged for this long. TCP's own backoff would leave a machine that was
+/// cut off for a minute waiting for another minute. A peer that is too busy to read also triggers this, so it cannot be
+/// much shorter.
 const SILENCE_MAX_MS: u32 = 5_000;
-/// What a queued frame takes besides its bytes.
+/// The memory overhead of a queued frame.
 const FRAME_BYTES: usize = 128;
 
-/// What has gone over a link, and what waits for it, since the node started.
+/// Statistics of an outgoing link since this node started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
     /// How often the link came up.
     pub connects: u64,
-    /// Frames handed to the system.
+    /// Frames written to the socket.
     pub frames: u64,
-    /// Writes that carried them: frames that wait together leave together.
+    /// The number of writes. Frames that are queued together share one.
     pub writes: u64,
-    /// Frames dropped because too much waited.
+    /// Frames dropped because the queue was full.
     pub dropped: u64,
-    /// What waits now, with what each frame takes in memory besides.
+    /// The current size of the queue, including each frame's overhead.
     pub queued_bytes: usize,
-    /// The most that ever waited.
+    /// The highest value of `queued_bytes` so far.
     pub queued_bytes_max: usize,
 }
 
-/// Our side of a queue towards one peer.
+/// The sending side of the queue for one peer.
 pub(super) struct Outbound {
     node: NodeId,
     frames: mpsc::UnboundedSender<Frame>,
@@ -62,20 +62,20 @@ pub(super) struct Outbound {
 pub(super) struct Queue {
     frames: mpsc::UnboundedReceiver<Frame>,
     state: Arc<State>,
-    /// Of the frames that have left the queue and are not written yet.
+    /// The size of the frames that have been dequeued but not yet written.
     writing_bytes: usize,
 }
 
-/// The channel itself has no bound: these bytes are it.
+/// State shared by both sides. The channel is unbounded, so `queued_bytes` enforces the limit.
 #[derive(Default)]
 struct State {
-    /// Of frames that are queued or being written.
+    /// The size of the frames that are queued or being written.
     queued_bytes: AtomicUsize,
     queued_bytes_max: AtomicUsize,
     queue_bytes_limit: usize,
-    /// What the link agreed on; none while it does not stand.
+    /// The negotiated protocol, or `None` while the link is down.
     protocol: watch::Sender<Option<Protocol>>,
-    /// The node's last answer. It outlives the link.
+    /// The release that the node last reported. Kept when the link goes down.
     about: Mutex<Option<About>>,
     overflowed: AtomicBool,
     overflow: Notify,
@@ -103,7 +103,7 @@ impl Outbound {
         (Outbound { node, frames: sender, state: state.clone() }, Queue { frames: receiver, state, writing_bytes: 0 })
     }
 
-    /// Queues a frame, or drops it: without a connection, or beyond the limit (then the connection goes as well).
+    /// Queues a frame. Drops it if the link is down, or if the queue is full, which also resets the link.
     pub(super) fn queue(&self, frame: Frame) {
         if !self.is_connected() {
             return;
@@ -116,7 +116,7 @@ impl Outbound {
             metrics::counter!("waybill_link_dropped_frames_total").increment(1);
             if !self.state.overflowed.swap(true, Ordering::Relaxed) {
                 self.state.overflow.notify_one();
-                tracing::warn!(peer = %self.node, queued_bytes, "the peer reads too slowly: its link starts over");
+                tracing::warn!(peer = %self.node, queued_bytes, "the peer reads too slowly: resetting its link");
             }
             return;
         }
@@ -133,7 +133,7 @@ impl Outbound {
         self.protocol().is_some()
     }
 
-    /// What the link agreed on, if it stands.
+    /// The negotiated protocol, if the link is up.
     pub(super) fn protocol(&self) -> Option<Protocol> {
         *self.state.protocol.borrow()
     }
@@ -143,19 +143,19 @@ impl Outbound {
         self.state.about.lock().clone()
     }
 
-    /// Notes which release the node runs. Whether that is new.
+    /// Records which release the node runs. Returns whether that changed.
     pub(super) fn note_about(&self, about: &About) -> bool {
         let before = self.state.about.lock().replace(about.clone());
         before.as_ref() != Some(about)
     }
 
-    /// Waits until the link stands.
+    /// Waits until the link is up.
     pub(super) async fn connected(&self) {
         // The sender lives as long as the link.
         let _ = self.state.protocol.subscribe().wait_for(Option::is_some).await;
     }
 
-    /// To be asked for before something is sent: it ends when the link does that stands now, or at once if none stands.
+    /// A future that resolves when the current connection ends, or at once if there is none. Create it before sending.
     pub(super) fn end(&self) -> impl Future<Output = ()> + use<> {
         let mut protocol = self.state.protocol.subscribe();
         let stands = protocol.borrow_and_update().is_some();
@@ -201,7 +201,7 @@ impl Queue {
         frame.write(buffer);
     }
 
-    /// What was taken is written, or lost with its link.
+    /// Releases the queue space of the dequeued frames, which have been written or lost with the link.
     fn written(&mut self) {
         self.state.queued_bytes.fetch_sub(std::mem::take(&mut self.writing_bytes), Ordering::Relaxed);
     }
@@ -214,18 +214,18 @@ impl Queue {
         Some(frame)
     }
 
-    /// The link stands: frames are taken from now on.
+    /// Marks the link as up, so that frames are accepted.
     pub(super) fn connect(&self, protocol: Protocol) {
         self.state.protocol.send_replace(Some(protocol));
     }
 
-    /// There is no link. What waited was meant for the last one: its memory is not kept for the next.
+    /// Marks the link as down, and frees the frames that were queued for it.
     fn disconnect(&mut self) {
         self.state.protocol.send_replace(None);
         self.clear();
     }
 
-    /// Forgets what was meant for the connection before.
+    /// Discards the frames that were queued for the previous connection.
     fn clear(&mut self) {
         self.written();
         while let Ok(frame) = self.frames.try_recv() {
@@ -251,7 +251,7 @@ pub(super) struct Dialler {
 }
 
 impl Dialler {
-    /// Until `target` has no sender any more.
+    /// Keeps the link up until the sender of `target` is dropped.
     pub(super) async fn drive(self, mut queue: Queue, mut target: watch::Receiver<LinkTarget>) {
         loop {
             let now = target.borrow_and_update().clone();
@@ -259,7 +259,7 @@ impl Dialler {
                 changed = target.changed() => if changed.is_err() { return },
                 () = self.keep_up(&now, &mut queue) => {}
             }
-            tracing::info!(peer = %self.node, "the network has another key or address for the peer: its link starts over");
+            tracing::info!(peer = %self.node, "the network lists a new key or address for the peer: resetting its link");
             queue.disconnect();
         }
     }
@@ -291,7 +291,8 @@ impl Dialler {
                     };
                     queue.disconnect();
                     tracing::info!(peer = %self.node, reason = %ended, "link is down");
-                    // Each new link costs every replica a summary: a peer that hangs up at once waits ever longer.
+                    // Each new link costs every replica a status exchange, so keep backing off from a peer that hangs
+                    // up at once.
                     if since.elapsed() > REDIAL_MAX {
                         pause = REDIAL_FIRST;
                     }
@@ -303,7 +304,7 @@ impl Dialler {
         }
     }
 
-    /// Returns when the peer has let us in.
+    /// Returns once the peer has accepted us.
     async fn dial(&self, address: &str) -> Result<TlsStream<TcpStream>, HandshakeError> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
@@ -313,17 +314,17 @@ impl Dialler {
         match TlsConnector::from(Protocol::offer(&tls.config)).connect(name, stream).into_fallible().await {
             Ok(mut stream) => match stream.read_u8().await? {
                 WELCOME => Ok(stream),
-                other => Err(io::Error::other(format!("the peer greets with {other}")).into()),
+                other => Err(io::Error::other(format!("the peer sent an unexpected greeting, {other}")).into()),
             },
             Err((error, stream)) => {
-                take_leave(stream).await;
+                linger(stream).await;
                 Err(tls.explain(error))
             }
         }
     }
 }
 
-/// Tells why the link does not stand: what is new at once, and every minute what somebody has to mend.
+/// Logs why the link is down: a new reason immediately, and one that an operator has to fix every minute.
 #[derive(Default)]
 struct Reports {
     last: Option<(String, Instant)>,
@@ -332,10 +333,10 @@ struct Reports {
 impl Reports {
     fn failed(&mut self, node: NodeId, target: &LinkTarget, error: &HandshakeError) {
         let reason = error.to_string();
-        let mended_by_itself = matches!(error, HandshakeError::Broken(_));
+        let is_transient = matches!(error, HandshakeError::Broken(_));
         if let Some((last, at)) = &self.last
             && *last == reason
-            && (mended_by_itself || at.elapsed() < REFUSAL_INTERVAL)
+            && (is_transient || at.elapsed() < REFUSAL_INTERVAL)
         {
             return;
         }
@@ -348,14 +349,14 @@ impl Reports {
                 tracing::warn!(%address, "node {node} of {org} refuses our certificate: {complaint}");
             }
             HandshakeError::Refused(refusal) => {
-                tracing::warn!(%address, "who answers for node {node} of {org} is refused: {refusal}");
+                tracing::warn!(%address, "refusing the peer at the address of node {node} of {org}: {refusal}");
             }
         }
         self.last = Some((reason, Instant::now()));
     }
 }
 
-/// Writes until the link breaks; says why it did.
+/// Writes until the link breaks, and returns the reason.
 async fn carry(queue: &mut Queue, stream: TlsStream<TcpStream>) -> String {
     let (mut reader, mut writer) = tokio::io::split(stream);
     let mut buffer = BytesMut::with_capacity(WRITE_BYTES);
@@ -363,8 +364,8 @@ async fn carry(queue: &mut Queue, stream: TlsStream<TcpStream>) -> String {
     let state = queue.state.clone();
     loop {
         tokio::select! {
-            more = queue.fill(&mut buffer) => if !more { return "the node stops".into() },
-            // The peer never writes on our link: whatever comes is its end.
+            more = queue.fill(&mut buffer) => if !more { return "this node is stopping".into() },
+            // The peer never writes on this link, so a completed read means that it has closed.
             _ = reader.read(&mut unexpected) => return "the peer closed it".into(),
         }
         tokio::select! {
@@ -372,11 +373,11 @@ async fn carry(queue: &mut Queue, stream: TlsStream<TcpStream>) -> String {
                 Ok(()) => queue.written(),
                 Err(reason) => return reason,
             },
-            // A peer that reads nothing, or a byte now and then.
+            // The peer reads nothing, or only a trickle.
             () = state.overflow() => return "too much was queued".into(),
         }
         if buffer.capacity() > 2 * WRITE_BYTES {
-            // One large frame must not cost its memory for ever.
+            // Do not keep a large frame's buffer forever.
             buffer = BytesMut::with_capacity(WRITE_BYTES);
         }
         buffer.clear();

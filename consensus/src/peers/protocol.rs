@@ -1,45 +1,44 @@
-//! What the two ends of a link understand: nodes of different releases run side by side, as each organisation upgrades on a
-//! day of its own.
+//! Version negotiation for links. Organisations upgrade independently, so nodes of different releases run side by side.
 
 use rustls::{ClientConfig, ServerConfig};
 use std::sync::Arc;
 
-/// A version of what links carry. The TLS handshake agrees on it by ALPN (RFC 7301).
+/// A version of the link protocol, negotiated with ALPN (RFC 7301) in the TLS handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Protocol {
-    /// Release 0.1, which knows no ALPN. It closes a link on which a call for an unknown service arrives.
+    /// Release 0.1, which does not use ALPN. It closes the link if it receives a call for an unknown service.
     First,
-    /// A call for an unknown service gets an empty answer, which refuses it, and the link stays. So services that are added later
-    /// may be called on such links, too.
+    /// A call for an unknown service is refused with an empty answer, and the link stays up. So services added later
+    /// can be called on these links too.
     Second,
 }
 
-/// What a node offers and accepts, the preferred one first. A later release adds names and keeps these: TLS fails between nodes
-/// that have ALPN and no name in common.
+/// The ALPN names that we offer and accept, most preferred first. Later releases must keep these when adding names: the
+/// handshake fails if both nodes use ALPN and have no name in common.
 const ALPN: [&[u8]; 1] = [b"waybill/2"];
 
 impl Protocol {
-    /// Offers what we know to the node that is dialled.
+    /// Adds our ALPN names to a client configuration.
     pub(super) fn offer(tls: &Arc<ClientConfig>) -> Arc<ClientConfig> {
         let mut config = ClientConfig::clone(tls);
         config.alpn_protocols = ALPN.map(Vec::from).into();
         Arc::new(config)
     }
 
-    /// Accepts what we know from a node that dials; one that offers nothing gets in as well.
+    /// Adds our ALPN names to a server configuration. A client without ALPN is accepted too.
     pub(super) fn accept(tls: &Arc<ServerConfig>) -> Arc<ServerConfig> {
         let mut config = ServerConfig::clone(tls);
         config.alpn_protocols = ALPN.map(Vec::from).into();
         Arc::new(config)
     }
 
-    /// What a handshake has agreed on. TLS has seen to it that the name was among those offered.
+    /// The protocol that a handshake negotiated. TLS guarantees that the name was one of those offered.
     pub(super) fn agreed(alpn: Option<&[u8]>) -> Self {
         if alpn.is_some() { Protocol::Second } else { Protocol::First }
     }
 }
 
-/// What a call is about.
+/// The kind of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Service {
     /// A Raft request for the global ledger.
@@ -52,13 +51,13 @@ pub enum Service {
     Snapshot,
     /// Whether the node serves clients, for others of its organisation.
     Presence,
-    /// How far a partition's ledger is at a node.
+    /// A node's height of a partition's ledger.
     Height,
     /// Which release the node runs: an [`About`](super::About). Links answer it themselves.
     About,
     /// Which of a ledger's erasures the node has carried out, for others of its organisation.
     Erased,
-    /// A ledger's cut, to go on where nobody has the blocks before it.
+    /// A ledger's cut, for continuing when no node has the earlier blocks.
     Cut,
     /// Amounts and state of the detector of unusual behaviour, for others of the organisation.
     Detector,
@@ -84,7 +83,7 @@ impl Service {
         Service::HandOver,
     ];
 
-    /// The oldest protocol whose nodes know the service: on older links it is not called.
+    /// The oldest protocol that supports the service. It is never called on older links.
     pub(super) fn since(self) -> Protocol {
         match self {
             Service::GlobalRaft
@@ -99,7 +98,7 @@ impl Service {
         }
     }
 
-    /// The number that stands for it on the wire.
+    /// The service's number on the wire.
     pub(super) fn number(self) -> u8 {
         match self {
             Service::GlobalRaft => 1,
@@ -117,7 +116,7 @@ impl Service {
         }
     }
 
-    /// None for a service of a later release.
+    /// Returns `None` for a service that only a later release knows.
     pub(super) fn from_number(number: u8) -> Option<Self> {
         Service::ALL.into_iter().find(|service| service.number() == number)
     }

@@ -1,41 +1,42 @@
-//! How much of one peer's may wait in this node: whoever sends more is read no further, until some of it is taken.
+//! Bounds how much of one peer's data can be queued in this node. At the limit, we stop reading its link until some is
+//! processed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// What a message takes besides its bytes, wherever it waits.
+/// The memory overhead of a queued message.
 const MESSAGE_BYTES: usize = 256;
 
-/// A waiting message's share of its peer's room; dropping it gives it back.
+/// A queued message's share of its peer's memory budget. Released on drop.
 #[derive(Debug)]
 pub struct QueuePermit {
     _share: Option<OwnedSemaphorePermit>,
 }
 
 impl QueuePermit {
-    /// A share of nothing.
+    /// A permit that holds none of the budget.
     #[cfg(test)]
     pub(crate) fn none() -> Self {
         QueuePermit { _share: None }
     }
 }
 
-/// The room of one peer.
+/// One peer's memory budget.
 #[derive(Debug)]
-pub(super) struct Rooms {
+pub(super) struct PeerBudget {
     bytes: u32,
     free: Arc<Semaphore>,
     taken_max: AtomicUsize,
 }
 
-impl Rooms {
+impl PeerBudget {
     pub(super) fn new(bytes: usize) -> Self {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).max(1);
-        Rooms { bytes, free: Arc::new(Semaphore::new(bytes as usize)), taken_max: AtomicUsize::new(0) }
+        PeerBudget { bytes, free: Arc::new(Semaphore::new(bytes as usize)), taken_max: AtomicUsize::new(0) }
     }
 
-    /// Waits until there is room for this many bytes. What is larger than all of it waits for all of it.
+    /// Waits until this many bytes are available. A request larger than the budget waits for the whole budget.
     pub(super) async fn take(&self, bytes: usize) -> QueuePermit {
         let wanted = u32::try_from(bytes + MESSAGE_BYTES).unwrap_or(u32::MAX).min(self.bytes);
         // Nobody closes the semaphore.
@@ -44,12 +45,12 @@ impl Rooms {
         room
     }
 
-    /// How much is taken now.
+    /// How much of the budget is in use.
     pub(super) fn taken(&self) -> usize {
         (self.bytes as usize).saturating_sub(self.free.available_permits())
     }
 
-    /// The most that ever was.
+    /// The highest use so far.
     pub(super) fn taken_max(&self) -> usize {
         self.taken_max.load(Ordering::Relaxed)
     }
@@ -68,7 +69,7 @@ mod tests {
 
     #[test]
     fn who_has_taken_all_the_room_waits_until_some_is_given_back() {
-        let rooms = Rooms::new(4 * MESSAGE_BYTES);
+        let rooms = PeerBudget::new(4 * MESSAGE_BYTES);
         let mut taken: Vec<QueuePermit> = Vec::new();
         while let Poll::Ready(room) = poll(pin!(rooms.take(1))) {
             taken.push(room);

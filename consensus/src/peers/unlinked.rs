@@ -1,4 +1,4 @@
-//! Peers without sockets: a test carries the frames itself, in the order and at the time of its choice.
+//! Peers without sockets, for tests that deliver the frames themselves, in any order and at any time.
 
 use super::frame::Frame;
 use super::outbound::{Outbound, Queue};
@@ -8,16 +8,16 @@ use bytes::Bytes;
 use std::sync::Arc;
 use waybill_types::NodeId;
 
-/// What has been queued for a peer.
+/// A frame that was queued for a peer.
 #[derive(Debug)]
 pub(crate) enum Sent {
     /// A PBFT message.
     Message(Bytes),
-    /// A call: to be answered under this number.
+    /// A call, with the id under which to answer it.
     Call(u64, Service, Bytes),
 }
 
-/// One node's links, whose other ends are here.
+/// One node's links, with their other ends exposed to the test.
 pub(crate) struct Unlinked {
     peers: Peers,
     queues: Vec<(NodeId, Queue)>,
@@ -40,7 +40,7 @@ impl Unlinked {
         self.peers.clone()
     }
 
-    /// Everything that has been queued since the last time, by receiver.
+    /// Takes everything queued since the last call, with its recipient.
     pub(crate) fn take_sent(&mut self) -> Vec<(NodeId, Sent)> {
         let mut sent = Vec::new();
         for (node, queue) in &mut self.queues {
@@ -59,7 +59,7 @@ impl Unlinked {
         sent
     }
 
-    /// Ends a call, with an answer or without.
+    /// Completes a call, with or without an answer.
     pub(crate) fn answer(&self, call: u64, answer: Option<Bytes>) {
         let waiting = self.peers.shared.calls.remove(&call);
         if let (Some((_, (_, waiting))), Some(answer)) = (waiting, answer) {

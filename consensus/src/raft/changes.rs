@@ -1,4 +1,5 @@
-//! Taking the group to the last generation of its members, as [`membership`](super::membership) says: the leader's work.
+//! The leader's task that moves the group to its latest generation of members, in the steps that
+//! [`membership`](super::membership) defines.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +15,8 @@ use super::network::Members;
 use super::options::Options;
 use super::types::{Generation, LogId, Metrics, Raft};
 
-/// A newcomer follows when what it lacks goes into so many appends: under load something is always on its way.
+/// A new member counts as caught up if what it lacks fits in this many appends. Under load, something is always in
+/// flight.
 const MISSING_APPENDS_MAX: u64 = 4;
 
 /// Decides when the leader changes the membership.
@@ -26,11 +28,12 @@ pub(super) struct Changes {
     pub options: Options,
 }
 
-/// A step, and from where.
+/// A membership change, and the membership that it starts from.
 struct Step {
     from: Option<LogId>,
     change: ChangeMembers<u64, Generation>,
-    /// The step aims at another generation: a majority must have heard of it, or it would hold up what comes after.
+    /// Set if the step targets a new generation. A majority must know that generation first, or the entry would block
+    /// all later ones.
     aims_at: Option<Generation>,
     view: View,
 }
@@ -39,7 +42,7 @@ impl Changes {
     /// Runs until the group stops.
     pub async fn drive(self) {
         let mut metrics = self.raft.metrics();
-        // Since when this member leads with the membership that is in force.
+        // Since when this member has led with the current membership.
         let mut in_force = (None, Instant::now());
         loop {
             let step = {
@@ -55,7 +58,8 @@ impl Changes {
                     sleep(self.options.heartbeat).await;
                 }
             } else if metrics.changed().await.is_err() {
-                // Otherwise a leader's metrics change at each heartbeat at least: nothing else needs to be waited for.
+                // The group has stopped. While it runs, a leader's metrics change at least once per heartbeat, so no
+                // timer is needed.
                 return;
             }
         }
@@ -69,8 +73,8 @@ impl Changes {
         if has_arrived(&known, membership) {
             return None;
         }
-        // A leader that the group has let go does nothing more; a new one first gets an entry of its own through, by which it
-        // knows all before it as committed.
+        // A leader that was removed makes no more changes. A new leader first commits an entry of its own, which tells
+        // it that all earlier ones are committed.
         let is_established = metrics.last_applied.is_some_and(|applied| applied.leader_id.term == metrics.current_term);
         if metrics.state != ServerState::Leader || membership.get_node(&metrics.id).is_none() || !is_established {
             return None;
@@ -91,7 +95,7 @@ impl Changes {
         Some(Step { from, change, aims_at, view: View::of(metrics) })
     }
 
-    /// Whether the step was made.
+    /// Performs a step, and returns whether it succeeded.
     async fn make(&self, step: Step) -> bool {
         let Step { from, change, aims_at, view } = step;
         if let Some(generation) = aims_at
@@ -99,7 +103,7 @@ impl Changes {
         {
             return false;
         }
-        // What was decided on can be older than the last step.
+        // The decision may be based on a membership that has since changed.
         let is_current = self.raft.with_raft_state(move |state| {
             state.server_state == ServerState::Leader && *state.membership_state.effective().log_id() == from
         });
@@ -107,7 +111,8 @@ impl Changes {
             return false;
         }
         tracing::info!(group = %self.options.name, ?change, "changing the members");
-        // No answer comes when this member stops leading at the wrong moment. Whoever leads then finds out where the group is.
+        // There is no answer if this member loses leadership at the wrong moment. The next leader continues from the
+        // group's current state.
         let changed = timeout(self.options.append_timeout, self.raft.change_membership(change, true)).await;
         matches!(changed, Ok(Ok(_)))
     }

@@ -1,12 +1,12 @@
-//! When to stand for leader.
+//! Decides when this member campaigns for leadership.
 //!
-//! openraft's own elections are switched off. It draws a member's election time-out once, when it starts, and checks it at ticks that
-//! are longer than the differences between members (openraft pull request 1838; not in any 0.9): two members can split every vote.
-//! Here each campaign draws anew.
+//! openraft's own elections are disabled. It picks a member's election timeout once, at startup, and checks it on ticks
+//! that are longer than the differences between members, so two members can split every vote (openraft pull request
+//! 1838, not in any 0.9 release). We pick a new random timeout for each campaign.
 //!
-//! And here a member asks before it campaigns whether the others would vote for it (Ongaro's dissertation, section 9.6,
-//! "pre-vote"): they would not while they hear a leader, or if their logs go further. So a member that was cut off does not come
-//! back with a high term and depose a leader that everybody else can hear.
+//! We also use pre-vote (Ongaro, "Consensus: Bridging Theory and Practice"). Before campaigning, a member asks whether
+//! the others would vote for it. They say no while they hear from a leader, or if their logs are ahead. So a member
+//! that was cut off cannot return with a high term and depose a healthy leader.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use super::network::Members;
 use super::options::Options;
 use super::types::{LogId, Metrics, Raft};
 
-/// When this member last heard what makes it wait.
+/// When this member last heard something that postpones its campaign.
 #[derive(Debug)]
 pub(super) struct Contact {
     heard: Mutex<Heard>,
@@ -44,13 +44,13 @@ impl Contact {
         Self { heard: Mutex::new(Heard { leader_at: None, anything_at: Instant::now() }) }
     }
 
-    /// An append or a snapshot of a leader was accepted.
+    /// Records that we accepted an append or a snapshot from a leader.
     pub fn on_leader(&self) {
         let now = Instant::now();
         *self.heard.lock() = Heard { leader_at: Some(now), anything_at: now };
     }
 
-    /// This member has voted for somebody, or stood itself.
+    /// Records that this member voted for a candidate, or campaigned itself.
     pub fn on_vote(&self) {
         self.heard.lock().anything_at = Instant::now();
     }
@@ -78,7 +78,8 @@ impl Election {
     /// Runs until the group stops.
     pub async fn drive(self) {
         let mut metrics = self.raft.metrics();
-        // At once the first time: the only member of a group has nobody to wait for, and the others are asked first.
+        // No delay the first time: a sole member has nobody to wait for, and otherwise the pre-vote prevents
+        // disruption.
         let mut patience = Duration::ZERO;
         loop {
             let view = View::of(&metrics.borrow_and_update());
@@ -89,7 +90,7 @@ impl Election {
             if view.leads || !view.votes() {
                 self.contact.on_vote();
                 patience = self.draw(self.options.election_min, self.options.election_max);
-                // Also when it has stopped.
+                // This also returns when the group has stopped.
                 let _changed = metrics.changed().await;
                 continue;
             }
@@ -100,7 +101,7 @@ impl Election {
         }
     }
 
-    /// True when nothing was heard for `patience`; false when something changed meanwhile.
+    /// Returns true if nothing was heard for `patience`, and false if something changed in the meantime.
     async fn wait_for(&self, patience: Duration, metrics: &mut watch::Receiver<Metrics>) -> bool {
         let deadline = self.contact.anything_at() + patience;
         tokio::select! {
@@ -109,12 +110,12 @@ impl Election {
         }
     }
 
-    /// Stands for leader if enough others would vote for this member. Returns how long to wait before the next time.
+    /// Campaigns if enough others would vote for this member. Returns how long to wait before the next attempt.
     async fn campaign(&self, view: &View) -> Duration {
         self.contact.on_vote();
         let question = Request::Poll(self.log.last_log_id());
         if !view.agrees(&self.members, question, self.options.election_min).await {
-            // Asking costs the others nothing: soon again.
+            // A pre-vote does not disrupt the others, so retry soon.
             return self.draw(self.options.heartbeat, self.options.heartbeat * 2);
         }
         tracing::info!(group = %self.options.name, node = self.id, "standing for leader");
@@ -125,11 +126,11 @@ impl Election {
         self.draw(self.options.election_min, self.options.election_max)
     }
 
-    /// A time between `min` and `max`.
+    /// A random duration between `min` and `max`.
     fn draw(&self, min: Duration, max: Duration) -> Duration {
         let mut random = [0; 4];
         if SystemRandom::new().fill(&mut random).is_err() {
-            // Members then differ by their numbers at least.
+            // Fall back to a value that at least differs between members.
             random = [(self.id as u8).wrapping_mul(37); 4];
         }
         let fraction = f64::from(u32::from_le_bytes(random)) / (f64::from(u32::MAX) + 1.0);
@@ -148,18 +149,19 @@ pub(super) fn would_vote(
     !has_leader(metrics, contact, lease) && last_log_id >= log.last_log_id()
 }
 
-/// Whether this member has heard a leader within `lease`, or leads itself, and a majority has heard it.
+/// Whether this member has heard from a leader within `lease`, or is the leader and has been acknowledged by a majority
+/// within it.
 pub(super) fn has_leader(metrics: &Metrics, contact: &Contact, lease: Duration) -> bool {
     let followed = metrics.millis_since_quorum_ack.is_some_and(|ms| Duration::from_millis(ms) < lease);
     if leader_of(metrics) == Some(metrics.id) { followed } else { contact.leader_within(lease) }
 }
 
-/// Who votes at present, as a member sees it.
+/// The current voters, as this member sees them.
 pub(super) struct View {
     /// This member.
     id: u64,
     pub leads: bool,
-    /// One set of voters, or two while the membership changes: each must have its majority.
+    /// One set of voters, or two during a membership change. Each set needs its own majority.
     configs: Vec<BTreeSet<u64>>,
 }
 
@@ -174,7 +176,7 @@ impl View {
         self.configs.iter().any(|voters| voters.contains(&self.id))
     }
 
-    /// Whether enough others answer `question` with yes, which this member does.
+    /// Whether a quorum answers `question` with yes. This member counts as a yes.
     pub async fn agrees(&self, members: &Members, question: Request, wait: Duration) -> bool {
         let question = Arc::new(question);
         let mut granted = vec![self.id];
@@ -207,16 +209,16 @@ impl View {
     }
 }
 
-/// Who leads, as far as a member knows.
+/// The leader, as far as this member knows.
 pub(super) fn leader_of(metrics: &Metrics) -> Option<u64> {
-    // One that was removed goes on naming itself: its vote is the last that it knows.
+    // A removed leader keeps naming itself, because its own vote is the last that it knows.
     metrics.current_leader.filter(|leader| *leader != metrics.id || metrics.state == ServerState::Leader)
 }
 
-/// Waits until what is watched changes, at most for `wait`.
+/// Waits for a change, for at most `wait`.
 pub(super) async fn changed_within<T>(watched: &mut watch::Receiver<T>, wait: Duration) {
     let until = Instant::now() + wait;
-    // Of a group that has stopped nothing changes any more. Who did not notice must not try again without a pause.
+    // A stopped group never changes again. Sleep anyway, so that a caller that has not noticed does not spin.
     if let Ok(Err(_stopped)) = timeout_at(until, watched.changed()).await {
         sleep_until(until).await;
     }
@@ -225,7 +227,7 @@ pub(super) async fn changed_within<T>(watched: &mut watch::Receiver<T>, wait: Du
 /// Why a group has stopped, if it has.
 pub(super) fn stopped(metrics: &watch::Receiver<Metrics>) -> Option<String> {
     let said = metrics.borrow().running_state.as_ref().err().map(ToString::to_string);
-    // When openraft's task panics, it only lets go of its end.
+    // If openraft's task panics, it just drops the sender.
     said.or_else(|| metrics.has_changed().is_err().then(|| "panicked".to_owned()))
 }
 

@@ -30,23 +30,23 @@ use super::state_machine::StateMachine;
 use super::types::{Commands, Entry, GroupId, LogId, Metrics, Raft, TypeConfig};
 use super::wire::Wire;
 
-/// Entries that other members may have on their way here at the same time.
+/// How many entries forwarded by other members can be in flight at a time.
 const FORWARDED_IN_FLIGHT: usize = 64;
-/// How soon to ask for a read index again.
+/// The delay before retrying a read index request.
 const BARRIER_PAUSE: Duration = Duration::from_millis(50);
 
-/// What a group is made of.
+/// Everything needed to start a member of a group.
 pub struct Setup<T> {
     /// This member.
     pub id: u64,
     /// The group.
     pub group: GroupId,
-    /// The *generations* of the group's members, the oldest first. The first is what the group began with; the last is who is to be
-    /// a member now: the group follows. The list only ever grows at its end. Members may learn of that at different times, but each
-    /// generation has the same place in the list of all of them: in the log that is its number.
+    /// The *generations* of the group's members, oldest first. The group started with the first, and moves towards the
+    /// last. The list is append-only. Members may learn of a new generation at different times, but it has the same
+    /// index on all of them, and the log refers to it by that index.
     ///
-    /// This member need not be in any of them (yet): then it waits until the leader brings it in. When the sender is gone, the last
-    /// stays the last.
+    /// This member need not be in any generation yet. It then waits until the leader adds it. If the sender is dropped,
+    /// the last generation stays in force.
     pub members: watch::Receiver<Arc<Vec<BTreeSet<u64>>>>,
     /// Its log, recovered from the journal.
     pub log: LogStore,
@@ -54,9 +54,9 @@ pub struct Setup<T> {
     pub machine: Arc<dyn Machine>,
     /// The directory of its snapshots.
     pub snapshots: PathBuf,
-    /// The way to the others.
+    /// The transport to the other members.
     pub transport: T,
-    /// Time-outs and limits.
+    /// Timeouts and limits.
     pub options: Options,
 }
 
@@ -66,7 +66,7 @@ pub enum StartError {
     /// Options contradict each other.
     #[error("the options of the Raft group are wrong: {0}")]
     Options(String),
-    /// Snapshots cannot be opened, or the machine does not take the newest.
+    /// The snapshots cannot be opened, or the machine rejects the newest.
     #[error("the snapshots in {} cannot be used: {source}", dir.display())]
     Snapshots {
         /// Their directory.
@@ -74,13 +74,13 @@ pub enum StartError {
         /// What went wrong.
         source: io::Error,
     },
-    /// There is state, but no log. Whoever has lost its log has forgotten how it voted, and must not vote again as if it had not.
+    /// There is state, but no log. A member that has lost its log has forgotten its votes, and must not vote again.
     #[error("the Raft log is gone, though entries up to {applied} were applied: replace this member by a new one")]
     LogLost {
         /// The last entry that was applied.
         applied: u64,
     },
-    /// The log begins after what the machine and its snapshots have.
+    /// The log starts after the last entry that the machine or its snapshots have.
     #[error("the state is gone: the Raft log begins after entry {purged}, the state ends at {applied:?}")]
     StateLost {
         /// The last entry that is no longer in the log.
@@ -93,7 +93,7 @@ pub enum StartError {
     Failed(String),
 }
 
-/// Why a command has no answer.
+/// Why a write failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
     /// The command is too long.
@@ -110,10 +110,10 @@ pub enum WriteError {
     Stopped,
 }
 
-/// Why it is not known what a read must see.
+/// Why a read barrier failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BarrierError {
-    /// No leader told it in time, or this member did not get so far.
+    /// No leader confirmed the commit index in time, or this member did not reach it.
     #[error("the Raft group did not confirm in time what is committed")]
     NoAnswer,
     /// This member has stopped.
@@ -121,14 +121,14 @@ pub enum BarrierError {
     Stopped,
 }
 
-/// How a member stands.
+/// A member's status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
     /// This member.
     pub id: u64,
-    /// Whether it is a member by now, and still: a voter, as far as its log tells.
+    /// Whether it is currently a voter, according to its log.
     pub member: bool,
-    /// Who leads, as far as this member knows.
+    /// The leader, as far as this member knows.
     pub leader: Option<u64>,
     /// The term of its vote.
     pub term: u64,
@@ -168,7 +168,7 @@ impl Status {
     }
 }
 
-/// Follows a member's status.
+/// Watches a member's status.
 #[derive(Clone)]
 pub struct StatusWatch {
     metrics: watch::Receiver<Metrics>,
@@ -180,14 +180,14 @@ impl StatusWatch {
         Status::of(&self.metrics)
     }
 
-    /// Waits until something changed. `None` when nothing ever will again.
+    /// Waits for a change. Returns `None` once the member has stopped.
     pub async fn changed(&mut self) -> Option<Status> {
         self.metrics.changed().await.ok()?;
         self.metrics.mark_unchanged();
         Some(Status::of(&self.metrics))
     }
 
-    /// Waits for a status that `wanted` accepts. `None` when there never will be one.
+    /// Waits for a status that `wanted` accepts. Returns `None` if the member stops first.
     pub async fn wait_for(&mut self, mut wanted: impl FnMut(&Status) -> bool) -> Option<Status> {
         let mut status = self.current();
         while !wanted(&status) {
@@ -197,7 +197,7 @@ impl StatusWatch {
     }
 }
 
-/// This node's member of a Raft group. Clones are the same member; it stops with the last of them.
+/// This node's member of a Raft group. Clones share the member, which stops when the last one is dropped.
 #[derive(Clone)]
 pub struct Group {
     inner: Arc<Inner>,
@@ -210,28 +210,28 @@ struct Inner {
     log: LogStore,
     members: Members,
     guard: Guard,
-    /// Held while an append is checked and taken in: the check is of the log as it is then.
+    /// Held while an append is checked and applied, so that the log cannot change in between.
     appending: Mutex<()>,
     incoming: Arc<Incoming>,
     contact: Arc<Contact>,
     progress: watch::Receiver<Option<u64>>,
     options: Options,
     queue: mpsc::Sender<Waiting>,
-    /// Bytes that may still wait in `queue`.
+    /// The remaining byte budget of `queue`.
     room: Arc<Semaphore>,
     forwarded: Semaphore,
     tasks: [AbortHandle; 4],
 }
 
 impl Group {
-    /// Starts this member: the first time with the first generation, later with what its log says.
+    /// Starts this member. A new log starts with the first generation; otherwise the log determines the members.
     pub async fn start<T: Transport>(setup: Setup<T>) -> Result<Group, StartError> {
         let Setup { id, group, members: generations, log, machine, snapshots: dir, transport, options } = setup;
         let config = options.to_openraft().map_err(StartError::Options)?;
         let state = open_state(Arc::clone(&machine), dir).await?;
         check_together(&log, &state)?;
         let first = generations.borrow().first().cloned();
-        let first = first.ok_or_else(|| StartError::Failed("nobody is its member".to_owned()))?;
+        let first = first.ok_or_else(|| StartError::Failed("it has no members".to_owned()))?;
         seed(&log, &first).await?;
 
         let (snapshots, progress) = (state.snapshots(), state.progress());
@@ -297,10 +297,11 @@ impl Group {
         Ok(Group { inner: Arc::new(inner) })
     }
 
-    /// Has a command applied, and returns the machine's answer. It may be called on any member.
+    /// Replicates and applies a command, and returns the machine's answer. Can be called on any member.
     ///
-    /// A command whose fate is unknown, because a leader went, is tried again until `patience` is over: it is applied **at least
-    /// once**, so a machine must bear repetition. Commands of one caller that waits for each answer are applied in its order.
+    /// If the leader is lost and the command's fate is unknown, it is retried until `patience` runs out. So it is
+    /// applied **at least once**, and machines must tolerate duplicates. If a caller waits for each answer, its
+    /// commands are applied in order.
     pub async fn write(&self, command: Bytes, patience: Duration) -> Result<Bytes, WriteError> {
         let bytes = command.len();
         if bytes > COMMAND_BYTES_MAX {
@@ -318,8 +319,8 @@ impl Group {
         written.await.unwrap_or(Err(WriteError::NoAnswer))
     }
 
-    /// Waits until this member has applied everything that was committed anywhere when this was called: a read that follows sees it
-    /// (Raft's dissertation, section 6.4, read index).
+    /// Waits until this member has applied everything that was committed before this call, so that a following read
+    /// sees it. This is Raft's read index protocol.
     pub async fn barrier(&self, patience: Duration) -> Result<(), BarrierError> {
         let deadline = Instant::now() + patience;
         let seen = timeout_at(deadline, async {
@@ -336,7 +337,7 @@ impl Group {
         timeout_at(Instant::now() + patience, self.inner.read_index()).await.ok()?.ok().map(Option::unwrap_or_default)
     }
 
-    /// Answers what `from` asks. The caller knows from the link that it is `from`, a node of the network.
+    /// Answers a request. The caller must have authenticated `from` as a node of the network.
     pub async fn handle(&self, from: u64, request: Bytes) -> Bytes {
         let response = match Request::from_wire(&request) {
             Ok(request) if self.inner.guard.hears(from, &request) => self.inner.answer(from, request).await,
@@ -349,36 +350,36 @@ impl Group {
         response.to_wire()
     }
 
-    /// Who leads, as far as this member knows.
+    /// The leader, as far as this member knows.
     pub fn leader(&self) -> Option<u64> {
         leader_of(&self.inner.raft.metrics().borrow())
     }
 
-    /// Who the members are by now: those who vote, as far as this one knows.
+    /// The current voters, as far as this member knows.
     pub fn members(&self) -> BTreeSet<u64> {
         self.inner.raft.metrics().borrow().membership_config.voter_ids().collect()
     }
 
-    /// How this member stands.
+    /// This member's status.
     pub fn status(&self) -> Status {
         Status::of(&self.inner.raft.metrics())
     }
 
-    /// Follows how this member stands.
+    /// Watches this member's status.
     pub fn watch(&self) -> StatusWatch {
         StatusWatch { metrics: self.inner.raft.metrics() }
     }
 
-    /// Its log, to ask which part of the journal it needs.
+    /// Its log, for finding out which part of the journal it needs.
     pub fn log(&self) -> &LogStore {
         &self.inner.log
     }
 
-    /// Stops this member. What was acknowledged is on the disk; what waits is answered with [`WriteError::Stopped`].
+    /// Stops this member. Acknowledged writes are on disk, and pending ones fail with [`WriteError::Stopped`].
     pub async fn shutdown(&self) {
         self.inner.stop_tasks();
         if let Err(error) = self.inner.raft.shutdown().await {
-            tracing::error!(group = %self.inner.options.name, %error, "the Raft task did not end well");
+            tracing::error!(group = %self.inner.options.name, %error, "the Raft task did not shut down cleanly");
         }
     }
 }
@@ -416,10 +417,10 @@ impl Inner {
         if append.vote < vote {
             return Response::Append(AppendEntriesResponse::HigherVote(vote));
         }
-        // Already now: what follows may take longer than this member is to wait for a leader.
+        // Record this first: what follows may take longer than the election timeout.
         self.contact.on_leader();
         if !append.entries.is_empty() && !self.wait_for_room().await {
-            return Response::Refused("entries wait to be applied".to_owned());
+            return Response::Refused("too many entries are waiting to be applied".to_owned());
         }
         match self.take_in(append).await {
             Ok(answer) => {
@@ -432,7 +433,7 @@ impl Inner {
         }
     }
 
-    /// Takes in what can be taken of an append.
+    /// Applies the acceptable prefix of an append.
     async fn take_in(
         &self,
         mut append: AppendEntriesRequest<TypeConfig>,
@@ -449,15 +450,15 @@ impl Inner {
         if is_whole || answer != AppendEntriesResponse::Success {
             return Ok(answer);
         }
-        // The rest comes again at once. Until there is news it is useless, and when there is none the leader must hear so before it
-        // takes this member for lost.
+        // The leader resends the rest at once, which is pointless until we learn of a new generation. So wait for one,
+        // but answer before the leader considers us lost.
         changed_within(&mut generations, self.options.heartbeat / 2).await;
         Ok(AppendEntriesResponse::PartialSuccess(upto))
     }
 
     async fn answer_vote(&self, from: u64, vote: VoteRequest<u64>) -> Response {
         if vote.vote.leader_id.node_id != from || vote.vote.committed || self.guard.leaps(vote.vote.leader_id.term) {
-            return Response::Refused("the vote is not one that this member can ask for".to_owned());
+            return Response::Refused("the vote request is not valid for this sender".to_owned());
         }
         match self.raft.vote(vote).await {
             Ok(answer) => {
@@ -507,7 +508,7 @@ impl Inner {
         }
     }
 
-    /// Waits while too much is committed and not yet applied: openraft would take it all into memory.
+    /// Waits while too much is committed but not yet applied, because openraft would load all of it into memory.
     async fn wait_for_room(&self) -> bool {
         let mut progress = self.progress.clone();
         let waited = timeout(self.options.append_timeout / 2, async {
@@ -556,7 +557,7 @@ impl Inner {
 impl Drop for Inner {
     fn drop(&mut self) {
         self.stop_tasks();
-        // openraft's task holds itself; it goes when it is told.
+        // openraft's task keeps itself alive until it is told to stop.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             let raft = self.raft.clone();
             drop(runtime.spawn(async move { raft.shutdown().await }));
@@ -571,7 +572,7 @@ async fn open_state(machine: Arc<dyn Machine>, dir: PathBuf) -> Result<StateMach
     opened.map_err(io::Error::other).and_then(|opened| opened).map_err(failed(dir))
 }
 
-/// A member that has lost one of log and state cannot go on with the other.
+/// Checks that log and state match. A member that has lost one cannot continue with only the other.
 fn check_together(log: &LogStore, state: &StateMachine) -> Result<(), StartError> {
     let applied = *state.progress().borrow();
     if log.is_pristine() {
@@ -583,8 +584,8 @@ fn check_together(log: &LogStore, state: &StateMachine) -> Result<(), StartError
     }
 }
 
-/// Gives an empty log its first entry, the membership, which is the same on all members. That is what openraft's `initialize` does
-/// too, except that it lets all of them campaign at once; and it refuses on a member that has voted before.
+/// Writes the first entry of an empty log: the membership, identical on all members. openraft's `initialize` does the
+/// same, but makes all members campaign at once, and fails on a member that has already voted.
 async fn seed(log: &LogStore, voters: &BTreeSet<u64>) -> Result<(), StartError> {
     if !log.is_pristine() {
         return Ok(());

@@ -1,9 +1,9 @@
-//! Keeping the log short, and telling how the group stands.
+//! Keeps the log short, and exports the group's metrics.
 //!
-//! openraft makes a snapshot every so many entries. The global ledger's entries range from a hundred bytes to a megabyte, and its
-//! snapshot is the whole ledger, so that rule would either pin gigabytes of the journal or write the ledger again and again.
-//! Here a snapshot is due when the log since the last one is long, **and** not small beside that one: so all snapshots
-//! together write a small multiple of what the log did, however large the state grows.
+//! openraft makes a snapshot after a fixed number of entries. The global ledger's entries range from a hundred bytes to
+//! a megabyte, and its snapshot is the whole ledger, so that rule would either pin gigabytes of journal or rewrite the
+//! ledger constantly. We make a snapshot when the log since the last one is large, **and** not small compared to that
+//! snapshot. All snapshots together then write a small multiple of the log's size, however large the state grows.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use super::options::Options;
 use super::snapshot::Snapshots;
 use super::types::{Metrics, Raft};
 
-/// The log since the last snapshot must have at least this fraction of its bytes.
+/// The log since the last snapshot must be at least this fraction of that snapshot's size.
 const SNAPSHOT_FRACTION: u64 = 4;
 
 /// Decides when to make snapshots and to purge the log.
@@ -31,7 +31,7 @@ impl Housekeeping {
     pub async fn drive(self) {
         let gauges = Gauges::new(&self.options.name);
         let mut metrics = self.raft.metrics();
-        // The snapshot that was there when one was asked for: nothing more is asked for until another one is.
+        // The newest snapshot at the time of our last request. We make no further request until it has been replaced.
         let mut asked_after = None;
         loop {
             let (applied, snapshot) = {
@@ -52,7 +52,7 @@ impl Housekeeping {
                 }
             }
             if let (Some(snapshot), Some(excess)) = (snapshot, self.log.last_beyond(self.options.kept_bytes)) {
-                // Never beyond the snapshot; and nothing is asked for that is being done already.
+                // Never purge beyond the snapshot, and do not repeat a purge that is in progress.
                 let upto = excess.min(snapshot.index);
                 if self.log.purged_index() < Some(upto) && self.raft.trigger().purge_log(upto).await.is_err() {
                     return;
@@ -73,7 +73,7 @@ impl Housekeeping {
     }
 }
 
-/// What operators see of a group.
+/// A group's metrics.
 struct Gauges {
     leads: metrics::Gauge,
     term: metrics::Gauge,

@@ -1,8 +1,8 @@
 //! Receiving a snapshot from the leader.
 //!
-//! openraft could do this itself, but it would purge the log before the snapshot is installed: a crash between the two would lose
-//! both. So the snapshot is received, verified and made durable here, and only then openraft is told. If a crash comes after that,
-//! the machine is brought up to it at the next start.
+//! openraft could do this itself, but it purges the log before the snapshot is installed, so a crash in between would
+//! lose both. We receive the snapshot, verify it and make it durable, and only then tell openraft. After a later crash,
+//! the machine is restored from it at the next start.
 
 use std::fs::File;
 use std::io::{self, Seek, SeekFrom, Write};
@@ -19,7 +19,7 @@ use super::message::ChunkAnswer;
 use super::snapshot::{Snapshots, Stored};
 use super::types::{Membership, Raft, SnapshotMeta, TypeConfig, Vote};
 
-/// Receives one snapshot at a time; a chunk of another one takes its place.
+/// Receives one snapshot at a time. A chunk of a different snapshot replaces the partial one.
 pub(super) struct Incoming {
     raft: Raft,
     machine: Arc<dyn Machine>,
@@ -37,7 +37,7 @@ struct Partial {
 
 impl Drop for Partial {
     fn drop(&mut self) {
-        // Gone already, if it was adopted.
+        // The file is already gone if it was adopted.
         let _may_be_gone = std::fs::remove_file(&self.path);
     }
 }
@@ -68,12 +68,12 @@ impl Incoming {
             return Ok(ChunkAnswer::Taken(my_vote));
         }
         if chunk.meta.last_log_id <= committed {
-            // There is nothing in it for this member; the leader may go on after it.
+            // The snapshot has nothing new for us, so the leader can continue after it.
             return Ok(ChunkAnswer::Taken(my_vote));
         }
         let known = Arc::clone(&self.generations.borrow());
         if judge_leap(&known, &membership, chunk.meta.last_membership.membership()) == Verdict::Wrong {
-            return Err(refused("it is of another membership").into());
+            return Err(refused("its membership does not match").into());
         }
         let (vote, done) = (chunk.vote, chunk.done);
         let mut partial = Arc::clone(&self.partial).lock_owned().await;
@@ -82,7 +82,7 @@ impl Incoming {
             *partial = Some(received);
             return Ok(ChunkAnswer::Taken(my_vote));
         }
-        // This may outlast the patience of whoever asked, and must not be begun again then: further chunks wait for it.
+        // This may outlast the leader's timeout, and must not be restarted if it does. Further chunks wait for it.
         let installed = tokio::spawn(async move {
             let _one_at_a_time = partial;
             self.install(vote, received, membership).await
@@ -98,7 +98,7 @@ impl Incoming {
         installed.map(|installed| installed.vote).map_err(|_| ChunkError::Stopped)
     }
 
-    /// Adds a chunk to what came before; `None` if it does not fit there.
+    /// Adds a chunk to the partial snapshot. Returns `None` if it does not continue it.
     async fn receive(
         &self,
         partial: Option<Partial>,
@@ -115,7 +115,7 @@ impl Incoming {
                 }
                 None => return Ok(None),
             };
-            // A chunk that came before, and whose answer was lost, is written again in its place.
+            // A chunk that is resent because its answer was lost overwrites itself.
             partial.file.seek(SeekFrom::Start(chunk.offset))?;
             partial.file.write_all(&chunk.data)?;
             partial.next_offset = chunk.offset + chunk.data.len() as u64;
@@ -124,7 +124,7 @@ impl Incoming {
         .await
     }
 
-    /// Makes what was received the newest snapshot, if it proves itself and its membership can come after `membership`.
+    /// Makes the received file the newest snapshot, if it verifies and its membership can follow `membership`.
     async fn store(&self, received: Partial, membership: Membership) -> io::Result<Stored> {
         let (snapshots, machine) = (Arc::clone(&self.snapshots), Arc::clone(&self.machine));
         let generations = self.generations.clone();
@@ -140,7 +140,7 @@ impl Incoming {
                 match judge_leap(known, &membership, stored.applied.membership.membership()) {
                     Verdict::Sound => Ok(()),
                     Verdict::Unheard => Err(refused("its members are not known here yet")),
-                    Verdict::Wrong => Err(refused("it is of another membership")),
+                    Verdict::Wrong => Err(refused("its membership does not match")),
                 }
             })
         })

@@ -1,4 +1,4 @@
-//! Where each entry of a log is, and the most recent entries themselves.
+//! An in-memory index of where each log entry is stored, with a cache of the most recent entries.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -16,7 +16,7 @@ pub(super) struct Slot {
     pub position: Option<Position>,
     /// Bytes of its record.
     pub bytes: u64,
-    /// Bytes of all entries before it since the index was made: a difference of two tells the bytes between.
+    /// The total size of all earlier entries since the index was created. Subtracting two gives the size of a range.
     bytes_before: u64,
     /// The entry, if it is recent, and always while it is being written.
     entry: Option<Entry>,
@@ -28,9 +28,9 @@ pub(super) enum Found {
     Stored(LogId, Position),
 }
 
-/// The entries do not follow each other.
+/// The entries are not consecutive.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("entry {found} was to follow entry {last}")]
+#[error("entry {found} cannot follow entry {last}")]
 pub(super) struct Gap {
     pub last: u64,
     pub found: u64,
@@ -42,9 +42,9 @@ pub(super) struct Index {
     slots: VecDeque<Slot>,
     /// Index of the first slot.
     first: u64,
-    /// Vote, committed and purged as they were last set.
+    /// The latest vote, committed id and purged id.
     pub base: Base,
-    /// Position of the oldest record that is needed to know `base`.
+    /// The position of the oldest record that is needed to recover `base`.
     pub base_at: Option<Position>,
     bytes_total: u64,
     cached_bytes: u64,
@@ -96,7 +96,7 @@ impl Index {
         Ok(())
     }
 
-    /// The entry has been written; it need not be kept in memory any more.
+    /// Records that an entry has been written, so that it can be evicted from the cache.
     pub fn settle(&mut self, log_id: &LogId, position: Position) {
         match self.slot_mut(log_id.index) {
             Some(slot) if slot.log_id == *log_id => slot.position = Some(position),
@@ -153,7 +153,7 @@ impl Index {
         self.slots.back().map(|slot| slot.log_id).or(self.base.purged)
     }
 
-    /// What there is of `range`, up to `bytes_limit` but at least one entry.
+    /// The entries in `range`, up to `bytes_limit` but at least one.
     pub fn find(&self, range: Range<u64>, bytes_limit: u64) -> Vec<Found> {
         let (start, end) = (range.start.max(self.first), range.end.min(self.next()));
         let mut found = Vec::new();
@@ -167,7 +167,7 @@ impl Index {
             match (&slot.entry, slot.position) {
                 (Some(entry), _) => found.push(Found::Cached(entry.clone())),
                 (None, Some(position)) => found.push(Found::Stored(slot.log_id, position)),
-                // Not cached and not written: there is no such slot.
+                // Unreachable: an entry stays cached until it is written.
                 (None, None) => break,
             }
         }
@@ -183,7 +183,7 @@ impl Index {
         }
     }
 
-    /// Index of the last entry after which there are still `bytes` of entries or more.
+    /// The index of the last entry that is followed by at least `bytes` of entries.
     pub fn last_beyond(&self, bytes: u64) -> Option<u64> {
         let beyond = self.slots.partition_point(|slot| self.bytes_total - slot.bytes_before - slot.bytes >= bytes);
         self.slots.get(beyond.checked_sub(1)?).map(|slot| slot.log_id.index)
@@ -200,14 +200,14 @@ impl Index {
         stored.filter(|(_, position)| position.segment < segment).collect()
     }
 
-    /// Their bytes.
+    /// The size of the entries stored in segments before `segment`.
     pub fn bytes_before(&self, segment: u64) -> u64 {
         let stored = self.slots.iter().filter(|slot| slot.position.is_some_and(|position| position.segment < segment));
         stored.map(|slot| slot.bytes).sum()
     }
 
-    /// Whether an entry with this id cannot be, since another is committed in its place. What is up to `settled` counts as
-    /// committed too.
+    /// Whether a different entry is already committed at this id's index. Entries up to `settled` count as committed
+    /// too.
     pub fn contradicts_committed(&self, log_id: &LogId, settled: Option<LogId>) -> bool {
         let committed = self.base.committed.max(self.base.purged).max(settled);
         if committed.is_none_or(|committed| committed.index < log_id.index) {
@@ -215,7 +215,7 @@ impl Index {
         }
         match self.slot(log_id.index) {
             Some(slot) => slot.log_id != *log_id,
-            // Which one was there is forgotten, but not that no later leader made it.
+            // The entry there was purged, but we know that no later leader created it.
             None => self.base.purged.is_some_and(|purged| purged.leader_id < log_id.leader_id),
         }
     }
@@ -224,8 +224,8 @@ impl Index {
         self.slot(log_id.index).is_some_and(|slot| slot.log_id == *log_id)
     }
 
-    /// Whether the entry is there, or was until it was purged.
-    pub fn has_had(&self, log_id: &LogId) -> bool {
+    /// Whether the entry is in the log, or was purged from it.
+    pub fn contains_or_purged(&self, log_id: &LogId) -> bool {
         self.contains(log_id) || self.base.purged.is_some_and(|purged| log_id.index <= purged.index)
     }
 
@@ -270,7 +270,7 @@ mod tests {
     fn only_written_entries_leave_the_cache_and_the_oldest_first() {
         let mut index = filled(5);
         assert_eq!(cached(&index), [true; 5]);
-        // The second is written before the first: nothing may go yet.
+        // The second entry is written before the first, so nothing may be evicted yet.
         index.settle(&log_id(1, 1), at(20));
         assert_eq!(cached(&index), [true; 5]);
         index.settle(&log_id(1, 0), at(10));

@@ -1,8 +1,8 @@
 //! openraft's log on a stream of the node's journal.
 //!
-//! All writes go through the journal's one queue, so they reach the disk in the order in which they were made: a crash loses a
-//! suffix of them, never one in the middle. What openraft must be able to rely on is synced before it is told: votes and entries.
-//! A truncation or a purge that a crash loses is made again.
+//! All writes go through the journal's single queue, so they reach the disk in order: a crash can only lose a suffix.
+//! Votes and entries, which openraft relies on, are synced before it is told. A truncation or purge that is lost in a
+//! crash is simply repeated.
 
 use std::fmt::Debug;
 use std::ops::{Bound, Range, RangeBounds};
@@ -22,10 +22,10 @@ use super::options::Options;
 use super::record;
 use super::types::{Entry, LogId, StorageError, StorageIOError, TypeConfig, Vote};
 
-/// How soon to try again when the journal's queue is full.
+/// The delay before retrying when the journal's queue is full.
 const FULL_QUEUE_PAUSE: Duration = Duration::from_millis(2);
 
-/// A group's log. Clones are the same log.
+/// A group's log. Clones share it.
 #[derive(Clone, Debug)]
 pub struct LogStore {
     shared: Arc<Shared>,
@@ -36,7 +36,8 @@ struct Shared {
     journal: Arc<Journal>,
     stream: StreamId,
     append_bytes_limit: u64,
-    /// Locked shortly, and while records are queued whose order in the journal must be that of the changes here.
+    /// Only locked briefly. Held while queueing records, so that their order in the journal matches the order of
+    /// changes here.
     index: Mutex<Index>,
 }
 
@@ -46,19 +47,19 @@ impl LogStore {
         Self { shared: Arc::new(Shared { journal, stream, append_bytes_limit, index: Mutex::new(index) }) }
     }
 
-    /// The oldest record of the journal that this log still needs; segments before it can be removed as far as it is concerned.
+    /// The oldest journal record that this log still needs. It does not need any earlier segment.
     pub fn oldest_needed(&self) -> Option<Position> {
         self.shared.index.lock().oldest_position()
     }
 
-    /// Bytes of the entries in segments before `segment`: what [`move_out_of`](Self::move_out_of) writes again.
+    /// The size of the entries in segments before `segment`, which [`move_out_of`](Self::move_out_of) would rewrite.
     pub fn bytes_before(&self, segment: u64) -> u64 {
         self.shared.index.lock().bytes_before(segment)
     }
 
-    /// Writes again what this log needs of segments before `segment`, so that they can be removed: a group without traffic must
-    /// not hold the whole node's journal. Blocks on reads. When it returns and the journal has been synced, `oldest_needed` has
-    /// moved.
+    /// Rewrites what this log needs from segments before `segment`, so that they can be removed. Otherwise an idle
+    /// group would pin the whole node's journal. Blocks on reads. `oldest_needed` advances once this has returned and
+    /// the journal has been synced.
     pub fn move_out_of(&self, segment: u64) -> Result<(), MoveError> {
         let shared = &self.shared;
         let stored = {
@@ -74,7 +75,7 @@ impl LogStore {
                 Err(error) if shared.index.lock().contains(&log_id) => return Err(error.into()),
                 Err(_) => continue,
             };
-            // Under the lock, so that no truncation of this entry can come before its copy.
+            // Hold the lock, so that a truncation of this entry cannot be queued before its copy.
             let index = shared.index.lock();
             if index.contains(&log_id) {
                 let settled = Arc::clone(shared);
@@ -87,26 +88,26 @@ impl LogStore {
         Ok(())
     }
 
-    /// True as long as nothing was ever put into this log.
+    /// Whether nothing has ever been written to this log.
     pub(super) fn is_pristine(&self) -> bool {
         let index = self.shared.index.lock();
         index.last_log_id().is_none() && index.base.vote.is_none()
     }
 
-    /// Index of the last entry that is no longer there.
+    /// The index of the last purged entry.
     pub(super) fn purged_index(&self) -> Option<u64> {
         self.shared.index.lock().base.purged.map(|purged| purged.index)
     }
 
-    /// Whether an entry with this id cannot be, since another is committed in its place. What is up to `settled` counts as
-    /// committed too.
+    /// Whether a different entry is already committed at this id's index. Entries up to `settled` count as committed
+    /// too.
     pub(super) fn contradicts_committed(&self, log_id: &LogId, settled: Option<LogId>) -> bool {
         self.shared.index.lock().contradicts_committed(log_id, settled)
     }
 
-    /// Whether the entry is there, or was until it was purged.
-    pub(super) fn has_had(&self, log_id: &LogId) -> bool {
-        self.shared.index.lock().has_had(log_id)
+    /// Whether the entry is in the log, or was purged from it.
+    pub(super) fn contains_or_purged(&self, log_id: &LogId) -> bool {
+        self.shared.index.lock().contains_or_purged(log_id)
     }
 
     pub(super) fn last_log_id(&self) -> Option<LogId> {
@@ -118,7 +119,7 @@ impl LogStore {
         self.shared.index.lock().bytes_between(after, upto)
     }
 
-    /// Index of the last entry after which there are still `bytes` of entries or more.
+    /// The index of the last entry that is followed by at least `bytes` of entries.
     pub(super) fn last_beyond(&self, bytes: u64) -> Option<u64> {
         self.shared.index.lock().last_beyond(bytes)
     }
@@ -138,7 +139,7 @@ impl LogStore {
         let records: Vec<_> = entries.iter().map(|entry| (self.shared.stream, record::entry(entry))).collect();
         let log_ids: Arc<[LogId]> = entries.iter().map(|entry| entry.log_id).collect();
         self.index_new(entries, &records)?;
-        // The journal drops the callback when it has no room.
+        // Share the callback between retries: the journal drops it when its queue is full.
         let done = Arc::new(Mutex::new(Some(done)));
         with_room(|| {
             let (shared, log_ids, done) = (Arc::clone(&self.shared), Arc::clone(&log_ids), Arc::clone(&done));
@@ -166,7 +167,7 @@ impl LogStore {
         Ok(())
     }
 
-    /// The entries of `range` that are there, up to `bytes_limit` but at least one.
+    /// Reads the entries in `range`, up to `bytes_limit` but at least one.
     async fn read_entries(&self, range: Range<u64>, bytes_limit: u64) -> Result<Vec<Entry>, StorageError> {
         let found = self.shared.index.lock().find(range, bytes_limit);
         if found.iter().all(|found| matches!(found, Found::Cached(_))) {
@@ -195,7 +196,7 @@ impl Shared {
                 Found::Cached(entry) => entries.push(entry),
                 Found::Stored(log_id, position) => match self.read_entry(&log_id, position) {
                     Ok(entry) => entries.push(entry),
-                    // Purged meanwhile, and its segment removed: it is no longer there, and neither are those before it.
+                    // The entry was purged in the meantime and its segment removed, and so were the earlier ones.
                     Err(_) if !self.index.lock().contains(&log_id) => return Ok(Vec::new()),
                     Err(error) => return Err(StorageIOError::read_log_entry(log_id, AnyError::new(&error)).into()),
                 },
@@ -209,11 +210,11 @@ impl Shared {
         if entry.log_id == *log_id { Ok(entry) } else { Err(EntryError::Another { found: entry.log_id }) }
     }
 
-    /// Queues a record of vote, committed and purged, which makes all earlier ones superfluous.
+    /// Queues a base record (vote, committed id and purged id), which supersedes all earlier ones.
     fn queue_base(self: &Arc<Self>, index: &Index) -> Result<(), AppendError> {
         let shared = Arc::clone(self);
         self.journal.append(self.stream, record::base(&index.base), move |position| {
-            // Later votes that are on their way only make this position older than it must be.
+            // If later votes are in flight, this position is merely older than necessary.
             shared.index.lock().base_at = Some(position);
         })
     }
@@ -252,7 +253,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         with_room(|| {
             let (shared, done) = (Arc::clone(&self.shared), Arc::clone(&done));
             self.shared.journal.append(self.shared.stream, record::vote(vote), move |position| {
-                // Where the last base record is, this vote does not say: the older of the two is needed.
+                // A vote does not supersede the last base record, so keep the older position.
                 shared.index.lock().base_at.get_or_insert(position);
                 if let Some(done) = done.lock().take() {
                     let _caller_may_be_gone = done.send(());
@@ -314,7 +315,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 /// Why records cannot be moved.
 #[derive(Debug, thiserror::Error)]
 pub enum MoveError {
-    /// The journal refuses the copy.
+    /// The journal refused the copy.
     #[error(transparent)]
     Append(#[from] AppendError),
     /// The journal cannot read the record.
@@ -332,7 +333,7 @@ enum EntryError {
     Another { found: LogId },
 }
 
-/// Repeats an append while the journal's queue is full: the disk is slower than its users, and this one can wait.
+/// Retries an append while the journal's queue is full. The disk is behind, and this caller can wait.
 async fn with_room(mut append: impl FnMut() -> Result<(), AppendError>) -> Result<(), AppendError> {
     loop {
         match append() {

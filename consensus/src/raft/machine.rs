@@ -5,31 +5,31 @@ use std::io::{self, Read, Write};
 
 use bytes::Bytes;
 
-/// A deterministic state machine. Its methods block; they are called on threads that may.
+/// A deterministic state machine. Its methods may block, and are only called on blocking threads.
 ///
-/// `meta` says how far a machine has applied. It is opaque here; the machine keeps it with its state, *as one*: after a crash
-/// [`applied`](Machine::applied) tells the `meta` of exactly the state that is there. A machine in memory starts empty and
-/// returns `None`; it is then brought up to date from the last snapshot and the log.
+/// `meta` is an opaque marker of how far the machine has applied. The machine must store it *atomically* with its
+/// state, so that after a crash [`applied`](Machine::applied) matches exactly the state that survived. An in-memory
+/// machine starts empty and returns `None`; it is then restored from the last snapshot and the log.
 ///
-/// One thing calls `apply` and `install_snapshot`; `write_snapshot` may run beside `apply`.
+/// `apply` and `install_snapshot` are never called concurrently. `write_snapshot` may run concurrently with `apply`.
 ///
-/// An `Err` means that the machine cannot go on (its storage failed): the group stops. What is wrong with a *command* is not an
-/// error but an answer.
+/// An `Err` means that the machine cannot continue, for example because its storage failed, and stops the group. An
+/// invalid *command* must produce an answer, not an error.
 pub trait Machine: Send + Sync + 'static {
-    /// The `meta` of the state that is there; `None` if nothing was applied yet.
+    /// The `meta` of the current state, or `None` if nothing has been applied.
     fn applied(&self) -> Option<Bytes>;
 
-    /// Applies a command and returns its answer. Without one (an entry of Raft's own) only `meta` changes.
+    /// Applies a command and returns its answer. For Raft's own entries there is no command, and only `meta` changes.
     fn apply(&self, meta: Bytes, command: Option<&Bytes>) -> io::Result<Bytes>;
 
-    /// Writes a state as it was at one moment, and returns the `meta` of that moment.
+    /// Writes a consistent snapshot of the state, and returns its `meta`.
     fn write_snapshot(&self, out: &mut dyn Write) -> io::Result<Bytes>;
 
-    /// Whether a snapshot that another node sent may be installed. Its checksum was verified; whether its content proves itself
-    /// only the machine can say, and must, where members do not trust each other.
+    /// Checks whether a snapshot from another node may be installed. Its checksum has been verified. Only the machine
+    /// can verify its content, and it must do so if members do not trust each other.
     ///
-    /// Returns the generations of the group's members (see [`Setup::members`](super::Setup::members)) that the snapshot proves,
-    /// from the first on, or none: it can be from after changes that this node has not heard of yet.
+    /// Returns the generations of the group's members (see [`Setup::members`](super::Setup::members)) that the snapshot
+    /// proves, from the first on, or an empty list. They may include changes that this node has not heard of yet.
     fn verify_snapshot(&self, meta: &Bytes, input: &mut dyn Read) -> io::Result<Vec<BTreeSet<u64>>>;
 
     /// Replaces the state.

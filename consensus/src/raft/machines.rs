@@ -1,4 +1,4 @@
-//! The ledgers as machines.
+//! [`Machine`] implementations for the global and the organisation ledger.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -14,18 +14,18 @@ use waybill_ledger::organisation::Organisation;
 
 use super::machine::Machine;
 
-/// The largest snapshot of an organisation's ledger that is taken: far beyond what its limits let it grow to.
+/// The largest organisation ledger snapshot that we accept. Its own limits keep it far smaller.
 const ORGANISATION_SNAPSHOT_BYTES_MAX: u64 = 4 << 30;
 
-/// The global ledger: it keeps its state, and how far it has applied, in the archive.
+/// The global ledger, which stores its state and its `meta` in the archive.
 pub struct GlobalMachine {
     ledger: Arc<GlobalLedger>,
-    /// Where snapshots are checked: they may be as large as everything that is on the disk.
+    /// The directory in which snapshots are verified. They can be as large as the whole ledger.
     scratch: PathBuf,
 }
 
 impl GlobalMachine {
-    /// Around the node's global ledger. `scratch` is a directory that nobody else uses.
+    /// Wraps the node's global ledger. `scratch` must be a directory that nothing else uses.
     pub fn new(ledger: Arc<GlobalLedger>, scratch: PathBuf) -> Self {
         GlobalMachine { ledger, scratch }
     }
@@ -51,10 +51,10 @@ impl Machine for GlobalMachine {
         meta.ok_or_else(|| io::Error::other("nothing was applied yet"))
     }
 
-    /// Installs it into a scratch ledger: every block in it must be under a certificate of its own cluster, so a member of
-    /// another organisation cannot bring anything else in, nor stop this one with something else.
+    /// Installs the snapshot into a scratch ledger, which checks every block against its cluster's certificate. So a
+    /// member of another organisation can neither inject data nor stop this member with a bad snapshot.
     fn verify_snapshot(&self, meta: &Bytes, input: &mut dyn Read) -> io::Result<Vec<BTreeSet<u64>>> {
-        // What a process that was killed has left.
+        // Remove whatever a killed process left behind.
         remove_dir(&self.scratch)?;
         let archive = Archive::open(&self.scratch).map_err(io::Error::other)?;
         let ledger = GlobalLedger::open(archive, self.ledger.genesis().clone()).map_err(io::Error::other)?;
@@ -63,14 +63,14 @@ impl Machine for GlobalMachine {
         drop(ledger);
         remove_dir(&self.scratch)?;
         if proved?.as_ref() != Some(meta) {
-            return Err(io::Error::other("the snapshot is of another moment"));
+            return Err(io::Error::other("the snapshot does not match its log id"));
         }
         Ok(generations)
     }
 
     fn install_snapshot(&self, meta: Bytes, input: &mut dyn Read) -> io::Result<()> {
         let installed = self.ledger.install_snapshot(input).map_err(io::Error::other)?;
-        if installed == Some(meta) { Ok(()) } else { Err(io::Error::other("the snapshot is of another moment")) }
+        if installed == Some(meta) { Ok(()) } else { Err(io::Error::other("the snapshot does not match its log id")) }
     }
 }
 
@@ -81,14 +81,14 @@ fn remove_dir(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// The generations of the nodes of the network, as a global ledger has them: the members of its group.
+/// The generations of the network's nodes according to a global ledger. They are the members of its Raft group.
 fn generations_of(ledger: &GlobalLedger) -> Vec<BTreeSet<u64>> {
     let system = ledger.system();
     let generations = system.roster().generations().iter();
     generations.map(|nodes| nodes.iter().map(|node| u64::from(node.0)).collect()).collect()
 }
 
-/// An organisation's own ledger: in memory, brought up to date from snapshot and log when the node starts.
+/// An organisation's own ledger. It lives in memory, and is restored from snapshot and log when the node starts.
 pub struct OrganisationMachine {
     ledger: Arc<Organisation>,
     /// Held while state and `meta` change together.
@@ -96,7 +96,7 @@ pub struct OrganisationMachine {
 }
 
 impl OrganisationMachine {
-    /// Around the node's copy of its organisation's ledger, which must be empty.
+    /// Wraps the node's copy of its organisation's ledger, which must be empty.
     pub fn new(ledger: Arc<Organisation>) -> Self {
         OrganisationMachine { ledger, applied: Mutex::new(None) }
     }
@@ -123,8 +123,8 @@ impl Machine for OrganisationMachine {
         meta.ok_or_else(|| io::Error::other("nothing was applied yet"))
     }
 
-    /// The members are one organisation's own, and installing changes nothing if the snapshot is not well-formed. Who they are
-    /// is on another ledger.
+    /// Nothing to verify: all members belong to one organisation, and installing a malformed snapshot changes nothing.
+    /// The list of members is on another ledger.
     fn verify_snapshot(&self, _meta: &Bytes, _input: &mut dyn Read) -> io::Result<Vec<BTreeSet<u64>>> {
         Ok(Vec::new())
     }

@@ -1,21 +1,22 @@
-//! Which memberships a group's log may have one after the other, and which comes next.
+//! The membership changes that a group's log may contain, and the choice of the next one.
 //!
-//! A group's members follow its *generations*: sets of nodes, of which the system ledger makes one after the other. A leader takes
-//! the group to the last one in steps. Each is an entry, and carries the number of the generation that it is on the way to:
+//! A group's members follow its *generations*: the successive sets of nodes that the system ledger defines. The leader
+//! moves the group to the latest generation in steps. Each step is a log entry, and carries the number of the
+//! generation that it targets:
 //!
-//! | step | voters | nodes, which get the log |
+//! | step | voters | nodes that get the log |
 //! |---|---|---|
-//! | aim | as they were | the voters, and the whole generation |
-//! | begin | as they were **and** the next ones: each set must have its majority | the same |
-//! | end | the next ones | the same: who has left hears of it |
-//! | let go | the same | the voters, and the whole generation |
+//! | aim | unchanged | the voters, and the whole generation |
+//! | begin | the old **and** the next voters, each set with its own majority | unchanged |
+//! | end | the next voters | unchanged, so that removed nodes learn of their removal |
+//! | let go | unchanged | the voters, and the whole generation |
 //!
-//! The next voters are those who stay, and of the newcomers those who follow by now. One who is not there costs nobody a vote, and
-//! comes in later, by another begin and end.
+//! The next voters are the members that stay, plus the new nodes that have caught up. A new node that is down therefore
+//! does not weaken the quorum. It is added later, by another begin and end.
 //!
-//! The leader may be of another organisation, and lie. So each member holds each step against the generations that it knows
-//! itself. The number is what makes this possible: two generations can be the same set, with others between them, and whoever
-//! judges may know more of them than the leader did.
+//! The leader may belong to another organisation and may lie, so each member checks each step against the generations
+//! that it knows itself. That is why steps carry the number: two generations can be the same set with others in
+//! between, and the member may know more generations than the leader did.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,21 +31,21 @@ pub(super) type Nodes = BTreeSet<u64>;
 /// The generations that this member knows, the oldest first.
 pub(super) type Generations = watch::Receiver<Arc<Vec<Nodes>>>;
 
-/// What is to be thought of a membership that another member proposes.
+/// The result of checking a membership that another member proposes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Sound,
-    /// It is on the way to a generation that is not known here: that may change.
+    /// It targets a generation that we do not know yet.
     Unheard,
     Wrong,
 }
 
-/// What a group begins with.
+/// A group's initial membership.
 pub(super) fn first_membership(voters: &Nodes) -> Membership {
     Membership::new(vec![voters.clone()], with_generation(voters.clone(), Generation(0)))
 }
 
-/// The generation that a membership is on the way to.
+/// The generation that a membership targets.
 pub(super) fn generation_of(membership: &Membership) -> Generation {
     membership.nodes().next().map(|(_, generation)| *generation).unwrap_or_default()
 }
@@ -53,7 +54,7 @@ pub(super) fn nodes_of(membership: &Membership) -> Nodes {
     membership.nodes().map(|(id, _)| *id).collect()
 }
 
-/// Nodes as openraft wants them, on the way to a generation.
+/// Nodes in openraft's form, each tagged with the targeted generation.
 pub(super) fn with_generation(nodes: Nodes, generation: Generation) -> BTreeMap<u64, Generation> {
     nodes.into_iter().map(|id| (id, generation)).collect()
 }
@@ -63,21 +64,22 @@ pub(super) fn last_generation(known: &[Nodes]) -> Generation {
     Generation(u32::try_from(known.len().saturating_sub(1)).unwrap_or(u32::MAX))
 }
 
-/// The last membership that no leader can take back.
+/// The latest membership that no leader can roll back.
 pub(super) fn settled_membership(state: &MembershipState<u64, Generation>) -> &Membership {
-    // Of a log that has only its first entry openraft holds none for committed; but that entry is the same everywhere.
+    // openraft treats no membership as committed while the log has only its first entry. That entry is the same
+    // everywhere.
     let has_settled = state.committed().log_id().is_some();
     if has_settled { state.committed().membership() } else { state.effective().membership() }
 }
 
-/// Whether a group is where the last generation wants it.
+/// Whether the group's membership equals the latest generation.
 pub(super) fn has_arrived(known: &[Nodes], now: &Membership) -> bool {
     let Some(goal) = known.last() else { return true };
     let is_voters = matches!(&now.get_joint_config()[..], [voters] if voters == goal);
     is_voters && generation_of(now) == last_generation(known) && now.nodes().map(|(id, _)| id).eq(goal)
 }
 
-/// Whether `after` may be the next membership in a log after `before`: one of the steps above.
+/// Whether `after` may directly follow `before` in a log, as one of the steps in the module's table.
 pub(super) fn judge_step(known: &[Nodes], before: &Membership, after: &Membership) -> Verdict {
     let goes_on = generation_of(before) == generation_of(after);
     let is_step = match (&before.get_joint_config()[..], &after.get_joint_config()[..]) {
@@ -89,10 +91,10 @@ pub(super) fn judge_step(known: &[Nodes], before: &Membership, after: &Membershi
     if is_step { judge_leap(known, before, after) } else { Verdict::Wrong }
 }
 
-/// Whether `after` may come some steps after `before`, none of which are known: a snapshot does not tell them.
+/// Whether `after` may follow `before` after some unknown steps, as when installing a snapshot.
 ///
-/// Who was a voter and is in all generations on the way is a voter still, and who is in none of them is not even a node: so
-/// whoever lies about the steps can delay those who come and those who go, and shut nobody out.
+/// A voter that is in every generation in between must still be a voter, and a node that is in none of them must not
+/// appear at all. So lying about the steps can delay additions and removals, but cannot exclude anyone.
 pub(super) fn judge_leap(known: &[Nodes], before: &Membership, after: &Membership) -> Verdict {
     let (from, to) = (generation_of(before), generation_of(after));
     if to < from {
@@ -114,18 +116,18 @@ pub(super) fn judge_leap(known: &[Nodes], before: &Membership, after: &Membershi
     if are_voters_sound && are_nodes_sound { Verdict::Sound } else { Verdict::Wrong }
 }
 
-/// What a leader knows of the others when it decides on a step.
+/// What the leader knows about the other nodes when it chooses a step.
 pub(super) struct Standing {
-    /// They have the membership that is in force, and little of the log is missing.
+    /// The nodes that have the current membership and nearly all of the log.
     pub following: Nodes,
-    /// They have the membership that is in force.
+    /// The nodes that have the current membership.
     pub informed: Nodes,
-    /// The membership is new: who is there but slower than others may still come.
+    /// Whether the membership is so recent that slower nodes may still catch up.
     pub is_fresh: bool,
 }
 
-/// The next step from the membership `now`, to be made with those who leave kept as learners; `None` if there is none, or somebody
-/// has to be waited for.
+/// The next step from the membership `now`. Apply it with removed voters retained as learners. Returns `None` if there
+/// is nothing to do, or we must wait for a node.
 pub(super) fn next_step(
     known: &[Nodes],
     now: &Membership,
@@ -134,7 +136,7 @@ pub(super) fn next_step(
     let (goal, last) = (known.last()?, last_generation(known));
     let voters = match &now.get_joint_config()[..] {
         [voters] => voters,
-        // Somebody began a change, and did not get to its end.
+        // A leader began a change and did not finish it.
         configs => return configs.last().map(|next| ChangeMembers::ReplaceAllVoters(next.clone())),
     };
     let nodes = voters | goal;
@@ -144,7 +146,7 @@ pub(super) fn next_step(
     }
     let next: Nodes =
         goal.iter().filter(|id| voters.contains(id) || standing.following.contains(id)).copied().collect();
-    // Better in one change than that the group is small between two.
+    // Prefer a single change over shrinking the group between two.
     let may_grow = standing.is_fresh && next != *goal && !voters.is_subset(goal);
     if next != *voters && !next.is_empty() && !may_grow {
         return Some(ChangeMembers::ReplaceAllVoters(next));
@@ -158,7 +160,7 @@ pub(super) fn next_step(
 mod tests {
     use super::*;
 
-    /// Numbers that look random: xorshift (Marsaglia).
+    /// Marsaglia's xorshift generator.
     struct Random(u64);
 
     impl Random {
@@ -174,7 +176,7 @@ mod tests {
         }
     }
 
-    /// What openraft makes of a change.
+    /// The membership that openraft derives from a change.
     fn changed(now: &Membership, change: ChangeMembers<u64, Generation>) -> Membership {
         let configs = now.get_joint_config().clone();
         let nodes = now.nodes().map(|(id, generation)| (*id, *generation)).collect::<BTreeMap<_, _>>();
@@ -244,13 +246,13 @@ mod tests {
         assert_eq!(judge(&first_membership(&known[0]), &aimed), Verdict::Sound);
         assert_eq!(judge(&aimed, &membership(&[&[1, 2, 3], &[2, 3]], &[1, 2, 3, 5], 3)), Verdict::Sound);
         for wrong in [
-            // Back to a generation that is over.
+            // Back to an earlier generation.
             membership(&[&[1, 2, 3]], &[1, 2, 3, 4], 1),
-            // Without one who stays, with one who is not to come, with nobody.
+            // Without a member that stays, with a node that does not join, and with no voters.
             membership(&[&[1, 2, 3], &[2]], &[1, 2, 3, 5], 3),
             membership(&[&[1, 2, 3], &[2, 3, 9]], &[1, 2, 3, 5, 9], 3),
             membership(&[&[1, 2, 3], &[]], &[1, 2, 3, 5], 3),
-            // At once, without the majority of those who were.
+            // In one step, without a majority of the old voters.
             membership(&[&[2, 3, 5]], &[2, 3, 5], 3),
             membership(&[&[2, 3], &[2, 3, 5]], &[2, 3, 5], 3),
             // A newcomer that does not get the log.

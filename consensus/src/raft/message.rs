@@ -1,4 +1,4 @@
-//! What members of a group ask each other. One request, one answer, each a tag and its content.
+//! The requests and responses between members of a group. Each is encoded as a tag and its content.
 
 use std::sync::Arc;
 
@@ -13,11 +13,11 @@ pub(super) enum Request {
     Append(AppendEntriesRequest<TypeConfig>),
     Vote(VoteRequest<u64>),
     SnapshotChunk(InstallSnapshotRequest<TypeConfig>),
-    /// Propose these commands: the asker takes the asked for the leader.
+    /// Propose these commands. The sender believes that the receiver is the leader.
     Write(Commands),
-    /// Up to which index must somebody have applied who is to read everything that is committed now?
+    /// Which index must be applied in order to read everything that is committed now?
     ReadIndex,
-    /// Would you vote for somebody whose log ends here?
+    /// Pre-vote: would you vote for a candidate whose log ends here?
     Poll(Option<LogId>),
     /// Have you heard of this generation of members?
     Heard(Generation),
@@ -31,16 +31,16 @@ pub(super) enum Response {
     ReadIndex(Option<u64>),
     /// Yes or no: the answer to a poll, and to whether a generation is known.
     Poll(bool),
-    /// The asked is not the leader, but may know who is.
+    /// The receiver is not the leader, but may know who is.
     NotLeader(Option<u64>),
-    /// The asked cannot or will not, for this reason.
+    /// The receiver refused the request, for this reason.
     Refused(String),
 }
 
 /// The answer to a chunk of a snapshot.
 pub(super) enum ChunkAnswer {
     Taken(Vote),
-    /// The chunk does not continue what came before: begin again.
+    /// The chunk does not continue the previous one. Start again.
     Mismatch,
 }
 

@@ -1,4 +1,4 @@
-//! From this member to the others.
+//! Sends this member's requests to the others.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -21,10 +21,11 @@ use super::options::Options;
 use super::types::{Entry, Generation, GroupId, LogId, TypeConfig, Vote};
 use super::wire::Wire;
 
-/// How long to leave a member alone that could not be reached.
+/// The delay before retrying a member that could not be reached.
 const UNREACHABLE_PAUSE: Duration = Duration::from_millis(500);
 
-/// Carries a request of a group to a node, and its answer back. The node knows the asker by the link, not by the request.
+/// Carries a group's request to a node and returns its answer. The receiver identifies the sender by the link, not by
+/// the request.
 pub trait Transport: Clone + Send + Sync + 'static {
     /// Asks node `to`; its [`Group::handle`](super::Group::handle) answers.
     fn call(
@@ -42,7 +43,7 @@ pub trait Transport: Clone + Send + Sync + 'static {
 pub struct Unreachable {
     /// The node.
     pub to: u64,
-    /// What is known of the cause.
+    /// The cause, as far as it is known.
     pub why: String,
 }
 
@@ -59,7 +60,7 @@ impl<T: Transport> AnyTransport for T {
     }
 }
 
-/// Why a member gave no answer to a question.
+/// Why a request to a member failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(super) enum AskError {
     #[error(transparent)]
@@ -68,7 +69,7 @@ pub(super) enum AskError {
     Late(u64),
     #[error("the answer of node {0} is malformed: {1}")]
     Malformed(u64, DecodeError),
-    #[error("node {0} answers another question")]
+    #[error("node {0} sent the wrong kind of response")]
     Mismatched(u64),
     #[error("node {0} refuses: {1}")]
     Refused(u64, String),
@@ -117,21 +118,21 @@ impl RaftNetworkFactory<TypeConfig> for Links {
     }
 }
 
-/// openraft's way to one member.
+/// openraft's connection to one member.
 pub(super) struct Link {
     members: Members,
     to: u64,
     append_timeout: Duration,
     sending: Option<Sending>,
-    /// The member has not heard of a generation of members yet, and takes nothing from there on.
+    /// Set if the member does not know a generation yet, and accepts no entries from that point on.
     is_held_up: bool,
 }
 
-/// An append that is on its way.
+/// An append that is in flight.
 ///
-/// openraft drops an append that takes longer than a heartbeat interval, and sends the same entries again. On a link that needs longer
-/// for them that would never end, and fill the link. So an append with entries goes on when openraft drops it, and the next one
-/// that begins where it began waits for its answer.
+/// openraft cancels an append that takes longer than a heartbeat interval, and resends the same entries. On a slow link
+/// that would repeat forever and saturate it. So an append with entries keeps running when openraft cancels it, and the
+/// next one that starts at the same entry waits for its answer.
 struct Sending {
     vote: Vote,
     prev_log_id: Option<LogId>,
@@ -148,7 +149,8 @@ impl Sending {
 type Failed<E = openraft::error::Infallible> = RPCError<u64, Generation, RaftError<u64, E>>;
 
 impl Link {
-    /// Whatever goes wrong is an unreachable member to openraft: it then pauses, where after other errors it tries again at once.
+    /// Reports every failure to openraft as an unreachable member. That makes it back off, whereas it retries other
+    /// errors at once.
     fn failed<E: std::error::Error>(error: &AskError) -> Failed<E> {
         RPCError::Unreachable(openraft::error::Unreachable::new(error))
     }
@@ -164,8 +166,8 @@ impl Link {
         Sending { vote, prev_log_id, last_log_id, answer }
     }
 
-    /// Sends entries up to `last`, or waits for those that are on their way. The second value tells up to which entry the answer
-    /// counts.
+    /// Sends the entries up to `last`, or waits for those already in flight. The second value is the last entry that
+    /// the answer covers.
     async fn append(
         &mut self,
         mut rpc: AppendEntriesRequest<TypeConfig>,
@@ -176,7 +178,7 @@ impl Link {
             _ => {
                 let is_membership = |entry: &Entry| matches!(entry.payload, EntryPayload::Membership(_));
                 if let Some(at) = rpc.entries.iter().position(is_membership).filter(|_| self.is_held_up) {
-                    // What comes after it would go over the link again and again.
+                    // The entries after it would be resent over and over.
                     rpc.entries.truncate(at + 1);
                 }
                 let last = rpc.entries.last().map_or(last, |entry| entry.log_id);
@@ -185,7 +187,7 @@ impl Link {
         };
         let upto = sending.last_log_id;
         let to = self.to;
-        // While this waits it may be dropped; then `sending` stays.
+        // If this future is dropped while waiting, `sending` stays for the next call.
         let answer = (&mut self.sending.insert(sending).answer).await;
         self.sending = None;
         (answer.unwrap_or(Err(AskError::Late(to))), upto)
@@ -214,7 +216,7 @@ impl RaftNetwork<TypeConfig> for Link {
             Response::Append(AppendEntriesResponse::Success) if upto < last => {
                 Ok(AppendEntriesResponse::PartialSuccess(Some(upto)))
             }
-            // openraft believes it.
+            // Validate this, because openraft trusts it.
             Response::Append(AppendEntriesResponse::PartialSuccess(end))
                 if end.is_none_or(|end| end > upto || !may_end_at.contains(&end)) =>
             {

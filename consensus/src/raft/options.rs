@@ -1,4 +1,4 @@
-//! Time-outs and limits of a group.
+//! Timeouts and limits of a group.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,33 +12,36 @@ pub struct Options {
     pub name: String,
     /// How long a leader waits for the answer to an append. It sends a heartbeat every 1.5 times this (openraft's tick).
     pub heartbeat: Duration,
-    /// A follower that has not heard its leader for a time drawn between this...
+    /// A follower campaigns if it has not heard from its leader for a random time between this and `election_max`. For
+    /// this long after hearing from a leader, it votes for nobody else.
     pub election_min: Duration,
-    /// ... and this stands for leader. For as long as `election_min` after hearing a leader it votes for nobody else.
+    /// The upper bound of the election timeout.
     pub election_max: Duration,
-    /// A snapshot is made when so many entries were applied since the last...
+    /// A snapshot is made after this many entries have been applied since the last one.
     pub snapshot_after_entries: u64,
-    /// ... or so many bytes of them; but not while they are few beside the bytes of the last snapshot.
+    /// A snapshot is also made after this many bytes of entries. Neither applies while the entries are small compared
+    /// to the last snapshot.
     pub snapshot_after_bytes: u64,
-    /// So many entries stay in the log although a snapshot covers them, so that a member that was away shortly needs no snapshot...
+    /// How many entries stay in the log after a snapshot covers them, so that a member that was briefly away needs no
+    /// snapshot.
     pub kept_entries: u64,
-    /// ... but not more than so many bytes.
+    /// The size limit for those entries.
     pub kept_bytes: u64,
-    /// Bytes of entries in one append; a single larger entry goes alone.
+    /// The size limit for the entries in one append. A larger entry is sent alone.
     pub append_bytes_limit: u64,
-    /// How long an append with entries may be on its way, over a slow link.
+    /// The timeout for an append with entries. It must allow for slow links.
     pub append_timeout: Duration,
-    /// Bytes of recent entries kept in memory; older ones are read back from the journal.
+    /// The size of the cache of recent entries. Older ones are read back from the journal.
     pub cache_bytes_limit: u64,
-    /// Committed entries that wait to be applied; beyond, appends of a leader have to wait.
+    /// The size limit for committed entries that wait to be applied. Beyond it, the leader's appends have to wait.
     pub backlog_bytes_limit: u64,
-    /// Bytes of a snapshot that are sent at once.
+    /// The size of a snapshot chunk.
     pub snapshot_chunk_bytes: u64,
-    /// How long the answer to a chunk may take; installing the whole snapshot counts as part of the last.
+    /// The timeout for a chunk. For the last one, it includes installing the whole snapshot.
     pub snapshot_timeout: Duration,
-    /// Commands that wait to be proposed.
+    /// How many commands can wait to be proposed.
     pub waiting_commands_limit: usize,
-    /// Their bytes.
+    /// The size limit for those commands.
     pub waiting_bytes_limit: usize,
 }
 
@@ -71,14 +74,15 @@ impl Options {
         let config = openraft::Config {
             cluster_name: self.name.clone(),
             heartbeat_interval: millis(self.heartbeat),
-            // Elections are ours. What openraft takes from these two is how long a vote request may take, and the lease for which
-            // a follower votes for nobody but the leader that it heard: one more than the shortest election timeout.
+            // We run elections ourselves. openraft only uses these two values for the timeout of a vote request, and
+            // for the lease during which a follower votes only for its leader. That is just above the shortest election
+            // timeout.
             enable_elect: false,
             election_timeout_min: election_ms,
             election_timeout_max: election_ms.saturating_add(1),
             install_snapshot_timeout: millis(self.snapshot_timeout),
             snapshot_max_chunk_size: self.snapshot_chunk_bytes,
-            // Ours too: see `housekeeping`.
+            // We also trigger snapshots ourselves: see `housekeeping`.
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: self.kept_entries,
             replication_lag_threshold: self.snapshot_after_entries.saturating_add(self.kept_entries),

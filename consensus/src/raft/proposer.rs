@@ -1,8 +1,8 @@
-//! From commands to log entries.
+//! Batches commands into log entries.
 //!
-//! openraft appends one entry at a time and waits for the disk. So commands that come while entries are on their way wait here, and
-//! leave together as one entry: the more there is to do, the more each sync does. On a member that does not lead the entry
-//! travels to the leader, as one request.
+//! openraft appends one entry at a time and waits for the disk. So commands that arrive while entries are in flight are
+//! collected here and proposed as one entry: the higher the load, the more each sync achieves. A member that is not the
+//! leader forwards the entry to the leader in one request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,26 +21,26 @@ use super::types::{Commands, Metrics, Raft};
 /// The longest command.
 pub const COMMAND_BYTES_MAX: usize = 16 << 20;
 
-/// Entries on their way at the same time: one may wait for the disk while others wait for the network.
+/// How many entries can be in flight, so that one can wait for the disk while others wait for the network.
 const ENTRIES_IN_FLIGHT: usize = 4;
-/// Commands in one entry.
+/// The maximum number of commands per entry.
 const ENTRY_COMMANDS_MAX: usize = 1024;
-/// Bytes of commands in one entry, unless a single one has more.
+/// The size limit for the commands in one entry, unless a single one is larger.
 const ENTRY_BYTES_MAX: usize = 1 << 20;
-/// How long a leader may take for the entry of another member. It may well do it later than that.
+/// The timeout for an entry forwarded to the leader. The leader may still commit it afterwards.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
-/// How soon to try again where trying again may help.
+/// The delay before a retry.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// A command that waits for its answer.
 pub(super) struct Waiting {
     pub command: Bytes,
     pub answer: oneshot::Sender<Bytes>,
-    /// Its share of the bytes that may wait.
+    /// Its share of the queue's byte budget.
     pub _room: OwnedSemaphorePermit,
 }
 
-/// Turns what waits into entries.
+/// Turns queued commands into entries.
 pub(super) struct Proposer {
     pub id: u64,
     pub raft: Raft,
@@ -52,7 +52,7 @@ impl Proposer {
     pub async fn drive(self, mut waiting: mpsc::Receiver<Waiting>) {
         let this = Arc::new(self);
         let slots = Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT));
-        // Dropped with this future, so that stopping the proposer stops what it has begun.
+        // Dropped with this future, so that stopping the proposer also cancels its deliveries.
         let mut deliveries = JoinSet::new();
         while let Some(first) = waiting.recv().await {
             let Ok(slot) = Arc::clone(&slots).acquire_owned().await else { return };
@@ -67,7 +67,7 @@ impl Proposer {
         while deliveries.join_next().await.is_some() {}
     }
 
-    /// Tries until there are answers, or nobody waits for them any more.
+    /// Retries until the commands are answered, or no caller is waiting any more.
     async fn deliver(&self, mut batch: Vec<Waiting>) {
         loop {
             batch.retain(|waiting| !waiting.answer.is_closed());
@@ -114,7 +114,7 @@ impl Proposer {
             Ok(Response::Write(answers)) if answers.len() == count => Tried::Answered(answers),
             Ok(_) => Tried::NotLeader,
             Err(error) => {
-                tracing::debug!(leader, %error, "the leader did not take a write");
+                tracing::debug!(leader, %error, "the leader did not accept a write");
                 Tried::NotLeader
             }
         }
@@ -127,18 +127,18 @@ enum Attempt {
     Stopped,
 }
 
-/// What came of proposing an entry.
+/// The result of proposing an entry.
 pub(super) enum Tried {
     Answered(Vec<Bytes>),
     NotLeader,
     Stopped,
 }
 
-/// Proposes an entry on this member, which must lead.
+/// Proposes an entry on this member, which must be the leader.
 pub(super) async fn propose(raft: &Raft, commands: Commands) -> Tried {
     let written = tokio::select! {
         written = raft.client_write(commands) => written,
-        // What a leader proposed last before it left the group, it does not hear of again.
+        // A leader that has left the group never gets an answer for its last proposals.
         () = has_left(raft.metrics()) => return Tried::NotLeader,
     };
     match written {
@@ -156,16 +156,16 @@ async fn has_left(mut metrics: watch::Receiver<Metrics>) {
         metrics.state != ServerState::Leader && !is_node
     };
     if metrics.wait_for(has_left).await.is_err() {
-        // Whoever stops answers its writes.
+        // If the member stops, its writes are answered anyway.
         std::future::pending().await
     }
 }
 
-/// What else waits, as far as it goes into one entry.
+/// Collects further queued commands, as many as fit in one entry.
 fn gather(first: Waiting, waiting: &mut mpsc::Receiver<Waiting>) -> Vec<Waiting> {
     let mut bytes = first.command.len();
     let mut batch = vec![first];
-    // A command that would go beyond the limit is the last one: taken out of the queue, it cannot go back.
+    // The command that crosses the limit is still included, since it cannot be put back in the queue.
     while batch.len() < ENTRY_COMMANDS_MAX && bytes < ENTRY_BYTES_MAX {
         let Ok(next) = waiting.try_recv() else { break };
         bytes += next.command.len();

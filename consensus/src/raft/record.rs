@@ -2,11 +2,11 @@
 //!
 //! | tag | record | content |
 //! |---|---|---|
-//! | 1 | entry | the entry; its log id stands first, so that a scan of headers finds it |
+//! | 1 | entry | the entry, with its log id first so that a header scan finds it |
 //! | 2 | vote | the vote |
-//! | 3 | committed | the last committed log id; worth no sync of its own |
-//! | 4 | truncated | the index from which on entries no longer count |
-//! | 5 | base | vote, committed, and the log id up to which entries no longer count, so that older records can go |
+//! | 3 | committed | the last committed log id; does not trigger a sync |
+//! | 4 | truncated | the index from which entries are discarded |
+//! | 5 | base | the vote, the committed id and the purged id, so that older records can be removed |
 
 use bytes::Bytes;
 use waybill_types::codec::{DecodeError, Reader};
@@ -20,10 +20,10 @@ const COMMITTED: u8 = 3;
 const TRUNCATED: u8 = 4;
 const BASE: u8 = 5;
 
-/// Bytes of an entry's record that say which entry it is.
+/// The length of the prefix that identifies an entry's record.
 pub(super) const ENTRY_PREFIX_BYTES: usize = 25;
 
-/// What has to be known besides the entries.
+/// The log's state other than its entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Base {
     pub vote: Option<Vote>,
@@ -55,7 +55,7 @@ pub(super) enum Head {
 }
 
 impl Head {
-    /// Whether a record beginning with these bytes is an entry, of which the head is in the first [`ENTRY_PREFIX_BYTES`].
+    /// Whether a record with this prefix is an entry. If so, its head is in the first [`ENTRY_PREFIX_BYTES`].
     pub fn is_entry(prefix: &[u8]) -> bool {
         prefix.first() == Some(&ENTRY)
     }
@@ -76,7 +76,7 @@ impl Head {
     }
 }
 
-/// An entry's record in parts: its commands are not copied.
+/// An entry's record, in parts so that its commands are not copied.
 pub(super) fn entry(entry: &Entry) -> Vec<Bytes> {
     let mut head = vec![ENTRY];
     put_entry_head(entry, &mut head);

@@ -1,4 +1,4 @@
-//! Finding a group's log again in what the journal contains.
+//! Recovers a group's log from the journal.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use super::record::{Base, ENTRY_PREFIX_BYTES, Head};
 use super::types::LogId;
 use super::wire::Wire;
 
-/// Gathers a group's records while the journal is opened. It keeps where entries are, not what is in them.
+/// Collects a group's records while the journal is opened. It keeps the entries' positions, not their content.
 #[derive(Debug, Default)]
 pub struct LogRecovery {
-    /// By index. A map, because entries that were [moved](LogStore::move_out_of) come again, after later ones.
+    /// By index. This is a map because [moved](LogStore::move_out_of) entries reappear after later ones.
     entries: BTreeMap<u64, (LogId, Position, u64)>,
     base: Base,
     vote_at: Option<Position>,
@@ -26,8 +26,8 @@ pub struct LogRecovery {
 /// Why a group's log cannot be recovered.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
-    /// The journal gives a record that is not one of a Raft log.
-    #[error("the record at {position} is not of a Raft log: {source}")]
+    /// A record in the stream is not a Raft log record.
+    #[error("the record at {position} is not a Raft log record: {source}")]
     Malformed {
         /// The record.
         position: Position,
@@ -39,7 +39,7 @@ pub enum RecoverError {
     Unreadable {
         /// The record.
         position: Position,
-        /// What the system said.
+        /// The I/O error.
         source: std::io::Error,
     },
     /// Entries are missing between others.
@@ -53,7 +53,7 @@ pub enum RecoverError {
 }
 
 impl LogRecovery {
-    /// Takes in the stream's next record; the records come in the order in which they were appended.
+    /// Processes the stream's next record. Records must be passed in append order.
     pub fn visit(&mut self, record: &mut Visited<'_>) -> Result<(), RecoverError> {
         let position = record.position;
         let unreadable = |source| RecoverError::Unreadable { position, source };
@@ -69,7 +69,7 @@ impl LogRecovery {
         self.entries.values().map(|(_, position, _)| position.segment).min()
     }
 
-    /// Notes what was gathered, for the next start.
+    /// Encodes the collected state, for the next start.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         self.base.put(out);
         for at in [self.vote_at, self.purged_at] {
@@ -121,7 +121,7 @@ impl LogRecovery {
         }
     }
 
-    /// The log, when the journal is open.
+    /// Builds the log, once the journal is open.
     pub fn finish(self, journal: Arc<Journal>, stream: StreamId, options: &Options) -> Result<LogStore, RecoverError> {
         let index = self.into_index(options.cache_bytes_limit)?;
         Ok(LogStore::new(journal, stream, index, options))
@@ -129,7 +129,8 @@ impl LogRecovery {
 
     fn into_index(mut self, cache_bytes_limit: u64) -> Result<Index, RecoverError> {
         let last = self.entries.last_key_value().map(|(_, (log_id, ..))| *log_id).or(self.base.purged);
-        // It is written lazily, beside entries that were synced, so it is never ahead of them; but nothing must depend on that.
+        // The committed id is written lazily after its entries were synced, so it should never be ahead of them. Clamp
+        // it anyway.
         self.base.committed = self.base.committed.min(last);
         let base_at = self.vote_at.into_iter().chain(self.purged_at).min();
         let mut index = Index::new(self.base, base_at, cache_bytes_limit);

@@ -1,12 +1,12 @@
-//! Snapshots as files: one directory per group, of which the newest file counts.
+//! Snapshot files. Each group has a directory, in which only the newest file is used.
 //!
 //! ```text
 //! | magic "WBRSNAP1" | body: what the machine wrote | meta | length of meta: 4 | SHA-256 of all before: 32 |
 //! ```
 //!
-//! The meta stands behind the body because a machine knows it when it has written. A file is written under another name, synced
-//! and renamed: one with a snapshot's name was whole. Its digest tells later damage, and is looked at before the file is used, not at each
-//! start: it may have as many bytes as the ledger.
+//! The meta follows the body, because a machine only knows it after writing. A file is written under a temporary name,
+//! synced and renamed, so a file with a snapshot's name was complete. The digest detects later damage. It is checked
+//! before the file is used rather than at each start, since the file can be as large as the ledger.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
@@ -26,14 +26,14 @@ use super::wire::Wire;
 const MAGIC: [u8; 8] = *b"WBRSNAP1";
 const DIGEST_BYTES: usize = 32;
 const TAIL_BYTES: usize = 4 + DIGEST_BYTES;
-/// A meta is a log id and a membership; nobody has so many nodes.
+/// A meta is a log id and a membership, which never come close to this size.
 const META_BYTES_MAX: usize = 1 << 20;
 const BUFFER_BYTES: usize = 1 << 18;
 
-/// How far a machine has applied: what it keeps as its `meta`.
+/// How far a machine has applied. The machine stores this as its `meta`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Applied {
-    /// The last entry that was applied whole.
+    /// The last entry that was applied completely.
     pub log_id: Option<LogId>,
     /// How many commands of the entry after it were applied too.
     pub partial: u32,
@@ -57,12 +57,12 @@ impl Wire for Applied {
 #[derive(Clone, Debug)]
 pub(super) struct Stored {
     path: PathBuf,
-    /// Whether its digest was right in this run.
+    /// Whether its digest has been checked since this process started.
     is_verified: Arc<AtomicBool>,
     /// The machine's meta, as bytes.
     pub applied_bytes: Bytes,
     pub applied: Applied,
-    /// For openraft; its id is made from the content, so that equal ids mean equal bytes.
+    /// The meta for openraft. Its id is derived from the content, so equal ids mean equal bytes.
     pub meta: SnapshotMeta,
     body_bytes: u64,
 }
@@ -122,7 +122,7 @@ impl Snapshots {
         self.newest.lock().clone()
     }
 
-    /// The newest, to be used. Reads all of it the first time.
+    /// The newest snapshot, verified. The first call reads the whole file.
     pub fn newest_verified(&self) -> Option<Stored> {
         let stored = self.newest()?;
         if stored.is_verified.load(Ordering::Relaxed) {
@@ -133,7 +133,7 @@ impl Snapshots {
                 stored.is_verified.store(true, Ordering::Relaxed);
                 Some(stored)
             }
-            // Kept for whoever wants to look; another is made from the machine, or comes from the leader.
+            // Keep the file for inspection. A new snapshot will be made from the machine, or come from the leader.
             Err(error) => {
                 tracing::warn!(path = %stored.path.display(), %error, "ignoring a damaged Raft snapshot");
                 self.newest.lock().take_if(|newest| newest.path == stored.path);
@@ -142,7 +142,7 @@ impl Snapshots {
         }
     }
 
-    /// Makes a snapshot of what `write` writes; it returns the meta.
+    /// Makes a snapshot from the output of `write`, which returns the meta.
     pub fn make(&self, write: impl FnOnce(&mut dyn Write) -> io::Result<Bytes>) -> io::Result<Stored> {
         let (path, file) = self.create()?;
         let mut out = Digesting { out: BufWriter::with_capacity(BUFFER_BYTES, file), context: Context::new(&SHA256) };
@@ -163,13 +163,13 @@ impl Snapshots {
     pub fn create(&self) -> io::Result<(PathBuf, File)> {
         let path = self.dir.join(format!("{}.tmp", self.made.fetch_add(1, Ordering::Relaxed)));
         let mut options = OpenOptions::new();
-        // An organisation's ledger holds what log-ins are checked against: its owner's alone.
+        // Owner only: an organisation's ledger holds login credentials.
         let file = options.create(true).truncate(true).read(true).write(true).mode(0o600).open(&path)?;
         Ok((path, file))
     }
 
-    /// Makes a file that [`create`](Self::create) gave, when its content is complete, the newest snapshot; `accept` decides
-    /// whether it is one. The file is gone if this fails.
+    /// Makes a completed file from [`create`](Self::create) the newest snapshot, if `accept` approves it. The file is
+    /// deleted on failure.
     pub fn adopt(&self, path: &Path, accept: impl FnOnce(&Stored) -> io::Result<()>) -> io::Result<Stored> {
         self.finish(path, File::open(path).and_then(|file| file.sync_all()), accept)
     }
@@ -202,8 +202,9 @@ impl Snapshots {
         adopted
     }
 
-    /// Lets `stored` be the newest, unless a newer one is there, and removes the others. One that comes late (made here while a
-    /// newer one came from the leader) stays until the next, since its maker is going to open it.
+    /// Makes `stored` the newest snapshot unless there is a newer one, and removes the others. An outdated `stored`
+    /// (made here while a newer one arrived from the leader) is kept until the next call, because its creator is about
+    /// to open it.
     fn keep(&self, stored: Stored) -> io::Result<Stored> {
         let mut newest = self.newest.lock();
         if newest.as_ref().is_none_or(|newest| !stored.is_older_than(newest)) {
@@ -230,12 +231,12 @@ impl Stored {
     }
 }
 
-/// Reads a whole file, and what it is if it is a snapshot.
+/// Reads and verifies a whole snapshot file.
 fn verify(path: &Path) -> io::Result<Stored> {
     open_with(path, true, read_whole)
 }
 
-/// What a file is, by its ends.
+/// Describes a snapshot file from its header and trailer only.
 fn look_at(path: &Path) -> io::Result<Stored> {
     open_with(path, false, read_ends)
 }
@@ -252,7 +253,7 @@ fn open_with(
     Ok(Stored { path, is_verified, meta: openraft_meta(&applied, &digest), applied_bytes, applied, body_bytes })
 }
 
-/// What a snapshot says of itself.
+/// The metadata in a snapshot file.
 pub(super) struct Description {
     pub applied_bytes: Bytes,
     pub applied: Applied,
@@ -282,10 +283,11 @@ fn read_ends(file: &mut (impl Read + Seek), file_bytes: u64) -> io::Result<Descr
     file.seek(SeekFrom::Start(0))?;
     file.read_exact(&mut magic)?;
     if magic != MAGIC {
-        return Err(invalid("it is not a snapshot of this version"));
+        return Err(invalid("it is not a snapshot, or has an unsupported version"));
     }
     let meta_bytes = u32::from_be_bytes([length[0], length[1], length[2], length[3]]) as usize;
-    // Magic and tail may overlap: a digest is anybody's to compute, so it vouches for no shape.
+    // The magic and the trailer may overlap. Anyone can compute a digest, so it does not prove that the file is
+    // well-formed.
     let body_and_meta_bytes = tail_at.checked_sub(MAGIC.len() as u64).ok_or_else(|| invalid("it is too short"))?;
     if meta_bytes > META_BYTES_MAX || meta_bytes as u64 > body_and_meta_bytes {
         return Err(invalid("the length of its meta is wrong"));

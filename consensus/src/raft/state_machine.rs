@@ -1,4 +1,4 @@
-//! openraft's view of a [`Machine`].
+//! Adapts a [`Machine`] to openraft's state machine interface.
 
 use std::io;
 use std::path::Path;
@@ -29,8 +29,8 @@ struct Shared {
 }
 
 impl StateMachine {
-    /// Brings the machine up to the newest snapshot in `dir`, if it is behind: its own storage may have lost what was not yet
-    /// synced, a snapshot has not.
+    /// Restores the machine from the newest snapshot in `dir` if it is behind that. Its own storage may have lost
+    /// unsynced data, which a snapshot never does.
     pub fn open(machine: Arc<dyn Machine>, dir: &Path) -> io::Result<Self> {
         let snapshots = Arc::new(Snapshots::open(dir)?);
         let mut applied = applied_of(&*machine)?;
@@ -72,7 +72,8 @@ impl Shared {
         Ok((applied, answers))
     }
 
-    /// Applies one entry. The commands of it that were applied before a crash are not applied again; nobody waits for their answers.
+    /// Applies one entry. Commands in it that were applied before a crash are skipped: nobody is waiting for their
+    /// answers.
     fn apply(&self, applied: &mut Applied, entry: Entry) -> io::Result<Answers> {
         let commands = match entry.payload {
             EntryPayload::Normal(commands) => commands.0,
@@ -108,13 +109,17 @@ impl Shared {
         }
         self.machine.install_snapshot(stored.applied_bytes.clone(), &mut stored.body()?)?;
         let index = stored.applied.log_id.map(|log_id| log_id.index);
-        tracing::info!(index, bytes = stored.file_bytes(), "the log was shortened meanwhile: goes on from a snapshot");
+        tracing::info!(
+            index,
+            bytes = stored.file_bytes(),
+            "the log was purged in the meantime: continuing from a snapshot"
+        );
         self.progress.send_replace(index);
         Ok(stored.applied)
     }
 }
 
-/// Runs what blocks where it may.
+/// Runs blocking work on a blocking thread.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, StorageError> {
     let done = tokio::task::spawn_blocking(work).await;
     done.map_err(|error| StorageIOError::write_state_machine(AnyError::new(&error)).into())
@@ -157,7 +162,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<File>, StorageError> {
-        // Snapshots of peers do not come this way but through `incoming`. The file has no name: it goes when it is closed.
+        // Snapshots from peers arrive through `incoming`, not here. The file is unlinked, so it disappears when closed.
         let (path, file) = self.shared.snapshots.create().map_err(write_snapshot)?;
         std::fs::remove_file(path).map_err(write_snapshot)?;
         Ok(Box::new(File::from_std(file)))
@@ -176,7 +181,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
-/// Makes a snapshot beside the state machine's work.
+/// Builds a snapshot concurrently with the state machine's work.
 pub(super) struct SnapshotBuilder {
     shared: Arc<Shared>,
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use waybill_types::ids::OrgId;
 
-/// Names a Raft group between nodes; also its stream in the journal.
+/// Identifies a Raft group between nodes, and also its stream in the journal.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GroupId(pub [u8; 16]);
 
@@ -14,8 +14,8 @@ impl GroupId {
     /// The group of all nodes that carries the global ledger.
     pub const GLOBAL: GroupId = GroupId(*b"raft-global\0\0\0\0\0");
 
-    /// The group of an organisation's own nodes. Only these know it, so names of different organisations need not differ
-    /// by more than a digest's prefix.
+    /// The group of an organisation's own nodes. Only those nodes use the id, so a short digest of the name is distinct
+    /// enough.
     pub fn organisation(org: &OrgId) -> Self {
         let digest = ring::digest::digest(&ring::digest::SHA256, format!("waybill/raft/{org}").as_bytes());
         let mut id = *b"raft-org\0\0\0\0\0\0\0\0";
@@ -38,7 +38,7 @@ pub(super) struct Commands(pub Arc<[Bytes]>);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Answers(pub Vec<Bytes>);
 
-/// Counts the generations of a group's members, from 0 (see [`membership`](super::membership)).
+/// The number of a generation of a group's members, from 0 (see [`membership`](super::membership)).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Generation(pub u32);
 
@@ -47,8 +47,8 @@ openraft::declare_raft_types!(
         D = Commands,
         R = Answers,
         NodeId = u64,
-        // Where a node is, the system ledger says; here it is known by its number. What openraft lets us note of each node of a
-        // membership is the same for all of them: the generation that the membership is on the way to.
+        // Addresses come from the system ledger, so a node's id is enough here. We use openraft's per-node data to
+        // store the generation that the membership targets, which is the same for all its nodes.
         Node = Generation,
         Entry = openraft::Entry<TypeConfig>,
         SnapshotData = tokio::fs::File,

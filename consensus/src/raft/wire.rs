@@ -1,10 +1,10 @@
-//! The encoding of openraft's types: canonical, as everything that is ours (`waybill_types::codec`).
+//! The encoding of openraft's types. Like all our encodings, it is canonical (`waybill_types::codec`).
 //!
 //! | type | bytes |
 //! |---|---|
 //! | log id | term, node, index: 8 each |
 //! | vote | term, node: 8 each; committed: 1 |
-//! | membership | configs, each a list of voters; all nodes; the generation that it is on the way to: 4 |
+//! | membership | configs, each a list of voters; all nodes; the generation that it targets: 4 |
 //! | entry | log id, then 0; or 1, count, lengths, commands; or 2, membership |
 
 use std::collections::BTreeSet;
@@ -21,7 +21,7 @@ const BLANK: u8 = 0;
 const COMMANDS: u8 = 1;
 const MEMBERSHIP: u8 = 2;
 
-/// A [`Codec`] for types that are not ours.
+/// A [`Codec`] for foreign types.
 pub(super) trait Wire: Sized {
     fn put(&self, out: &mut Vec<u8>);
     fn read(input: &mut Reader) -> Result<Self, DecodeError>;
@@ -77,7 +77,7 @@ impl<T: Wire> Wire for Vec<T> {
 
     fn read(input: &mut Reader) -> Result<Self, DecodeError> {
         let count = take_count(input, 1)?;
-        // A claimed count allocates little ahead of the items that prove it.
+        // The count is untrusted, so reserve little in advance.
         let mut items = Vec::with_capacity(count.min(64));
         for _ in 0..count {
             items.push(T::read(input)?);
@@ -194,7 +194,7 @@ impl Wire for Entry {
     }
 }
 
-/// All of an entry's encoding that comes before the bytes of its commands: these need not be copied to be written.
+/// Encodes an entry up to the bytes of its commands, so that those can be written without copying.
 pub(super) fn put_entry_head(entry: &Entry, out: &mut Vec<u8>) {
     entry.log_id.put(out);
     match &entry.payload {
@@ -215,13 +215,13 @@ fn put_commands_head(commands: &Commands, out: &mut Vec<u8>) {
     commands.0.iter().for_each(|command| put_count(command.len(), out));
 }
 
-/// Counts and lengths stay far below 2^32: commands and batches of them have limits where they come in.
+/// Counts and lengths stay far below 2^32, because commands and their batches are limited on arrival.
 fn put_count(count: usize, out: &mut Vec<u8>) {
     debug_assert!(u32::try_from(count).is_ok());
     (count as u32).put(out);
 }
 
-/// A count of items of at least `item_bytes` each, refused where the input is too short for them.
+/// Reads a count of items of at least `item_bytes` each. Fails if the input is too short for that many.
 fn take_count(input: &mut Reader, item_bytes: usize) -> Result<usize, DecodeError> {
     let count = u32::read(input)? as usize;
     if count > input.remaining() / item_bytes { Err(DecodeError::Truncated) } else { Ok(count) }

@@ -1,4 +1,4 @@
-//! Equivocations that the core has seen go to the ledger, where their proof stays.
+//! Submits the equivocations that the core detects to the ledger, which keeps their proofs.
 
 use super::Submission;
 use std::collections::BTreeSet;
@@ -6,7 +6,8 @@ use tokio::sync::{mpsc, oneshot};
 use waybill_pbft::{Evidence, ReplicaIndex};
 use waybill_types::{Epoch, Equivocation, LedgerId, Outcome, Rejection, Transaction};
 
-/// Submits proofs as our node's own transactions, once per epoch and replica: the ledger records no more.
+/// Submits proofs as our node's own transactions, once per epoch and replica, since the ledger records no more than
+/// that.
 #[derive(Debug)]
 pub(super) struct Accusations {
     ledger: LedgerId,
@@ -19,9 +20,9 @@ impl Accusations {
         Accusations { ledger, submissions, submitted: BTreeSet::new() }
     }
 
-    /// Brings a proof to the ledger. Others may have seen the same, and one of us is the first.
+    /// Submits a proof. Other replicas may submit the same one; the first is recorded.
     pub(super) fn bring(&mut self, epoch: Epoch, evidence: Evidence) {
-        tracing::error!(ledger = %self.ledger, ?evidence, "a replica has signed two contents for one place");
+        tracing::error!(ledger = %self.ledger, ?evidence, "a replica has signed conflicting votes");
         metrics::counter!("waybill_pbft_equivocations_total").increment(1);
         let Evidence { replica, kind, view, sequence, first, second } = evidence;
         if !self.submitted.insert((epoch, replica)) {
@@ -31,7 +32,7 @@ impl Accusations {
         let (outcome, executed) = oneshot::channel();
         let submission = Submission { transaction: Transaction::Equivocation(Box::new(proof)), outcome };
         let (ledger, submissions) = (self.ledger, self.submissions.clone());
-        // The queue may be full now: it waits for its turn outside of the replica's task, which empties the queue.
+        // The queue may be full, so wait in a separate task: the replica's own task is what drains it.
         tokio::spawn(async move {
             if submissions.send(submission).await.is_err() {
                 return;
@@ -39,7 +40,7 @@ impl Accusations {
             match executed.await.map(|executed| executed.outcome) {
                 Ok(Outcome::Recorded) => tracing::warn!(%ledger, replica, "the equivocation is on the ledger"),
                 Ok(Outcome::Rejected(Rejection::AlreadyRecorded)) => {
-                    tracing::debug!(%ledger, replica, "the equivocation was on the ledger before");
+                    tracing::debug!(%ledger, replica, "the equivocation was already on the ledger");
                 }
                 Ok(outcome) => tracing::error!(%ledger, replica, ?outcome, "a proof of equivocation was not recorded"),
                 // The replica has stopped.

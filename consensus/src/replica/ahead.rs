@@ -47,7 +47,7 @@ impl Ahead {
         self.ledger_fetches
     }
 
-    /// The ledger starts to fetch blocks. Returns false if it does already.
+    /// Marks that the ledger starts fetching blocks. Returns false if it already is.
     pub(super) fn begin_ledger_fetch(&mut self) -> bool {
         !std::mem::replace(&mut self.ledger_fetches, true)
     }
@@ -58,7 +58,7 @@ impl Ahead {
 
     /// Executes a decided body. Returns none if it was executed before.
     pub(super) fn execute(&mut self, height: Height, body: &Bytes) -> Result<Option<Advanced>, Halt> {
-        // It was fetched meanwhile, as a `Synced` that waits for the core says.
+        // It was fetched in the meantime, and a queued `Synced` will tell the core.
         if height <= self.height() {
             return Ok(None);
         }
@@ -72,7 +72,7 @@ impl Ahead {
             let Header { height, body, .. } = block.header;
             if let Some(advanced) = self.execute(height, &block.body)? {
                 if advanced.header != block.header {
-                    return Err(Halt("a certified block executes to something else here".into()));
+                    return Err(Halt("executing a certified block gives a different result here".into()));
                 }
                 added.push((height, body, position));
             }

@@ -26,7 +26,7 @@ pub(super) struct Announcing {
     announced: Mutex<Outline>,
 }
 
-/// What [`Changed::Replicas`](crate::node::Changed::Replicas) is about.
+/// The state whose changes [`Changed::Replicas`](crate::node::Changed::Replicas) reports.
 #[derive(Clone, Copy, Default, PartialEq)]
 struct Outline {
     role: [bool; 3],

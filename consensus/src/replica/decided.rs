@@ -1,4 +1,4 @@
-//! Decided blocks that the ledger has still to execute.
+//! Decided blocks that the ledger has not executed yet.
 //!
 //! A replica that votes ahead of its ledger signs checkpoints over blocks that are only in its journal, and perhaps in no
 //! other node's. It therefore remembers, across restarts, which bodies were decided, so that the ledger can execute them from
@@ -16,7 +16,8 @@ pub(super) struct Decided {
 }
 
 impl Decided {
-    /// What the journal holds after the ledger's last block: at a restart the blocks in between may be missing.
+    /// The decided blocks that the journal holds beyond the ledger's last block. After a restart, the blocks in between
+    /// may be missing.
     pub(super) fn beyond(executed: Height, recovered: &Recovered) -> Self {
         let certificates =
             recovered.certificates().map(|certificate| (certificate.checkpoint.height, certificate.clone()));

@@ -9,11 +9,11 @@ pub(super) fn report(config: &Config, event: Event) {
         Event::ViewChangeStarted { view, reason } => {
             let primary = usize::from(config.primary(view.saturating_sub(1)));
             let left = config.membership.members.get(primary).map_or(0, |member| member.node.0);
-            tracing::info!(%ledger, view, ?reason, left, "view change: this node is not to order the ledger any more");
+            tracing::info!(%ledger, view, ?reason, left, "view change: the primary is being replaced");
             metrics::counter!("waybill_pbft_view_changes_total", "left" => left.to_string()).increment(1);
         }
         Event::ViewWished { view, reason } => {
-            tracing::debug!(%ledger, view, ?reason, "another view is wished for");
+            tracing::debug!(%ledger, view, ?reason, "wishing for another view");
         }
         Event::ViewEntered { view, primary } => {
             tracing::debug!(%ledger, view, primary, "view entered");

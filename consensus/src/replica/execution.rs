@@ -1,4 +1,4 @@
-//! The ledger: executes bodies in order, and writes derived state to the archive when enough of it has gathered.
+//! Executes bodies on the ledger in order, and flushes derived state to the archive when enough has accumulated.
 //!
 //! ```text
 //! apply ... certify -> begin_flush -> certificates are durable -> flush, on another thread -> on_flushed
@@ -64,7 +64,7 @@ impl Execution {
         let mut origins =
             applied.answers().filter(|(.., outcome)| *outcome == denied).map(|(header, ..)| header.origin);
         let Some(node) = origins.next() else { return };
-        tracing::info!(ledger = %self.reader.ledger(), height = applied.header.height, %node, "a node wanted what its organisation may not");
+        tracing::info!(ledger = %self.reader.ledger(), height = applied.header.height, %node, "a node submitted a transaction that its organisation is not allowed to");
         metrics::counter!("waybill_unauthorised_transactions_total", "node" => node.to_string())
             .increment(1 + origins.count() as u64);
     }
@@ -89,13 +89,14 @@ impl Execution {
         })
     }
 
-    /// Begins a flush if enough derived state has gathered. Returns whether it did: then the certificates must become durable
-    /// before [`Execution::flush`], since the archive must never hold more than a durable certificate covers.
+    /// Begins a flush if enough derived state has accumulated, and returns whether it did. The certificates must then
+    /// become durable before [`Execution::flush`], since the archive must never hold more than a durable certificate
+    /// covers.
     pub(super) fn begin_flush(&mut self) -> bool {
         self.begin_flush_if(Partition::should_flush)
     }
 
-    /// The same, however little has gathered.
+    /// Like `begin_flush`, however little has accumulated.
     pub(super) fn begin_flush_at_once(&mut self) -> bool {
         self.begin_flush_if(|partition| partition.stable_height() > partition.flushed_height())
     }

@@ -98,7 +98,8 @@ impl Fetching {
         });
     }
 
-    /// Wakes the task as if nobody had any blocks: the next ones are in our own journal. Other wakes have their turn before.
+    /// Wakes the task as if no peer had any blocks, because the next ones are in our own journal. Wakes that are
+    /// already queued run first.
     pub(super) fn go_on_without_blocks(&mut self) {
         self.is_underway = true;
         self.waker.wake(Wake::Fetched(None));
@@ -142,7 +143,7 @@ impl Fetching {
         members: &Membership,
     ) -> bool {
         let height = certificate.checkpoint.height;
-        // A certificate of a later epoch cannot be verified before the ledger has said who its replicas are.
+        // A certificate of a later epoch cannot be verified until our ledger knows that epoch's replicas.
         if height <= self.announced.max(executed) || certificate.verify(members).is_err() {
             return false;
         }
@@ -154,7 +155,8 @@ impl Fetching {
         misled_at.is_none()
     }
 
-    /// This learner has copied blocks up to `executed` or, without progress, nobody had any. Returns whether to ask for more now.
+    /// Handles the end of a learner's fetch: it has copied blocks up to `executed` or, without `progress`, no peer had
+    /// any. Returns whether to ask for more now.
     pub(super) fn on_copied(&mut self, progress: bool, executed: Height) -> bool {
         if !progress {
             self.announced_by = None;
@@ -172,7 +174,7 @@ impl Fetching {
         false
     }
 
-    /// Puts the node first that has announced the blocks.
+    /// Sorts the node that announced the blocks first.
     pub(super) fn likeliest_first(&self, candidates: BTreeSet<NodeId>) -> Vec<NodeId> {
         let mut candidates: Vec<NodeId> = candidates.into_iter().collect();
         candidates.sort_by_key(|node| Some(*node) != self.announced_by);

@@ -1,8 +1,8 @@
-//! Peers' messages on their way to the replica's task: a queue for each peer, emptied in turns. So a peer that floods
-//! delays the others by one of its messages at a time, and not by all that it has sent.
+//! The peers' messages for the replica's task. Each peer has its own queue, and they are drained round-robin, so a
+//! flooding peer delays the others by only one message at a time.
 //!
-//! The queues have no limit of their own: each message holds [`QueuePermit`] of its peer's link until the task has taken it, and
-//! there is only so much of that.
+//! The queues need no limit of their own: each message holds a [`QueuePermit`] from its peer's link until the task
+//! takes it.
 
 use super::Placement;
 use crate::peers::QueuePermit;
@@ -15,43 +15,43 @@ use tokio::sync::Notify;
 use waybill_pbft::View;
 use waybill_types::{Epoch, NodeId};
 
-/// An empty queue keeps room for so many messages: there are thousands of replicas, idle most of the time.
+/// The capacity that an empty queue keeps. Small, because there are thousands of mostly idle replicas.
 const KEPT_MAX: usize = 32;
 
-/// What the task is told next.
+/// The next item for the task.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Arrived {
     Message {
         from: NodeId,
         bytes: Bytes,
     },
-    /// The link towards the peer is new.
+    /// The link to the peer has been established.
     Connected(NodeId),
-    /// The network has heard who the members are now, and who learns from them.
+    /// The global ledger has new members or learners for this ledger.
     Placed(Placement),
     /// The journal's segments before this one are to be removed.
     LeaveSegmentsBefore(u64),
-    /// A peer has stopped: if it leads, its time-out is shorter now.
+    /// A peer has fallen silent. If it is the primary, its timeout is now shorter.
     PeerFellSilent,
     /// A node, which may be ours, gives up its view.
     HandedOver(NodeId, Epoch, View),
 }
 
-/// The side of those who bring messages.
+/// The sending side.
 #[derive(Debug)]
 pub(crate) struct Inbox {
     queues: Mutex<Queues>,
     filled: Notify,
 }
 
-/// The task's side. When it goes, so does what waits, and nothing more is taken in.
+/// The task's side. Dropping it discards the queued messages and refuses further ones.
 #[derive(Debug)]
 pub(super) struct InboxReader(Arc<Inbox>);
 
 #[derive(Debug, Default)]
 struct Queues {
     peers: BTreeMap<NodeId, Queue>,
-    /// Whose turn it was.
+    /// The peer that was served last.
     last: Option<NodeId>,
     placed: Option<Placement>,
     leave_segments_before: Option<u64>,
@@ -67,33 +67,34 @@ struct Queue {
 }
 
 impl Inbox {
-    /// Empty. Whoever brings messages sees to it that they are of nodes that concern the ledger.
+    /// Creates an empty inbox. Senders must check that messages come from nodes involved in this ledger.
     pub(super) fn new() -> (Arc<Self>, InboxReader) {
         let inbox = Arc::new(Inbox { queues: Mutex::default(), filled: Notify::new() });
         (inbox.clone(), InboxReader(inbox))
     }
 
-    /// A peer's message.
+    /// Queues a peer's message.
     pub(crate) fn put(&self, from: NodeId, bytes: Bytes, room: QueuePermit) {
         self.change(|queues| queues.peers.entry(from).or_default().messages.push_back((bytes, room)));
     }
 
-    /// The link towards a peer is new. Said twice before the task hears it, it is said once.
+    /// Reports that the link to a peer has been established. Repeated reports are merged.
     pub(crate) fn connected(&self, peer: NodeId) {
         self.change(|queues| queues.peers.entry(peer).or_default().connected = true);
     }
 
-    /// The network has heard who the members are now, and who learns from them. Only the newest word counts.
+    /// Reports new members or learners. Only the latest report is delivered.
     pub(crate) fn placed(&self, placement: Placement) {
         self.change(|queues| queues.placed = Some(placement));
     }
 
-    /// The journal's segments before this one are to be removed: what the replica needs of them has to be somewhere else.
+    /// Reports that the journal's segments before this one will be removed, so the replica must rewrite what it needs
+    /// from them.
     pub(crate) fn leave_segments_before(&self, segment: u64) {
         self.change(|queues| queues.leave_segments_before = Some(segment));
     }
 
-    /// A peer has stopped.
+    /// Reports that a peer has fallen silent.
     pub(crate) fn peer_fell_silent(&self) {
         self.change(|queues| queues.peer_fell_silent = true);
     }
@@ -128,7 +129,7 @@ impl Queue {
 }
 
 impl InboxReader {
-    /// What is next: one of each peer in turn.
+    /// The next item, taking one message from each peer in turn.
     pub(super) fn take(&self) -> Option<Arrived> {
         let mut queues = self.0.queues.lock();
         if let Some(placed) = queues.placed.take() {
@@ -155,7 +156,7 @@ impl InboxReader {
         Some(arrived)
     }
 
-    /// Waits until something may be there. May be given up at any time.
+    /// Waits until an item may be available. Cancel-safe.
     pub(super) async fn filled(&self) {
         let has_some = || {
             let queues = self.0.queues.lock();

@@ -5,7 +5,7 @@
 //!  messages -------> task: core.handle -> outputs ---+--> peers (messages)
 //!  persisted ----/                                   \--> partition.apply -> waiters, progress, flush to the archive
 //! ```
-//! The task never waits for disk or network: both answer through its channels.
+//! The task never blocks on the disk or the network: results arrive through its channels.
 //!
 //! # Layout
 //! The task owns one struct per role and routes events between them. The fields of a role are private to its module.
@@ -13,17 +13,17 @@
 //! | module | role | owns |
 //! |---|---|---|
 //! | `voting` | votes on the next blocks | the PBFT core of the current epoch, its configuration and inputs |
-//! | `recorder` | writes to the journal | the replica's stream, the positions of bodies in it, and which of them the ledger has still to execute (`decided`) |
+//! | `recorder` | writes to the journal | the replica's stream, the positions of bodies in it, and which of them the ledger has yet to execute (`decided`) |
 //! | `execution` | executes decided blocks | the ledger, and its flushes to the archive |
 //! | `ahead` | executes decided blocks while the ledger is far behind | a state that started from a peer's snapshot |
-//! | `submitting` | puts our node's transactions into envelopes | their pace, the key that signs them, and who waits for the outcomes (`waiters`) |
-//! | `relaying` | without a vote, has replicas order these envelopes | those that are not executed yet |
+//! | `submitting` | puts our node's transactions into envelopes | their pacing, the key that signs them, and the callers waiting for outcomes (`waiters`) |
+//! | `relaying` | on a learner, sends these envelopes to replicas | those that are not executed yet |
 //! | `fetching` | asks other nodes for blocks and snapshots | whether a fetch is under way, when to ask again, and whom first |
 //! | `announcing` | sends certificates to the anchor, learners and stragglers | the channel to the anchor |
 //! | `accusations` | submits proofs against dishonest replicas | which replicas were accused |
 //! | `participants` | knows the ledger's nodes | past, present and future replicas, and learners |
 //!
-//! | module | besides |
+//! | module | purpose |
 //! |---|---|
 //! | `task` | the loop, and the routes between roles |
 //! | `start` | recovers a replica from the journal and the archive |
@@ -69,18 +69,18 @@ use waybill_ledger::partition::Reader;
 use waybill_pbft::{View, primary_of};
 use waybill_types::{ClusterId, Codec, Height, LedgerId, Membership, NodeId, Outcome, Transaction};
 
-/// Why a replica has to stop for good.
+/// Why a replica has to stop permanently.
 #[derive(Debug)]
 struct Halt(String);
 
-/// A transaction on its way, and who waits for its outcome.
+/// A submitted transaction, and the channel for its outcome.
 #[derive(Debug)]
 pub(crate) struct Submission {
     pub(crate) transaction: Transaction,
     pub(crate) outcome: oneshot::Sender<Executed>,
 }
 
-/// What became of a submitted transaction.
+/// The result of a submitted transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Executed {
     /// The contract's decision.
@@ -89,7 +89,8 @@ pub struct Executed {
     pub time_ms: u64,
 }
 
-/// The size of a transaction whose kind can be large. The others are small, and there are many of them.
+/// The size of a transaction if its kind can be large. The other kinds are small and frequent, so they are not
+/// measured.
 fn bytes_if_large(transaction: &Transaction) -> usize {
     match transaction {
         Transaction::Config(_)
@@ -102,7 +103,7 @@ fn bytes_if_large(transaction: &Transaction) -> usize {
     }
 }
 
-/// How far a replica is.
+/// A replica's progress and role.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// The last executed block.
@@ -113,36 +114,38 @@ pub struct Progress {
     pub high_watermark: i64,
     /// The view we vote in.
     pub view: View,
-    /// Whether we are one of the replicas that order what comes next.
+    /// Whether we are a replica of the current epoch.
     pub member: bool,
-    /// Whether we are none of them, and keep up with what they certify: submissions go through them.
+    /// Whether we follow the certified blocks without voting. Our submissions then go through the replicas.
     pub learner: bool,
     /// Whether we are the view's primary.
     pub primary: bool,
-    /// Others are known to be further.
+    /// Whether other nodes are known to be ahead of us.
     pub behind: bool,
-    /// The replica has stopped for good: what it executed differs from what a quorum certified, or cannot be executed.
+    /// Whether the replica has stopped permanently, because a block cannot be executed or its result differs from the
+    /// certified one.
     pub halted: bool,
 }
 
-/// Why a transaction was not taken.
+/// Why a transaction was not accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SubmitError {
-    /// More is waiting than the limit; the caller may try again.
-    #[error("too many transactions wait for this partition's cluster")]
+    /// The queue is full. The caller may retry.
+    #[error("too many transactions are waiting for this partition's cluster")]
     Busy,
-    /// Others order this ledger: this node's replica has left, or has not joined yet.
+    /// This node has left the ledger, or has not joined it yet.
     #[error("this node is neither a replica of the partition now nor a learner")]
     NotAMember,
     /// The replica has stopped.
     #[error("this partition's replica has stopped")]
     Stopped,
-    /// No block has room for it.
+    /// It does not fit in a block.
     #[error("the transaction is too large: {0} bytes, and at most {TRANSACTION_BYTES_MAX} can be ordered")]
     TooLarge(usize),
 }
 
-/// The largest transaction that is submitted: an envelope has room for it beside others, and a block for the envelope.
+/// The largest transaction that can be submitted. It fits in an envelope along with others, and that envelope fits in a
+/// block.
 const TRANSACTION_BYTES_MAX: usize = 512 << 10;
 
 /// A running replica, as the rest of the node sees it.
@@ -152,9 +155,9 @@ pub struct ReplicaHandle {
     pub ledger: LedgerId,
     /// The cluster that orders it.
     pub cluster: ClusterId,
-    /// Who the replicas are, and who was one.
+    /// The current and former replicas, and the learners.
     pub members: watch::Receiver<Members>,
-    /// What the ledger holds.
+    /// Read access to the ledger.
     pub reader: Reader,
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) submissions: mpsc::Sender<Submission>,
@@ -179,20 +182,21 @@ impl ReplicaHandle {
         self.members.borrow().concern(node)
     }
 
-    /// Whether a node may copy blocks from this height to the end of its epoch: one that keeps the ledger now, or ordered that
-    /// height and has to see how its epoch has ended. What came behind that need not be for its eyes.
+    /// Whether a node may fetch blocks from this height to the end of its epoch. It may if it currently keeps the
+    /// ledger, or if it ordered that height and needs to see how its epoch ended. A former replica is not entitled to
+    /// later blocks.
     pub(crate) fn may_copy(&self, node: NodeId, from: Height) -> bool {
         self.keeps_it(node) || self.reader.membership_at(from).index_of(node).is_some()
     }
 
-    /// Whether a node orders the ledger, or learns from those who do.
+    /// Whether a node is a current replica or a learner.
     pub(crate) fn keeps_it(&self, node: NodeId) -> bool {
         let members = self.members.borrow();
         members.current.index_of(node).is_some() || members.learn(node)
     }
 
-    /// Hands a transaction over, in the order of the calls; the receiver gets the outcome when it is executed here, which at
-    /// a learner is when it is certified. It errs only if the replica stops, or leaves.
+    /// Submits a transaction. Transactions are ordered as submitted. The receiver gets the outcome once it is executed
+    /// here, which on a learner is once it is certified. The receiver only fails if the replica stops or leaves.
     pub fn submit(&self, transaction: Transaction) -> Result<oneshot::Receiver<Executed>, SubmitError> {
         let Progress { member, learner, halted, .. } = *self.progress.borrow();
         if !member && !learner && !halted {
@@ -210,10 +214,10 @@ impl ReplicaHandle {
         }
     }
 
-    /// How far the replica is; wakes with each block that is executed from now on.
+    /// Watches the replica's progress. It signals for each block executed from now on.
     pub fn progress(&self) -> watch::Receiver<Progress> {
         let mut progress = self.progress.clone();
-        // Else a wait would end at once, for what was there before.
+        // Otherwise the first wait would return at once for an earlier change.
         progress.mark_unchanged();
         progress
     }

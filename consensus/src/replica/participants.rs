@@ -1,4 +1,4 @@
-//! The nodes of a ledger: its replicas, now, before and to come, and the learners that keep a copy without a vote.
+//! The nodes of a ledger: its past, current and future replicas, and the learners that keep a copy without voting.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ pub struct Members {
 pub(crate) struct Placement {
     /// The newest replicas.
     pub(crate) members: Arc<Membership>,
-    /// Nodes that keep a copy besides.
+    /// The nodes that also keep a copy.
     pub(crate) learners: Arc<BTreeSet<NodeId>>,
 }
 

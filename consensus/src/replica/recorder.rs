@@ -1,4 +1,4 @@
-//! The replica's stream in the node's journal: writes records, and finds the bodies that the ledger has still to execute.
+//! The replica's stream in the node's journal. Writes records, and finds the bodies that the ledger has yet to execute.
 //!
 //! Nothing here waits for the disk: the journal's writer wakes the task when a record is written or durable.
 
@@ -64,7 +64,7 @@ impl Recorder {
         })
     }
 
-    /// Writes the bodies again that may still be executed and are in segments before this one, so that these can be removed.
+    /// Rewrites the bodies that may still be executed from segments before this one, so that those can be removed.
     pub(super) fn leave_segments_before(&self, segment: u64) -> Result<(), Halt> {
         let bodies = JournalBodies(self.journal.clone());
         for (body, place) in &self.places {
@@ -135,7 +135,7 @@ impl Recorder {
         self.decided.forget_bodies(last);
     }
 
-    /// The replica votes ahead of the ledger, which has still to execute this body.
+    /// Records a body that was decided while the replica votes ahead of the ledger, which has yet to execute it.
     pub(super) fn note_decided(&mut self, height: Height, body: Digest) -> Result<(), Halt> {
         self.decided.add(height, body);
         self.note(records::executed_record(height, body))
@@ -168,7 +168,7 @@ impl Recorder {
         }
     }
 
-    /// The decided blocks that the ledger has still to execute.
+    /// The decided blocks that the ledger has yet to execute.
     pub(super) fn decided(&self) -> &Decided {
         &self.decided
     }
@@ -194,5 +194,5 @@ impl Recorder {
 
 /// A replica that cannot write its records must stop.
 fn taken(appended: Result<(), AppendError>) -> Result<(), Halt> {
-    appended.map_err(|error| Halt(format!("the journal takes no records: {error}")))
+    appended.map_err(|error| Halt(format!("the journal refused a record: {error}")))
 }

@@ -3,9 +3,9 @@
 //! | first byte | then | written |
 //! |---|---|---|
 //! | 1 | a record of the PBFT core; some hold a body | when the core says so, synced |
-//! | 2 | `u64` height and the digest of the executed body | at execution, lazily: it only saves a second vote |
-//! | 3 | `u64` height and a body fetched from a peer, or written before in a segment that is to go | before it is applied, lazily |
-//! | 4 | a certificate | when a checkpoint is stable; what the archive holds never reaches beyond it |
+//! | 2 | `u64` height and the digest of the executed body | at execution, lazily: losing it only costs another round of votes |
+//! | 3 | `u64` height and a body fetched from a peer, or rewritten from a segment that will be removed | before it is applied, lazily |
+//! | 4 | a certificate | when a checkpoint is stable; the archive never gets ahead of it |
 
 use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::BTreeMap;
@@ -74,15 +74,15 @@ fn body_of(record: Bytes) -> Option<(Height, Bytes)> {
     }
 }
 
-/// What the scan of the journal found for one replica. It holds positions, and of records only what the core still needs.
+/// What the journal scan found for one replica: the positions of bodies, and the records that the core still needs.
 #[derive(Debug, Default)]
 pub struct Recovered {
-    /// What the archive already has: bodies up to here are not remembered.
+    /// The archived height. Bodies up to here are not tracked.
     applied: Height,
     bodies: BTreeMap<Height, Vec<(Digest, Position)>>,
     executed: BTreeMap<Height, Digest>,
     core: Vec<Bytes>,
-    /// Of those that the archive has, only the newest matters: the core starts from it.
+    /// Of the archived ones, only the newest is kept: the core starts from it.
     certificates: BTreeMap<Height, Certificate>,
 }
 
@@ -92,7 +92,8 @@ impl Recovered {
         Recovered { applied, ..Self::default() }
     }
 
-    /// Forgets what the archive has by now. False if it had more before: then this lacks what is to be executed again.
+    /// Drops what the archive now has. Returns false if the archive has gone backwards, since this then lacks blocks to
+    /// replay.
     #[must_use]
     pub(crate) fn advance(&mut self, applied: Height) -> bool {
         let advances = applied >= self.applied;
@@ -106,12 +107,12 @@ impl Recovered {
         advances
     }
 
-    /// The oldest segment that has a block which the archive has not.
+    /// The oldest segment with a block that is not archived.
     pub(crate) fn oldest_segment(&self) -> Option<u64> {
         self.bodies.values().flatten().map(|(_, position)| position.segment).min()
     }
 
-    /// Forgets the blocks in segments that are gone. If the archive has lost them too, they come from other nodes.
+    /// Forgets the blocks in removed segments. If the archive has lost them too, they are fetched from other nodes.
     pub(crate) fn forget_before(&mut self, segment: u64) {
         self.bodies.retain(|_, bodies| {
             bodies.retain(|(_, position)| position.segment >= segment);
@@ -122,7 +123,7 @@ impl Recovered {
             .retain(|height, digest| bodies.get(height).is_some_and(|known| known.iter().any(|(it, _)| it == digest)));
     }
 
-    /// Takes the stream's next record. False if it is none that a replica writes.
+    /// Processes the stream's next record. Returns false if it is not a replica's record.
     #[must_use]
     pub fn visit(&mut self, position: Position, record: Bytes) -> bool {
         let Some((kind, rest)) = record.split_first().map(|(kind, _)| (*kind, record.slice(1..))) else { return false };
@@ -156,7 +157,7 @@ impl Recovered {
                 let Ok(certificate) = Certificate::from_bytes(&rest) else { return false };
                 let stable = certificate.checkpoint.height;
                 self.core.retain(|earlier| record::needed(earlier, stable));
-                // A ledger that followed its replica has added older ones later.
+                // A ledger that was catching up may have appended older certificates later.
                 let newest = self.certificates.last_key_value().is_none_or(|(newest, _)| *newest < stable);
                 if newest {
                     self.certificates = self.certificates.split_off(&(self.applied + 1));
@@ -174,20 +175,20 @@ impl Recovered {
         if height > self.applied {
             let known = self.bodies.entry(height).or_default();
             match known.iter_mut().find(|(other, _)| *other == digest) {
-                // It may have been written again because the segment of the earlier record is to go.
+                // It may have been rewritten because its earlier segment will be removed.
                 Some((_, at)) => *at = position,
                 None => known.push((digest, position)),
             }
         }
     }
 
-    /// Where the body is that was executed at `height`, if the journal knows that.
+    /// The position of the body executed at `height`, if the journal has it.
     pub(super) fn executed_body(&self, height: Height) -> Option<Position> {
         let digest = self.executed.get(&height)?;
         self.bodies.get(&height)?.iter().find(|(other, _)| other == digest).map(|(_, position)| *position)
     }
 
-    /// Which bodies were executed behind a height.
+    /// The digests of the bodies executed after a height.
     pub(super) fn executed_after(&self, height: Height) -> BTreeMap<Height, Digest> {
         self.executed.range(height + 1..).map(|(height, digest)| (*height, *digest)).collect()
     }
@@ -208,7 +209,7 @@ impl Recovered {
     }
 }
 
-/// As it is noted for the next start.
+/// The encoding in the recovery note for the next start.
 impl Codec for Recovered {
     fn encode(&self, out: &mut Vec<u8>) {
         self.applied.encode(out);
@@ -293,7 +294,7 @@ mod tests {
         let heights =
             |recovered: &Recovered| -> Vec<_> { recovered.certificates().map(|kept| kept.checkpoint.height).collect() };
         assert_eq!(heights(&recovered), [11]);
-        // The ledger has followed its replica: what it lacked was certified too.
+        // The ledger has caught up with its replica, and certified the blocks that it lacked.
         for height in [9, 20, 15] {
             assert!(recovered.visit(at(0), joined(stable_record(&certificate(height)))));
         }
@@ -333,7 +334,7 @@ mod tests {
         assert_eq!(recovered.oldest_segment(), Some(2));
         assert!(recovered.visit(in_segment(5), joined(fetched_record(2, body(2)))));
         assert_eq!((recovered.oldest_segment(), recovered.executed_body(2)), (Some(3), Some(in_segment(5))));
-        // What is in a segment that is gone is not looked for there.
+        // Bodies in a removed segment are forgotten.
         recovered.forget_before(4);
         assert_eq!((recovered.executed_body(3), recovered.executed_after(2).len()), (None, 0));
         assert_eq!(recovered.executed_body(2), Some(in_segment(5)));

@@ -1,4 +1,4 @@
-//! Has a learner's envelopes ordered by replicas, since it has no vote itself.
+//! Sends a learner's envelopes to replicas for ordering, since a learner has no vote.
 //!
 //! ```text
 //!   envelope -> f + 1 replicas, at least one of which is correct and gets it executed
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use waybill_pbft::message::Message;
 use waybill_types::{ClusterId, Envelope, Membership, NodeId};
 
-/// How long the first replicas may take before all are told.
+/// How long we wait for the first replicas before complaining to all.
 const COMPLAIN_AFTER: Duration = Duration::from_secs(1);
 
 /// Sends our envelopes to replicas until they are executed here.
@@ -25,7 +25,7 @@ pub(super) struct Relaying {
     load: Arc<Load>,
     /// Envelopes that this node has not seen executed, in order.
     underway: VecDeque<Envelope>,
-    /// When replicas were last told of the envelopes under way.
+    /// When we last sent the pending envelopes to replicas.
     told_at: Option<Instant>,
 }
 

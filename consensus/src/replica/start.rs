@@ -1,4 +1,4 @@
-//! How a replica starts: the ledger is opened and brought to where the journal ends, then the core gets its records back.
+//! Starts a replica: opens the ledger, replays the journal into it, and gives the core its records back.
 
 use super::accusations::Accusations;
 use super::announcing::Announcing;
@@ -36,15 +36,15 @@ use waybill_pbft::patience::Patience;
 use waybill_pbft::{self as pbft, ConfigError, Output, Restored};
 use waybill_types::{Body, Codec, LedgerId, NodeId, PublicKey};
 
-/// Transactions that wait to be put into an envelope; beyond it submitters are refused.
+/// How many transactions can wait for an envelope. Further submissions are refused.
 const SUBMISSIONS_MAX: usize = 16 << 10;
 
 /// Everything a replica starts from.
 pub(crate) struct ReplicaParts {
-    /// What all replicas of the ledger share. Its membership is that of the first epoch; who we are in it, and which epoch
-    /// it is now, is found here.
+    /// The configuration that all replicas of the ledger share, with the first epoch's membership. The current epoch
+    /// and our index in it are determined at startup.
     pub(crate) config: pbft::Config,
-    /// Who keeps the ledger, with a vote or without.
+    /// The nodes that keep the ledger, whether or not they vote.
     pub(crate) learners: Arc<BTreeSet<NodeId>>,
     pub(crate) envelope_transactions_max: usize,
     pub(crate) recovered: Recovered,
@@ -58,9 +58,9 @@ pub(crate) struct ReplicaParts {
     pub(crate) events: EventSender,
     pub(crate) findings: Findings,
     pub(crate) turns: Turns,
-    /// Which run of the machine this is.
+    /// Identifies the machine's boot.
     pub(crate) boot: [u8; 16],
-    /// Told after each stable checkpoint.
+    /// Notified after each stable checkpoint.
     pub(crate) stable: mpsc::UnboundedSender<LedgerId>,
     pub(crate) stop: watch::Receiver<bool>,
 }
@@ -71,17 +71,17 @@ pub enum StartError {
     /// The ledger cannot be opened or replayed.
     #[error("ledger {ledger}: {reason}")]
     Ledger {
-        /// Which.
+        /// The ledger.
         ledger: LedgerId,
-        /// Why.
+        /// The reason.
         reason: String,
     },
     /// The core refuses its configuration or what the journal holds.
     #[error("ledger {ledger}: the replica cannot start: {reason}")]
     Core {
-        /// Which.
+        /// The ledger.
         ledger: LedgerId,
-        /// Why.
+        /// The reason.
         reason: String,
     },
 }
@@ -93,7 +93,7 @@ pub(crate) fn start(parts: ReplicaParts) -> Result<ReplicaHandle, StartError> {
     Ok(handle)
 }
 
-/// Does all of [`start`] but spawn the task, which has still to perform the core's first outputs.
+/// Like [`start`], without spawning the task. The task must still perform the core's first outputs.
 pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHandle), StartError> {
     let (partition, reader) = open(&parts)?;
     let ReplicaParts { config, learners, recovered, identity, journal, peers, clock, .. } = parts;
@@ -110,7 +110,7 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
     let config = pbft::Config { membership: term.membership.as_ref().clone(), ..config };
     let mut voting = Voting::new(config, identity, peers.clone(), parts.patience, parts.boot, recovered.into());
     let resumed = resume_voting(&mut voting, &term, &partition, now_ms);
-    // It stops as it would have in the middle of a run. The node's other ledgers are none the worse for it.
+    // Halt this replica as it would at run time. The node's other ledgers are unaffected.
     let is_outdated = matches!(resumed, Err(pbft::StartError::Config(ConfigError::NewerRules(_))));
     let outputs = match resumed {
         Err(error) if is_outdated => {
@@ -165,7 +165,8 @@ fn open(parts: &ReplicaParts) -> Result<(Partition, Reader), StartError> {
     let (mut partition, reader) = match opened {
         Ok(opened) => opened,
         Err(OpenError::Corrupt(what)) => {
-            // The journal's scan has skipped what the archive held. With the state cleared, the next start takes it all.
+            // The journal scan skipped what the archive held. With the state cleared, the next start replays
+            // everything.
             partition::forget(&parts.archive, ledger).map_err(|error| failed(error.to_string()))?;
             let advice = "it has been cleared, start the node again to rebuild it from the journal";
             return Err(failed(format!("the derived state was damaged ({what}): {advice}")));
@@ -176,8 +177,8 @@ fn open(parts: &ReplicaParts) -> Result<(Partition, Reader), StartError> {
     Ok((partition, reader))
 }
 
-/// Starts a core from its records, if we have a vote, and returns its first outputs. Without a vote, the task copies what the
-/// replicas certify once the system ledger says that we are to be one.
+/// If we have a vote, starts a core from its records and returns its first outputs. Otherwise the task starts fetching
+/// certified blocks once the system ledger names us as a replica.
 fn resume_voting(
     voting: &mut Voting,
     term: &Term,
@@ -198,7 +199,8 @@ fn resume_voting(
     Ok(outputs)
 }
 
-/// The key with which a ledger verifies our envelopes. Before its first block, that is the one which this block will name.
+/// The key that a ledger uses to verify our envelopes. Before its first block, this is the key that the first body
+/// names.
 fn key_in(partition: &Partition, first_body: &Bytes, identity: &Identity) -> PublicKey {
     let known_as = match partition.config() {
         Some(_) => partition.origins().get(&identity.node).copied(),
@@ -213,7 +215,7 @@ fn first_key(body: &Bytes, node: NodeId) -> Option<PublicKey> {
     origins.iter().find(|member| member.node == node).map(|member| member.key)
 }
 
-/// Executes again what the journal says was executed after the last flush.
+/// Replays the bodies that the journal records as executed after the last flush.
 fn replay(partition: &mut Partition, recovered: &Recovered, bodies: &JournalBodies) -> Result<(), String> {
     let mut certificates = recovered.certificates().peekable();
     while let Some(position) = recovered.executed_body(partition.executed_height() + 1) {

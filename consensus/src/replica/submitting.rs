@@ -12,36 +12,38 @@ use waybill_ledger::identity::Identity;
 use waybill_ledger::partition::Applied;
 use waybill_types::{Envelope, PublicKey, Rules};
 
-/// A turn ends when our envelopes are executed, and until then the next one gathers. It ends after this time anyway: where rounds take long,
-/// as between continents, envelopes overlap, and a partition without a quorum holds up no other.
+/// The longest turn on an idle machine. A turn normally ends when our envelopes are executed, while the next envelope
+/// fills up. The limit lets envelopes overlap when rounds are slow, as between continents, and keeps a partition
+/// without a quorum from blocking others.
 const TURN: Duration = Duration::from_millis(10);
-/// On a busy machine more blocks would only make each slower: a turn may take so many times the node's own delay, …
+/// On a busy machine more blocks only slow each other down, so a turn may last this many times the node's own delay.
 const TURN_DELAYS: u32 = 8;
-/// … up to this.
+/// The longest turn on a busy machine.
 const TURN_MAX: Duration = Duration::from_millis(40);
-/// A producer with a backlog and a few requests in flight sends the next ones when it is answered. An envelope waits so long for them, or
-/// they would alternate with those that wait already, in twice as many blocks.
+/// A producer with a backlog and a few requests in flight sends more as soon as it is answered. An envelope waits this
+/// long for them. Otherwise they would alternate with the requests already waiting, and take twice as many blocks.
 const REFILL_WITHIN: Duration = Duration::from_millis(3);
-/// Batches of such a producer. Senders of smaller ones want low latency, and larger ones are worth a block each.
+/// The batch sizes of such a producer. Senders of smaller batches want low latency, and larger ones are worth a block
+/// each.
 const REFILL_BATCH_BYTES: RangeInclusive<u32> = 8 << 10..=128 << 10;
-/// An envelope with so many transactions is worth its block.
+/// An envelope with this many transactions does not wait for more.
 const REFILL_MAX: usize = 16;
-/// An envelope takes nothing more when its large transactions have so many bytes: with another one of the largest, and as many small ones
-/// as there can be, it still fits into a block.
+/// An envelope is full once its large transactions reach this size. It then still fits in a block with one more
+/// transaction of the maximum size and the maximum number of small ones.
 const LARGE_BYTES_MAX: usize = 64 << 10;
 /// At this many outstanding envelopes, submissions wait in their queue.
 const ENVELOPES_OUTSTANDING_MAX: usize = 8;
 
-/// Makes envelopes, and knows who waits for the outcomes.
+/// Builds envelopes, and tracks the callers that wait for outcomes.
 pub(super) struct Submitting {
     identity: Arc<Identity>,
     /// The key with which the ledger verifies our envelopes.
     known_as: PublicKey,
     envelope_transactions_max: usize,
-    /// For the next envelope.
+    /// The transactions for the next envelope.
     gathered: Vec<Submission>,
     large_bytes: usize,
-    /// With the time when it ends at the latest.
+    /// The current turn and its deadline.
     turn: Option<(Turn, Instant)>,
     /// How many transactions the next envelope waits for if none is outstanding, and until when.
     refill: (usize, Instant),
@@ -67,7 +69,7 @@ impl Submitting {
         }
     }
 
-    /// Whether the next envelope takes no more.
+    /// Whether the next envelope is full.
     pub(super) fn is_full(&self) -> bool {
         self.gathered.len() >= self.envelope_transactions_max || self.large_bytes >= LARGE_BYTES_MAX
     }
@@ -83,7 +85,7 @@ impl Submitting {
         }
     }
 
-    /// When the next envelope is to ask for its turn, unless something happens before.
+    /// When the next envelope should ask for a turn, unless something happens first.
     pub(super) fn due_at(&self, now: Instant) -> Option<Instant> {
         let (expected, expected_by) = self.refill;
         match self.waiters.outstanding() {
@@ -95,7 +97,7 @@ impl Submitting {
         }
     }
 
-    /// The next envelope may leave. `own_delay` is how long work waits in this node.
+    /// Starts a turn, in which the next envelope may be sent. `own_delay` is how long work waits in this node.
     pub(super) fn begin_turn(&mut self, turn: Turn, own_delay: Duration) {
         self.turn = Some((turn, Instant::now() + (own_delay * TURN_DELAYS).clamp(TURN, TURN_MAX)));
     }
@@ -114,8 +116,9 @@ impl Submitting {
         std::mem::take(&mut self.gathered)
     }
 
-    /// Makes an envelope of what has gathered. Transactions that the ledger's rules do not know yet are dropped, which tells their
-    /// submitters: once an envelope has its number, all later ones wait for it.
+    /// Builds an envelope from the collected transactions. Those that the ledger's rules do not allow yet are dropped,
+    /// which notifies their submitters. They must not be numbered, because a refused envelope would block all later
+    /// ones.
     pub(super) fn envelope(&mut self, rules: Rules) -> Option<Envelope> {
         let mut submissions = self.take_gathered();
         submissions.retain(|submission| rules.allow(&submission.transaction));
@@ -142,7 +145,7 @@ impl Submitting {
         self.waiters.give_up_before(next);
     }
 
-    /// This node can no longer have anything executed: tells all submitters that no outcome will come.
+    /// Tells all submitters that no outcome will come, because this node can no longer get anything executed.
     pub(super) fn give_up(&mut self) {
         self.waiters.give_up();
     }

@@ -68,7 +68,7 @@ pub(super) struct Task {
     pub(super) checks: Checks,
     pub(super) clock: Clock,
     pub(super) progress: watch::Sender<Progress>,
-    /// What the core has asked for at the start. Empty between turns.
+    /// The core's outputs from startup. Empty between turns.
     pub(super) outputs: Vec<Output>,
 }
 
@@ -82,7 +82,8 @@ impl Task {
             self.submitting.end_turn_if_over(now);
             let envelope_at = self.submitting.due_at(now).filter(|_| self.may_submit());
             let deadline = self.next_deadline().into_iter().chain(envelope_at.filter(|at| *at > now)).min();
-            // Most deadlines move on before they are reached: waking once for nothing costs less than moving the alarm each time.
+            // Most deadlines are postponed before they are reached. One spurious wake-up is cheaper than resetting the
+            // timer each time.
             if let Some(deadline) = deadline.filter(|at| !is_set || *at < alarm.deadline()) {
                 alarm.as_mut().reset(deadline);
                 is_set = true;
@@ -140,7 +141,7 @@ impl Task {
 
     /// Lets the core handle all inputs, and performs its outputs in order.
     fn turn(&mut self) {
-        // Learners get blocks by their certificates, and so do all nodes those of the system ledger.
+        // Learners follow a ledger through its certificates, and every node follows the system ledger that way.
         let is_awaited =
             self.voting.config().ledger == LedgerId::SYSTEM || !self.participants.learners_only().is_empty();
         self.voting.set_lazy_checkpoints(!is_awaited);
@@ -192,10 +193,10 @@ impl Task {
     fn submit_gathered(&mut self) {
         let is_member = self.voting.is_member();
         if !is_member && !self.is_learner() {
-            // Nobody would order them: dropping them tells the submitters.
+            // Nobody would order them. Dropping them notifies the submitters.
             return drop(self.submitting.take_gathered());
         }
-        // Of a member that is behind the system ledger the rules may still be older than those by which a submitter goes.
+        // A member that lags behind the system ledger may be on older rules than the submitter assumed.
         let rules = if is_member { Some(self.voting.config().rules) } else { self.execution.ledger().rules() };
         let Some(envelope) = self.submitting.envelope(rules.unwrap_or(Rules::FIRST)) else { return };
         if is_member {
@@ -227,7 +228,7 @@ impl Task {
         self.progress.borrow().halted
     }
 
-    /// Stops the replica for good. The task ends after this turn.
+    /// Stops the replica permanently. The task ends after this turn.
     fn halt(&self, reason: &str) {
         tracing::error!(ledger = %self.voting.config().ledger, reason, "the replica stops");
         metrics::counter!("waybill_replicas_halted_total").increment(1);

@@ -6,7 +6,7 @@ use waybill_ledger::partition::Partition;
 use waybill_pbft::{self as pbft, ReplicaIndex};
 use waybill_types::{Height, Member, Membership, PublicKey, Signature};
 
-/// The epoch that decides the next block, or that has still to certify its last one.
+/// The epoch that decides the next block, or that has yet to certify its last one.
 pub(super) struct Term {
     pub(super) membership: Arc<Membership>,
     /// The last height of the previous epoch.

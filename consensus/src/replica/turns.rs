@@ -1,7 +1,8 @@
 //! A node's partitions take turns to send envelopes.
 //!
-//! A block costs much the same whatever it holds. If hundreds of partitions sent each batch at once, the node would do little but vote.
-//! While a partition waits for its turn its batches gather, so blocks grow with the load. A node with few busy partitions never waits.
+//! A block costs about the same whatever it holds. If hundreds of partitions sent each batch immediately, the node
+//! would do little but vote. While a partition waits for its turn its batches accumulate, so blocks grow with the load.
+//! A node with few busy partitions never waits.
 
 use crate::peers::BoxFuture;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 /// Enough to keep a processor busy while others wait for disk and network.
 const TURNS_PER_PROCESSOR: usize = 4;
 
-/// The turns of one node, given in the order in which they are asked for.
+/// The turns of one node, granted first come, first served.
 #[derive(Clone)]
 pub(crate) struct Turns(Arc<Semaphore>);
 
@@ -40,7 +41,8 @@ impl TurnQueue {
         TurnQueue { turns, place: None }
     }
 
-    /// Waits for a turn if one is `wanted`, keeping its place when it is cancelled. Otherwise gives up the place.
+    /// Waits for a turn if one is `wanted`, and otherwise leaves the queue. Cancelling the wait keeps the place in the
+    /// queue.
     pub(super) async fn next(&mut self, wanted: bool) -> Option<Turn> {
         let turn = match wanted {
             true => self.place.get_or_insert_with(|| Box::pin(self.turns.0.clone().acquire_owned())).await.ok(),

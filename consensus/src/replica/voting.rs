@@ -30,14 +30,15 @@ pub(super) struct Voting {
     /// Identifies the machine's boot.
     boot: [u8; 16],
     inputs: VecDeque<Input>,
-    /// For the first core that starts.
+    /// The records for the first core that starts.
     promises: Promises,
 }
 
-/// What the journal holds of earlier runs. If the archive was lost, it may be of a later epoch than the ledger.
+/// The journal's records from earlier runs. If the archive was lost, they may belong to a later epoch than the ledger
+/// has reached.
 #[derive(Default)]
 pub(super) struct Promises {
-    /// The newest epoch that it tells of.
+    /// The newest epoch among them.
     epoch: Epoch,
     stable: Option<Certificate>,
     records: Vec<Bytes>,
@@ -54,7 +55,7 @@ impl From<Recovered> for Promises {
 }
 
 impl Voting {
-    /// Has no vote before [`Voting::start`].
+    /// Creates the role without a core. It does not vote until [`Voting::start`].
     pub(super) fn new(
         config: pbft::Config,
         identity: Arc<Identity>,
@@ -107,7 +108,7 @@ impl Voting {
         self.config.membership = membership;
     }
 
-    /// Ends the core at an orderly shutdown. Returns its last records: they say that no earlier record can be lost.
+    /// Stops the core on a clean shutdown. Returns its last records, which mark that no earlier record was lost.
     pub(super) fn close(&mut self) -> Vec<Bytes> {
         let mut last = Vec::new();
         self.core.take().into_iter().for_each(|core| core.close(&mut last));
@@ -126,7 +127,7 @@ impl Voting {
         true
     }
 
-    /// Gives the core the time-out that the node has for its leader now.
+    /// Gives the core the node's current timeout for its leader.
     pub(super) fn fit_timeout(&mut self, now_ms: u64) {
         if let Some(core) = &mut self.core {
             core.fit_timeout(&self.patience.lock(), now_ms);
@@ -150,12 +151,12 @@ impl Voting {
         self.inputs.push_back(input);
     }
 
-    /// The links to all other replicas are new.
+    /// Tells the core that the links to all other replicas have been re-established.
     pub(super) fn reconnect_all(&mut self) {
         self.inputs.extend(self.config.peers().map(|peer| Input::Reconnected { peer }));
     }
 
-    /// The link towards a node is new.
+    /// The link to a node has been established.
     pub(super) fn on_connected(&mut self, node: NodeId) {
         if let Some(index) = self.config.membership.index_of(node).filter(|_| self.core.is_some()) {
             self.tell(Input::Reconnected { peer: index as ReplicaIndex });
@@ -186,7 +187,7 @@ impl Voting {
         self.core.as_ref().unwrap()
     }
 
-    /// Names the core whose records are written now.
+    /// Identifies the core whose records are being written.
     pub(super) fn core_number(&self) -> CoreNumber {
         self.core_number
     }
@@ -200,7 +201,7 @@ impl Voting {
         term.config(&self.config, ledger, &self.identity).filter(|_| term.membership.epoch >= self.promises.epoch)
     }
 
-    /// Whether an earlier run had reached a later epoch. We have no vote until the ledger is there again.
+    /// Whether an earlier run reached a later epoch. If so, we do not vote until the ledger has reached it again.
     pub(super) fn has_been_further(&self) -> bool {
         self.promises.epoch > self.epoch()
     }

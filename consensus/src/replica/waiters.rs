@@ -1,4 +1,4 @@
-//! Our own envelopes on their way: who waits for which transaction.
+//! Our envelopes in flight, and the callers that wait for their transactions.
 
 use super::{Executed, Submission};
 use std::collections::VecDeque;
@@ -6,7 +6,7 @@ use tokio::sync::oneshot;
 use waybill_types::envelope::EnvelopeHeader;
 use waybill_types::{ClusterId, Envelope, NodeId, Signature};
 
-/// Numbers our envelopes, and knows who waits for what is in them.
+/// Numbers our envelopes, and tracks the callers that wait for each transaction.
 #[derive(Debug)]
 pub(super) struct Waiters {
     cluster: ClusterId,
@@ -27,13 +27,13 @@ impl Waiters {
         Waiters { cluster, me, incarnation, next_number: 0, outstanding: VecDeque::new() }
     }
 
-    /// How many envelopes are on their way.
+    /// How many envelopes are in flight.
     pub(super) fn outstanding(&self) -> usize {
         self.outstanding.len()
     }
 
-    /// Nothing that is on its way will execute by our doing: those who wait are told that no outcome will come.
-    /// What comes later is of another incarnation, since it does not follow what was given up.
+    /// Abandons all envelopes in flight, and tells their callers that no outcome will come. Later envelopes use a new
+    /// incarnation, since their numbers would otherwise follow a gap.
     pub(super) fn give_up(&mut self) {
         self.outstanding.clear();
         self.incarnation += 1;
@@ -55,7 +55,7 @@ impl Waiters {
         Envelope::new(self.cluster, self.me, self.incarnation, number, transactions, sign)
     }
 
-    /// Tells whoever waits for this transaction. Envelopes of one origin execute in the order of their numbers.
+    /// Sends a transaction's outcome to its caller. Envelopes of one origin execute in the order of their numbers.
     pub(super) fn resolve(&mut self, header: &EnvelopeHeader, index: u32, executed: Executed) {
         if header.origin != self.me || header.incarnation != self.incarnation {
             return;
@@ -65,7 +65,7 @@ impl Waiters {
         }
         let Some(first) = self.outstanding.front_mut().filter(|first| first.number == header.number) else { return };
         if let Some(waiting) = first.waiting.get_mut(index as usize).and_then(Option::take) {
-            // Who waited may have given up.
+            // The caller may have given up.
             let _ = waiting.send(executed);
         }
         if index as usize + 1 == first.waiting.len() {

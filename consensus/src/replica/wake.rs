@@ -8,7 +8,7 @@ use waybill_ledger::partition::Flushed;
 use waybill_pbft::PersistId;
 use waybill_types::{Digest, Height};
 
-/// Numbers the PBFT cores that one task runs after each other. The journal may report on records of an earlier one.
+/// Numbers the successive PBFT cores of one task. The journal may still report on an earlier core's records.
 pub(super) type CoreNumber = u64;
 
 /// Background work has finished.
@@ -22,7 +22,7 @@ pub(super) enum Wake {
         /// The body that the record holds.
         body: Option<(Height, Digest)>,
     },
-    /// A body was written again, since the segment of the earlier record is to go.
+    /// A body was rewritten, because its earlier segment will be removed.
     WrittenAgain {
         body: (Height, Digest),
         position: Position,

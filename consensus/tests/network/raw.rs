@@ -1,4 +1,4 @@
-//! Links made by hand, for what no correct node does.
+//! Hand-made links, for doing what no correct node does.
 #![allow(dead_code, reason = "each test file uses its part")]
 
 use rustls::{ClientConfig, ServerConfig};

@@ -1,4 +1,4 @@
-//! Leaders that go, members that come back, partitions, losses, snapshots.
+//! Leader failures, returning members, partitions, message loss and snapshots.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,4 @@
-//! A member that lies: it is refused, and the group goes on.
+//! A dishonest member's requests are refused, and the group keeps working.
 
 use std::collections::BTreeSet;
 use std::path::Path;

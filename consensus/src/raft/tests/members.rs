@@ -1,4 +1,4 @@
-//! Members that come and go: the group follows the generations that it is told, whoever leads and whoever is missing.
+//! Membership changes: the group follows its generations, whichever member leads and whichever is down.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -78,7 +78,7 @@ impl Task {
         }
     }
 
-    /// The link to a node is new: earlier messages may be lost.
+    /// The link to a node has been established. Earlier messages may have been lost.
     fn on_connected(&mut self, node: NodeId) {
         self.voting.on_connected(node);
         let is_member = self.participants.is_member(node);
@@ -111,7 +111,7 @@ impl Task {
         }
     }
 
-    /// As a learner: has an envelope of ours ordered by replicas.
+    /// As a learner: sends one of our envelopes to replicas for ordering.
     pub(super) fn relay(&mut self, envelope: Envelope) {
         self.relaying.submit(envelope, &self.participants.current());
         self.complain_in_time();

@@ -1,4 +1,4 @@
-//! Blocks and snapshots from other nodes, where voting alone does not bring us forward.
+//! Catches up with blocks and snapshots from other nodes when voting alone is not enough.
 
 use super::Task;
 use crate::catch_up::{Certified, Fetched, Wanted};
@@ -15,9 +15,9 @@ use waybill_types::{Block, Height, NodeId};
 const SNAPSHOT_BLOCKS: u64 = if cfg!(test) { 24 } else { 16 << 10 };
 
 impl Task {
-    /// Asks for certified blocks where they are needed: in a ledger that follows, and without a vote if we are a learner or are
-    /// to be a replica. A former replica also needs them until its ledger has executed all that it helped to decide, since
-    /// others may have to get those blocks from it.
+    /// Requests certified blocks if they are needed: for a ledger that lags behind its replica, or when we have no vote
+    /// but are a learner or a future replica. A former replica also needs them until its ledger has executed everything
+    /// that it helped to decide, since others may have to fetch those blocks from it.
     pub(super) fn catch_up(&mut self) {
         self.fetching.set_retry(None);
         self.follow();
@@ -32,7 +32,7 @@ impl Task {
         self.fetch(Height::MAX, self.fetching.likeliest_first(self.participants.sources()));
     }
 
-    /// The core is too far behind for votes to bring it forward.
+    /// Catches up when the core is too far behind for votes to help.
     pub(super) fn bring_forward(&mut self, target: Height, candidates: Vec<NodeId>) {
         let least = self.reached().saturating_add(SNAPSHOT_BLOCKS);
         if target <= least {
@@ -53,7 +53,7 @@ impl Task {
         self.fetching.end();
         let FetchedSnapshot { found, target, candidates } = fetched;
         let (epoch, reached) = (self.voting.epoch(), self.reached());
-        // The epoch may have ended meanwhile: then the snapshot is of no use.
+        // The snapshot is useless if the epoch has ended in the meantime.
         let found = found.filter(|(head, _)| head.membership().epoch == epoch && head.tip().height > reached);
         let Some((head, certificate)) = found.filter(|_| self.voting.is_member()) else {
             return self.fetch(target, candidates);
@@ -72,8 +72,8 @@ impl Task {
         self.note_progress();
         let ledger = self.execution.ledger();
         if let Some(ended) = ledger.ended().filter(|_| !self.voting.is_member() && self.ahead.is_none()) {
-            // Blocks of the next epoch cannot be verified before this one's end is certified, and we cannot help to certify it:
-            // our key has changed.
+            // Blocks of the next epoch cannot be verified until this epoch's end is certified. We cannot help to
+            // certify it, because our key has changed.
             return self.fetching.fetch_end((ended.membership.clone(), ledger.epoch_base()), candidates);
         }
         let (membership, tip) = match &self.ahead {
@@ -85,7 +85,7 @@ impl Task {
         self.fetching.fetch_blocks(wanted, Wake::Fetched);
     }
 
-    /// A fetch has ended: with certified blocks, or nobody had any.
+    /// Handles the end of a fetch, which either brought certified blocks or found none.
     pub(super) fn on_fetched(&mut self, fetched: Option<Fetched>) {
         self.fetching.end();
         self.note_progress();
@@ -109,14 +109,14 @@ impl Task {
         }
     }
 
-    /// The ledger goes on from a cut. If it cannot just now, the cut is fetched again.
+    /// Continues the ledger from a cut. If that is not possible right now, the cut is fetched again later.
     pub(super) fn skip_to(&mut self, cut: VerifiedCut) {
         let skipped = self.execution.skip_to(cut);
         if self.or_halt(skipped) != Some(true) {
             return;
         }
         let (ledger, height) = (self.execution.ledger(), self.execution.height());
-        tracing::info!(ledger = %self.voting.config().ledger, height, "goes on from a cut: no peer has the blocks before it");
+        tracing::info!(ledger = %self.voting.config().ledger, height, "continuing from a cut: no peer has the blocks before it");
         self.recorder.on_skipped(height);
         self.submitting.on_skipped(ledger.tip().origins.next_of(self.participants.me()));
         self.announcing.tell_anchor();
@@ -150,7 +150,7 @@ impl Task {
             return self.on_stable(fetched.certificate);
         }
         if fetched.blocks.first().is_none_or(|(first, _)| first.header.height > next) {
-            // They were asked for by a head that has ended with its epoch.
+            // They were requested for a head that was dropped when its epoch ended.
             return;
         }
         if self.apply_blocks(fetched.blocks) {
@@ -169,7 +169,7 @@ impl Task {
             match self.apply(height, block.body) {
                 Some(applied) if applied.header == block.header => {}
                 Some(_) => {
-                    self.halt("a certified block executes to something else here");
+                    self.halt("executing a certified block gives a different result here");
                     return false;
                 }
                 None => return false,
@@ -186,7 +186,7 @@ impl Task {
         }
     }
 
-    /// Nobody has the blocks that the ledger needs next: perhaps our own journal has. Returns whether it does.
+    /// No peer has the ledger's next blocks, so try our own journal. Returns whether it had them.
     fn go_on_alone(&mut self) -> bool {
         if self.ahead.is_some() || !self.apply_certified() {
             return false;

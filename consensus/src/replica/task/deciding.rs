@@ -1,4 +1,4 @@
-//! The outputs of the PBFT core, which are performed in its order.
+//! Performs the outputs of the PBFT core, in order.
 
 use super::Task;
 use crate::replica::events;
@@ -29,7 +29,7 @@ impl Task {
             Output::EpochEnded(_) => self.next_epoch(),
             Output::Forgotten { what, view, sequence } => {
                 self.halt(&format!(
-                    "its key has signed {what} in view {view} at {sequence}, of which its journal knows nothing"
+                    "its key has signed {what} in view {view} at {sequence}, but its journal has no record of that"
                 ));
             }
             Output::Evidence(evidence) => {
@@ -56,15 +56,15 @@ impl Task {
         if self.ahead.is_some() {
             return self.execute_ahead(height, &body, digest);
         }
-        // It was fetched meanwhile, as a `Synced` that waits for the core says.
+        // It was fetched in the meantime, and a queued `Synced` will tell the core.
         if height <= self.execution.height() {
             return;
         }
         if !self.recorder.has(height, digest) {
-            return self.halt("a decided body is in no record");
+            return self.halt("a decided body is missing from the journal");
         }
         if let Some(applied) = self.apply(height, body) {
-            // Here and not for fetched blocks, whose time is over: the others have let their origins wait already.
+            // Not done for fetched blocks: those are old, and the other replicas have already throttled their origins.
             let wasted = applied.wasted();
             if !wasted.is_empty() {
                 self.voting.tell(Input::Rejected(wasted));
@@ -82,7 +82,7 @@ impl Task {
             self.voting.tell(Input::SetOrigins(ahead.head().origins()));
         }
         let ends_epoch = ahead.has_ended(self.voting.epoch());
-        // The core will sign this state, so the journal must say first that the ledger has still to execute the body.
+        // The core will sign this state, so the journal must first record that the ledger has yet to execute the body.
         let noted = self.recorder.note_decided(height, digest);
         if self.or_halt(noted).is_some() {
             self.voting.tell(Input::Executed { sequence: height, checkpoint: advanced.checkpoint, ends_epoch });
@@ -137,7 +137,8 @@ impl Task {
         }
     }
 
-    /// Begins a flush if enough derived state has gathered: first the certificates that cover it must be durable.
+    /// Begins a flush if enough derived state has accumulated. The certificates that cover it must become durable
+    /// first.
     pub(super) fn prepare_flush(&mut self) {
         if self.execution.begin_flush() {
             self.or_halt(self.recorder.sync_certificates());

@@ -3,7 +3,7 @@
 //! | this node is | what it does |
 //! |---|---|
 //! | a replica of the current epoch | votes, until the epoch's last block is stable |
-//! | to be a replica of a later epoch | copies certified blocks, epoch by epoch, until it is one |
+//! | a replica of a later epoch | copies certified blocks, epoch by epoch, until that epoch starts |
 //! | a learner | copies certified blocks when replicas announce them |
 //! | none of these | keeps the ledger as it is, and serves it to others |
 
@@ -16,7 +16,7 @@ impl Task {
     pub(super) fn next_epoch(&mut self) {
         self.voting.end();
         if self.ahead.take().is_some() {
-            // The ledger does not have the block yet that names the next replicas.
+            // The ledger does not have the block that names the next replicas yet.
             return self.observe();
         }
         let term = Term::of(self.execution.ledger());
@@ -49,7 +49,7 @@ impl Task {
         self.note_progress();
     }
 
-    /// The ledger may know this node by another key from now on.
+    /// Switches to the key that the ledger now lists for this node.
     fn sign_as_known(&mut self) {
         let origins = self.execution.ledger().origins();
         if let Some(known_as) = origins.get(&self.participants.me()) {
@@ -58,11 +58,11 @@ impl Task {
         }
     }
 
-    /// Goes on without a vote.
+    /// Continues without a vote.
     fn observe(&mut self) {
         let unexecuted = self.voting.take_submissions();
         if self.is_learner() {
-            // Envelopes of other learners are left to them: they notice, and turn to other replicas.
+            // Drop other learners' envelopes. They will notice and turn to other replicas.
             let me = self.participants.me();
             for envelope in unexecuted.filter(|envelope| envelope.header.origin == me) {
                 self.relay(envelope);

@@ -78,8 +78,8 @@ impl Task {
             })
     }
 
-    /// Votes on the ledger itself again, once it has caught up. The last blocks, which are not certified yet, are in our journal.
-    /// False if the ledger is still behind.
+    /// Switches back to voting on the ledger itself once it has caught up. The last, uncertified blocks come from our
+    /// journal. Returns false if the ledger is still behind.
     fn take_over(&mut self) -> bool {
         let reached = self.reached();
         if reached > self.execution.height() && (self.has_certified() || !self.apply_decided(reached)) {
@@ -89,12 +89,12 @@ impl Task {
         self.voting.tell(Input::SetOrigins(self.execution.ledger().origins()));
         let height = self.execution.height();
         if ahead.height() < height {
-            // It was faster than the votes.
+            // The ledger has overtaken the votes.
             self.core_follows_ledger();
         } else if ahead.head().tip() != self.execution.ledger().tip() {
             self.halt("the ledger differs from what was certified and voted on");
         }
-        tracing::info!(ledger = %self.voting.config().ledger, height, "the ledger is level again");
+        tracing::info!(ledger = %self.voting.config().ledger, height, "the ledger has caught up");
         self.announcing.tell_anchor();
         self.note_progress();
         true

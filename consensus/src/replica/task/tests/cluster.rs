@@ -1,5 +1,5 @@
-//! Four replicas over real journals, driven by hand: the test carries their messages, tells the time, and knows each
-//! output before it is performed.
+//! Four replicas on real journals, driven step by step. The test delivers their messages, controls the clock, and sees
+//! each output before it is performed.
 
 use super::super::*;
 use super::moments::{BEFORE_APPEND, BEFORE_APPLY, BEFORE_SEND, Crash, Moment, Moments, SENT, directory, wait_for};
@@ -150,8 +150,8 @@ struct Running {
     wakes: VecDeque<Wake>,
 }
 
-/// A signed or link-authenticated statement: who says what, in which view, at which sequence. Each is said once, in these
-/// bytes, whatever happens in between.
+/// Identifies a signed or link-authenticated statement: sender, kind, view and sequence. It must always be sent with
+/// the same bytes.
 type Place = (ReplicaIndex, &'static str, u64, u64);
 
 pub(super) struct Cluster<'a> {
@@ -411,7 +411,7 @@ impl<'a> Cluster<'a> {
                 timeouts.extend(running.task.voting.core().next_timeout());
             }
             if fetching {
-                // Blocks are under way, by another thread's leave.
+                // Another thread is still fetching blocks.
                 continue;
             }
             let next_ms = timeouts.into_iter().min().unwrap_or_else(|| panic!("{what}: nobody waits for anything"));
@@ -656,8 +656,8 @@ impl<'a> Cluster<'a> {
         })
     }
 
-    /// A peer that has nothing asks a replica that has just started what it has: all that it ever said, and that still
-    /// matters, is among it. Nobody else could remind it.
+    /// Asks a freshly restarted replica for its votes, as a peer that has nothing. The answer must include every vote
+    /// that it ever sent and that still matters, since no other replica could remind it.
     fn check_memory(&mut self, at: usize) {
         let me = at as ReplicaIndex;
         // If its machine has stopped, it may have forgotten what binds for one view, and says nothing instead.

@@ -1,4 +1,4 @@
-//! A disk that refuses while a replica runs: the process ends before anything is said that the disk does not hold.
+//! A disk failure while a replica runs: the process aborts before sending anything that the disk does not hold.
 
 use super::moments::{BEFORE_SYNC, BEFORE_WRITE, Crash, End};
 use super::{Cluster, Moment, Stage, Story, run};
@@ -48,8 +48,7 @@ fn in_a_process_of_its_own(test: &str) -> Output {
     command.args(["--ignored", "--exact", &test, "--nocapture"]).output().unwrap()
 }
 
-/// Plan row 13. A replica that went on after a lost record would be a Byzantine one, and all partitions of the node share
-/// the journal.
+/// A replica that continued after losing a record would be Byzantine, and all partitions of the node share the journal.
 #[test]
 fn a_write_or_a_sync_that_fails_ends_the_replicas_process() {
     const SIGABRT: i32 = 6;

@@ -1,4 +1,4 @@
-//! Records of many partitions that come at one moment share one sync of their node's journal.
+//! Records that many partitions append at the same time share one sync of their node's journal.
 
 use super::super::*;
 use super::cluster::{Stage, batch};

@@ -1,9 +1,9 @@
-//! The order contract on the real journal: a replica is stopped at each boundary, starts again from what its disk holds
-//! then, and has neither forgotten nor contradicted a word.
+//! The order of the core's outputs, on the real journal. A replica is stopped at each boundary and restarts from what
+//! its disk holds. It must neither forget nor contradict a vote.
 //!
-//! A crash is a picture of the journal's directory, taken in the writer's thread or between two outputs, with what was not
-//! synced cut off, torn in the middle, or (where only the process dies) left. Nothing that the replica does after it
-//! reaches anybody. The other three go on; then the replica starts from the picture.
+//! A crash is simulated by copying the journal's directory, either in the writer thread or between two outputs.
+//! Unsynced data in the copy is cut off, torn in the middle, or kept (if only the process dies). Nothing that the
+//! replica does afterwards reaches the others. The other three continue, and the replica then restarts from the copy.
 //!
 //! | boundary | moments |
 //! |---|---|
@@ -16,11 +16,11 @@
 //! | it is applied, and the record of that is lazy | a decided body: not written; on the disk (not synced), not reported |
 //! | a checkpoint is certified | certified, not appended; a certificate: not written, written, on the disk |
 //!
-//! Every moment of a life is tried, for each kind of record and message ([`moments`]); the tests name those that must have
-//! been among them. What must hold afterwards:
+//! Every such moment in a run is tried, for each kind of record and message ([`moments`]). The tests name those that
+//! must have occurred. Afterwards:
 //!
-//! - asked before anybody could remind it, it repeats every vote that it has ever sent and that still matters, but for
-//!   the proposals and prepares that its machine has taken with it;
+//! - when asked before any peer could remind it, it repeats every vote that it ever sent and that still matters, except
+//!   for proposals and prepares lost in a machine crash;
 //! - a vote, checkpoint, view change or new view that was ever sent is sent again in the same bytes or not at all;
 //! - what any node has acknowledged, the stopped one included, is in every ledger at the offset it was told, once;
 //! - all four ledgers are the same block for block (their tips are), under certificates;
@@ -65,7 +65,7 @@ fn run(stage: &Stage, story: Story, victim: usize, crash: Option<Crash>) -> Vec<
         cluster.run_until("another view", move |cluster| {
             is_down(cluster) || (cluster.view(victim) > 0 && cluster.view(other) > 0)
         });
-        // Two of four are more than can be missed.
+        // The cluster cannot make progress with two of four replicas missing.
         cluster.heal();
         cluster.submit(other);
         cluster.run_until("a batch in another view", agrees_or_down);
