@@ -296,11 +296,11 @@ mod tests {
 
     #[test]
     fn rejections_keep_their_numbers() {
-        for number in 1..=16 {
+        for number in 1..=24 {
             assert_eq!(Rejection::from_number(number).map(|rejection| rejection as u16), Some(number));
         }
         assert_eq!(Rejection::from_number(0), None);
-        assert_eq!(Rejection::from_number(17), None);
+        assert_eq!(Rejection::from_number(25), None);
     }
 
     #[test]
