@@ -1,6 +1,6 @@
-//! How fast payloads become durable, layer by layer, beside what the disk takes by itself in the same run:
-//! `keep_bench [DIRECTORY] [SECONDS per line] [BYTES of a payload]`. Compare lines of one run only; on a machine that is
-//! not idle, only the CPU time.
+//! Measures how fast payloads become durable, layer by layer, next to the raw disk in the same run:
+//! `keep_bench [DIRECTORY] [SECONDS per line] [BYTES of a payload]`. Compare only lines of one run and, on a busy
+//! machine, only the CPU time.
 
 use bytes::Bytes;
 use std::error::Error;
@@ -23,7 +23,7 @@ type Outcome<T> = Result<T, Box<dyn Error>>;
 /// One line of the table.
 struct Load {
     size_bytes: usize,
-    /// Keeps under way at once.
+    /// Concurrent writes.
     concurrency: usize,
     duration: Duration,
 }
@@ -50,7 +50,7 @@ fn main() -> Outcome<()> {
     Ok(())
 }
 
-/// Writing and syncing 16 MiB at a time over blocks that are there: the most that a single writer can hope for.
+/// Writes and syncs 16 MiB at a time over preallocated blocks, which is the best case for a single writer.
 fn raw_disk(dir: &Path, duration: Duration) -> Outcome<()> {
     let dir = fresh(dir)?;
     let piece = vec![7; 16 << 20];
@@ -143,7 +143,7 @@ async fn outbox(dir: &Path, load: &Load) -> Outcome<()> {
     Ok(())
 }
 
-/// Repeats what `keep` makes in as many tasks as asked for, until the time is over; tells how often. Any failure is one.
+/// Runs `keep` repeatedly in concurrent tasks until the time is up, and returns the count. Any failure is fatal.
 async fn in_parallel<F>(load: &Load, keep: impl Fn() -> F + Clone + Send + 'static) -> Outcome<u64>
 where
     F: Future<Output = bool> + Send + 'static,
@@ -176,7 +176,7 @@ fn open_store(dir: &Path, options: &DiskOptions) -> Outcome<DiskStore> {
     Ok(DiskStore::open("bench", &dir.join("store"), &Resources::new(8 << 20), options)?)
 }
 
-/// A commitment that costs no hash and is spread like one.
+/// A well-distributed commitment that costs no hashing.
 fn unlike(number: u64) -> Commitment {
     let mut bytes = [0; 32];
     let spread = (number + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);

@@ -1,19 +1,18 @@
-//! Recent payloads in memory, so that the hot end of a topic is neither read nor hashed again for each reader.
+//! An in-memory cache of recent payloads, so that the hot end of a topic is not read and hashed again for each reader.
 
 use crate::payload::Verified;
 use parking_lot::Mutex;
 use std::collections::{HashMap, VecDeque};
 use waybill_types::Commitment;
 
-/// Smaller payloads are copied into memory of their own: they arrive as slices of network buffers, and a slice keeps
-/// its whole buffer alive.
+/// Payloads below this size are copied: they arrive as slices of network buffers, and a slice keeps its whole buffer
+/// alive.
 const COMPACT_BELOW_BYTES: usize = 64 << 10;
 
-/// A payload counts this much beside its bytes.
+/// Bookkeeping overhead that each entry counts against the limit.
 const ENTRY_OVERHEAD_BYTES: usize = 256;
 
-/// A cache bounded in bytes; the one that was not used for longest goes first, nearly (second chance, also known as
-/// the clock algorithm).
+/// A cache bounded in bytes. Eviction approximates LRU with the clock (second chance) algorithm.
 #[derive(Debug)]
 pub(crate) struct PayloadCache {
     bytes_limit: usize,
@@ -45,7 +44,7 @@ impl PayloadCache {
         Some(entry.payload.clone())
     }
 
-    /// Keeps a payload in memory, unless it would take more than a quarter of the room.
+    /// Caches a payload, unless it would take more than a quarter of the cache.
     pub fn keep(&self, key: Commitment, payload: Verified) {
         let size = payload.size_bytes();
         if cost(size) > self.bytes_limit / 4 {
@@ -62,7 +61,7 @@ impl PayloadCache {
         }
     }
 
-    /// Forgets payloads that are gone from where they were kept.
+    /// Evicts payloads that were removed from the store.
     pub fn forget(&self, commitments: &[Commitment]) {
         let mut held = self.held.lock();
         for commitment in commitments {
@@ -80,7 +79,8 @@ fn cost(size_bytes: usize) -> usize {
 }
 
 impl Held {
-    /// Drops the first payload that was not used since the hand last came by; ends because it takes the marks away.
+    /// Evicts the first payload not used since the clock hand last passed. Terminates because each pass clears the
+    /// marks.
     fn drop_one(&mut self) {
         while let Some(commitment) = self.order.pop_front() {
             let Some(entry) = self.entries.get_mut(&commitment) else { continue };

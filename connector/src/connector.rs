@@ -1,4 +1,4 @@
-//! A connector put together: what the node's gateway holds.
+//! The assembled connector, as the node's gateway uses it.
 
 use crate::deliver::{DeliverError, Delivery};
 use crate::evidence::{BATCHES_PER_RECEIVE_MAX, Evidence, NodeLedgers, Reporter, receive_digest};
@@ -28,10 +28,10 @@ use waybill_ledger::table::Resources;
 use waybill_types::codec::Codec;
 use waybill_types::{Commitment, Digest, LedgerId, NetworkId, NodeId, OrgId};
 
-/// The cache for the stores' indices: the newest positions are in memory anyway.
+/// Cache size for the stores' indexes. It can be small, because the newest positions are in memory anyway.
 const INDEX_CACHE_BYTES: u64 = 8 << 20;
 
-/// Who this connector is, and whom it knows.
+/// This connector's identity and its view of the network.
 #[derive(Clone, Debug)]
 pub struct NetworkContext {
     /// Its node's keys.
@@ -42,7 +42,7 @@ pub struct NetworkContext {
     pub network: NetworkId,
 }
 
-/// Where a connector keeps things.
+/// The stores of a connector.
 #[derive(Clone, Debug)]
 pub struct Stores {
     /// What this organisation sent.
@@ -51,14 +51,14 @@ pub struct Stores {
     pub inbox: Arc<dyn Store>,
     /// The keys of sealed batches: always on the local disk, wherever payloads are.
     pub keys: Arc<dyn Store>,
-    /// The signed pull requests that it answered.
+    /// The signed pull requests that it served.
     pub requests: Arc<dyn Store>,
-    /// What of the others was removed.
+    /// How far removal, rewriting and checks have got on each ledger.
     pub progress: Progress,
 }
 
 impl Stores {
-    /// The stores of a node's connector. What they have on the disk is below `dir`. Needs a tokio runtime.
+    /// Opens the stores of a node's connector, with their local files below `dir`. Needs a tokio runtime.
     pub async fn open(dir: &Path, node: NodeId, options: &Options) -> Result<Self, OpenError> {
         let resources = Resources::new(INDEX_CACHE_BYTES);
         let open = async |name, choice: &Choice, disk: &DiskOptions| {
@@ -83,11 +83,11 @@ impl Stores {
     }
 }
 
-/// Releases before 0.2 had one index for all stores. It is of no use any more.
+/// Deletes the index that all stores shared before release 0.2. Each store now has its own.
 fn remove_common_index(dir: &Path) {
     match std::fs::remove_dir_all(dir) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            tracing::warn!(%error, dir = %dir.display(), "this index of an earlier release can be deleted");
+            tracing::warn!(%error, dir = %dir.display(), "this index from an earlier release can be deleted");
         }
         _ => {}
     }
@@ -168,8 +168,8 @@ impl Connector {
         &self.inbox
     }
 
-    /// Serves pulls on `listener` until [`shutdown`](Self::shutdown), to whom `permissions` allows it, and our organisation's
-    /// gateways that have no connector in their process.
+    /// Serves `listener` until [`shutdown`](Self::shutdown): pulls that `permissions` allows, and requests from our
+    /// organisation's gateways that have no connector in their own process.
     pub fn serve(&self, listener: TcpListener, permissions: Arc<dyn Permissions>) {
         let server = Server::new(self.context.clone(), self.delivery.clone(), permissions, self.options.serve.clone());
         self.servers.lock().push(tokio::spawn(server.drive(listener, self.stop_serving.subscribe())));
@@ -180,8 +180,8 @@ impl Connector {
         self.delivery.pull_observer.set(Box::new(observe));
     }
 
-    /// The batch that the contract allows us, from the outbox, the inbox or the sender's connector. A pull that takes
-    /// longer than the deadline goes on in the background, for the next who asks.
+    /// Gets a granted batch from the outbox, the inbox or the sender's connector. A pull that misses the deadline
+    /// continues in the background, for the benefit of the next caller.
     pub async fn payload(&self, grant: &Grant, deadline: Instant) -> Result<Verified, DeliverError> {
         let mut payloads = self.payloads(std::slice::from_ref(grant), deadline).await;
         payloads.pop().unwrap_or(Err(DeliverError::ShuttingDown))
@@ -195,8 +195,8 @@ impl Connector {
         self.delivery.unseal(grants, payloads, |grant| self.delivery.consignment(grant), deadline).await
     }
 
-    /// Tells of a new batch on our own copy of a ledger: if another connector holds it, it is pulled now. Never waits.
-    /// After a restart, batches whose `Receive` is not on the ledger yet are announced again.
+    /// Announces a new batch on our own copy of a ledger, and starts pulling it if another connector holds it. Never
+    /// blocks. After a restart, batches whose `Receive` is not on the ledger yet are announced again.
     pub fn announce(&self, grant: &Grant) -> Announced {
         self.prefetch.announce(self.delivery.consignment(grant))
     }
@@ -206,11 +206,11 @@ impl Connector {
         let reading = self.requests.read(vec![Commitment(*request)]).await.pop();
         let Some(kept) = reading.transpose()?.flatten() else { return Ok(None) };
         let signed = SignedPullRequest::from_bytes(&kept.batch).ok().filter(|signed| signed.digest() == *request);
-        signed.map(Some).ok_or_else(|| StoreError::Corrupt("the pull request is not what its digest says".into()))
+        signed.map(Some).ok_or_else(|| StoreError::Corrupt("the stored pull request does not match its digest".into()))
     }
 
-    /// Whether a `Receive` of `receiver` proves that it was served these batches, all of them our own, in the order of
-    /// their offsets.
+    /// Whether a `Receive` from `receiver` proves that it was served these batches. They must all be our own, in offset
+    /// order.
     pub async fn proves_receipt(
         &self,
         receiver: &OrgId,
@@ -224,7 +224,8 @@ impl Connector {
         Ok(receive_digest(receiver, &known) == *salts)
     }
 
-    /// Stops: answers that are under way end, pulls are given up, what happened is reported, everything is durable.
+    /// Stops the connector: finishes responses in flight, abandons pulls, reports pending evidence and syncs the
+    /// stores.
     pub async fn shutdown(&self) {
         self.stop_serving.send_replace(true);
         let servers = std::mem::take(&mut *self.servers.lock());
@@ -246,6 +247,6 @@ impl Connector {
 
 fn log_panic(outcome: Result<(), tokio::task::JoinError>) {
     if let Err(error) = outcome {
-        tracing::error!(%error, "a task of the connector did not end well");
+        tracing::error!(%error, "a connector task failed");
     }
 }

@@ -1,4 +1,4 @@
-//! What the ledger says of one batch: enough to find its payload, to check it and to know whom to ask for it.
+//! The ledger's description of one batch: enough to find its payload, verify it and know which node to ask for it.
 
 use crate::evidence::BatchCopy;
 use crate::payload::{Mismatch, Payload, Verified};
@@ -20,7 +20,7 @@ pub(crate) struct Consignment {
     pub sender: OrgId,
     /// The node whose connector holds the payload.
     pub connector: NodeId,
-    /// What the payload must make.
+    /// The commitment that the payload must match.
     pub commitment: Commitment,
     /// The canonical batch's size in bytes.
     pub size_bytes: u32,
@@ -47,7 +47,7 @@ impl Consignment {
         size_bytes == self.size_bytes || self.former.iter().any(|version| version.size_bytes == size_bytes)
     }
 
-    /// Proves that this is one of the batch's payloads.
+    /// Verifies that this is the batch's current payload or one of its former ones.
     pub fn verify(&self, payload: Payload) -> Result<Verified, Mismatch> {
         let former = self.former.iter().find(|version| payload.makes(&version.commitment));
         payload.verify(&former.map_or(self.commitment, |version| version.commitment))

@@ -1,4 +1,4 @@
-//! From a grant to the bytes: our own outbox, the inbox, or a pull from the sender's connector.
+//! Turns a grant into bytes, from our own outbox, the inbox, or a pull from the sender's connector.
 
 use crate::connector::NetworkContext;
 use crate::consignment::Consignment;
@@ -24,19 +24,19 @@ use waybill_ledger::contract::Grant;
 use waybill_types::conditions::Sealing;
 use waybill_types::{Commitment, LedgerId, NodeId, OrgId};
 
-/// Why a batch cannot be delivered now, and who is to blame.
+/// Why a batch cannot be delivered now, and which side is at fault.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DeliverError {
-    /// Our own outbox.
+    /// Our own outbox failed.
     #[error(transparent)]
     Outbox(#[from] OutboxError),
-    /// Our own inbox.
-    #[error("the inbox does not answer: {0}")]
+    /// Our own inbox failed.
+    #[error("the inbox is unavailable: {0}")]
     InboxUnavailable(StoreError),
-    /// The sender's connector, or the way there.
+    /// The sender's connector, or the connection to it, failed.
     #[error(transparent)]
     Pull(#[from] PullError),
-    /// The pull goes on, but not within the time that was given.
+    /// The deadline passed. The pull continues in the background.
     #[error("the payload has not come from node {node} yet")]
     Late {
         /// The sender's node.
@@ -48,12 +48,12 @@ pub enum DeliverError {
         /// The batch's size.
         size_bytes: u32,
     },
-    /// We have sealed the batch and lost its key, and no receiver gives it back.
+    /// We sealed the batch and lost its key, and no receiver has returned a copy.
     #[error(
         "KeyLost: this node has lost the key of a batch that it sealed; restore data-keys and sealing.key from a backup"
     )]
     KeyLost,
-    /// This connector stops.
+    /// This connector is shutting down.
     #[error("the connector is shutting down")]
     ShuttingDown,
 }
@@ -64,7 +64,7 @@ impl DeliverError {
         matches!(self, DeliverError::KeyLost | DeliverError::Pull(PullError::KeyLost { .. }))
     }
 
-    /// Whether the same question may be answered later.
+    /// Whether the same request may succeed later.
     pub fn is_retriable(&self) -> bool {
         match self {
             DeliverError::Outbox(error) => matches!(error, OutboxError::StoreUnavailable(_)),
@@ -78,13 +78,13 @@ impl DeliverError {
 /// Why batches are fetched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
-    /// Somebody waits. What is in the inbox was acknowledged when it came.
+    /// A caller is waiting. A batch that is already in the inbox was acknowledged when it arrived.
     Asked,
-    /// They are new. What is in the inbox already may have come just before a crash, unacknowledged.
+    /// Prefetch. A batch that is already in the inbox may have arrived just before a crash, and not been acknowledged.
     Ahead,
 }
 
-/// Everything that getting a payload takes.
+/// The stores, puller and shared state needed to get a payload.
 #[derive(Debug)]
 pub(crate) struct Delivery {
     pub org: OrgId,
@@ -100,7 +100,7 @@ pub(crate) struct Delivery {
     pub flights: Flights,
     pub tasks: Tasks,
     pub pull_deadline: Duration,
-    /// What the ledger says of sizes was said by the sender: more than this is not even tried.
+    /// Sizes on the ledger are the sender's claim, so larger batches are refused without a pull.
     pub batch_bytes_limit: usize,
 }
 
@@ -133,20 +133,21 @@ impl Delivery {
         })
     }
 
-    /// What a ledger says of a batch, and who has it now.
+    /// The ledger's description of a batch, with the connector that holds it now.
     pub fn consignment(&self, grant: &Grant) -> Consignment {
         let batch = Consignment::from(grant);
         Consignment { connector: self.puller.directory.holder(batch.connector, &batch.sender), ..batch }
     }
 
-    /// Where the inbox has one of a batch's payloads.
+    /// The inbox lookup for one of a batch's payloads.
     pub fn lookup<'a>(&self, batch: &'a Consignment, commitment: Commitment) -> Lookup<'a> {
         let is_old = self.ledgers.sent_under_first_rules(batch.ledger, batch.first) == Some(commitment);
         Lookup { sender: &batch.sender, commitment, is_old }
     }
 
-    /// The payloads, in the order asked for, or why each is not there by the deadline. Of a batch that another organisation has
-    /// rewritten, our earlier copy is served for as long as it is here: it is removed only after the rewrite was checked.
+    /// Returns each payload, or why it is not available by the deadline, in the order asked for. If another
+    /// organisation has rewritten a batch, our earlier copy is served while we have it: it is removed only after the
+    /// rewrite is checked.
     pub async fn payloads(
         self: &Arc<Self>,
         batches: Vec<Consignment>,
@@ -182,7 +183,7 @@ impl Delivery {
         oldest
     }
 
-    /// The payloads that the ledger names now, without regard to earlier copies.
+    /// The payloads that the ledger currently names, ignoring earlier copies.
     pub(crate) async fn current_payloads(
         self: &Arc<Self>,
         batches: Vec<Consignment>,
@@ -192,7 +193,7 @@ impl Delivery {
         let cached: Vec<_> = others.iter().map(|batch| self.inbox.cached(&batch.sender, batch.commitment)).collect();
         let missing = others.iter().zip(&cached).filter(|(_, cached)| cached.is_none());
         let missing: Vec<Consignment> = missing.map(|(batch, _)| (*batch).clone()).collect();
-        // Everything is on its way before the first is waited for.
+        // Start all fetches before awaiting the first.
         let mut waiting = self.fetch(missing, Instant::now() + self.pull_deadline, Cause::Asked).into_iter();
         let mut own = self.read_own(own, deadline).await.into_iter();
         let mut cached = cached.into_iter();
@@ -210,7 +211,7 @@ impl Delivery {
         payloads
     }
 
-    /// What this node has sent: from the outbox, or else from wherever a copy is.
+    /// Reads batches that this node sent from the outbox, falling back to any other copy.
     async fn read_own(
         self: &Arc<Self>,
         batches: Vec<&Consignment>,
@@ -221,7 +222,7 @@ impl Delivery {
             let commitments = group.iter().map(|batch| batch.commitment).collect();
             for (batch, payload) in group.into_iter().zip(self.outbox.read_committed(commitments).await) {
                 let payload = match payload {
-                    // What a node that is gone has sent is in the inbox.
+                    // Batches sent by a node that no longer exists are in the inbox.
                     Err(error @ (OutboxError::Missing { .. } | OutboxError::Corrupt { .. })) => {
                         let copy = self.copies(std::slice::from_ref(batch)).await.pop().flatten();
                         if copy.is_none() {
@@ -250,15 +251,16 @@ impl Delivery {
         batch.connector == self.node
     }
 
-    /// Starts to fetch what nobody fetches yet, from the inbox or from the senders; tells where to wait for each.
+    /// Starts fetching the batches that are not in flight yet, from the inbox or their senders. Returns a waiter for
+    /// each.
     pub fn fetch(self: &Arc<Self>, batches: Vec<Consignment>, deadline: Instant, cause: Cause) -> Vec<Waiting> {
         let mut groups: BTreeMap<(NodeId, LedgerId), Vec<(Consignment, FlightGuard)>> = BTreeMap::new();
         let mut waiting = Vec::with_capacity(batches.len());
         for batch in batches {
-            let (wait, landing) = self.flights.join(batch.ledger, batch.first);
+            let (wait, flight) = self.flights.join(batch.ledger, batch.first);
             waiting.push(wait);
-            if let Some(landing) = landing {
-                groups.entry((batch.connector, batch.ledger)).or_default().push((batch, landing));
+            if let Some(flight) = flight {
+                groups.entry((batch.connector, batch.ledger)).or_default().push((batch, flight));
             }
         }
         for (_, mut group) in groups {
@@ -268,26 +270,26 @@ impl Delivery {
         waiting
     }
 
-    /// Batches of one ledger and one connector: what is in the inbox lands at once, the rest is pulled.
+    /// Fetches batches of one ledger and one connector. Inbox hits resolve at once, and the rest are pulled.
     async fn fetch_group(self: Arc<Self>, group: Vec<(Consignment, FlightGuard)>, deadline: Instant, cause: Cause) {
         let mut missing = Vec::new();
         for group in read_groups(group, |(batch, _)| batch.size_bytes) {
             let lookups = group.iter().map(|(batch, _)| self.lookup(batch, batch.commitment)).collect();
             let payloads = self.inbox.read_all(lookups).await;
-            for ((batch, landing), payload) in group.into_iter().zip(payloads) {
+            for ((batch, flight), payload) in group.into_iter().zip(payloads) {
                 match payload {
                     Ok(Some(payload)) => {
-                        landing.resolve(Ok(payload.clone()));
-                        drop(landing);
+                        flight.resolve(Ok(payload.clone()));
+                        drop(flight);
                         if cause == Cause::Ahead {
                             self.acknowledge(&batch, &payload).await;
                         }
                     }
                     Ok(None) if batch.size_bytes as usize > self.batch_bytes_limit => {
-                        landing.resolve(Err(DeliverError::TooLarge { size_bytes: batch.size_bytes }));
+                        flight.resolve(Err(DeliverError::TooLarge { size_bytes: batch.size_bytes }));
                     }
-                    Ok(None) => missing.push((batch, landing)),
-                    Err(error) => landing.resolve(Err(DeliverError::InboxUnavailable(error))),
+                    Ok(None) => missing.push((batch, flight)),
+                    Err(error) => flight.resolve(Err(DeliverError::InboxUnavailable(error))),
                 }
             }
         }
@@ -300,46 +302,48 @@ impl Delivery {
         let (wanted, landings): (Vec<_>, Vec<_>) = request.into_iter().unzip();
         let mut landings: Vec<_> = landings.into_iter().map(Some).collect();
         let hand_over = |index: usize, outcome: Result<Pulled, PullError>| {
-            let Some(landing) = landings.get_mut(index).and_then(Option::take) else { return };
+            let Some(flight) = landings.get_mut(index).and_then(Option::take) else { return };
             match outcome {
                 Ok(pulled) => {
-                    landing.resolve(Ok(pulled.payload.clone()));
-                    self.tasks.spawn(self.clone().keep(wanted[index].clone(), pulled, landing));
+                    flight.resolve(Ok(pulled.payload.clone()));
+                    self.tasks.spawn(self.clone().keep(wanted[index].clone(), pulled, flight));
                 }
-                Err(error) => landing.resolve(Err(error.into())),
+                Err(error) => flight.resolve(Err(error.into())),
             }
         };
         self.pull_from_best(&wanted, deadline, hand_over).await;
     }
 
-    /// Whoever waited has the payload already. The flight ends when the inbox has it too, so that nobody pulls it again;
-    /// and only what is durable is acknowledged. The hold ends last: while reports wait, no more is pulled.
-    async fn keep(self: Arc<Self>, batch: Consignment, pulled: Pulled, landing: FlightGuard) {
+    /// Stores a pulled payload, which waiters already have. The flight ends only once it is in the inbox, so that it is
+    /// not pulled twice, and only durable payloads are acknowledged. The hold is released last, so that a backlog of
+    /// reports stops further pulls.
+    async fn keep(self: Arc<Self>, batch: Consignment, pulled: Pulled, flight: FlightGuard) {
         counter!("waybill_connector_pulled_payloads_total").increment(1);
-        // A sender must not get our earlier copy removed, unchecked, by delivering it again.
+        // Otherwise a sender could get our earlier copy removed without a check, by delivering it again.
         if !batch.former.is_empty() && self.inbox.has(&batch.sender, pulled.payload.commitment()).await != Ok(false) {
             return;
         }
         let kept = self.inbox.keep(&batch.sender, &pulled.payload).await;
-        drop(landing);
+        drop(flight);
         let fate = self.remove_if_deleted(&batch, &pulled.payload).await;
         match kept {
             // The current payload is pulled and acknowledged instead.
             Ok(()) if fate == Fate::Rewritten => {}
             Ok(()) => self.acknowledge(&batch, &pulled.payload).await,
-            // It is pulled again when somebody asks for it. A full disk or a store that is away has its own metrics and alerts, and
-            // would fill the log here.
+            // It is pulled again on demand. A full disk or an unavailable store has its own metrics and alerts, and
+            // would flood the log here.
             Err(error @ StoreError::Unavailable(_)) => {
-                tracing::debug!(%error, ledger = %batch.ledger, offset = batch.first, "a payload is not kept in the inbox");
+                tracing::debug!(%error, ledger = %batch.ledger, offset = batch.first, "failed to store a payload in the inbox");
             }
             Err(error) => {
-                tracing::error!(%error, ledger = %batch.ledger, offset = batch.first, "a payload is not kept in the inbox");
+                tracing::error!(%error, ledger = %batch.ledger, offset = batch.first, "failed to store a payload in the inbox");
             }
         }
         drop(pulled.hold);
     }
 
-    /// Payloads are removed some time after their ledger has deleted them. One that arrives later must not stay.
+    /// Removes a payload that arrived after its ledger deleted the batch: the regular removal may already have passed
+    /// it.
     pub(crate) async fn remove_if_deleted(&self, batch: &Consignment, payload: &Verified) -> Fate {
         let gone = || vec![Removal { sender: batch.sender.clone(), commitment: payload.commitment() }];
         let fate = self.ledgers.fate(batch.copy(payload));
@@ -361,7 +365,7 @@ impl Delivery {
         Ok(sent + self.inbox.remove(&payloads).await?)
     }
 
-    /// The same with their bytes, before it resolves.
+    /// Like `remove`, but also destroys the bytes before it resolves.
     pub(crate) async fn destroy(&self, payloads: Vec<Removal>) -> Result<Removed, StoreError> {
         self.keyring.destroy(slots(&payloads)).await?;
         let sent = self.outbox.destroy(self.sent_by_us(&payloads)).await?;
@@ -373,7 +377,7 @@ impl Delivery {
         payloads.iter().filter(|gone| gone.sender == self.org).map(|gone| gone.commitment).collect()
     }
 
-    /// Our own batches need no receipt. With `key-on-pull` it is given once the key is stored, too.
+    /// Our own batches need no receipt. With `key-on-pull`, the receipt waits until the key is stored too.
     async fn acknowledge(self: &Arc<Self>, batch: &Consignment, payload: &Verified) {
         if batch.sealing.is_some() {
             self.fetch_key(Seal::new(&batch.sender, batch, payload), true);

@@ -1,8 +1,8 @@
-//! What goes on the ledger about payloads: who was served (`Retrieve`), what was received (`Receive`), who was refused
-//! (`Refuse`).
+//! Evidence about payloads for the ledger: who was served (`Retrieve`), what was received (`Receive`) and who was
+//! refused (`Refuse`).
 //!
-//! Events are gathered for a moment, joined to ranges and reported in batches. Where a ledger records only the digest
-//! of a signed pull request, the request is durable here before its `Retrieve` is reported.
+//! Events are collected briefly, merged into ranges and reported in batches. If a ledger records only the digest of a
+//! signed pull request, the request is made durable here before its `Retrieve` is reported.
 
 use crate::request::SignedPullRequest;
 use crate::store::{Pending, Record, Store};
@@ -28,7 +28,7 @@ mod refusals;
 use acknowledged::Acknowledged;
 use refusals::RecentRefusals;
 
-/// No connector signs for more batches with one `Receive`.
+/// The most batches that one `Receive` covers.
 pub const BATCHES_PER_RECEIVE_MAX: usize = 4096;
 
 /// A copy of a batch that a connector has obtained.
@@ -46,28 +46,28 @@ pub struct BatchCopy {
     pub commitment: Commitment,
 }
 
-/// Whether a copy is still to be kept.
+/// Whether a copy should still be stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// It is.
+    /// The copy is still needed.
     Kept,
     /// The batch or its topic is deleted.
     Deleted,
-    /// The batch was rewritten while the copy was on its way.
+    /// The batch was rewritten while the copy was in flight.
     Rewritten,
-    /// The batch is erased, or records in this copy are: its bytes must not stay anywhere.
+    /// The batch, or some records in this copy, were erased: its bytes must be destroyed everywhere.
     Erased,
 }
 
-/// What the connector needs of its node's ledgers: evidence is put on them, and looked up.
+/// How the connector writes evidence to its node's ledgers and looks it up.
 pub trait NodeLedgers: Send + Sync + 'static {
-    /// Puts transactions on the ledgers, in the name of this connector's node.
+    /// Submits transactions in the name of this connector's node.
     ///
-    /// Resolves when the transactions were handed on; until then the next report waits, and in the end pulls do too. So
-    /// it must not wait for one ledger that is stuck: the others' reports stand behind it.
+    /// Resolves once the transactions are handed on. Until then the next report waits, and eventually pulls do too. An
+    /// implementation must therefore not wait for a stuck ledger, which would block the reports for all others.
     fn report(&self, transactions: Vec<(LedgerId, Transaction)>) -> Pending<'_, ()>;
 
-    /// Who says on the ledger that it has verified and stored the batch at this offset.
+    /// The organisations that state on the ledger that they verified and stored the batch at this offset.
     fn received_by(&self, ledger: LedgerId, offset: Offset) -> Vec<OrgId>;
 
     /// Another node of the sender from which the batch at this offset comes sooner than from `holder`.
@@ -105,9 +105,10 @@ impl fmt::Debug for dyn NodeLedgers {
     }
 }
 
-/// What a `Receive` says of the salts: `SHA-256("waybill-receive-v1\0" | canonical encoding of the receiver's name |
-/// salts in the order of their offsets)`. It cannot be made without having been served every batch of the range, and
-/// the receiver's name in it keeps another organisation from copying it.
+/// The proof of delivery in a `Receive`:
+/// `SHA-256("waybill-receive-v1\0" | canonical encoding of the receiver's name | salts in offset order)`. Computing it
+/// requires having been served every batch of the range, and the receiver's name keeps another organisation from
+/// copying it.
 pub fn receive_digest<'s>(receiver: &OrgId, salts: impl IntoIterator<Item = &'s Salt>) -> Digest {
     let mut hasher = Hasher::new(b"waybill-receive-v1");
     hasher.update(&receiver.to_bytes());
@@ -122,16 +123,16 @@ pub(crate) enum Event {
     Received { ledger: LedgerId, sender: OrgId, first: Offset, last: Offset, salt: Salt },
     /// Batches of ours were served to `request.receiver`, all of `first..=last`.
     Retrieved { first: Offset, last: Offset, request: Arc<SignedPullRequest> },
-    /// Somebody was refused a batch of ours.
+    /// An organisation was refused one of our batches.
     Refused { ledger: LedgerId, to: OrgId, offset: Offset, reason: RefuseReason },
 }
 
-/// Where events are handed in.
+/// The sending end of the event queue.
 #[derive(Clone, Debug)]
 pub(crate) struct Evidence(Option<mpsc::Sender<Event>>);
 
 impl Evidence {
-    /// A queue for events, and what the [`Reporter`] takes out of it.
+    /// Creates the event queue, and the receiver for the [`Reporter`].
     pub fn queue(limit: usize) -> (Self, mpsc::Receiver<Event>) {
         let (sender, receiver) = mpsc::channel(limit.max(1));
         (Evidence(Some(sender)), receiver)
@@ -142,7 +143,7 @@ impl Evidence {
         Evidence(None)
     }
 
-    /// Hands in an event; waits while the queue is full.
+    /// Queues an event, waiting while the queue is full.
     pub async fn note(&self, event: Event) {
         if let Some(queue) = &self.0
             && queue.send(event).await.is_err()
@@ -151,7 +152,7 @@ impl Evidence {
         }
     }
 
-    /// Hands in an event unless the queue is full: for what a stranger can cause at will.
+    /// Queues an event unless the queue is full. For events that a peer can trigger at will.
     pub fn note_if_room(&self, event: Event) {
         if let Some(queue) = &self.0
             && queue.try_send(event).is_err()
@@ -172,7 +173,7 @@ pub(crate) struct Reporter {
 }
 
 impl Reporter {
-    /// Runs until `closing` says so, and reports all that came before.
+    /// Runs until `closing` is set, then reports the events that are already queued.
     pub async fn drive(self, mut events: mpsc::Receiver<Event>, mut closing: watch::Receiver<bool>) {
         let mut acknowledged = Acknowledged::default();
         let mut refusals = RecentRefusals::default();
@@ -191,7 +192,7 @@ impl Reporter {
         }
     }
 
-    /// Waits for an event, and a moment longer for others; none means that there will never be one again.
+    /// Waits for an event, then lingers briefly for more. An empty result means that the queue is closed.
     async fn gather(&self, events: &mut mpsc::Receiver<Event>, closing: &mut watch::Receiver<bool>) -> Vec<Event> {
         let mut gathered = Vec::new();
         let mut until = None;
@@ -211,7 +212,7 @@ impl Reporter {
         gathered
     }
 
-    /// Makes the signed requests durable, then names them: a `Retrieve` whose request is lost would prove nothing.
+    /// Makes signed requests durable before referring to them: a `Retrieve` whose request is lost would prove nothing.
     async fn keep_requests(&self, events: &[Event]) -> Vec<(LedgerId, Transaction)> {
         // All at once, so that they share a sync.
         join_all(events.iter().map(|event| self.keep_request(event))).await.into_iter().flatten().collect()
@@ -227,13 +228,14 @@ impl Reporter {
                 salt: Salt([0; 32]),
             };
             let kept = self.requests.keep(record).await;
-            kept.inspect_err(|error| tracing::error!(%error, %receiver, "a signed pull request is not kept")).ok()?;
+            kept.inspect_err(|error| tracing::error!(%error, %receiver, "failed to store a signed pull request"))
+                .ok()?;
         }
         Some((ledger, Transaction::Retrieve(Retrieve::requested(*first, *last, request))))
     }
 }
 
-/// Joins received batches of one sender that follow each other without a gap to ranges.
+/// Merges consecutive received batches of one sender into ranges.
 fn join_received(receiver: &OrgId, events: &[Event], acknowledged: &mut Acknowledged) -> Vec<(LedgerId, Transaction)> {
     let mut received: Vec<_> = events
         .iter()

@@ -1,4 +1,4 @@
-//! One pull per batch, however many ask for it at the same time.
+//! Deduplicates pulls: concurrent requests for a batch share one fetch, called a flight.
 
 use crate::deliver::DeliverError;
 use crate::payload::Verified;
@@ -15,7 +15,7 @@ type Key = (LedgerId, Offset);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Flights(Arc<DashMap<Key, watch::Receiver<Option<Outcome>>>>);
 
-/// What the one who fetches holds. Dropping it ends the flight: whoever asks later starts another.
+/// Held by the task that fetches. Dropping it ends the flight, so a later request starts a new one.
 #[derive(Debug)]
 pub(crate) struct FlightGuard {
     flights: Flights,
@@ -23,12 +23,12 @@ pub(crate) struct FlightGuard {
     outcome: watch::Sender<Option<Outcome>>,
 }
 
-/// What everybody who asked holds.
+/// Held by each caller that waits for the flight.
 #[derive(Debug)]
 pub(crate) struct Waiting(watch::Receiver<Option<Outcome>>);
 
 impl Flights {
-    /// Joins the batch's flight. The first gets a landing too, and must see to it.
+    /// Joins the batch's flight. The first caller also gets the guard, and must do the fetch.
     pub fn join(&self, ledger: LedgerId, offset: Offset) -> (Waiting, Option<FlightGuard>) {
         let key = (ledger, offset);
         match self.0.entry(key) {
@@ -43,7 +43,7 @@ impl Flights {
 }
 
 impl FlightGuard {
-    /// Tells everybody who waits, and everybody who asks until this is dropped.
+    /// Publishes the outcome to current waiters, and to any that join before the guard is dropped.
     pub fn resolve(&self, outcome: Outcome) {
         self.outcome.send_replace(Some(outcome));
     }
@@ -56,7 +56,7 @@ impl Drop for FlightGuard {
 }
 
 impl Waiting {
-    /// The outcome; an error if the flight was given up without one.
+    /// Waits for the outcome. Returns an error if the flight was abandoned.
     pub async fn outcome(mut self) -> Outcome {
         match self.0.wait_for(Option::is_some).await {
             Ok(outcome) => outcome.clone().unwrap_or(Err(DeliverError::ShuttingDown)),

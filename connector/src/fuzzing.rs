@@ -1,8 +1,8 @@
-//! The fuzz targets of this crate. Only with the feature `fuzzing`, and no part of the interface.
+//! This crate's fuzz targets. Only built with the `fuzzing` feature, and not part of the API.
 
 use crate::{pull, serve};
 use waybill_types::fuzzing::Target;
 
-/// All of them.
+/// All fuzz targets.
 pub const TARGETS: [Target; 4] =
     [serve::fuzzing::REQUESTS, serve::fuzzing::HTTP, pull::fuzzing::ANSWERS, pull::fuzzing::PAYLOADS];

@@ -1,7 +1,8 @@
-//! What other organisations sent and this connector has pulled and verified.
+//! Payloads from other organisations that this connector has pulled and verified.
 //!
-//! Commitments are public, so a sender can name another's in a batch of its own. Copies are therefore filed by sender and commitment: such a
-//! batch can neither read nor delete the other's. Release 0.1 filed them by commitment alone.
+//! Commitments are public, so a sender can put another sender's commitment in a batch of its own. Copies are therefore
+//! keyed by sender and commitment, and such a batch can neither read nor delete the other sender's copy. Release 0.1
+//! keyed them by commitment alone.
 
 use crate::payload::Verified;
 use crate::retention::Removal;
@@ -13,18 +14,19 @@ use waybill_ledger::findings::Findings;
 use waybill_types::digest::Hasher;
 use waybill_types::{Codec, Commitment, NodeId, OrgId};
 
-/// Marks every key. Anybody can compute a key, and one that is announced as a commitment must not pass for a key of release 0.1.
+/// Embedded in every key. Anyone can compute a key and announce it as a commitment, and it must not then be taken for a
+/// key of release 0.1.
 const MARK: &[u8] = b"filed";
 /// The disk store tells keys apart by their first 16 bytes.
 const MARK_AT: std::ops::Range<usize> = 11..16;
 
-/// Keeps what was received. Losing any of it costs another pull.
+/// Stores received payloads. Losing one only costs another pull.
 #[derive(Debug)]
 pub struct Inbox {
     shelf: Shelf,
 }
 
-/// A copy that is looked for.
+/// Identifies a copy to look up.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Lookup<'a> {
     pub sender: &'a OrgId,
@@ -50,8 +52,8 @@ impl Inbox {
         self.shelf.keep_under(key(sender, verified.commitment()), verified.clone()).await
     }
 
-    /// The batch that the contract allows us, if it is filed under its sender, and whole. A damaged one counts as absent: it is pulled
-    /// again.
+    /// Reads a granted batch, if it is stored under its sender and intact. A damaged one counts as absent, and is
+    /// pulled again.
     pub async fn read(&self, grant: &Grant) -> Result<Option<Verified>, StoreError> {
         let lookup = Lookup { sender: &grant.entry().sender, commitment: grant.entry().send.commitment, is_old: false };
         self.read_all(vec![lookup]).await.pop().unwrap_or(Ok(None))
@@ -85,7 +87,7 @@ impl Inbox {
             || old_key(commitment).is_some() && self.shelf.has(commitment).await?)
     }
 
-    /// Removes those payloads that are here, for good.
+    /// Permanently removes those of the payloads that are here.
     pub(crate) async fn remove(&self, payloads: &[Removal]) -> Result<Removed, StoreError> {
         self.shelf.remove(all_keys(payloads)).await
     }
@@ -105,7 +107,7 @@ fn key(sender: &OrgId, commitment: Commitment) -> Commitment {
     Commitment(key)
 }
 
-/// Where release 0.1 would have filed a copy.
+/// The key under which release 0.1 would have stored a copy.
 fn old_key(commitment: Commitment) -> Option<Commitment> {
     (commitment.0.0[MARK_AT] != *MARK).then_some(commitment)
 }

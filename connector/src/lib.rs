@@ -1,38 +1,39 @@
-//! The connector: stands beside an organisation's storage, keeps what was sent and received, serves and makes pulls.
+//! The connector runs beside an organisation's storage. It stores the payloads that the organisation sent and received,
+//! serves them to partners, and pulls theirs.
 //!
 //! # Invariants
-//! - **Durable first.** [`Outbox::keep`](outbox::Outbox::keep) is the only maker of a [`Stored`], and
-//!   resolves when the batch is synced: no metadata without a payload.
-//! - **Nothing unverified.** [`Payload::verify`](payload::Payload::verify) is the only way to a
-//!   [`Verified`]. What comes back from a medium is verified again: a damaged payload is an error,
-//!   a line in the log and a metric, never an answer; its neighbours are not concerned.
-//! - **Own node only.** Bytes leave against a `Grant` of this connector's own node, asked for each batch and again before
-//!   each write to the socket, whatever the receiver's node may say.
-//! - **The salt comes last**, behind the last byte of its batch: who knows it was served.
-//! - **Bounded.** Connections, requests, queues, payloads in memory: every limit is in [`options`].
+//! - **Durable first.** Only [`Outbox::keep`](outbox::Outbox::keep) creates a [`Stored`], and it resolves once the
+//!   batch is synced. So there is no metadata without a payload.
+//! - **Nothing unverified.** [`Payload::verify`](payload::Payload::verify) is the only way to get a [`Verified`]. Bytes
+//!   read back from a store are verified again. A damaged payload causes an error, a log line and a metric, is never
+//!   served, and does not affect its neighbours.
+//! - **Trust only our own node.** Bytes are served only against a `Grant` from this connector's own node, whatever the
+//!   receiver's node says. Permission is checked for each batch, and again before each write to the socket.
+//! - **The salt comes last**, after the last byte of its batch, so knowing the salt proves that the batch was served.
+//! - **Bounded.** Every limit on connections, requests, queues and payloads in memory is in [`options`].
 //!
 //! # Layout
 //! | module | holds |
 //! |---|---|
-//! | [`connector`] | all of it put together: what a gateway holds |
-//! | [`outbox`], [`inbox`] | what was sent, what was received |
-//! | [`payload`] | bytes that claim to be a batch, and bytes that are proven to be one |
-//! | [`store`] | where bytes are kept: on disk, in a bucket, in a database |
+//! | [`connector`] | the assembled connector that a gateway uses |
+//! | [`outbox`], [`inbox`] | sent and received payloads |
+//! | [`payload`] | unverified and verified batch bytes |
+//! | [`store`] | storage backends: disk, bucket, database |
 //! | [`permissions`] | what the connector asks its own node |
-//! | `serve`, `wire` | the HTTPS port and what is said on it |
+//! | `serve`, `wire` | the HTTPS server and its protocol |
 //! | [`request`] | signed pull requests |
-//! | [`pull`] | getting payloads from others: retried, resumed, within limits |
-//! | [`deliver`], [`prefetch`] | from a grant to bytes, when asked or ahead of it |
-//! | `divert` | pulls from another node of the sender, where the holder is slow or away |
-//! | `restore` | payloads that were lost here come back from their receivers |
-//! | [`retention`] | payloads that their ledgers keep no longer |
+//! | [`pull`] | fetching payloads from other connectors, with retries, resumption and limits |
+//! | [`deliver`], [`prefetch`] | from a grant to bytes, on demand or in advance |
+//! | `divert` | pulling from another node of the sender when the holder is slow or down |
+//! | `restore` | recovering our own lost payloads from their receivers |
+//! | [`retention`] | removing payloads that their ledgers have deleted |
 //! | `rewrite` | new payloads for batches that lose records |
 //! | `sealing` | encrypted batches and their keys |
-//! | [`separate`] | the same for a gateway whose connector is another process |
-//! | [`evidence`] | what goes on the ledger about all this |
+//! | [`separate`] | the client for a gateway whose connector is another process |
+//! | [`evidence`] | reporting deliveries and refusals to the ledger |
 //!
 //! # Deliberately absent
-//! Kafka's protocol and record batches (a batch is opaque here), consensus, the decision who may read.
+//! Kafka's protocol and record format (a batch is opaque here), consensus, and deciding who may read.
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 

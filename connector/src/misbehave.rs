@@ -1,4 +1,4 @@
-//! What a connector does wrong when a test tells it to, so that its partners are seen to contain it and to say so. Never in a release.
+//! Misbehaviour that tests can switch on, to check that partners contain and report it. Never in a release build.
 
 #[cfg(not(debug_assertions))]
 compile_error!("the feature `misbehave` is for tests, without `--release`");
@@ -17,9 +17,9 @@ use tokio::time::Instant;
 use waybill_ledger::contract::Grant;
 use waybill_types::{NodeId, Salt};
 
-/// Serves other bytes than it has sent.
+/// Serves bytes that differ from those it committed to.
 pub static SERVE_WRONG_BYTES: AtomicBool = AtomicBool::new(false);
-/// Tells everybody that he may not read.
+/// Refuses every pull as not permitted.
 pub static REFUSE_PULLS: AtomicBool = AtomicBool::new(false);
 /// Serves sealed batches, but not their keys.
 pub static WITHHOLD_KEYS: AtomicBool = AtomicBool::new(false);
@@ -32,7 +32,7 @@ fn did(what: &'static str) {
     metrics::counter!("waybill_misdeeds_total", "kind" => what).increment(1);
 }
 
-/// Changes a piece of a payload that leaves; frames and salts, which are short, stay as they are.
+/// Corrupts an outgoing piece of a payload. Short pieces, such as frame heads and salts, are left alone.
 pub(crate) fn spoil(piece: &mut Bytes) {
     if !SERVE_WRONG_BYTES.load(Ordering::Relaxed) || piece.len() <= SALT_BYTES {
         return;
@@ -72,7 +72,7 @@ pub async fn pull(
     outcome
 }
 
-/// The request to show instead of our own.
+/// The request to send instead of our own.
 pub(crate) fn replayed() -> Option<SignedPullRequest> {
     REPLAYED.try_with(Clone::clone).ok().flatten()
 }

@@ -4,24 +4,24 @@ use crate::store::choice::Choice;
 use crate::store::disk::DiskOptions;
 use std::time::Duration;
 
-/// How a connector behaves.
+/// A connector's settings.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The largest canonical batch that is kept or pulled.
+    /// The largest canonical batch that is stored or pulled.
     pub batch_bytes_limit: usize,
-    /// Recent payloads in memory, for outbox and inbox each.
+    /// Cache size for recent payloads. Outbox and inbox each have a cache of this size.
     pub cache_bytes_limit: usize,
-    /// Where payloads are kept.
+    /// Where payloads are stored.
     pub store: Choice,
     /// The disk stores.
     pub disk: DiskOptions,
-    /// What is served to others.
+    /// Limits on serving other connectors.
     pub serve: ServeOptions,
-    /// What is pulled from others.
+    /// Limits on pulling from other connectors.
     pub pull: PullOptions,
-    /// What is pulled ahead of being asked for.
+    /// Prefetching.
     pub prefetch: PrefetchOptions,
-    /// What goes on the ledger about it.
+    /// Reporting evidence to the ledger.
     pub evidence: EvidenceOptions,
 }
 
@@ -40,20 +40,20 @@ impl Default for Options {
     }
 }
 
-/// What others may take of us.
+/// Limits on serving other connectors.
 #[derive(Clone, Debug)]
 pub struct ServeOptions {
-    /// Connections in their handshake: strangers can take these, and nothing else.
+    /// Concurrent TLS handshakes. This is the only resource that unauthenticated peers can use up.
     pub handshakes_limit: usize,
-    /// Open connections in all.
+    /// Total open connections.
     pub connections_limit: usize,
     /// Open connections of one organisation.
     pub connections_per_org_limit: usize,
-    /// Requests of one organisation that are being answered.
+    /// Concurrent requests per organisation.
     pub pulls_per_org_limit: usize,
-    /// Payload bytes in memory for answers to one organisation; a single larger payload is let through alone.
+    /// Payload bytes in memory for responses to one organisation. A larger payload is let through on its own.
     pub in_flight_bytes_per_org_limit: usize,
-    /// Payload bytes in memory that gateways of our own organisation hand over; a single larger request is let through alone.
+    /// Payload bytes in memory for handovers from our own gateways. A larger request is let through on its own.
     pub handed_over_bytes_limit: usize,
     /// Batches in one request.
     pub batches_per_request_limit: usize,
@@ -69,8 +69,8 @@ pub struct ServeOptions {
     pub chunk_timeout: Duration,
     /// Payloads are handed to HTTP in pieces of this size at most.
     pub chunk_bytes: usize,
-    /// The largest difference between a receiver's clock and ours. It keeps the times in the evidence plausible, no more: a request
-    /// counts only over a connection of its own signer.
+    /// The largest accepted difference between a receiver's clock and ours. It only keeps the times in the evidence
+    /// plausible. Replay is prevented otherwise: a request is accepted only on a connection from its signer.
     pub clock_skew_limit: Duration,
 }
 
@@ -90,20 +90,20 @@ impl Default for ServeOptions {
             request_timeout: Duration::from_secs(60),
             chunk_timeout: Duration::from_secs(30),
             chunk_bytes: 256 << 10,
-            // Two clocks that are five minutes off in opposite directions, and some.
+            // Two clocks that are each five minutes off in opposite directions, plus a margin.
             clock_skew_limit: Duration::from_secs(900),
         }
     }
 }
 
-/// What we take of others.
+/// Limits on pulling from other connectors.
 #[derive(Clone, Debug)]
 pub struct PullOptions {
-    /// Requests under way to one connector, each on a connection of its own.
+    /// Concurrent requests to one connector, each on its own connection.
     pub requests_per_peer_limit: usize,
-    /// Payload bytes on their way from one connector, so that no partner takes the whole allowance.
+    /// Payload bytes in flight from one connector, so that no partner takes the whole allowance.
     pub in_flight_bytes_per_peer_limit: usize,
-    /// Payload bytes on their way in all; a single larger payload is pulled alone.
+    /// Total payload bytes in flight. A larger payload is pulled on its own.
     pub in_flight_bytes_limit: usize,
     /// Payload bytes that one request asks for, unless its first batch alone is larger.
     pub request_bytes_limit: usize,
@@ -111,17 +111,17 @@ pub struct PullOptions {
     pub batches_per_request_limit: usize,
     /// For connecting and the handshake.
     pub connect_timeout: Duration,
-    /// How long a connector may be silent within an answer.
+    /// How long a connector may stall during a response.
     pub silence_timeout: Duration,
     /// The first pause before a retry; it doubles, with jitter.
     pub backoff_first: Duration,
     /// The longest pause before a retry.
     pub backoff_max: Duration,
-    /// How long a pull goes on that somebody waits for, if he sets no earlier deadline.
+    /// How long an on-demand pull is tried, unless the caller sets an earlier deadline.
     pub deadline: Duration,
-    /// How long a gateway tries to hand a batch over to a connector that is away, before its client is told.
+    /// How long a gateway retries handing a batch to an unavailable connector before the client gets an error.
     pub handover_deadline: Duration,
-    /// A cap on all pulls together; none by default.
+    /// A rate limit across all pulls. Unlimited by default.
     pub bytes_per_second_limit: Option<u64>,
 }
 
@@ -144,12 +144,12 @@ impl Default for PullOptions {
     }
 }
 
-/// Pulling ahead.
+/// Settings for pulling batches before a consumer asks for them.
 #[derive(Clone, Debug)]
 pub struct PrefetchOptions {
-    /// Batches that wait to be pulled from one connector; what comes above it is pulled when it is asked for.
+    /// Batches queued per connector. Further ones are pulled on demand.
     pub queue_per_peer_limit: usize,
-    /// How long one batch is tried for.
+    /// How long one batch is retried.
     pub deadline: Duration,
 }
 
@@ -159,14 +159,14 @@ impl Default for PrefetchOptions {
     }
 }
 
-/// What is reported for the ledger.
+/// Settings for reporting evidence to the ledger.
 #[derive(Clone, Debug)]
 pub struct EvidenceOptions {
-    /// How long a report waits for others to join it.
+    /// How long a report waits for more events.
     pub linger: Duration,
     /// Events in one report.
     pub batch_limit: usize,
-    /// Events that wait to be reported; above it, whoever makes them waits.
+    /// Events queued for reporting. When the queue is full, senders block.
     pub queue_limit: usize,
 }
 

@@ -1,4 +1,4 @@
-//! What this organisation sent. A batch is on the medium here before anything of it can be on a ledger.
+//! Payloads that this organisation sent. A batch is durable here before any ledger can refer to it.
 
 use crate::payload::{Payload, Verified};
 use crate::shelf::Shelf;
@@ -10,8 +10,8 @@ use waybill_ledger::contract::Grant;
 use waybill_ledger::findings::Findings;
 use waybill_types::{Commitment, NodeId, Salt};
 
-/// Proof that a batch is durable in the outbox: the metadata of a `Send` is made from it, and only
-/// [`Outbox::keep`] makes one.
+/// Proof that a batch is durable in the outbox. The metadata of a `Send` is built from it, and only [`Outbox::keep`]
+/// creates one.
 #[derive(Debug)]
 pub struct Stored {
     commitment: Commitment,
@@ -36,21 +36,21 @@ impl Stored {
     }
 }
 
-/// Why a batch was not kept. Nothing is on any ledger then.
+/// Why a batch was not stored. No ledger refers to it in that case.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeepError {
     /// The batch is empty or above the connector's limit.
-    #[error("a batch of {size_bytes} bytes is not within 1 and {limit}")]
+    #[error("a batch must have 1 to {limit} bytes, but has {size_bytes}")]
     ClientSent {
         /// The batch's size.
         size_bytes: usize,
-        /// The largest that is taken.
+        /// The largest accepted size.
         limit: usize,
     },
-    /// The system gives no random bytes for a salt.
-    #[error("the system gives no random bytes")]
+    /// The system's random number generator failed, so there is no salt.
+    #[error("the system's random number generator failed")]
     NoRandomness,
-    /// The store did not take it.
+    /// The store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -58,24 +58,24 @@ pub enum KeepError {
 /// Why a batch of our own cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OutboxError {
-    /// It is damaged on its medium: detected, never served. Others are not concerned.
+    /// It is damaged in the store, and is never served. Other payloads are not affected.
     #[error("the payload of {commitment} is damaged in the outbox")]
     Corrupt {
         /// Which payload.
         commitment: Commitment,
     },
-    /// It is not there: never kept by this connector, or removed by retention.
+    /// This connector never stored it, or retention removed it.
     #[error("the outbox has no payload of {commitment}")]
     Missing {
         /// Which payload.
         commitment: Commitment,
     },
-    /// The store does not answer.
-    #[error("the outbox does not answer: {0}")]
+    /// The store is unavailable.
+    #[error("the outbox is unavailable: {0}")]
     StoreUnavailable(StoreError),
 }
 
-/// Keeps what this organisation sent.
+/// Stores the payloads that this organisation sent.
 #[derive(Debug)]
 pub struct Outbox {
     shelf: Shelf,
@@ -98,15 +98,15 @@ impl Outbox {
         self
     }
 
-    /// Salts, commits to and durably keeps the canonical batch that `parts` make up together. Many calls may be under
-    /// way at once and share their syncs; the parts are not copied.
+    /// Salts, commits to and durably stores the canonical batch made up of `parts`. Concurrent calls share their syncs.
+    /// The parts are not copied.
     pub async fn keep(&self, parts: Vec<Bytes>) -> Result<Stored, KeepError> {
         let (own, stored) = self.commit(parts).await?;
         self.shelf.keep(own).await?;
         Ok(stored)
     }
 
-    /// Salts and commits to a batch. It is for the caller to make it durable before he uses what stands for that.
+    /// Salts and commits to a batch. The caller must make it durable before using the returned `Stored`.
     pub(crate) async fn commit(&self, parts: Vec<Bytes>) -> Result<(Verified, Stored), KeepError> {
         let size_bytes = self.within_limit(parts.iter().map(Bytes::len).sum())?;
         let mut salt = [0; 32];
@@ -116,7 +116,7 @@ impl Outbox {
         Ok((own, stored))
     }
 
-    /// Durably keeps what another node of our organisation has salted and committed to.
+    /// Durably stores a batch that another node of our organisation has salted and committed to.
     pub(crate) async fn keep_committed(&self, batch: Verified) -> Result<(), KeepError> {
         self.within_limit(batch.size_bytes())?;
         Ok(self.shelf.keep(batch).await?)
@@ -129,7 +129,7 @@ impl Outbox {
         Ok(size_bytes as u32)
     }
 
-    /// The batch that the contract has allowed a reader, verified against the ledger's commitment.
+    /// Reads a granted batch, verified against the ledger's commitment.
     pub async fn read(&self, grant: &Grant) -> Result<Verified, OutboxError> {
         let commitment = grant.entry().send.commitment;
         let mut payloads = self.read_all(std::slice::from_ref(grant)).await;
@@ -166,7 +166,7 @@ impl Outbox {
         self.shelf.has(commitment).await
     }
 
-    /// Removes those payloads that are here, for good.
+    /// Permanently removes those of the payloads that are here.
     pub(crate) async fn remove(&self, commitments: Vec<Commitment>) -> Result<Removed, StoreError> {
         self.shelf.remove(commitments).await
     }
@@ -224,7 +224,7 @@ mod tests {
         assert_eq!(read(&outbox, commitment).await.unwrap_err(), OutboxError::Missing { commitment });
     }
 
-    /// A medium whose own checksums notice nothing.
+    /// A store that corrupts data without its own checksums noticing.
     #[derive(Debug, Default)]
     struct Lying(MemoryStore);
 

@@ -1,7 +1,7 @@
-//! A payload on its way, and a payload that is proven to be what the ledger says.
+//! Unverified and verified payloads.
 //!
-//! [`Payload`] carries the commitment that its bytes really make, computed while they arrived; [`Payload::verify`]
-//! compares it with the ledger's and is the only way to a [`Verified`].
+//! [`Payload`] carries the commitment computed from its bytes as they arrived. [`Payload::verify`] compares that with
+//! the ledger's, and is the only way to get a [`Verified`].
 
 use bytes::{Bytes, BytesMut};
 use std::sync::Arc;
@@ -11,22 +11,22 @@ use waybill_types::{Commitment, Salt};
 /// From this size on, hashing takes longer than handing the work to another thread.
 pub(crate) const HASH_ELSEWHERE_BYTES: usize = 128 << 10;
 
-/// Bytes that claim to be a batch. Nothing is known of them but the commitment that they make.
+/// Bytes that claim to be a batch. Only their computed commitment is known.
 #[derive(Clone, Debug)]
 pub struct Payload(Verified);
 
-/// The bytes make another commitment than the ledger has.
+/// The bytes do not match the ledger's commitment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the bytes make commitment {made}, the ledger has {expected}")]
+#[error("the payload's commitment is {made}, but the ledger has {expected}")]
 pub struct Mismatch {
-    /// What the ledger has.
+    /// The commitment on the ledger.
     pub expected: Commitment,
-    /// What the bytes make.
+    /// The commitment computed from the bytes.
     pub made: Commitment,
 }
 
 impl Payload {
-    /// Hashes a whole payload; small ones at once, large ones on a thread where it delays nobody.
+    /// Hashes a whole payload: small ones inline, large ones on a blocking thread.
     pub async fn hash(parts: Vec<Bytes>, salt: Salt) -> Self {
         let size_bytes: usize = parts.iter().map(Bytes::len).sum();
         if size_bytes < HASH_ELSEWHERE_BYTES {
@@ -35,7 +35,7 @@ impl Payload {
         let copy = parts.clone();
         match tokio::task::spawn_blocking(move || Self::hash_here(parts, salt)).await {
             Ok(payload) => payload,
-            // The runtime is going down and starts no more work: the answer is the same, only later.
+            // The runtime is shutting down and takes no more work, so hash inline.
             Err(_) => Self::hash_here(copy, salt),
         }
     }
@@ -46,18 +46,18 @@ impl Payload {
         Payload(Verified { parts: parts.into(), salt, commitment, plaintext: None })
     }
 
-    /// Proves that these are the bytes the ledger speaks of.
+    /// Checks the bytes against the ledger's commitment.
     pub fn verify(self, expected: &Commitment) -> Result<Verified, Mismatch> {
         let made = self.0.commitment;
         if made == *expected { Ok(self.0) } else { Err(Mismatch { expected: *expected, made }) }
     }
 
-    /// Whether the bytes make this commitment.
+    /// Whether the bytes match this commitment.
     pub(crate) fn makes(&self, commitment: &Commitment) -> bool {
         self.0.commitment == *commitment
     }
 
-    /// What these bytes make. For its maker, the outbox, it is the truth itself.
+    /// Accepts the computed commitment without comparing. For the outbox, which creates the commitment.
     pub(crate) fn into_own(self) -> Verified {
         self.0
     }
@@ -69,7 +69,7 @@ pub struct Verified {
     parts: Arc<[Bytes]>,
     salt: Salt,
     commitment: Commitment,
-    /// Apart from `parts`, which are all that is ever stored or served.
+    /// Separate from `parts`, so that plaintext is never stored or served.
     plaintext: Option<Bytes>,
 }
 
@@ -83,12 +83,12 @@ impl Verified {
         Verified { plaintext: Some(plaintext), ..self }
     }
 
-    /// The canonical batch in pieces that follow each other, as they were received or read: write them vectored.
+    /// The canonical batch in consecutive pieces, as received or read. Suited to vectored writes.
     pub fn parts(&self) -> &[Bytes] {
         &self.parts
     }
 
-    /// The canonical batch in one piece; a copy, if it is in several.
+    /// The canonical batch as one buffer. Copies if it is in several pieces.
     pub fn to_bytes(&self) -> Bytes {
         match self.parts.as_ref() {
             [whole] => whole.clone(),
@@ -100,7 +100,7 @@ impl Verified {
         }
     }
 
-    /// What follows the first `skip` bytes, without a copy: a reader puts its own stamp in front.
+    /// The bytes after the first `skip`, without copying, so that a reader can put its own header in front.
     pub fn after(&self, skip: usize) -> impl Iterator<Item = Bytes> + '_ {
         let mut left = skip;
         self.parts.iter().filter_map(move |part| {
@@ -115,17 +115,17 @@ impl Verified {
         self.parts.iter().map(Bytes::len).sum()
     }
 
-    /// What the ledger has.
+    /// The commitment on the ledger.
     pub fn commitment(&self) -> Commitment {
         self.commitment
     }
 
-    /// Whoever knows the salt was served the bytes: it goes to receivers only, and behind the last byte.
+    /// Knowing the salt proves delivery, so it is sent only to receivers, and only after the last byte.
     pub(crate) fn salt(&self) -> Salt {
         self.salt
     }
 
-    /// The same in one piece of memory of its own: a small payload must not keep a large network buffer alive.
+    /// Copies the payload into its own allocation, so that a small payload does not keep a large network buffer alive.
     pub(crate) fn compact(self) -> Self {
         let own = match self.parts.as_ref() {
             [whole] => Bytes::copy_from_slice(whole),
@@ -141,7 +141,7 @@ impl std::fmt::Debug for Verified {
     }
 }
 
-/// A payload that is arriving: hashed piece by piece into memory of exactly the size that the ledger says.
+/// A payload being received. It is hashed incrementally, into a buffer of exactly the size that the ledger states.
 #[derive(Debug)]
 pub(crate) struct Incoming {
     size_bytes: usize,
@@ -156,12 +156,12 @@ impl Incoming {
         Incoming { size_bytes, bytes: BytesMut::with_capacity(size_bytes), committer }
     }
 
-    /// How many bytes there will be.
+    /// The expected size.
     pub fn size_bytes(&self) -> usize {
         self.size_bytes
     }
 
-    /// How many bytes are there.
+    /// Bytes received so far.
     pub fn received_bytes(&self) -> usize {
         self.bytes.len()
     }

@@ -1,16 +1,15 @@
-//! What the connector asks its own node: before it hands out a byte, and to put on a ledger what it keeps for gateways. It
-//! trusts no other node's answer.
+//! What the connector asks its own node: whether it may serve a batch, and to order batches that gateways handed over.
+//! No other node's answer is trusted.
 
 use crate::store::Pending;
 use waybill_ledger::contract::Grant;
 use waybill_types::transaction::Send as SendTransaction;
 use waybill_types::{Height, LedgerId, Offset, OrgId, Outcome};
 
-/// What became of a transaction, and its block's time in milliseconds since 1970. None if nobody knows yet.
+/// A transaction's outcome and its block's time, in milliseconds since 1970. `None` if not known yet.
 pub type Ordered = Option<(Outcome, u64)>;
 
-/// The node's ledgers, as its connector needs them. An answer must be quick, and must know of a revocation
-/// at once.
+/// The connector's view of its node's ledgers. Calls must be fast, and must reflect a revocation immediately.
 pub trait Permissions: Send + Sync + 'static {
     /// Whether `org` may have the batch whose first record has this offset, by the node's own copy of the ledger.
     fn authorise(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> Result<Grant, Refusal>;
@@ -20,13 +19,14 @@ pub trait Permissions: Send + Sync + 'static {
         self.authorise(org, ledger, offset).is_ok()
     }
 
-    /// The block of a ledger's newest erasure. An answer that was begun before is cut: it may carry what is erased.
+    /// The block of a ledger's newest erasure. A response that began before it is aborted, as it may carry erased
+    /// records.
     fn newest_erasure(&self, _ledger: LedgerId) -> Height {
         0
     }
 
-    /// Has batches that a gateway has handed over ordered on a ledger, one behind the other, in this node's name: the contract
-    /// takes a connector's word for its own payloads only.
+    /// Submits batches that a gateway handed over, in order and in this node's name: the contract accepts a `Send` only
+    /// from the node that holds the payload.
     fn order(&self, _ledger: LedgerId, _sends: Vec<SendTransaction>) -> Result<Submitted, Refusal> {
         Err(Refusal::UnknownLedger)
     }
@@ -34,13 +34,13 @@ pub trait Permissions: Send + Sync + 'static {
 
 /// Transactions that were submitted, in their order.
 pub struct Submitted {
-    /// How many of those asked for, from the first on. The others were not.
+    /// How many of the requested transactions were submitted, counting from the first.
     pub count: usize,
-    /// What becomes of each.
+    /// The outcome of each.
     pub outcomes: Pending<'static, Vec<Ordered>>,
 }
 
-/// Why a batch is not handed out. The codes travel between connectors: never change one.
+/// Why a batch is not served. The codes are part of the protocol between connectors: never change one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The contract does not allow this organisation to read it.
@@ -52,10 +52,10 @@ pub enum Refusal {
     /// The topic's owner has paused this organisation's pulls.
     #[error("the topic's owner has placed a hold on this organisation")]
     PartnerHeld,
-    /// The node has no such ledger. It may come.
+    /// The node does not have this ledger, at least not yet.
     #[error("this node does not know the partition")]
     UnknownLedger,
-    /// The node's copy of the ledger does not reach so far yet.
+    /// The node's copy of the ledger has not reached the offset yet.
     #[error("this node has not reached the offset yet")]
     NotReached,
     /// No batch begins at this offset.
@@ -70,7 +70,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// The name in answers, logs and metrics.
+    /// The name used in responses, logs and metrics.
     pub fn code(self) -> &'static str {
         match self {
             Refusal::Denied => "denied",

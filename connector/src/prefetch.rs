@@ -1,7 +1,7 @@
-//! Pulling ahead: what other organisations send is fetched as soon as our own ledger has it.
+//! Prefetching: batches from other organisations are pulled as soon as our own ledger has them.
 //!
-//! One bounded queue and one task per connector, so that a partner that is away delays nobody else's. What finds its
-//! queue full stays where it is, and is pulled when a consumer asks for it.
+//! Each remote connector has its own bounded queue and task, so an unavailable partner does not delay the others. If
+//! the queue is full, the batch is pulled when a consumer asks for it.
 
 use crate::consignment::Consignment;
 use crate::deliver::{Cause, Delivery};
@@ -14,17 +14,17 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, timeout_at};
 use waybill_types::NodeId;
 
-/// Groups of one connector that are fetched at the same time: while one is on its way the next is made ready.
+/// Groups fetched concurrently from one connector: the next is prepared while one is in flight.
 const GROUPS_AT_ONCE: usize = 2;
 
 /// Batches in a group.
 const GROUP_BATCHES_MAX: usize = 1024;
 
-/// While batches keep coming, a group gathers for so long. Each pull costs a signature, a sync at both ends, and evidence on the ledger.
-/// Consumers do not wait for this: what they ask for is pulled at once.
+/// How long a group collects batches while they keep coming. Each pull costs a signature, a sync at both ends and
+/// evidence on the ledger. Consumers do not wait for this: what they ask for is pulled at once.
 const GROUP_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A group of so many bytes does not wait: the sender still has them in memory.
+/// A group of this size is pulled without waiting, while the sender still has it in memory.
 const GROUP_BYTES: u64 = 2 << 20;
 
 /// What became of an announced batch.
@@ -34,7 +34,7 @@ pub enum Announced {
     Queued,
     /// It is in this node's own outbox.
     Own,
-    /// Too much waits already: it will be pulled when it is asked for.
+    /// The queue is full, so it will be pulled on demand.
     Lazy,
 }
 
@@ -71,7 +71,7 @@ impl Prefetch {
     }
 }
 
-/// Fetches what one connector's queue brings.
+/// Fetches the batches from one connector's queue.
 async fn drive(delivery: Arc<Delivery>, mut batches: mpsc::Receiver<Consignment>, options: PrefetchOptions) {
     let groups = Arc::new(Semaphore::new(GROUPS_AT_ONCE));
     let mut next_at = Instant::now();

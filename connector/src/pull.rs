@@ -1,8 +1,7 @@
-//! Getting payloads from other connectors: several at once, retried, resumed, within limits.
+//! Pulls payloads from other connectors, with batching, retries, resumption and limits.
 //!
-//! A pull asks one connector for some batches of one ledger. What arrives is hashed while it is read; what breaks off
-//! in the middle of a batch goes on from there with a ranged `GET`. Payloads on their way count against limits until they
-//! are kept.
+//! A pull asks one connector for some batches of one ledger. Bytes are hashed as they arrive. A transfer that breaks
+//! off inside a batch resumes with a ranged `GET`. Payloads count against the in-flight limits until they are stored.
 
 use crate::consignment::Consignment;
 use crate::options::PullOptions;
@@ -39,7 +38,7 @@ use pieces::Pieces;
 use pool::{PeerPool, Pools};
 use unpack::Unpacker;
 
-/// Why a payload could not be pulled, and who is to blame.
+/// Why a payload could not be pulled, and which side is at fault.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PullError {
     /// The directory names no connector for the node.
@@ -48,21 +47,21 @@ pub enum PullError {
         /// The sender's node.
         node: NodeId,
     },
-    /// It cannot be reached, or breaks off. Trying later may help.
+    /// The peer is unreachable or dropped the connection. A retry may help.
     #[error("the connector of node {node} is not available: {reason}")]
     PeerUnavailable {
         /// The sender's node.
         node: NodeId,
-        /// What happened last.
+        /// The most recent failure.
         reason: String,
     },
-    /// Its node has not come as far as ours. Trying later will help.
+    /// The peer's node is behind ours. A retry will help.
     #[error("node {node} has not reached the batch yet")]
     PeerBehind {
         /// The sender's node.
         node: NodeId,
     },
-    /// Its node does not allow it.
+    /// The peer's node denies access.
     #[error("node {node} refuses: {reason}")]
     PeerRefused {
         /// The sender's node.
@@ -70,7 +69,7 @@ pub enum PullError {
         /// The reason it gives.
         reason: &'static str,
     },
-    /// It has the payload no more, or has it damaged.
+    /// The peer's copy of the payload is missing or damaged.
     #[error("node {node} cannot serve what it sent: {reason}")]
     PeerLost {
         /// The sender's node.
@@ -78,7 +77,7 @@ pub enum PullError {
         /// The reason it gives.
         reason: &'static str,
     },
-    /// It sent something else than what the ledger says.
+    /// The peer sent bytes that do not match the ledger.
     #[error("node {node} misbehaved: {reason}")]
     PeerMisbehaved {
         /// The sender's node.
@@ -86,7 +85,7 @@ pub enum PullError {
         /// What it did.
         reason: String,
     },
-    /// It has no key that opens a sealed batch.
+    /// The peer has no key that opens a sealed batch.
     #[error("KeyLost: node {node} has no key that opens the sealed batch")]
     KeyLost {
         /// The sender's node.
@@ -141,14 +140,14 @@ pub(crate) struct Puller {
     pace: Option<Pace>,
 }
 
-/// What stands in the way of the rest of a pull.
+/// Why an attempt stopped before the end of a pull.
 #[derive(Debug)]
 enum Setback {
-    /// It may pass.
-    Passing(PullError),
-    /// It concerns the next batch only.
+    /// Transient: retry.
+    Transient(PullError),
+    /// Only the next batch fails.
     Next(PullError),
-    /// It concerns all that is left.
+    /// All remaining batches fail.
     All(PullError),
 }
 
@@ -188,13 +187,13 @@ impl Puller {
         }
     }
 
-    /// Cuts what is wanted of one connector and ledger, in ascending order, into requests within the limits.
+    /// Splits the wanted batches of one connector and ledger, in ascending order, into requests within the limits.
     pub fn requests<T>(&self, wanted: Vec<T>, size_bytes: impl Fn(&T) -> u32) -> Vec<Vec<T>> {
         cut(wanted, size_bytes, self.options.request_bytes_limit, self.options.batches_per_request_limit)
     }
 
-    /// Pulls batches of one ledger from one connector, in ascending order, and hands each over as soon as it is there
-    /// and verified, or has failed for good. Every batch is handed over exactly once.
+    /// Pulls batches of one ledger from one connector, in ascending order. Each batch is reported exactly once, as soon
+    /// as it is verified or has failed permanently.
     pub async fn pull(
         &self,
         wanted: &[Consignment],
@@ -210,10 +209,10 @@ impl Puller {
             counter!("waybill_connector_pull_failures_total", "kind" => error.kind(), "node" => node).increment(1);
             let left = wanted.len() - progress.done;
             if matches!(error, PullError::PeerBehind { .. }) {
-                // Its node executes the same block a moment later than ours: nobody has to look at that.
-                tracing::debug!(node = %pool.node, ledger = %first.ledger, left, "its node has not come so far yet");
+                // Its node executes the same block a moment after ours. That is normal, so no warning.
+                tracing::debug!(node = %pool.node, ledger = %first.ledger, left, "the sender's node has not reached the batch yet");
             } else {
-                tracing::warn!(node = %pool.node, ledger = %first.ledger, left, %error, "payloads are not pulled");
+                tracing::warn!(node = %pool.node, ledger = %first.ledger, left, %error, "failed to pull payloads");
             }
             for index in progress.done..wanted.len() {
                 hand_over(index, Err(error.clone()));
@@ -221,7 +220,7 @@ impl Puller {
         }
     }
 
-    /// Fails with what concerns every batch that is not done.
+    /// An error applies to every batch that is not done yet.
     async fn pull_all(
         &self,
         pool: &PeerPool,
@@ -255,7 +254,7 @@ impl Puller {
             match outcome {
                 Ok(()) if progress.measure() != before => {}
                 Ok(()) => {
-                    let reason = "its answer lacks the first batch asked for".into();
+                    let reason = "its response lacks the first requested batch".into();
                     return Err(PullError::PeerMisbehaved { node, reason });
                 }
                 Err(Setback::Next(error)) => {
@@ -263,13 +262,13 @@ impl Puller {
                     *progress = Progress { done: progress.done + 1, partial: None };
                 }
                 Err(Setback::All(error)) => return Err(error),
-                Err(Setback::Passing(error)) => {
+                Err(Setback::Transient(error)) => {
                     let again = Instant::now() + backoff.pause();
                     if again >= deadline {
                         return Err(error);
                     }
                     counter!("waybill_connector_pull_retries_total").increment(1);
-                    tracing::debug!(%node, %error, "a pull is retried");
+                    tracing::debug!(%node, %error, "retrying a pull");
                     last_setback = Some(error);
                     sleep_until(again).await;
                 }
@@ -278,7 +277,7 @@ impl Puller {
         Ok(())
     }
 
-    /// One request: the rest of the batch that broke off, or all that is left.
+    /// Makes one request: for the rest of an interrupted batch, or else for all remaining batches.
     async fn attempt(
         &self,
         pool: &PeerPool,
@@ -300,8 +299,8 @@ impl Puller {
             }
         };
         if let Some(setback) = setback_of(pool.node, &response) {
-            // The connection is dropped with the rest of the answer: errors are rare.
-            if matches!(setback, Setback::Passing(_)) {
+            // The connection is dropped instead of drained, because errors are rare.
+            if matches!(setback, Setback::Transient(_)) {
                 progress.partial = partial;
             }
             return Err(setback);
@@ -320,15 +319,15 @@ impl Puller {
                 pool.give_back(connection);
                 Ok(())
             }
-            Err(Setback::Passing(_)) | Ok(()) => {
+            Err(Setback::Transient(_)) | Ok(()) => {
                 progress.partial = unpacker.into_partial().filter(|partial| partial.received_bytes() > 0);
-                ended.and(Err(Setback::Passing(broken_off(pool.node, "in the middle of a batch"))))
+                ended.and(Err(Setback::Transient(broken_off(pool.node, "in the middle of a batch"))))
             }
             Err(setback) => Err(setback),
         }
     }
 
-    /// Reads an answer's body to its end.
+    /// Reads a response body to its end.
     async fn read(
         &self,
         node: NodeId,
@@ -342,8 +341,8 @@ impl Puller {
             let frame = match timeout(self.options.silence_timeout, response.body_mut().frame()).await {
                 Ok(None) => return Ok(()),
                 Ok(Some(Ok(frame))) => frame,
-                Ok(Some(Err(error))) => return Err(Setback::Passing(broken_off(node, error))),
-                Err(_) => return Err(Setback::Passing(broken_off(node, "it fell silent"))),
+                Ok(Some(Err(error))) => return Err(Setback::Transient(broken_off(node, error))),
+                Err(_) => return Err(Setback::Transient(broken_off(node, "it stopped responding"))),
             };
             let Ok(mut chunk) = frame.into_data() else { continue };
             if let Some(pace) = &self.pace {
@@ -368,33 +367,33 @@ impl Puller {
         }
     }
 
-    /// Sends a request, on a connection that idles or on a new one. The answer must begin in time.
+    /// Sends a request on an idle connection or a new one. The response must begin within the timeout.
     async fn send(
         &self,
         pool: &PeerPool,
         request: Request<Pieces>,
-        patience: Duration,
+        wait_limit: Duration,
     ) -> Result<(pool::Connection, Response<hyper::body::Incoming>), Setback> {
-        let silent = || Setback::Passing(broken_off(pool.node, "it fell silent"));
+        let silent = || Setback::Transient(broken_off(pool.node, "it stopped responding"));
         if let Some(mut connection) = pool.reuse(&self.directory) {
-            // The other side may just have closed it: that is no reason to wait before a new one is tried.
-            let sent = timeout(patience, connection.send(request.clone())).await;
+            // The peer may have just closed the idle connection. In that case try a new one without a delay.
+            let sent = timeout(wait_limit, connection.send(request.clone())).await;
             if let Ok(response) = sent.map_err(|_| silent())? {
                 return Ok((connection, response));
             }
         }
         let connected = pool.connect(&self.identity, &self.directory, &self.options).await;
         let mut connection = connected.map_err(|error| match error {
-            PullError::PeerUnavailable { .. } => Setback::Passing(error),
+            PullError::PeerUnavailable { .. } => Setback::Transient(error),
             lasting => Setback::All(lasting),
         })?;
-        let sent = timeout(patience, connection.send(request)).await.map_err(|_| silent())?;
-        // Whether the other side lets us in is known only now.
+        let sent = timeout(wait_limit, connection.send(request)).await.map_err(|_| silent())?;
+        // Only now do we learn whether the peer accepted our certificate.
         let response = sent.map_err(|error| match complaint(&error) {
             Some(complaint) => {
-                Setback::Passing(broken_off(pool.node, format!("it refuses our certificate: {complaint}")))
+                Setback::Transient(broken_off(pool.node, format!("it refuses our certificate: {complaint}")))
             }
-            None => Setback::Passing(broken_off(pool.node, error)),
+            None => Setback::Transient(broken_off(pool.node, error)),
         })?;
         Ok((connection, response))
     }
@@ -440,7 +439,7 @@ impl Puller {
         });
         #[cfg(feature = "misbehave")]
         let signed = crate::misbehave::replayed().or(signed);
-        let signed = signed.ok_or_else(|| own_fault(node, "the system gives no random bytes"))?;
+        let signed = signed.ok_or_else(|| own_fault(node, "the system's random number generator failed"))?;
         let mut builder = Request::builder().method(method).uri(route.path());
         if batches.iter().any(|batch| batch.revision() > 0) {
             let revisions: Vec<_> = batches.iter().map(|batch| batch.revision().to_string()).collect();
@@ -450,7 +449,7 @@ impl Puller {
     }
 }
 
-/// What an answer without payloads means.
+/// Interprets an error response.
 fn setback_of<B>(node: NodeId, response: &Response<B>) -> Option<Setback> {
     let status = response.status();
     if matches!(status, StatusCode::OK | StatusCode::PARTIAL_CONTENT) {
@@ -458,8 +457,8 @@ fn setback_of<B>(node: NodeId, response: &Response<B>) -> Option<Setback> {
     }
     let code = response.headers().get(ERROR_HEADER).and_then(|code| ErrorCode::from_code(code.as_bytes()));
     let Some(code) = code else {
-        let reason = format!("it answers with status {status}");
-        return Some(Setback::Passing(PullError::PeerUnavailable { node, reason }));
+        let reason = format!("unexpected HTTP status {status}");
+        return Some(Setback::Transient(PullError::PeerUnavailable { node, reason }));
     };
     let reason = code.code();
     Some(match code {
@@ -467,12 +466,12 @@ fn setback_of<B>(node: NodeId, response: &Response<B>) -> Option<Setback> {
             Setback::All(PullError::PeerRefused { node, reason })
         }
         ErrorCode::Refused(Refusal::UnknownLedger | Refusal::NotReached) => {
-            Setback::Passing(PullError::PeerBehind { node })
+            Setback::Transient(PullError::PeerBehind { node })
         }
         ErrorCode::Unavailable | ErrorCode::Busy => {
-            Setback::Passing(PullError::PeerUnavailable { node, reason: reason.into() })
+            Setback::Transient(PullError::PeerUnavailable { node, reason: reason.into() })
         }
-        // It has waited already: whoever asks again does not keep others from asking for something else meanwhile.
+        // The peer has already waited. Fail instead of retrying, to free the request slot for other pulls.
         ErrorCode::Late => Setback::All(PullError::PeerUnavailable { node, reason: reason.into() }),
         // A hold can last for days. Retrying here would take the turns of other topics' pulls from this connector.
         ErrorCode::Refused(Refusal::PartnerHeld) => {
@@ -487,14 +486,14 @@ fn setback_of<B>(node: NodeId, response: &Response<B>) -> Option<Setback> {
     })
 }
 
-/// The size of the payload in this answer, if it is that of one of the batch's.
+/// The payload size that the response announces, if it matches one of the batch's payloads.
 fn announced_size<B>(response: &Response<B>, wanted: &Consignment) -> u32 {
     let length = response.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse::<u32>().ok());
     let size_bytes = length.and_then(|length| length.checked_sub(SALT_BYTES as u32));
     size_bytes.filter(|size_bytes| wanted.can_have(*size_bytes)).unwrap_or(wanted.size_bytes)
 }
 
-/// What the answer goes on with: what was there before, if the range is honoured, or nothing.
+/// The partial payload that the response continues, or `None` if the peer ignored the range.
 fn resumed<B>(node: NodeId, response: &Response<B>, partial: Option<Incoming>) -> Result<Option<Incoming>, Setback> {
     if response.status() != StatusCode::PARTIAL_CONTENT {
         return Ok(None);
@@ -504,7 +503,7 @@ fn resumed<B>(node: NodeId, response: &Response<B>, partial: Option<Incoming>) -
     match partial {
         Some(partial) if start == Some(partial.received_bytes()) => Ok(Some(partial)),
         _ => {
-            let reason = "it answers with a range that was not asked for".into();
+            let reason = "it returned a range that was not requested".into();
             Err(Setback::All(PullError::PeerMisbehaved { node, reason }))
         }
     }
@@ -514,7 +513,7 @@ fn broken_off(node: NodeId, reason: impl ToString) -> PullError {
     PullError::PeerUnavailable { node, reason: reason.to_string() }
 }
 
-/// A request that cannot be made: nothing that a retry changes.
+/// A request that we cannot build. Retrying will not help.
 fn own_fault(node: NodeId, reason: impl ToString) -> Setback {
     Setback::All(broken_off(node, reason))
 }

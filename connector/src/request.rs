@@ -1,7 +1,8 @@
-//! The signed pull request: what a receiver asks for, signed by its node, ledgered by the sender as evidence.
+//! The signed pull request. The receiver's node signs what it asks for, and the sender puts that on the ledger as
+//! evidence.
 //!
-//! It travels in the header [`PULL_HEADER`], in hexadecimal. The mutual-TLS peer must be its signer, so nobody else can
-//! replay it; it names the connector that is asked, so that connector cannot replay it elsewhere.
+//! It is sent in hexadecimal in the [`PULL_HEADER`] header. The mutual-TLS peer must be its signer, so no third party
+//! can replay it. It names the connector it is addressed to, so that connector cannot replay it elsewhere.
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -17,14 +18,14 @@ pub use waybill_types::request::{PullRequest, SignedPullRequest};
 /// The HTTP header that carries a signed pull request.
 pub const PULL_HEADER: &str = "waybill-pull";
 
-/// Encoded request and signature are shorter: an organisation's name has at most 63 bytes.
+/// An upper bound on the encoded request and signature, given that an organisation's name has at most 63 bytes.
 const ENCODED_BYTES_MAX: usize = 320;
 
 /// Why a pull request is not served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// There is none, or more than one.
-    #[error("the request lacks its one {PULL_HEADER} header")]
+    /// The header is missing or repeated.
+    #[error("the request must have exactly one {PULL_HEADER} header")]
     Missing,
     /// It is not the canonical encoding.
     #[error("the pull request is malformed: {0}")]
@@ -32,8 +33,8 @@ pub enum RequestError {
     /// It was made for another network or another connector.
     #[error("the pull request is for another connector")]
     ElsewhereAddressed,
-    /// It speaks for somebody else than the TLS peer.
-    #[error("the pull request is not the peer's own")]
+    /// Its signer is not the TLS peer.
+    #[error("the pull request was not signed by the TLS peer")]
     NotThePeers,
     /// The receiver's clock and ours differ too much.
     #[error("the pull request's time is more than {limit_s} s from this node's clock")]
@@ -41,14 +42,15 @@ pub enum RequestError {
         /// The largest difference that is accepted, in seconds.
         limit_s: u64,
     },
-    /// The signature is not of the peer's key.
+    /// The signature does not verify with the peer's key.
     #[error("the pull request's signature does not verify")]
     BadSignature,
 }
 
-/// How a signed request gets from a receiver's connector to a sender's.
+/// Signing, encoding and checking a pull request that is sent in an HTTP header.
 pub trait HeaderEncoding: Sized {
-    /// Asks `connector` for the batches from `first` to `last`; none if the system gives no random bytes.
+    /// Signs a request to `connector` for the batches from `first` to `last`. `None` if the random number generator
+    /// fails.
     fn sign(
         identity: &Identity,
         network: NetworkId,
@@ -64,7 +66,7 @@ pub trait HeaderEncoding: Sized {
     /// The inverse of [`to_header`](Self::to_header).
     fn from_header(text: &[u8]) -> Result<Self, RequestError>;
 
-    /// Checks that `peer` itself made this for us, just now.
+    /// Checks that `peer` itself signed this request, for us, and recently.
     fn check(
         &self,
         peer: &Peer,
@@ -134,15 +136,15 @@ impl HeaderEncoding for SignedPullRequest {
     }
 }
 
-/// The offsets that were last asked of each connector without a gap.
+/// The latest run of consecutive offsets requested from each connector.
 ///
-/// A request names the whole run that it continues. The sender can then report many pulls with the last request alone, and replicas
-/// verify one signature per report instead of one per pull.
+/// A request names the whole run that it continues. The sender can then report many pulls with the last request alone,
+/// and replicas verify one signature per report instead of one per pull.
 #[derive(Debug, Default)]
 pub(crate) struct Runs(Mutex<HashMap<(NodeId, LedgerId), (Offset, Offset)>>);
 
 impl Runs {
-    /// Above this all runs are forgotten, which costs one more `Retrieve` for each.
+    /// Above this limit all runs are forgotten, which costs one extra `Retrieve` for each.
     const REMEMBERED_MAX: usize = 16_384;
 
     /// Notes that `first..=last` are asked for, and returns the first offset of their run.
@@ -160,7 +162,7 @@ impl Runs {
 
 const HEX: &[u8; 16] = b"0123456789abcdef";
 
-/// Lower-case hexadecimal only, so that one value has one text.
+/// Accepts lower-case hexadecimal only, so that each value has one encoding.
 pub(crate) fn from_hex(text: &[u8]) -> Option<Bytes> {
     let digit = |byte: u8| match byte {
         b'0'..=b'9' => Some(byte - b'0'),

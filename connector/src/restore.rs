@@ -1,6 +1,6 @@
-//! Our own payloads, lost or damaged here, come back from those who have received them.
+//! Restores our own lost or damaged payloads from the connectors that received them.
 //!
-//! They are restored when somebody asks for them: one of our consumers, or a receiver that has not pulled them yet.
+//! This happens on demand: when one of our consumers asks for a payload, or a receiver that has not pulled it yet does.
 
 use crate::consignment::Consignment;
 use crate::deliver::{DeliverError, Delivery};
@@ -15,22 +15,23 @@ use std::time::Duration;
 use tokio::time::Instant;
 use waybill_types::{LedgerId, NodeId};
 
-/// How long one connector is waited for before the next is asked.
+/// How long to wait for one connector before asking the next.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A payload that is to come back.
+/// A payload to restore.
 #[derive(Debug)]
 struct Lost {
     batch: Consignment,
-    /// What is wrong with it here: the answer, if nobody has it.
+    /// The local error, which is returned if no copy is found.
     error: OutboxError,
     /// Connectors that may have a copy and were not asked yet, the likeliest last.
     holders: Vec<NodeId>,
-    landing: FlightGuard,
+    flight: FlightGuard,
 }
 
 impl Delivery {
-    /// Starts to restore batches of our own; tells where to wait for each. Fails at once with what nobody else has.
+    /// Starts restoring batches of our own, and returns a waiter for each. A batch that no other node has fails at
+    /// once.
     pub(crate) fn restore(
         self: &Arc<Self>,
         lost: Vec<(Consignment, OutboxError)>,
@@ -43,10 +44,10 @@ impl Delivery {
                 waiting.push(Err(error.into()));
                 continue;
             }
-            let (wait, landing) = self.flights.join(batch.ledger, batch.first);
+            let (wait, flight) = self.flights.join(batch.ledger, batch.first);
             waiting.push(Ok(wait));
-            if let Some(landing) = landing {
-                ledgers.entry(batch.ledger).or_default().push(Lost { batch, error, holders, landing });
+            if let Some(flight) = flight {
+                ledgers.entry(batch.ledger).or_default().push(Lost { batch, error, holders, flight });
             }
         }
         for (_, mut lost) in ledgers {
@@ -56,7 +57,7 @@ impl Delivery {
         waiting
     }
 
-    /// Our other nodes come last, so that they are asked first: they are nearest.
+    /// The connectors that may have a copy. The list is used from the end, so our own nodes, the nearest, come last.
     pub(crate) fn holders_of_copies(&self, batch: &Consignment) -> Vec<NodeId> {
         let receivers = self.ledgers.received_by(batch.ledger, batch.first);
         let others = receivers.iter().filter(|org| **org != self.org).chain([&self.org]);
@@ -71,7 +72,7 @@ impl Delivery {
             for mut one in lost.drain(..) {
                 match one.holders.pop() {
                     Some(node) => by_holder.entry(node).or_default().push(one),
-                    None => one.landing.resolve(Err(one.error.into())),
+                    None => one.flight.resolve(Err(one.error.into())),
                 }
             }
             for (node, wanted) in by_holder {
@@ -83,7 +84,7 @@ impl Delivery {
         }
     }
 
-    /// Asks one connector. Gives back what it has not.
+    /// Asks one connector. Returns the payloads that it could not supply.
     async fn restore_from(&self, node: NodeId, lost: Vec<Lost>) -> Vec<Lost> {
         let at_holder = |lost: &Lost| Consignment { connector: node, ..lost.batch.clone() };
         let wanted: Vec<_> = lost.iter().map(at_holder).collect();
@@ -97,8 +98,8 @@ impl Delivery {
                 continue;
             };
             counter!("waybill_connector_restored_payloads_total").increment(1);
-            tracing::info!(%node, ledger = %lost.batch.ledger, offset = lost.batch.first, "a payload of our own is restored");
-            lost.landing.resolve(Ok(payload.clone()));
+            tracing::info!(%node, ledger = %lost.batch.ledger, offset = lost.batch.first, "restored one of our payloads");
+            lost.flight.resolve(Ok(payload.clone()));
             // A receiver may not have replaced its copy of a rewritten batch. Earlier payloads are looked for in the inbox.
             let kept = if payload.commitment() == lost.batch.commitment {
                 self.outbox.keep_committed(payload.clone()).await
@@ -106,14 +107,14 @@ impl Delivery {
                 self.inbox.keep(&lost.batch.sender, &payload).await.map_err(Into::into)
             };
             if let Err(error) = kept {
-                tracing::error!(%error, ledger = %lost.batch.ledger, offset = lost.batch.first, "a restored payload is not kept");
+                tracing::error!(%error, ledger = %lost.batch.ledger, offset = lost.batch.first, "failed to store a restored payload");
             }
             self.remove_if_deleted(&lost.batch, &payload).await;
         }
         still_lost
     }
 
-    /// Copies of batches that were lost where they were sent. Nobody else is asked for them.
+    /// Our copies of batches that their sender has lost. Looks only locally, and never pulls.
     pub(crate) async fn copies(&self, batches: &[Consignment]) -> Vec<Option<Verified>> {
         let now = self.inbox.read_all(batches.iter().map(|batch| self.lookup(batch, batch.commitment)).collect()).await;
         let former = self.former_payloads(batches, |_| true).await;

@@ -1,7 +1,7 @@
-//! Payloads that their ledgers keep no longer go from outbox and inbox.
+//! Removes payloads from outbox and inbox once their ledgers have deleted them.
 //!
-//! The ledgers say up to where; the node walks them and names the batches. How far it has come is noted here, so that a start does not
-//! walk them again.
+//! The node walks each ledger up to its log start and names the batches. Its progress is recorded here, so that it does
+//! not repeat the walk after a restart.
 
 use crate::connector::Connector;
 use crate::sealing::Slot;
@@ -14,14 +14,14 @@ use waybill_ledger::versions::Version;
 use waybill_types::codec::Codec;
 use waybill_types::{Commitment, LedgerId, Offset, OrgId};
 
-/// A few notes for each ledger, on how far its payloads are removed and rewritten. It does not grow with history.
+/// A few notes per ledger on how far its payloads are removed and rewritten. Its size does not grow with history.
 #[derive(Clone, Debug)]
 pub struct Progress {
     /// The first offset whose payload may still be here.
     removed: Notes,
-    /// What the cleaner has noted.
+    /// The cleaner's progress.
     pub(crate) cleaned: Notes,
-    /// The rewrite that is on its way to the ledger.
+    /// The rewrite that is being submitted to the ledger.
     pub(crate) rewriting: Notes,
     /// The last block whose receipts are checked.
     pub(crate) checked: Notes,
@@ -34,20 +34,20 @@ pub struct Progress {
 pub(crate) struct Notes(sled::Tree);
 
 impl Progress {
-    /// Opens the notes in `dir`. Damaged ones are put aside: then the ledgers are walked again, which does no harm.
+    /// Opens the notes in `dir`. Damaged ones are moved aside and the ledgers are walked again, which is harmless.
     pub fn open(dir: &Path) -> Result<Self, sled::Error> {
         let open = || Self::trees(&sled::Config::new().path(dir).cache_capacity(1 << 20).open()?);
         match derived::open(open) {
             Err(error) if derived::is_damage(&error) => {
                 let aside = derived::put_aside(dir)?;
-                tracing::error!(%error, aside = %aside.display(), "notes of removed payloads put aside");
+                tracing::error!(%error, aside = %aside.display(), "moved damaged retention notes aside");
                 open()
             }
             opened => opened,
         }
     }
 
-    /// Notes that go with the process: beside stores in memory.
+    /// Notes that last only as long as the process, for use with in-memory stores.
     pub fn temporary() -> Result<Self, sled::Error> {
         Self::trees(&sled::Config::new().temporary(true).open()?)
     }
@@ -65,7 +65,7 @@ impl Progress {
 }
 
 impl Notes {
-    /// A note that cannot be decoded counts as none: its work is done again.
+    /// A note that cannot be decoded counts as absent, so its work is repeated.
     pub fn read<T: Codec>(&self, ledger: LedgerId) -> Result<Option<T>, StoreError> {
         let noted = self.0.get(ledger.to_bytes()).map_err(unavailable)?;
         Ok(noted.and_then(|noted| T::from_bytes(&Bytes::copy_from_slice(&noted)).ok()))
@@ -79,7 +79,7 @@ impl Notes {
         self.0.remove(ledger.to_bytes()).map(drop).map_err(unavailable)
     }
 
-    /// Afterwards the notes survive the end of the process.
+    /// Makes the notes survive the end of the process.
     pub async fn flush(&self) -> Result<(), StoreError> {
         let tree = self.0.clone();
         let flushed = tokio::task::spawn_blocking(move || tree.flush()).await;
@@ -91,7 +91,7 @@ fn unavailable(error: sled::Error) -> StoreError {
     StoreError::Unavailable(error.to_string())
 }
 
-/// A payload that is to go.
+/// A payload to remove.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Removal {
     /// Who sent its batch.
@@ -106,14 +106,14 @@ impl Removal {
         Removal::former_of(entry).chain([Removal::of(entry, &entry.version())])
     }
 
-    /// Those that were replaced.
+    /// The batch's replaced payloads.
     pub fn former_of(entry: &Entry) -> impl Iterator<Item = Removal> {
         // A dishonest sender can name an earlier payload as the current one.
         let replaced = entry.former().iter().filter(|version| version.commitment != entry.send.commitment);
         replaced.map(|version| Removal::of(entry, version))
     }
 
-    /// One of them.
+    /// One particular payload of the batch.
     pub fn of(entry: &Entry, version: &Version) -> Removal {
         Removal { sender: entry.sender.clone(), commitment: version.commitment }
     }
@@ -125,14 +125,14 @@ impl Connector {
         Ok(self.progress.removed.read(ledger)?.unwrap_or(0))
     }
 
-    /// Removes these payloads of a ledger, which are all up to offset `next`, from outbox and inbox.
+    /// Removes these payloads from outbox and inbox. They must be all of the ledger's payloads up to offset `next`.
     pub async fn remove(&self, ledger: LedgerId, payloads: Vec<Removal>, next: Offset) -> Result<Removed, StoreError> {
         let removed = self.delivery.remove(payloads).await?;
         self.progress.removed.write(ledger, &next)?;
         Ok(removed)
     }
 
-    /// Removes a payload that was kept in the outbox and has come on no ledger.
+    /// Removes a payload that was stored in the outbox but never reached a ledger.
     pub async fn discard(&self, batch: Commitment) -> Result<Removed, StoreError> {
         self.delivery.keyring.remove(vec![Slot::new(&self.delivery.org, batch)]).await?;
         self.outbox().remove(vec![batch]).await

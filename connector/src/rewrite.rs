@@ -1,7 +1,8 @@
-//! Stores the payloads of rewritten batches. Which records go, and whether a partner's rewrite is right, is the caller's business.
+//! Stores the payloads of rewritten batches. The caller decides which records to drop, and whether a partner's rewrite
+//! is valid.
 //!
-//! A new payload is noted before it is stored, and the note stays until the ledger has decided. So a process that is killed in between
-//! leaves no copy of records that nobody knows of.
+//! A new payload is noted before it is stored, and the note stays until the ledger has decided. So a crash in between
+//! leaves no untracked copy of any record.
 
 use crate::connector::Connector;
 use crate::deliver::DeliverError;
@@ -72,7 +73,7 @@ impl Connector {
         self.progress.rewriting.flush().await?;
         // Keys first: after a crash, every payload that is found stored goes on the ledger.
         try_join_all(keys.into_iter().map(|(slot, key)| self.delivery.keyring.keep(slot, key))).await?;
-        // All at once: they share their syncs.
+        // Concurrently, so that they share syncs.
         join_all(payloads.into_iter().map(|payload| self.outbox().keep_committed(payload))).await.into_iter().collect()
     }
 
@@ -81,7 +82,7 @@ impl Connector {
         self.progress.rewriting.read(ledger)
     }
 
-    /// Ends the pending rewrite, and destroys those of its payloads that the ledger has no use for.
+    /// Ends the pending rewrite, and destroys those of its payloads that the ledger does not use.
     pub async fn end_rewrite(&self, ledger: LedgerId, unused: Vec<Commitment>) -> Result<(), StoreError> {
         if !unused.is_empty() {
             let slots = unused.iter().map(|payload| Slot::new(&self.delivery.org, *payload)).collect();

@@ -32,7 +32,7 @@ use waybill_ledger::contract::Grant;
 use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_types::{Commitment, Digest, LedgerId, NodeId, OrgId, Salt};
 
-/// What it takes to find and check the key of one payload, without holding the payload in memory.
+/// What is needed to find and check the key of one payload, without holding the payload in memory.
 #[derive(Clone, Debug)]
 pub(crate) struct Seal {
     batch: Consignment,
@@ -58,7 +58,8 @@ impl Connector {
         let (key, sealed) = cipher::seal(parts).await?;
         let (payload, stored) = outbox.commit(vec![sealed]).await?;
         let slot = Slot::new(org, stored.commitment());
-        // Producers retry for as long as one store is away, which must not fill the other. The first error is the one to report.
+        // Producers keep retrying while one store is unavailable, and that must not fill the other. Report the first
+        // error.
         match tokio::join!(outbox.keep_committed(payload), keyring.keep(slot, key)) {
             (Ok(()), Ok(())) => Ok(stored),
             (Err(error), _) => {
@@ -74,7 +75,7 @@ impl Connector {
 }
 
 impl Delivery {
-    /// Decrypts those payloads that are sealed. `consign` says whom to ask for a key that is not here.
+    /// Decrypts the payloads that are sealed. `consign` says which node to ask for a missing key.
     pub(crate) async fn unseal(
         self: &Arc<Self>,
         grants: &[Grant],
@@ -105,7 +106,7 @@ impl Delivery {
         payloads
     }
 
-    /// The keys, from the keyring or from other nodes. Fetching goes on after the deadline.
+    /// The keys, from the keyring or from other nodes. Fetching continues after the deadline.
     pub(crate) async fn keys(
         self: &Arc<Self>,
         seals: &[Seal],
@@ -127,7 +128,7 @@ impl Delivery {
         keys
     }
 
-    /// Reports that a node gave a key that does not open the payload. For consumers that is the same as a lost one.
+    /// Reports a key from `node` that does not open its payload. Consumers see the same error as for a lost key.
     fn wrong_key(&self, node: NodeId, ledger: LedgerId) -> DeliverError {
         self.puller.findings.raise(Finding::failed(Check::WrongKey, Subject::Node(node)).on(ledger));
         counter!("waybill_connector_wrong_keys_total", "node" => node.to_string()).increment(1);

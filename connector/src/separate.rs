@@ -1,12 +1,12 @@
-//! Our organisation's connector as a gateway sees it that has none of its own: a process beside the storage.
+//! The client that a gateway uses when its organisation's connector is a separate process beside the storage.
 //!
 //! ```text
-//! keep:      salted and hashed here -> handed over with what else waits -> durable there -> `Stored`
-//! order:     transactions about what is there -> ordered by the connector's node, which speaks for its own payloads
-//! payloads:  memory -> pulled from the connector, which has them or gets them from their senders
+//! keep:      salted and hashed here -> handed over with other queued batches -> durable there -> `Stored`
+//! order:     `Send` transactions -> submitted by the connector's node, because it holds the payloads
+//! payloads:  local cache -> pulled from the connector, which has them or gets them from their senders
 //! ```
 //!
-//! Nothing is kept here but recent payloads in memory, and nothing is reported to the ledgers: the connector does that.
+//! This side only caches recent payloads. The connector stores them and reports evidence to the ledgers.
 
 use crate::connector::NetworkContext;
 use crate::consignment::Consignment;
@@ -31,21 +31,21 @@ use waybill_ledger::contract::Grant;
 use waybill_types::transaction::Send;
 use waybill_types::{LedgerId, NodeId, OrgId, Outcome};
 
-/// Requests with batches that are under way at a time. While they are, what comes next gathers for the one after.
+/// Concurrent handover requests. While all are busy, new batches collect for the next request.
 const REQUESTS_AT_ONCE: usize = 4;
-/// Bytes in one of them, unless its last batch brings more.
+/// Target size of a handover request. Its last batch may exceed it.
 const REQUEST_BYTES: usize = 4 << 20;
-/// Batches that wait. Whoever has more waits himself.
+/// Queued batches. Further senders block.
 const QUEUE_MAX: usize = 1024;
-/// Pulls from the connector that are under way at a time. One that waits for a partner must not hold up the others.
+/// Concurrent pulls from the connector. One that waits for a partner must not hold up the others.
 const PULLS_AT_ONCE: usize = 32;
 
-/// How long at least a request with batches is tried.
+/// The minimum time for which a handover request is tried.
 const LAST_TRY: Duration = Duration::from_secs(1);
-/// Pauses between tries to have something ordered.
+/// Backoff between attempts to submit batches.
 const RETRY_FIRST: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_secs(1);
-/// Requests whose batches are being submitted at a time.
+/// Order requests being submitted concurrently.
 const ORDERS_AT_ONCE: usize = 128;
 
 /// Why a batch has no offset.
@@ -55,7 +55,7 @@ pub enum OrderError {
     #[error("the batch was not submitted")]
     Unsubmitted,
     /// It may be on the ledger, now or soon.
-    #[error("nobody knows whether the batch is on the ledger")]
+    #[error("it is unknown whether the batch is on the ledger")]
     FateUnknown,
 }
 
@@ -64,13 +64,13 @@ pub enum OrderError {
 pub struct Ordering(oneshot::Receiver<Result<(Outcome, u64), OrderError>>);
 
 impl Ordering {
-    /// What became of it, and its block's time in milliseconds since 1970.
+    /// The batch's outcome and its block's time, in milliseconds since 1970.
     pub async fn outcome(self) -> Result<(Outcome, u64), OrderError> {
         self.0.await.unwrap_or(Err(OrderError::FateUnknown))
     }
 }
 
-/// The way to a connector that runs as a process of its own.
+/// A client for a connector that runs as a separate process.
 #[derive(Debug)]
 pub struct SeparateConnector {
     org: OrgId,
@@ -78,7 +78,7 @@ pub struct SeparateConnector {
     delivery: Arc<Delivery>,
     queue: mpsc::Sender<Waiting>,
     orders: Arc<Semaphore>,
-    patience: Duration,
+    wait_limit: Duration,
 }
 
 #[derive(Debug)]
@@ -100,10 +100,10 @@ impl SeparateConnector {
     ) -> Arc<Self> {
         options.pull.requests_per_peer_limit = PULLS_AT_ONCE;
         options.pull.in_flight_bytes_per_peer_limit = options.pull.in_flight_bytes_limit;
-        // It salts and commits to batches in the connector's name, and keeps none.
+        // This outbox salts and commits to batches in the connector's name, and stores nothing.
         let outbox = Arc::new(Outbox::new(connector, Arc::new(Nowhere), 0, options.batch_bytes_limit));
         let inbox = Arc::new(Inbox::new(Arc::new(Nowhere), options.cache_bytes_limit));
-        // Nothing is ever noted: see `payloads`.
+        // No evidence is reported from here: see `payloads`.
         let evidence = Evidence::none();
         let keyring = Keyring::new(&context.identity, Arc::new(Nowhere), ledgers);
         let delivery = Delivery::new(context, outbox, inbox, keyring, evidence, Arc::new(Nowhere), &options);
@@ -115,17 +115,17 @@ impl SeparateConnector {
             delivery,
             queue,
             orders: Arc::new(Semaphore::new(ORDERS_AT_ONCE)),
-            patience: options.pull.handover_deadline,
+            wait_limit: options.pull.handover_deadline,
         })
     }
 
-    /// Salts, commits to and hands over the canonical batch that `parts` make up together. Resolves when it is durable at the
-    /// connector. While that is away it is tried again for a while; what fails then is on no ledger.
+    /// Salts, commits to and hands over the canonical batch made up of `parts`. Resolves when it is durable at the
+    /// connector, and retries for a while if that is unavailable. A batch that fails is on no ledger.
     pub async fn keep(&self, parts: Vec<Bytes>) -> Result<Stored, KeepError> {
         self.keep_with(parts, None).await
     }
 
-    /// The same for a batch that is sealed here first. The connector stores its key, too.
+    /// Like `keep`, for a batch that is sealed here first. The connector stores its key too.
     pub async fn keep_sealed(&self, parts: Vec<Bytes>) -> Result<Stored, KeepError> {
         let (key, sealed) = cipher::seal(parts).await?;
         self.keep_with(vec![sealed], Some(key)).await
@@ -140,7 +140,7 @@ impl SeparateConnector {
             .await
             .map_err(|_| stopped())?;
         answer.await.map_err(|_| stopped())??;
-        // Whoever reads the newest finds it in memory.
+        // Cache it for consumers at the end of the log.
         self.delivery.inbox.keep(&self.org, &batch).await?;
         Ok(stored)
     }
@@ -150,17 +150,17 @@ impl SeparateConnector {
         self.connector
     }
 
-    /// Has the connector's node put batches that it keeps on their ledger, one behind the other. Resolves when they are submitted,
-    /// or cannot be, so that one call after the other keeps their order; what becomes of each comes later.
+    /// Asks the connector's node to put stored batches on their ledger, in order. Resolves once they are submitted or
+    /// have failed to be, so consecutive calls keep their order. Outcomes arrive later.
     pub async fn order(&self, ledger: LedgerId, sends: Vec<Send>) -> Vec<Ordering> {
         let (mut tell, told): (Vec<_>, Vec<_>) =
             sends.iter().map(|_| oneshot::channel()).map(|(tell, told)| (Some(tell), Ordering(told))).unzip();
-        // Not submitted so far, and whether that is certain.
+        // The batches still to submit, each with the error to report if we give up.
         let mut left: Vec<(usize, OrderError)> = (0..sends.len()).map(|at| (at, OrderError::Unsubmitted)).collect();
-        let (deadline, mut backoff) = (Instant::now() + self.patience, Backoff::new(RETRY_FIRST, RETRY_MAX));
+        let (deadline, mut backoff) = (Instant::now() + self.wait_limit, Backoff::new(RETRY_FIRST, RETRY_MAX));
         while !left.is_empty() {
             let asked: Vec<Send> = left.iter().map(|(at, _)| sends[*at].clone()).collect();
-            // Until they are submitted: how long it takes to order them is each partition's own affair.
+            // The permit covers only submission, so that a slow partition does not hold up others.
             let turn = self.orders.acquire().await;
             let submitted = self.delivery.puller.order(self.connector, ledger, &asked).await;
             drop(turn);
@@ -169,17 +169,17 @@ impl SeparateConnector {
                     let tell: Vec<_> = left.drain(..submitted.count).filter_map(|(at, _)| tell[at].take()).collect();
                     self.delivery.tasks.spawn(async move {
                         for (tell, ordered) in tell.into_iter().zip(submitted.outcomes.await) {
-                            // Whoever waited may have given up.
+                            // The waiter may have given up.
                             let _ = tell.send(ordered.ok_or(OrderError::FateUnknown));
                         }
                     });
                     continue;
                 }
                 Ok(_) => {}
-                Err(NotOrdered::Unsent(error)) => tracing::debug!(%ledger, %error, "batches wait to be ordered"),
+                Err(NotOrdered::Unsent(error)) => tracing::debug!(%ledger, %error, "batches are waiting to be ordered"),
                 Err(NotOrdered::Unanswered(error)) => {
                     tracing::debug!(%ledger, %error, "batches may have been ordered");
-                    // The contract knows an idempotent producer's batch when it comes again. Of others there would be two.
+                    // Retry only idempotent batches, which the contract deduplicates. Others could be appended twice.
                     left.retain(|(at, _)| sends[*at].producer.is_some());
                     left.iter_mut().for_each(|(_, known)| *known = OrderError::FateUnknown);
                 }
@@ -196,9 +196,9 @@ impl SeparateConnector {
         told
     }
 
-    /// The batches that the contract allows us, in the order asked for, verified against our own ledger.
+    /// Gets granted batches in the order asked for, verified against our own ledger.
     pub async fn payloads(&self, grants: &[Grant], deadline: Instant) -> Vec<Result<Verified, DeliverError>> {
-        // Whoever sent them, the connector has them or gets them, and sees to the receipt.
+        // Always ask our connector: it has the payload or pulls it, and it issues the receipt.
         let from_connector = |grant: &Grant| Consignment {
             connector: self.connector,
             // Keys are not fetched ahead here, and need no receipt.
@@ -209,20 +209,20 @@ impl SeparateConnector {
         self.delivery.unseal(grants, payloads, from_connector, deadline).await
     }
 
-    /// Gives up what is under way.
+    /// Abandons all work in progress.
     pub async fn shutdown(&self) {
         self.delivery.tasks.shutdown().await;
     }
 }
 
-/// Hands over what waits, as much as there is at a time.
-async fn drive(delivery: Arc<Delivery>, connector: NodeId, mut waiting: mpsc::Receiver<Waiting>, patience: Duration) {
+/// Hands over queued batches, as many per request as are waiting.
+async fn drive(delivery: Arc<Delivery>, connector: NodeId, mut waiting: mpsc::Receiver<Waiting>, wait_limit: Duration) {
     let turns = Arc::new(Semaphore::new(REQUESTS_AT_ONCE));
     loop {
         let Ok(turn) = turns.clone().acquire_owned().await else { return };
         let Some(first) = waiting.recv().await else { return };
-        // What waited while the connector was away is told soon, but not without having been tried.
-        let deadline = (first.since + patience).max(Instant::now() + LAST_TRY);
+        // Batches that queued while the connector was down fail soon, but get at least one attempt.
+        let deadline = (first.since + wait_limit).max(Instant::now() + LAST_TRY);
         let mut bytes = first.batch.size_bytes();
         let mut request = vec![first];
         while bytes < REQUEST_BYTES
@@ -248,7 +248,7 @@ async fn hand_over(delivery: Arc<Delivery>, connector: NodeId, request: Vec<Wait
     };
     let kept = kept.await.map_err(|error| StoreError::Unavailable(error.to_string()));
     for kept_one in waiting {
-        // Whoever waited may have given up.
+        // The waiter may have given up.
         let _ = kept_one.send(kept.clone());
     }
 }

@@ -1,9 +1,9 @@
-//! The connector's HTTPS port: hands out payloads of the outbox to whom its own node's ledgers allow it.
+//! The connector's HTTPS server. It serves outbox payloads to the organisations that its own node's ledgers allow.
 //!
-//! Gateways of its own organisation may also hand over what their clients send, and get what others sent.
+//! Gateways of its own organisation may also hand over their clients' batches, and fetch batches that others sent.
 //!
-//! HTTP/1.1 over mutual TLS. The peer's certificate says who asks; nothing else is believed. Paths and frames are in
-//! [`wire`](crate::wire).
+//! The protocol is HTTP/1.1 over mutual TLS, and only the peer's certificate identifies the caller. Paths and frames
+//! are described in [`wire`](crate::wire).
 
 use crate::connector::NetworkContext;
 use crate::deliver::Delivery;
@@ -43,19 +43,19 @@ use answer::Caller;
 use gate::{Gate, Gated};
 use limits::{Limits, try_take};
 
-/// After a failure to accept (no file descriptors are left, say) the next try waits this long.
+/// The pause after a failed accept, for example when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Who is refused may take this long to read why.
-const FAREWELL: Duration = Duration::from_secs(1);
+/// How long a refused peer has to read the reason.
+const REFUSAL_READ_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// At shutdown, answers that are under way may take this long.
+/// How long responses in flight may take at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// HTTP takes no smaller buffer for a request's head.
+/// The smallest buffer that hyper accepts for a request head.
 const HEAD_BYTES_MIN: usize = 8192;
 
-/// All that answering takes.
+/// State shared by all connections.
 pub(crate) struct Server {
     identity: Arc<Identity>,
     directory: Arc<Directory>,
@@ -78,7 +78,7 @@ impl Server {
         Arc::new(Server { identity, directory, network, delivery, permissions, options, limits })
     }
 
-    /// Accepts connections until `closing` says so, then lets what is under way end.
+    /// Accepts connections until `closing` is set, then drains the open ones.
     pub async fn drive(self: Arc<Self>, listener: TcpListener, mut closing: watch::Receiver<bool>) {
         let mut connections = JoinSet::new();
         let told = closing.clone();
@@ -98,7 +98,7 @@ impl Server {
         drop(listener);
         let drained = timeout(DRAIN_TIMEOUT, async { while connections.join_next().await.is_some() {} });
         if drained.await.is_err() {
-            tracing::warn!(open = connections.len(), "connections are cut at shutdown: their answers took too long");
+            tracing::warn!(open = connections.len(), "closing connections at shutdown: their responses took too long");
         }
     }
 
@@ -110,7 +110,7 @@ impl Server {
         connections: &mut JoinSet<()>,
     ) {
         let Some(place) = try_take(&self.limits.handshakes) else {
-            return refused(address, &"too many are in their handshake");
+            return refused(address, &"too many concurrent handshakes");
         };
         connections.spawn(async move {
             let open = gauge!("waybill_connector_connections");
@@ -136,7 +136,7 @@ impl Server {
         let peer = admitted.peer.clone();
         let share = self.limits.of(&peer.org);
         let (Some(_of_org), Some(_of_all)) = (try_take(&share.connections), try_take(&self.limits.connections)) else {
-            return refused(address, &format!("{} has too many open, or all together have", peer.org));
+            return refused(address, &format!("too many open connections, from {} or in total", peer.org));
         };
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new())
@@ -163,7 +163,7 @@ impl Server {
                     return;
                 }
                 () = caller.gate.cut.notified() => {
-                    tracing::info!(%address, org = %caller.peer.org, "a connection is cut: its receiver reads nothing");
+                    tracing::info!(%address, org = %caller.peer.org, "closing a connection: its receiver stopped reading");
                     return;
                 }
                 () = closed(&mut closing), if !draining => {
@@ -174,8 +174,8 @@ impl Server {
         }
     }
 
-    /// The TLS configuration is made anew for each connection: it notes why the peer is refused, and beside the handshake
-    /// itself it costs nothing.
+    /// Builds a TLS configuration per connection, because the configuration records why the peer was refused. That is
+    /// cheap compared with the handshake.
     async fn handshake(
         &self,
         socket: TcpStream,
@@ -188,7 +188,7 @@ impl Server {
         let tls = match accepted.map_err(|_| "the handshake took too long")? {
             Ok(tls) => tls,
             Err((error, socket)) => {
-                take_leave(socket).await;
+                drain_and_close(socket).await;
                 return Err(config.explain(error).to_string());
             }
         };
@@ -198,21 +198,21 @@ impl Server {
     }
 }
 
-/// Lets the peer read why it is refused: it has sent its request already, and a socket that is closed with bytes unread takes
-/// back what it has sent.
-async fn take_leave(mut socket: Gated<TcpStream>) {
+/// Drains the socket so that the peer can read why it was refused. It has already sent its request, and closing a
+/// socket with unread data resets the connection, which discards what we sent.
+async fn drain_and_close(mut socket: Gated<TcpStream>) {
     let mut rest = [0; 4096];
     let left = async {
-        // It is the peer's loss.
+        // A failure here only affects the peer.
         let _ = socket.shutdown().await;
         while socket.read(&mut rest).await.is_ok_and(|read| read > 0) {}
     };
-    let _ = timeout(FAREWELL, left).await;
+    let _ = timeout(REFUSAL_READ_TIMEOUT, left).await;
 }
 
 fn refused(address: SocketAddr, reason: &dyn Display) {
     counter!("waybill_connector_connections_refused_total").increment(1);
-    tracing::info!(%address, %reason, "a connection to the connector is refused");
+    tracing::info!(%address, %reason, "refused a connection to the connector");
 }
 
 /// Resolves when the connector closes, or is gone.

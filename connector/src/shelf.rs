@@ -1,4 +1,4 @@
-//! What outbox and inbox have in common: a store behind a cache, and nothing leaves unverified.
+//! The part that outbox and inbox share: a store behind a cache, with every read verified.
 
 use crate::cache::PayloadCache;
 use crate::payload::{HASH_ELSEWHERE_BYTES, Payload, Verified};
@@ -51,10 +51,10 @@ impl Shelf {
         self.keep_under(payload.commitment(), payload).await
     }
 
-    /// The same under another key than its commitment.
+    /// Like `keep`, but under a key other than the commitment.
     pub async fn keep_under(&self, key: Commitment, payload: Verified) -> Result<(), StoreError> {
         let (salt, size_bytes) = (payload.salt(), payload.size_bytes());
-        // The store puts a part of its own behind these.
+        // Leave room for the trailer that the store appends.
         let mut parts = Vec::with_capacity(payload.parts().len() + 1);
         parts.extend_from_slice(payload.parts());
         self.store.keep(Record { commitment: key, parts, salt }).await?;
@@ -65,13 +65,13 @@ impl Shelf {
         Ok(())
     }
 
-    /// Removes those payloads that are here, for good.
+    /// Permanently removes those of the payloads that are here.
     pub async fn remove(&self, commitments: Vec<Commitment>) -> Result<Removed, StoreError> {
         let removed = self.store.remove(commitments.clone()).await?;
         Ok(self.note_removed(&commitments, removed))
     }
 
-    /// Removes those payloads that are here, and their bytes with them.
+    /// Removes those of the payloads that are here, and destroys their bytes.
     pub async fn destroy(&self, commitments: Vec<Commitment>) -> Result<Removed, StoreError> {
         let removed = self.store.destroy(commitments.clone()).await?;
         Ok(self.note_removed(&commitments, removed))
@@ -94,12 +94,12 @@ impl Shelf {
         payload
     }
 
-    /// The payloads, each proven to be the committed bytes, in the order asked for. All at once: see [`cut`].
+    /// Reads and verifies payloads, in the order asked for. All are held in memory at once: see [`cut`].
     pub async fn read(&self, commitments: Vec<Commitment>) -> Vec<Result<Option<Verified>, StoreError>> {
         self.read_under(commitments.into_iter().map(|commitment| (commitment, commitment)).collect()).await
     }
 
-    /// The same for pairs of a key and the commitment that its payload must make.
+    /// Like `read`, for pairs of a key and the commitment that its payload must match.
     pub async fn read_under(&self, wanted: Vec<(Commitment, Commitment)>) -> Vec<Result<Option<Verified>, StoreError>> {
         let cached: Vec<_> = wanted.iter().map(|(key, _)| self.cached(key)).collect();
         let missing = wanted.iter().zip(&cached).filter(|(_, cached)| cached.is_none());
@@ -149,7 +149,7 @@ impl Shelf {
         }
     }
 
-    /// Whether the store has a payload, whole or damaged.
+    /// Whether the store has a payload, even a damaged one.
     pub async fn has(&self, commitment: Commitment) -> Result<bool, StoreError> {
         match self.store.salt(commitment).await {
             Err(StoreError::Corrupt(_)) => Ok(true),
@@ -164,7 +164,7 @@ impl Shelf {
 
 type Read = (Commitment, Result<Option<Verified>, StoreError>);
 
-/// Hashes what was read; more than a little of it on a thread where it delays nobody.
+/// Hashes what was read, on a blocking thread unless it is small.
 async fn verify_all(readings: Vec<(Commitment, Reading)>) -> Vec<Read> {
     let size = |(_, reading): &(Commitment, Reading)| match reading {
         Ok(Some(kept)) => kept.batch.len(),
@@ -194,12 +194,12 @@ const READ_BYTES_LIMIT: usize = 1 << 20;
 /// Payloads that are read at once.
 const READ_COUNT_LIMIT: usize = 256;
 
-/// Cuts a list into pieces that are good to be read at once.
+/// Splits a list into groups that are small enough to read at once.
 pub(crate) fn read_groups<T>(items: Vec<T>, size_bytes: impl Fn(&T) -> u32) -> Vec<Vec<T>> {
     cut(items, size_bytes, READ_BYTES_LIMIT, READ_COUNT_LIMIT)
 }
 
-/// Cuts a list into pieces of at most so many bytes and items; an item that is larger is a piece of its own.
+/// Splits a list into groups with limits on bytes and items. An oversized item gets a group of its own.
 pub(crate) fn cut<T>(
     items: Vec<T>,
     size_bytes: impl Fn(&T) -> u32,

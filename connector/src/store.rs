@@ -1,8 +1,8 @@
-//! Where payloads are kept: one trait, so that outbox and inbox do not know what is under them.
+//! Payload storage. One trait hides the backend from outbox and inbox.
 //!
-//! A store keeps bytes durably and gives them back as they are on the medium now. It does not vouch for them: whoever
-//! reads verifies the commitment ([`Outbox`](crate::outbox::Outbox), [`Inbox`](crate::inbox::Inbox)). One suite of
-//! tests runs over each implementation.
+//! A store keeps bytes durably and returns whatever is on the medium now. It does not vouch for them: the reader
+//! verifies the commitment ([`Outbox`](crate::outbox::Outbox), [`Inbox`](crate::inbox::Inbox)). One test suite runs
+//! against every implementation.
 
 use bytes::Bytes;
 use std::future::Future;
@@ -19,17 +19,17 @@ pub mod postgres;
 #[cfg(test)]
 mod suite;
 
-/// What an asynchronous method of a trait object returns.
+/// A boxed future, for asynchronous methods of trait objects.
 pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// A payload as a store takes it.
+/// A payload to store.
 #[derive(Clone, Debug)]
 pub struct Record {
-    /// What it will be asked for by.
+    /// The key under which it is stored.
     pub commitment: Commitment,
     /// The canonical batch, in pieces that are not copied on their way to the medium.
     pub parts: Vec<Bytes>,
-    /// What closes the commitment.
+    /// The commitment's salt.
     pub salt: Salt,
 }
 
@@ -45,36 +45,36 @@ impl Record {
 pub struct Kept {
     /// The canonical batch, not verified.
     pub batch: Bytes,
-    /// What closes the commitment.
+    /// The commitment's salt.
     pub salt: Salt,
 }
 
-/// What became of reading one payload.
+/// The result of reading one payload.
 pub type Reading = Result<Option<Kept>, StoreError>;
 
-/// Why a store did not do what it was asked.
+/// Why a store operation failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
-    /// What is on the medium is not what was written. Other payloads are not concerned.
+    /// The stored bytes are damaged. Other payloads are not affected.
     #[error("the payload is damaged on its medium: {0}")]
     Corrupt(String),
-    /// More than the store takes in one piece.
-    #[error("a payload of {size_bytes} bytes is more than the store takes")]
+    /// The payload exceeds the store's size limit.
+    #[error("a payload of {size_bytes} bytes exceeds the store's limit")]
     TooLarge {
         /// The payload's size.
         size_bytes: usize,
     },
-    /// The medium does not answer, or the store is closed.
+    /// The medium is unavailable, or the store is closed.
     #[error("the store is not available: {0}")]
     Unavailable(String),
 }
 
-/// What a store has let go of.
+/// What a removal freed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Removed {
-    /// Payloads that were there.
+    /// Payloads that were found and removed.
     pub payloads: u64,
-    /// The room that they took, in bytes.
+    /// The space that they took, in bytes.
     pub bytes: u64,
 }
 
@@ -86,31 +86,31 @@ impl Add for Removed {
     }
 }
 
-/// Keeps payloads. Many calls may be under way at once.
+/// Stores payloads. Calls may run concurrently.
 pub trait Store: Send + Sync + std::fmt::Debug + 'static {
-    /// Resolves when the payload is durable. Dropping the future gives up the answer, not the payload.
+    /// Resolves when the payload is durable. Dropping the future does not cancel the write.
     fn keep(&self, record: Record) -> Pending<'_, Result<(), StoreError>>;
 
-    /// The payloads with these commitments, in the same order; none for one that was never kept or is gone. All at once,
-    /// so whoever asks sees to it that they fit into memory.
+    /// The payloads with these commitments, in the same order, with `None` for any that is absent. All are read at
+    /// once, so the caller must make sure that they fit in memory.
     fn read(&self, commitments: Vec<Commitment>) -> Pending<'_, Vec<Reading>>;
 
-    /// The salt alone: for evidence over many payloads. Not verified either.
+    /// Reads only the salt, unverified. For evidence that covers many payloads.
     fn salt(&self, commitment: Commitment) -> Pending<'_, Result<Option<Salt>, StoreError>>;
 
-    /// Removes those payloads that are there. When it resolves, none of them is ever given back again, whatever happens to the store;
-    /// their bytes are destroyed as soon as that costs little.
+    /// Removes those of the payloads that exist. Once this resolves they are never returned again, whatever happens to
+    /// the store. Their bytes are destroyed later, when that is cheap.
     fn remove(&self, commitments: Vec<Commitment>) -> Pending<'_, Result<Removed, StoreError>>;
 
-    /// The same, and when it resolves the bytes are gone from the medium, too, as far as the medium lets us know: also those of
-    /// payloads that were removed before. Costs more.
+    /// Like `remove`, but resolves only once the bytes are gone from the medium, as far as we can tell. That includes
+    /// payloads that were removed earlier. More expensive.
     fn destroy(&self, commitments: Vec<Commitment>) -> Pending<'_, Result<Removed, StoreError>> {
         self.remove(commitments)
     }
 
-    /// Bytes of the payloads that are there.
+    /// Total size of the stored payloads.
     fn used_bytes(&self) -> u64;
 
-    /// Takes nothing more and resolves when all that was taken is durable.
+    /// Stops accepting payloads, and resolves when all accepted ones are durable.
     fn close(&self) -> Pending<'_, ()>;
 }

@@ -1,4 +1,4 @@
-//! Tasks in the background that end with the connector.
+//! Background tasks that end with the connector.
 
 use parking_lot::Mutex;
 use std::future::Future;
@@ -17,13 +17,13 @@ impl Default for Tasks {
 impl Tasks {
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let mut set = self.0.lock();
-        // Without a set the task is dropped, and whoever waits for it learns that.
+        // After shutdown the task is dropped, which its waiters notice.
         let Some(set) = set.as_mut() else { return };
         while set.try_join_next().is_some() {}
         set.spawn(task);
     }
 
-    /// Ends all tasks where they wait, and resolves when they are gone.
+    /// Aborts all tasks, and resolves when they have ended.
     pub async fn shutdown(&self) {
         let set = self.0.lock().take();
         if let Some(mut set) = set {

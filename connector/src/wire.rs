@@ -1,18 +1,19 @@
-//! What connectors say to each other over HTTP: paths, error codes, the frames of a multi-get.
+//! The HTTP protocol between connectors: paths, error codes and multi-get frames.
 //!
-//! | request | answer |
+//! | request | response |
 //! |---|---|
-//! | `GET /v1/ledgers/{topic-hex}/{partition}/batches/{offset}` | `batch`, `salt[32]`; ranges as of RFC 9110 over both together, the commitment as `ETag` |
+//! | `GET /v1/ledgers/{topic-hex}/{partition}/batches/{offset}` | `batch`, `salt[32]`; RFC 9110 ranges cover both together, the commitment as `ETag` |
 //! | `POST /v1/ledgers/{topic-hex}/{partition}/batches` with first offsets, `i64` big-endian each, ascending | for each batch `offset i64`, `length u32`, `batch`, `salt[32]` |
 //! | `POST /v1/ledgers/{topic-hex}/{partition}/keys` with offsets and commitments of sealed batches | their data keys, wrapped for the caller |
 //! | `POST /v1/outbox/keys` with commitments and their data keys | nothing, once all of them are durable |
 //! | `POST /v1/outbox` with, for each batch, `commitment[32]`, `length u32`, `batch`, `salt[32]` | nothing, once all of them are durable |
-//! | `POST /v1/ledgers/{topic-hex}/{partition}/sends` with transactions about such batches, encoded as on the ledger | what became of each, once they are ordered |
+//! | `POST /v1/ledgers/{topic-hex}/{partition}/sends` with transactions about such batches, encoded as on the ledger | the outcome of each, once they are ordered |
 //!
-//! The first two carry the header [`PULL_HEADER`](crate::request::PULL_HEADER). Offsets are those of batches' first records. A
-//! multi-get that cannot go on ends after a whole batch; whoever asks again from there gets the reason as a status. An
-//! error carries its code in the header [`ERROR_HEADER`], and as JSON with a sentence for people. The last three are for gateways of
-//! the connector's own organisation; they may also ask for what others sent, and it is fetched for them.
+//! The first two carry the header [`PULL_HEADER`](crate::request::PULL_HEADER). Offsets are those of batches' first
+//! records. A multi-get that cannot continue ends after a whole batch, and a new request from there gets the reason as
+//! its status. An error carries its code in the header [`ERROR_HEADER`], and in a JSON body with a readable message.
+//! The last three are only for gateways of the connector's own organisation. Those may also ask for batches that others
+//! sent, which the connector fetches for them.
 
 use crate::permissions::Refusal;
 use crate::request::from_hex;
@@ -22,11 +23,11 @@ use waybill_types::{Commitment, LedgerId, Offset, TopicId};
 /// The header with the code of an error.
 pub(crate) const ERROR_HEADER: &str = "waybill-error";
 
-/// The header that says, for each batch of a pull, how often the caller knows it to be rewritten: numbers with commas between them, all 0
-/// without the header. A caller that is behind could not verify a newer payload, and would take it for a wrong one.
+/// The header that lists, comma-separated, how many rewrites of each requested batch the caller knows of. Without it,
+/// all are 0. A caller that is behind could not verify a newer payload, and would report it as wrong.
 pub(crate) const REVISIONS_HEADER: &str = "waybill-revisions";
 
-/// The header that says how many transactions were submitted. It comes at once, what becomes of them when it is known.
+/// The header that says how many transactions were submitted. It is sent at once, and the outcomes follow in the body.
 pub(crate) const SUBMITTED_HEADER: &str = "waybill-submitted";
 
 /// `offset i64 | length u32` in front of each batch of a multi-get.
@@ -35,7 +36,7 @@ pub(crate) const FRAME_HEAD_BYTES: usize = 12;
 /// `commitment[32] | length u32` in front of each batch that is handed over.
 pub(crate) const HANDOVER_HEAD_BYTES: usize = 36;
 
-/// What follows each batch.
+/// The length of the salt that follows each batch.
 pub(crate) const SALT_BYTES: usize = 32;
 
 /// What a path asks for.
@@ -45,11 +46,11 @@ pub(crate) enum Route {
     Batch(LedgerId, Offset),
     /// Several batches, named in the body.
     Batches(LedgerId),
-    /// Where gateways hand over what their clients send.
+    /// Gateways hand over their clients' batches.
     Outbox,
-    /// Where they have it ordered.
+    /// Gateways ask for handed-over batches to be ordered.
     Sends(LedgerId),
-    /// Where they hand over the keys of what they have sealed.
+    /// Gateways hand over the keys of batches that they sealed.
     OutboxKeys,
     /// The keys of sealed batches, named in the body.
     Keys(LedgerId),
@@ -59,7 +60,7 @@ const OUTBOX_PATH: &str = "/v1/outbox";
 const OUTBOX_KEYS_PATH: &str = "/v1/outbox/keys";
 
 impl Route {
-    /// Takes what [`path`](Self::path) makes, and no other spelling of the same numbers.
+    /// Accepts only the canonical form that [`path`](Self::path) produces.
     pub fn parse(path: &str) -> Option<Self> {
         if path == OUTBOX_PATH {
             return Some(Route::Outbox);
@@ -101,14 +102,14 @@ pub(crate) fn etag(commitment: &Commitment) -> String {
     format!("\"{commitment}\"")
 }
 
-/// Why a connector answers without a payload. The codes travel between connectors: never change one.
+/// Why a connector responds without a payload. The codes are part of the protocol between connectors: never change one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ErrorCode {
-    /// The request makes no sense.
+    /// The request is malformed.
     BadRequest,
     /// The pull request is missing, forged, stale or somebody else's.
     BadPullRequest,
-    /// Its own node does not allow it.
+    /// The serving connector's node does not allow it.
     Refused(Refusal),
     /// Another connector holds this payload.
     Elsewhere,
@@ -116,9 +117,9 @@ pub(crate) enum ErrorCode {
     Corrupt,
     /// The payload is not there any more.
     Missing,
-    /// The store does not answer.
+    /// The store is unavailable.
     Unavailable,
-    /// The asking organisation has too much under way.
+    /// The requesting organisation has too many pulls in flight.
     Busy,
     /// The range asked for is outside the payload.
     Range,
@@ -184,11 +185,11 @@ impl ErrorCode {
         }
     }
 
-    /// A sentence for whoever looks with curl.
+    /// A readable message, for someone debugging with curl.
     pub fn sentence(self) -> String {
         match self {
             ErrorCode::BadRequest => "the request is malformed".into(),
-            ErrorCode::BadPullRequest => "the signed pull request does not stand".into(),
+            ErrorCode::BadPullRequest => "the signed pull request is not valid".into(),
             ErrorCode::Refused(refusal) => refusal.to_string(),
             ErrorCode::Elsewhere => "another connector holds this payload".into(),
             ErrorCode::Corrupt => "the payload is damaged on its medium and is not served".into(),

@@ -1,5 +1,5 @@
-//! Two organisations' connectors over real sockets: what was sent arrives, is proven on both sides, and every way in
-//! which it may fail names who is to blame.
+//! Two organisations' connectors over real sockets: payloads arrive, both sides get evidence, and every failure names
+//! the side at fault.
 
 mod network;
 mod sealing;
@@ -519,7 +519,7 @@ async fn a_connector_that_was_killed_has_what_it_kept_whatever_became_of_its_ind
         stored.push(connector.outbox().keep(vec![bytes(number, 1000).into()]).await.unwrap());
     }
     assert!(open(dir.path()).await.is_err(), "the directory is in use");
-    // What is on the disk while it runs is what a kill leaves.
+    // A copy of a running connector's files is what a kill would leave.
     copy_tree(dir.path(), killed.path());
     for spoil in [None, Some("outbox/index/current"), Some("removed/db")] {
         if let Some(file) = spoil {

@@ -1,4 +1,4 @@
-//! The connector's HTTPS port, seen by somebody who writes and reads every byte himself.
+//! Tests the connector's HTTPS port at the byte level.
 
 mod network;
 

@@ -1,4 +1,4 @@
-//! A partner is in the middle of a pull when its permission is taken back: from then on the server writes nothing more.
+//! Revokes a partner's permission in the middle of a pull. The server must write nothing more from then on.
 
 mod network;
 
@@ -64,7 +64,7 @@ async fn revoke_in_the_middle([acme, globex]: &[Member; 2], payload: &[u8], seed
     }
 
     sender.view.revoke("globex");
-    // What the server wrote before, the system still has, on either side.
+    // Bytes written earlier are still in the kernel's buffers, on either side.
     let mut written = read;
     loop {
         let nothing_to_come = unacknowledged_bytes(address, client) == 0;

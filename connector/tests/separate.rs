@@ -1,5 +1,5 @@
-//! A gateway whose connector is another process: what it hands over is durable when it is told so, what it asks for comes
-//! from wherever it is, and a connector that goes away and comes back loses and repeats nothing.
+//! A gateway whose connector is another process: handed-over batches are durable when acknowledged, reads find payloads
+//! wherever they are, and a connector restart loses and repeats nothing.
 
 mod network;
 
@@ -65,8 +65,8 @@ async fn a_gateway_keeps_and_reads_through_its_organisations_connector() {
     assert_eq!(retrieved.count(), 1);
 }
 
-/// A connector of acme whose connections break, wherever it hits them: in the handshake, before an answer, in the middle of
-/// one. And a gateway of acme.
+/// A connector of acme whose connections break at any point (in the handshake, before a response or during one), and a
+/// gateway of acme.
 async fn unreliable(outbox: Arc<MemoryStore>) -> (Site, Arc<SeparateConnector>) {
     let [storage, gateway] = network(["acme", "acme"]);
     let behind = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -123,7 +123,7 @@ async fn whatever_breaks_on_the_way_nothing_is_ordered_twice() {
     }
     let ordered = ours.view.ordered();
     assert!(unknown > 0, "no answer was lost");
-    // Nobody knows of those whose answer was lost; some were ordered. The rest is there once, in its order.
+    // The outcome of batches whose response was lost is unknown, and some were ordered. The rest appear once, in order.
     let mut rest = sent.iter();
     assert!(ordered.iter().all(|send| rest.any(|sent| sent == send)), "{ordered:?}");
     assert!(ordered.len() >= sent.len() - unknown);
@@ -136,7 +136,7 @@ async fn while_the_connector_is_away_a_gateway_says_so_in_the_end_and_goes_on_wh
     let mut options = quick();
     options.pull.handover_deadline = Duration::from_secs(1);
     let gateway = SeparateConnector::new(&gateway.context, storage.node(), network::Reports::new(), options);
-    // Somebody listens, and says nothing.
+    // A server that accepts connections and never responds.
     let waits = tokio::spawn({
         let gateway = gateway.clone();
         async move { gateway.keep(vec![b"a batch"[..].into()]).await }

@@ -1,14 +1,14 @@
-//! Which offsets have been acknowledged since this process started, so that a batch that is pulled ahead and asked for
-//! as well is acknowledged once.
+//! Offsets acknowledged since this process started, so that a batch that is both prefetched and requested is
+//! acknowledged only once.
 
 use std::collections::BTreeMap;
 use std::collections::HashMap;
 use waybill_types::{LedgerId, Offset};
 
-/// Ranges remembered for one ledger. Contiguous ones are one; the oldest are forgotten first.
+/// Ranges remembered per ledger. Adjacent ranges are merged, and the oldest are forgotten first.
 const RANGES_PER_LEDGER_MAX: usize = 1024;
 
-/// Ledgers remembered. Forgetting costs a repeated `Receive` at most, which is true all the same.
+/// Ledgers remembered. Forgetting one costs at most a duplicate `Receive`, which is harmless.
 const LEDGERS_MAX: usize = 16_384;
 
 /// Sets of offsets, by ledger, as ranges.
@@ -18,7 +18,7 @@ pub(super) struct Acknowledged {
 }
 
 impl Acknowledged {
-    /// Notes a batch; false if it was noted before.
+    /// Records a batch. Returns false if it was already recorded.
     pub fn insert(&mut self, ledger: LedgerId, first: Offset, last: Offset) -> bool {
         if self.ledgers.len() >= LEDGERS_MAX && !self.ledgers.contains_key(&ledger) {
             self.ledgers.clear();

@@ -1,4 +1,4 @@
-//! Checks partners' receipts against our salts, and notes how far the node has come with checks and demands.
+//! Checks partners' receipts against our salts, and records the node's progress with checks and demands.
 
 use super::receive_digest;
 use crate::connector::Connector;
@@ -9,7 +9,7 @@ use waybill_ledger::contract::Grant;
 use waybill_types::{Digest, Height, LedgerId, Offset, OrgId};
 
 impl Connector {
-    /// Whether `salts` is the right digest for these batches of our organisation; none if that cannot be known for certain.
+    /// Whether `salts` is the right digest for these batches of ours. `None` if we cannot be certain.
     pub async fn check_receive(
         &self,
         receiver: &OrgId,
@@ -20,7 +20,8 @@ impl Connector {
         if self.proves_receipt(receiver, batches, salts).await == Ok(true) {
             return Some(true);
         }
-        // A stored salt may be damaged, or be with another of our nodes. Only salts that make the ledger's commitments can accuse.
+        // A stored salt may be damaged, or be on another of our nodes. Accuse a partner only with salts that match the
+        // ledger's commitments.
         let mut verified = Vec::with_capacity(batches.len());
         let consignments = batches.iter().map(|grant| self.delivery.consignment(grant)).collect();
         for group in read_groups(consignments, |batch| batch.size_bytes) {

@@ -1,4 +1,4 @@
-//! A refusal is worth one line on the ledger, not one for each time that somebody tries again.
+//! Deduplicates refusals, so that retries do not each add an entry to the ledger.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use waybill_types::{LedgerId, OrgId};
 /// The same refusal is reported again after this long.
 const REPEATED_AFTER: Duration = Duration::from_secs(60);
 
-/// Refusals remembered; above it, all are forgotten and reported once more.
+/// Refusals remembered. Above this limit all are forgotten, and so may be reported again.
 const REMEMBERED_MAX: usize = 4096;
 
 #[derive(Debug, Default)]
@@ -17,7 +17,7 @@ pub(super) struct RecentRefusals {
 }
 
 impl RecentRefusals {
-    /// Whether this refusal was not reported lately; if so, it is now.
+    /// Records a refusal. Returns true unless the same one was reported recently.
     pub fn is_new(&mut self, ledger: LedgerId, to: &OrgId, reason: u16, now: Instant) -> bool {
         if self.reported.len() >= REMEMBERED_MAX {
             self.reported.clear();

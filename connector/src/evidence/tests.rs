@@ -1,4 +1,4 @@
-//! Events go in, transactions come out: joined, in order, once.
+//! Events become transactions: merged, in order and without duplicates.
 
 use super::*;
 use crate::store::memory::MemoryStore;
@@ -33,7 +33,7 @@ fn received(ledger: LedgerId, sender: &str, first: Offset, last: Offset) -> Even
     Event::Received { ledger, sender: org(sender), first, last, salt: Salt([first as u8; 32]) }
 }
 
-/// Reports `events`, and gives what reached the ledgers and where requests are kept.
+/// Reports `events`. Returns the transactions that reached the ledgers, and the store of requests.
 async fn report(events: Vec<Event>) -> (Vec<(LedgerId, Transaction)>, Arc<MemoryStore>) {
     let (sink, requests) = (Arc::new(Ledgers::default()), Arc::new(MemoryStore::default()));
     let (evidence, queue) = Evidence::queue(100);

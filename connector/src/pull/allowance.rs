@@ -1,4 +1,4 @@
-//! How much may be on its way: per partner, in all, and per second.
+//! Limits on pulled bytes: in flight per partner, in flight in total, and per second.
 
 use super::PullError;
 use parking_lot::Mutex;
@@ -8,7 +8,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep_until};
 use waybill_types::NodeId;
 
-/// Bytes that may be on their way. A request for more than all of them waits for all of them, and is alone then.
+/// A budget of bytes in flight. A request that exceeds the whole budget waits for all of it, and then runs alone.
 #[derive(Clone, Debug)]
 pub(crate) struct ByteBudget {
     bytes: Arc<Semaphore>,
@@ -21,7 +21,7 @@ impl ByteBudget {
         ByteBudget { bytes: Arc::new(Semaphore::new(limit)), limit }
     }
 
-    /// Waits for its turn: first come, first served. None only if the budget was closed, which nobody does.
+    /// Waits in FIFO order. Returns `None` only if the budget is closed, which never happens.
     pub async fn take(&self, bytes: u64) -> Option<OwnedSemaphorePermit> {
         let bytes = bytes.clamp(1, self.limit as u64) as u32;
         self.bytes.clone().acquire_many_owned(bytes).await.ok()
@@ -33,8 +33,8 @@ impl ByteBudget {
     }
 }
 
-/// What a request holds while its payloads are on their way. The partner's part is taken first, so that a partner whose
-/// requests pile up waits in its own queue and not at the head of everybody's.
+/// The permits that a request holds while its payloads are in flight. The partner's permit is taken first, so that a
+/// partner with a backlog waits in its own queue and does not block the shared one.
 #[derive(Debug)]
 pub(crate) struct Hold {
     _of_peer: OwnedSemaphorePermit,
@@ -50,7 +50,7 @@ impl Hold {
     }
 }
 
-/// What was not used may be caught up on for this long.
+/// How much unused rate can be saved up for a burst.
 const BURST: Duration = Duration::from_millis(100);
 
 /// A cap on bytes per second.
@@ -65,7 +65,7 @@ impl Pace {
         Pace { bytes_per_second: bytes_per_second.max(1), next: Mutex::new(Instant::now()) }
     }
 
-    /// Waits until so many more bytes may have been read.
+    /// Waits until the rate allows this many more bytes.
     pub async fn take(&self, bytes: usize) {
         let costs = Duration::from_nanos((bytes as u64).saturating_mul(1_000_000_000) / self.bytes_per_second);
         let at = {

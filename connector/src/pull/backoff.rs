@@ -1,10 +1,10 @@
-//! How long to wait before the next try: doubling pauses, each cut at random to half at least, so that those whom one
-//! failure hit do not all come back at once.
+//! Exponential backoff with jitter. Each pause is randomly shortened by up to half, so that clients hit by the same
+//! failure do not all retry at once.
 
 use ring::rand::{SecureRandom, SystemRandom};
 use std::time::Duration;
 
-/// The pauses of one who retries.
+/// The backoff state of one retry loop.
 #[derive(Debug)]
 pub struct Backoff {
     first: Duration,
@@ -18,7 +18,7 @@ impl Backoff {
         Backoff { first, max, next: first }
     }
 
-    /// After progress the next pause is short again.
+    /// Restarts from the shortest pause. Call this after progress.
     pub fn reset(&mut self) {
         self.next = self.first;
     }
@@ -28,7 +28,7 @@ impl Backoff {
         let whole = self.next.min(self.max);
         self.next = (whole * 2).min(self.max);
         let mut random = [0; 2];
-        // Without random bytes the pause is whole.
+        // No jitter if the random number generator fails.
         let cut = SystemRandom::new().fill(&mut random).map_or(0, |()| u32::from(u16::from_be_bytes(random)));
         whole - whole / 2 * cut / (1 << 16)
     }

@@ -1,4 +1,4 @@
-//! Fuzzing what a connector answers to a pull.
+//! Fuzzes the responses to a pull.
 
 use super::unpack::Unpacker;
 use super::{Setback, resumed, setback_of};
@@ -11,11 +11,11 @@ use hyper::{Response, StatusCode};
 use waybill_types::fuzzing::{Choices, Target, org};
 use waybill_types::{Commitment, LedgerId, NodeId, Salt};
 
-/// The head of an answer: the status, how much is there already, then the error's code and the range, a line each.
+/// A response head: the status, the bytes already received, then the error code and the range on a line each.
 pub(crate) const ANSWERS: Target =
     Target { name: "connector_answers", run: run_answer, seeds: answer_seeds, memory_bytes: (16 << 10, 16) };
 
-/// How long the pieces are and whether it is a multi-get, then the answer's body.
+/// The piece length and whether it is a multi-get, then the response body.
 pub(crate) const PAYLOADS: Target =
     Target { name: "connector_payloads", run: run_payloads, seeds: payload_seeds, memory_bytes: (16 << 10, 16) };
 
@@ -28,11 +28,11 @@ fn run_answer(input: &[u8]) -> bool {
     let mut lines = choices.rest().split(|byte| *byte == b'\n');
     let (error, range) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default());
     let answer = Response::builder().status(status).header(ERROR_HEADER, error).header(CONTENT_RANGE, range).body(());
-    // What is no HTTP at all does not come so far.
+    // Invalid HTTP never gets this far.
     let Ok(answer) = answer else { return false };
     match setback_of(NODE, &answer) {
         Some(Setback::Next(error) | Setback::All(error)) => assert!(!error.is_retriable(), "{error}"),
-        Some(Setback::Passing(error)) => assert!(error.is_retriable(), "{error}"),
+        Some(Setback::Transient(error)) => assert!(error.is_retriable(), "{error}"),
         None => {
             let mut partial = Incoming::new(u32::from(u8::MAX) + 1);
             partial.take_from(&mut Bytes::from(vec![0; received]));

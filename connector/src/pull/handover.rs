@@ -1,4 +1,4 @@
-//! Handing batches over to our organisation's own connector, where that is a process of its own, and having them ordered.
+//! Hands batches over to our organisation's separate connector process, and asks it to order them.
 
 use super::backoff::Backoff;
 use super::pieces::Pieces;
@@ -20,19 +20,19 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use waybill_types::transaction::Send;
 use waybill_types::{Codec, Commitment, LedgerId, NodeId};
 
-/// Pieces below this are copied together: one write for many small batches.
+/// Pieces below this size are coalesced, so that many small batches take one write.
 const COPY_BELOW_BYTES: usize = 16 << 10;
-/// How long an order may take. A connector answers before, whatever its node knows by then.
+/// Timeout for an order request. The connector responds sooner, with whatever its node knows by then.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Puller {
-    /// Resolves when all batches are durable at `node`. Said twice, because an answer was lost, they are kept twice there,
-    /// which costs room and nothing else.
+    /// Resolves when all batches are durable at `node`. If a response is lost and the request repeated, they are stored
+    /// twice, which only costs space.
     pub async fn hand_over(&self, node: NodeId, batches: &[Verified], deadline: Instant) -> Result<(), PullError> {
         self.post(node, Route::Outbox, body_of(batches), deadline).await
     }
 
-    /// The same for the keys of sealed batches.
+    /// Like `hand_over`, for the keys of sealed batches.
     pub async fn hand_over_keys(
         &self,
         node: NodeId,
@@ -56,25 +56,25 @@ impl Puller {
             match tried {
                 Ok(()) => return Ok(()),
                 Err(Setback::Next(error) | Setback::All(error)) => return Err(error),
-                Err(Setback::Passing(error)) => last = error,
+                Err(Setback::Transient(error)) => last = error,
             }
             let again = Instant::now() + backoff.pause();
             if again >= deadline {
                 return Err(last);
             }
             counter!("waybill_connector_handover_retries_total").increment(1);
-            tracing::debug!(%node, error = %last, "a handover is retried");
+            tracing::debug!(%node, error = %last, "retrying a handover");
             sleep_until(again).await;
         }
     }
 
     async fn try_hand_over(&self, pool: &PeerPool, route: Route, body: Pieces) -> Result<(), Setback> {
-        // Also for a slow link: a megabyte a second.
-        let patience = self.options.silence_timeout + Duration::from_micros(body.size_bytes() as u64);
+        // Allow for a slow link, at one megabyte per second.
+        let wait_limit = self.options.silence_timeout + Duration::from_micros(body.size_bytes() as u64);
         let request = Request::builder().method(Method::POST).uri(route.path());
         let request = request.header(HOST, format!("node-{}", pool.node)).body(body);
         let request = request.map_err(|error| own_fault(pool.node, error))?;
-        let (connection, response) = self.send(pool, request, patience).await?;
+        let (connection, response) = self.send(pool, request, wait_limit).await?;
         if let Some(setback) = setback_of(pool.node, &response) {
             return Err(setback);
         }
@@ -83,16 +83,16 @@ impl Puller {
     }
 }
 
-/// Why nothing is known of transactions that were to be ordered.
+/// Why the outcome of an order request is unknown.
 pub(crate) enum NotOrdered {
     /// None was submitted.
     Unsent(PullError),
-    /// The answer is missing: they may have been.
+    /// There was no response, so they may have been submitted.
     Unanswered(PullError),
 }
 
 impl Puller {
-    /// Has `node` order transactions about batches that it keeps. One try. Resolves when they are submitted.
+    /// Asks `node` to order transactions for batches that it stores. Does not retry. Resolves when they are submitted.
     pub async fn order(&self, node: NodeId, ledger: LedgerId, sends: &[Send]) -> Result<Submitted, NotOrdered> {
         let pool = self.pools.of(node, &self.options);
         let mut bytes = Vec::new();
@@ -102,12 +102,13 @@ impl Puller {
         let request = request.header(HOST, format!("node-{node}")).body(Pieces::from_iter([Bytes::from(bytes)]));
         let request = request.map_err(|error| NotOrdered::Unsent(broken_off(node, error)))?;
         let (connection, mut answer) = self.send_once(&pool, request).await?;
-        if let Some(Setback::Passing(error) | Setback::Next(error) | Setback::All(error)) = setback_of(node, &answer) {
+        if let Some(Setback::Transient(error) | Setback::Next(error) | Setback::All(error)) = setback_of(node, &answer)
+        {
             return Err(NotOrdered::Unsent(error));
         }
         let count = answer.headers().get(SUBMITTED_HEADER).and_then(|count| count.to_str().ok()?.parse().ok());
         let count = count.filter(|count| *count <= sends.len());
-        let count = count.ok_or_else(|| NotOrdered::Unanswered(broken_off(node, "its answer is none")))?;
+        let count = count.ok_or_else(|| NotOrdered::Unanswered(broken_off(node, "invalid response")))?;
         let outcomes = Box::pin(async move {
             let body = timeout(ORDER_TIMEOUT, answer.body_mut().collect()).await.ok().and_then(Result::ok);
             let ordered = body.and_then(|body| Vec::<Ordered>::from_bytes(&body.to_bytes()).ok());
@@ -137,9 +138,9 @@ impl Puller {
                 }
             };
             let answered = timeout(ORDER_TIMEOUT, connection.send_once(request)).await;
-            match answered.map_err(|_| NotOrdered::Unanswered(failed("it fell silent")))? {
+            match answered.map_err(|_| NotOrdered::Unanswered(failed("it stopped responding")))? {
                 Ok(answer) => return Ok((connection, answer)),
-                // The other side had closed it while it idled.
+                // The peer had closed the idle connection.
                 Err(Some(unsent)) if reused => request = unsent,
                 Err(Some(_)) => return Err(NotOrdered::Unsent(failed("it closes connections"))),
                 Err(None) => return Err(NotOrdered::Unanswered(failed("it closed the connection"))),

@@ -12,16 +12,16 @@ use tokio::time::timeout;
 use waybill_types::{Codec, LedgerId, NodeId};
 
 impl Puller {
-    /// One try. The answer is still wrapped.
+    /// Does not retry. The keys in the response are still wrapped.
     pub async fn ask_for_keys(&self, node: NodeId, ledger: LedgerId, keys: &KeyRequest) -> Result<Bytes, PullError> {
-        let (pool, patience) = (self.pools.of(node, &self.options), self.options.silence_timeout);
-        let cause = |(Setback::Passing(error) | Setback::Next(error) | Setback::All(error))| error;
+        let (pool, wait_limit) = (self.pools.of(node, &self.options), self.options.silence_timeout);
+        let cause = |(Setback::Transient(error) | Setback::Next(error) | Setback::All(error))| error;
         let asking = async {
             let _turn = pool.key_requests.acquire().await.map_err(|error| broken_off(node, error))?;
             let request = Request::post(Route::Keys(ledger).path()).header(HOST, format!("node-{node}"));
             let request =
                 request.body(Pieces::from_iter([keys.to_bytes()])).map_err(|error| broken_off(node, error))?;
-            let (connection, response) = self.send(&pool, request, patience).await.map_err(cause)?;
+            let (connection, response) = self.send(&pool, request, wait_limit).await.map_err(cause)?;
             if let Some(setback) = setback_of(node, &response) {
                 return Err(cause(setback));
             }
@@ -30,6 +30,6 @@ impl Puller {
             pool.give_back(connection);
             Ok(answer)
         };
-        timeout(patience, asking).await.map_err(|_| broken_off(node, "it fell silent"))?
+        timeout(wait_limit, asking).await.map_err(|_| broken_off(node, "it stopped responding"))?
     }
 }

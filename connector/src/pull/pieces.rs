@@ -1,4 +1,4 @@
-//! The body of a request: pieces that follow each other, and are not joined to be sent.
+//! A request body made of consecutive pieces, sent without concatenating them.
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};

@@ -18,7 +18,7 @@ use tokio_rustls::TlsConnector;
 use waybill_ledger::identity::{Directory, Identity};
 use waybill_types::NodeId;
 
-/// A connection that idled longer is not used again: the other side closes it about then.
+/// A connection idle for longer is not reused, because the peer closes it at about that time.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 
 /// One connector of another node: its limits and its idle connections.
@@ -26,13 +26,13 @@ const IDLE_MAX: Duration = Duration::from_secs(30);
 pub(super) struct PeerPool {
     pub node: NodeId,
     pub requests: Semaphore,
-    /// Apart from `requests`, so that keys do not wait behind large payloads.
+    /// Separate from `requests`, so that keys do not wait behind large payloads.
     pub key_requests: Semaphore,
     pub bytes: ByteBudget,
     idle: Mutex<Vec<(Connection, Instant)>>,
 }
 
-/// An open connection without a request on it, and the version of the directory by which the other side was recognised.
+/// An idle connection, and the version of the directory against which the peer was authenticated.
 #[derive(Debug)]
 pub(super) struct Connection(SendRequest<Pieces>, u64);
 
@@ -42,7 +42,8 @@ impl Connection {
         self.0.send_request(request).await
     }
 
-    /// Gives the request back if nothing of it can have arrived: it may be sent again whatever it does.
+    /// On failure, returns the request if none of it can have reached the peer. It is then safe to resend, even if it
+    /// is not idempotent.
     pub async fn send_once(&mut self, request: Request<Pieces>) -> Result<Response<Incoming>, Option<Request<Pieces>>> {
         if self.0.ready().await.is_err() {
             return Err(Some(request));
@@ -62,7 +63,8 @@ impl PeerPool {
         }
     }
 
-    /// A connection that was used before and still seems open. After a change of the directory the other side may be another.
+    /// An idle connection that still seems open. Connections from before a directory change are not reused, as the
+    /// peer's identity may have changed.
     pub fn reuse(&self, directory: &Directory) -> Option<Connection> {
         let mut idle = self.idle.lock();
         let (oldest, version) = (Instant::now().checked_sub(IDLE_MAX), directory.version());
@@ -72,7 +74,7 @@ impl PeerPool {
         idle.pop().map(|(connection, _)| connection)
     }
 
-    /// Takes back a connection whose answer was read to its end. There are never more than requests at once.
+    /// Returns a connection to the pool once its response is fully read. The request limit bounds the pool's size.
     pub fn give_back(&self, connection: Connection) {
         if !connection.0.is_closed() {
             self.idle.lock().push((connection, Instant::now()));
@@ -107,7 +109,7 @@ impl PeerPool {
         let handshake = http1::Builder::new().handshake(TokioIo::new(tls)).await;
         let (sender, driver) = handshake.map_err(|error| unavailable(error.to_string()))?;
         tokio::spawn(async move {
-            // Whoever waits for the answer gets the error too, and knows what it means.
+            // The caller that awaits the response gets the same error, and handles it.
             if let Err(error) = driver.await {
                 tracing::debug!(%node, %error, "a connection to a connector has ended");
             }
@@ -116,7 +118,7 @@ impl PeerPool {
     }
 }
 
-/// Every connector that was ever pulled from: at most as many as there are nodes.
+/// A pool for every connector pulled from so far, so at most one per node.
 #[derive(Debug, Default)]
 pub(super) struct Pools(dashmap::DashMap<NodeId, Arc<PeerPool>>);
 

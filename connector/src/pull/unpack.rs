@@ -1,5 +1,5 @@
-//! Takes the payloads out of an answer, piece by piece as it arrives. Without sockets, so that every way of cutting the
-//! stream can be tested.
+//! Incrementally parses payloads out of a response body. It does no I/O, so tests can split the stream in every
+//! possible way.
 
 use crate::consignment::Consignment;
 use crate::payload::{Incoming, Payload};
@@ -7,7 +7,7 @@ use crate::wire::{FRAME_HEAD_BYTES, SALT_BYTES};
 use bytes::Bytes;
 use waybill_types::Salt;
 
-/// The peer sent something else than what was asked for.
+/// The peer sent something other than what was requested.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Misframed {
     /// The next frame is not the next batch.
@@ -34,23 +34,23 @@ enum Stage {
     Batch(Incoming),
     /// Waits for the rest of the salt.
     Salt(Incoming, Fixed<SALT_BYTES>),
-    /// Everything is there.
+    /// All batches are complete.
     Done,
 }
 
 impl<'w> Unpacker<'w> {
-    /// For the answer to a multi-get.
+    /// For the response to a multi-get.
     pub fn multi(wanted: &'w [Consignment]) -> Self {
         let stage = if wanted.is_empty() { Stage::Done } else { Stage::Head(Fixed::new()) };
         Unpacker { wanted, framed: true, stage }
     }
 
-    /// For the answer that carries one batch, or the rest of one.
+    /// For a response that carries one batch, or the rest of one.
     pub fn single(wanted: &'w Consignment, begun: Incoming) -> Self {
         Unpacker { wanted: std::slice::from_ref(wanted), framed: false, stage: batch_stage(begun) }
     }
 
-    /// Takes bytes off the front of `chunk`; gives the next payload as soon as its last byte is there.
+    /// Consumes bytes from the front of `chunk`, and returns the next payload as soon as it is complete.
     pub fn feed(&mut self, chunk: &mut Bytes) -> Result<Option<Payload>, Misframed> {
         while !chunk.is_empty() {
             match std::mem::replace(&mut self.stage, Stage::Done) {
@@ -89,7 +89,7 @@ impl<'w> Unpacker<'w> {
         }
     }
 
-    /// What was received of an unfinished batch. A salt that was cut is read again: it is part of the same range.
+    /// The received part of an unfinished batch. A truncated salt is dropped and read again, as part of the same range.
     pub fn into_partial(self) -> Option<Incoming> {
         match self.stage {
             Stage::Batch(incoming) | Stage::Salt(incoming, _) => Some(incoming),
@@ -97,7 +97,7 @@ impl<'w> Unpacker<'w> {
         }
     }
 
-    /// Memory is given to a batch only when its frame says what the ledger says.
+    /// Allocates a batch's buffer only if its frame head agrees with the ledger.
     fn begin(&self, head: [u8; FRAME_HEAD_BYTES]) -> Result<Incoming, Misframed> {
         let [o0, o1, o2, o3, o4, o5, o6, o7, l0, l1, l2, l3] = head;
         let sent = i64::from_be_bytes([o0, o1, o2, o3, o4, o5, o6, o7]);

@@ -1,6 +1,8 @@
-//! Fetches data keys: a partner's from the connector that holds the batch, lost ones of our own from those who have copies.
+//! Fetches data keys: a partner's from the connector that holds the batch, and our own lost ones from nodes that have
+//! copies.
 //!
-//! One task runs for each connector and ledger while keys are wanted there. What is queued during a request goes into the next one.
+//! One task runs per connector and ledger while there are keys to fetch. Keys queued during a request go into the next
+//! one.
 
 use super::Seal;
 use super::cipher::DataKey;
@@ -25,14 +27,14 @@ use waybill_types::{Commitment, LedgerId, NodeId, Offset, Transaction};
 
 /// Keys that wait in one queue. Further ones are fetched when a consumer asks again.
 const QUEUED_MAX: usize = 16 * KEYS_MAX;
-/// How often our own ledgers are looked at for a receipt or our published key, and the first pause before a retry.
+/// How often we poll our own ledgers for a receipt or our published key. Also the first pause before a retry.
 const POLL: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// A `Receive` can get lost in a crash, and then no key would ever come. After this time it is submitted again.
 const RECEIPT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long receivers may fail to answer before a key of our own is reported as lost.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Consumers ask for a lost key again and again.
+/// Limits logging, because consumers keep asking for a lost key.
 const LOG_LOSS_EVERY: Duration = Duration::from_secs(60);
 
 type Outcome = Result<DataKey, DeliverError>;
@@ -92,7 +94,7 @@ impl Job {
     }
 }
 
-/// A key on its way. Dropping this does not stop the fetch.
+/// A key being fetched. Dropping this does not cancel the fetch.
 pub(crate) struct Fetching {
     node: NodeId,
     outcome: Option<watch::Receiver<Option<Outcome>>>,
@@ -149,9 +151,9 @@ impl Fetcher {
                 receipts_at = Instant::now();
             }
             let has_asked = self.ask_for_next().await;
-            let (node, patience) = (self.node, self.delivery.pull_deadline);
-            for job in self.jobs.iter().filter(|job| !job.is_done() && job.since.elapsed() >= patience) {
-                let reason = "the key of a sealed batch has not come".into();
+            let (node, wait_limit) = (self.node, self.delivery.pull_deadline);
+            for job in self.jobs.iter().filter(|job| !job.is_done() && job.since.elapsed() >= wait_limit) {
+                let reason = "the key of a sealed batch has not arrived".into();
                 job.resolve(Err(PullError::PeerUnavailable { node, reason }.into()));
             }
             let done: Vec<_> = self.jobs.extract_if(.., |job| job.is_done()).collect();
@@ -165,7 +167,7 @@ impl Fetcher {
         }
     }
 
-    /// None when all is done: the queue is then removed.
+    /// Returns `None`, and removes the queue, when there is no more work.
     fn take_new(&self) -> Option<Vec<Job>> {
         let mut queues = self.delivery.key_queues.queues.lock();
         let new = std::mem::take(&mut queues.get_mut(&(self.node, self.ledger))?.new);
@@ -188,7 +190,7 @@ impl Fetcher {
         self.jobs.sort_by_key(Job::id);
     }
 
-    /// Receipts mostly come in order, and each look-up costs: it ends at the first one that is missing.
+    /// Stops at the first missing receipt: receipts mostly arrive in order, and lookups are not free.
     fn look_for_receipts(&mut self) {
         let Delivery { ledgers, org, .. } = &*self.delivery;
         for job in self.jobs.iter_mut().filter(|job| job.awaits_receipt) {
@@ -246,7 +248,7 @@ impl Fetcher {
         true
     }
 
-    /// Asks all who have copies of these batches of ours.
+    /// Asks every node that has a copy of these batches of ours.
     async fn restore(&self, recipient: &Recipient, jobs: Vec<&Job>) {
         let holders: BTreeSet<_> =
             jobs.iter().flat_map(|job| self.delivery.holders_of_copies(&job.seal.batch)).collect();
@@ -291,14 +293,15 @@ impl Fetcher {
         replies
     }
 
-    /// Whoever waited has the outcome already. With `key-on-pull` a batch is acknowledged here, once payload and key are both durable.
+    /// Completes a job whose waiters already have the outcome. With `key-on-pull` the batch is acknowledged here, once
+    /// payload and key are both durable.
     async fn finish(&self, job: Job) {
         let (delivery, Seal { batch, commitment, salt, .. }) = (&self.delivery, &job.seal);
         let is_kept = self.settle(&job).await.unwrap_or_else(|error| {
             tracing::debug!(%error, ledger = %self.ledger, offset = batch.first, "a key will have to be fetched again");
             false
         });
-        // Removed before the inbox is asked: a payload that becomes durable later starts a new flight.
+        // Remove the flight before checking the inbox, so that a payload that becomes durable later starts a new one.
         let flight = (delivery.key_queues.queues.lock().get_mut(&(self.node, self.ledger)))
             .and_then(|queue| queue.flights.remove(&job.id()));
         if is_kept

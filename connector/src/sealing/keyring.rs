@@ -20,8 +20,8 @@ use waybill_types::{Codec, Commitment, LedgerId, NodeId, OrgId, Transaction};
 const CACHED_MAX: usize = 14_000;
 const REPUBLISH_AFTER: Duration = Duration::from_secs(3);
 
-/// Where a payload's key is filed. It includes the sender, because a partner can put somebody else's commitment into a batch of its own,
-/// and must neither get nor delete the key in that way.
+/// The lookup key for a payload's data key. It includes the sender, because a partner can put another sender's
+/// commitment in a batch of its own, and must not be able to read or delete the key that way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Slot(pub(super) Commitment);
 
@@ -37,7 +37,7 @@ impl Slot {
 #[derive(Debug)]
 pub(crate) struct Keyring {
     node: NodeId,
-    /// An error only stops sealed topics.
+    /// An error here affects only sealed topics.
     secret: Result<Secret, String>,
     store: Arc<dyn Store>,
     ledgers: Arc<dyn NodeLedgers>,
@@ -61,7 +61,7 @@ impl Keyring {
     pub async fn keep(&self, slot: Slot, key: DataKey) -> Result<(), StoreError> {
         let record = self.secret()?.protect(slot, key);
         self.store
-            .keep(record.ok_or_else(|| StoreError::Unavailable("the system gives no random bytes".into()))?)
+            .keep(record.ok_or_else(|| StoreError::Unavailable("the system's random number generator failed".into()))?)
             .await?;
         let mut cache = self.cache.lock();
         if cache[0].len() >= CACHED_MAX {
@@ -124,7 +124,7 @@ impl Keyring {
         counter!("waybill_connector_removed_keys_total").increment(removed);
     }
 
-    /// Our key pair, once the system ledger has its public half. Until then that is submitted.
+    /// Our key pair, once the system ledger has its public half. Until then, calls submit the public key.
     pub async fn published(&self) -> Option<&Recipient> {
         let recipient = self.secret().ok()?.recipient();
         if self.ledgers.sealing_key(self.node) == Some(recipient.public) {

@@ -12,7 +12,7 @@ use waybill_types::{Codec, Commitment, Offset, codec_enum, codec_struct, codec_t
 
 /// Keys in one request.
 pub(crate) const KEYS_MAX: usize = 1024;
-/// Enough for any message with so many.
+/// Large enough for any message with that many keys.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 128 + 64 * KEYS_MAX;
 
 const INFO: &[u8] = b"waybill-data-keys-v1";
@@ -20,7 +20,7 @@ const ENCAPSULATED_BYTES: usize = 32;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct KeyRequest {
-    /// Must be what the caller has published. It shows when one side's ledger is behind.
+    /// Must equal the key that the caller has published. A mismatch shows that one side's ledger is behind.
     pub recipient: SealingKey,
     /// The first offset of each batch, and which of its payloads is meant.
     pub payloads: Vec<(Offset, Commitment)>,
@@ -41,14 +41,15 @@ pub(crate) enum NoKey {
     NotYet,
     /// The caller may not have the batch from this node, or it is deleted.
     Refused,
-    /// The batch was rewritten, and the key went with the earlier payload.
+    /// The batch was rewritten, and the key was removed with the earlier payload.
     Replaced,
     Lost,
 }
 codec_tags!(NoKey { 1 => NotYet, 2 => Refused, 3 => Replaced, 4 => Lost });
 
 impl KeyRequest {
-    /// The answer: `encapsulated key[32] | ciphertext`, with the request as associated data. None for a key of low order.
+    /// Builds the response, `encapsulated key[32] | ciphertext`, with the request as associated data. `None` for a
+    /// low-order key.
     pub fn wrap(&self, replies: Vec<KeyReply>) -> Option<Bytes> {
         let public = <X25519 as Kem>::PublicKey::from_bytes(&self.recipient.x25519).ok()?;
         let seal = hpke::single_shot_seal::<ChaCha20Poly1305, HkdfSha256, X25519>;
@@ -72,7 +73,7 @@ impl Recipient {
         Recipient { private, public: SealingKey { x25519 } }
     }
 
-    /// One reply for each payload, or none if this is no answer to the request.
+    /// One reply per payload, or `None` if this is not a valid response to the request.
     pub fn open(&self, request: &KeyRequest, answer: &[u8]) -> Option<Vec<KeyReply>> {
         let (encapsulated, wrapped) = answer.split_at_checked(ENCAPSULATED_BYTES)?;
         let encapsulated = <X25519 as Kem>::EncappedKey::from_bytes(encapsulated).ok()?;

@@ -1,4 +1,5 @@
-//! The node's sealing secret: a file beside its other keys, so that a data disk alone opens nothing.
+//! The node's sealing secret. It is stored with the node's other keys, so the data disk alone is not enough to decrypt
+//! anything.
 //!
 //! It is independent of the signing key, which is replaced now and then and must never be restored from a backup.
 
@@ -16,7 +17,7 @@ use waybill_ledger::text_file;
 use waybill_types::{Codec, Digest, Salt};
 
 const FILE: &str = "sealing.key";
-const NO_RANDOMNESS: &str = "the system gives no random bytes";
+const NO_RANDOMNESS: &str = "the system's random number generator failed";
 
 #[derive(Debug)]
 pub(super) struct Secret {
@@ -55,7 +56,7 @@ impl Secret {
         self.recipient.get_or_init(|| Recipient::derive(hmac::sign(&self.current, b"waybill-recipient-v1\0").as_ref()))
     }
 
-    /// Encrypts a data key for the store. None without randomness.
+    /// Encrypts a data key for the store. `None` if the random number generator fails.
     pub fn protect(&self, slot: Slot, key: DataKey) -> Option<Record> {
         let salt = Salt(random()?);
         let encrypted = key_at_rest(&self.current, slot, salt)?.encrypt(key.bytes.to_vec(), 0)?;

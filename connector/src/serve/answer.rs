@@ -1,7 +1,7 @@
-//! One request: who asks, what for, may he, and the bytes.
+//! Handles one request: identifies the caller, checks permission and sends the bytes.
 
 use super::body::{AnswerBody, ChunkSender, ReceiverGone};
-use super::gate::{Gate, Question};
+use super::gate::{AccessCheck, Gate};
 use super::limits::{Share, try_take};
 use super::outgoing::Outgoing;
 use super::range::{self, Wanted};
@@ -34,26 +34,27 @@ use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_ledger::identity::Peer;
 use waybill_types::{Height, LedgerId, Offset};
 
-/// One connection's other end.
+/// The peer of one connection.
 #[derive(Clone)]
 pub(super) struct Caller {
     pub peer: Arc<Peer>,
     pub share: Arc<Share>,
-    /// Before the connection's socket.
+    /// Guards writes to the connection's socket.
     pub gate: Arc<Gate>,
 }
 
-/// Answers one request. There is an answer to everything.
+/// Handles one request. Every error becomes a response.
 pub(super) async fn answer(server: Arc<Server>, caller: Caller, request: Request<Incoming>) -> Response<AnswerBody> {
     let peer = caller.peer.clone();
     let answered = try_answer(server, caller, request).await;
     answered.unwrap_or_else(|error| {
         counter!("waybill_connector_pulls_refused_total", "code" => error.code()).increment(1);
-        tracing::debug!(org = %peer.org, node = %peer.node, code = error.code(), "a pull is refused");
+        tracing::debug!(org = %peer.org, node = %peer.node, code = error.code(), "refused a pull");
         error_answer(error)
     })
 }
 
+/// Routes a request. Only pulls of batches need a signed request, since only they leave a `Retrieve` on the ledger.
 async fn try_answer(
     server: Arc<Server>,
     caller: Caller,
@@ -64,6 +65,7 @@ async fn try_answer(
     let peer = &caller.peer;
     let ledger = match route {
         Route::Batch(ledger, _) | Route::Batches(ledger) => ledger,
+        // Only our own gateways may hand over batches and keys, or have batches ordered.
         Route::Outbox | Route::OutboxKeys | Route::Sends(_) if peer.org != server.identity.org => {
             return Err(ErrorCode::Refused(Refusal::Denied));
         }
@@ -76,7 +78,7 @@ async fn try_answer(
         Route::Sends(ledger) => return handover::order(&server, &caller, ledger, body).await,
     };
     let signed = signed_request(&server, peer, &head.headers).map_err(|error| {
-        tracing::info!(org = %peer.org, node = %peer.node, %error, "a pull request is refused");
+        tracing::info!(org = %peer.org, node = %peer.node, %error, "refused a pull request");
         // No topic: the caller may name any, and each would be another alert.
         let finding = Finding::failed(Check::BadRequest, Subject::Node(peer.node)).with("reason", error);
         server.delivery.puller.findings.raise(finding);
@@ -112,7 +114,7 @@ async fn try_answer(
     }
 }
 
-/// What [`REVISIONS_HEADER`] says of the batches at these offsets; none if it is malformed.
+/// Parses the rewrite counts in [`REVISIONS_HEADER`] for these offsets. `None` if it is malformed.
 fn revisions(headers: &HeaderMap, offsets: &[Offset]) -> Option<HashMap<Offset, usize>> {
     let Some(listed) = headers.get(REVISIONS_HEADER) else { return Some(HashMap::new()) };
     let listed = listed.to_str().ok()?.split(',');
@@ -128,13 +130,13 @@ fn signed_request(server: &Server, peer: &Peer, headers: &HeaderMap) -> Result<S
     Ok(signed)
 }
 
-/// A request that stands.
+/// A pull request that has passed its checks.
 struct Pull {
     server: Arc<Server>,
     caller: Caller,
     ledger: LedgerId,
     signed: Arc<SignedPullRequest>,
-    /// How often the caller knows batches to be rewritten.
+    /// How many rewrites of each batch the caller knows of.
     revisions: HashMap<Offset, usize>,
     newest_erasure: Height,
     _turn: OwnedSemaphorePermit,
@@ -148,18 +150,18 @@ struct Fetched {
     _memory: Arc<Option<OwnedSemaphorePermit>>,
 }
 
-/// Payload bytes that are fetched before some of them are sent.
+/// Payload bytes fetched in one go, before sending starts.
 const FETCH_BYTES_LIMIT: u64 = 1 << 20;
 
-/// Batches that are fetched before some of them are sent.
+/// Batches fetched in one go, before sending starts.
 const FETCH_COUNT_LIMIT: usize = 256;
 
-/// How long one of our own gateways is kept waiting for what another connector holds.
+/// How long one of our own gateways waits for a payload that another connector holds.
 const SENDER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Pull {
-    /// Asks our own node for the batches at the front of `offsets`, then the outbox, all in one go. Ends before the first
-    /// that cannot be served; if that is the very first, tells why.
+    /// Authorises the first batches of `offsets` with our own node, then reads them from the outbox together. Stops
+    /// before the first batch that cannot be served, and returns the error only if that is the very first.
     async fn fetch(&self, offsets: &[Offset]) -> Result<Vec<Fetched>, ErrorCode> {
         let (mut batches, mut bytes): (Vec<Consignment>, u64) = (Vec::new(), 0);
         let goes_with = |last: &Consignment, next: &Consignment, bytes: u64| {
@@ -195,7 +197,7 @@ impl Pull {
         Ok(fetched)
     }
 
-    /// An earlier payload with erased records goes to our own gateways only, which leave these out.
+    /// An earlier payload with erased records is served only to our own gateways, which filter those records out.
     fn unless_erased(&self, batch: &Consignment, payload: Verified) -> Result<Verified, ErrorCode> {
         let is_erased = payload.commitment() != batch.commitment
             && self.caller.peer.org != self.server.identity.org
@@ -203,7 +205,7 @@ impl Pull {
         if is_erased { Err(ErrorCode::Missing) } else { Ok(payload) }
     }
 
-    /// Batches that were all sent by the caller, or none of them.
+    /// The caller must have sent either all of these batches or none of them.
     async fn payloads(&self, batches: &[Consignment]) -> Vec<Result<Verified, ErrorCode>> {
         let delivery = &self.server.delivery;
         if batches.iter().any(|batch| self.was_sent_by_caller(batch)) {
@@ -247,7 +249,8 @@ impl Pull {
         if ours || is_our_copy || self.was_sent_by_caller(&batch) { Ok(batch) } else { Err(ErrorCode::Elsewhere) }
     }
 
-    /// Whoever sent a batch asks for it only if it is lost there: it gets our copy, if there is one, and owes no evidence.
+    /// A sender asks for its own batch only after losing it. It gets our copy, if we have one, and no evidence is
+    /// recorded.
     fn was_sent_by_caller(&self, batch: &Consignment) -> bool {
         let caller = &self.caller.peer;
         batch.connector == caller.node && batch.sender == caller.org
@@ -315,7 +318,8 @@ impl Pull {
 
     fn outgoing(&self, chunks: ChunkSender, offset: Offset) -> Outgoing {
         let (permissions, org) = (self.server.permissions.clone(), self.caller.peer.org.clone());
-        let question = Question { permissions, org, ledger: self.ledger, offset, newest_erasure: self.newest_erasure };
+        let question =
+            AccessCheck { permissions, org, ledger: self.ledger, offset, newest_erasure: self.newest_erasure };
         Outgoing::new(chunks, self.server.options.chunk_bytes, question)
     }
 
@@ -340,14 +344,14 @@ impl Pull {
         if sent.is_ok() {
             sent = outgoing.flush().await;
         }
-        // Whoever has the salt has been served, whether in one request or in several.
+        // The batch counts as served once the salt is sent, even if that took several requests.
         if sent.is_ok() && last == whole_end && !self.was_sent_by_caller(&fetched.batch) {
             outgoing.note_end(&fetched.batch);
         }
         self.end(outgoing).await;
     }
 
-    /// First offsets, ascending; not more than allowed, within reasonable time.
+    /// Reads the body's ascending first offsets, within the limits on count and time.
     async fn read_offsets(&self, body: Incoming) -> Result<Vec<Offset>, ErrorCode> {
         let options = &self.server.options;
         let body = Limited::new(body, 8 * options.batches_per_request_limit).collect();
@@ -363,7 +367,7 @@ impl Pull {
         if offsets.is_sorted_by(|left, right| left < right) { Ok(offsets) } else { Err(ErrorCode::BadRequest) }
     }
 
-    /// The first batch decides about the status; a later one that cannot be served ends the answer before it.
+    /// The first batch determines the status. If a later one cannot be served, the response ends before it.
     async fn answer_many(self, offsets: Vec<Offset>) -> Result<Response<AnswerBody>, ErrorCode> {
         let fetched = self.fetch(&offsets).await?;
         let (chunks, body) = self.stream(None);
@@ -407,7 +411,7 @@ impl Pull {
     /// Reports what was served, and ends the body.
     async fn end(self, mut outgoing: Outgoing) {
         let served = outgoing.served().await;
-        // Nodes of one organisation owe each other no evidence.
+        // No evidence is needed between nodes of one organisation.
         let foreign = self.caller.peer.org != self.server.identity.org;
         for (first, last) in served.into_iter().filter(|_| foreign) {
             let request = self.signed.clone();
@@ -424,7 +428,7 @@ fn payload_answer(status: StatusCode, body: AnswerBody) -> Response<AnswerBody> 
     answer
 }
 
-/// The code for connectors, a sentence for people.
+/// An error response, with a code for connectors and a sentence for people.
 fn error_answer(error: ErrorCode) -> Response<AnswerBody> {
     let json = format!("{{\"error\":\"{}\",\"message\":\"{}\"}}\n", error.code(), error.sentence());
     let mut answer = Response::new(AnswerBody::Whole(Bytes::from(json)));
@@ -437,7 +441,7 @@ fn error_answer(error: ErrorCode) -> Response<AnswerBody> {
     answer
 }
 
-/// Header values are made of visible ASCII here; one that were not would be left out.
+/// Inserts a header. Our values are all visible ASCII; an invalid one would be omitted.
 pub(super) fn insert(answer: &mut Response<AnswerBody>, name: impl hyper::header::IntoHeaderName, value: &str) {
     if let Ok(value) = HeaderValue::from_str(value) {
         answer.headers_mut().insert(name, value);

@@ -1,6 +1,6 @@
-//! An answer's body, fed by the task that reads and cuts.
+//! A response body, fed by the task that reads payloads and splits them into chunks.
 
-use super::gate::{Gate, Question};
+use super::gate::{AccessCheck, Gate};
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 use std::convert::Infallible;
@@ -14,20 +14,20 @@ use tokio::time::timeout;
 /// Chunks between the task and the socket.
 const QUEUED_CHUNKS: usize = 2;
 
-/// Bytes, and what is asked before they are written: nothing if they are no payload.
-type Chunk = (Bytes, Option<Question>);
+/// Bytes, and the permission check to run before writing them. `None` if they are not payload bytes.
+type Chunk = (Bytes, Option<AccessCheck>);
 
 /// The body that HTTP sends.
 pub(super) enum AnswerBody {
-    /// At hand; empty once it is taken.
+    /// A complete body. Empty once it has been taken.
     Whole(Bytes),
-    /// Made while it is sent.
+    /// A body produced while it is sent.
     Stream {
         chunks: mpsc::Receiver<Chunk>,
-        /// How much is to come, where that is known.
+        /// Remaining bytes, if known.
         left_bytes: Option<u64>,
         taken_chunks: usize,
-        /// How many chunks went to the socket: the other end waits for it.
+        /// How many chunks have been written to the socket. The `ChunkSender` waits on this.
         written_chunks: watch::Sender<usize>,
         gate: Arc<Gate>,
     },
@@ -41,12 +41,12 @@ pub(super) struct ChunkSender {
     gate: Arc<Gate>,
 }
 
-/// The receiver went away, or accepts nothing.
+/// The receiver disconnected or stopped reading.
 #[derive(Debug)]
 pub(super) struct ReceiverGone;
 
 impl AnswerBody {
-    /// A body and the end to feed it; if a chunk is not accepted within `timeout`, the connection is cut.
+    /// Creates a body and its sender. If a chunk is not accepted within `timeout`, the connection is closed.
     pub fn stream(length: Option<u64>, timeout: Duration, gate: Arc<Gate>) -> (ChunkSender, Self) {
         let (sender, chunks) = mpsc::channel(QUEUED_CHUNKS);
         let (written_chunks, told) = watch::channel(0);
@@ -57,7 +57,7 @@ impl AnswerBody {
 }
 
 impl ChunkSender {
-    pub async fn send(&self, chunk: Bytes, question: Option<Question>) -> Result<(), ReceiverGone> {
+    pub async fn send(&self, chunk: Bytes, question: Option<AccessCheck>) -> Result<(), ReceiverGone> {
         match timeout(self.timeout, self.chunks.send((chunk, question))).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) => Err(ReceiverGone),
@@ -68,7 +68,7 @@ impl ChunkSender {
         }
     }
 
-    /// How many chunks went to the socket, once it is as many as were sent, or no more can go.
+    /// Waits until `sent` chunks are written to the socket, or no more can be. Returns the number written.
     pub async fn written(&mut self, sent: usize) -> usize {
         while *self.written_chunks.borrow() < sent {
             match timeout(self.timeout, self.written_chunks.changed()).await {

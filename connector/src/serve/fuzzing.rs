@@ -1,4 +1,4 @@
-//! Fuzzing what other connectors ask for.
+//! Fuzzes requests from other connectors.
 
 use super::answer::{Caller, answer};
 use super::gate::{Gate, Gated};
@@ -94,7 +94,7 @@ fn request_seeds() -> Vec<Vec<u8>> {
 const LEDGER: LedgerId = LedgerId::new(TopicId([7; 16]), 3);
 const BATCHES: [&[u8]; 3] = [b"first", b"x", b"third batch"];
 
-/// A connector that serves three batches, and who asks it.
+/// A connector that serves three batches, and its peer.
 struct World {
     context: NetworkContext,
     peer: Arc<Peer>,
@@ -136,7 +136,7 @@ impl World {
         let runtime = runtime.unwrap_or_else(|error| unreachable!("{error}"));
         let outbox = Arc::new(Outbox::new(context.identity.node, Arc::new(MemoryStore::default()), 1 << 20, 1 << 20));
         let entries = runtime.block_on(keep(&outbox, &context.identity));
-        // Nobody takes the events: the queue is full, or closed, and pulls are answered all the same.
+        // Nothing reads the events. Pulls must be served even though the queue is full or closed.
         let (evidence, _) = Evidence::queue(1);
         let inbox = Arc::new(Inbox::new(Arc::new(MemoryStore::default()), 0));
         let keyring = Keyring::new(&context.identity, Arc::new(Nowhere), Arc::new(Nowhere));
@@ -146,7 +146,7 @@ impl World {
         World { context, peer, asker, server, runtime }
     }
 
-    /// The peer's request for all there is.
+    /// The peer's request for all batches.
     fn pull(&self) -> SignedPullRequest {
         let signed = SignedPullRequest::sign(
             &self.asker,
@@ -202,7 +202,7 @@ async fn keep(outbox: &Outbox, owner: &Identity) -> Vec<Arc<Entry>> {
     entries
 }
 
-/// The node's ledger: these batches, for everybody.
+/// A ledger that has these batches and lets everyone read them.
 struct View(Vec<Arc<Entry>>);
 
 impl Permissions for View {
@@ -242,7 +242,7 @@ fn run_http(input: &[u8]) -> bool {
 }
 
 fn with_signed_pulls(mut rest: &[u8]) -> Vec<u8> {
-    /// More are not signed: a run would take longer, and show no more.
+    /// Signing more would slow a run down without adding coverage.
     const PULLS_MAX: usize = 8;
     let mut stream = Vec::with_capacity(rest.len());
     for _ in 0..PULLS_MAX {
@@ -255,7 +255,7 @@ fn with_signed_pulls(mut rest: &[u8]) -> Vec<u8> {
     stream
 }
 
-/// Everything that is answered on one connection.
+/// Returns all response bytes of one connection.
 async fn speak(stream: &[u8], piece_bytes: usize) -> Vec<u8> {
     let world = &*WORLD;
     let (ours, theirs) = duplex(64 << 10);
@@ -270,7 +270,7 @@ async fn speak(stream: &[u8], piece_bytes: usize) -> Vec<u8> {
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())
         .header_read_timeout(options.request_timeout)
-        // The peer waits for its answers when it has said everything.
+        // The peer sends everything, then waits for the responses.
         .half_close(true)
         .max_headers(options.headers_limit)
         .max_buf_size(options.head_bytes_limit.max(HEAD_BYTES_MIN));
@@ -287,7 +287,7 @@ async fn speak(stream: &[u8], piece_bytes: usize) -> Vec<u8> {
     };
     let mut answers = Vec::new();
     let listening = reading.read_to_end(&mut answers);
-    // An error is the peer's own fault, and was told it if it could be.
+    // Any error is the peer's fault, and was reported to it if possible.
     let _ = tokio::join!(serving, speaking, listening);
     answers
 }

@@ -1,7 +1,7 @@
-//! Between TLS and the socket: a payload passes only while its receiver may have it.
+//! A layer between TLS and the socket that lets a payload through only while its receiver is still authorised.
 //!
-//! A chunk that was allowed may still wait for long: for HTTP, for TLS, for a receiver that reads slowly. So permission is asked where
-//! nothing is left to wait for, before each write.
+//! An authorised chunk can sit for a long time in HTTP or TLS buffers, or behind a slow reader. So permission is
+//! checked again at the last possible moment, before each write.
 
 use crate::permissions::Permissions;
 use parking_lot::Mutex;
@@ -13,9 +13,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{Notify, watch};
 use waybill_types::{Height, LedgerId, Offset, OrgId};
 
-/// What our own node is asked.
+/// The permission check to repeat with our own node.
 #[derive(Clone)]
-pub(super) struct Question {
+pub(super) struct AccessCheck {
     pub permissions: Arc<dyn Permissions>,
     pub org: OrgId,
     pub ledger: LedgerId,
@@ -24,57 +24,59 @@ pub(super) struct Question {
     pub newest_erasure: Height,
 }
 
-impl Question {
+impl AccessCheck {
     fn is_allowed(&self) -> bool {
         self.permissions.still_allows(&self.org, self.ledger, self.offset)
             && self.permissions.newest_erasure(self.ledger) <= self.newest_erasure
     }
 }
 
-/// What is on its way to one connection's socket.
+/// Tracks the responses that are being written to one connection's socket.
 #[derive(Default)]
 pub(super) struct Gate {
-    passing: Mutex<Vec<Passing>>,
-    /// Cuts the connection: HTTP itself would wait for ever for a receiver that reads nothing.
+    buffered: Mutex<Vec<Buffered>>,
+    /// Closes the connection. HTTP alone would wait forever for a receiver that stops reading.
     pub cut: Notify,
 }
 
-/// An answer of which HTTP has taken more than is written.
-struct Passing {
-    /// About the last batch that was taken. None if it is no payload.
-    question: Option<Question>,
+/// A response with chunks that HTTP has buffered but not yet written.
+struct Buffered {
+    /// The check for the last buffered batch. `None` if the bytes are not a payload.
+    question: Option<AccessCheck>,
     taken_chunks: usize,
     written_chunks: watch::Sender<usize>,
 }
 
 impl Gate {
-    /// HTTP has taken so many chunks of an answer. It is told when they are written, or the other end of `written_chunks` is gone.
-    pub fn take(&self, question: Option<Question>, taken_chunks: usize, written_chunks: &watch::Sender<usize>) {
-        let mut passing = self.passing.lock();
-        // A peer may ask for more before it has read an answer.
-        passing.retain(|other| !other.written_chunks.same_channel(written_chunks));
-        passing.push(Passing { question, taken_chunks, written_chunks: written_chunks.clone() });
+    /// Records that HTTP has taken `taken_chunks` chunks of a response. `written_chunks` is updated when they are
+    /// written, and dropped if they never will be.
+    pub fn take(&self, question: Option<AccessCheck>, taken_chunks: usize, written_chunks: &watch::Sender<usize>) {
+        let mut buffered = self.buffered.lock();
+        // A peer may pipeline requests, so several responses can be pending.
+        buffered.retain(|other| !other.written_chunks.same_channel(written_chunks));
+        buffered.push(Buffered { question, taken_chunks, written_chunks: written_chunks.clone() });
     }
 
-    /// All that was taken is written.
+    /// Records that all buffered chunks are written.
     pub fn flushed(&self) {
-        for answer in self.passing.lock().drain(..) {
+        for answer in self.buffered.lock().drain(..) {
             answer.written_chunks.send_replace(answer.taken_chunks);
         }
     }
 
     fn check(&self) -> io::Result<()> {
-        let mut passing = self.passing.lock();
-        let mut questions = passing.iter().filter_map(|answer| answer.question.as_ref());
+        let mut buffered = self.buffered.lock();
+        let mut questions = buffered.iter().filter_map(|answer| answer.question.as_ref());
         let Some(revoked) = questions.find(|question| !question.is_allowed()) else { return Ok(()) };
-        tracing::info!(org = %revoked.org, ledger = %revoked.ledger, "a pull is cut: permission was revoked, or records were erased");
+        tracing::info!(org = %revoked.org, ledger = %revoked.ledger, "aborted a pull: permission was revoked, or records were erased");
         // What is not written by now never will be.
-        passing.clear();
+        buffered.clear();
         Err(io::ErrorKind::PermissionDenied.into())
     }
 }
 
-/// A socket with its gate. A write that is refused ends the connection, so that the receiver sees that the answer is cut.
+/// A socket with its gate. A refused write ends the connection, so the receiver can tell that the response is
+/// truncated.
 pub(super) struct Gated<S> {
     socket: S,
     gate: Arc<Gate>,
@@ -86,8 +88,8 @@ impl<S> Gated<S> {
     }
 }
 
-/// Where a receiver ends the connection, nobody knows how much it has read: all that was on its way counts as written. It has asked for
-/// it, and must not get around the evidence by leaving early.
+/// If the receiver closes the connection, we cannot know how much it read, so everything in flight counts as written.
+/// It asked for the data, and must not avoid the evidence by disconnecting early.
 impl<S> Drop for Gated<S> {
     fn drop(&mut self) {
         self.gate.flushed();
@@ -119,7 +121,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gated<S> {
         self.socket.is_write_vectored()
     }
 
-    /// HTTP and TLS come here when they have written all they had.
+    /// HTTP and TLS call this once they have written out their buffers.
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(Pin::new(&mut self.socket).poll_flush(context))?;
         self.gate.flushed();

@@ -1,5 +1,5 @@
-//! What our own organisation's gateways hand over: hashed while it arrives, and answered when all of it is durable. Then they
-//! have our node put it on its ledger.
+//! Handles batches that our own gateways hand over. They are hashed as they arrive, and the response is sent once all
+//! are durable. The gateway then asks our node to put them on their ledger.
 
 use super::Server;
 use super::answer::{Caller, insert};
@@ -23,10 +23,10 @@ use waybill_ledger::identity::Peer;
 use waybill_types::transaction::Send;
 use waybill_types::{Codec, Commitment, Digest, LedgerId, Salt};
 
-/// Transactions in one request: a hundred bytes each, and more of them than batches are on their way.
+/// The limit on an order request. At about 100 bytes per transaction, it holds more than can be in flight.
 const SENDS_BYTES_MAX: usize = 1 << 20;
 
-/// Keeps what a request brings. Requests wait here, unread, while others fill the memory that there is for them.
+/// Stores the batches in a request. While the memory budget is used up, requests wait here unread.
 pub(super) async fn keep(
     server: Arc<Server>,
     gateway: &Peer,
@@ -34,16 +34,16 @@ pub(super) async fn keep(
 ) -> Result<Response<AnswerBody>, ErrorCode> {
     let left_bytes = body.size_hint().exact().ok_or(ErrorCode::BadRequest)?;
     let _memory = server.limits.handed_over.take(left_bytes).await;
-    let mut batches = Batches { body, left_bytes, chunk: Bytes::new(), patience: server.options.request_timeout };
+    let mut batches = Batches { body, left_bytes, chunk: Bytes::new(), wait_limit: server.options.request_timeout };
     let mut keeping = JoinSet::new();
     while let Some(batch) = batches.next().await? {
         let outbox = server.delivery.outbox.clone();
-        // All at once: they share their syncs.
+        // Concurrently, so that they share syncs.
         keeping.spawn(async move { outbox.keep_committed(batch).await });
     }
     while let Some(kept) = keeping.join_next().await {
         kept.map_err(|_| ErrorCode::Unavailable)?.map_err(|error| {
-            tracing::error!(%error, node = %gateway.node, "a batch that a gateway hands over is not kept");
+            tracing::error!(%error, node = %gateway.node, "failed to store a batch from a gateway");
             match error {
                 KeepError::ClientSent { .. } | KeepError::Store(StoreError::TooLarge { .. }) => ErrorCode::BadRequest,
                 KeepError::NoRandomness | KeepError::Store(_) => ErrorCode::Unavailable,
@@ -53,7 +53,7 @@ pub(super) async fn keep(
     Ok(Response::new(AnswerBody::Whole(Bytes::new())))
 }
 
-/// Has our node order what was kept before.
+/// Asks our node to order batches that were handed over earlier.
 pub(super) async fn order(
     server: &Server,
     caller: &Caller,
@@ -68,7 +68,7 @@ pub(super) async fn order(
     }
     let Submitted { count, outcomes } = server.permissions.order(ledger, sends).map_err(ErrorCode::Refused)?;
     let (chunks, body) = AnswerBody::stream(None, server.options.chunk_timeout, caller.gate.clone());
-    // A gateway that has gone away is told nothing.
+    // The send fails if the gateway has disconnected, which is fine.
     tokio::spawn(async move { chunks.send(outcomes.await.to_bytes(), None).await.is_ok() });
     let mut answer = Response::new(body);
     insert(&mut answer, HeaderName::from_static(SUBMITTED_HEADER), &count.to_string());
@@ -78,10 +78,10 @@ pub(super) async fn order(
 /// The batches in a request's body.
 struct Batches {
     body: Incoming,
-    /// What is to come, with what is in `chunk`.
+    /// Remaining body bytes, including those in `chunk`.
     left_bytes: u64,
     chunk: Bytes,
-    patience: Duration,
+    wait_limit: Duration,
 }
 
 impl Batches {
@@ -93,7 +93,7 @@ impl Batches {
         let (mut commitment, mut length) = ([0; 32], &head[32..]);
         commitment.copy_from_slice(&head[..32]);
         let size_bytes = length.get_u32();
-        // Memory is given to what the request has room for.
+        // Never allocate more than the rest of the request can fill.
         if u64::from(size_bytes) + SALT_BYTES as u64 > self.left_bytes {
             return Err(ErrorCode::BadRequest);
         }
@@ -104,7 +104,7 @@ impl Batches {
         let payload = arriving.finish(Salt(self.fixed().await?));
         let verified = payload.map(|payload: Payload| payload.verify(&Commitment(Digest(commitment))));
         verified.transpose().map_err(|mismatch| {
-            tracing::error!(%mismatch, "a gateway hands over something else than it says");
+            tracing::error!(%mismatch, "a batch from a gateway does not match its commitment");
             ErrorCode::BadRequest
         })
     }
@@ -118,10 +118,10 @@ impl Batches {
         }
     }
 
-    /// Lets `take` have what is there, and waits for something if there is nothing.
+    /// Passes the buffered bytes to `take`, first waiting for more if there are none.
     async fn read<T>(&mut self, take: impl FnOnce(&mut Bytes) -> T) -> Result<T, ErrorCode> {
         while self.chunk.is_empty() {
-            let frame = timeout(self.patience, self.body.frame()).await.map_err(|_| ErrorCode::BadRequest)?;
+            let frame = timeout(self.wait_limit, self.body.frame()).await.map_err(|_| ErrorCode::BadRequest)?;
             let frame = frame.and_then(Result::ok).ok_or(ErrorCode::BadRequest)?;
             self.chunk = frame.into_data().unwrap_or_default();
         }

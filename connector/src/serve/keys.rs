@@ -47,7 +47,7 @@ pub(super) async fn keep(server: &Server, body: Incoming) -> Result<Response<Ans
     Ok(Response::new(AnswerBody::Whole(Bytes::new())))
 }
 
-/// Wraps what the caller may have for the key that it has published.
+/// Returns the keys that the caller may have, wrapped for its published key.
 pub(super) async fn release(
     server: &Server,
     caller: &Caller,
@@ -76,7 +76,7 @@ pub(super) async fn release(
     for (one, key) in allowed.into_iter().zip(stored) {
         match key.map_err(|_| ErrorCode::Unavailable)? {
             Some(key) => replies[one.place] = KeyReply::Key(key),
-            // We could only ask the caller itself.
+            // The only node we could fetch it from is the caller.
             None if holds(peer, &one.batch) => replies[one.place] = KeyReply::NoKey(NoKey::Lost),
             None => missing.push(one),
         }

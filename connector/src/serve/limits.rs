@@ -1,4 +1,4 @@
-//! What each organisation may have under way at once.
+//! Per-organisation limits on concurrent work.
 
 use crate::options::ServeOptions;
 use crate::pull::allowance::ByteBudget;
@@ -15,7 +15,7 @@ pub(super) struct Share {
     pub bytes: ByteBudget,
 }
 
-/// Shares by organisation: only organisations of the network get so far, so there are few.
+/// Shares by organisation. The map stays small, because only members of the network get this far.
 #[derive(Debug)]
 pub(super) struct Limits {
     pub handshakes: Arc<Semaphore>,
@@ -57,7 +57,7 @@ impl Limits {
     }
 }
 
-/// A permit, if there is one now.
+/// A permit, if one is available now.
 pub(super) fn try_take(semaphore: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
     semaphore.clone().try_acquire_owned().ok()
 }

@@ -1,29 +1,29 @@
-//! The bytes of an answer on their way to the socket: cut into chunks.
+//! Splits a response into chunks for the socket.
 
 use super::body::{ChunkSender, ReceiverGone};
-use super::gate::Question;
+use super::gate::AccessCheck;
 use crate::consignment::Consignment;
 use bytes::{Bytes, BytesMut};
 use metrics::counter;
 use waybill_types::Offset;
 
-/// Pieces below this are copied together: one write for many small batches.
+/// Pieces below this size are coalesced, so that many small batches take one write.
 const COPY_BELOW_BYTES: usize = 16 << 10;
 
-/// Chunks on their way, and which batches they complete.
+/// Outgoing chunks, and the batches that they complete.
 pub(super) struct Outgoing {
     chunks: ChunkSender,
     chunk_bytes: usize,
-    /// About the batch of the last piece. All are of one topic: for a chunk of several batches it is asked once.
-    question: Question,
+    /// The check for the batch of the last piece. All batches are of one topic, so one check covers a chunk of several.
+    question: AccessCheck,
     pending: BytesMut,
     sent_chunks: usize,
-    /// Served offsets, and after how many chunks the last byte of them is out.
+    /// Served offset ranges, each with the number of chunks after which its last byte is out.
     ends: Vec<(Offset, Offset, usize)>,
 }
 
 impl Outgoing {
-    pub fn new(chunks: ChunkSender, chunk_bytes: usize, question: Question) -> Self {
+    pub fn new(chunks: ChunkSender, chunk_bytes: usize, question: AccessCheck) -> Self {
         let chunk_bytes = chunk_bytes.max(1);
         Outgoing { chunks, chunk_bytes, question, pending: BytesMut::new(), sent_chunks: 0, ends: Vec::new() }
     }

@@ -1,9 +1,9 @@
 //! The `Range` header (RFC 9110, section 14), as far as resuming a payload needs it: one range of bytes.
 
-/// What of a representation is asked for.
+/// The requested part of a representation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Wanted {
-    /// All of it: no range, or one that we do not understand, which counts as none.
+    /// Everything. A range that we do not understand is ignored.
     All,
     /// Bytes from the first to the last, both included.
     Range(usize, usize),
@@ -18,7 +18,7 @@ pub(super) fn parse(header: Option<&[u8]>, length: usize) -> Wanted {
         let (first, last) = range.split_once('-')?;
         let number = |text: &str| {
             let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-            // What does not fit is beyond every payload.
+            // A number that overflows is beyond the end of any payload.
             digits.then(|| text.parse::<usize>().unwrap_or(usize::MAX))
         };
         Some(match (first, last) {

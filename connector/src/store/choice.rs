@@ -15,15 +15,15 @@ pub enum Choice {
     /// On the local disk.
     #[default]
     Disk,
-    /// In a bucket, by way of the local disk.
+    /// In a bucket, staged on the local disk.
     Bucket(ObjectOptions),
     /// In a database.
     Database(DatabaseAddress),
 }
 
 impl Choice {
-    /// `disk`, or the address of a bucket or a database, with what the environment says about it. The error is a sentence. Nobody
-    /// is asked.
+    /// Parses `disk`, or the address of a bucket or database together with its environment variables. The error is a
+    /// message for the operator. Makes no network requests.
     pub fn parse(text: &str, environment: &dyn Fn(&str) -> Option<String>) -> Result<Self, String> {
         match text.split_once("://").map(|(scheme, _)| scheme) {
             None if text == "disk" => Ok(Choice::Disk),
@@ -35,7 +35,7 @@ impl Choice {
         }
     }
 
-    /// The same for a node of this network.
+    /// The same choice, scoped to this network.
     pub(crate) fn of_network(&self, network: &NetworkId) -> Self {
         match self {
             Choice::Bucket(options) => Choice::Bucket(options.of_network(network)),
@@ -43,7 +43,7 @@ impl Choice {
         }
     }
 
-    /// The same for what others have sent: they have it, too, so it need not be in two places here.
+    /// The same choice for received payloads. Their sender has them too, so we need not keep two copies.
     pub(crate) fn for_received(&self) -> Self {
         match self {
             Choice::Bucket(options) => Choice::Bucket(ObjectOptions { wait_for_bucket: false, ..options.clone() }),
@@ -51,7 +51,7 @@ impl Choice {
         }
     }
 
-    /// Opens the store `name` of a node. What it has on the disk is in `dir`.
+    /// Opens a node's store `name`, with its local files in `dir`.
     pub(crate) async fn open(
         &self,
         name: &str,

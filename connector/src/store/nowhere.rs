@@ -1,10 +1,10 @@
-//! A store that keeps nothing: behind the cache of a gateway whose connector is a process of its own.
+//! A store that keeps nothing. It backs the cache of a gateway whose connector is a separate process.
 
 use super::{Pending, Reading, Record, Removed, Store, StoreError};
 use crate::evidence::{BatchCopy, Fate, NodeLedgers};
 use waybill_types::{Commitment, LedgerId, Offset, OrgId, Salt, Transaction};
 
-/// Takes everything and has nothing.
+/// Accepts every write and discards it.
 #[derive(Debug)]
 pub(crate) struct Nowhere;
 
@@ -34,7 +34,7 @@ impl Store for Nowhere {
     }
 }
 
-/// Where no payload is, no evidence of one is needed.
+/// A node that stores no payloads has no evidence to report.
 impl NodeLedgers for Nowhere {
     fn report(&self, _: Vec<(LedgerId, Transaction)>) -> Pending<'_, ()> {
         Box::pin(async {})

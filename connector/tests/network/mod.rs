@@ -1,5 +1,5 @@
-//! A network for tests: organisations with real CAs, certificates and sockets; a ledger that is just a list, seen by
-//! each node through its own eyes; connectors on stores in memory unless a test says otherwise.
+//! A network for tests. Organisations have real CAs, certificates and sockets. The ledger is just a list, of which each
+//! node has its own view. Connectors use in-memory stores unless a test says otherwise.
 #![allow(dead_code, reason = "each test file uses its part")]
 
 pub mod raw;
@@ -33,7 +33,7 @@ use waybill_types::{LedgerId, NodeId, Offset, OrgId, Outcome, PublicKey, Rules, 
 
 pub const LEDGER: LedgerId = LedgerId::new(TopicId([7; 16]), 3);
 
-/// Long enough for a machine that does much else; nothing waits for it unless a test fails.
+/// Long enough for a busy machine. Only a failing test waits this long.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
 pub fn org(name: &str) -> OrgId {

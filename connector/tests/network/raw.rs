@@ -1,5 +1,4 @@
-//! Both sides of HTTP by hand: a client that sees every byte, a server that says whatever a test wants, and a relay
-//! that cuts connections.
+//! Hand-written HTTP: a client that sees every byte, a scripted server, and a relay that cuts connections.
 
 use super::{LEDGER, Member, PATIENCE};
 use parking_lot::Mutex;

@@ -1,4 +1,4 @@
-//! Full segments that another medium keeps instead of this disk, under their numbers.
+//! Full segments that are kept on another medium instead of this disk, addressed by segment number.
 
 use crate::store::StoreError;
 use bytes::Bytes;
@@ -7,9 +7,9 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use waybill_ledger::journal::Listed;
 
-/// What the disk store needs of it. All methods block.
+/// What the disk store needs from the other medium. All methods block.
 pub(in crate::store) trait Elsewhere: Debug + Send + Sync {
-    /// The records of a segment, in order. `object_bytes` is the length that its object has.
+    /// The records of a segment, in order. `object_bytes` is the length of its object.
     fn records(&self, segment: u64, object_bytes: u64) -> Result<Vec<Listed>, StoreError>;
 
     /// The payload of a record, verified by its checksum.
@@ -18,15 +18,15 @@ pub(in crate::store) trait Elsewhere: Debug + Send + Sync {
     /// Deletes a segment; one that is not there counts as deleted.
     fn delete(&self, segment: u64) -> Result<(), StoreError>;
 
-    /// Records of payloads were copied to segments up to `newest` on this disk, and their old place is to go: what must not be lost with
-    /// the disk has to be somewhere else before this returns.
-    fn are_here_alone(&self, records: Vec<Bytes>, newest: u64) -> Result<(), StoreError>;
+    /// Called when records were copied to local segments up to `newest` and their old location is about to be deleted.
+    /// If they must survive the loss of the disk, they have to be copied elsewhere before this returns.
+    fn on_relocated(&self, records: Vec<Bytes>, newest: u64) -> Result<(), StoreError>;
 }
 
-/// The other medium when the disk store opens.
+/// The state of the other medium when the disk store opens.
 #[derive(Clone, Debug)]
 pub(in crate::store) struct Found {
     pub elsewhere: Arc<dyn Elsewhere>,
-    /// The segments that it has, with the lengths of their objects; or why that is not known now.
+    /// Its segments and the lengths of their objects, or why they cannot be listed now.
     pub objects: Result<BTreeMap<u64, u64>, StoreError>,
 }

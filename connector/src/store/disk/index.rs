@@ -1,9 +1,10 @@
-//! Where each payload is, and how much of each segment is still of use.
+//! The location of each payload, and how much of each segment is still live.
 //!
-//! Derived state. The journal stays the truth: each record's stream id is the beginning of its commitment, and what was removed is
-//! noted there, so a scan of record headers builds the index anew. A mark says up to where it is complete.
+//! The index is derived state, and the journal is the source of truth. Each record's stream id is the start of its
+//! commitment, and removals are journalled too, so scanning record headers rebuilds the index. A mark records how far
+//! the index is complete.
 //!
-//! An index that does not fit its journal is rebuilt without being emptied first: what it knew, and no record bears out, is what was
+//! An index that does not match its journal is rebuilt in place. Entries that no record confirms are reported as
 //! [lost](Lost).
 
 use parking_lot::Mutex;
@@ -17,8 +18,8 @@ use waybill_ledger::keys::trailing_number;
 use waybill_ledger::table::{Change, Table, TableError};
 use waybill_types::Commitment;
 
-/// The first half of a commitment. Two payloads with the same half cannot be found without 2^64 tries, and whoever
-/// tries that with his own payloads makes one of them unreadable: the whole commitment is compared after reading.
+/// The first half of a commitment. Finding a collision takes 2^64 tries, and would only make one of the attacker's own
+/// payloads unreadable, because the whole commitment is compared after reading.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(in crate::store) struct Key([u8; 16]);
 
@@ -62,7 +63,7 @@ impl From<StreamId> for Key {
     }
 }
 
-/// Where a payload's record is, and how long.
+/// The position and length of a payload's record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::store) struct Place {
     pub position: Position,
@@ -83,21 +84,21 @@ impl Place {
 
 /// The key of the mark; those of payloads are longer.
 const MARK: &[u8] = b"indexed";
-/// There while the index is rebuilt, so that a rebuilding which a crash ends begins again.
+/// Present during a rebuild, so that a rebuild interrupted by a crash starts again.
 const REBUILDING: &[u8] = b"rebuilding";
-/// What a segment's number follows in the key of its [`Usage`].
+/// Followed by a segment's number: the key of its [`Usage`].
 const SEGMENT: &[u8] = b"segment";
-/// Followed by the number of a segment that has bytes which must not stay, see [`Index::condemn`].
+/// Followed by the number of a segment with bytes that must be destroyed. See [`Index::condemn`].
 const CONDEMNED: &[u8] = b"condemned";
-/// Then the key of a removed payload, and the number of a segment that still has its bytes.
+/// Followed by the key of a removed payload, and the number of a segment that still has its bytes.
 const REMAINS: &[u8] = b"remains/";
-/// There when the index has been compared with the bucket that holds full segments.
+/// Present once the index has been compared with the bucket that holds full segments.
 const COMPARED: &[u8] = b"compared";
 
-/// Lost payloads whose keys are told; the others are counted.
+/// How many lost payloads are reported by key. The rest are only counted.
 const LOST_NAMED_MAX: usize = 16;
 
-/// How much of a segment is of use.
+/// How much of a segment is live.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::store) struct Usage {
     /// Payloads that were not removed.
@@ -106,7 +107,7 @@ pub(in crate::store) struct Usage {
     pub used_bytes: u64,
     /// Bytes of all records.
     pub bytes: u64,
-    /// The length of the object that holds the segment instead of this disk; 0 where none does.
+    /// The length of the object that holds the segment instead of this disk, or 0 if there is none.
     pub object_bytes: u64,
 }
 
@@ -121,7 +122,7 @@ impl Usage {
         Some(Usage { payloads: next()?, used_bytes: next()?, bytes: next()?, object_bytes: next()? })
     }
 
-    /// Whether it is worth copying what is of use, so that the segment can go.
+    /// Whether it is worth copying the live records so that the segment can be deleted.
     fn is_wasteful(self) -> bool {
         self.used_bytes * 2 < self.bytes
     }
@@ -132,11 +133,11 @@ pub(in crate::store) struct Index {
     table: Table,
     state: Mutex<State>,
     memory_limit: u64,
-    /// Wakes whoever waits for room in memory.
+    /// Wakes writers that wait for room in memory.
     flushed: Notify,
-    /// Tells whoever moves full segments that there is one more.
+    /// Signals the mover task that another segment is full.
     pub filled: Notify,
-    /// The disk has failed: the mark stays where it is, so that the next start finds what is missing.
+    /// Set after a disk failure. The mark then stops advancing, so the next start re-indexes what is missing.
     incomplete: AtomicBool,
 }
 
@@ -147,19 +148,19 @@ struct State {
     changed: BTreeSet<u64>,
     /// The last record that is in the index.
     last: Option<Mark>,
-    /// Segments that have bytes which must not stay.
+    /// Segments with bytes that must be destroyed.
     condemned: BTreeSet<u64>,
     flush_claimed: bool,
 }
 
-/// A record of the journal. With its stream it is told from any other that may be there after damage.
+/// Identifies a journal record. The stream id distinguishes it from another record at the same position after damage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::store) struct Mark {
     pub position: Position,
     pub stream: StreamId,
 }
 
-/// Payloads that the index knew of and that are nowhere in the journal.
+/// Payloads that were in the index but are nowhere in the journal.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(in crate::store) struct Lost {
     pub count: u64,
@@ -170,7 +171,7 @@ pub(in crate::store) struct Lost {
 }
 
 impl Index {
-    /// Reads how much of each segment is of use, and nothing else.
+    /// Loads only the usage of each segment.
     pub fn new(table: Table, memory_limit: u64) -> Result<Self, TableError> {
         let mut segments = BTreeMap::new();
         for row in table.scan(SEGMENT) {
@@ -191,7 +192,7 @@ impl Index {
         Ok(index)
     }
 
-    /// Up to where the index is complete on the disk.
+    /// How far the index on disk is complete.
     pub fn mark(&self) -> Result<Option<Mark>, TableError> {
         let row = self.table.get(MARK)?;
         Ok(row.and_then(|row| {
@@ -201,7 +202,7 @@ impl Index {
         }))
     }
 
-    /// Notes a payload that has become durable. Called in the order of the journal, and quick.
+    /// Records a payload that has become durable. Called in journal order, so it must be fast.
     pub fn insert(&self, key: Key, place: Place) {
         let mut state = self.state.lock();
         let usage = state.touch(Mark { position: place.position, stream: key.stream() }, &self.filled);
@@ -211,7 +212,7 @@ impl Index {
         self.table.write([(key.to_bytes().to_vec(), Some(place.to_bytes()))]);
     }
 
-    /// Notes that payloads were removed, by the record that says so. The same holds.
+    /// Applies a removal record. Also called in journal order.
     pub fn remove(&self, removed: &[(Key, Place)], said: Mark, length: u32) {
         let mut state = self.state.lock();
         state.touch(said, &self.filled).bytes += u64::from(length);
@@ -244,7 +245,7 @@ impl Index {
         Ok(self.table.get(&key.to_bytes())?.and_then(|place| Place::from_bytes(&place)))
     }
 
-    /// Whether it is time to [flush](Self::flush), and nobody does. Whoever is told so must do it.
+    /// Returns true if a [flush](Self::flush) is due and no one has claimed it. The caller must then flush.
     pub fn claim_flush(&self) -> bool {
         if self.table.memory_bytes() < self.memory_limit / 2 {
             return false;
@@ -252,17 +253,17 @@ impl Index {
         !std::mem::replace(&mut self.state.lock().flush_claimed, true)
     }
 
-    /// Whether memory may hold another position.
+    /// Whether there is room in memory for another position.
     pub fn has_room(&self) -> bool {
         self.table.memory_bytes() < self.memory_limit
     }
 
-    /// Resolves when memory was written to the disk since this was called.
+    /// Resolves at the next flush after this call.
     pub fn flushed(&self) -> Notified<'_> {
         self.flushed.notified()
     }
 
-    /// Writes to the disk what is in memory, and up to where the index is complete.
+    /// Writes the in-memory entries and the mark to disk.
     pub fn flush(&self) -> Result<(), TableError> {
         {
             let mut state = self.state.lock();
@@ -276,7 +277,7 @@ impl Index {
                 .map(|Mark { position, stream }| (MARK.to_vec(), Some([&position.to_bytes()[..], &stream.0].concat())));
             let rows: Vec<Change> = usage.chain(mark).collect();
             state.flush_claimed = false;
-            // While the state is locked: what comes later is not before the mark.
+            // Seal under the state lock, so that later entries cannot end up before the mark.
             self.table.seal(rows);
         }
         let flushed = self.table.flush();
@@ -287,18 +288,19 @@ impl Index {
         flushed
     }
 
-    /// A full segment that is mostly of no use, beginning with those that have the least in them; `beside` those that cannot be given back.
+    /// The full, mostly dead segment with the fewest live bytes. Skips the segments in `beside`, which cannot be
+    /// reclaimed.
     pub fn wasteful(&self, beside: &BTreeSet<u64>) -> Option<u64> {
         let state = self.state.lock();
-        // What is written now is behind the last record, or has it.
+        // The active segment holds the last record, or comes after it.
         let last = state.last?.position.segment;
         let full = state.segments.iter().filter(|(number, usage)| **number < last && usage.is_wasteful());
         let full = full.filter(|(number, _)| !beside.contains(number));
         full.min_by_key(|(_, usage)| usage.used_bytes).map(|(number, _)| *number)
     }
 
-    /// These segments have bytes that must not stay: they are to be given back, however much else is in them. When this returns, it is known
-    /// after a crash, too.
+    /// Marks segments whose bytes must be destroyed, so that they are reclaimed however much live data they hold. The
+    /// marks are durable when this returns.
     pub fn condemn(&self, segments: BTreeSet<u64>) -> Result<(), TableError> {
         if segments.is_empty() {
             return Ok(());
@@ -313,13 +315,14 @@ impl Index {
         self.state.lock().condemned.clone()
     }
 
-    /// Nothing is left of these segments.
-    pub fn absolve(&self, segments: &BTreeSet<u64>) {
+    /// Clears the condemned mark of segments of which nothing is left.
+    pub fn clear_condemned(&self, segments: &BTreeSet<u64>) {
         self.table.write(segments.iter().map(|number| (condemned_key(*number), None)));
         self.state.lock().condemned.retain(|number| !segments.contains(number));
     }
 
-    /// The oldest full segment that no object holds, unless it is soon given back; `beside` those that cannot be moved.
+    /// The oldest full segment that is not in an object and not about to be reclaimed. Skips the segments in `beside`,
+    /// which cannot be moved.
     pub fn to_move(&self, beside: &BTreeSet<u64>) -> Option<u64> {
         let state = self.state.lock();
         let last = state.last?.position.segment;
@@ -327,7 +330,7 @@ impl Index {
         full.find(|(_, usage)| usage.object_bytes == 0 && !usage.is_wasteful()).map(|(number, _)| *number)
     }
 
-    /// The segment is in an object of this length; or, with 0, in none.
+    /// Records the length of the object that holds the segment. 0 means that there is none.
     pub fn set_object(&self, number: u64, object_bytes: u64) {
         let mut state = self.state.lock();
         if let Some(usage) = state.segments.get_mut(&number) {
@@ -348,7 +351,7 @@ impl Index {
         state.segments.iter().filter(|(_, usage)| usage.object_bytes > 0).map(|(number, _)| *number).collect()
     }
 
-    /// Bytes of all records that are on this disk alone, and the first segment of them.
+    /// The bytes of all records that are only on this disk, and the first segment that has any.
     pub fn only_here(&self) -> (u64, Option<u64>) {
         let state = self.state.lock();
         let mut here = state.segments.iter().filter(|(_, usage)| usage.object_bytes == 0);
@@ -356,7 +359,7 @@ impl Index {
         (here.by_ref().map(|(_, usage)| usage.bytes).sum(), first)
     }
 
-    /// Whether the index had been compared with the objects, once at least.
+    /// Whether the index has ever been compared with the objects.
     pub fn is_compared(&self) -> Result<bool, TableError> {
         Ok(self.table.get(COMPARED)?.is_some())
     }
@@ -372,7 +375,7 @@ impl Index {
         self.state.lock().segments.values().map(|usage| usage.used_bytes).sum()
     }
 
-    /// What was of use in a segment is somewhere else now.
+    /// Records that a segment's live data has been copied elsewhere.
     pub fn empty_segment(&self, number: u64) {
         let mut state = self.state.lock();
         if let Some(usage) = state.segments.get_mut(&number) {
@@ -393,7 +396,8 @@ impl Index {
         self.state.lock().segments.keys().copied().collect()
     }
 
-    /// The index does not fit its journal: from here to [`finish_rebuild`](Self::finish_rebuild) it has no mark.
+    /// Starts rebuilding an index that does not match its journal. It has no mark until
+    /// [`finish_rebuild`](Self::finish_rebuild).
     pub fn begin_rebuild(&self) -> Result<(), TableError> {
         let mut state = self.state.lock();
         let segments = std::mem::take(&mut state.segments);
@@ -404,12 +408,12 @@ impl Index {
         self.table.flush()
     }
 
-    /// Whether a rebuilding was begun and not finished.
+    /// Whether a rebuild was started and not finished.
     pub fn is_rebuilding(&self) -> Result<bool, TableError> {
         Ok(self.table.get(REBUILDING)?.is_some())
     }
 
-    /// Forgets what the journal has not, and tells of it. All records of the journal are in the index by now.
+    /// Drops and returns the entries that the journal does not have. All journal records must be indexed by now.
     pub fn finish_rebuild(&self, is_there: impl Fn(Key, Position) -> bool) -> Result<Lost, TableError> {
         let mut lost = Lost::default();
         for row in self.table.scan(&[]) {
@@ -435,7 +439,8 @@ impl Index {
 }
 
 impl State {
-    /// The usage of a record's segment, which is the last record now. Tells if the segment before it is full.
+    /// Makes `record` the last one and returns its segment's usage. Notifies `filled` if the previous segment is now
+    /// full.
     fn touch(&mut self, record: Mark, filled: &Notify) -> &mut Usage {
         let number = record.position.segment;
         if self.last.is_some_and(|last| last.position.segment < number) {

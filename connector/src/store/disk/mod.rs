@@ -1,17 +1,18 @@
-//! The store on disk: the journal's segment files, group commit, and an index that is searched.
+//! The disk store: journal segment files with group commit, and an on-disk index.
 //!
-//! A record is `canonical batch | salt[32] | commitment[32]`; its stream id is the first half of the commitment, so
-//! that the index can be rebuilt from record headers. The salt stands behind the batch here too.
+//! A record is `canonical batch | salt[32] | commitment[32]`. Its stream id is the first half of the commitment, so the
+//! index can be rebuilt from record headers. As on the wire, the salt follows the batch.
 //!
-//! What is removed is noted in a record of its own, so that no rebuilt index brings it back. Its bytes go with its segment: when less
-//! than half of a segment is of use, [`reclaim`] copies that to the journal's end and deletes the file.
+//! Removals are written as records of their own, so rebuilding the index never brings a payload back. The bytes are
+//! deleted with their segment: when less than half of a segment is live, [`reclaim`] copies the live records to the end
+//! of the journal and deletes the file.
 //!
-//! A payload that was damaged on the disk is an error to whoever reads it, and to nobody else: the store opens and
-//! serves all others. If segments are gone, and with them payloads that were kept, the index knows: the store opens
-//! with an error in the log that names them, and counts them in `waybill_connector_lost_payloads_total`.
+//! A damaged payload causes an error only for its reader. The store still opens and serves the others. If whole
+//! segments are missing, the index detects the lost payloads: the store opens, logs an error that names them, and
+//! counts them in `waybill_connector_lost_payloads_total`.
 //!
-//! Full segments may move to [another medium](elsewhere), as they do for the [object store](super::object): the index goes on telling where
-//! in them a payload is.
+//! Full segments may move to [another medium](elsewhere), as they do for the [object store](super::object). The index
+//! still locates the payloads in them.
 
 pub(super) mod elsewhere;
 mod index;
@@ -39,21 +40,21 @@ use waybill_types::{Commitment, Digest, Salt};
 /// Salt and commitment.
 pub(super) const TRAILER_BYTES: usize = 64;
 
-/// How long closing waits for segments that are being given back.
+/// How long closing waits for a running reclaim.
 const RECLAIMING_ENDS_WITHIN: Duration = Duration::from_secs(5);
 
-/// What a disk store may use.
+/// Settings of a disk store.
 #[derive(Clone, Debug)]
 pub struct DiskOptions {
     /// The length of a segment file.
     pub segment_bytes: u64,
-    /// Payload bytes on their way to the disk; above it, keeping waits.
+    /// Payload bytes queued for the disk. Above this limit, writers wait.
     pub queue_bytes_limit: usize,
-    /// The part of the index that is only in memory. When there is half as much, it goes to the disk.
+    /// The limit on unflushed index entries in memory. They are flushed at half of it.
     pub index_bytes_limit: u64,
-    /// Whether a payload counts as kept only when it is synced.
+    /// Whether a write waits for its sync.
     pub sync: bool,
-    /// Room on the disk that is left to others: with less, no more payloads are kept.
+    /// Disk space to leave free. Payloads are refused when less is available.
     pub reserved_bytes: u64,
 }
 
@@ -78,22 +79,22 @@ pub enum OpenError {
     /// The index, which may be deleted: it is rebuilt.
     #[error(transparent)]
     Index(#[from] TableError),
-    /// What the connector notes beside its stores.
+    /// The connector's progress notes.
     #[error("the connector's notes cannot be written: {0}")]
     Notes(#[from] sled::Error),
-    /// The index has to be compared with the segments that are elsewhere, which do not answer.
-    #[error("{} cannot be used without the segments that are not in it: {source}", dir.display())]
+    /// The index must be compared with the segments on the other medium, which is unavailable.
+    #[error("{} cannot be opened while its segments in the bucket are unavailable: {source}", dir.display())]
     Elsewhere {
         /// Where the store is on the disk.
         dir: PathBuf,
-        /// Why they do not answer.
+        /// Why the other medium is unavailable.
         source: StoreError,
     },
-    /// A bucket or a database does not let us in, or is not there: a sentence that says which, and why.
+    /// A bucket or database denies access or does not exist. The message says which, and why.
     #[error("{0}")]
     Refused(String),
     /// There are newer segments elsewhere than on the disk.
-    #[error("{} is older than what was moved out of it, as a restored backup is: move it away, and all is read from there", dir.display())]
+    #[error("{} is older than its segments in the bucket, as after restoring a backup: move it away, and everything is read from the bucket", dir.display())]
     Outdated {
         /// Where the store is on the disk.
         dir: PathBuf,
@@ -108,7 +109,7 @@ pub struct DiskStore {
     queue_bytes_limit: usize,
     reserve: Reserve,
     lost_payloads: u64,
-    /// The last task that gives back segments.
+    /// The most recent reclaim task.
     reclaiming: Mutex<Option<JoinHandle<()>>>,
 }
 
@@ -118,7 +119,7 @@ impl DiskStore {
         Self::open_with(name, dir, resources, options, None)
     }
 
-    /// Opens the store of which some segments are elsewhere. Blocks.
+    /// Opens a store that has some of its segments on another medium. Blocks.
     pub(super) fn open_with(
         name: &str,
         dir: &Path,
@@ -134,7 +135,7 @@ impl DiskStore {
         Ok(DiskStore { medium, queue, queue_bytes_limit, reserve, lost_payloads, reclaiming: Mutex::default() })
     }
 
-    /// How many payloads that had been kept were found to be gone when the store was opened.
+    /// How many stored payloads were found missing when the store was opened.
     pub fn lost_payloads(&self) -> u64 {
         self.lost_payloads
     }
@@ -167,7 +168,7 @@ impl DiskStore {
         let appended = self.medium.journal.append(key.stream(), parts, move |position| {
             medium.index.insert(key, Place { position, length });
             drop(room);
-            // Nobody may be waiting any more; the payload is kept all the same.
+            // The waiter may be gone. The payload is stored regardless.
             let _ = durable.send(position);
         });
         appended.map_err(|error| match error {
@@ -188,7 +189,7 @@ impl DiskStore {
         }
     }
 
-    /// Lets the index go to the disk when memory holds enough of it, on a thread where it delays nobody.
+    /// Flushes the index on a blocking thread once enough of it is in memory.
     fn flush_index(&self) {
         if self.medium.index.claim_flush() {
             let medium = self.medium.clone();
@@ -196,7 +197,7 @@ impl DiskStore {
         }
     }
 
-    /// Runs `work` with each payload's position on a thread that may block: one change of threads for all of them.
+    /// Runs `work` on each payload's position, in a single blocking task for all of them.
     async fn at<T: Send + 'static>(
         &self,
         commitments: Vec<Commitment>,
@@ -245,13 +246,13 @@ impl DiskStore {
         self.at(vec![commitment], read).await.pop().unwrap_or(Ok(Located::Nowhere))
     }
 
-    /// Destroys payloads as far as this disk and full segments elsewhere have them, and tells up to which segment.
+    /// Destroys payloads on this disk and in full segments elsewhere. Also returns the newest segment affected.
     pub(super) async fn destroy_here(&self, commitments: Vec<Commitment>) -> Result<(Removed, u64), StoreError> {
         let medium = self.medium.clone();
         tokio::task::spawn_blocking(move || medium.destroy(&commitments)).await.map_err(|_| closed())?
     }
 
-    /// Gives back segments that are mostly of no use, if there are any, on a thread where that delays nobody.
+    /// Starts reclaiming mostly dead segments, if there are any, on a blocking thread.
     pub(super) fn reclaim(&self) {
         if self.medium.claim_reclaim() {
             let medium = self.medium.clone();
@@ -263,11 +264,11 @@ impl DiskStore {
 /// Where a payload is.
 #[derive(Debug)]
 pub(super) enum Located<T> {
-    /// On the disk: this is what was asked for.
+    /// On the local disk, with the data that was requested.
     Here(T),
-    /// In a segment that is elsewhere, in an object of so many bytes.
+    /// In a segment on the other medium, with the length of its object.
     Elsewhere(Place, u64),
-    /// It was never kept, or is gone.
+    /// Never stored, or removed.
     Nowhere,
 }
 
@@ -309,7 +310,7 @@ impl Store for DiskStore {
     fn destroy(&self, commitments: Vec<Commitment>) -> Pending<'_, Result<Removed, StoreError>> {
         Box::pin(async move {
             let (removed, _) = self.destroy_here(commitments).await?;
-            self.medium.index.absolve(&self.medium.index.condemned());
+            self.medium.index.clear_condemned(&self.medium.index.condemned());
             Ok(removed)
         })
     }
@@ -323,9 +324,9 @@ impl Store for DiskStore {
         self.queue.close();
         Box::pin(async move {
             let closing = medium.clone();
-            // They have said what went wrong.
+            // Any failure has already been logged.
             let _ = tokio::task::spawn_blocking(move || closing.journal.close()).await;
-            // It ends at its next record, which finds the journal closed. What it reads may be far away.
+            // The task stops at its next append, which finds the journal closed. But it may be in a slow remote read.
             let reclaiming = self.reclaiming.lock().take();
             if let Some(reclaiming) = reclaiming {
                 let _ = tokio::time::timeout(RECLAIMING_ENDS_WITHIN, reclaiming).await;
@@ -342,7 +343,7 @@ pub(super) fn trailer(salt: &Salt, commitment: &Commitment) -> Bytes {
     trailer.freeze()
 }
 
-/// Takes a record apart.
+/// Splits a record into batch and salt.
 pub(super) fn split(mut record: Bytes, expected: &Commitment) -> Result<Kept, StoreError> {
     let Some(batch_bytes) = record.len().checked_sub(TRAILER_BYTES) else {
         return Err(StoreError::Corrupt("the record is shorter than its trailer".into()));
@@ -352,12 +353,12 @@ pub(super) fn split(mut record: Bytes, expected: &Commitment) -> Result<Kept, St
     salt.copy_from_slice(&trailer[..32]);
     commitment.copy_from_slice(&trailer[32..]);
     if Commitment(Digest(commitment)) != *expected {
-        return Err(StoreError::Corrupt("the record is of another payload".into()));
+        return Err(StoreError::Corrupt("the record belongs to another payload".into()));
     }
     Ok(Kept { batch: record, salt: Salt(salt) })
 }
 
-/// A segment that is gone holds nothing any more; everything else is an error.
+/// A missing segment means that the payload is absent. Any other failure is an error.
 fn gone_or<T>(error: ReadError) -> Result<Option<T>, StoreError> {
     match error {
         ReadError::UnknownSegment { .. } => Ok(None),

@@ -1,8 +1,8 @@
-//! Opening: the index is made to fit what the journal has, and what is elsewhere.
+//! Opens a disk store, reconciling the index with the journal and with the segments on the other medium.
 
 use super::elsewhere::{Elsewhere, Found};
 use super::index::{Index, Key, Mark, Place};
-use super::reclaim::{Medium, REMOVALS, removals_in, tell_lost};
+use super::reclaim::{Medium, REMOVALS, removals_in, report_lost};
 use super::{DiskOptions, OpenError};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ struct Opening<'a> {
     objects: BTreeMap<u64, u64>,
 }
 
-/// Opens the store in `dir`, and tells how many payloads that had been kept are gone.
+/// Opens the store in `dir`. Also returns how many stored payloads are missing.
 pub(super) fn open(
     name: &str,
     dir: &Path,
@@ -49,7 +49,7 @@ pub(super) fn open(
         (None, None) => opening.rebuild(&index)?,
     };
     metrics::counter!("waybill_connector_lost_payloads_total", "store" => name.to_owned()).increment(lost_payloads);
-    // A crash has left them on the disk, too: they are moved once more.
+    // A crash left these segments on the disk as well, so move them again.
     index.objects().into_iter().filter(|segment| journal.has_segment(*segment)).for_each(|it| index.set_object(it, 0));
     let is_there = |segment| {
         journal.has_segment(segment)
@@ -62,7 +62,7 @@ pub(super) fn open(
     for segment in known.into_iter().filter(|segment| !is_there(*segment)) {
         let payloads = index.forget_segment(segment).map_or(0, |usage| usage.payloads);
         if payloads > 0 {
-            tell_lost(name, segment, payloads);
+            report_lost(name, segment, payloads);
             lost_payloads += payloads;
         }
     }
@@ -72,7 +72,7 @@ pub(super) fn open(
     Ok((Medium::new(name, journal, index, opening.elsewhere), lost_payloads))
 }
 
-/// Opens the index. It is derived: a damaged one is put aside, and a new one is filled from the segments.
+/// Opens the index. A damaged one is moved aside, and a new one is built from the segments.
 fn open_index(dir: &Path, resources: &Resources, memory_limit: u64) -> Result<Index, OpenError> {
     let open = || Table::open(dir, resources).and_then(|table| Index::new(table, memory_limit));
     match open() {
@@ -87,7 +87,7 @@ fn open_index(dir: &Path, resources: &Resources, memory_limit: u64) -> Result<In
 }
 
 impl Opening<'_> {
-    /// Opens the journal from the index' mark on; none if the index does not fit what is there.
+    /// Opens the journal, scanning from the index's mark. `None` if the index does not match the journal.
     fn open_fitting(&self, index: &Index) -> Result<Option<Journal>, OpenError> {
         let mark = index.mark()?;
         match self.open_journal(mark, index, BTreeMap::new()) {
@@ -97,15 +97,15 @@ impl Opening<'_> {
                 Ok(((fits || mark.is_none()) && knows_all).then_some(journal))
             }
             Err(OpenError::Journal(journal::OpenError::EndsBefore { end, scan_from, .. })) => {
-                tracing::error!(store = self.name, %end, index = %scan_from, "the segments end before what the index knows of");
+                tracing::error!(store = self.name, %end, index = %scan_from, "the segments end before the last indexed record");
                 Ok(None)
             }
             Err(error) => Err(error),
         }
     }
 
-    /// Opens the journal and notes in the index what is behind `mark`, and what is in `objects`; tells whether the record at the mark is
-    /// there. It was when the mark was made: if it is not, the index is of another journal, or records are gone.
+    /// Opens the journal, and indexes `objects` and the records after `mark`. Also returns whether the marked record
+    /// exists. If it does not, the index belongs to another journal or records were lost.
     fn open_journal(
         &self,
         mark: Option<Mark>,
@@ -120,9 +120,9 @@ impl Opening<'_> {
             independent: true,
             scan_from: mark.map(|mark| mark.position),
             first_segment: self.objects.keys().next_back().map_or(1, |last| last + 1),
-            // Never met: the semaphore lets less in, and the journal lets go of bytes before it says that they are durable.
+            // Never reached: the semaphore admits less, and the journal releases bytes before reporting them durable.
             queue_bytes_limit: 2 * self.options.queue_bytes_limit as u64 + (64 << 20),
-            // A spare keeps the bytes of payloads that were removed.
+            // A spare segment would keep the bytes of removed payloads.
             spare_segments: 0,
             ..journal::Options::new(self.name)
         };
@@ -131,7 +131,7 @@ impl Opening<'_> {
                 fits = mark.is_some_and(|mark| mark.stream == record.stream);
                 return Ok(());
             }
-            // In the order in which they were written: what was removed, or kept again, was so later.
+            // Index in write order, so that later removals and re-insertions win.
             let behind = objects.split_off(&record.position.segment);
             self.note_objects(index, std::mem::replace(&mut objects, behind))?;
             // The same segment is still on the disk.
@@ -154,7 +154,7 @@ impl Opening<'_> {
         Ok((journal, fits))
     }
 
-    /// Notes what is in segments that are elsewhere.
+    /// Indexes the segments on the other medium.
     fn note_objects(
         &self,
         index: &Index,
@@ -171,14 +171,14 @@ impl Opening<'_> {
         Ok(())
     }
 
-    /// Opens the journal and makes the index fit it; tells how many payloads it knew of that are gone.
+    /// Opens the journal and rebuilds the index from it. Also returns how many indexed payloads are missing.
     fn rebuild(&self, index: &Index) -> Result<(Journal, u64), OpenError> {
         tracing::warn!(store = self.name, "the payload index does not fit the segments and is rebuilt");
         index.begin_rebuild()?;
         let (journal, _) = self.open_journal(None, index, self.objects.clone())?;
         let lost = index.finish_rebuild(|key, position| match journal.stream(position) {
             Ok(stream) => Key::from(stream) == key,
-            // Kept in the index: reading it will fail, or not any more.
+            // Keep the entry: the I/O error may be transient.
             Err(ReadError::Io { .. }) => true,
             Err(_) => index.object(position.segment).is_some(),
         })?;
@@ -204,12 +204,12 @@ fn note(
 ) -> Result<(), TableError> {
     if stream == REMOVALS {
         let removals = payload().unwrap_or_else(|error| {
-            tracing::error!(%position, %error, "a note of what was removed is damaged: some of that may be there again");
+            tracing::error!(%position, %error, "a removal record is damaged: some removed payloads may reappear");
             Bytes::new()
         });
         let mut removed = Vec::new();
         for (key, at) in removals_in(&removals) {
-            // Kept again since, it is somewhere else.
+            // A payload that was stored again since then has another position, and stays.
             removed.extend(index.place(key)?.filter(|place| place.position == at).map(|place| (key, place)));
         }
         index.remove(&removed, Mark { position, stream }, length);

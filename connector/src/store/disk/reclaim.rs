@@ -1,9 +1,9 @@
-//! Removing payloads, and giving back the room that they took.
+//! Removes payloads and reclaims their space.
 //!
 //! ```text
-//! remove  -> a record that names them, synced -> gone from the index
-//!         -> of segments that are mostly waste: what is of use is copied to the end, and the file or object is deleted
-//! destroy -> the same at once with every segment that has some of them, however little waste is in it
+//! remove  -> a removal record, synced -> dropped from the index
+//!         -> mostly dead segments: live records are copied to the end, and the file or object is deleted
+//! destroy -> the same, immediately, for every segment that holds one of the payloads, however much of it is live
 //! ```
 
 use super::closed;
@@ -18,21 +18,21 @@ use std::sync::{Arc, mpsc};
 use waybill_ledger::journal::{AppendError, Journal, Listed, Position, ReadError, StreamId};
 use waybill_types::Commitment;
 
-/// The stream of records that say what was removed. No commitment begins so: nobody can make one that does.
+/// The stream id of removal records. Finding a commitment with this prefix is infeasible.
 pub(super) const REMOVALS: StreamId = StreamId(*b"waybill:removals");
 
 /// Payloads that one record removes.
 const REMOVALS_PER_RECORD: usize = 1024;
-/// Bytes of payloads in memory on their way to another segment, unless a single one has more.
+/// Payload bytes held in memory while copying to another segment. A single payload may exceed it.
 const COPIED_BYTES_MAX: u64 = 8 << 20;
 
-/// Segments, and what is where in them.
+/// The segments and their index.
 #[derive(Debug)]
 pub(in crate::store) struct Medium {
     name: String,
     pub journal: Journal,
     pub index: Index,
-    /// Where segments are that the disk has no longer.
+    /// Holds the segments that have left the disk.
     elsewhere: Option<Arc<dyn Elsewhere>>,
     /// Held while payloads are removed or copied: a copy must not bring back what was removed meanwhile.
     changing: Mutex<()>,
@@ -69,26 +69,26 @@ impl Medium {
         }
     }
 
-    /// The segment is in an object now, whole and durably: the disk lets go of it. False if it was given back meanwhile, and the object
-    /// is of no use.
+    /// Deletes the local file of a segment that is now durable in an object. Returns false if the segment was reclaimed
+    /// meanwhile, in which case the object is not needed.
     pub fn moved(&self, segment: u64, object_bytes: u64) -> Result<bool, StoreError> {
         let _alone = self.changing.lock();
         if !self.journal.has_segment(segment) {
             return Ok(false);
         }
         self.index.set_object(segment, object_bytes);
-        // Before the file goes: else the next start would miss the segment.
+        // Flush before deleting the file, or the next start would report the segment as lost.
         self.index.flush().map_err(|error| StoreError::Unavailable(error.to_string()))?;
         self.journal.remove_segment(segment).map_err(|error| StoreError::Unavailable(error.to_string()))
     }
 
-    /// An object is gone without our doing, and its payloads with it.
+    /// Records that an object, and the payloads in it, disappeared without us deleting it.
     pub fn lost(&self, segment: u64) {
         let _alone = self.changing.lock();
         if self.index.object(segment).is_some()
             && let Some(usage) = self.index.forget_segment(segment)
         {
-            tell_lost(&self.name, segment, usage.payloads);
+            report_lost(&self.name, segment, usage.payloads);
         }
     }
 
@@ -103,14 +103,15 @@ impl Medium {
         }
     }
 
-    /// Removes those payloads that are here. When this returns, it is durable that they are gone; their bytes go later.
+    /// Removes those of the payloads that are here. The removal is durable on return. The bytes are deleted later.
     pub fn remove(self: &Arc<Self>, commitments: &[Commitment]) -> Result<Removed, StoreError> {
         let _alone = self.changing.lock();
         self.remove_found(self.find(commitments)?)
     }
 
-    /// Removes those payloads that are here, and their bytes with them. Returns the newest segment that may have had some. What is
-    /// [condemned](Index::condemned) stays so, for the caller to tell when nothing is left of it anywhere. If this fails, the next call goes on.
+    /// Removes those of the payloads that are here, and destroys their bytes. Returns the newest segment that may have
+    /// held any. Segments stay [condemned](Index::condemned) until the caller confirms that no copy is left. After a
+    /// failure, the next call continues the work.
     pub fn destroy(self: &Arc<Self>, commitments: &[Commitment]) -> Result<(Removed, u64), StoreError> {
         let unavailable = |error: &dyn ToString| StoreError::Unavailable(error.to_string());
         let _alone = self.changing.lock();
@@ -124,7 +125,8 @@ impl Medium {
         self.index.condemn(segments).map_err(|error| unavailable(&error))?;
         let condemned = self.index.condemned();
         let newest = *self.journal.segment_numbers().end();
-        // A bucket may have copies beside the newest segment: these go with it.
+        // A bucket may hold recent copies of the newest segment's payloads. They are deleted once it is sealed and
+        // moved.
         if condemned.contains(&newest) || has_any && self.elsewhere.is_some() {
             let (sealed, is_sealed) = mpsc::channel();
             let sealing = self.journal.seal(move || {
@@ -135,7 +137,7 @@ impl Medium {
         }
         let sealed = self.journal.segment_numbers().end() - 1;
         let removed = self.remove_found(found)?;
-        condemned.into_iter().try_for_each(|segment| self.give_back(segment))?;
+        condemned.into_iter().try_for_each(|segment| self.reclaim_segment(segment))?;
         Ok((removed, sealed))
     }
 
@@ -170,7 +172,7 @@ impl Medium {
         is_durable.recv().map_err(|_| closed())
     }
 
-    /// Whether there are segments to give back, and nobody does. Whoever is told so must do it.
+    /// Returns true if there are segments to reclaim and no one has claimed the work. The caller must then reclaim.
     pub fn claim_reclaim(&self) -> bool {
         self.index.wasteful(&BTreeSet::new()).is_some() && !self.reclaiming.swap(true, Ordering::AcqRel)
     }
@@ -180,16 +182,16 @@ impl Medium {
         self.reclaiming.load(Ordering::Acquire)
     }
 
-    /// Gives back segments that are mostly of no use.
+    /// Reclaims mostly dead segments.
     pub fn reclaim(self: &Arc<Self>) {
         let mut failed = BTreeSet::new();
         while let Some(segment) = self.index.wasteful(&failed) {
             let alone = self.changing.lock();
-            let given_back = self.give_back(segment);
+            let reclaimed = self.reclaim_segment(segment);
             drop(alone);
-            if let Err(error) = given_back {
-                tracing::error!(store = self.name, segment, %error, "the room of removed payloads cannot be given back yet");
-                // A medium that does not answer would be asked for each of them.
+            if let Err(error) = reclaimed {
+                tracing::error!(store = self.name, segment, %error, "the space of removed payloads cannot be reclaimed yet");
+                // An unavailable medium would fail for every other segment too.
                 if matches!(error, StoreError::Unavailable(_)) {
                     break;
                 }
@@ -199,8 +201,9 @@ impl Medium {
         self.reclaiming.store(false, Ordering::Release);
     }
 
-    /// Copies what is of use in a full segment to the journal's end, and deletes the segment. The caller holds `changing`.
-    fn give_back(self: &Arc<Self>, segment: u64) -> Result<(), StoreError> {
+    /// Copies a full segment's live records to the end of the journal, and deletes the segment. The caller holds
+    /// `changing`.
+    fn reclaim_segment(self: &Arc<Self>, segment: u64) -> Result<(), StoreError> {
         if !self.has_segment(segment) {
             return Ok(());
         }
@@ -221,7 +224,7 @@ impl Medium {
         }
         let copied_bytes = copies.wait_for_all()?;
         self.index.empty_segment(segment);
-        // Else the mark could be in a segment that is gone, and the next start would miss what was copied.
+        // Flush first, or the mark could point into a deleted segment and the next start would miss the copies.
         self.index.flush().map_err(|error| unavailable(&error))?;
         match self.object(segment) {
             Some((elsewhere, _)) => elsewhere.delete(segment)?,
@@ -235,14 +238,14 @@ impl Medium {
         }
         self.index.forget_remains(segment, gone.iter().map(|record| Key::from(record.stream)));
         let usage = self.index.forget_segment(segment).unwrap_or_default();
-        tracing::debug!(store = self.name, segment, copied_bytes, bytes = usage.bytes, "a segment was given back");
+        tracing::debug!(store = self.name, segment, copied_bytes, bytes = usage.bytes, "reclaimed a segment");
         metrics::counter!("waybill_connector_reclaimed_bytes_total", "store" => self.name.clone())
             .increment(usage.bytes.saturating_sub(copied_bytes));
         Ok(())
     }
 
-    /// Of what a record says to be removed, that which is still in other segments: without the note it would be there again in a
-    /// rebuilt index.
+    /// The entries of a removal record whose payloads are still in other segments. They must be carried over, or a
+    /// rebuilt index would bring those payloads back.
     fn removals_to_keep(&self, segment: u64, record: &Listed) -> Result<Vec<(Key, Position)>, StoreError> {
         let note = match self.read(record) {
             Err(StoreError::Corrupt(_)) => Bytes::new(),
@@ -253,10 +256,10 @@ impl Medium {
     }
 }
 
-/// Records on their way to the journal's end.
+/// Records being copied to the end of the journal.
 struct Copies<'a> {
     medium: &'a Arc<Medium>,
-    /// Payloads that the other medium is told of before they leave their old place.
+    /// Payloads to pass to the other medium before their old location is deleted.
     moved: Vec<Bytes>,
     moved_bytes: u64,
     durable: mpsc::Sender<u64>,
@@ -273,7 +276,7 @@ impl<'a> Copies<'a> {
         Copies { medium, moved, moved_bytes: 0, durable, are_durable, under_way_bytes: 0, under_way: 0, total_bytes: 0 }
     }
 
-    /// Copies a payload. One that is damaged is left out: whoever asks for it hears that it is gone, and looks elsewhere.
+    /// Copies a payload. A damaged one is dropped, so readers see it as missing and look for another copy.
     fn add(&mut self, record: &Listed) -> Result<(), StoreError> {
         match self.medium.read(record) {
             Ok(payload) => self.append(record.stream, payload),
@@ -286,6 +289,7 @@ impl<'a> Copies<'a> {
         }
     }
 
+    /// Appends one record without waiting for its sync, unless too many bytes are already in flight.
     fn append(&mut self, stream: StreamId, payload: Bytes) -> Result<(), StoreError> {
         let length = payload.len() as u32;
         while self.under_way > 0 && self.under_way_bytes + u64::from(length) > COPIED_BYTES_MAX {
@@ -295,6 +299,7 @@ impl<'a> Copies<'a> {
             let (medium, durable) = (self.medium.clone(), self.durable.clone());
             let appended = self.medium.journal.append(stream, vec![payload.clone()], move |position| {
                 if stream == REMOVALS {
+                    // These removals are already applied. Only the mark and the segment usage change.
                     medium.index.remove(&[], Mark { position, stream }, length);
                 } else {
                     medium.index.insert(Key::from(stream), Place { position, length });
@@ -327,7 +332,7 @@ impl<'a> Copies<'a> {
         self.moved_bytes = 0;
         let moved = std::mem::take(&mut self.moved);
         match self.medium.elsewhere.as_deref().filter(|_| !moved.is_empty()) {
-            Some(elsewhere) => elsewhere.are_here_alone(moved, *self.medium.journal.segment_numbers().end()),
+            Some(elsewhere) => elsewhere.on_relocated(moved, *self.medium.journal.segment_numbers().end()),
             None => Ok(()),
         }
     }
@@ -356,8 +361,8 @@ fn unread(error: ReadError) -> StoreError {
     }
 }
 
-/// Says that a segment is gone without our doing.
-pub(super) fn tell_lost(store: &str, segment: u64, payloads: u64) {
+/// Reports a segment that disappeared without us deleting it.
+pub(super) fn report_lost(store: &str, segment: u64, payloads: u64) {
     tracing::error!(store, segment, payloads, "a segment is gone, and cannot be served: others may have copies");
     metrics::counter!("waybill_connector_lost_payloads_total", "store" => store.to_owned()).increment(payloads);
 }
@@ -373,7 +378,7 @@ fn encode_removals(removed: impl Iterator<Item = (Key, Position)>) -> Bytes {
     note.freeze()
 }
 
-/// The payloads that a record says to be removed, and where they were.
+/// The payloads listed in a removal record, and their positions.
 pub(super) fn removals_in(note: &Bytes) -> impl Iterator<Item = (Key, Position)> + '_ {
     note.chunks_exact(REMOVAL_BYTES).filter_map(|removal| {
         let (key, position) = removal.split_at(16);

@@ -1,4 +1,4 @@
-//! Room on the disk that payloads leave to others: the ledgers, without which nothing goes on, and the index.
+//! Disk space that payloads must leave free for the index and for the ledgers, without which the node stops.
 
 use crate::store::StoreError;
 use parking_lot::Mutex;
@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use waybill_ledger::files::DiskSpace;
 
-/// Payloads that come within this time cannot fill what is reserved.
+/// How often free space is checked. Payloads written within this interval cannot use up the reserve.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// Refuses payloads while the disk has less room than is reserved.
+/// Refuses payloads while free disk space is below the reserve.
 #[derive(Debug)]
 pub(super) struct Reserve {
     dir: PathBuf,
@@ -22,7 +22,7 @@ impl Reserve {
         Reserve { dir: dir.to_owned(), bytes, looked: Mutex::default() }
     }
 
-    /// Whether a payload may be kept.
+    /// Checks whether a payload may be stored.
     pub fn check(&self) -> Result<(), StoreError> {
         let mut looked = self.looked.lock();
         match &*looked {
@@ -40,7 +40,7 @@ impl Reserve {
                 Err(StoreError::Unavailable(reason))
             }
             Ok(_) => Ok(()),
-            // Writing will tell.
+            // Let the write itself report the problem.
             Err(_) => Ok(()),
         }
     }

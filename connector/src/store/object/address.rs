@@ -1,7 +1,7 @@
-//! Where a bucket is, and how it is logged in to.
+//! A bucket's address and credentials.
 //!
-//! The address names bucket and prefix. All else comes from the environment, under the names that each system's own tools have
-//! ([`VARIABLES`]). Where it names no credentials, those of the machine or the container are used.
+//! The address names the bucket and prefix. Everything else comes from the environment variables that each provider's
+//! own tools use ([`VARIABLES`]). If they give no credentials, those of the machine or container are used.
 
 use super::bucket::WRITE_TIMEOUT;
 use object_store::aws::AmazonS3Builder;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use url::Url;
 
-/// What of the environment is looked at, and what `object_store` calls it.
+/// The environment variables that are read, and the `object_store` setting for each.
 const VARIABLES: &[(Kind, &[(&str, &str)])] = &[
     (
         Kind::S3,
@@ -62,7 +62,7 @@ const VARIABLES: &[(Kind, &[(&str, &str)])] = &[
     ),
 ];
 
-/// Whose interface a bucket has.
+/// Which provider's API a bucket has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     S3,
@@ -93,23 +93,22 @@ impl fmt::Display for BucketAddress {
 }
 
 impl BucketAddress {
-    /// `s3://bucket/prefix`, `gs://bucket/prefix` or `az://container/prefix`, with what the environment says about it. The error is
-    /// a sentence about the address or a variable. Nobody is asked.
+    /// Parses `s3://bucket/prefix`, `gs://bucket/prefix` or `az://container/prefix`, with its environment variables.
+    /// The error is a message about the address or a variable. Makes no network requests.
     pub fn new(address: &str, environment: &dyn Fn(&str) -> Option<String>) -> Result<Self, String> {
         let url = Url::parse(address).map_err(|error| format!("not an address: {error}"))?;
         let kind = match url.scheme() {
             "s3" => Kind::S3,
             "gs" => Kind::Google,
             "az" => Kind::Azure,
-            other => return Err(format!("{other}: is none of s3:, gs:, az:")),
+            other => return Err(format!("unknown scheme '{other}': use s3, gs or az")),
         };
         if url.host_str().is_none_or(str::is_empty) {
             return Err("it names no bucket".into());
         }
         if !url.username().is_empty() || url.password().is_some() || url.query().is_some() || url.port().is_some() {
             return Err(
-                "an address has a bucket and a prefix, and nothing else: credentials belong into the environment"
-                    .into(),
+                "an address has a bucket and a prefix, and nothing else: credentials belong in the environment".into(),
             );
         }
         let (_, prefix) = ObjectStoreScheme::parse(&url).map_err(|error| error.to_string())?;
@@ -127,21 +126,21 @@ impl BucketAddress {
         Ok(address)
     }
 
-    /// A part of the prefix.
+    /// The same address with `name` appended to the prefix.
     pub(super) fn part(&self, name: &str) -> Self {
         BucketAddress { prefix: self.prefix.clone().join(name), ..self.clone() }
     }
 
-    /// The client, and the prefix. The error is a sentence.
+    /// Builds the client, and returns it with the prefix. The error is a message for the operator.
     pub(super) fn connect(&self) -> Result<(Arc<dyn ObjectStore>, Path), String> {
-        // The client takes the process' own, and another one that is there will do.
+        // The client uses the process-wide provider. One that is already installed is fine.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let url = self.url.as_str();
-        // Who asks has limits of his own, and asks again.
+        // Keep retries short: callers have their own timeouts and retries.
         let backoff = BackoffConfig { max_backoff: Duration::from_secs(2), ..BackoffConfig::default() };
         let retry = RetryConfig { backoff, max_retries: 4, retry_timeout: Duration::from_secs(15) };
         let client = ClientOptions::new().with_timeout(WRITE_TIMEOUT);
-        // Whoever names such an endpoint means it.
+        // Allow plain HTTP if the operator configured an `http://` endpoint.
         let is_plain = |(name, value): &(&str, String)| name.contains("endpoint") && value.starts_with("http://");
         let client = client.with_allow_http(self.settings.iter().any(is_plain));
         let store: Result<Arc<dyn ObjectStore>, object_store::Error> = match self.kind {
@@ -162,11 +161,11 @@ impl BucketAddress {
                 builder.build().map(|store| Arc::new(store) as _)
             }
         };
-        let store = store.map_err(|error| format!("the environment does not fit it: {error}"))?;
+        let store = store.map_err(|error| format!("its environment variables are not valid: {error}"))?;
         Ok((store, self.prefix.clone()))
     }
 
-    /// The variable that the others need.
+    /// A variable that is unset although others require it.
     fn missing_variable(&self) -> Option<&'static str> {
         let has = |wanted: &str| self.settings.iter().any(|(name, _)| *name == wanted);
         match self.kind {
@@ -177,7 +176,7 @@ impl BucketAddress {
         }
     }
 
-    /// The settings, as the client of this kind has them.
+    /// The settings, as keys of this provider's client.
     fn known<K: FromStr>(&self) -> impl Iterator<Item = (K, &str)> {
         self.settings.iter().filter_map(|(name, value)| Some((name.parse().ok()?, value.as_str())))
     }
@@ -220,9 +219,9 @@ mod tests {
     fn each_mistake_is_a_sentence() {
         for (wrong, variables, told) in [
             ("payloads", KEYS, "not an address"),
-            ("ftp://payloads", KEYS, "ftp: is none of s3:, gs:, az:"),
+            ("ftp://payloads", KEYS, "unknown scheme 'ftp'"),
             ("s3:///acme", KEYS, "names no bucket"),
-            ("s3://id:secret@payloads/acme", KEYS, "credentials belong into the environment"),
+            ("s3://id:secret@payloads/acme", KEYS, "credentials belong in the environment"),
             ("s3://payloads", &KEYS[..1], "AWS_SECRET_ACCESS_KEY"),
             ("az://payloads", &[("AZURE_STORAGE_KEY", "a2V5")], "AZURE_STORAGE_ACCOUNT"),
         ] {

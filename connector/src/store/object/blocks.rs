@@ -1,5 +1,5 @@
-//! Recently read parts of objects in memory. Payloads that were sent one after the other lie side by side, so whoever reads one soon
-//! wants the next, and a request costs more than its bytes.
+//! A cache of recently read blocks of objects. Consecutive payloads are adjacent, so a reader of one soon wants the
+//! next, and the cost of a request outweighs that of its bytes.
 
 use crate::store::StoreError;
 use bytes::Bytes;
@@ -15,7 +15,7 @@ pub(super) const BLOCK_BYTES: u64 = 1 << 20;
 /// A segment, and the block's number in its object.
 type Key = (u64, u64);
 
-/// A bounded number of blocks; the oldest goes first.
+/// A bounded cache of blocks. The oldest is evicted first.
 #[derive(Debug)]
 pub(super) struct Blocks {
     limit: usize,
@@ -33,7 +33,7 @@ impl Blocks {
         Blocks { limit: (bytes_limit / BLOCK_BYTES as usize).max(1), held: Mutex::default() }
     }
 
-    /// The block; who asks first fetches it, and the others wait for him.
+    /// Returns a block. The first caller fetches it, and concurrent callers wait for that.
     pub async fn get(
         &self,
         key: Key,
@@ -43,7 +43,7 @@ impl Blocks {
         block.get_or_try_init(|| fetch).await.cloned()
     }
 
-    /// The segment's object is gone, or another one.
+    /// Evicts a segment whose object was deleted or replaced.
     pub fn forget(&self, segment: u64) {
         let mut held = self.held.lock();
         held.blocks.retain(|(of, _), _| *of != segment);

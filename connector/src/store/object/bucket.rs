@@ -1,4 +1,4 @@
-//! The objects of one store, and how they are reached.
+//! The objects of one store, and the requests that access them.
 //!
 //! | key, below `PREFIX/NETWORK/node-NUMBER` | holds |
 //! |---|---|
@@ -24,11 +24,11 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use waybill_ledger::journal::{Image, Listed, RECORD_HEADER_BYTES, payload_in};
 
-/// How long one request may take, with its repetitions. A segment of 32 MiB needs 2.3 Mbit/s for that.
+/// Timeout for one write, including retries. A 32 MiB segment needs 2.3 Mbit/s to meet it.
 pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(120);
-/// The same for what somebody waits for.
+/// The shorter timeout for requests that a caller is waiting for.
 const READ_TIMEOUT: Duration = Duration::from_secs(20);
-/// Listings are mostly shorter, and then read at once.
+/// Most listings are shorter than this, and so take a single read.
 const FIRST_LISTING_BYTES: u64 = 256 << 10;
 
 const RECENT: &str = "recent";
@@ -39,10 +39,10 @@ pub(super) struct Bucket {
     objects: Arc<dyn ObjectStore>,
     dir: Path,
     blocks: Blocks,
-    /// For those who ask on threads that may block.
+    /// For callers on blocking threads.
     runtime: Handle,
     failures: Counter,
-    /// Copies of what is on the disk alone, if there are any.
+    /// Copies of payloads that would otherwise be only on the disk, if enabled.
     pub recent: OnceLock<Weak<Recent>>,
 }
 
@@ -56,7 +56,7 @@ pub(super) struct Contents {
 }
 
 impl Bucket {
-    /// The part for the store `name` of a node. Asks nobody. Needs a tokio runtime.
+    /// The part of the bucket for a node's store `name`. Makes no requests. Needs a tokio runtime.
     pub fn new(name: &str, node: u32, options: &ObjectOptions) -> Result<Self, String> {
         let (objects, prefix) = options.address.connect()?;
         let dir = prefix.join(format!("node-{node}")).join(name);
@@ -79,7 +79,7 @@ impl Bucket {
         self.dir.clone().join(RECENT).join(name)
     }
 
-    /// Waits for a request, within its limit. What is not there is none.
+    /// Awaits a request with a timeout. Returns `None` if the object does not exist.
     async fn ask<T>(
         &self,
         limit: Duration,
@@ -87,7 +87,7 @@ impl Bucket {
     ) -> Result<Option<T>, StoreError> {
         let failed = |what: String| {
             self.failures.increment(1);
-            StoreError::Unavailable(format!("the bucket does not do what it is asked for: {what}"))
+            StoreError::Unavailable(format!("a request to the bucket failed: {what}"))
         };
         match tokio::time::timeout(limit, request).await {
             Ok(Ok(answer)) => Ok(Some(answer)),
@@ -97,8 +97,9 @@ impl Bucket {
         }
     }
 
-    /// Whether the bucket lets us in; or why it does not answer. The outer error says what somebody has to mend.
-    pub async fn greet(&self) -> Result<Result<(), StoreError>, String> {
+    /// Checks access to the bucket. The outer error is a misconfiguration that an operator must fix. The inner one
+    /// means that the bucket is unavailable.
+    pub async fn check_access(&self) -> Result<Result<(), StoreError>, String> {
         let mut listed = self.objects.list(Some(&self.dir));
         match tokio::time::timeout(READ_TIMEOUT, listed.next()).await {
             Ok(Some(Err(error))) => match mistake(&error) {
@@ -110,7 +111,7 @@ impl Bucket {
         }
     }
 
-    /// All that is there.
+    /// Lists this store's objects.
     pub async fn list(&self) -> Result<Contents, StoreError> {
         let found = self.ask(WRITE_TIMEOUT, self.objects.list(Some(&self.dir)).try_collect::<Vec<_>>()).await?;
         let found = found.ok_or_else(|| StoreError::Unavailable("there is no such bucket".into()))?;
@@ -135,8 +136,9 @@ impl Bucket {
         Ok(contents)
     }
 
-    /// Writes a segment's object and sees that it is there as a whole. Returns its length. One that is there already is ours, from before
-    /// a crash, or of somebody who uses the same part of the bucket: then it is left as it is, and ours stays on the disk.
+    /// Writes a segment's object, checks that it is complete, and returns its length. An existing object is never
+    /// overwritten. It is either ours from before a crash, or belongs to another user of the same prefix, in which case
+    /// our segment stays on the disk.
     pub async fn write(&self, segment: u64, image: Image) -> Result<u64, StoreError> {
         let listing = format::listing(&image.records);
         let object_bytes = (image.bytes.len() + listing.len()) as u64;
@@ -144,23 +146,23 @@ impl Bucket {
         self.blocks.forget(segment);
         let path = self.segment(segment);
         self.ask(WRITE_TIMEOUT, self.put_once(&path, payload)).await?.ok_or_else(no_bucket)?;
-        // The end of it stands for the whole: objects come to be at once or not at all.
+        // Checking the tail is enough, because objects are created atomically.
         let end = object_bytes - listing.len() as u64..object_bytes;
         let written = self.ask(READ_TIMEOUT, self.objects.get_range(&path, end)).await?;
         let length = self.ask(READ_TIMEOUT, self.objects.head(&path)).await?.map(|object| object.size);
         if written != Some(listing) || length != Some(object_bytes) {
             return Err(StoreError::Unavailable(format!(
-                "{path} is not what was written to it: does somebody else use it?"
+                "{path} differs from what was written: does somebody else use the same prefix?"
             )));
         }
         Ok(object_bytes)
     }
 
-    /// Writes an object unless there is one.
+    /// Writes an object unless it already exists.
     async fn put_once(&self, path: &Path, payload: PutPayload) -> object_store::Result<()> {
         match self.objects.put_opts(path, payload.clone(), PutMode::Create.into()).await {
             Ok(_) | Err(object_store::Error::AlreadyExists { .. }) => Ok(()),
-            // Some servers that speak like S3 know no conditions.
+            // Some S3-compatible servers do not support conditional writes.
             Err(error) if has_status(&error, &["501"]) => self.objects.put(path, payload).await.map(drop),
             Err(error) => Err(error),
         }
@@ -178,7 +180,7 @@ impl Bucket {
         let mut bytes = BytesMut::with_capacity((range.end - range.start) as usize);
         for number in range.start / BLOCK_BYTES..=(range.end - 1) / BLOCK_BYTES {
             let (start, end) = (number * BLOCK_BYTES, ((number + 1) * BLOCK_BYTES).min(object_bytes));
-            // An empty block stands for an object that is gone: no block that is asked for is empty.
+            // An empty block marks a missing object, since a real block is never empty.
             let fetch = async {
                 let block = self.ask(READ_TIMEOUT, self.objects.get_range(&path, start..end)).await?;
                 Ok(block.unwrap_or_default())
@@ -196,7 +198,7 @@ impl Bucket {
         Ok(Some(bytes.freeze()))
     }
 
-    /// Whether a segment's object is certainly gone: the bucket answers, and has it not.
+    /// Whether the bucket confirms that a segment's object does not exist.
     pub async fn is_gone(&self, segment: u64) -> Result<bool, StoreError> {
         Ok(!self.list().await?.segments.contains_key(&segment))
     }
@@ -240,13 +242,13 @@ impl Bucket {
     }
 }
 
-/// Whether the answer had one of these statuses. Of some requests the client tells it in words alone.
+/// Whether the response had one of these statuses. For some requests the client exposes it only in the error text.
 fn has_status(error: &object_store::Error, status: &[&str]) -> bool {
     let text = error.to_string();
     status.iter().any(|status| text.contains(&format!("status code: {status}")))
 }
 
-/// What somebody has to mend, if it is that.
+/// Describes the error if it is a misconfiguration that an operator must fix.
 fn mistake(error: &object_store::Error) -> Option<&'static str> {
     if has_status(error, &["401", "403"]) {
         Some("it refuses the credentials in the environment")
@@ -257,7 +259,7 @@ fn mistake(error: &object_store::Error) -> Option<&'static str> {
     }
 }
 
-/// The error in one line. What a bucket answers is XML, of which a code and a message are for people.
+/// Formats the error as one line, with just the code and message from the bucket's XML response.
 fn explain(error: &object_store::Error) -> String {
     let text = error.to_string();
     let element = |name: &str| {
@@ -300,7 +302,7 @@ impl Elsewhere for Bucket {
         self.runtime.block_on(self.delete(segment))
     }
 
-    fn are_here_alone(&self, records: Vec<Bytes>, newest: u64) -> Result<(), StoreError> {
+    fn on_relocated(&self, records: Vec<Bytes>, newest: u64) -> Result<(), StoreError> {
         match self.recent.get().and_then(Weak::upgrade) {
             Some(recent) => self.runtime.block_on(recent.copy_again(self, records, newest)),
             None => Ok(()),

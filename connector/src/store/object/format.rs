@@ -1,21 +1,21 @@
-//! What an object holds: a segment as it was on the disk, and behind it a listing, by which an index is made anew.
+//! The object format: a segment as it was on disk, followed by a listing from which the index can be rebuilt.
 //!
 //! ```text
 //! | image of the segment: positions are offsets | record | record | ... | listing bytes | crc | "WAYBSEG1" |
 //!                                                 stream[16] offset[4] length[4]   [4]      [4]
 //! ```
 //!
-//! Integers are big-endian; the checksum, CRC-32C, is the listing's. Records have their own.
+//! Integers are big-endian. The CRC-32C covers the listing only, as records have their own checksums.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use waybill_ledger::journal::{Listed, Position, StreamId};
 
 const MAGIC: &[u8; 8] = b"WAYBSEG1";
 const RECORD_BYTES: usize = 24;
-/// What an object ends with.
+/// The length of an object's footer.
 pub(super) const FOOTER_BYTES: usize = 16;
 
-/// What goes behind the image of a segment with these records.
+/// The listing and footer for a segment with these records.
 pub(super) fn listing(records: &[Listed]) -> Bytes {
     let mut listing = BytesMut::with_capacity(records.len() * RECORD_BYTES + FOOTER_BYTES);
     for record in records {
@@ -30,13 +30,13 @@ pub(super) fn listing(records: &[Listed]) -> Bytes {
     listing.freeze()
 }
 
-/// How long the listing before this footer is; none if it is no footer.
+/// The length of the listing before this footer. `None` if the footer is invalid.
 pub(super) fn listing_bytes(footer: &[u8]) -> Option<usize> {
     let length = footer.get(..4)?.try_into().map(u32::from_be_bytes).ok()?;
     (footer.len() == FOOTER_BYTES && footer.ends_with(MAGIC)).then_some(length as usize)
 }
 
-/// The records of a segment, by listing and footer; none if they are damaged.
+/// Parses a segment's records from its listing and footer. `None` if they are damaged.
 pub(super) fn records(segment: u64, listing: &[u8]) -> Option<Vec<Listed>> {
     let (listing, footer) = listing.split_at_checked(listing.len().checked_sub(FOOTER_BYTES)?)?;
     let crc = footer[4..8].try_into().map(u32::from_be_bytes).ok()?;

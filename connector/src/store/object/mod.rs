@@ -1,35 +1,35 @@
-//! Payloads in a bucket: S3, Google Cloud Storage, Azure Blob Storage, and what speaks like them.
+//! Stores payloads in a bucket: S3, Google Cloud Storage, Azure Blob Storage, or a compatible service.
 //!
 //! ```text
-//! keep -> the disk store, synced: acknowledged -> segment full -> moved to the bucket, deleted here
-//!         (or first a copy in the bucket, then the disk, and only then acknowledged)
-//! read -> the index says where -> the disk, or a range of an object, by way of a bounded cache
-//! remove -> a note in the journal, as on disk; what is left of an object that is mostly waste is copied together, and the object deleted
+//! keep   -> the disk store, synced: acknowledged -> segment full -> moved to the bucket, deleted locally
+//!           (or first a copy in the bucket, then the disk, and only then acknowledged)
+//! read   -> index lookup -> the disk, or a range of an object through a bounded cache
+//! remove -> a removal record, as on disk; the live part of a mostly dead object is copied, and the object deleted
 //! ```
 //!
-//! It is the [disk store](super::disk), whose full segments are elsewhere. So the disk needs room for what the bucket has not taken yet and for the
-//! index, and a bucket that is away delays those alone who want something out of it. When `local_bytes_limit` is reached, nothing more is kept
-//! until it answers.
+//! This is the [disk store](super::disk) with its full segments in the bucket. The disk needs space for the index and
+//! for segments not yet uploaded. An unavailable bucket delays only the readers that need it, until `local_bytes_limit`
+//! is reached. Writes are then refused until the bucket is back.
 //!
-//! # What is lost with what
-//! | lost | then |
+//! # Effects of a loss
+//! | lost | effect |
 //! |---|---|
-//! | the index | it is made anew from the listings in the objects and the segments on the disk |
-//! | the whole disk | what is in the bucket is there again; payloads of segments that were not full are lost, unless they had to be copied |
-//! | an object | its payloads: as with a segment on disk, the log and a metric tell |
+//! | the index | it is rebuilt from the objects' listings and the segments on disk |
+//! | the whole disk | the bucket's contents are recovered; payloads in segments that were not full are lost, unless they were copied |
+//! | an object | its payloads are lost; as for a segment on disk, the log and a metric report it |
 //!
-//! What was removed shortly before the whole disk was lost may be there again, until it is removed again: the connector's notes of how far it
-//! had come are gone with the disk, too.
+//! Payloads removed shortly before the disk was lost may reappear. They are removed again, because the connector's
+//! progress notes were lost with the disk too.
 //!
 //! # Layout
 //! | module | holds |
 //! |---|---|
 //! | `address` | bucket, prefix, credentials |
-//! | `bucket` | the objects' names, and every request |
-//! | `format` | what an object consists of |
-//! | `blocks` | parts of objects in memory |
+//! | `bucket` | object names and all requests |
+//! | `format` | the layout of an object |
+//! | `blocks` | the read cache |
 //! | `moving` | the task that moves segments |
-//! | `recent` | copies of what is not in full segments yet |
+//! | `recent` | copies of payloads whose segments are not full yet |
 
 mod address;
 mod blocks;
@@ -61,41 +61,42 @@ use waybill_types::{Commitment, NetworkId, NodeId, Salt};
 /// Payloads that are fetched from the bucket at once for one reader.
 const READS_AT_ONCE: usize = 8;
 
-/// Segments are uploaded out of memory, and one that is mostly waste is read back: smaller ones than on disk.
+/// Smaller than for the disk store, because segments are uploaded from memory and mostly dead ones are read back.
 const SEGMENT_BYTES: u64 = 32 << 20;
 
-/// How payloads are kept in a bucket.
+/// Settings of an object store.
 #[derive(Clone, Debug)]
 pub struct ObjectOptions {
     /// The bucket.
     pub address: BucketAddress,
-    /// Whether a payload counts as kept only when the bucket has it, too.
+    /// Whether a write also waits until the bucket has a copy.
     pub wait_for_bucket: bool,
-    /// Bytes on the disk that the bucket has not taken; above it, nothing is kept.
+    /// The limit on local bytes not yet uploaded. Above it, writes are refused.
     pub local_bytes_limit: u64,
-    /// Recently read parts of objects in memory.
+    /// Cache size for recently read parts of objects.
     pub cache_bytes_limit: usize,
 }
 
 impl ObjectOptions {
-    /// Acknowledged when synced to the disk, 10 GiB of it, 32 MiB of memory for each of outbox and inbox.
+    /// The defaults: acknowledge once synced to disk, use up to 10 GiB of disk, and cache 32 MiB each for outbox and
+    /// inbox.
     pub fn new(address: BucketAddress) -> Self {
         ObjectOptions { address, wait_for_bucket: false, local_bytes_limit: 10 << 30, cache_bytes_limit: 32 << 20 }
     }
 
-    /// The same in the part of a network: nodes of two networks may have the same number.
+    /// The same settings under a per-network prefix, since nodes of two networks may have the same number.
     pub(crate) fn of_network(&self, network: &NetworkId) -> Self {
         let name: String = network.0.to_string().chars().take(16).collect();
         ObjectOptions { address: self.address.part(&name), ..self.clone() }
     }
 }
 
-/// Payloads in objects, and the newest on the disk.
+/// Stores payloads in objects, and the newest ones on disk.
 #[derive(Debug)]
 pub struct ObjectStore {
     moving: Arc<Moving>,
     local_bytes_limit: u64,
-    /// When it is gone, the task ends.
+    /// Dropping this stops the task.
     stop: watch::Sender<bool>,
     task: Mutex<Option<JoinHandle<()>>>,
 }
@@ -113,13 +114,13 @@ impl ObjectStore {
         let unusable = |source| OpenError::Elsewhere { dir: dir.to_owned(), source };
         let refused = |what| OpenError::Refused(format!("payloads cannot be kept in {}: {what}", options.address));
         let bucket = Arc::new(Bucket::new(name, node.0, options).map_err(refused)?);
-        let contents = match bucket.greet().await.map_err(refused)? {
+        let contents = match bucket.check_access().await.map_err(refused)? {
             Ok(()) => bucket.list().await,
             Err(error) => Err(error),
         };
         let is_compared = contents.is_ok();
         if let Err(error) = &contents {
-            tracing::warn!(store = name, %error, "the bucket is away: the store opens with what is on the disk, if that suffices");
+            tracing::warn!(store = name, %error, "the bucket is unavailable: opening the store from the local disk, if possible");
         }
         let (objects, left) = match contents {
             Ok(Contents { segments, recent }) => (Ok(segments), recent),
@@ -133,7 +134,7 @@ impl ObjectStore {
         let store = opened.map_err(|_| unusable(closed()))??;
         let journal = &store.medium().journal;
         let (id, newest) = (journal.id(), *journal.segment_numbers().end());
-        let (beside, foreign) = left.into_iter().partition::<Vec<_>, _>(|name| recent::is_beside(name, id));
+        let (beside, foreign) = left.into_iter().partition::<Vec<_>, _>(|name| recent::belongs_to(name, id));
         let recent = match options.wait_for_bucket {
             true => {
                 let recent = Arc::new(Recent::start(bucket.clone(), id, beside, newest, disk.queue_bytes_limit));
@@ -142,10 +143,10 @@ impl ObjectStore {
                 Some(recent)
             }
             false => {
-                // All of it is on the disk.
+                // The disk has all of these payloads, so the copies are not needed.
                 for name in beside {
                     if let Err(error) = bucket.delete_recent(&name).await {
-                        tracing::warn!(store = name, %error, "a copy that is of no use stays in the bucket until the next start");
+                        tracing::warn!(store = name, %error, "an unneeded copy stays in the bucket until the next start");
                         break;
                     }
                 }
@@ -156,12 +157,12 @@ impl ObjectStore {
         let stop = watch::Sender::new(false);
         let task = Mutex::new(Some(tokio::spawn(moving.clone().drive(stop.subscribe()))));
         let store = ObjectStore { moving, local_bytes_limit: options.local_bytes_limit, stop, task };
-        store.take_in(foreign).await.map_err(unusable)?;
+        store.import_copies(foreign).await.map_err(unusable)?;
         Ok(store)
     }
 
-    /// Takes in what was copied beside a journal that is lost.
-    async fn take_in(&self, copies: Vec<String>) -> Result<(), StoreError> {
+    /// Imports the recent copies that belong to a lost journal.
+    async fn import_copies(&self, copies: Vec<String>) -> Result<(), StoreError> {
         for name in copies {
             let copy = self.moving.bucket.read_recent(&name).await?.unwrap_or_default();
             let mut taken = 0;
@@ -176,18 +177,18 @@ impl ObjectStore {
             tracing::info!(
                 store = self.moving.name,
                 payloads = taken,
-                "payloads of a lost disk were taken in from the bucket"
+                "recovered payloads of a lost disk from the bucket"
             );
         }
         Ok(())
     }
 
-    /// How many payloads that had been kept were found to be gone when the store was opened.
+    /// How many stored payloads were found missing when the store was opened.
     pub fn lost_payloads(&self) -> u64 {
         self.moving.disk.lost_payloads()
     }
 
-    /// The payload that is at `place` in the bucket, or wherever it has gone from there.
+    /// Reads the payload at `place` in the bucket, following it if it has moved.
     async fn fetch(&self, commitment: Commitment, place: Place, object_bytes: u64) -> Reading {
         let range = |place: Place| framed(place.position.offset, place.length);
         let Some((place, framed)) = self.follow(commitment, place, object_bytes, range).await? else { return Ok(None) };
@@ -201,7 +202,7 @@ impl ObjectStore {
         }
     }
 
-    /// Reads a part of a record. Segments are given back while others read: then it is at another place.
+    /// Reads part of a record. If its segment is reclaimed during the read, follows it to its new place.
     async fn follow(
         &self,
         commitment: Commitment,
@@ -239,7 +240,7 @@ enum Part {
     Kept(Kept),
 }
 
-/// Keeps a payload: in the bucket first, if that is wanted.
+/// Stores a payload, first in the bucket if so configured.
 async fn keep(moving: Arc<Moving>, record: Record) -> Result<(), StoreError> {
     let copy = match &moving.recent {
         Some(recent) => Some(recent.copy(record.clone()).await?),
@@ -256,11 +257,11 @@ impl Store for ObjectStore {
         Box::pin(async move {
             let waiting = self.moving.only_here();
             if waiting > self.local_bytes_limit {
-                let what = format!("{waiting} bytes wait for the bucket, and the disk is to hold no more of them");
+                let what = format!("{waiting} bytes wait for the bucket, which is the limit for the local disk");
                 return Err(StoreError::Unavailable(what));
             }
             match self.moving.recent {
-                // A task of its own: whoever gives up the answer does not give up the payload.
+                // Spawned, so that dropping the future does not cancel the write.
                 Some(_) => tokio::spawn(keep(self.moving.clone(), record)).await.map_err(|_| closed())?,
                 None => keep(self.moving.clone(), record).await,
             }
@@ -313,7 +314,7 @@ impl Store for ObjectStore {
             let condemned = medium.index.condemned();
             if !condemned.is_empty() {
                 self.moving.forget_copies_up_to(sealed).await?;
-                medium.index.absolve(&condemned);
+                medium.index.clear_condemned(&condemned);
             }
             Ok(removed)
         })

@@ -1,10 +1,11 @@
-//! Full segments go to the bucket, one after the other, and then leave the disk.
+//! Moves full segments from the disk to the bucket, one at a time.
 //!
 //! ```text
-//! full -> written to the bucket -> seen to be there -> noted in the index, durably -> deleted on the disk
+//! full -> written to the bucket -> read back -> recorded durably in the index -> deleted from the disk
 //! ```
 //!
-//! Killed anywhere, the segment is in one place at least, and the next start goes on: what is not noted is written once more.
+//! After a crash at any step the segment is in at least one place. The next start uploads again whatever the index does
+//! not record as moved.
 
 use super::bucket::Bucket;
 use super::recent::Recent;
@@ -21,24 +22,24 @@ use waybill_ledger::journal::ReadError;
 
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
-/// How long somebody waits for a segment to be moved, so that copies of it can go.
+/// How long to wait for a segment to be moved, so that its recent copies can be deleted.
 const COPIES_GO_WITHIN: Duration = Duration::from_secs(30);
 const LOOK_AT_COPIES_EVERY: Duration = Duration::from_millis(50);
 
-/// What the store and the task that moves segments have in common.
+/// State shared by the store and the task that moves segments.
 #[derive(Debug)]
 pub(super) struct Moving {
     pub name: String,
     pub disk: DiskStore,
     pub bucket: Arc<Bucket>,
     pub recent: Option<Arc<Recent>>,
-    /// Held while a segment is moved, and while payloads are destroyed: none of them may be on its way to the bucket then.
+    /// Held while moving a segment and while destroying payloads, so that no payload is destroyed during its upload.
     pub one_at_a_time: tokio::sync::Mutex<()>,
-    /// Whether what is in the bucket is known: it is not when the bucket did not answer at the start.
+    /// Whether the bucket has been compared with the index. False if it was unavailable at the start.
     is_compared: AtomicBool,
-    /// Damaged segments. Those who read them learn that.
+    /// Damaged segments, which stay on the disk. Their readers get an error.
     unmovable: Mutex<BTreeSet<u64>>,
-    /// Bytes that are on the disk alone.
+    /// Bytes that are only on the disk.
     only_here: AtomicU64,
     only_here_bytes: Gauge,
     newest: AtomicU64,
@@ -69,7 +70,7 @@ impl Moving {
         moving
     }
 
-    /// Bytes that are on the disk alone, as of the last full segment.
+    /// Bytes that are only on the disk, as of the last full segment.
     pub fn only_here(&self) -> u64 {
         self.only_here.load(Ordering::Acquire)
     }
@@ -81,14 +82,14 @@ impl Moving {
         first
     }
 
-    /// A payload went to this segment.
+    /// Records that a payload was written to this segment.
     pub fn went_to(&self, segment: u64) {
         if self.newest.fetch_max(segment, Ordering::AcqRel) < segment {
             self.measure();
         }
     }
 
-    /// Waits until nothing in the bucket stands beside segments up to this one any more.
+    /// Waits until all segments up to this one are moved, then deletes their recent copies.
     pub async fn forget_copies_up_to(&self, segment: u64) -> Result<(), StoreError> {
         let Some(recent) = &self.recent else { return Ok(()) };
         let started = Instant::now();
@@ -107,7 +108,7 @@ impl Moving {
         let mut pause = FIRST_PAUSE;
         loop {
             let moved = tokio::select! {
-                // An object that is written in part is none.
+                // Safe to cancel: a partly uploaded object never becomes visible.
                 _ = stop.wait_for(|stop| *stop) => return,
                 moved = self.move_next() => moved,
             };
@@ -138,7 +139,7 @@ impl Moving {
         }
     }
 
-    /// Moves the oldest full segment that is on the disk alone; false if there is none.
+    /// Moves the oldest full segment that is only on the disk. Returns false if there is none.
     async fn move_next(&self) -> Result<bool, StoreError> {
         if !self.is_compared.load(Ordering::Acquire) {
             // Segments of a lost disk may have the same numbers.
@@ -157,7 +158,7 @@ impl Moving {
         let image = tokio::task::spawn_blocking(move || reader.journal.image(segment)).await.map_err(|_| closed())?;
         let image = match image {
             Ok(image) => image,
-            // It was given back meanwhile.
+            // It was reclaimed meanwhile.
             Err(_) if !medium.journal.has_segment(segment) => return Ok(true),
             Err(error @ ReadError::Corrupt { .. }) => {
                 tracing::error!(store = self.name, segment, %error, "a damaged segment stays on the disk");
@@ -177,7 +178,7 @@ impl Moving {
         if let Some(recent) = &self.recent {
             recent.forget_before(&self.bucket, first_here.unwrap_or(u64::MAX)).await?;
         }
-        // What could not be given back while the bucket was away.
+        // Reclaim what had to wait while the bucket was unavailable.
         self.disk.reclaim();
         Ok(true)
     }

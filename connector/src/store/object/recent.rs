@@ -1,8 +1,9 @@
-//! Copies of payloads whose segments are not full yet, for who wants nothing acknowledged that is on one disk alone.
+//! Copies in the bucket of payloads whose segments are not full yet, for operators who want nothing acknowledged while
+//! it is on a single disk.
 //!
-//! What comes while a copy is written makes up the next one: one object for all of them. When the segments that the payloads went to are
-//! in the bucket, the copies are deleted. A store that has lost its disk takes them in when it opens; they say which journal they stand
-//! beside, so that it does not when it has not.
+//! Payloads that arrive during one upload are batched into the next object. Copies are deleted once their payloads'
+//! segments are in the bucket. A store that has lost its disk imports them when it opens. Each copy is named after its
+//! journal, so a store that still has that journal does not import it.
 //!
 //! ```text
 //! copy = payload | payload | ...        payload = length[4] | batch | salt[32] | commitment[32]
@@ -20,7 +21,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use waybill_ledger::journal::JournalId;
 use waybill_types::{Commitment, Digest};
 
-/// Payload bytes that one object gets, unless a single payload has more.
+/// Payload bytes per object. A single payload may exceed it.
 const COPY_BYTES: usize = 8 << 20;
 /// Payloads that wait to be copied.
 const QUEUE_LIMIT: usize = 4096;
@@ -29,7 +30,7 @@ const QUEUE_LIMIT: usize = 4096;
 #[derive(Debug)]
 pub(super) struct Recent {
     journal: JournalId,
-    /// How many copies of what was copied on the disk there were.
+    /// Counts the calls to `copy_again`, to give their objects distinct names.
     again: AtomicU64,
     queue: mpsc::Sender<Waiting>,
     room: Arc<Semaphore>,
@@ -44,7 +45,7 @@ struct Waiting {
     _room: OwnedSemaphorePermit,
 }
 
-/// An object with copies. Who has a payload in it holds it until the payload is on the disk.
+/// An object with copies. Each writer holds a reference until its payload is on the disk.
 #[derive(Debug)]
 pub(super) struct Copy {
     name: String,
@@ -53,14 +54,15 @@ pub(super) struct Copy {
 }
 
 impl Copy {
-    /// A payload of it is on the disk, in this segment.
+    /// Records that one of its payloads was written to this segment.
     pub fn went_to(&self, segment: u64) {
         self.segment.fetch_max(segment, Ordering::AcqRel);
     }
 }
 
 impl Recent {
-    /// Copies payloads until it is dropped. `left` are the names of copies from before, whose payloads are in segments up to `newest`.
+    /// Copies payloads until dropped. `left` names the copies from an earlier run, whose payloads are in segments up to
+    /// `newest`.
     pub fn start(bucket: Arc<Bucket>, journal: JournalId, left: Vec<String>, newest: u64, room_bytes: usize) -> Self {
         let copies = left.into_iter().map(|name| Arc::new(Copy { name, segment: AtomicU64::new(newest) })).collect();
         let written = Arc::new(Mutex::new(copies));
@@ -87,7 +89,7 @@ impl Recent {
         is_kept.await.map_err(closed)?
     }
 
-    /// Copies records that have gone from the bucket, or from a full segment, to newer segments on the disk.
+    /// Copies records that reclaiming has moved from the bucket, or from a full segment, to newer segments on the disk.
     pub async fn copy_again(&self, bucket: &Bucket, records: Vec<Bytes>, newest: u64) -> Result<(), StoreError> {
         let number = self.again.fetch_add(1, Ordering::Relaxed);
         let name = format!("{}-{:016x}-again-{number:08x}", self.journal, now_us());
@@ -138,7 +140,7 @@ async fn drive(
         for waiting in group {
             let _ = waiting.kept.send(copied.clone().map(|()| copy.clone()));
         }
-        // Not before: one that nobody holds, and whose payloads are nowhere else, would be deleted.
+        // Only after the writers hold it: an unreferenced copy could be deleted before its payloads are on the disk.
         written.lock().push(copy);
     }
 }
@@ -155,12 +157,12 @@ fn frame(record: &Record) -> Vec<Bytes> {
     parts
 }
 
-/// Whether a copy stands beside this journal.
-pub(super) fn is_beside(name: &str, journal: JournalId) -> bool {
+/// Whether a copy belongs to this journal.
+pub(super) fn belongs_to(name: &str, journal: JournalId) -> bool {
     name.starts_with(&format!("{journal}-"))
 }
 
-/// The payloads in a copy that are what they were.
+/// The intact payloads in a copy.
 pub(super) fn payloads(mut copy: Bytes) -> Vec<Record> {
     let mut records = Vec::new();
     while copy.len() > 4 {
@@ -176,7 +178,7 @@ pub(super) fn payloads(mut copy: Bytes) -> Vec<Record> {
             Ok(kept) if Commitment::new(&[&kept.batch], &kept.salt) == commitment => {
                 records.push(Record { commitment, parts: vec![kept.batch], salt: kept.salt });
             }
-            _ => tracing::error!(%commitment, "the copy of a payload is damaged, and left out"),
+            _ => tracing::error!(%commitment, "skipped a damaged copy of a payload"),
         }
     }
     records

@@ -1,7 +1,8 @@
-//! Where a database is, and how it is logged in to.
+//! A database's address and credentials.
 //!
-//! The address names user, host and database. The password comes from where PostgreSQL's own programs take it: `PGPASSWORD`, or the file
-//! `PGPASSFILE`, which is `~/.pgpass` by default. To other machines the connection has TLS, and the server's certificate is always verified.
+//! The address names the user, host and database. As with PostgreSQL's own tools, the password comes from `PGPASSWORD`
+//! or the file `PGPASSFILE` (by default `~/.pgpass`). Connections to other machines use TLS, and the server's
+//! certificate is always verified.
 
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -17,7 +18,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 use url::Url;
 use waybill_ledger::text_file;
 
-/// A database, who logs in to it, and whom it is believed to be.
+/// A database, the user who logs in, and the TLS settings that verify the server.
 #[derive(Clone)]
 pub struct DatabaseAddress {
     url: Url,
@@ -38,18 +39,18 @@ impl fmt::Display for DatabaseAddress {
 }
 
 impl DatabaseAddress {
-    /// `postgresql://user@host:port/database`, with what the environment says about it. The error is a sentence about the address, a
-    /// variable, or a file that it names. The database is not asked.
+    /// Parses `postgresql://user@host:port/database`, with its environment variables. The error is a message about the
+    /// address, a variable or a file. Does not contact the database.
     pub fn new(address: &str, environment: &dyn Fn(&str) -> Option<String>) -> Result<Self, String> {
         let environment = |name: &str| environment(name).filter(|value| !value.is_empty());
         let url = Url::parse(address).map_err(|error| format!("not an address: {error}"))?;
         if url.password().is_some() || url.query_pairs().any(|(name, _)| name == "password") {
-            return Err("a password belongs into PGPASSWORD or ~/.pgpass, not into an address".into());
+            return Err("put the password in PGPASSWORD or ~/.pgpass, not in the address".into());
         }
         let (config_url, roots) = without_roots(&url);
         let mut config: Config = config_url.as_str().parse().map_err(|error: tokio_postgres::Error| {
             let reason = std::error::Error::source(&error).map(|source| format!(": {source}")).unwrap_or_default();
-            format!("no address of a database: {error}{reason}")
+            format!("not a valid database address: {error}{reason}")
         })?;
         if config.get_hosts().is_empty() {
             return Err("it names no host".into());
@@ -84,7 +85,8 @@ impl DatabaseAddress {
     }
 }
 
-/// The client does not know `sslrootcert`, and takes `require` for what we have anyway: certificates are verified.
+/// Splits off `sslrootcert` and maps `verify-ca` and `verify-full` to `require`, since the client supports none of the
+/// three. Our TLS configuration verifies certificates anyway.
 fn without_roots(url: &Url) -> (Url, Option<PathBuf>) {
     let (mut config, mut roots) = (url.clone(), None);
     config.set_query(None);
@@ -102,7 +104,7 @@ fn without_roots(url: &Url) -> (Url, Option<PathBuf>) {
     (config, roots)
 }
 
-/// Whether nobody else sees what goes there.
+/// Whether the host is local, so that traffic never leaves this machine.
 fn is_here(host: &Host) -> bool {
     match host {
         Host::Tcp(name) => name == "localhost" || name.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback()),
@@ -118,7 +120,7 @@ fn tls(roots: Option<&Path>) -> Result<MakeRustlsConnect, String> {
         }
         Some(path) => {
             let unread =
-                |error: &dyn fmt::Display| format!("{}, whose certificates it is to trust: {error}", path.display());
+                |error: &dyn fmt::Display| format!("cannot load trusted certificates from {}: {error}", path.display());
             let pem = text_file::read(path).map_err(|error| unread(&error))?;
             for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
                 let certificate = certificate.map_err(|error| unread(&error))?;
@@ -135,7 +137,7 @@ fn tls(roots: Option<&Path>) -> Result<MakeRustlsConnect, String> {
     Ok(MakeRustlsConnect::new(config))
 }
 
-/// `host:port:database:user:password`, a line each; a star fits everything.
+/// One `host:port:database:user:password` per line. `*` matches anything.
 struct PasswordFile(Option<PathBuf>);
 
 impl PasswordFile {
@@ -148,7 +150,7 @@ impl PasswordFile {
         let Some(path) = self.0.as_ref().filter(|path| path.exists()) else { return Ok(None) };
         let unread = |error: std::io::Error| format!("{} cannot be read: {error}", path.display());
         if std::fs::metadata(path).map_err(unread)?.permissions().mode() & 0o077 != 0 {
-            return Err(format!("{} can be read by others: chmod 600 does away with that", path.display()));
+            return Err(format!("{} can be read by others: run chmod 600 on it", path.display()));
         }
         let host = match config.get_hosts().first() {
             Some(Host::Tcp(name)) => name.clone(),
@@ -163,7 +165,7 @@ impl PasswordFile {
     }
 }
 
-/// The fields of a line; a backslash takes the next character as it is.
+/// The fields of a line. A backslash escapes the next character.
 fn fields(line: &str) -> Vec<String> {
     let (mut fields, mut characters) = (vec![String::new()], line.chars());
     while let Some(character) = characters.next() {
@@ -229,10 +231,10 @@ mod tests {
     #[test]
     fn each_mistake_is_a_sentence() {
         for (wrong, told) in [
-            ("postgresql://waybill:secret@db/payloads", "a password belongs into"),
+            ("postgresql://waybill:secret@db/payloads", "put the password in PGPASSWORD"),
             ("postgresql://db/payloads", "names no user"),
             ("postgresql://waybill@db", "names no database"),
-            ("postgresql://waybill@db/payloads?sslrootcert=/nowhere.pem", "/nowhere.pem, whose certificates"),
+            ("postgresql://waybill@db/payloads?sslrootcert=/nowhere.pem", "certificates from /nowhere.pem"),
             ("postgresql://waybill@db/payloads?sslmod=require", "sslmod"),
         ] {
             let found = address(wrong, &[]).unwrap_err();

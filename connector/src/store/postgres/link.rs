@@ -1,4 +1,4 @@
-//! One connection to the database, made when it is needed and made again when it is gone.
+//! One database connection, opened on demand and reopened when lost.
 
 use super::DatabaseAddress;
 use crate::store::StoreError;
@@ -10,25 +10,25 @@ use tokio::sync::Mutex;
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Row};
 
-/// How long an answer may take. A group of payloads is some megabytes.
+/// Timeout for a statement. A group of payloads is several megabytes.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The values for `$1` and so on.
 pub(super) type Parameters<'a> = &'a [&'a (dyn ToSql + Sync)];
 
-/// Why there is no answer.
+/// Why a statement failed.
 #[derive(Debug)]
 pub(super) enum AskError {
-    /// The database does not let us in, or has not what is needed: somebody has to mend that.
+    /// The database denies access or lacks something we need. An operator must fix that.
     Refused(String),
-    /// It cannot be reached, or is not able to answer now.
-    Away(String),
+    /// The database is unreachable or temporarily unable to respond.
+    Unavailable(String),
 }
 
 impl From<AskError> for StoreError {
     fn from(error: AskError) -> Self {
-        let (AskError::Refused(what) | AskError::Away(what)) = error;
-        StoreError::Unavailable(format!("the database does not do what it is asked for: {what}"))
+        let (AskError::Refused(what) | AskError::Unavailable(what)) = error;
+        StoreError::Unavailable(format!("a database statement failed: {what}"))
     }
 }
 
@@ -45,8 +45,8 @@ impl Link {
         Link { address, client: Mutex::default(), failures }
     }
 
-    /// The rows that a statement gives. It must do no harm when it is done twice: on a connection that turns out to be gone, it is asked
-    /// again on another one.
+    /// Runs a statement and returns its rows. It must be idempotent: if the connection turns out to be dead, it is
+    /// retried on a new one.
     pub async fn ask(&self, statement: &str, parameters: Parameters<'_>) -> Result<Vec<Row>, AskError> {
         let asked = async {
             let (client, was_open) = self.client().await?;
@@ -58,7 +58,7 @@ impl Link {
         self.within_limit(asked).await
     }
 
-    /// Runs statements without parameters, as one transaction. The same holds.
+    /// Runs statements without parameters, as one transaction. They must be idempotent too.
     pub async fn run(&self, statements: &str) -> Result<(), AskError> {
         self.within_limit(async { self.client().await?.0.batch_execute(statements).await }).await
     }
@@ -70,18 +70,18 @@ impl Link {
         let error = match tokio::time::timeout(ANSWER_TIMEOUT, asked).await {
             Ok(Ok(answer)) => return Ok(answer),
             Ok(Err(error)) if is_refusal(&error) => AskError::Refused(explain(&error)),
-            Ok(Err(error)) => AskError::Away(explain(&error)),
+            Ok(Err(error)) => AskError::Unavailable(explain(&error)),
             Err(_) => {
-                // Whatever it does there, the next one does not wait behind it.
+                // Drop the connection, so that the next statement does not queue behind the stuck one.
                 self.client.lock().await.take();
-                AskError::Away(format!("no answer within {} s", ANSWER_TIMEOUT.as_secs()))
+                AskError::Unavailable(format!("no answer within {} s", ANSWER_TIMEOUT.as_secs()))
             }
         };
         self.failures.increment(1);
         Err(error)
     }
 
-    /// A client, and whether it was there already.
+    /// A client, and whether it was reused.
     async fn client(&self) -> Result<(Arc<Client>, bool), tokio_postgres::Error> {
         let mut held = self.client.lock().await;
         if let Some(client) = held.as_ref().filter(|client| !client.is_closed()) {
@@ -89,9 +89,9 @@ impl Link {
         }
         let (config, tls) = self.address.parts();
         let (client, connection) = config.connect(tls).await?;
-        // It ends with the client, and who asks learns what went wrong.
+        // The task ends with the client, and callers get any error from the client.
         tokio::spawn(async move { drop(connection.await) });
-        // A commit that is not on the disk is no promise. What waits for replicas as well may stay.
+        // Commits must be durable. Stricter settings, which also wait for replicas, are left alone.
         let setting = client.query_one("SELECT current_setting('synchronous_commit')", &[]).await?;
         if setting.get::<_, &str>(0) == "off" {
             client.batch_execute("SET synchronous_commit TO on").await?;
@@ -102,7 +102,8 @@ impl Link {
     }
 }
 
-/// By the classes of PostgreSQL's error codes (who logs in, the database's name, rights and names in it), or by a certificate.
+/// Recognises permanent errors: a bad certificate, or PostgreSQL's error classes for authentication, database name,
+/// privileges and unknown objects.
 fn is_refusal(error: &tokio_postgres::Error) -> bool {
     let has_code =
         error.code().is_some_and(|code| ["28", "3D", "42"].iter().any(|class| code.code().starts_with(class)));

@@ -1,18 +1,18 @@
 //! Payloads in PostgreSQL, for organisations whose storage is a database.
 //!
-//! All nodes and connectors of an organisation can share one database; each has its rows of one table:
+//! All nodes and connectors of an organisation can share one database, each with its own rows in one table:
 //!
 //! | column | holds |
 //! |---|---|
 //! | `node` | the number of the node or connector that keeps the payload |
 //! | `box` | `outbox` (what it sent) or `inbox` (what it received) |
-//! | `commitment` | by what the ledger knows the payload |
-//! | `salt` | what closes the commitment |
+//! | `commitment` | the payload's commitment on the ledger |
+//! | `salt` | the commitment's salt |
 //! | `batch` | the record batch, as Kafka's clients make it |
-//! | `kept_at` | when it came |
+//! | `kept_at` | when it was stored |
 //!
-//! What comes while the database commits is committed together, in one statement: a group is one transaction, however small its payloads
-//! are. Reading has a connection of its own, so that nobody waits behind a large group.
+//! Writes use group commit: payloads that arrive during one commit go into the next, as a single statement. Reads have
+//! their own connection, so they do not wait behind a large group.
 
 mod address;
 mod link;
@@ -35,15 +35,15 @@ use waybill_types::{Commitment, Digest, NodeId, Salt};
 const GROUP_BYTES: usize = 8 << 20;
 /// Payloads in one transaction.
 const GROUP_COUNT: usize = 4096;
-/// Payload bytes that wait to be committed; above it, keeping waits.
+/// Payload bytes queued for commit. Above this limit, writers wait.
 const QUEUE_BYTES: usize = 64 << 20;
-/// The longest value that PostgreSQL takes is 1 GiB, and a message is not longer either.
+/// PostgreSQL limits both a value and a protocol message to 1 GiB.
 const BATCH_BYTES_MAX: usize = 900 << 20;
 /// Payloads that one statement removes.
 const REMOVED_AT_ONCE: usize = 10_000;
 
-/// Two that make the table at the same time would fail: the lock lets one pass. Its number is of no meaning.
-/// Statements that are sent together are one transaction.
+/// Creating the table concurrently would fail, so an advisory lock (with an arbitrary number) serialises it. Statements
+/// that are sent together run as one transaction.
 const MAKE_TABLE: &str = "
 SELECT pg_advisory_xact_lock(8730914752);
 CREATE TABLE IF NOT EXISTS waybill_payloads (
@@ -94,11 +94,11 @@ pub struct PostgresStore {
 struct Shared {
     node: i32,
     name: String,
-    /// For groups of payloads, and for all else.
+    /// One connection for group commits, and one for everything else.
     committing: Link,
     asking: Link,
     used_bytes: AtomicU64,
-    /// Whether the table is there and `used_bytes` was asked for.
+    /// Set once the table exists and `used_bytes` is loaded.
     is_ready: OnceCell<()>,
 }
 
@@ -111,8 +111,8 @@ struct Waiting {
 }
 
 impl PostgresStore {
-    /// Opens the store `name` of a node, and makes the table where it is missing. A database that is away is waited for by those who want
-    /// something of it; one that refuses us is an error.
+    /// Opens a node's store `name`, creating the table if needed. If the database is down, the store still opens and
+    /// its operations wait. If it denies access, opening fails.
     pub async fn open(name: &str, node: NodeId, address: &DatabaseAddress) -> Result<Self, StoreError> {
         let link = || Link::new(name, address.clone());
         let (committing, asking) = (link(), link());
@@ -121,8 +121,8 @@ impl PostgresStore {
         let (used_bytes, is_ready) = (AtomicU64::new(0), OnceCell::new());
         let shared = Arc::new(Shared { node, name: name.to_owned(), committing, asking, used_bytes, is_ready });
         match shared.ready().await {
-            Err(AskError::Away(error)) => {
-                tracing::warn!(store = name, error, "the database is away: what needs it waits");
+            Err(AskError::Unavailable(error)) => {
+                tracing::warn!(store = name, error, "the database is unavailable: requests that need it will wait");
             }
             ready => ready?,
         }
@@ -141,7 +141,7 @@ impl PostgresStore {
         if size_bytes > BATCH_BYTES_MAX {
             return Err(StoreError::TooLarge { size_bytes });
         }
-        // Each payload takes room for what comes with it, too: many empty ones are not free.
+        // Add a per-payload overhead, so that many empty payloads still count.
         let room = (size_bytes + 256).min(QUEUE_BYTES) as u32;
         let room = self.room.clone().acquire_many_owned(room).await.map_err(|_| closed())?;
         let (kept, is_kept) = oneshot::channel();
@@ -151,7 +151,7 @@ impl PostgresStore {
     }
 }
 
-/// Commits what waits, group by group, until the queue is closed and empty.
+/// Commits queued payloads, group by group, until the queue is closed and empty.
 async fn commit_all(shared: Arc<Shared>, mut queue: mpsc::UnboundedReceiver<Waiting>) {
     let mut group = Vec::new();
     while let Some(first) = queue.recv().await {
@@ -166,7 +166,7 @@ async fn commit_all(shared: Arc<Shared>, mut queue: mpsc::UnboundedReceiver<Wait
         }
         let committed = shared.commit(&group).await;
         for waiting in group.drain(..) {
-            // Nobody may be waiting any more; the payload is kept all the same.
+            // The waiter may be gone. The payload is stored regardless.
             let _ = waiting.kept.send(committed.clone());
         }
     }
@@ -176,7 +176,7 @@ impl Shared {
     /// Resolves when the database answers and has the table.
     async fn ready(&self) -> Result<(), AskError> {
         let ready = || async {
-            // Whoever has made it may have left this user no right to.
+            // Check first: if another user created the table, this one may lack the privilege to create tables.
             let found = self.asking.ask("SELECT to_regclass('waybill_payloads') IS NOT NULL", &[]).await?;
             if found.iter().any(|row| !row.get::<_, bool>(0)) {
                 self.asking.run(MAKE_TABLE).await?;
@@ -191,7 +191,7 @@ impl Shared {
 
     async fn commit(&self, group: &[Waiting]) -> Result<(), StoreError> {
         self.ready().await?;
-        // One statement does not touch a row twice.
+        // Deduplicate, because one statement must not update a row twice.
         let records: HashMap<_, _> = group.iter().map(|waiting| (waiting.record.commitment, &waiting.record)).collect();
         let commitments: Vec<&[u8]> = records.values().map(|record| &record.commitment.0.0[..]).collect();
         let salts: Vec<&[u8]> = records.values().map(|record| &record.salt.0[..]).collect();
@@ -280,7 +280,7 @@ impl Store for PostgresStore {
         Box::pin(async move { self.shared.remove(&commitments).await })
     }
 
-    /// What the database keeps for itself, its log and its backups, is its operator's to forget.
+    /// Purging the database's own log and backups is up to its operator.
     fn destroy(&self, commitments: Vec<Commitment>) -> Pending<'_, Result<Removed, StoreError>> {
         Box::pin(async move {
             let removed = self.shared.remove(&commitments).await?;

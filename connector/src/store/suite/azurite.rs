@@ -15,7 +15,7 @@ const ACCOUNT: &str = "acme";
 
 pub(super) struct Azurite {
     server: Child,
-    /// `127.0.0.1:PORT`, of the system's choice.
+    /// `127.0.0.1:PORT`, with a port chosen by the system.
     address: String,
     key: String,
     _dir: TempDir,
@@ -30,7 +30,7 @@ impl Azurite {
             .arg(program)
             .args(["--blobHost", "127.0.0.1", "--blobPort", "0", "--silent", "--location"])
             .arg(dir.path());
-        // It would tell its makers of each start.
+        // Otherwise it reports each start to its vendor.
         command.arg("--disableTelemetry").env("AZURITE_ACCOUNTS", format!("{ACCOUNT}:{key}"));
         let mut server = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
         let mut lines = BufReader::new(server.stdout.take().unwrap()).lines();
@@ -45,7 +45,7 @@ impl Azurite {
         azurite
     }
 
-    /// What the environment of a node says about this server.
+    /// The environment variables that point a node at this server.
     pub fn environment(&self, variable: &str) -> Option<String> {
         match variable {
             "AZURE_STORAGE_ACCOUNT" => Some(ACCOUNT.into()),
@@ -55,7 +55,7 @@ impl Azurite {
         }
     }
 
-    /// The client makes no containers. A signature for the whole account ("account SAS") does for one request.
+    /// The client cannot create containers, so send one request signed with an account SAS.
     async fn make_container(&self) {
         let (version, until) = ("2018-11-09", "2099-01-01T00:00:00Z");
         let signed = format!("{ACCOUNT}\nc\nb\nc\n\n{until}\n\n\n{version}\n");
@@ -81,7 +81,7 @@ impl Drop for Azurite {
     }
 }
 
-/// Where npm has put what `connector/tests/azurite` pins. Done once; several test processes may get here together.
+/// Installs what `connector/tests/azurite` pins, once, and returns its location. Several test processes may race here.
 fn installed() -> PathBuf {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/azurite");
     let program = std::env::current_exe().unwrap();

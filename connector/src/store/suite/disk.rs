@@ -1,11 +1,11 @@
-//! What the disk store alone can be tested for: crashes, damage, a lost index.
+//! Tests specific to the disk store: crashes, damage and a lost index.
 
 use super::*;
 use crate::store::disk::{DiskOptions, DiskStore};
 use std::path::PathBuf;
 use waybill_ledger::table::Resources;
 
-/// Small segments and an index that leaves memory soon: everything that takes long in production happens at once.
+/// Small segments and early index flushes, so that what is rare in production happens quickly.
 pub(super) fn small() -> DiskOptions {
     DiskOptions {
         segment_bytes: 64 << 10,
@@ -81,7 +81,7 @@ async fn disk_a_lost_or_foreign_index_is_rebuilt_from_the_segments() {
     }
 }
 
-/// Opens the store, which tells of `lost`, serves all others, and tells of nothing when it opens again.
+/// Checks that the store reports `lost`, serves all other payloads, and reports no loss when reopened.
 async fn opens_with_losses(dir: &Path, records: &[Record], lost: impl Fn(&Record) -> bool) {
     let lost_count = records.iter().filter(|record| lost(record)).count();
     for told in [lost_count, 0] {
@@ -172,7 +172,7 @@ async fn disk_without_a_segment_in_the_middle_only_that_is_lost() {
     opens_with_losses(dir.path(), &records, |record| contains(&bytes, &record.parts[1])).await;
 }
 
-/// Waits until the room of removed payloads is given back.
+/// Waits until the space of removed payloads is reclaimed.
 async fn until_reclaimed(store: &DiskStore) {
     eventually("the room is given back", async || !store.is_reclaiming()).await;
 }

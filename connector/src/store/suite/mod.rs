@@ -1,5 +1,5 @@
-//! One suite over every implementation of [`Store`], and beside it what each can be tested for alone: crashes, damage, a medium that is
-//! away. Servers are real ones, which the tests start.
+//! One suite for every implementation of [`Store`], plus tests specific to each: crashes, damage, an unavailable
+//! medium. The tests start real servers.
 
 mod azurite;
 pub(crate) mod disk;
@@ -113,7 +113,7 @@ async fn what_is_destroyed_is_gone_and_the_others_stay(store: &dyn Store) {
     }
 }
 
-/// Destroys an old payload and the newest, of which no file below `dirs` has anything then.
+/// Destroys an old payload and the newest one, and checks that no file below `dirs` still has their bytes.
 async fn destroyed_bytes_are_nowhere(store: &dyn Store, dirs: &[&Path]) {
     let records = keep_all(store, 2000..2300).await;
     let gone = [&records[3], &records[299]];
@@ -167,7 +167,7 @@ async fn keep_all(store: &dyn Store, numbers: std::ops::Range<u32>) -> Vec<Recor
     records
 }
 
-/// What is on the disk while the store is open is what a killed process leaves behind.
+/// Copying an open store's files simulates what a killed process leaves behind.
 fn copy_of(dir: &Path) -> tempfile::TempDir {
     let copy = tempfile::tempdir().unwrap();
     copy_tree(dir, copy.path());
@@ -183,7 +183,7 @@ fn copy_tree(from: &Path, to: &Path) {
     }
 }
 
-/// Waits for what has to come to be.
+/// Waits until the condition holds.
 async fn eventually(what: &str, is_so: impl AsyncFn() -> bool) {
     let started = Instant::now();
     while !is_so().await {

@@ -94,7 +94,7 @@ impl Postgres {
         *self.server.lock() = Some(server);
     }
 
-    /// Ends the server as a crash does: what it has not promised is gone.
+    /// Stops the server as a crash would, losing anything uncommitted.
     fn go_away(&self) {
         let Some(mut server) = self.server.lock().take() else { return };
         let stopped =
@@ -183,7 +183,7 @@ async fn postgres_nodes_and_boxes_share_a_table_and_nothing_else() {
     assert_eq!(postgres.ask("SELECT sum(node) FROM waybill_payloads WHERE octet_length(batch) = 14").await, 3);
 }
 
-/// A certificate for 127.0.0.1 and its key in `dir`, and the certificate of who has issued it.
+/// Writes a certificate for 127.0.0.1 and its key to `dir`. Returns the path of the issuer's certificate.
 fn certificate(dir: &Path) -> PathBuf {
     let (ca_key, key) = (rcgen::KeyPair::generate().unwrap(), rcgen::KeyPair::generate().unwrap());
     let mut ca = rcgen::CertificateParams::new(Vec::new()).unwrap();

@@ -1,4 +1,4 @@
-//! An S3 server on a directory, which checks signatures. It can go away and come back at its address.
+//! An S3 server backed by a directory. It checks signatures, and can stop and restart at the same address.
 
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
@@ -32,7 +32,7 @@ impl S3 {
         S3 { root, service, address, serving }
     }
 
-    /// Ends all connections, and lets nobody in.
+    /// Closes all connections and refuses new ones.
     pub async fn go_away(&self) {
         let serving = self.serving.lock().take().unwrap();
         serving.abort();
@@ -44,7 +44,7 @@ impl S3 {
         *self.serving.lock() = Some(tokio::spawn(serve(self.service.clone(), listener)));
     }
 
-    /// What the environment of a node says about this server.
+    /// The environment variables that point a node at this server.
     pub fn environment(&self, variable: &str) -> Option<String> {
         match variable {
             "AWS_ENDPOINT_URL" => Some(format!("http://{}", self.address)),
@@ -55,12 +55,12 @@ impl S3 {
         }
     }
 
-    /// Where everything is.
+    /// The server's root directory.
     pub fn root(&self) -> &Path {
         self.root.path()
     }
 
-    /// The files behind the objects whose keys begin so, in their order.
+    /// The files behind the objects with this key prefix, in key order.
     pub fn objects(&self, below: &str) -> Vec<PathBuf> {
         let mut found = Vec::new();
         files(&self.root.path().join(BUCKET).join(below), &mut found);
