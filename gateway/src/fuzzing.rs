@@ -1,16 +1,16 @@
-//! The fuzz target of this crate. Only with the feature `fuzzing`, and no part of the interface.
+//! This crate's fuzz target. Only built with the `fuzzing` feature, and not part of the API.
 
 use crate::batch::build::{Builder, Compress, every_codec};
 use crate::batch::{Canonical, RecordsError, edited, first_at_or_after, inspect, taken_out, without};
 use bytes::Bytes;
 use waybill_types::fuzzing::Target;
 
-/// All of them.
+/// All fuzz targets.
 pub const TARGETS: [Target; 1] = [BATCHES];
 
-/// A time, and a batch of another organisation, of which only the form of its header is known to be right. A search of its records ends,
-/// and finds none from before that time or outside the batch. A batch without some records passes for a rewrite of it.
-/// What decompression holds is bounded by the largest window that is taken.
+/// The input is a time and a partner's batch, of which only the header's form is validated. Checks that a search of the
+/// records terminates and finds none before that time or outside the batch, that removing records gives a valid
+/// rewrite, and that decompression memory is bounded by the largest accepted window.
 const BATCHES: Target =
     Target { name: "gateway_batches", run: run_batch, seeds: batch_seeds, memory_bytes: (64 << 20, 64) };
 

@@ -1,4 +1,4 @@
-//! `waybill`: one binary with a command for each thing that an organisation does with it.
+//! The `waybill` binary, with a subcommand for each task.
 
 mod cli;
 

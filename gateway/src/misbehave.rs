@@ -1,8 +1,8 @@
-//! A node that does wrong when a test tells it to. Never in a release; without being told it is as honest as any.
+//! Misbehaviour that tests can switch on. Never in a release build, and inactive unless a test asks for it.
 //!
-//! `WAYBILL_MISBEHAVE` names a file with the names of misdeeds. It is read again all the time, so that a node can begin when it
-//! leads something, and become honest again, without a restart.
-//! A file that begins with `once` names a single attempt instead: the module `attempts` lists them.
+//! `WAYBILL_MISBEHAVE` names a file that lists misdeeds. The file is polled, so a node can start misbehaving once it
+//! leads something, and become honest again, without a restart. A file that begins with `once` names a single attempt
+//! instead: the module `attempts` lists them.
 
 #[cfg(not(debug_assertions))]
 compile_error!("the feature `misbehave` is for tests, without `--release`");
@@ -24,7 +24,7 @@ use waybill_types::{LedgerId, Transaction};
 const VARIABLE: &str = "WAYBILL_MISBEHAVE";
 const READ_EVERY: Duration = Duration::from_millis(50);
 
-/// What can be done wrong, by name.
+/// The misdeeds, by name.
 const MISDEEDS: &[(&str, &AtomicBool)] = &[
     ("equivocate", &consensus::EQUIVOCATE),
     ("censor", &consensus::CENSOR),
@@ -68,7 +68,7 @@ pub async fn follow(node: Node, payloads: Option<Payloads>, mut stop: watch::Rec
 async fn obey(node: &Node, payloads: Option<Payloads>, file: &Path) {
     let mut last = String::new();
     loop {
-        // There may be none yet.
+        // The file may not exist yet.
         let told = tokio::fs::read_to_string(file).await.unwrap_or_default();
         if told != last {
             tracing::error!(misdeeds = told, "THIS NODE MISBEHAVES from now on as it is told");

@@ -1,12 +1,13 @@
-//! `waybill node` and `waybill connector`: a process of an organisation, from its configuration.
+//! `waybill node` and `waybill connector`: starts one of an organisation's processes from its configuration.
 //!
 //! ```text
 //! sockets bound -> consensus and connector start -> HTTP answers -> the node can serve reads -> Kafka clients are let in
 //! ```
 //!
-//! A connector is a node that lets no Kafka clients in, and keeps the payloads of gateways that have no connector.
+//! A connector is a node that serves no Kafka clients, and stores payloads for gateways that have no connector.
 //!
-//! A new node waits for the others without a time limit, so nodes may start in any order. One that has its ledgers serves reads alone.
+//! A new node waits for the others without a time limit, so nodes may start in any order. One that has its ledgers
+//! serves reads alone.
 
 use crate::broker::{Broker, BrokerError, BrokerParts, Settings};
 use crate::config::{ConnectorConfig, Mistakes, NodeConfig, Prepared, ProcessConfig};
@@ -25,23 +26,23 @@ use tokio::task::JoinSet;
 /// Why a node does not start.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    /// What the configuration names is not there, or does not fit together.
+    /// Files that the configuration names are missing or inconsistent.
     #[error(transparent)]
     Config(#[from] Mistakes),
-    /// A socket.
+    /// A socket cannot be bound.
     #[error("{setting}: cannot listen on {address}: {source}. {}", listen_remedy(source))]
     Listen {
-        /// The setting that asks for it.
+        /// The setting that names it.
         setting: &'static str,
-        /// Where.
+        /// The address.
         address: Address,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
     /// A listener without a certificate.
     #[error(transparent)]
     NoCertificate(#[from] NoCertificate),
-    /// The node itself.
+    /// The broker failed to start.
     #[error(transparent)]
     Broker(#[from] BrokerError),
 }
@@ -56,7 +57,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts everything but the Kafka listeners, which are bound.
+    /// Starts the node. The Kafka listeners are bound, but accept no clients yet.
     pub async fn start(config: &NodeConfig, metrics: PrometheusHandle) -> Result<Self, NodeError> {
         let prepared = config.prepare()?;
         let mut doors = Vec::new();
@@ -80,7 +81,7 @@ impl Node {
         Ok(node)
     }
 
-    /// Starts a connector that is a process of its own.
+    /// Starts a separate connector process.
     pub async fn start_connector(config: &ConnectorConfig, metrics: PrometheusHandle) -> Result<Self, NodeError> {
         Self::start_process(&config.process, config.prepare()?, config.settings(), Vec::new(), metrics).await
     }
@@ -118,18 +119,18 @@ impl Node {
         let certificates = Arc::new(Certificates::new(file, consensus, identity, directory, tls));
         let stop = watch::Sender::new(false);
         let mut serving = JoinSet::new();
-        // Health is answered before the node takes part: `/readyz` says that it does not.
+        // Serve health checks before the node has joined. `/readyz` reports that it has not.
         serving.spawn(http::serve(broker.clone(), metrics, http_listener, stop.subscribe()));
         serving.spawn(certificates.clone().watch(stop.subscribe()));
         Ok(Node { broker, doors, certificates, serving, stop })
     }
 
-    /// What serves its clients.
+    /// The node's broker.
     pub fn broker(&self) -> &Arc<Broker> {
         &self.broker
     }
 
-    /// What an operator can renew while the node runs.
+    /// A handle for reloading keys and certificates while the node runs.
     pub fn renewal(&self) -> Renewal {
         Renewal { certificates: self.certificates.clone(), broker: self.broker.clone() }
     }
@@ -155,18 +156,18 @@ impl Node {
     }
 }
 
-/// Takes up what an operator has renewed.
+/// Reloads the keys and certificates that an operator has renewed.
 pub struct Renewal {
     certificates: Arc<Certificates>,
     broker: Arc<Broker>,
 }
 
 impl Renewal {
-    /// Loads the certificates again; and makes a new key for the names of consumer groups, if the old one's file is gone.
+    /// Reloads the certificates, and generates a new key for group names if the old key's file was deleted.
     pub fn start(&self) {
         self.certificates.reload();
         let broker = self.broker.clone();
-        // The organisation's other nodes may be away.
+        // In the background, since the organisation's other nodes may be down.
         tokio::spawn(async move { broker.renew_group_key().await });
     }
 }

@@ -18,14 +18,14 @@ use crate::wire::versions::Api;
 
 /// How long requests take: the time that Kafka calls `TotalTimeMs`.
 const REQUEST_SECONDS: &str = "waybill_kafka_request_total_time_seconds";
-/// From a commit among neighbours to a client's patience.
+/// From a fast commit between nearby nodes up to a client's time-out.
 const REQUEST_SECONDS_BUCKETS: [f64; 16] =
     [0.0005, 0.001, 0.002, 0.003, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0];
 
-/// How log lines look.
+/// The log format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable lines.
     Human,
     /// One JSON object per line.
     Json,
@@ -34,8 +34,8 @@ pub enum LogFormat {
 /// Starts logging to standard error. `RUST_LOG` chooses what; the default is `info`.
 pub fn log(format: LogFormat) {
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| {
-        // What these libraries call information is noise to an operator, and openraft calls it an error each time that
-        // a member does not answer: our links say so once.
+        // These libraries' info logs are noise to an operator. openraft also logs an error each time a member does not
+        // respond, which our links report once.
         EnvFilter::new("info,openraft=error,openraft::replication=off,sled=warn")
     });
     let logs = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
@@ -48,11 +48,11 @@ pub fn log(format: LogFormat) {
     };
 }
 
-/// Starts counting. What was counted is rendered by the handle, in Prometheus' text form.
+/// Installs the metrics recorder. The handle renders the metrics in Prometheus' text format.
 pub fn metrics() -> PrometheusHandle {
     let recorder = recorder();
     let handle = recorder.handle();
-    // A second recorder counts for itself alone: only tests have one.
+    // This fails for a second recorder, which only tests create.
     let _ = metrics::set_global_recorder(recorder);
     handle
 }
@@ -63,16 +63,16 @@ fn recorder() -> PrometheusRecorder {
     builder.expect("some buckets").build_recorder()
 }
 
-/// How long requests of a kind take: from when the whole request is here until its answer is written, with all waiting. Cheap to
-/// use, not to make: a connection has its own.
+/// The latency histogram of an API: from receiving the whole request to writing its response, including all waiting.
+/// Cheap to use but not to create, so each connection keeps its own.
 pub fn request_seconds(api: Api) -> Histogram {
     metrics::histogram!(REQUEST_SECONDS, "api" => api.name())
 }
 
-/// Lines in the log about one thing: one in this time.
+/// The minimum interval between log lines about the same subject.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Lets what happens again and again into the log at a limited rate, by what it is about.
+/// Rate-limits log lines about recurring events, per subject.
 #[derive(Debug)]
 pub struct LogLimiter<K: Eq + Hash>(DashMap<K, Report>);
 
@@ -89,7 +89,8 @@ impl<K: Eq + Hash> Default for LogLimiter<K> {
 }
 
 impl<K: Eq + Hash> LogLimiter<K> {
-    /// Whether it is to be told of now; then how often it has happened since it last was, this time included.
+    /// Records an occurrence. If it should be logged now, returns the number of occurrences since the last line,
+    /// including this one.
     pub fn due(&self, about: K, now: Instant) -> Option<u64> {
         let mut report = self.0.entry(about).or_default();
         report.untold += 1;

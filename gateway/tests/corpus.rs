@@ -1,4 +1,4 @@
-//! What fuzzing has found worth keeping, through the same function, as a plain test.
+//! Replays the fuzzing corpus as a plain test.
 
 #[path = "../../consensus/fuzz/replay.rs"]
 mod replay;

@@ -1,6 +1,6 @@
-//! Decoding never takes more memory than a bounded multiple of what a client has sent, whatever it claims.
+//! Decoding never takes more memory than a bounded multiple of what a client sent, whatever lengths it claims.
 //!
-//! In a binary of its own, because it counts what the allocator hands out.
+//! This is a separate binary, because it installs a counting allocator.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -85,7 +85,7 @@ fn memory_follows_what_was_sent_and_not_what_was_claimed() {
     }
     assert!(decoded > 100, "{decoded} bodies made sense by chance: the others prove nothing without them");
 
-    // The dearest request that passes: as many topics as are allowed, each as lean as can be.
+    // The most expensive valid request: the maximum number of topics, each as small as possible.
     let mut body = BytesMut::new();
     body.put_slice(&[0xc1, 0x9a, 0x0c]);
     (0..ELEMENTS_MAX).for_each(|_| body.put_slice(&[2, b't', 0]));

@@ -92,7 +92,7 @@ fn bad_requests_are_told_why(network: &Network<'_>) {
         let answer = http::get(address, &format!("/events?{query}")).expect("an answer");
         assert!(answer.0 == status && answer.1.contains(said), "{answer:?}");
     };
-    refused("topics=a", 400, "known are");
+    refused("topics=a", 400, "unknown parameter");
     refused("topic=a%20b", 400, "a b");
     refused("type=snet", 400, "sent, delivered");
     let mut streams: Vec<_> = (0..32).map(|_| Stream::open(address, "", Some("1_5"))).collect();

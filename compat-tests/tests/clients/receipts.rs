@@ -116,7 +116,7 @@ fn an_offset_a_range_and_a_topic_are_exported_across_epochs_and_verified_by_both
     for (what, reason) in [
         ("never-was", "unknown topic never-was"),
         ("orders --partition 2", "has no partition 2"),
-        ("orders --from 5 --to 4", "is no range of offsets"),
+        ("orders --from 5 --to 4", "is not a valid offset range"),
         ("orders --offset 1", "--partition"),
     ] {
         let refused = export(what);

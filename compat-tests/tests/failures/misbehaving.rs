@@ -192,7 +192,7 @@ impl Story<'_> {
         self.while_doing("acme", "refuse-pulls", || {
             self.globex_counts("waybill_connector_pull_failures_total{kind=\"refused\",node=\"1\"}");
         });
-        expect_log(self.organisations, "globex", &["payloads are not pulled", "node 1 refuses"]);
+        expect_log(self.organisations, "globex", &["failed to pull payloads", "node 1 refuses"]);
         self.exchange.is_read("when acme is honest again");
     }
 

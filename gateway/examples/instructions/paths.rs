@@ -19,7 +19,7 @@ use waybill_types::{Commitment, Salt};
 
 /// One run of a path.
 type Path = Box<dyn FnMut()>;
-/// Does what is not counted.
+/// Does the set-up, which is not counted.
 type Prepare = fn() -> Path;
 
 /// The paths by name.

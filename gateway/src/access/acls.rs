@@ -1,4 +1,4 @@
-//! What the organisation's ACLs let one user do.
+//! Evaluates the organisation's ACLs for one user.
 
 use super::names::NamedTopic;
 use crate::security::Principal;
@@ -11,13 +11,13 @@ use waybill_ledger::organisation::{AclOperation, Actor, ResourceKind, Verdict};
 #[derive(Clone)]
 pub struct Acls {
     topics: Arc<Topics>,
-    /// As ACLs name the user.
+    /// The user's principal, as written in ACLs.
     principal: String,
     host: String,
 }
 
 impl Acls {
-    /// Those of this user.
+    /// The ACLs for this user and host.
     pub fn of(topics: Arc<Topics>, principal: &Principal, host: IpAddr) -> Self {
         Acls { topics, principal: principal.to_string(), host: host.to_canonical().to_string() }
     }
@@ -36,7 +36,7 @@ impl Acls {
         self.may_as(operation, resource, std::iter::once(name))
     }
 
-    /// The same for something that has several names: what is denied under one of them is denied.
+    /// Like `may`, for a resource with several names. A denial under any name wins.
     pub(super) fn may_as<'a>(
         &self,
         operation: AclOperation,
@@ -52,9 +52,10 @@ impl Acls {
             }) && allowed
     }
 
-    /// The same for a topic, under all its names.
+    /// Like `may`, for a topic under all its names.
     pub fn may_use(&self, operation: AclOperation, topic: &NamedTopic) -> bool {
-        // A topic of our own may have taken the plain name. Rules that kept users from the partner's still do.
+        // One of our own topics may have taken the plain name. Rules that denied the partner's topic under that name
+        // still apply.
         let plain = &topic.topic.name;
         let organisation = self.topics.ledgers.organisation();
         let denied = || organisation.decide(&self.actor(), operation, ResourceKind::Topic, plain) == Verdict::Denied;

@@ -1,13 +1,13 @@
-//! What a client may do. Every request passes here: a [`Session`] turns what a client names into an [`Authorised`] topic, group or
-//! cluster, and whatever is done with one of these asks for that.
+//! Authorisation. Every request goes through a [`Session`], which turns the names in it into an [`Authorised`] topic,
+//! group or cluster. Every operation on those requires that type.
 //!
 //! | question | who decides |
 //! |---|---|
 //! | which topic is meant | [`names`] |
-//! | what may this user do | the organisation's ACLs, as in Kafka ([`Permissions`] says what holds without any) |
+//! | what may this user do | the organisation's ACLs, as in Kafka ([`Permissions`] has the defaults) |
 //! | what may this organisation do with a partner's topic | the owner's rules on the system ledger |
 //!
-//! Each batch is checked again where it is handed out, against its partition's own configuration.
+//! Each batch is checked again when it is served, against its partition's own configuration.
 
 mod acls;
 pub mod names;
@@ -34,10 +34,10 @@ pub const CLUSTER: &str = "kafka-cluster";
 
 /// How long a request waits until an awaited topic has been created.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Beyond so many remembered names of topic ids, all are forgotten.
+/// The limit on cached names of topic ids. Above it the cache is cleared.
 const NAMES_BY_ID_MAX: usize = 100_000;
 
-/// Something that this client may use. Only a [`Session`] makes one.
+/// A resource that this client may use. Only a [`Session`] can create one.
 #[derive(Clone, Debug)]
 pub struct Authorised<T>(T);
 
@@ -49,14 +49,15 @@ impl<T> Deref for Authorised<T> {
     }
 }
 
-/// What holds beside the organisation's ACLs.
+/// Authorisation settings that apply alongside the organisation's ACLs.
 #[derive(Clone, Debug)]
 pub struct Permissions {
-    /// Kafka's `super.users`: they may do everything, and they alone change what partners may do.
+    /// Kafka's `super.users`. They may do everything, and only they may change partners' permissions.
     pub super_users: Vec<String>,
-    /// Whether everybody changes ACLs and what partners may do, as in `waybill dev`.
+    /// Whether everyone may change ACLs and partners' permissions, as in `waybill dev`.
     pub anyone_shares: bool,
-    /// Kafka's `allow.everyone.if.no.acl.found`. Unlike Kafka's it is on by default: networks are older than their ACLs.
+    /// Kafka's `allow.everyone.if.no.acl.found`. Unlike in Kafka it is on by default, so that networks without ACLs
+    /// keep working.
     pub allow_without_acl: bool,
 }
 
@@ -66,23 +67,23 @@ impl Default for Permissions {
     }
 }
 
-/// One request of a client, and what it may do.
+/// The authorisation context of one request.
 #[derive(Clone)]
 pub struct Session {
-    /// What is known of the request besides its body.
+    /// The request's header and connection details.
     pub context: Context,
     topics: Arc<Topics>,
     acls: Acls,
 }
 
 impl Session {
-    /// A request's.
+    /// Creates the session for one request.
     pub fn new(topics: Arc<Topics>, context: Context) -> Self {
         let acls = Acls::of(topics.clone(), &context.principal, context.address.ip());
         Session { context, topics, acls }
     }
 
-    /// What names mean to this organisation's clients now.
+    /// A snapshot of what topic names mean to this organisation's clients.
     pub fn names(&self) -> Names<'_> {
         self.topics.names()
     }
@@ -97,7 +98,7 @@ impl Session {
         &self.topics.detection
     }
 
-    /// Whether this organisation keeps payloads. One that only witnesses neither reads nor writes.
+    /// Whether this organisation stores payloads. A pure witness neither reads nor writes.
     pub fn trades(&self) -> bool {
         self.topics.ledgers.trades
     }
@@ -107,7 +108,7 @@ impl Session {
         self.acls.is_super_user()
     }
 
-    /// Whether the client may take a name from a partner's topic that is not there, or not shared any more.
+    /// Whether the client may unbind a name whose partner topic is deleted or no longer shared.
     pub fn may_free(&self, name: &str) -> bool {
         let ledgers = &self.topics.ledgers;
         matches!(ledgers.organisation().meaning(name), Some(NameTarget::Partner(bound)) if bound.owner != ledgers.org)
@@ -115,7 +116,7 @@ impl Session {
             && self.acls.may(AclOperation::Delete, ResourceKind::Topic, name)
     }
 
-    /// The topic that the client means by a name, if it may do this with it.
+    /// Resolves a topic name, and checks that the client may perform `operation` on it.
     pub fn topic(&self, name: &str, operation: AclOperation) -> Result<Authorised<NamedTopic>, Failure> {
         let found = self.names().find(name);
         let may = match &found {
@@ -131,20 +132,21 @@ impl Session {
                 Err(Failure::new(Refusal::UnknownTopicOrPartition, format!("there is no topic '{name}'")))
             }
             Err(UnresolvedName::Withdrawn(owner)) => {
-                Err(Failure::new(Refusal::TopicDenied, format!("{owner} shares topic '{name}' no longer")))
+                Err(Failure::new(Refusal::TopicDenied, format!("{owner} no longer shares topic '{name}'")))
             }
         }
     }
 
-    /// The same for a topic that the client names by its id.
+    /// Like `topic`, for a topic id.
     pub fn topic_by_id(&self, id: uuid::Uuid, operation: AclOperation) -> Result<Authorised<NamedTopic>, Failure> {
         let topic = self.names().find_by_id(TopicId(*id.as_bytes()));
-        // Who may not know of a topic is told what is said of one that does not exist.
+        // A client that may not see a topic gets the same error as if it did not exist.
         let topic = topic.filter(|topic| self.acls.may_use(operation, topic));
         self.among_partners(topic.ok_or(Refusal::UnknownTopicId)?, operation)
     }
 
-    /// A topic of Produce or Fetch, whose newer versions give its id instead of its name. It is denied as it would be by name.
+    /// Resolves a topic in Produce or Fetch, whose newer versions send an id instead of a name. A denial is reported as
+    /// it would be by name.
     pub fn topic_by_name_or_id(
         &self,
         name: &str,
@@ -173,7 +175,7 @@ impl Session {
         self.topic(&topic.name, operation)
     }
 
-    /// Creates a topic that is only awaited: clients see it as there, and may write to it or change it.
+    /// Creates the topic if it is only awaited. Clients see such a topic as existing, and may write to it or alter it.
     pub async fn created(
         &self,
         topic: Authorised<NamedTopic>,
@@ -186,14 +188,14 @@ impl Session {
         self.topic(&topic.name, operation)
     }
 
-    /// Every topic with which the client may do this.
+    /// Every topic on which the client may perform `operation`.
     pub fn topics(&self, operation: AclOperation) -> Vec<Authorised<NamedTopic>> {
         let known = self.names().all().into_iter();
         let allowed = known.filter(|topic| self.acls.may_use(operation, topic));
         allowed.filter_map(|topic| self.among_partners(topic, operation).ok()).collect()
     }
 
-    /// Holds a partner's topic against what its owner allows.
+    /// Checks an operation on a partner's topic against what its owner allows.
     fn among_partners(&self, topic: NamedTopic, operation: AclOperation) -> Result<Authorised<NamedTopic>, Failure> {
         if !matches!(operation, AclOperation::Describe | AclOperation::DescribeConfigs | AclOperation::Read) {
             topic.check_not_events()?;
@@ -221,7 +223,7 @@ impl Session {
                 }
                 denied("write to it: for a topic of your own, create one of that name")
             }
-            // That takes the name from it, and nothing else.
+            // Deleting a partner's topic only unbinds its name.
             AclOperation::Delete if topic.is_bound() => Ok(Authorised(topic)),
             _ => denied("change it"),
         }
@@ -235,13 +237,13 @@ impl Session {
         if may { Ok(Authorised(new)) } else { Err(self.denied(AclOperation::Create, &format!("topic '{}'", new.name))) }
     }
 
-    /// A consumer group with which the client may do this.
+    /// Checks that the client may perform `operation` on a consumer group.
     pub fn group(&self, group: &GroupId, operation: AclOperation) -> Result<Authorised<GroupId>, Refusal> {
         let may = self.acls.may(operation, ResourceKind::Group, group);
         if may { Ok(Authorised(group.clone())) } else { Err(self.counted(Refusal::GroupDenied)) }
     }
 
-    /// A transactional id with which the client may do this.
+    /// Checks that the client may perform `operation` on a transactional id.
     pub fn txn_id(
         &self,
         id: &TransactionalId,
@@ -251,7 +253,7 @@ impl Session {
         if may { Ok(Authorised(id.clone())) } else { Err(self.counted(Refusal::TxnIdDenied)) }
     }
 
-    /// Whether the client may do this with the organisation's cluster as a whole.
+    /// Checks that the client may perform `operation` on the organisation's cluster.
     pub fn cluster(&self, operation: AclOperation) -> Result<(), Failure> {
         let may = self.acls.may(operation, ResourceKind::Cluster, CLUSTER);
         if may {
@@ -268,7 +270,7 @@ impl Session {
 
     /// Whether the client may produce idempotently: with that permission, or with one to write to any topic (KIP-679).
     pub fn may_be_idempotent(&self) -> bool {
-        /// No topic has this name. Kafka asks in this way whether topics without rules may be written to.
+        /// No topic has this name. Kafka uses the same trick to ask whether topics without ACLs are writable.
         const SOME_TOPIC: &str = "";
         let organisation = self.topics.ledgers.organisation();
         self.acls.may(AclOperation::IdempotentWrite, ResourceKind::Cluster, CLUSTER)
@@ -278,15 +280,16 @@ impl Session {
 
     /// Whether the client may change the organisation's ACLs.
     pub fn may_alter_rules(&self) -> Result<(), Failure> {
-        // Where there are no super users, nobody could undo a rule that shuts everybody out.
+        // Without super users, no one could undo a rule that locks everyone out.
         if self.topics.settings.permissions.anyone_shares { Ok(()) } else { self.cluster(AclOperation::Alter) }
     }
 
-    /// Whether the client may change how this user logs in. Who could give a super user another password would be one.
+    /// Whether the client may change this user's credentials. Changing a super user's password would amount to being
+    /// one.
     pub fn may_alter_user(&self, name: &str) -> bool {
         let super_users = &self.topics.settings.permissions.super_users;
         let is_super_user = super_users.iter().any(|user| user.strip_prefix("User:") == Some(name));
-        // The first password comes from whoever sets the node up.
+        // The first password is exempt, so that the operator who sets up the node can create it.
         let has_password = || self.topics.ledgers.organisation().users().iter().any(|(user, _)| user == name);
         self.is_super_user() || !is_super_user || !has_password()
     }
@@ -300,7 +303,7 @@ impl Session {
     pub fn partner_rules(&self) -> Result<(), Failure> {
         let reason = || {
             format!(
-                "{} does not change what partners may do: only super.users of the node's configuration do",
+                "{} may not change what partners may do: only super.users of the node's configuration may",
                 self.context.principal
             )
         };
@@ -321,7 +324,7 @@ impl Session {
         denial
     }
 
-    /// What the client may do with a resource, as the bit field of KIP-430.
+    /// The client's authorised operations on a resource, as the bit field of KIP-430.
     pub fn operations(&self, resource: ResourceKind, name: &str, all: &[AclOperation]) -> i32 {
         let allowed = all.iter().filter(|operation| self.acls.may(**operation, resource, name));
         allowed.fold(0, |bits, operation| bits | 1 << operation.code())

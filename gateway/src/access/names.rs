@@ -1,12 +1,13 @@
-//! What a topic's name means to this organisation's clients: the first of these that exists.
+//! Resolves topic names for this organisation's clients. A name means the first of these that exists:
 //!
 //! 1. the organisation's own topic of exactly that name, or its [events](events::topic);
-//! 2. what its ledger has bound to that name;
+//! 2. the topic that its ledger has bound to that name;
 //! 3. for `acme.orders`, acme's topic `orders`, if it is shared with the organisation;
 //! 4. for `orders`, the topic of that name that a partner shares; if several do, the one that was shared first.
 //!
-//! The first Fetch binds a name that means a partner's topic, so that nothing a partner does changes its meaning later. A name that
-//! means nothing can be *awaited*: a client has asked for it, and it shows as an empty topic until somebody writes to it.
+//! The first Fetch binds a name that resolves to a partner's topic, so that the partner cannot change its meaning
+//! later. A name that resolves to nothing can be *awaited*: a client has asked for it, and it appears as an empty topic
+//! until someone writes to it.
 
 use crate::error::{Failure, Refusal};
 use crate::events;
@@ -24,18 +25,18 @@ use waybill_types::digest::Hasher;
 use waybill_types::transaction::CreateTopic;
 use waybill_types::{Codec, OrgId, TopicId};
 
-/// How long a Fetch waits for the names that it binds. It goes on without, and the next one tries again.
+/// How long a Fetch waits for its names to be bound. After that it continues, and the next Fetch tries again.
 const BINDING_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long nothing is bound after that has failed.
+/// How long binding is suspended after a failure.
 const BINDING_PAUSE: Duration = Duration::from_secs(10);
 
-/// Whose topics clients know under their plain names.
+/// Which partners' topics clients can use by their plain names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PlainNames {
     /// Those of every partner.
     All,
-    /// Those of these partners. Others' are known as `acme.orders`.
+    /// Only those of these partners. Other partners' topics need the full name, such as `acme.orders`.
     Of(Vec<OrgId>),
 }
 
@@ -48,14 +49,14 @@ impl PlainNames {
     }
 }
 
-/// How a name has come to mean a topic.
+/// How a name was resolved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum By {
     /// It is the organisation's own.
     Owner,
-    /// The organisation's ledger says so.
+    /// A binding on the organisation's ledger.
     Binding,
-    /// A partner shares it, and the name may mean another one tomorrow.
+    /// A partner shares it. The name is not bound, so it may resolve differently later.
     Sharing,
     /// Clients wait for it.
     Awaiting,
@@ -68,17 +69,18 @@ enum By {
 pub struct NamedTopic {
     /// The name that the client has used.
     pub name: String,
-    /// The name under which lists show it, and by which ACLs know it.
+    /// The name used in listings and ACLs.
     pub known_as: String,
-    /// For a partner's topic `acme.orders`, by which ACLs know it whatever else it is called.
+    /// The full name of a partner's topic, such as `acme.orders`. ACLs match it in addition to any other name.
     full_name: Option<String>,
-    /// The topic. Of one that is awaited no ledger knows.
+    /// The topic. An awaited one is a placeholder that is on no ledger.
     pub topic: Arc<Topic>,
     by: By,
 }
 
 impl NamedTopic {
-    /// Its id for clients. Java's fail if one answer has two names with one id, so only one name has the topic's own.
+    /// The id shown to clients. Java clients fail if a response has two names with one id, so only one name gets the
+    /// real id.
     pub fn id(&self) -> TopicId {
         if self.name == self.known_as { self.topic.id } else { id_under(self.topic.id, &self.name) }
     }
@@ -88,7 +90,7 @@ impl NamedTopic {
         std::iter::once(self.name.as_str()).chain(self.acl_names())
     }
 
-    /// The names by which ACLs know it.
+    /// The names that ACLs match.
     pub(super) fn acl_names(&self) -> impl Iterator<Item = &str> {
         let full_name = self.full_name.as_deref().filter(|name| *name != self.known_as);
         std::iter::once(self.known_as.as_str()).chain(full_name)
@@ -104,7 +106,7 @@ impl NamedTopic {
         self.by == By::Events
     }
 
-    /// Refuses the event log, which nobody can change.
+    /// Rejects the event log, which is read-only.
     pub fn check_not_events(&self) -> Result<(), Failure> {
         if self.is_events() { Err(events::topic::read_only(Refusal::TopicDenied)) } else { Ok(()) }
     }
@@ -114,7 +116,7 @@ impl NamedTopic {
         !self.is_awaited() && !self.is_events()
     }
 
-    /// Whether the organisation's ledger gives it this name.
+    /// Whether the name comes from a binding on the organisation's ledger.
     pub fn is_bound(&self) -> bool {
         self.by == By::Binding
     }
@@ -139,16 +141,16 @@ fn id_under(topic: TopicId, name: &str) -> TopicId {
     TopicId(id)
 }
 
-/// Why a name means no topic.
+/// Why a name does not resolve to a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum UnresolvedName {
-    /// Nothing is known of it.
+    /// There is no such topic.
     Unknown,
-    /// It is bound to a topic of this partner, who does not share it any more.
+    /// It is bound to a topic that this partner no longer shares.
     Withdrawn(OrgId),
 }
 
-/// All names, as they are at one moment.
+/// A snapshot for resolving names.
 pub struct Names<'a> {
     system: Arc<SystemState>,
     organisation: &'a Organisation,
@@ -158,7 +160,7 @@ pub struct Names<'a> {
 }
 
 impl<'a> Names<'a> {
-    /// By what the two ledgers say.
+    /// Resolves names against the system ledger and the organisation's ledger.
     pub fn new(
         system: Arc<SystemState>,
         organisation: &'a Organisation,
@@ -168,7 +170,7 @@ impl<'a> Names<'a> {
         Names { system, organisation, org, plain, now_ms }
     }
 
-    /// The topic that a name means.
+    /// Resolves a name.
     pub fn find(&self, name: &str) -> Result<NamedTopic, UnresolvedName> {
         let (topic, by) = self.resolve(name)?;
         let is_own = matches!(by, By::Owner | By::Awaiting | By::Events);
@@ -190,7 +192,7 @@ impl<'a> Names<'a> {
             return match self.system.topic_of(&bound.owner, &bound.name) {
                 Some(topic) if self.is_shared(topic) => Ok((topic.clone(), By::Binding)),
                 Some(topic) => Err(UnresolvedName::Withdrawn(topic.owner.clone())),
-                // It may come again.
+                // The topic may be created again.
                 None => Err(UnresolvedName::Unknown),
             };
         }
@@ -203,7 +205,7 @@ impl<'a> Names<'a> {
         }
     }
 
-    /// Whether a partner's topic may show in answers to our clients.
+    /// Whether a partner's topic is visible to our clients.
     fn is_shared(&self, topic: &Topic) -> bool {
         topic.id != events::topic::ID
             && [PartnerOperation::Read, PartnerOperation::Write]
@@ -211,7 +213,7 @@ impl<'a> Names<'a> {
                 .any(|operation| topic.allows(self.org, operation, self.now_ms))
     }
 
-    /// `acme.orders`.
+    /// Resolves a full name such as `acme.orders`.
     fn qualified(&self, name: &str) -> Option<&Arc<Topic>> {
         let (owner, topic) = name.split_once('.')?;
         let owner = OrgId::new(owner).ok().filter(|owner| owner != self.org)?;
@@ -222,7 +224,7 @@ impl<'a> Names<'a> {
         let partners = self.system.topics_named(name).filter(|topic| topic.owner != *self.org);
         let mut shared = partners.filter(|topic| self.plain.has(&topic.owner) && self.is_shared(topic));
         let first = shared.next()?;
-        // Hardly ever do two partners share topics of one name.
+        // Fast path: two partners rarely share topics with the same name.
         let Some(second) = shared.next() else { return Some(first) };
         [first, second]
             .into_iter()
@@ -230,8 +232,8 @@ impl<'a> Names<'a> {
             .min_by_key(|topic| (self.system.shared_since(topic, self.org), topic.id))
     }
 
-    /// The one name under which lists show a partner's topic: the plain one where that stands for it, else one that the
-    /// organisation has given it, else `acme.orders`.
+    /// The name under which a partner's topic is listed: the plain name if that resolves to it, else one that the
+    /// organisation gave it, else the full name.
     fn known_as(&self, topic: &Topic) -> String {
         let means_it = |name: &String| self.resolve(name).is_ok_and(|(found, _)| found.id == topic.id);
         if means_it(&topic.name) {
@@ -243,7 +245,7 @@ impl<'a> Names<'a> {
         given.into_iter().find(means_it).unwrap_or(qualified)
     }
 
-    /// A topic under the name that lists show. Another one may have taken even its full name: then it has none until it is given one.
+    /// A topic under its listed name. `None` if other topics have taken all its names, even the full one.
     fn named(&self, topic: &Topic) -> Option<NamedTopic> {
         let name = if topic.owner == *self.org { topic.name.clone() } else { self.known_as(topic) };
         self.find(&name).ok().filter(|found| found.topic.id == topic.id)
@@ -267,7 +269,7 @@ impl<'a> Names<'a> {
         self.find(events::topic::NAME).ok().filter(NamedTopic::is_events)
     }
 
-    /// Every topic once. The event log is among them from its first use on.
+    /// Every topic, once. The event log is included after its first use.
     pub fn all(&self) -> Vec<NamedTopic> {
         let known = self.system.topics().filter(|topic| topic.owner == *self.org || self.is_shared(topic));
         let known = known.filter_map(|topic| self.named(topic));
@@ -286,7 +288,7 @@ impl<'a> Names<'a> {
         if let Some(topic) = self.system.topic(id) {
             return self.named(topic);
         }
-        // An id under another name, or one that is awaited.
+        // The id may belong to an alias, or to an awaited topic.
         let names = self.organisation.names().into_iter().map(|(name, _)| name);
         let qualified = self.system.topics().filter(|topic| self.is_shared(topic)).map(|topic| qualified_name(topic));
         names.chain(qualified).filter_map(|name| self.find(&name).ok()).find(|found| found.id() == id)
@@ -297,7 +299,7 @@ fn qualified_name(topic: &Topic) -> String {
     format!("{}.{}", topic.owner, topic.name)
 }
 
-/// What an awaited name shows.
+/// The placeholder topic for an awaited name.
 fn awaited_topic(org: &OrgId, name: &str, awaited: &AwaitedTopic) -> Topic {
     let create = CreateTopic {
         name: name.to_owned(),
@@ -312,7 +314,7 @@ fn awaited_topic(org: &OrgId, name: &str, awaited: &AwaitedTopic) -> Topic {
 }
 
 impl Topics {
-    /// What names mean to this organisation's clients now.
+    /// A snapshot of what topic names mean to this organisation's clients.
     pub fn names(&self) -> Names<'_> {
         let clients = (&self.ledgers.org, &self.settings.plain_names);
         Names::new(self.ledgers.system(), self.ledgers.organisation(), clients, self.ledgers.now_ms())
@@ -327,7 +329,8 @@ impl Topics {
         known.map_or_else(|| id.to_string(), |known| self.names().last_name_of(&known.topic))
     }
 
-    /// Binds the names of partners' topics that clients read. What cannot be bound now keeps its meaning until a partner changes it.
+    /// Binds the names of partners' topics that clients read. A name that cannot be bound now still resolves, but a
+    /// partner could change its meaning.
     pub async fn bind_names(&self, topics: impl Iterator<Item = &NamedTopic>) {
         let unbound = topics.filter(|topic| topic.by == By::Sharing).map(|topic| {
             let partner = PartnerTopic { owner: topic.topic.owner.clone(), name: topic.topic.name.clone() };
@@ -351,7 +354,7 @@ impl Topics {
         }
     }
 
-    /// Has a name show as an empty topic, for which clients wait.
+    /// Marks a name as awaited, so that it appears as an empty topic.
     pub async fn await_topic(&self, name: &str, timeout: Duration) -> Result<(), Failure> {
         self.check_new_name(name)?;
         let deadline = Instant::now() + timeout;
@@ -362,28 +365,28 @@ impl Topics {
             Answer::Refused(refusal) => return Err(Failure::new(Refusal::InvalidTopic, refusal)),
             _ => return Err(Refusal::Internal.into()),
         }
-        // The ledger's leader knows; this node may a moment later.
+        // The ledger's leader has applied it, but this node may lag.
         Ok(self.ledgers.wait_for(deadline, || self.names().find(name).ok().map(drop)).await?)
     }
 
-    /// Makes an awaited topic the organisation's own, with the id that clients know.
+    /// Creates an awaited topic as the organisation's own, with the id that clients already know.
     pub async fn create_awaited(&self, awaited: &NamedTopic, timeout: Duration) -> Result<(), Failure> {
         let new = NewTopic { partitions: awaited.topic.partitions.len() as i32, ..NewTopic::named(&awaited.name) };
         match self.create(&new, timeout).await {
-            // By another client at the same time.
+            // Another client may have created it concurrently.
             Ok(_) | Err(Failure { refusal: Refusal::TopicExists, .. }) => Ok(()),
             Err(failure) => Err(failure),
         }
     }
 
-    /// Whether a name means a topic of our own, also while there is none.
+    /// Whether a name is reserved for a topic of our own, even if that does not exist now.
     pub fn is_own_name(&self, name: &str) -> bool {
         let meaning = self.ledgers.organisation().meaning(name);
         matches!(meaning, Some(NameTarget::Partner(PartnerTopic { owner, .. })) if owner == self.ledgers.org)
     }
 
-    /// Keeps the name of a topic of ours that is about to be deleted from meaning the one that a partner shares: consumers would go
-    /// on there, from where they were in ours.
+    /// Reserves the name of a topic of ours before it is deleted. Otherwise the name could resolve to a partner's
+    /// topic, and consumers would continue there with their offsets from ours.
     pub async fn keep_name(&self, name: &str) -> Result<(), Refusal> {
         if self.names().first_shared(name).is_none() {
             return Ok(());
@@ -394,7 +397,7 @@ impl Topics {
         Ok(())
     }
 
-    /// Takes what a name was made to mean from it.
+    /// Removes a name's binding.
     pub async fn free_name(&self, name: &str) -> Result<(), Refusal> {
         if self.ledgers.organisation().meaning(name).is_none() {
             return Ok(());

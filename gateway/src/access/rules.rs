@@ -1,5 +1,5 @@
-//! All rules as Kafka's ACLs: those for the organisation's users, which its own ledger keeps, and those for partners, whose principal
-//! is `Org:NAME` and which are on the system ledger.
+//! Presents all rules as Kafka ACLs. Rules for the organisation's users are on its own ledger. Rules for partners have
+//! the principal `Org:NAME` and are on the system ledger.
 
 use super::Session;
 use crate::broker::Ledgers;
@@ -15,12 +15,12 @@ use waybill_types::access::{AlterAccess, PartnerOperation, PartnerRule, TopicPat
 use waybill_types::transaction::SystemChange;
 use waybill_types::{OrgId, Outcome};
 
-/// What the principals of partners begin with.
+/// The prefix of partners' principals.
 pub const PARTNER: &str = "Org:";
 
-/// Kafka's "any" in filters, for every enum alike.
+/// Kafka's "any" in filters, which has the same value in every enum.
 const ANY: i8 = 1;
-/// A filter for all patterns that a resource of the name falls under.
+/// Kafka's MATCH pattern type: finds every pattern that applies to the named resource.
 const MATCH: i8 = 2;
 const DENY: i8 = 2;
 const ALLOW: i8 = 3;
@@ -35,17 +35,17 @@ pub enum Rule {
 }
 
 impl Rule {
-    /// The rules that an ACL stands for: one for a partner who may do everything is two.
+    /// The rules for an ACL. `All` for a partner becomes two rules, read and write.
     pub fn of(acl: Acl) -> Result<Vec<Rule>, Failure> {
         let invalid = |reason: &str| Failure::new(Refusal::InvalidRequest, reason);
-        // Kafka takes others, which nobody ever is, and shuts all users out that have no rule.
+        // Kafka accepts other principal types. Such an ACL matches no one, and locks out every user without a rule.
         if !["User:", PARTNER].iter().any(|kind| acl.principal.strip_prefix(kind).is_some_and(|name| !name.is_empty()))
         {
             return Err(invalid("a principal is User:alice for a user, or Org:acme for a partner"));
         }
         let Some(partner) = acl.principal.strip_prefix(PARTNER) else { return Ok(vec![Rule::User(acl)]) };
         if acl.resource != ResourceKind::Topic {
-            return Err(invalid("partners have access to topics, and to nothing else"));
+            return Err(invalid("partners can only be given access to topics"));
         }
         if acl.host != ACL_WILDCARD {
             return Err(invalid("partners have no hosts: leave the host out"));
@@ -83,7 +83,7 @@ impl Rule {
                 },
                 name: rule.topics.text().to_owned(),
                 principal: format!("{PARTNER}{}", rule.partner.as_ref().map_or(ACL_WILDCARD, OrgId::as_str)),
-                // Partners have no hosts, and Kafka's tools show no other place for an end.
+                // Partner rules have no host, and Kafka's tools have no other field in which to show an expiry.
                 host: rule.until_ms.map_or(ACL_WILDCARD.to_owned(), |until| format!("until {}", utc(until))),
                 operation: match rule.operation {
                     PartnerOperation::Read => AclOperation::Read,
@@ -95,31 +95,31 @@ impl Rule {
     }
 }
 
-/// What DescribeAcls and DeleteAcls ask for, in Kafka's numbers.
+/// The filter of DescribeAcls and DeleteAcls, with Kafka's numeric codes.
 #[derive(Clone, Debug, Default)]
 pub struct Filter {
     /// The kind of resource.
     pub resource: i8,
-    /// The name, as far as it matters.
+    /// The resource name, or `None` for any.
     pub name: Option<String>,
     /// The kind of pattern.
     pub pattern: i8,
-    /// Who, as far as it matters.
+    /// The principal, or `None` for any.
     pub principal: Option<String>,
-    /// From where, as far as it matters.
+    /// The host, or `None` for any.
     pub host: Option<String>,
-    /// What.
+    /// The operation.
     pub operation: i8,
     /// Allowed or denied.
     pub permission: i8,
 }
 
-/// Kafka's number of what a rule does.
+/// Kafka's permission code for allow or deny.
 pub fn permission_code(allow: bool) -> i8 {
     if allow { ALLOW } else { DENY }
 }
 
-/// Whether a rule allows or denies, by Kafka's number.
+/// Whether a Kafka permission code means allow or deny.
 pub fn allows(permission: i8) -> Option<bool> {
     match permission {
         ALLOW => Some(true),
@@ -129,7 +129,7 @@ pub fn allows(permission: i8) -> Option<bool> {
 }
 
 impl Filter {
-    /// Kafka refuses what it does not know in a filter, instead of finding nothing.
+    /// As in Kafka, unknown codes in a filter are an error, not an empty result.
     pub fn check(&self) -> Result<(), Failure> {
         let known = (self.resource == ANY || ResourceKind::from_code(self.resource).is_some())
             && ([ANY, MATCH].contains(&self.pattern) || PatternKind::from_code(self.pattern).is_some())
@@ -139,7 +139,8 @@ impl Filter {
         if known { Ok(()) } else { Err(Failure::new(Refusal::InvalidRequest, reason)) }
     }
 
-    /// Whether it finds a rule. What allows a partner `All` is two rules, and has no host.
+    /// Whether the filter matches a rule. For partner rules, `All` matches both operations and the wildcard host
+    /// matches any.
     pub fn finds(&self, rule: &Rule) -> bool {
         let Rule::Partner(_) = rule else { return self.passes(&rule.to_acl()) };
         let operation = if self.operation == AclOperation::All.code() { ANY } else { self.operation };
@@ -147,7 +148,7 @@ impl Filter {
         Filter { operation, host, ..self.clone() }.passes(&rule.to_acl())
     }
 
-    /// Whether an ACL passes.
+    /// Whether the filter matches an ACL.
     fn passes(&self, acl: &Acl) -> bool {
         let fits = |wanted: i8, code: i8| wanted == ANY || wanted == code;
         let same = |wanted: &Option<String>, text: &str| wanted.as_ref().is_none_or(|wanted| wanted == text);
@@ -169,7 +170,7 @@ impl Filter {
 }
 
 impl Session {
-    /// Every rule of the organisation that has not ended.
+    /// All the organisation's unexpired rules.
     pub fn rules(&self) -> BTreeSet<Rule> {
         let ledgers = &self.topics.ledgers;
         let (own, now_ms) = (ledgers.organisation().acls().into_iter().map(Rule::User), ledgers.now_ms());
@@ -182,7 +183,7 @@ impl Session {
     pub async fn alter_rules(&self, removed: Vec<Rule>, added: Vec<Rule>, deadline: Instant) -> Result<(), Failure> {
         let ledgers = &self.topics.ledgers;
         if !ledgers.system().rules().policies_can_change() {
-            let reason = "the network does not follow the rules yet by which permissions can change: see `waybill network rules`";
+            let reason = "the network does not yet follow the rules that allow changing permissions: see `waybill network rules`";
             return Err(Failure::new(Refusal::AclsNotServed, reason));
         }
         let (removed_acls, removed_rules) = divided(removed);
@@ -194,7 +195,7 @@ impl Session {
             let change = AlterAccess { removed, added: added_rules };
             match ledgers.order(SystemChange::AlterAccess(change.clone()), deadline).await? {
                 Outcome::Rejected(_) => {
-                    let reason = "the system ledger refuses it: a name that no topic can have, or more rules than an organisation may have";
+                    let reason = "the system ledger refused it: the topic name is invalid, or the organisation has too many rules";
                     return Err(Failure::new(Refusal::InvalidRequest, reason));
                 }
                 _ => {
@@ -220,7 +221,7 @@ impl Session {
     }
 }
 
-/// The rules in whose place these come: the same with another end, and all that have ended.
+/// The rules that `added` replaces: the same ones with another expiry, and all expired ones.
 pub(crate) fn replaced(ledgers: &Ledgers, added: &[PartnerRule]) -> Vec<PartnerRule> {
     let now_ms = ledgers.now_ms();
     let has_ended = |rule: &PartnerRule| rule.until_ms.is_some_and(|until| until <= now_ms);
@@ -235,7 +236,7 @@ pub(crate) fn replaced(ledgers: &Ledgers, added: &[PartnerRule]) -> Vec<PartnerR
         .collect()
 }
 
-/// Says what is wrong with a partner, in more words than the ledger's contract has.
+/// Validates the partner in a rule, with a more helpful message than the ledger's contract gives.
 pub(crate) fn check_partner(ledgers: &Ledgers, rule: &PartnerRule) -> Result<(), Failure> {
     if matches!(&rule.topics, TopicPattern::Literal(name) if name == events::topic::NAME) {
         return Err(events::topic::read_only(Refusal::InvalidRequest));

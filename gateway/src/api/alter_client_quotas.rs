@@ -1,6 +1,6 @@
 //! AlterClientQuotas, versions 0 and 1 (KIP-546): the byte rates of users and clients. `kafka-configs` sets them.
 //!
-//! Rates of requests, connections and changes of topics are refused: nothing here would enforce them.
+//! Quotas on request, connection and topic mutation rates are refused, because nothing here would enforce them.
 
 use super::describe_client_quotas::{CLIENT_ID, IP, USER, key_name};
 use crate::access::Session;
@@ -13,7 +13,7 @@ use waybill_ledger::organisation::{AclOperation, Answer, Command, QuotaChange, Q
 
 type Refused = (Refusal, String);
 
-/// Each entry stands for itself: one that is refused does not touch the others.
+/// Entries are independent: refusing one does not affect the others.
 pub async fn handle(
     session: &Session,
     ledgers: &Ledgers,
@@ -66,7 +66,7 @@ fn entity(parts: &[EntityData]) -> Result<QuotaEntity, Refused> {
         let named = match part.entity_type.as_str() {
             USER => &mut entity.user,
             CLIENT_ID => &mut entity.client_id,
-            IP => return invalid("connections of an address are not limited here"),
+            IP => return invalid("quotas per IP address are not supported"),
             other => return invalid(&format!("Unhandled client quota entity type: {other}")),
         };
         if part.entity_name.as_ref().is_some_and(|name| name.is_empty()) {
@@ -80,12 +80,12 @@ fn entity(parts: &[EntityData]) -> Result<QuotaEntity, Refused> {
 }
 
 fn change(entity: QuotaEntity, op: &OpData) -> Result<QuotaChange, Refused> {
-    /// Beyond it a double has no whole numbers of its own any more.
+    /// Above this a double cannot represent every integer.
     const LIMIT_MAX: f64 = (1_u64 << 53) as f64;
     let name = op.key.as_str();
     let Some(key) = QuotaKey::ALL.into_iter().find(|key| key_name(*key) == name) else {
         let known = QuotaKey::ALL.map(key_name).join(" and ");
-        return Err((Refusal::InvalidRequest, format!("{name} is not limited here: {known} are")));
+        return Err((Refusal::InvalidRequest, format!("{name} is not supported: the supported quotas are {known}")));
     };
     let is_limit = (1.0..=LIMIT_MAX).contains(&op.value) && op.value.fract() == 0.0;
     if !op.remove && !is_limit {

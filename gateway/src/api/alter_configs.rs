@@ -1,7 +1,8 @@
-//! AlterConfigs, versions 0 to 2, and IncrementalAlterConfigs, versions 0 and 1 (KIP-339): the owner changes a topic's settings by a
-//! transaction on the system ledger, and each partition gets them as its next configuration.
+//! AlterConfigs, versions 0 to 2, and IncrementalAlterConfigs, versions 0 and 1 (KIP-339): the owner changes a topic's
+//! settings by a transaction on the system ledger, and each partition gets them as its next configuration.
 //!
-//! Settings of groups are on the organisation's ledger. A node's own are in its configuration file, and are refused here.
+//! Group settings are on the organisation's ledger. A node's settings are in its configuration file, and are refused
+//! here.
 
 use crate::access::Session;
 use crate::api::describe_configs::{BROKER, GROUP, TOPIC, WITHOUT_EFFECT, broker_resource};
@@ -28,7 +29,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 type Settings = Vec<(String, String)>;
 
-/// AlterConfigs: what is given takes the place of all that the topic had.
+/// AlterConfigs: replaces all of the resource's settings.
 pub async fn replace(session: &Session, topics: &Topics, request: AlterConfigsRequest) -> AlterConfigsResponse {
     let mut responses = Vec::with_capacity(request.resources.len());
     for resource in request.resources {
@@ -51,7 +52,7 @@ pub async fn replace(session: &Session, topics: &Topics, request: AlterConfigsRe
     AlterConfigsResponse::default().with_responses(responses)
 }
 
-/// IncrementalAlterConfigs: what is not named stays.
+/// IncrementalAlterConfigs: changes only the named settings.
 pub async fn change(
     session: &Session,
     topics: &Topics,
@@ -84,7 +85,7 @@ fn invalid(reason: impl ToString) -> Failure {
     Failure::new(Refusal::InvalidConfig, reason)
 }
 
-/// Gives a resource the settings that `wanted` makes of those that it has.
+/// Replaces a resource's settings with those that `wanted` computes from the current ones.
 async fn alter(
     session: &Session,
     topics: &Topics,
@@ -99,7 +100,7 @@ async fn alter(
         }
         BROKER => session.cluster(AclOperation::AlterConfigs).and_then(|()| broker_resource(&topics.ledgers, name))?,
         other => {
-            let reason = format!("there are no settings of resources of type {other}");
+            let reason = format!("resources of type {other} have no settings");
             return Err(Failure::new(Refusal::InvalidRequest, reason));
         }
     };
@@ -162,7 +163,7 @@ async fn alter_topic(
     topics.alter_settings(&topic, settings, Instant::now() + TIMEOUT).await
 }
 
-/// What changes make of settings. As in Kafka, only the result is checked for unknown names.
+/// Applies incremental changes to settings. As in Kafka, only the result is checked for unknown names.
 fn changed(now: &[(String, String)], changes: &[(&str, i8, Option<&str>)]) -> Result<Settings, Failure> {
     let mut settings = now.to_vec();
     let mut named = BTreeSet::new();
@@ -177,7 +178,8 @@ fn changed(now: &[(String, String)], changes: &[(&str, i8, Option<&str>)]) -> Re
             DELETE => None,
             APPEND | SUBTRACT => {
                 let setting = settings::topic_setting(name).filter(|setting| setting.kind == settings::Kind::List);
-                let setting = setting.ok_or_else(|| invalid(format!("{name} is no list: it can be set or deleted")))?;
+                let setting =
+                    setting.ok_or_else(|| invalid(format!("{name} is not a list: it can only be set or deleted")))?;
                 let items = |text: &str| -> Vec<String> {
                     text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(Into::into).collect()
                 };
@@ -189,7 +191,12 @@ fn changed(now: &[(String, String)], changes: &[(&str, i8, Option<&str>)]) -> Re
                 }
                 Some(list.join(","))
             }
-            other => return Err(Failure::new(Refusal::InvalidRequest, format!("{other} is no change of a setting"))),
+            other => {
+                return Err(Failure::new(
+                    Refusal::InvalidRequest,
+                    format!("{other} is not a valid operation on a setting"),
+                ));
+            }
         };
         match (known, value) {
             (Some(at), Some(value)) => settings[at].1 = value,

@@ -1,7 +1,7 @@
-//! AlterPartitionReassignments, version 0 (KIP-455): the owner of a topic says which nodes are to run the replicas of its
-//! partitions. These copy the ledger, the present replicas vote for them, and they go on in the next epoch.
+//! AlterPartitionReassignments, version 0 (KIP-455): a topic's owner chooses the nodes that run its partitions'
+//! replicas. The new nodes copy the ledger, the current replicas vote for them, and they take over in the next epoch.
 //!
-//! Without replicas the request takes back what has not been done yet.
+//! A request without replicas cancels a pending reassignment.
 
 use crate::access::Session;
 use crate::broker::Ledgers;
@@ -17,7 +17,7 @@ use waybill_ledger::contract::Topic;
 use waybill_ledger::organisation::AclOperation;
 use waybill_types::NodeId;
 
-/// Orders the moves, those of each topic together. A partition that cannot be moved keeps no other from it.
+/// Submits the moves, grouped by topic. A partition that cannot be moved does not block the others.
 pub async fn handle(
     session: &Session,
     topics: &Topics,
@@ -63,7 +63,7 @@ async fn of_topic(
     ReassignableTopicResponse::default().with_name(wanted.name).with_partitions(partitions.collect())
 }
 
-/// Where a partition is to go; where it is now, if its move is taken back.
+/// A partition's target replicas, or its current ones if the move is cancelled.
 fn placement(ledgers: &Ledgers, topic: &Topic, wanted: &ReassignablePartition) -> Result<Vec<NodeId>, Failure> {
     let index = usize::try_from(wanted.partition_index).ok().filter(|index| *index < topic.partitions.len());
     let index = index.ok_or(Refusal::UnknownTopicOrPartition)?;

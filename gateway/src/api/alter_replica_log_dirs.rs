@@ -1,4 +1,5 @@
-//! AlterReplicaLogDirs, versions 1 and 2 (KIP-113). A node has one directory: a move to it is done already, and any other is not found.
+//! AlterReplicaLogDirs, versions 1 and 2 (KIP-113). A node has one directory: a move to it is a no-op, and any other is
+//! not found.
 
 use crate::access::Session;
 use crate::error::Refusal;

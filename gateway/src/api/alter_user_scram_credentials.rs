@@ -1,8 +1,8 @@
-//! AlterUserScramCredentials, version 0 (KIP-554): users come, change and go. It is how `kafka-configs` makes them.
+//! AlterUserScramCredentials, version 0 (KIP-554): creates, changes and deletes users. `kafka-configs` uses it.
 //!
-//! Clients that are logged in stay so when their user goes, as in Kafka.
+//! As in Kafka, deleting a user does not close that user's connections.
 //!
-//! The client salts and hashes the password; the gateway makes the two keys of it at once and forgets the rest.
+//! The client salts and hashes the password. The gateway derives the two SCRAM keys from that and discards the rest.
 
 use crate::access::Session;
 use crate::broker::Ledgers;
@@ -22,12 +22,11 @@ use waybill_ledger::organisation::{
 
 type Refused = (Refusal, &'static str);
 
-/// One user's changes, or why there are none.
+/// One user's changes, or why they are refused.
 type Wanted = Result<Vec<UserChange>, Refused>;
 
-/// Makes the changes that can be made. A user is changed as asked or not at all: one wrong change, or two of the same
-/// mechanism, leave them as they are. (Brokers of Kafka 4 refuse two mechanisms in one request; KIP-554 and the tools'
-/// manual do not.)
+/// Applies the valid changes, atomically per user: one invalid change, or two for the same mechanism, leave that user
+/// unchanged. (Kafka 4 brokers refuse two mechanisms in one request, but KIP-554 and the tools' manual allow it.)
 pub async fn handle(
     session: &Session,
     ledgers: &Ledgers,
@@ -84,9 +83,9 @@ fn mechanism(change: &UserChange) -> ScramMechanism {
     }
 }
 
-/// What is ordered at a time. A user's changes stay together, since the ledger makes all of them or none.
+/// Groups changes into ledger commands. A user's changes stay in one command, since a command is atomic.
 fn commands(accepted: Vec<Vec<UserChange>>) -> Vec<Vec<UserChange>> {
-    /// Nobody has more changes than there are mechanisms.
+    /// A user has at most one change per mechanism.
     const USERS_AT_A_TIME: usize = USERS_PER_COMMAND_MAX / ScramMechanism::ALL.len();
     accepted.chunks(USERS_AT_A_TIME).map(<[_]>::concat).collect()
 }
@@ -98,7 +97,7 @@ async fn write(ledgers: &Ledgers, changes: Vec<UserChange>) -> Vec<(String, Resu
             return users.into_iter().zip(outcomes.into_iter().map(of)).collect();
         }
         Ok(answer) => {
-            tracing::error!(?answer, "the organisation's ledger does not alter users");
+            tracing::error!(?answer, "the organisation's ledger did not alter the users");
             (Refusal::Internal, "see the node's log")
         }
         Err(refusal) => (refusal, "the organisation's ledger does not answer"),
@@ -123,7 +122,7 @@ fn upsertion(wanted: ScramCredentialUpsertion) -> Result<UserChange, Refused> {
         return unacceptable("The salt is empty or too long");
     }
     if wanted.salted_password.len() != mechanism.key_bytes() {
-        return unacceptable("The salted password has not the length of the mechanism's hash");
+        return unacceptable("The salted password's length does not match the mechanism's hash");
     }
     let credential = from_salted_password(mechanism, wanted.salt, iterations, &wanted.salted_password);
     Ok(UserChange::Set(SetCredential { user: wanted.name.to_string(), mechanism, credential }))
@@ -133,7 +132,7 @@ fn check(user: &str, mechanism: i8) -> Result<ScramMechanism, Refused> {
     if user.is_empty() {
         return Err((Refusal::UnacceptableCredential, "Username must not be empty"));
     }
-    // Neither could ever log in: names end there in PLAIN and in SCRAM.
+    // Such a user could never log in with PLAIN or SCRAM.
     if user.len() > USER_NAME_BYTES_MAX || user.contains('\0') {
         return Err((Refusal::UnacceptableCredential, "Username is too long or holds a NUL"));
     }
@@ -147,7 +146,7 @@ fn of(outcome: UserOutcome) -> Result<(), Refused> {
             Err((Refusal::UnknownCredential, "Attempt to delete a user credential that does not exist"))
         }
         UserOutcome::Unacceptable => Err((Refusal::UnacceptableCredential, "The credential is out of bounds")),
-        UserOutcome::TooManyUsers => Err((Refusal::LimitReached, "The organisation has as many users as it may have")),
+        UserOutcome::TooManyUsers => Err((Refusal::LimitReached, "The organisation has reached its limit of users")),
     }
 }
 

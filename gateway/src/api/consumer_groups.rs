@@ -1,6 +1,6 @@
 //! The consumer protocol (KIP-848): ConsumerGroupHeartbeat and ConsumerGroupDescribe, versions 0 and 1.
 //!
-//! What a group does is in [`crate::groups::consumer`].
+//! The group logic is in [`crate::groups::consumer`].
 
 use crate::access::Session;
 use crate::api::{operations, random_id};
@@ -50,7 +50,7 @@ async fn answer(
     let member_id = beat.member_id.clone();
     let told = groups.beat(&group, beat, Box::new(session.clone())).await.map_err(|refusal| match refusal {
         Refusal::UnknownGroup => {
-            Failure::new(refusal, "the group has members that are no consumers: choose another group.id")
+            Failure::new(refusal, "the group has members that are not consumers: choose another group.id")
         }
         Refusal::UnsupportedVersion => {
             Failure::new(refusal, "group.protocol=consumer needs rules 0.2: upgrade every node of the network")
@@ -169,7 +169,7 @@ async fn described_group(
         .iter()
         .flat_map(|member| [&member.assignment, &member.target_assignment])
         .flat_map(|assigned| &assigned.topic_partitions);
-    // The reason would name the topic.
+    // The usual error message would reveal the topic's name.
     may_describe(session, BTreeSet::from_iter(topics.map(|topic| topic.topic_name.as_str())).into_iter())
         .map_err(Refusal::from)?;
     let group = described::DescribedGroup::default()

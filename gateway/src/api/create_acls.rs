@@ -13,7 +13,7 @@ use waybill_ledger::organisation::{Acl, AclOperation, PatternKind, ResourceKind}
 /// The request has no time-out of its own; this is the Java client's default.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Each rule stands for itself: one that is refused does not touch the others.
+/// Rules are independent: refusing one does not affect the others.
 pub async fn handle(session: &Session, request: CreateAclsRequest) -> CreateAclsResponse {
     let deadline = Instant::now() + TIMEOUT;
     let mut results = Vec::with_capacity(request.creations.len());
@@ -38,8 +38,8 @@ pub async fn handle(session: &Session, request: CreateAclsRequest) -> CreateAcls
     CreateAclsResponse::default().with_results(results)
 }
 
-/// Whether a rule for a partner goes without saying beside the others: `kafka-acls --producer` and `--consumer` also ask for Describe and
-/// Create, and for the consumer's group, which is the partner's own affair.
+/// Whether a partner ACL is implied by others in the request. `kafka-acls --producer` and `--consumer` also ask for
+/// Describe, Create and the consumer's group, which the partner manages itself.
 fn is_implied(acl: &Acl, request: &CreateAclsRequest) -> bool {
     use AclOperation::{Create, Describe, DescribeConfigs, Read, Write};
     let beside = |operations: &[AclOperation], name: Option<&str>| {
@@ -69,11 +69,11 @@ fn acl(creation: &AclCreation) -> Result<Acl, Failure> {
     Ok(Acl {
         resource,
         pattern: PatternKind::from_code(creation.resource_pattern_type)
-            .ok_or_else(|| invalid("a pattern is literal or prefixed"))?,
+            .ok_or_else(|| invalid("the pattern type must be literal or prefixed"))?,
         name,
         principal: creation.principal.to_string(),
         host: creation.host.to_string(),
         operation: AclOperation::from_code(creation.operation).ok_or_else(|| invalid("no such operation"))?,
-        allow: allows(creation.permission_type).ok_or_else(|| invalid("a rule allows or denies"))?,
+        allow: allows(creation.permission_type).ok_or_else(|| invalid("the permission type must be allow or deny"))?,
     })
 }

@@ -1,5 +1,5 @@
-//! CreatePartitions, versions 0 to 3 (KIP-195): a transaction on the system ledger per topic, after which the topic has so
-//! many partitions. Only the owner may enlarge a topic.
+//! CreatePartitions, versions 0 to 3 (KIP-195): one transaction on the system ledger per topic sets its new partition
+//! count. Only the owner may add partitions.
 
 use crate::access::Session;
 use crate::api::together::{distinct, together};
@@ -11,7 +11,7 @@ use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse
 use std::time::Duration;
 use waybill_ledger::organisation::AclOperation;
 
-/// Enlarges, or only checks, the topics. A topic that is named more than once is refused once.
+/// Adds partitions, or only validates the request. A topic that is named more than once gets a single error.
 pub async fn handle(session: &Session, topics: &Topics, request: CreatePartitionsRequest) -> CreatePartitionsResponse {
     let timeout = topics::clamp_timeout(request.timeout_ms);
     let wanted = distinct(request.topics, |topic| topic.name.clone());

@@ -1,7 +1,8 @@
 //! CreateTopics, versions 2 to 7: a transaction on the system ledger per topic.
 //!
-//! A replication factor below the default gets the default, and the answer says what it got (decision 13). A client may choose
-//! the replicas itself: one node of an organisation for each partition.
+//! A replication factor below the default is raised to the default, because existing tools ask for 1 or 3 and must work
+//! unchanged. The response reports the actual factor. A client may also choose the replicas itself, with at most one
+//! node per organisation for each partition.
 
 use crate::access::Session;
 use crate::api::describe_configs::topic_settings;
@@ -13,7 +14,7 @@ use kafka_protocol::messages::create_topics_response::{CreatableTopicConfigs, Cr
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use std::time::Duration;
 
-/// Creates, or only checks, the topics. A topic that is named more than once is refused once.
+/// Creates the topics, or only validates the request. A topic that is named more than once gets a single error.
 pub async fn handle(session: &Session, topics: &Topics, request: CreateTopicsRequest) -> CreateTopicsResponse {
     let timeout = topics::clamp_timeout(request.timeout_ms);
     let wanted = distinct(request.topics, |topic| topic.name.clone());

@@ -1,4 +1,4 @@
-//! DeleteAcls, versions 1 to 3 (KIP-290): the rules that filters find go.
+//! DeleteAcls, versions 1 to 3 (KIP-290): deletes the rules that match the filters.
 
 use super::create_acls::TIMEOUT;
 use crate::access::Session;
@@ -9,7 +9,7 @@ use kafka_protocol::messages::delete_acls_response::{DeleteAclsFilterResult, Del
 use kafka_protocol::messages::{DeleteAclsRequest, DeleteAclsResponse};
 use tokio::time::Instant;
 
-/// Each filter stands for itself. One that also finds rules for partners, which the user may not change, deletes nothing.
+/// Filters are independent. One that also matches partner rules, which the user may not change, deletes nothing.
 pub async fn handle(session: &Session, request: DeleteAclsRequest) -> DeleteAclsResponse {
     let deadline = Instant::now() + TIMEOUT;
     let mut results = Vec::with_capacity(request.filters.len());

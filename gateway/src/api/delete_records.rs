@@ -1,5 +1,5 @@
-//! DeleteRecords, versions 0 to 2 (KIP-107): the log of each partition begins at the offset that is asked for. Only the owner may
-//! shorten a topic.
+//! DeleteRecords, versions 0 to 2 (KIP-107): advances each partition's log start to the requested offset. Only the
+//! topic's owner may do this.
 
 use crate::access::names::NamedTopic;
 use crate::access::{Authorised, Session};
@@ -15,10 +15,10 @@ use tokio::time::Instant;
 use waybill_ledger::organisation::AclOperation;
 use waybill_types::Offset;
 
-/// Stands for the high watermark in the request, and for no offset in the answer.
+/// Means the high watermark in a request, and no offset in a response.
 const NONE: Offset = -1;
 
-/// Shortens all partitions at the same time, and says where each begins then.
+/// Truncates all partitions concurrently, and returns their new log start offsets.
 pub async fn handle(session: &Session, exchange: &Exchange, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
     let deadline = Instant::now() + topics::clamp_timeout(request.timeout_ms);
     let topics = request.topics.into_iter().map(|topic| async move {

@@ -1,5 +1,5 @@
-//! DeleteTopics, versions 1 to 6: by name, from version 6 also by id. Only the owner may delete a topic; from a partner's, to which a
-//! name is bound, this takes the name.
+//! DeleteTopics, versions 1 to 6: by name, and from version 6 also by id. Only the owner may delete a topic. For a
+//! partner's topic, this only removes the name that is bound to it.
 
 use crate::access::Session;
 use crate::api::together::{distinct, together};
@@ -12,7 +12,7 @@ use kafka_protocol::protocol::StrBytes;
 use std::time::Duration;
 use waybill_ledger::organisation::AclOperation;
 
-/// Deletes the topics. A topic that is named more than once is refused once.
+/// Deletes the topics. A topic that is named more than once gets a single error.
 pub async fn handle(session: &Session, topics: &Topics, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
     let timeout = topics::clamp_timeout(request.timeout_ms);
     let by_name = request.topic_names.into_iter().map(|name| DeleteTopicState::default().with_name(Some(name)));

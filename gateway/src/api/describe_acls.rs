@@ -7,7 +7,7 @@ use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeA
 use kafka_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 use waybill_ledger::organisation::{Acl, AclOperation};
 
-/// Lists what passes the filter, by resource.
+/// Lists the ACLs that match the filter, by resource.
 pub fn handle(session: &Session, request: DescribeAclsRequest) -> DescribeAclsResponse {
     let filter = Filter {
         resource: request.resource_type_filter,

@@ -1,5 +1,5 @@
-//! DescribeClientQuotas, versions 0 and 1 (KIP-546): the byte rates of users and clients. `kafka-configs` asks for a user's
-//! together with the user's credentials, and shows neither unless both are answered.
+//! DescribeClientQuotas, versions 0 and 1 (KIP-546): the byte rates of users and clients. `kafka-configs` asks for a
+//! user's quotas and credentials together, and shows neither unless both requests succeed.
 
 use crate::access::Session;
 use crate::broker::Ledgers;
@@ -20,7 +20,7 @@ const MATCH_ANY_NAMED: i8 = 2;
 
 type Refused = (Refusal, &'static str);
 
-/// What Kafka calls a limit.
+/// Kafka's name for a quota key.
 pub(super) fn key_name(key: QuotaKey) -> &'static str {
     match key {
         QuotaKey::ProducerByteRate => "producer_byte_rate",
@@ -28,7 +28,7 @@ pub(super) fn key_name(key: QuotaKey) -> &'static str {
     }
 }
 
-/// Checks the filter as Kafka does, and gives what passes it.
+/// Validates the filter as Kafka does, and returns the matching quotas.
 pub fn handle(
     session: &Session,
     ledgers: &Ledgers,
@@ -48,7 +48,7 @@ pub fn handle(
     }
 }
 
-/// One entry for each whom there are quotas of.
+/// One entry per matching entity that has quotas.
 fn found(quotas: &[(QuotaEntity, QuotaKey, u64)], request: &DescribeClientQuotasRequest) -> Vec<EntryData> {
     let of_each = quotas.chunk_by(|(one, ..), (next, ..)| one == next);
     let found = of_each.filter(|quotas| passes(&quotas[0].0, request));
@@ -71,7 +71,7 @@ fn values(quotas: &[(QuotaEntity, QuotaKey, u64)]) -> Vec<ValueData> {
     quotas.iter().map(value).collect()
 }
 
-/// Whether every component of the filter fits, and, if it is strict, nothing else is there.
+/// Whether the entity matches every component of the filter and, if that is strict, has no others.
 fn passes(entity: &QuotaEntity, request: &DescribeClientQuotasRequest) -> bool {
     let asked = |kind: &str| request.components.iter().find(|component| component.entity_type.as_str() == kind);
     let fits = |(kind, name): (&str, &Option<Option<String>>)| match (asked(kind), name) {
@@ -104,7 +104,7 @@ fn check(components: &[ComponentData]) -> Result<(), Refused> {
         match (component.match_type, &component._match) {
             (MATCH_EXACT, Some(_)) | (MATCH_DEFAULT | MATCH_ANY_NAMED, None) => {}
             (MATCH_EXACT | MATCH_DEFAULT | MATCH_ANY_NAMED, _) => {
-                return invalid("A match string belongs to an exact match, and to no other.");
+                return invalid("A match string is required for an exact match, and not allowed for any other.");
             }
             _ => return invalid("Unknown match type"),
         }

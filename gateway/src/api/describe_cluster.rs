@@ -11,7 +11,7 @@ use kafka_protocol::protocol::StrBytes;
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-/// The first version that says what kind of endpoint it asks.
+/// The first version with an endpoint type in the request.
 const ENDPOINT_TYPE_SINCE: i16 = 1;
 
 /// Names cluster, controller and brokers.

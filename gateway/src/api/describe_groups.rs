@@ -10,7 +10,7 @@ use kafka_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse, Gr
 use kafka_protocol::protocol::StrBytes;
 use waybill_ledger::organisation::AclOperation;
 
-/// Before this version an unknown group was a dead one without an error (KIP-1043).
+/// Before this version an unknown group is reported as dead, without an error (KIP-1043).
 const UNKNOWN_SINCE: i16 = 6;
 /// The first version that can ask for authorised operations (KIP-430).
 const OPERATIONS_SINCE: i16 = 3;

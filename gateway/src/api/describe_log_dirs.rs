@@ -1,6 +1,7 @@
-//! DescribeLogDirs, versions 1 to 4 (KIP-113, KIP-827): how much each partition keeps, and the room on the disk.
+//! DescribeLogDirs, versions 1 to 4 (KIP-113, KIP-827): the size of each partition, and the free disk space.
 //!
-//! Payloads of all partitions are in common files. A partition's size is that of the batches it keeps, as if each were here.
+//! All partitions share payload files. A partition's size is the total of its retained batches, whether or not they are
+//! stored on this node.
 
 use crate::access::Session;
 use crate::broker::Ledgers;
@@ -15,10 +16,10 @@ use waybill_ledger::contract::Topic;
 use waybill_ledger::files::DiskSpace;
 use waybill_ledger::organisation::AclOperation;
 
-/// The first version whose answer has an error of its own.
+/// The first version with a top-level error code.
 const ERROR_SINCE: i16 = 3;
 
-/// Of the partitions asked for, or of all that are here.
+/// Describes the requested partitions, or all on this node.
 pub fn handle(
     session: &Session,
     (ledgers, dir): (&Ledgers, &Path),
@@ -44,7 +45,7 @@ pub fn handle(
     let result = match DiskSpace::of(dir) {
         Ok(room) => result.with_total_bytes(signed(room.total_bytes)).with_usable_bytes(signed(room.usable_bytes)),
         Err(error) => {
-            tracing::error!(dir = %dir.display(), %error, "the room on the disk is not known");
+            tracing::error!(dir = %dir.display(), %error, "cannot determine the free disk space");
             result.with_error_code(Refusal::StoreUnavailable.code())
         }
     };
@@ -53,7 +54,7 @@ pub fn handle(
 
 fn partition(ledgers: &Ledgers, topic: &Arc<Topic>, index: i32) -> Option<DescribeLogDirsPartition> {
     let partition = ledgers.partition(topic, index).ok()?;
-    // A witness has none of its payloads.
+    // A witness stores no payloads.
     let bytes = if ledgers.trades { partition.replica.reader.log_bytes() } else { Ok(0) };
     let bytes = bytes.inspect_err(|error| tracing::error!(%error, "the size of a partition cannot be read")).ok()?;
     Some(DescribeLogDirsPartition::default().with_partition_index(index).with_partition_size(signed(bytes)))

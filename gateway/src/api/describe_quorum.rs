@@ -1,6 +1,7 @@
-//! DescribeQuorum, versions 0 to 2 (KIP-595): the Raft group of the global ledger stands for Kafka's metadata quorum.
+//! DescribeQuorum, versions 0 to 2 (KIP-595): reports the global ledger's Raft group as Kafka's metadata quorum.
 //!
-//! A node knows where its own log ends. For other nodes, which may be partners', the offset is -1 and there is no address.
+//! A node knows where its own log ends. For other nodes, which may be partners', the offset is -1 and there is no
+//! address.
 
 use crate::access::Session;
 use crate::broker::Ledgers;
@@ -9,7 +10,7 @@ use kafka_protocol::messages::describe_quorum_response::{PartitionData, ReplicaS
 use kafka_protocol::messages::{BrokerId, DescribeQuorumRequest, DescribeQuorumResponse};
 use waybill_ledger::organisation::AclOperation;
 
-/// What clients ask for.
+/// The only topic and partition that clients may ask about.
 const METADATA_LOG: (&str, i32) = ("__cluster_metadata", 0);
 
 /// Answers for each partition.

@@ -1,4 +1,4 @@
-//! DescribeTopicPartitions, version 0 (KIP-966): what Metadata says of topics, in pages and in the order of their names.
+//! DescribeTopicPartitions, version 0 (KIP-966): the topic information of Metadata, paginated and sorted by name.
 
 use crate::access::Session;
 use crate::api::{metadata, operations};

@@ -75,7 +75,7 @@ fn described(session: &Session, txn: &Txn) -> Described {
         .with_topics(topics.collect())
 }
 
-/// Lists those that pass all filters. Clients ask every broker, so only the coordinator names any.
+/// Lists the transactional ids that match all filters. Clients ask every broker, so only the coordinator returns any.
 pub async fn list(
     session: &Session,
     groups: &Coordinator,

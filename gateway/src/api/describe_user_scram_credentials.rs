@@ -1,4 +1,5 @@
-//! DescribeUserScramCredentials, version 0 (KIP-554): who can log in with what. Salts and keys stay where they are.
+//! DescribeUserScramCredentials, version 0 (KIP-554): which users have which mechanisms. Salts and keys are never
+//! returned.
 
 use crate::access::Session;
 use crate::broker::Ledgers;
@@ -22,9 +23,9 @@ pub async fn handle(
             .with_error_code(failure.refusal.code())
             .with_error_message(failure.reason.map(Into::into));
     }
-    // After a start the ledger may not be all here yet, and nobody is to look unknown.
+    // After a start the ledger may still be loading, and existing users must not appear unknown.
     if let Err(refusal) = ledgers.organisation_loaded().await {
-        let reason = StrBytes::from_static_str("the organisation's ledger is not here yet");
+        let reason = StrBytes::from_static_str("the organisation's ledger is still loading");
         return DescribeUserScramCredentialsResponse::default()
             .with_error_code(refusal.code())
             .with_error_message(Some(reason));

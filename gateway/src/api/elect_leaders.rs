@@ -12,7 +12,7 @@ use waybill_ledger::organisation::AclOperation;
 
 const PREFERRED: i8 = 0;
 
-/// Answers for each partition. As in Kafka, a request for all is not told of those that need no election.
+/// Responds for each partition. As in Kafka, a request for all partitions omits those that need no election.
 pub async fn handle(session: &Session, ledgers: &Ledgers, request: ElectLeadersRequest) -> ElectLeadersResponse {
     let (serving, registered) = (ledgers.gateways(&session.context.listener), ledgers.organisation().gateways());
     let election = |topic: &str, index| {

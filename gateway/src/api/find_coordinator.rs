@@ -17,13 +17,13 @@ use waybill_types::NodeId;
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 
-/// The first version that asks for several at once, and answers so.
+/// The first version with batched keys in request and response.
 const SEVERAL_SINCE: i16 = 4;
-/// How long an answer waits during an election. After three errors in a row, librdkafka's `send_offsets_to_transaction` asks again only
-/// when one of its connections opens or closes.
+/// How long a request waits during an election. After three errors in a row, librdkafka's `send_offsets_to_transaction`
+/// asks again only when one of its connections opens or closes.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Names that node.
+/// Returns the coordinating node.
 pub async fn handle(
     session: &Session,
     ledgers: &Ledgers,
@@ -82,7 +82,7 @@ pub async fn handle(
         .with_port(found.port)
 }
 
-/// Waits until a node that serves clients coordinates. None if this one stops.
+/// Waits until a node that serves clients is the coordinator. `None` if this node stops.
 async fn elected(
     ledgers: &Ledgers,
     groups: &coordinator::Coordinator,

@@ -1,6 +1,7 @@
 //! The classic group protocol: JoinGroup 0 to 9, SyncGroup 0 to 5, Heartbeat 0 to 4, LeaveGroup 0 to 5.
 //!
-//! What a group does is in [`crate::groups::group`]; here requests become its inputs, and its errors Kafka's codes.
+//! The group logic is in [`crate::groups::group`]. This module turns requests into its inputs, and its errors into
+//! Kafka's codes.
 
 use crate::access::Session;
 use crate::api::random_id;
@@ -24,7 +25,7 @@ use kafka_protocol::protocol::StrBytes;
 use tokio::sync::watch;
 use waybill_ledger::organisation::AclOperation;
 
-/// Handles the requests of the group protocol; they wait for other members, but not for a node that stops.
+/// Handles a group request. It may wait for other members, but is cut short when the node stops.
 pub async fn handle(
     session: &Session,
     groups: &Coordinator,
@@ -39,8 +40,8 @@ pub async fn handle(
             Request::Heartbeat(request) => context.answer(api, &heartbeat(session, groups, request).await),
             Request::LeaveGroup(request) => context.answer(api, &leave(session, groups, request).await),
             other => {
-                // The table of versions lets nothing else through.
-                tracing::error!(api = ?other.api(), "an API is advertised and not handled");
+                // Unreachable: the version table admits no other API.
+                tracing::error!(api = ?other.api(), "an API is advertised but has no handler");
                 context.answer(api, &HeartbeatResponse::default().with_error_code(Refusal::UnsupportedVersion.code()))
             }
         }
@@ -56,7 +57,7 @@ pub(super) fn code(error: GroupError) -> i16 {
     Refusal::from(error).code()
 }
 
-/// What is kept of a request for long is copied out of its frame, which may be far larger.
+/// Copies long-lived data out of the request's frame, which may be far larger.
 fn own(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }
@@ -92,7 +93,7 @@ async fn join(session: &Session, groups: &Coordinator, request: JoinGroupRequest
             .with_error_code(code)
             .with_generation_id(-1)
             .with_member_id(member_id)
-            // Null from version 7 on, which no version before can say.
+            // Null from version 7 on. Earlier versions cannot encode null.
             .with_protocol_name((context.version < 7).then(StrBytes::default))
     };
     let group = match session.group(&request.group_id, AclOperation::Read) {
@@ -105,7 +106,7 @@ async fn join(session: &Session, groups: &Coordinator, request: JoinGroupRequest
             .with_protocol_type(Some(text(joined.protocol_type)))
             .with_protocol_name(Some(text(joined.protocol)))
             .with_leader(text(joined.leader))
-            // Never encodable before version 9; a group offers it only to members that can skip.
+            // Not encodable before version 9. The group sets it only for members that support it.
             .with_skip_assignment(joined.skip_assignment && context.version >= 9)
             .with_member_id(text(joined.member_id))
             .with_members(
@@ -168,7 +169,7 @@ async fn heartbeat(session: &Session, groups: &Coordinator, request: HeartbeatRe
     let code = match groups.heartbeat(&group, heartbeat).await {
         Ok(Ok(())) => 0,
         Ok(Err(error)) => code(error),
-        // As in Kafka: nobody's session ends while groups are being loaded.
+        // As in Kafka, heartbeats succeed while groups are loading, so that no session ends.
         Err(Refusal::CoordinatorLoading) => 0,
         Err(refusal) => refusal.code(),
     };

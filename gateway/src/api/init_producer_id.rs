@@ -10,7 +10,7 @@ use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, Pr
 use std::sync::Arc;
 use waybill_ledger::organisation::{AclOperation, ProducerEpoch};
 
-/// Hands out an id. As in Kafka, an idempotent producer that names the id and epoch it had gets a new one all the same.
+/// Allocates an id. As in Kafka, an idempotent producer gets a new one even if it sends its previous id and epoch.
 pub async fn handle(
     session: &Session,
     ids: &ProducerIds,
@@ -20,7 +20,7 @@ pub async fn handle(
     let response = InitProducerIdResponse::default();
     let code = match init(session, ids, txns, &request).await {
         Ok(ProducerEpoch { id, epoch }) => return response.with_producer_id(ProducerId(id)).with_producer_epoch(epoch),
-        // Such a producer can look for another coordinator.
+        // A transactional producer can look for another coordinator.
         Err(refusal @ Refusal::CoordinatorUnavailable) if request.transactional_id.is_some() => refusal.code(),
         Err(refusal) => refusal.code_for(Api::InitProducerId, session.context.version),
     };

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use waybill_ledger::organisation::AclOperation;
 
 const BROKER_LOGGER: i8 = 8;
-/// All that version 0 asks for.
+/// The only resource type of version 0.
 const CLIENT_METRICS: i8 = 16;
 
 /// Lists the resources of the types asked for; no type means all.

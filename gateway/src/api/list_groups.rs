@@ -7,7 +7,7 @@ use kafka_protocol::messages::{GroupId, ListGroupsRequest, ListGroupsResponse};
 use kafka_protocol::protocol::StrBytes;
 use waybill_ledger::organisation::ResourceKind;
 
-/// Lists the groups; an empty filter lets all through.
+/// Lists the groups. An empty filter matches all.
 pub async fn handle(session: &Session, groups: &Coordinator, request: &ListGroupsRequest) -> ListGroupsResponse {
     let passes = |filter: &[StrBytes], value: &str| {
         filter.is_empty() || filter.iter().any(|wanted| wanted.eq_ignore_ascii_case(value))
@@ -16,7 +16,7 @@ pub async fn handle(session: &Session, groups: &Coordinator, request: &ListGroup
         Ok(groups) => groups,
         Err(refusal) => return ListGroupsResponse::default().with_error_code(refusal.code()),
     };
-    // Who may describe the cluster sees all, others those that they may describe.
+    // A client that may describe the cluster sees all groups. Others see those that they may describe.
     let sees_all = session.may_see(ResourceKind::Cluster, CLUSTER);
     let listed = groups
         .into_iter()

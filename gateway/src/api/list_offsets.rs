@@ -1,5 +1,6 @@
-//! ListOffsets, versions 1 to 8: the first offset (-2), the next (-1), that of the largest timestamp (-3), or the first
-//! *record* at or after a time. The ledger knows each batch's largest timestamp; inside the batch the records are read.
+//! ListOffsets, versions 1 to 8: the earliest offset (-2), the latest (-1), that of the largest timestamp (-3), or the
+//! first *record* at or after a time. The ledger finds the batch by its largest timestamp, and the batch's records are
+//! then read.
 
 use crate::access::Session;
 use crate::access::names::NamedTopic;
@@ -28,13 +29,13 @@ use waybill_types::access::PartnerOperation;
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
-/// The first offset that is on this node's disk: for us the earliest.
+/// Kafka's earliest local offset, which for us equals the earliest.
 const EARLIEST_LOCAL: i64 = -4;
 
-/// How long the payloads of one request may take in which timestamps are looked for.
+/// How long one request waits for the payloads in which it searches for timestamps.
 const PAYLOAD_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The first version whose answer has a leader epoch; before it `kafka-protocol` refuses to encode one.
+/// The first version whose response has a leader epoch. `kafka-protocol` refuses to encode one earlier.
 const LEADER_EPOCH_SINCE: i16 = 4;
 
 /// Answers for each partition.
@@ -78,7 +79,7 @@ pub async fn handle(
     ListOffsetsResponse::default().with_topics(answers)
 }
 
-/// There is nothing in it: it begins and ends at 0.
+/// An awaited topic is empty, so it begins and ends at 0.
 fn of_awaited(topic: &NamedTopic, wanted: &ListOffsetsPartition) -> Result<(i64, i64, i32), Refusal> {
     match wanted.timestamp {
         _ if !topic.has(wanted.partition_index) => Err(Refusal::UnknownTopicOrPartition),
@@ -122,12 +123,12 @@ async fn find(
     let (reader, ledgers) = (&partition.replica.reader, &exchange.ledgers);
     let epoch = partition.leader_epoch();
     let config = partition.config()?;
-    // Who may only write learns of the log's ends, but nothing of what is in it.
+    // A client with only write access may see where the log starts and ends, but nothing about its content.
     let of_content = !matches!(wanted.timestamp, LATEST | EARLIEST | EARLIEST_LOCAL);
     if of_content && !partition.topic.allows(&ledgers.org, PartnerOperation::Read, ledgers.now_ms()) {
         return Err(Refusal::TopicDenied);
     }
-    // The owner allows it, and the partition will a moment later.
+    // The owner's rule allows it, but the partition has not applied that yet.
     if !may_read(&config, &ledgers.org) && (of_content || !may_write(&config, &ledgers.org)) {
         return Err(Refusal::NotLeader);
     }
@@ -160,7 +161,7 @@ async fn find(
     Ok(found.map_or((-1, -1, -1), |(offset, timestamp)| (offset, timestamp, epoch)))
 }
 
-/// Negative timestamps have a meaning each, and came one after the other.
+/// Negative timestamps are special values, each introduced in a particular version.
 fn is_known(timestamp: i64, version: i16) -> bool {
     match timestamp {
         0.. | LATEST | EARLIEST => true,
@@ -170,7 +171,8 @@ fn is_known(timestamp: i64, version: i16) -> bool {
     }
 }
 
-/// The offset and timestamp of the first record at or after the time, from the batch at `next` on: that one may have lost its records.
+/// The offset and timestamp of the first record at or after the time. Searches from the batch at `next` onwards, since
+/// that batch may have lost its records.
 async fn locate_from(
     exchange: &Exchange,
     partition: &Partition,
@@ -191,7 +193,7 @@ async fn locate_from(
     }
 }
 
-/// The same within one batch; none if such records were removed from it.
+/// Like `locate_from`, within one batch. `None` if the matching records were removed.
 async fn locate(
     exchange: &Exchange,
     partition: &Partition,
@@ -215,7 +217,7 @@ async fn locate(
             Some((entry.base_offset + i64::from(offset_delta), timestamp_ms))
         }
         Ok(None) if !entry.former().is_empty() || erasures.await_rewrite(entry) => None,
-        // The header claims a later time than any record has: the batch's end is the closest truth.
+        // The header claims a later time than any record has, so the batch's end is the best answer.
         Ok(None) => Some((entry.last_offset(), entry.max_timestamp_ms())),
         Err(error) => {
             tracing::warn!(ledger = %entry.ledger, offset = entry.base_offset, %error, "records cannot be read");

@@ -1,4 +1,5 @@
-//! ListPartitionReassignments, version 0 (KIP-455): the partitions whose owner wants them elsewhere than they are.
+//! ListPartitionReassignments, version 0 (KIP-455): the partitions whose target replicas differ from their current
+//! ones.
 
 use crate::access::Session;
 use crate::broker::Ledgers;
@@ -12,7 +13,7 @@ use kafka_protocol::messages::{
 use waybill_ledger::organisation::AclOperation;
 use waybill_types::NodeId;
 
-/// Of the partitions asked for, or of all.
+/// Lists the requested partitions, or all.
 pub fn handle(
     session: &Session,
     ledgers: &Ledgers,

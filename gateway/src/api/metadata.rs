@@ -1,7 +1,8 @@
-//! Metadata, versions 0 to 13: the organisation's own gateways, and topics with one of them as leader (decision 9).
+//! Metadata, versions 0 to 13. Any gateway can submit to any partition, so the brokers and leaders that a client sees
+//! are all gateways of its own organisation.
 //!
-//! A topic that does not exist shows as an empty one when the client and the node's settings allow topics to be created by use: clients
-//! ask in the same way before they read and before they write. The first Produce creates it.
+//! If both the client and the node allow automatic creation, an unknown topic appears as an empty one. It is not
+//! created yet, because consumers and producers send the same request. The first Produce creates it.
 
 use crate::access::names::NamedTopic;
 use crate::access::{Authorised, Session};
@@ -109,7 +110,7 @@ pub(super) async fn named(
         Err(Failure { refusal: Refusal::UnknownTopicOrPartition, .. }) if may_create => {
             session.new_topic(NewTopic::named(name))?;
             topics.ensure(name, CREATE_TIMEOUT).await.map_err(|failure| match failure.refusal {
-                // The name stands for a partner's topic that is not there now.
+                // The name is bound to a partner's topic that is not available now.
                 Refusal::TopicExists => Refusal::UnknownTopicOrPartition.into(),
                 _ => failure,
             })?;
@@ -137,8 +138,8 @@ pub(super) fn described(
     let topic = &named.topic;
     let partitions = (0..topic.partitions.len()).map(|index| {
         let started = ledgers.partition(topic, index as i32);
-        // A gateway that does not serve yet says so itself, with NOT_LEADER_OR_FOLLOWER, after which every client asks again;
-        // rskafka keeps an answer without a leader until it gives up.
+        // Always name a leader: rskafka caches a leaderless response until it gives up. A gateway that is not serving
+        // yet returns NOT_LEADER_OR_FOLLOWER, which every client retries.
         let ledger = LedgerId::new(topic.id, index as u32);
         let leader = ledgers.leader(ledger, gateways);
         let mut replicas = topics::replicas(ledgers, topic, index);

@@ -1,4 +1,4 @@
-//! The Kafka APIs: one file each, named after the API. Each says which versions it serves and what is particular to them.
+//! The Kafka APIs, one file each. Each file states the versions that it serves and their peculiarities.
 
 mod alter_client_quotas;
 mod alter_configs;
@@ -70,24 +70,24 @@ use kafka_protocol::protocol::{Encodable, StrBytes};
 use ring::rand::SystemRandom;
 use uuid::Uuid;
 
-/// What is known of a request besides its body.
+/// A request's header and connection details.
 #[derive(Clone, Debug)]
 pub struct Context {
-    /// The version in which it was asked and is answered.
+    /// The API version of request and response.
     pub version: i16,
-    /// Ties the answer to the question.
+    /// Ties the response to the request.
     pub correlation_id: i32,
-    /// What the client calls itself.
+    /// The client's self-chosen id.
     pub client_id: StrBytes,
-    /// Where the client is.
+    /// The client's address.
     pub address: SocketAddr,
-    /// Where it asks, which decides what addresses it is told.
+    /// The listener that it connected to, which determines the addresses that are advertised to it.
     pub listener: Arc<Listener>,
-    /// Who it is.
+    /// The authenticated user.
     pub principal: Principal,
-    /// How long the client is to be quiet after this request.
+    /// How long the client is throttled after this request.
     pub throttle_time: Duration,
-    /// That of its connection.
+    /// The connection's fetch session.
     pub fetch_session: fetch::FetchSession,
     /// The client library of its connection.
     pub software: brokers::Software,
@@ -109,30 +109,30 @@ impl Context {
         }
     }
 
-    /// Encodes the answer.
+    /// Encodes the response.
     pub fn answer<T: Encodable>(&self, api: Api, body: &T) -> Result<Response, EncodeError> {
         Response::encode(api, self.version, self.correlation_id, body)
     }
 }
 
-/// For members of groups.
+/// A random id for a group member.
 fn random_id() -> Result<Uuid, Refusal> {
     let random = ring::rand::generate(&SystemRandom::new()).map_err(|_| Refusal::Internal)?;
     Ok(Uuid::from_bytes(random.expose()))
 }
 
-/// An answer on its way.
+/// A pending response.
 pub type Answer = Pin<Box<dyn Future<Output = Result<Response, ConnectionError>> + Send>>;
 
-/// A request that has been taken.
+/// A request that has been accepted for processing.
 pub enum Begun {
-    /// Its batches have their place; the answer comes when they are on the ledger. None for acks=0.
+    /// Its batches are queued. The response comes once they are on the ledger, or is `None` for acks=0.
     Produce(Pin<Box<dyn Future<Output = Result<Option<Response>, ConnectionError>> + Send>>),
-    /// Handled when it is called, and cut short when the node stops.
+    /// Runs when called, and is cut short when the node stops.
     Other(Box<dyn FnOnce(watch::Receiver<bool>) -> Answer + Send>),
 }
 
-/// Takes a request. Only Produce does anything before its turn to be answered.
+/// Accepts a request. Only Produce starts work before its turn to respond.
 pub async fn begin(broker: &Arc<Broker>, context: Context, request: Request) -> Begun {
     let session = Session::new(broker.topics.clone(), context);
     session.count(None, Signal::Requests, 1);
@@ -148,7 +148,7 @@ pub async fn begin(broker: &Arc<Broker>, context: Context, request: Request) -> 
     Begun::Other(Box::new(move |stop| Box::pin(async move { handle(&broker, &session, request, stop).await })))
 }
 
-/// Gives each API the parts of the node that it needs.
+/// Dispatches a request, passing each API the parts of the node that it needs.
 async fn handle(
     broker: &Broker,
     session: &Session,
@@ -158,7 +158,7 @@ async fn handle(
     let Broker { dir, settings, ledgers, topics, exchange, groups, txns, commits, quotas, producer_ids, .. } = broker;
     let (context, api) = (&session.context, request.api());
     let response = match request {
-        // Where a client logs in, these are answered before they come here.
+        // On listeners with SASL, these are handled before they get here.
         Request::SaslHandshake(_) => context.answer(api, &sasl_handshake::out_of_place()),
         Request::SaslAuthenticate(_) => context.answer(api, &sasl_authenticate::out_of_place()),
         Request::DescribeUserScramCredentials(request) => {

@@ -1,6 +1,7 @@
-//! OffsetDelete, version 0 (KIP-496): a group forgets its positions in some partitions.
+//! OffsetDelete, version 0 (KIP-496): deletes a group's committed offsets for some partitions.
 //!
-//! A consumer group with members forgets only topics that none of them subscribes to; any other has to be empty.
+//! A consumer group with members can delete only offsets of topics that none of them subscribes to. Any other kind of
+//! group must be empty.
 
 use crate::access::{Authorised, Session};
 use crate::error::Refusal;
@@ -11,7 +12,7 @@ use kafka_protocol::messages::{GroupId, OffsetDeleteRequest, OffsetDeleteRespons
 use waybill_ledger::organisation::{AclOperation, Answer, Command, DeleteOffsets};
 use waybill_types::TopicId;
 
-/// Deletes the positions together.
+/// Deletes the offsets in one command.
 pub async fn handle(session: &Session, groups: &Coordinator, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
     let group = match session.group(&request.group_id, AclOperation::Delete) {
         Ok(group) => group,
@@ -70,7 +71,7 @@ async fn delete(
     match groups.write(&Command::DeleteOffsets(delete)).await? {
         Answer::OffsetsDeleted(_) => Ok(()),
         other => {
-            tracing::error!(group = group.as_str(), answer = ?other, "the organisation's ledger deletes no offsets");
+            tracing::error!(group = group.as_str(), answer = ?other, "the organisation's ledger did not delete the offsets");
             Err(Refusal::CoordinatorUnavailable)
         }
     }

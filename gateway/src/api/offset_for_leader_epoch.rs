@@ -1,7 +1,7 @@
-//! OffsetForLeaderEpoch, versions 2 to 4 (KIP-320): where an epoch ends, by which a consumer notices a log that was cut.
+//! OffsetForLeaderEpoch, versions 2 to 4 (KIP-320): where an epoch ends. Consumers use it to detect log truncation.
 //!
-//! What PBFT has ordered is never cut. The epochs are those of the partition's replicas: the first begins at the first
-//! offset, each ends where the next begins, and the last ends at the high watermark.
+//! A log ordered by PBFT is never truncated. Leader epochs are the epochs of the partition's replica set: the first
+//! begins at the first offset, each ends where the next begins, and the last ends at the high watermark.
 
 use crate::access::Session;
 use crate::broker::Partition;
@@ -59,8 +59,8 @@ fn end_of_epoch(
     Ok(match wanted.leader_epoch.cmp(&partition.leader_epoch()) {
         _ if wanted.leader_epoch < 0 => UNDEFINED,
         Ordering::Less => (wanted.leader_epoch, end_of_earlier(reader, wanted.leader_epoch as u32)?),
-        // It has not ended. Clients take its end for what is left of it, and would give up what another of our nodes has
-        // shown them and this one does not know yet.
+        // This node may be behind another of ours that the client has read from. Reporting our log end would look like
+        // truncation, so report no end.
         Ordering::Equal if exchange.ledgers.consensus.organisation_size() > 1 && exchange.may_trail(partition) => {
             (wanted.leader_epoch, i64::MAX)
         }
@@ -69,7 +69,7 @@ fn end_of_epoch(
     })
 }
 
-/// Where an epoch that is over has ended. What is older than the first epoch ended where that began.
+/// The end offset of a past epoch. An epoch before the first one ends where that began.
 fn end_of_earlier(reader: &Reader, epoch: Epoch) -> Result<i64, Refusal> {
     let Some(last) = reader.terms().last_of(epoch) else { return Ok(reader.log_start_offset()) };
     let header = reader.header(last).map_err(|error| {

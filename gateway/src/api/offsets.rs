@@ -1,5 +1,5 @@
-//! OffsetCommit 2 to 9 and OffsetFetch 1 to 9: stored in the organisation's own ledger, answered when its nodes have it.
-//! What was passed then goes on the partitions' ledgers as `Commit`, batched ([`crate::groups::commits`]).
+//! OffsetCommit 2 to 9 and OffsetFetch 1 to 9. Offsets are stored on the organisation's own ledger before the response
+//! is sent. They then go to the partitions' ledgers as batched `Commit` transactions ([`crate::groups::commits`]).
 
 use crate::access::Session;
 use crate::api::groups::code;
@@ -25,7 +25,7 @@ use waybill_ledger::organisation::{
 };
 use waybill_types::{LedgerId, TopicId};
 
-/// Where an entry of the request stands in the command, or why it is not in it.
+/// A request entry's index in the ledger command, or why it was left out.
 type Placed = (i32, Result<usize, Refusal>);
 
 /// Stores a group's positions.
@@ -69,7 +69,7 @@ pub async fn commit(
         Err(refusal) => return refused(refusal.code()),
     };
     for (entry, outcome) in entries.iter().zip(&outcomes) {
-        // A negative offset forgets the position: nothing was passed.
+        // A negative offset clears the position, and is no evidence of consumption.
         if *outcome == OffsetOutcome::Committed && entry.committed.offset >= 0 {
             commits.passed(&request.group_id, entry.topic, entry.partition, entry.committed.offset);
         }
@@ -125,7 +125,7 @@ async fn store(groups: &Coordinator, command: CommitOffsets) -> Result<Vec<Offse
     match groups.write(&Command::CommitOffsets(command)).await? {
         Answer::OffsetsCommitted(outcomes) => Ok(outcomes),
         other => {
-            tracing::error!(group, answer = ?other, "the organisation's ledger refuses offsets");
+            tracing::error!(group, answer = ?other, "the organisation's ledger refused the offsets");
             Err(Refusal::CoordinatorUnavailable)
         }
     }
@@ -136,19 +136,19 @@ fn refusal_of(outcome: &OffsetOutcome) -> Result<(), Refusal> {
         OffsetOutcome::Committed => Ok(()),
         OffsetOutcome::MetadataTooLarge => Err(Refusal::OffsetMetadataTooLarge),
         other => {
-            tracing::warn!(?other, "an offset was not taken");
+            tracing::warn!(?other, "an offset was not stored");
             Err(Refusal::InvalidRequest)
         }
     }
 }
 
-/// One partition's stored position, as both forms of the answer need it.
+/// One partition's stored position, as needed by both forms of the response.
 struct Position {
     index: i32,
     offset: i64,
     leader_epoch: i32,
     metadata: StrBytes,
-    /// Why the client is not told.
+    /// Why the position is withheld.
     refusal: Option<Refusal>,
 }
 
@@ -158,9 +158,10 @@ impl Position {
     }
 }
 
-/// Reads a group's positions. What was never committed is offset -1 without an error, also for an unknown group.
+/// Reads a group's positions. A partition without a commit has offset -1 and no error, even if the group is unknown.
 ///
-/// After a start that would be a lie until all is here, and consumers would begin anew: they are told to ask again.
+/// While the ledger is loading after a start, -1 could be wrong and make consumers start over, so they get a retriable
+/// error instead.
 pub async fn fetch(
     session: &Session,
     ledgers: &Ledgers,
@@ -180,7 +181,7 @@ pub async fn fetch(
     }
 }
 
-/// The error stands where the version has room for it: with each partition, with the whole, with each group.
+/// Puts the error where the version expects it: per partition, at the top level, or per group.
 fn failed(version: i16, request: OffsetFetchRequest, code: i16) -> OffsetFetchResponse {
     let response = OffsetFetchResponse::default();
     if version >= 8 {
@@ -278,7 +279,8 @@ fn positions(
     if let Some(wanted) = wanted {
         let read = |(name, indexes): (TopicName, Vec<i32>)| {
             let topic = session.topic(&name, AclOperation::Describe);
-            // A group that was told of no position would begin anew, and lose its place when it is let in again.
+            // Report a denial as an error. Told that it has no position, the group would start over when access
+            // returns.
             let refusal =
                 topic.as_ref().err().map(|failure| failure.refusal).filter(|refusal| *refusal == Refusal::TopicDenied);
             let positions = indexes.into_iter().map(|index| match &topic {

@@ -1,4 +1,4 @@
-//! What a client may do, as the bit fields of KIP-430.
+//! A client's authorised operations, as the bit fields of KIP-430.
 
 use crate::access::names::NamedTopic;
 use crate::access::{Authorised, CLUSTER, Session};
@@ -14,7 +14,7 @@ pub(super) fn on_group(session: &Session, group: &GroupId) -> i32 {
     session.operations(ResourceKind::Group, group, &[Read, Delete, Describe])
 }
 
-/// On the organisation's cluster. Where a node has no connector nothing is written, and no topics are created.
+/// On the organisation's cluster. A node without a connector allows no writes and no topic creation.
 pub(super) fn on_cluster(session: &Session) -> i32 {
     use AclOperation::{Alter, AlterConfigs, ClusterAction, Create, Describe, DescribeConfigs, IdempotentWrite};
     let trades = session.trades();
@@ -22,13 +22,13 @@ pub(super) fn on_cluster(session: &Session) -> i32 {
     session.operations(ResourceKind::Cluster, CLUSTER, if trades { &all } else { &all[..5] })
 }
 
-/// On a topic that the client sees: what its user may do, as far as the owner lets the organisation.
+/// On a visible topic: what the user may do, limited by what the owner allows the organisation.
 pub(super) fn on_topic(session: &Session, topic: &Authorised<NamedTopic>) -> i32 {
     use AclOperation::{Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write};
     let allowed =
         [Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs].into_iter().filter(|operation| {
             let trades = session.trades() || !matches!(operation, Read | Write);
-            // To delete a partner's topic takes only its name here.
+            // Deleting a partner's topic only unbinds its name, which does not count.
             let deletes = *operation != Delete || !topic.is_bound();
             trades && deletes && session.topic(&topic.name, *operation).is_ok()
         });

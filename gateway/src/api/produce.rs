@@ -1,12 +1,13 @@
 //! Produce, versions 3 to 13; 0 to 2 are advertised for librdkafka's sake and refused per partition.
 //!
-//! Every partition of a request stands for itself: one that is refused does not touch the others. The answer waits
-//! until each accepted batch is executed by our own replica, whatever `acks` says, except 0: that gets no answer, and a
-//! failure closes the connection.
+//! Partitions are independent: refusing one does not affect the others. For any `acks` but 0, the response waits until
+//! our own replica has executed each accepted batch. With `acks=0` there is no response, and a failure closes the
+//! connection.
 //!
-//! Each batch is decompressed once, as in Kafka, to see that its records can be read: consumers would stop at it. Topics may demand
-//! something of each record: a compacted one a key, and others a timestamp within bounds. A batch with a record that breaks such a rule
-//! is refused whole, and the records are named. Old clients may leave it to the broker to find a batch's latest timestamp.
+//! As in Kafka, each batch is decompressed once to check that its records are readable, since consumers would get stuck
+//! on it otherwise. Topics may add rules for records: compacted ones require a key, and timestamps may have bounds. If
+//! a record breaks a rule, the whole batch is refused and the response names the record. Old clients may leave it to
+//! the broker to find a batch's latest timestamp.
 
 use crate::access::names::NamedTopic;
 use crate::access::{Authorised, Session};
@@ -48,18 +49,18 @@ use waybill_types::{Height, LedgerId, Outcome, Rejection};
 
 /// The first version in which batches may be compressed with zstd (KIP-110).
 const ZSTD_SINCE: i16 = 7;
-/// The first version whose answer names records and reasons (KIP-467).
+/// The first version whose response names invalid records and reasons (KIP-467).
 const RECORD_ERRORS_SINCE: i16 = 8;
-/// The first version whose partitions join the producer's transaction by being written to (KIP-890).
+/// The first version in which writing to a partition adds it to the producer's transaction (KIP-890).
 const JOINS_TXN_SINCE: i16 = 12;
 
-/// A client that gives no sensible time-out gets this one.
+/// Bounds on the client's time-out.
 const TIMEOUT_MIN: Duration = Duration::from_millis(100);
 const TIMEOUT_MAX: Duration = Duration::from_secs(120);
 
 type Answer = Pin<Box<dyn Future<Output = Result<Option<Response>, ConnectionError>> + Send>>;
 
-/// A batch that was taken, with what its acknowledgement says besides the offset.
+/// An accepted batch, and what its acknowledgement needs besides the offset.
 struct Taken {
     publication: Publication,
     partition: Partition,
@@ -74,7 +75,7 @@ struct Waiting {
     deadline: Instant,
 }
 
-/// Gives each batch its place in its partition's queue. Waits for room in the node's memory, and until the records are checked.
+/// Queues each batch for its partition. Waits for memory, and for the records to be checked.
 pub async fn begin(
     session: Session,
     topics: &Topics,
@@ -147,7 +148,7 @@ impl RequestTxn<'_> {
     }
 }
 
-/// Why a batch is not taken, for the client's program, for people, and for the records that are to blame.
+/// Why a batch is refused: the error code, a readable message, and the offending records.
 struct Refused {
     refusal: Refusal,
     reason: Option<String>,
@@ -177,7 +178,7 @@ impl Refused {
         Refused { refusal, reason: Some(reason.into()), faults: Vec::new() }
     }
 
-    /// As Kafka does: a time out of bounds outweighs a missing key.
+    /// As in Kafka, an invalid timestamp takes precedence over a missing key.
     fn for_records(faults: Vec<Fault>) -> Self {
         let late = faults.iter().any(|fault| matches!(fault.kind, FaultKind::Timestamp(_)));
         let refusal = if late { Refusal::InvalidTimestamp } else { Refusal::InvalidRecord };
@@ -195,7 +196,7 @@ pub(super) async fn writable(
     id: Uuid,
 ) -> Result<Authorised<NamedTopic>, Failure> {
     let topic = session.topic_by_name_or_id(name, id, AclOperation::Write)?;
-    // What is written next goes where this goes, whatever partners share meanwhile.
+    // Bind the name, so that later writes go to the same topic whatever partners share meanwhile.
     topics.bind_names(std::iter::once(&*topic)).await;
     session.created(topic, AclOperation::Write).await
 }
@@ -222,9 +223,9 @@ async fn take(
         let reason = "this node's replica of the partition has stopped: its log says why";
         return Err(Refused::because(Refusal::StoreUnavailable, reason));
     }
-    // The owner allows it, and the partition will a moment later.
+    // The owner's rule allows it, but the partition has not applied that yet.
     if !may_write(&config, org) {
-        return Err(Refused::because(Refusal::NotLeader, "the partition does not know yet that this is allowed"));
+        return Err(Refused::because(Refusal::NotLeader, "the partition has not applied this permission yet"));
     }
     if holds::pauses(&partition.topic, &config, org, PartnerOperation::Write) {
         let reason = format!("{} has placed a hold on {org}'s writes: see `waybill hold`", config.owner);
@@ -269,7 +270,7 @@ async fn take(
     Ok(Taken { publication, partition, after })
 }
 
-/// Checks that consumers will be able to read the records, as Kafka does, and what the topic demands of each.
+/// Checks, as Kafka does, that the records are readable and meet the topic's rules.
 async fn check_records(
     now_ms: i64,
     partition: &Partition,
@@ -281,13 +282,13 @@ async fn check_records(
     match records::with_records(canonical, move |batch| rules.faults(batch)).await? {
         Ok(faults) if faults.is_empty() => Ok(()),
         Ok(faults) => Err(Refused::for_records(faults)),
-        // Consumers may spend more on a batch than a gateway does on everybody's.
+        // The batch exceeds our decompression limits, but consumers may still be able to read it.
         Err(error) if error.is_beyond_limit() && !needed => Ok(()),
         Err(error) => Err(Refused::because(Refusal::InvalidRecord, error.to_string())),
     }
 }
 
-/// Finds the latest timestamp where the client has left that to the broker: ListOffsets looks for the batch by it.
+/// Finds the latest timestamp if the client left that to the broker. ListOffsets needs it to find the batch.
 async fn dated(canonical: Canonical) -> Result<Canonical, Refused> {
     if canonical.header().has_max_timestamp() {
         return Ok(canonical);
@@ -300,6 +301,7 @@ async fn dated(canonical: Canonical) -> Result<Canonical, Refused> {
 
 type Answers = Vec<(TopicProduceResponse, Vec<(i32, Result<Taken, Refused>)>)>;
 
+/// Waits for every batch's outcome and builds the response, or `None` for acks=0.
 async fn finish(
     context: Context,
     acks: i16,
@@ -332,6 +334,7 @@ async fn finish(
     Ok(Some(context.answer(Api::Produce, &body)?))
 }
 
+/// Waits for one batch's outcome, and turns it into its partition's response.
 async fn acknowledged(version: i16, index: i32, taken: Taken, waiting: &Waiting) -> PartitionProduceResponse {
     let Taken { publication, partition, after } = taken;
     let (node, ledger) = (&waiting.node, partition.replica.ledger);
@@ -364,6 +367,7 @@ async fn acknowledged(version: i16, index: i32, taken: Taken, waiting: &Waiting)
             refused(version, index, Refused::because(Refusal::NotLeader, "the partition has just moved"))
         }
         Err(refusal) if executed.outcome == Outcome::Rejected(Rejection::ContractDenied) => {
+            // The outcome has no text, so look up the contract's reason.
             let reason = Box::pin(contracts::denial(&partition.replica, after, commitment)).await;
             refused(version, index, Refused::because(refusal, reason))
         }

@@ -1,5 +1,5 @@
-//! SaslAuthenticate, versions 0 to 2 (KIP-152, KIP-368): one token of the mechanism, and the answer to it. Sessions do
-//! not expire, which a lifetime of 0 says.
+//! SaslAuthenticate, versions 0 to 2 (KIP-152, KIP-368): one token of the mechanism, and the reply. Sessions do not
+//! expire, so the reported lifetime is 0.
 
 use crate::error::Refusal;
 use crate::security::sasl::{AuthenticationError, Step};
@@ -17,7 +17,7 @@ pub fn answer(outcome: &Result<Step, AuthenticationError>) -> SaslAuthenticateRe
     }
 }
 
-/// The answer where nobody logs in.
+/// The response when no login is in progress.
 pub fn out_of_place() -> SaslAuthenticateResponse {
     let reason = "SaslAuthenticate request received after successful authentication";
     refused(Refusal::IllegalSaslState, reason.into())

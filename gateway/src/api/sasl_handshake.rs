@@ -1,5 +1,5 @@
-//! SaslHandshake, versions 0 and 1 (KIP-43, KIP-152): the client chooses a mechanism. After version 0 its tokens come
-//! bare, after version 1 in SaslAuthenticate.
+//! SaslHandshake, versions 0 and 1 (KIP-43, KIP-152): the client chooses a mechanism. After version 0 its tokens are
+//! sent raw, and after version 1 in SaslAuthenticate requests.
 
 use crate::error::Refusal;
 use crate::security::Mechanism;
@@ -7,14 +7,14 @@ use crate::security::sasl::AuthenticationError;
 use kafka_protocol::messages::SaslHandshakeResponse;
 use kafka_protocol::protocol::StrBytes;
 
-/// Says whether the mechanism was taken, and which there are.
+/// Reports whether the mechanism is accepted, and lists the supported ones.
 pub fn answer(outcome: Result<(), AuthenticationError>) -> SaslHandshakeResponse {
     let mechanisms = Mechanism::ALL.map(|mechanism| StrBytes::from_static_str(mechanism.name()));
     let code = outcome.map_or_else(|error| Refusal::from(error).code(), |()| 0);
     SaslHandshakeResponse::default().with_error_code(code).with_mechanisms(mechanisms.to_vec())
 }
 
-/// The answer where nobody logs in.
+/// The response when no login is in progress.
 pub fn out_of_place() -> SaslHandshakeResponse {
     SaslHandshakeResponse::default().with_error_code(Refusal::IllegalSaslState.code())
 }

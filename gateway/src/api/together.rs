@@ -1,10 +1,11 @@
-//! Requests about many topics. Their changes are made together, so that they share blocks of the system ledger.
+//! Helpers for requests about many topics. Their changes run concurrently, so that they share blocks of the system
+//! ledger.
 
 use futures_util::stream::{self, StreamExt};
 use std::collections::HashMap;
 use std::hash::Hash;
 
-/// Changes of one request that are under way at a time.
+/// The most changes of one request that run concurrently.
 const AT_ONCE: usize = 1024;
 
 /// Runs the changes concurrently. They start, and their results come, in the order given.
@@ -12,7 +13,7 @@ pub(super) async fn together<T, F: Future>(wanted: Vec<T>, change: impl Fn(T) ->
     stream::iter(wanted).map(change).buffered(AT_ONCE).collect().await
 }
 
-/// The first item with each key, and whether there are more with it.
+/// The first item with each key, and whether that key has duplicates.
 pub(super) fn distinct<T, K: Hash + Eq>(items: Vec<T>, key: impl Fn(&T) -> K) -> Vec<(T, bool)> {
     let mut counts: HashMap<K, usize> = HashMap::new();
     items.iter().for_each(|item| *counts.entry(key(item)).or_default() += 1);

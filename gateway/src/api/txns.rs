@@ -1,4 +1,5 @@
-//! What a transactional producer asks: AddPartitionsToTxn 0 to 3, AddOffsetsToTxn 0 to 4, TxnOffsetCommit 0 to 5, EndTxn 0 to 5.
+//! The requests of a transactional producer: AddPartitionsToTxn 0 to 3, AddOffsetsToTxn 0 to 4, TxnOffsetCommit 0 to 5,
+//! EndTxn 0 to 5.
 //!
 //! A producer of protocol 2 (KIP-890) leaves out the first two, and gets a new epoch for each transaction.
 
@@ -49,7 +50,7 @@ pub async fn add_partitions(
             Ok(_) => produce::writable(session, topics, &topic.name, Uuid::nil()).await.map_err(Refusal::from),
             Err(refusal) => Err(*refusal),
         };
-        // The topic is being created. After this code every client asks again.
+        // The topic is being created. Use a code that every client retries.
         let known = known.as_ref().map_err(|refusal| {
             if refusal.retriability() == Retriability::Retriable { Refusal::CoordinatorLoading } else { *refusal }
         });

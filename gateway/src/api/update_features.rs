@@ -1,4 +1,5 @@
-//! UpdateFeatures, versions 0 to 2 (KIP-584). Features come with the release: asking for their levels succeeds, and for others fails.
+//! UpdateFeatures, versions 0 to 2 (KIP-584). Feature levels are fixed by the release: a request for the current level
+//! succeeds, and any other fails.
 
 use crate::access::Session;
 use crate::api::versions::FEATURES;
@@ -7,10 +8,10 @@ use kafka_protocol::messages::update_features_response::UpdatableFeatureResult;
 use kafka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use waybill_ledger::organisation::AclOperation;
 
-/// The last version that answers for each feature.
+/// The last version with a result per feature.
 const RESULTS_UNTIL: i16 = 1;
 
-/// Takes all updates, or none.
+/// Accepts all updates, or none.
 pub fn handle(session: &Session, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
     let response = UpdateFeaturesResponse::default().with_error_message(None);
     if let Err(Failure { refusal, reason }) = check(session, &request) {

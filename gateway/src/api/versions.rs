@@ -1,4 +1,5 @@
-//! ApiVersions, versions 0 to 4 (KIP-511): what is in the table of [`crate::wire::versions`], and features (KIP-584).
+//! ApiVersions, versions 0 to 4 (KIP-511): the table in [`crate::wire::versions`], and the supported features
+//! (KIP-584).
 //!
 //! A version above 4 is answered in version 0 with error 35 and the list, so that the client can choose again. The
 //! response header is always version 0.
@@ -34,7 +35,7 @@ pub fn handle(_: &ApiVersionsRequest) -> ApiVersionsResponse {
         .with_finalized_features(FEATURES.map(finalized).into())
 }
 
-/// The answer to a version that is not known here.
+/// The response to an unsupported version.
 pub fn unsupported(context: &Context) -> Result<Response, EncodeError> {
     let body = handle(&ApiVersionsRequest::default()).with_error_code(ResponseError::UnsupportedVersion.code());
     Response::encode(Api::ApiVersions, 0, context.correlation_id, &body)

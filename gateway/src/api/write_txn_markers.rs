@@ -1,5 +1,6 @@
-//! WriteTxnMarkers, version 1, for `kafka-transactions abort` (KIP-664): aborts one of our own transactions that the coordinator does not
-//! know, as after the loss of the organisation's ledger. Any other marker could break a transaction in two, and is refused.
+//! WriteTxnMarkers, version 1, for `kafka-transactions abort` (KIP-664): aborts one of our own transactions that the
+//! coordinator does not know, as after the loss of the organisation's ledger. Any other marker could break a
+//! transaction's atomicity, and is refused.
 
 use crate::access::Session;
 use crate::error::Refusal;

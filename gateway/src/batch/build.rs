@@ -7,7 +7,7 @@ use super::compress;
 use super::header::{CHECKED_FROM, Codec, HEADER_BYTES, Header, LENGTH_END};
 use super::records::put_varlong;
 
-/// Makes compressed bytes of plain ones.
+/// A compression function.
 pub type Compress = fn(&[u8]) -> Vec<u8>;
 
 /// Collects records and writes them as one version 2 batch.
@@ -67,7 +67,7 @@ impl Builder {
         self
     }
 
-    /// Replaces the records' bytes by what `compress` makes of them.
+    /// Compresses the records with `compress`.
     #[must_use]
     pub fn compress(mut self, codec: Codec, compress: impl FnOnce(&[u8]) -> Vec<u8>) -> Self {
         self.header.attributes |= codec.id();
@@ -113,7 +113,7 @@ fn snappy_java(plain: &[u8]) -> Vec<u8> {
     compress::snappy_java(plain).expect("compresses")
 }
 
-/// Every codec with what compresses for it; Snappy has two framings.
+/// Every codec with its compression function. Snappy appears twice, once per framing.
 pub fn every_codec() -> [(Codec, Compress); 6] {
     [
         (Codec::None, <[u8]>::to_vec),

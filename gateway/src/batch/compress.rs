@@ -36,7 +36,7 @@ pub(super) fn zstd(plain: &[u8]) -> Vec<u8> {
     ruzstd::encoding::compress_to_vec(plain, ruzstd::encoding::CompressionLevel::Fastest)
 }
 
-/// In the framing of snappy-java: a magic, two version numbers, then blocks behind their lengths.
+/// Uses snappy-java's framing: a magic, two version numbers, then length-prefixed blocks.
 pub(super) fn snappy_java(plain: &[u8]) -> io::Result<Vec<u8>> {
     let mut framed = SNAPPY_JAVA_MAGIC.to_vec();
     framed.extend([0, 0, 0, 1, 0, 0, 0, 1]);

@@ -1,21 +1,21 @@
-//! The latest timestamp of a batch, where its header does not have it.
+//! Finds a batch's latest timestamp when its header lacks it.
 //!
-//! The ledger finds batches by their latest timestamp. Kafka's brokers read every record for it (`LogValidator`); here the
-//! header is believed, and the batch stays closed. Some old clients leave the field at -1, though, for a broker to fill in:
-//! only their records are read. The batch itself stays as it came, for no consumer uses the field.
+//! The ledger finds batches by their latest timestamp. Kafka's brokers compute it from the records (`LogValidator`),
+//! while we trust the header. Some old clients leave the field at -1 for the broker to fill in, and only their records
+//! are read. The batch's bytes are not changed, since no consumer uses the field.
 
 use super::records::{Records, RecordsError};
 use super::{Canonical, Header};
 
 impl Header {
-    /// Whether the latest timestamp can be one: it is not before the first record's.
+    /// Whether the header's latest timestamp is plausible: set, and not before the first record's.
     pub const fn has_max_timestamp(&self) -> bool {
         self.max_timestamp_ms >= 0 && self.max_timestamp_ms >= self.base_timestamp_ms
     }
 }
 
 impl Canonical {
-    /// The batch with this as the latest timestamp among its [`Facts`](super::Facts). Its bytes stay the same.
+    /// Sets the latest timestamp in the batch's [`Facts`](super::Facts). Its bytes stay the same.
     #[must_use]
     pub fn dated(mut self, max_timestamp_ms: i64) -> Self {
         self.facts.max_timestamp_ms = max_timestamp_ms;

@@ -1,7 +1,7 @@
 //! The four codecs as bounded streams.
 //!
-//! What a compressed batch claims about itself (the window of a zstd frame, the length of a snappy block) is checked
-//! before memory is taken for it; [`Limited`] ends a stream that unfolds too far.
+//! Sizes that a compressed batch declares (a zstd frame's window, a snappy block's length) are checked before any
+//! allocation. [`Limited`] ends a stream that expands too far.
 
 use ruzstd::decoding::{FrameDecoder, StreamingDecoder};
 use std::io::{self, Read};
@@ -11,18 +11,17 @@ use super::records::DECOMPRESSED_BYTES_LIMIT;
 use crate::wire::frame::ReadError;
 use crate::wire::frame::reader::Reader;
 
-/// What snappy-java writes in front of its blocks; eight bytes of version numbers follow.
+/// The magic that snappy-java writes before its blocks. Eight bytes of version numbers follow.
 pub(super) const SNAPPY_JAVA_MAGIC: &[u8] = b"\x82SNAPPY\0";
 const SNAPPY_JAVA_HEADER_BYTES: usize = 16;
 
-/// The largest part of its output that a zstd frame may refer back to. Up to level 19 that is at most 8 MiB, or all of
-/// a small batch.
+/// The largest accepted zstd window. Up to level 19 the encoder uses at most 8 MiB, or the whole of a small batch.
 const ZSTD_WINDOW_BYTES_LIMIT: u64 = 32 * 1024 * 1024;
 
 /// What each zstd frame begins with.
 const ZSTD_MAGIC: [u8; 4] = 0xFD2F_B528_u32.to_le_bytes();
 
-/// No snappy block unfolds further: its densest element makes 64 bytes out of 3.
+/// No snappy block expands more than this: its densest element makes 64 bytes out of 3.
 const SNAPPY_RATIO_MAX: u64 = 22;
 
 /// The decompressed bytes.
@@ -36,7 +35,7 @@ pub(super) fn reader<'a>(codec: Codec, compressed: &'a [u8]) -> io::Result<Box<d
     })
 }
 
-/// A stream that is an error beyond its limit, where `Read::take` would look like its end.
+/// A reader that fails beyond its limit. With `Read::take` that would look like the end of the stream.
 pub(super) struct Limited<R> {
     inner: R,
     bytes_left: u64,
@@ -56,13 +55,13 @@ impl<R: Read> Read for Limited<R> {
     }
 }
 
-/// It takes more memory or time than any one batch gets.
+/// A batch needs more memory or time than we allow for one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(super) enum BeyondLimit {
-    /// The decompressed records.
+    /// The decompressed records are too large.
     #[error("decompresses beyond the limit of {DECOMPRESSED_BYTES_LIMIT} bytes")]
     Bytes,
-    /// What the decoder of a zstd frame has to remember.
+    /// A zstd frame's window is too large.
     #[error("zstd window of {0} bytes")]
     Window(u64),
 }
@@ -116,7 +115,7 @@ impl Read for SnappyBlocks<'_> {
     }
 }
 
-/// One frame after the other: what is flushed now and then may come as several.
+/// Reads consecutive zstd frames. A producer that flushes periodically may write several.
 struct ZstdFrames<'a>(ZstdFrame<'a>);
 
 type ZstdFrame<'a> = StreamingDecoder<&'a [u8], FrameDecoder>;
@@ -141,7 +140,7 @@ impl Read for ZstdFrames<'_> {
     }
 }
 
-/// The decoder keeps as much of its output in memory as the frame's window: up to a limit.
+/// Limits the frame's window, because the decoder keeps that much output in memory.
 fn check_zstd_window(frame: &[u8]) -> io::Result<()> {
     if !frame.starts_with(&ZSTD_MAGIC) {
         return Err(io::Error::other("not a zstd frame"));

@@ -21,7 +21,8 @@ pub fn inspect<E: From<RecordsError>>(
     walk(batch, |index, _, record| visit(index, record))
 }
 
-/// The batch with each record as `edit` leaves it. Offsets, timestamps, codec and producer stay; without a change, so does every byte.
+/// Applies `edit` to each record. Offsets, timestamps, codec and producer are preserved. If nothing changes, so is
+/// every byte.
 pub fn edited<E: From<RecordsError>>(
     batch: &Canonical,
     mut edit: impl FnMut(usize, &mut Record) -> Result<(), E>,

@@ -21,7 +21,7 @@ const CONTROL_BIT: i16 = 1 << 5;
 /// How a batch's records are compressed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Codec {
-    /// Not at all.
+    /// Uncompressed.
     None,
     /// RFC 1952.
     Gzip,
@@ -38,11 +38,11 @@ pub enum Codec {
 pub struct Header {
     /// The offset of the first record. Not covered by the checksum.
     pub base_offset: i64,
-    /// The number of bytes behind this field.
+    /// The number of bytes after this field.
     pub batch_length: i32,
     /// The partition's leader epoch when the batch was appended. Not covered by the checksum.
     pub leader_epoch: i32,
-    /// CRC-32C of everything behind it.
+    /// CRC-32C of everything after this field.
     pub crc: u32,
     /// Codec, kind of timestamp, transactional, control.
     pub attributes: i16,
@@ -65,7 +65,7 @@ pub struct Header {
 impl Header {
     /// Reads the header of a batch of the only format served, version 2.
     ///
-    /// The older formats have their version at the same place, so that they can be told apart.
+    /// Older formats have their version at the same position, so they can be recognised.
     pub fn read(bytes: &[u8]) -> Result<Self, BatchError> {
         let magic = bytes.get(MAGIC_AT).copied().ok_or(BatchError::Truncated)?.cast_signed();
         if magic != MAGIC {
@@ -114,7 +114,7 @@ impl Header {
         bytes
     }
 
-    /// The codec, or the number that stands in its place.
+    /// The codec, or an error with the unknown codec number.
     pub fn codec(&self) -> Result<Codec, BatchError> {
         match self.attributes & CODEC_MASK {
             0 => Ok(Codec::None),
@@ -160,7 +160,7 @@ impl Codec {
     }
 }
 
-/// `N` bytes at a constant place, which is always inside.
+/// `N` bytes at a constant offset, which is always within the header.
 fn part<const N: usize>(bytes: &[u8; HEADER_BYTES], at: usize) -> [u8; N] {
     let mut field = [0; N];
     field.copy_from_slice(&bytes[at..at + N]);

@@ -1,16 +1,20 @@
-//! Record batches: checked, made canonical and stamped. They travel as the producer has compressed them.
+//! Record batches: validated, made canonical and stamped with offsets. They stay compressed as the producer sent them.
 //!
-//! A batch is opaque to everyone but producer and consumer, except for the 61 bytes of its header. [`produced`] turns
-//! what a producer sent into a [`Canonical`] batch: checksum right, rules of Kafka kept, base offset and leader epoch
-//! zeroed. Kafka's checksum covers neither of these, so the bytes that are hashed, stored and pulled are the same
-//! whatever offset the ledger gives them, and [`Canonical::stamp`] restores a valid batch by changing 12 bytes.
+//! Apart from its 61-byte header, a batch is opaque to everyone but producer and consumer. [`produced`] turns what a
+//! producer sent into a [`Canonical`] batch: its checksum is verified, Kafka's rules are checked, and its base offset
+//! and leader epoch are zeroed. Kafka's checksum covers neither field, so the bytes that are hashed, stored and pulled
+//! do not depend on the offset that the ledger assigns. [`Canonical::stamp`] restores a valid batch by changing 12
+//! bytes.
 //!
-//! The header is held apart from the records, which stay a slice of the frame, the file or the pull that brought
-//! them: hashing, storing and sending take [`Canonical::chunks`] and [`Stamped::chunks`] as they are.
+//! The header is kept separate from the records, which remain a slice of the frame, file or pull that they came from.
+//! Hashing, storing and sending use [`Canonical::chunks`] and [`Stamped::chunks`] without copying.
 //!
-//! Records are read in these places only, all bounded: [`first_at_or_after`], for ListOffsets by timestamp,
-//! [`RecordRules`], to see that they can be read and are what the topic demands, [`max_timestamp_ms`], for
-//! clients that leave this field of the header to the broker, [`without`], for compaction, and [`inspect`] and [`edited`], for contracts.
+//! Records are read only in these places, all with bounds:
+//! - [`first_at_or_after`], for ListOffsets by timestamp;
+//! - [`RecordRules`], to check that they are readable and meet the topic's rules;
+//! - [`max_timestamp_ms`], for clients that leave this header field to the broker;
+//! - [`without`], for compaction;
+//! - [`inspect`] and [`edited`], for contracts.
 
 pub mod build;
 mod compress;
@@ -39,10 +43,10 @@ pub use search::{Found, first_at_or_after};
 pub use stamp::Stamped;
 pub use thin::{WholeRecord, WholeRecords, empty, taken_out, without};
 
-/// The least that a record takes: length, attributes, two deltas, key and value lengths, number of headers.
+/// The minimum size of a record: length, attributes, two deltas, key and value lengths, number of headers.
 const RECORD_BYTES_MIN: usize = 7;
 
-/// Why bytes are not a batch that can be taken.
+/// Why bytes are not an acceptable batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum BatchError {
     /// No batch at all.
@@ -57,29 +61,29 @@ pub enum BatchError {
     /// The batch length is too small for a header.
     #[error("record batch of length {0}")]
     Length(i32),
-    /// The message formats 0 and 1, from before Kafka 0.11, or none that exists.
-    #[error("record batch of format {0}, only format 2 is taken")]
+    /// Message format 0 or 1, from before Kafka 0.11, or an unknown one.
+    #[error("record batch of format {0}, only format 2 is supported")]
     Magic(i8),
     /// The bytes were changed after the producer made the batch.
     #[error("record batch with checksum {stated:08x}, computed {computed:08x}")]
     Checksum {
-        /// What the header says.
+        /// The checksum in the header.
         stated: u32,
-        /// What the bytes give.
+        /// The checksum of the bytes.
         computed: u32,
     },
     /// A codec that does not exist.
     #[error("unknown codec {0}")]
     Codec(i16),
-    /// The number of records is not positive, or not what offsets or size allow.
+    /// The record count is not positive, or does not fit the offsets or the size.
     #[error("record batch of {count} records up to offset delta {last_offset_delta}")]
     Count {
-        /// What the header counts.
+        /// The record count in the header.
         count: i32,
-        /// What its offsets say.
+        /// The last offset delta in the header.
         last_offset_delta: i32,
     },
-    /// Control batches are the broker's to write.
+    /// Only brokers may write control batches.
     #[error("control batch from a client")]
     Control,
     /// A transactional batch without a producer id, or a producer id without a sequence number.
@@ -90,7 +94,7 @@ pub enum BatchError {
         /// The first sequence number.
         sequence: i32,
     },
-    /// Only brokers may say that timestamps are theirs.
+    /// Only brokers may set the timestamp type to LogAppendTime.
     #[error("timestamp type LogAppendTime from a client")]
     TimestampType,
 }
@@ -116,7 +120,7 @@ pub struct Facts {
     pub size_bytes: u32,
 }
 
-/// Which producer sent a batch, and as which one in its sequence (KIP-98).
+/// The producer of a batch, and the batch's place in that producer's sequence (KIP-98).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Producer {
     /// The id from InitProducerId.
@@ -160,7 +164,7 @@ pub fn split(mut run: Bytes) -> impl Iterator<Item = Result<Canonical, BatchErro
 }
 
 impl Canonical {
-    /// Takes bytes from a store or another organisation for exactly one batch.
+    /// Parses bytes from a store or another organisation as exactly one batch.
     ///
     /// The caller has verified them against their commitment; here only their form is checked, not the checksum.
     pub fn from_stored(bytes: Bytes) -> Result<Self, BatchError> {
@@ -179,7 +183,7 @@ impl Canonical {
         Self::of(header, records)
     }
 
-    /// What is to be known of it.
+    /// The batch's metadata.
     pub fn facts(&self) -> &Facts {
         &self.facts
     }
@@ -206,7 +210,7 @@ impl Canonical {
         bytes.freeze()
     }
 
-    /// The batch as a consumer is to see it, at its place in the partition.
+    /// The batch as a consumer sees it, with its offset in the partition.
     pub fn stamp(&self, base_offset: i64, leader_epoch: i32) -> Stamped {
         Stamped::new(&Header { base_offset, leader_epoch, ..self.header }, self.records.clone())
     }
@@ -217,7 +221,7 @@ impl Canonical {
         Stamped::with_log_append_time(&header, time_ms, self.records.clone())
     }
 
-    /// Whether the bytes are those the producer made.
+    /// Verifies the producer's checksum.
     pub fn check_crc(&self) -> Result<(), BatchError> {
         let computed = crc32c_append(crc32c(&self.encoded[CHECKED_FROM..]), &self.records);
         if computed == self.header.crc {
@@ -238,11 +242,11 @@ impl Canonical {
         self.header.record_count == 0
     }
 
-    /// What a broker may write and a client may not.
+    /// Rejects what only a broker may write.
     fn check_client_rules(&self) -> Result<(), BatchError> {
         let Header { producer_id: id, base_sequence: sequence, record_count: count, last_offset_delta, .. } =
             self.header;
-        // Records that a producer numbered have no gaps.
+        // A producer's records have consecutive offsets.
         if count < 1 || last_offset_delta != count - 1 {
             return Err(BatchError::Count { count, last_offset_delta });
         }

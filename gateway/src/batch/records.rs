@@ -1,4 +1,4 @@
-//! The records of a batch, one after the other, as a bounded stream: for what the header alone does not tell.
+//! Streams a batch's records, within bounds, for checks that need more than the header.
 
 use std::io::{self, Read};
 
@@ -12,18 +12,18 @@ use super::{BatchError, Canonical};
 /// The most that is decompressed of one batch: as much as the largest request can hold without compression.
 pub const DECOMPRESSED_BYTES_LIMIT: u64 = 128 * 1024 * 1024;
 
-/// What is read of a record. Its key, value and headers are stepped over.
+/// The parsed part of a record. Its key, value and headers are skipped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Record {
     /// Its offset less the batch's base offset.
     pub(super) offset_delta: i32,
     /// As the producer gave it, in milliseconds since 1970.
     pub(super) timestamp_ms: i64,
-    /// Whether it has a key, be it an empty one.
+    /// Whether it has a key, even an empty one.
     pub(super) has_key: bool,
 }
 
-/// Why records could not be read. The producer made them so: the checksum has been checked before.
+/// Why records could not be read. The checksum was verified earlier, so the fault is the producer's.
 #[derive(Debug, Error)]
 pub enum RecordsError {
     /// The codec does not exist.
@@ -40,7 +40,7 @@ pub enum RecordsError {
 }
 
 impl RecordsError {
-    /// Whether nothing is known to be wrong but that it takes too much to find out.
+    /// Whether reading only hit one of our limits, and found nothing malformed.
     pub fn is_beyond_limit(&self) -> bool {
         match self {
             RecordsError::Batch(_) => false,
@@ -60,7 +60,7 @@ pub(super) struct Records<'a> {
 }
 
 enum Source<'a> {
-    /// Records that are not compressed are stepped over without being read.
+    /// Uncompressed records, which can be skipped without reading them.
     Plain(&'a [u8]),
     Compressed(Limited<Box<dyn Read + 'a>>),
 }
@@ -78,7 +78,7 @@ impl<'a> Records<'a> {
         Ok(Self { from, codec, base_timestamp_ms: header.base_timestamp_ms, left: header.record_count })
     }
 
-    /// Whether nothing follows behind the last record.
+    /// Checks that nothing follows the last record.
     pub(super) fn check_end(mut self) -> Result<(), RecordsError> {
         let behind = match &mut self.from {
             Source::Plain(rest) => Ok(rest.len()),
@@ -86,7 +86,7 @@ impl<'a> Records<'a> {
         };
         match behind {
             Ok(0) => Ok(()),
-            Ok(_) => Err(self.unreadable(io::Error::other("bytes behind the last record"))),
+            Ok(_) => Err(self.unreadable(io::Error::other("bytes after the last record"))),
             Err(reason) => Err(self.unreadable(reason)),
         }
     }
@@ -135,7 +135,7 @@ fn read_length(from: &mut impl Read) -> io::Result<u64> {
     u64::try_from(length).map_err(|_| io::Error::other(format!("record of {length} bytes")))
 }
 
-/// Reads a record from behind its length up to its key.
+/// Reads the fields between a record's length and its key.
 fn read_head(record: &mut impl Read, base_timestamp_ms: i64) -> io::Result<Record> {
     let mut attributes = [0];
     record.read_exact(&mut attributes)?;

@@ -1,4 +1,4 @@
-//! What a topic may demand of every single record, beyond what the header tells (Kafka's `LogValidator`).
+//! A topic's rules for individual records, which the header alone cannot answer (Kafka's `LogValidator`).
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -12,12 +12,12 @@ pub const FAULTS_NAMED_MAX: usize = 1_000;
 /// Kafka's "this record has no timestamp".
 const NO_TIMESTAMP: i64 = -1;
 
-/// What holds for every record of a topic.
+/// The rules for every record of a topic.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RecordRules {
-    /// Each has a key: compaction keeps the last record of each.
+    /// Whether each record needs a key, as compaction requires.
     pub keyed: bool,
-    /// Between which times they lie, in milliseconds since 1970.
+    /// The allowed timestamps, in milliseconds since 1970.
     pub timestamps_ms: Option<RangeInclusive<i64>>,
 }
 
@@ -33,7 +33,7 @@ pub enum FaultKind {
 /// A record that breaks a rule.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Fault {
-    /// Which one of the batch.
+    /// Its index in the batch.
     pub index: i32,
     /// What is wrong.
     pub kind: FaultKind,
@@ -42,7 +42,7 @@ pub struct Fault {
 impl fmt::Display for FaultKind {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            FaultKind::NoKey => out.write_str("a compacted topic takes no record without a key"),
+            FaultKind::NoKey => out.write_str("a compacted topic requires every record to have a key"),
             FaultKind::Timestamp(time_ms) => {
                 write!(out, "timestamp {time_ms} is outside the topic's message.timestamp bounds")
             }
@@ -51,10 +51,10 @@ impl fmt::Display for FaultKind {
 }
 
 impl RecordRules {
-    /// Whether the batch's records must be looked at: what its header says may be enough.
+    /// Whether the records must be read. The header may be enough.
     pub fn need_records(&self, header: &Header) -> bool {
         let late = |times: &RangeInclusive<i64>| {
-            // Only a lower bound needs every record; the latest time stands in the header, if the client has put it there.
+            // Only a lower bound needs every record. The latest time is in the header, if the client set it.
             *times.start() > i64::MIN || header.max_timestamp_ms > *times.end() || !header.has_max_timestamp()
         };
         self.keyed || self.timestamps_ms.as_ref().is_some_and(late)
@@ -178,7 +178,7 @@ mod tests {
             (keyed().compress(Codec::Gzip, bomb), "limit"),
             (keyed().compress(Codec::Gzip, <[u8]>::to_vec), "gzip"),
             (keyed().compress(Codec::None, cut), "end"),
-            (keyed().compress(Codec::None, longer), "behind"),
+            (keyed().compress(Codec::None, longer), "after the last record"),
         ] {
             let error = KEYED.faults(&produced(batch.build()).expect("well formed")).expect_err("unreadable");
             assert!(error.to_string().contains(said), "{said}: {error}");

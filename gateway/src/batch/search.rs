@@ -28,7 +28,7 @@ pub fn first_at_or_after(batch: &Canonical, timestamp_ms: i64) -> Result<Option<
     for record in Records::of(batch)? {
         let Record { offset_delta, timestamp_ms: time_ms, .. } = record?;
         if time_ms >= timestamp_ms {
-            // Whoever made the batch may have lied: it has no other offsets than these.
+            // The producer may have lied, so clamp the offset to the batch.
             let offset_delta = offset_delta.min(header.last_offset_delta).max(0);
             return Ok(Some(Found { offset_delta, timestamp_ms: time_ms }));
         }

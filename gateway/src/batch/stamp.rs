@@ -1,4 +1,4 @@
-//! A batch on its way to a consumer: the canonical bytes under the offset that the ledger gave them.
+//! A batch ready for a consumer: the canonical bytes with the offset that the ledger assigned.
 
 use bytes::{Bytes, BytesMut};
 use crc32c::{crc32c, crc32c_combine};
@@ -20,7 +20,8 @@ impl Stamped {
         Self { header: header.write(), records }
     }
 
-    /// What is left of a batch whose records are gone: consumers pass its offsets. Kafka's log cleaner leaves the same.
+    /// An empty batch in place of removed records, so that consumers advance past their offsets. Kafka's log cleaner
+    /// does the same.
     pub fn without_records(base_offset: i64, last_offset_delta: i32, max_timestamp_ms: i64, leader_epoch: i32) -> Self {
         let mut header = Header {
             base_offset,
@@ -58,8 +59,8 @@ impl Stamped {
 
     /// A batch whose timestamps are the broker's: `message.timestamp.type=LogAppendTime`.
     ///
-    /// Consumers then take the header's maximum for every record's timestamp. The records are not read: the checksum is
-    /// moved from the old header to the new one (CRCs are linear), so a batch that was damaged stays recognisably so.
+    /// Consumers then use the header's maximum as every record's timestamp. The records are not read: the new checksum
+    /// is derived from the old one (CRCs are linear), so a damaged batch still fails its check.
     pub(super) fn with_log_append_time(old: &Header, time_ms: i64, records: Bytes) -> Self {
         let mut new = *old;
         new.set_log_append_time(time_ms);

@@ -1,5 +1,4 @@
-//! Batches from a producer to a consumer: what is taken, what is refused and why, and that stamping changes what it
-//! should and nothing else.
+//! Tests which batches are accepted or refused, and that stamping changes only what it should.
 
 use super::build::Builder;
 use super::*;
@@ -15,7 +14,7 @@ fn three() -> Builder {
         .fold(Builder::new(1_000), |builder, (value, time)| builder.record(time, Some(b"key"), Some(value)))
 }
 
-/// The bytes as a foreign consumer sees them: it checks the CRC itself.
+/// Decodes with an independent implementation, which checks the CRC itself.
 fn read_by_reference(bytes: Bytes) -> Vec<kafka_protocol::records::Record> {
     RecordBatchDecoder::decode(&mut bytes.clone()).expect("a batch").records
 }

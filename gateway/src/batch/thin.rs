@@ -18,7 +18,7 @@ use super::{BatchError, Canonical};
 pub struct WholeRecord {
     /// Its offset less the batch's base offset.
     pub offset_delta: i32,
-    /// Whether it has a value. One without deletes its key.
+    /// Whether it has a value. A record without one is a tombstone.
     pub has_value: bool,
     /// What follows its length.
     pub(super) bytes: Vec<u8>,
@@ -100,7 +100,7 @@ impl Iterator for WholeRecords<'_> {
     }
 }
 
-/// The batch without those records; none if it has none of them.
+/// The batch without the selected records. `None` if no record is selected.
 pub fn without(
     batch: &Canonical,
     mut goes: impl FnMut(&WholeRecord) -> bool,
@@ -125,7 +125,7 @@ pub fn without(
     Ok(Some(sealed(Header { record_count: count, ..*old }, records)?))
 }
 
-/// A batch without records, in the place of one that consumers pass.
+/// A batch without records, to stand in for one that consumers skip.
 pub fn empty() -> Result<Canonical, BatchError> {
     Canonical::from_stored(Builder::new(0).header(|header| header.last_offset_delta = 0).build())
 }
@@ -138,7 +138,7 @@ pub(super) fn sealed(mut header: Header, records: Bytes) -> Result<Canonical, Ba
     Canonical::of(header, records)
 }
 
-/// The records that an older payload of a batch has and a newer one has not; none if the newer one differs in anything else.
+/// The records that were removed between two payloads of a batch. `None` if the payloads differ in any other way.
 pub fn taken_out(older: &Canonical, newer: &Canonical) -> Result<Option<Vec<WholeRecord>>, RecordsError> {
     let alike = |header: &Header| Header { batch_length: 0, crc: 0, record_count: 0, ..*header };
     if alike(older.header()) != alike(newer.header()) || newer.check_crc().is_err() {
@@ -154,7 +154,7 @@ pub fn taken_out(older: &Canonical, newer: &Canonical) -> Result<Option<Vec<Whol
             gone.push(record);
         }
     }
-    // Some clients read on to the end of a batch, whatever its header counts.
+    // Some clients read to the end of a batch, whatever the record count in its header.
     let has_more = next.is_some() || !left.is_at_end();
     Ok((!has_more).then_some(gone))
 }

@@ -1,4 +1,4 @@
-//! The disk of a node's data: how much room it has, told before it is full.
+//! Monitors the free space on a node's data disk, and warns before it is full.
 
 use crate::server::stopped;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use waybill_ledger::files::DiskSpace;
 
 const LOOK_EVERY: Duration = Duration::from_secs(10);
-/// With less than this part of the disk left, the log warns.
+/// Warn when less than this fraction of the disk is free.
 const LOW: f64 = 0.1;
 
 /// Keeps the metrics of the disk current, and warns when it fills, until the node stops.
@@ -25,7 +25,7 @@ pub async fn watch(dir: PathBuf, mut stop: watch::Receiver<bool>) {
                 }
                 was_low = is_low;
             }
-            Err(error) => tracing::warn!(dir = %dir.display(), %error, "the room on the disk is not known"),
+            Err(error) => tracing::warn!(dir = %dir.display(), %error, "cannot determine the free disk space"),
         }
         tokio::select! {
             () = tokio::time::sleep(LOOK_EVERY) => {}
@@ -35,6 +35,6 @@ pub async fn watch(dir: PathBuf, mut stop: watch::Receiver<bool>) {
 }
 
 fn warn(dir: &Path, usable_bytes: u64) {
-    tracing::warn!(dir = %dir.display(), usable_bytes, "the disk is nearly full: give it room, or have topics keep less \
+    tracing::warn!(dir = %dir.display(), usable_bytes, "the disk is nearly full: add space, or have topics keep less \
         (retention.ms, retention.bytes)");
 }

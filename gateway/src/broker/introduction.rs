@@ -1,5 +1,4 @@
-//! A node introduces itself to its organisation's other nodes: where clients reach it, and the key that hides their groups'
-//! names.
+//! Registers a node with its organisation's other nodes: its client addresses, and the key that hides group names.
 
 use crate::security::{Address, Listener};
 use crate::server::stopped;
@@ -14,8 +13,8 @@ use waybill_types::{Codec, NodeId};
 const TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Registers the node, and offers its key for the names of groups: the first that any node has offered is the organisation's. False if
-/// the node stops before its organisation's ledger answers.
+/// Registers the node, and offers its key for group names. The first key offered by any node becomes the
+/// organisation's. Returns false if the node stops before the organisation's ledger responds.
 pub async fn introduce(
     node: &Node,
     id: NodeId,
@@ -39,12 +38,12 @@ pub async fn introduce(
     }
 }
 
-/// From now on the organisation's nodes hide the names of groups with this key.
+/// Replaces the key with which the organisation's nodes hide group names.
 pub async fn replace_group_key(node: &Node, key: Bytes) {
     order(node, Command::ReplaceSecret(key)).await;
 }
 
-/// Tries until the organisation's ledger answers: alone, a node of several cannot write to it.
+/// Retries until the organisation's ledger responds, which needs a majority of its nodes.
 async fn order(node: &Node, command: Command) -> Answer {
     loop {
         let answered = node.write_organisation(command.to_bytes(), TIMEOUT).await;
@@ -56,7 +55,7 @@ async fn order(node: &Node, command: Command) -> Answer {
     }
 }
 
-/// This gateway and those of the others that are wanted, as a client of this listener reaches them, in the order of their ids.
+/// This gateway and the wanted others, with their addresses for a client of this listener, sorted by id.
 pub fn gateways(
     node: &Node,
     me: NodeId,

@@ -1,4 +1,4 @@
-//! What a node knows from its ledgers, and how it has something ordered on them.
+//! A node's access to its ledgers: reading their state, and submitting changes.
 
 use super::introduction;
 use crate::error::{Failure, Refusal};
@@ -16,7 +16,7 @@ use waybill_types::transaction::{Config, SystemChange};
 use waybill_types::{Codec, LedgerId, NodeId, OrgId, Outcome, Transaction};
 
 const ORGANISATION_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a question waits, after a start, for what the organisation has stored.
+/// How long a request waits, after a start, for the organisation's ledger to load.
 const LOADING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The network's ledgers and the organisation's own, as one node keeps them.
@@ -26,7 +26,7 @@ pub struct Ledgers {
     pub org: OrgId,
     /// The node, and its Kafka broker id.
     pub node: NodeId,
-    /// Whether the node keeps payloads, or knows a connector that does. Otherwise it only witnesses.
+    /// Whether the node stores payloads, or uses a connector that does. Otherwise it is only a witness.
     pub trades: bool,
     /// Replicas, Raft groups, and links to other nodes.
     pub consensus: Node,
@@ -42,12 +42,13 @@ pub struct Partition {
 }
 
 impl Partition {
-    /// Kafka's leader epoch: the partition's epoch, not the view (decision 9).
+    /// Kafka's leader epoch. It is the partition's epoch and not the PBFT view, since a view change does not change a
+    /// client's leader.
     pub fn leader_epoch(&self) -> i32 {
         self.replica.membership().epoch as i32
     }
 
-    /// Checks the epoch that a client believes in (KIP-320); -1 is "none".
+    /// Checks the client's leader epoch (KIP-320). -1 means none.
     pub fn check_leader_epoch(&self, claimed: i32) -> Result<(), Refusal> {
         match claimed.cmp(&self.leader_epoch()) {
             _ if claimed < 0 => Ok(()),
@@ -57,7 +58,7 @@ impl Partition {
         }
     }
 
-    /// Whether our replica has stopped for good. What it has executed can still be read.
+    /// Whether our replica has stopped permanently. What it has executed can still be read.
     pub fn has_halted(&self) -> bool {
         self.replica.progress().borrow().halted
     }
@@ -103,35 +104,36 @@ impl Ledgers {
         Ok(Partition { topic: topic.clone(), replica })
     }
 
-    /// The organisation's gateways that are there, as a client of this listener is to know them, in the order of their ids.
+    /// The organisation's live gateways, with their addresses for a client of this listener, sorted by id.
     pub fn gateways(&self, listener: &Listener) -> Vec<(NodeId, Address)> {
         let serving = self.consensus.siblings().borrow().serving.clone();
         introduction::gateways(&self.consensus, self.node, listener, |node| serving.contains(node))
     }
 
-    /// The same with those that may be restarting, as Kafka lists its brokers. librdkafka discards a broker that is not listed, and if that
-    /// was its group's coordinator, `send_offsets_to_transaction` waits for it for ever.
+    /// Like `gateways`, but includes those that may be restarting, as Kafka does. librdkafka discards a broker that is
+    /// not listed, and if that was its group's coordinator, `send_offsets_to_transaction` waits for it forever.
     pub fn brokers(&self, listener: &Listener) -> Vec<(NodeId, Address)> {
         let (gone, system) = (self.consensus.siblings().borrow().gone.clone(), self.system());
         let is_ours = |node: &NodeId| system.roster().nodes_of(&self.org).iter().any(|ours| ours.id == *node);
         let mut brokers =
             introduction::gateways(&self.consensus, self.node, listener, |node| is_ours(node) && !gone.contains(node));
-        // One that has just joined can serve before the system ledger shows it here.
+        // A node that has just joined can be serving before our copy of the system ledger has it.
         brokers.extend(self.gateways(listener).into_iter().filter(|(node, _)| *node != self.node && !is_ours(node)));
         brokers
     }
 
-    /// Which of these gateways clients are to use for a ledger: the assigned one, or else the first in the order of preference.
+    /// The gateway that clients should use for a ledger: the assigned one, or else the first in order of preference.
     pub fn leader(&self, ledger: LedgerId, gateways: &[(NodeId, Address)]) -> NodeId {
         let is_there = |node: &NodeId| gateways.iter().any(|(there, _)| there == node);
         let assigned = self.organisation().assignment(ledger).map(|assignment| assignment.leader).filter(is_there);
         let preferred = assigned.or_else(|| self.consensus.gateways(ledger).into_iter().find(is_there));
-        // Where a connector beside the storage is preferred, which lets no clients in, its gateways take turns.
+        // If the preferred node is a separate connector, which serves no clients, spread its partitions over the
+        // gateways.
         let next = || gateways.get(leaders::turn(ledger) % gateways.len().max(1)).map(|(node, _)| *node);
         preferred.or_else(next).unwrap_or(self.node)
     }
 
-    /// Orders a change of the system ledger, and returns what its contract says.
+    /// Orders a change on the system ledger, and returns the contract's outcome.
     pub async fn order(&self, change: SystemChange, deadline: Instant) -> Result<Outcome, Failure> {
         let unavailable =
             || Failure::new(Refusal::QuorumUnavailable, "the system ledger's cluster cannot be reached now");
@@ -155,12 +157,12 @@ impl Ledgers {
             Refusal::CoordinatorUnavailable
         })?;
         Answer::from_bytes(&answer).map_err(|error| {
-            tracing::error!(%error, "the organisation's ledger answers nonsense");
+            tracing::error!(%error, "invalid response from the organisation's ledger");
             Refusal::Internal
         })
     }
 
-    /// Waits until the organisation's ledger is here as far as it was when this was asked.
+    /// Waits until this node has applied everything that the organisation's ledger had at the time of the call.
     pub async fn organisation_loaded(&self) -> Result<(), Refusal> {
         let here = self.consensus.organisation_barrier(LOADING_TIMEOUT).await;
         here.map_err(|_| Refusal::CoordinatorLoading)
@@ -174,13 +176,13 @@ impl Ledgers {
         tokio::time::timeout_at(deadline, shown).await.map_err(|_| Refusal::RequestTimedOut)
     }
 
-    /// Waits until `found` finds something among topics, replicas, or in the organisation's ledger.
+    /// Waits until `found` returns a value. It may depend on topics, replicas or the organisation's ledger.
     pub async fn wait_for<T>(&self, deadline: Instant, found: impl Fn() -> Option<T>) -> Result<T, Refusal> {
         let found = self.watch(self.consensus.organisation_status(), found);
         tokio::time::timeout_at(deadline, found).await.map_err(|_| Refusal::RequestTimedOut)
     }
 
-    /// Asks `found` whenever topics, replicas or this Raft group have changed.
+    /// Calls `found` whenever topics, replicas or this Raft group change.
     pub(crate) async fn watch<T>(&self, mut group: Option<StatusWatch>, found: impl Fn() -> Option<T>) -> T {
         let mut events = self.consensus.topic_events();
         loop {

@@ -1,4 +1,4 @@
-//! One node's Kafka broker: its consensus, its connector, and what requests ask of them.
+//! One node's Kafka broker: its consensus, its connector, and the services that requests use.
 
 mod cutting;
 mod disk;
@@ -46,30 +46,31 @@ use waybill_ledger::identity::{Directory, Identity};
 use waybill_ledger::roster::Roster;
 use waybill_types::{NodeId, OrgId};
 
-/// While blocks keep coming, certificates are made at most so often: each costs signatures at every replica, and a copy
-/// into the global ledger. What comes alone is certified at once. Ledgers without learners wait longer.
+/// The minimum interval between certificates while blocks keep coming. Each costs signatures at every replica and a
+/// copy into the global ledger. A lone block is certified at once. Ledgers without learners wait longer.
 const CHECKPOINT_IDLE_MS: u64 = 100;
 
-/// How a node's gateway behaves.
+/// A gateway's settings.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// What clients are told to connect to, by where they ask.
+    /// The listeners, with the addresses that they advertise to clients.
     pub listeners: Vec<Arc<Listener>>,
     /// How long a client may take for the TLS handshake and to log in.
     pub authentication_timeout: Duration,
-    /// How long a client may send no request, or take nothing of an answer: Kafka's `connections.max.idle.ms`.
+    /// How long a client may be idle, or not read a response: Kafka's `connections.max.idle.ms`.
     pub connection_idle_max: Duration,
     /// Whether a topic that a client asks for is created (Kafka's `auto.create.topics.enable`).
     pub auto_create_topics: bool,
     /// Kafka's `num.partitions`.
     pub default_partitions: i32,
-    /// Who may read new topics of this organisation besides itself. Nobody, unless said otherwise.
+    /// The other organisations that may read this organisation's new topics. None by default.
     pub default_readers: Vec<OrgId>,
-    /// How often it is looked for what a topic's retention does not keep: Kafka's `log.retention.check.interval.ms`.
+    /// How often retention is enforced: Kafka's `log.retention.check.interval.ms`.
     pub retention_check_interval: Duration,
     /// How often the cleaner looks for partitions to compact: Kafka's `log.cleaner.backoff.ms`.
     pub cleaner_backoff: Duration,
-    /// How long the blocks of deleted batches stay on this node, from when they were ordered; for good if none.
+    /// How long this node keeps the blocks of deleted batches, counted from when they were ordered. `None` means
+    /// forever.
     pub ledger_retention: Option<Duration>,
     /// The event log and webhooks.
     pub events: events::Settings,
@@ -77,11 +78,11 @@ pub struct Settings {
     pub detector: detector::Settings,
     /// How work avoids slow nodes.
     pub load_policy: Policy,
-    /// Whose topics clients know under their plain names.
+    /// Which partners' topics clients can use by their plain names.
     pub plain_names: PlainNames,
-    /// What users may do beside the organisation's ACLs.
+    /// Authorisation settings that apply alongside the organisation's ACLs.
     pub permissions: Permissions,
-    /// Client connections.
+    /// The limit on client connections.
     pub connections_max: usize,
     /// Bytes of large requests that are being received; beyond it clients wait. Kafka's `queued.max.request.bytes`.
     pub queued_requests_bytes_max: usize,
@@ -93,11 +94,11 @@ pub struct Settings {
     pub txn_timeout_ms_max: u32,
     /// See [`NodeParts::metadata_log_bytes`].
     pub metadata_log_bytes: u64,
-    /// The node of this organisation that keeps what clients send, where this one has no connector.
+    /// The node of this organisation whose connector stores our clients' batches, if this node has none.
     pub connector: Option<NodeId>,
-    /// The limits of the connector, and of the way to another.
+    /// Options for the embedded connector, or for the client of a separate one.
     pub payloads: waybill_connector::Options,
-    /// Why the organisation keeps its copies of what topics' owners erase, if it does.
+    /// The organisation's reason for keeping its copies of erased records, if it does.
     pub keeps_erased: Option<String>,
 }
 
@@ -132,23 +133,23 @@ impl Settings {
     }
 }
 
-/// What a node starts from.
+/// Everything needed to start a node.
 pub struct BrokerParts {
     /// The node's keys.
     pub identity: Arc<Identity>,
-    /// The network's beginning.
+    /// The network's genesis.
     pub genesis: Arc<Genesis>,
-    /// Its organisations and nodes, as far as is known before the node has heard of the others.
+    /// The network's organisations and nodes, as known before the node has contacted any other.
     pub roster: Arc<Roster>,
-    /// Who is who, and where.
+    /// The identities and addresses of other nodes.
     pub directory: Arc<Directory>,
     /// The node's own directory.
     pub dir: PathBuf,
-    /// Where other nodes dial in.
+    /// Accepts connections from other nodes.
     pub peer_listener: TcpListener,
-    /// Where other organisations pull; none for a witness.
+    /// Accepts pulls from other organisations. `None` for a witness.
     pub connector_listener: Option<TcpListener>,
-    /// How the gateway behaves.
+    /// The gateway's settings.
     pub settings: Settings,
 }
 
@@ -158,29 +159,29 @@ pub enum BrokerError {
     /// Another process runs in its directory.
     #[error(transparent)]
     InUse(#[from] data_dir::InUse),
-    /// Its consensus.
+    /// Consensus failed to start.
     #[error(transparent)]
     Node(#[from] NodeError),
-    /// Its connector's stores.
+    /// The connector's stores failed to open.
     #[error("the connector's stores: {0}")]
     Connector(#[from] waybill_connector::store::disk::OpenError),
-    /// A file of its directory.
+    /// A file in its directory cannot be used.
     #[error("{path}: {source}")]
     File {
-        /// Which.
+        /// The file.
         path: String,
-        /// What the system said.
+        /// The I/O error.
         source: std::io::Error,
     },
 }
 
-/// A running node: what its clients and operators ask for, each in a part of its own.
+/// A running node, made up of the services that clients and operators use.
 pub struct Broker {
-    /// Where it keeps everything.
+    /// Its data directory.
     pub dir: PathBuf,
-    /// How it behaves.
+    /// Its settings.
     pub settings: Arc<Settings>,
-    /// What it knows, and how it has something ordered.
+    /// Access to its ledgers.
     pub ledgers: Ledgers,
     /// The topics that clients see, by their names.
     pub topics: Arc<Topics>,
@@ -190,9 +191,9 @@ pub struct Broker {
     pub groups: Arc<Coordinator>,
     /// Transactions.
     pub txns: Arc<TxnCoordinator>,
-    /// Commits on their way to the ledgers.
+    /// Commits waiting to go on the partitions' ledgers.
     pub commits: Arc<Commits>,
-    /// Who may log in.
+    /// Users and their credentials.
     pub users: Arc<Users>,
     /// How much clients may send and read.
     pub quotas: Quotas,
@@ -362,7 +363,7 @@ impl Broker {
         }))
     }
 
-    /// Hides the names of groups with another key from now on, if an operator has deleted the old one's file.
+    /// Replaces the key that hides group names, if an operator has deleted the old key's file.
     pub async fn renew_group_key(&self) {
         let failed =
             |error| tracing::error!(file = %self.group_key.path().display(), %error, "the key was not renewed");
@@ -378,13 +379,13 @@ impl Broker {
         }
     }
 
-    /// Stops everything; what was acknowledged is durable.
+    /// Stops everything. All acknowledged data is durable.
     pub async fn shutdown(&self) {
         self.stop.send_replace(true);
         let tasks = std::mem::take(&mut *self.tasks.lock());
         for task in tasks {
             if let Err(error) = task.await {
-                tracing::error!(%error, "a task of the node did not end well");
+                tracing::error!(%error, "a task of the node failed");
             }
         }
         self.exchange.shutdown().await;

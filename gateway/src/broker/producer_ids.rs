@@ -6,7 +6,7 @@ use std::ops::Range;
 use tokio::sync::Mutex;
 use waybill_ledger::organisation::{Answer, Command};
 
-/// Ids are taken from the organisation's ledger so many at a time.
+/// How many ids are reserved from the organisation's ledger at a time.
 const AT_ONCE: u32 = 100;
 
 /// The ids that this node may give out.
@@ -16,12 +16,12 @@ pub struct ProducerIds {
 }
 
 impl ProducerIds {
-    /// None yet.
+    /// Starts without any reserved ids.
     pub fn new(ledgers: Ledgers) -> Self {
         ProducerIds { ledgers, left: Mutex::new(0..0) }
     }
 
-    /// A fresh one.
+    /// Returns an unused id.
     pub async fn next(&self) -> Result<i64, Refusal> {
         let mut left = self.left.lock().await;
         if let Some(id) = left.next() {
@@ -33,7 +33,7 @@ impl ProducerIds {
                 left.next().ok_or(Refusal::Internal)
             }
             other => {
-                tracing::error!(answer = ?other, "the organisation's ledger gives no producer ids");
+                tracing::error!(answer = ?other, "the organisation's ledger did not allocate producer ids");
                 Err(Refusal::CoordinatorUnavailable)
             }
         }

@@ -1,5 +1,6 @@
-//! Holds clients to the byte rates of their organisation (KIP-13). A client above its rate is answered at once, told how long to be
-//! quiet, and not read from before that (KIP-219). As in Kafka, each broker counts for itself.
+//! Enforces the organisation's byte-rate quotas (KIP-13). A client above its quota gets its response at once, with a
+//! throttle time, and its connection is not read until that has passed (KIP-219). As in Kafka, each broker counts
+//! separately.
 
 use super::Ledgers;
 use crate::api::Context;
@@ -11,21 +12,21 @@ use std::time::Duration;
 use tokio::time::Instant;
 use waybill_ledger::organisation::{Quota, QuotaKey};
 
-/// So much of a rate may come at once, as after a quiet time.
+/// How much of its rate a client may use in one burst after being idle.
 const BURST: Duration = Duration::from_secs(1);
-/// Longer than this nobody is kept waiting, whatever has come.
+/// The longest throttle time.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-/// Clients call themselves what they like: from so many on, those of a user share what they have.
+/// Clients choose their own ids, so the table is bounded. Beyond this size, a user's clients share one entry.
 const SHARES_MAX: usize = 10_000;
 
-/// What the organisation allows its clients, and what they have used of it.
+/// The organisation's quotas, and its clients' usage.
 pub struct Quotas {
     ledgers: Ledgers,
     usage: Usage,
 }
 
 impl Quotas {
-    /// Of this node's clients. Nothing is used yet.
+    /// Starts with no recorded usage.
     pub fn new(ledgers: Ledgers) -> Self {
         Quotas { ledgers, usage: Usage::default() }
     }
@@ -35,28 +36,29 @@ impl Quotas {
         self.ledgers.organisation().quota(context.principal.user(), &context.client_id, key)
     }
 
-    /// Notes what a client has sent or gets, and says how long it is to be quiet.
+    /// Records bytes that a client sent or received, and returns its throttle time.
     pub fn charge(&self, context: &Context, key: QuotaKey, bytes: usize) -> Duration {
         let quota = self.of(context, key);
         quota.map_or(Duration::ZERO, |quota| self.usage.charge(key, &quota, bytes, Instant::now()))
     }
 }
 
-/// How much was used of each quota lately.
+/// Recent usage of each quota.
 #[derive(Debug, Default)]
 struct Usage {
-    /// By the hash of what is limited and who shares the limit: until when what has come so far takes at that rate.
+    /// When the bytes recorded so far will be paid off at the quota's rate. Keyed by a hash of the quota and the
+    /// clients that share it.
     busy_until: Mutex<HashMap<u64, Instant>>,
     hasher: RandomState,
 }
 
-/// No more than this is answered to a client at once: what takes longer could not be held against it.
+/// The largest response for this quota. A larger one would need more than the longest throttle time.
 pub fn answer_bytes_max(quota: &Quota) -> i32 {
     i32::try_from(quota.limit.saturating_mul(PAUSE_MAX.as_secs())).unwrap_or(i32::MAX)
 }
 
 impl Usage {
-    /// Notes so many bytes, and says how long their client is to be quiet.
+    /// Records bytes, and returns the client's throttle time.
     fn charge(&self, key: QuotaKey, quota: &Quota, bytes: usize, now: Instant) -> Duration {
         let takes = Duration::try_from_secs_f64(bytes as f64 / quota.limit.max(1) as f64).unwrap_or(PAUSE_MAX);
         let mut share = self.hasher.hash_one((key, &quota.shared_by));
@@ -77,7 +79,7 @@ impl Usage {
     }
 }
 
-/// As answers say it.
+/// Converts a throttle time to the field in responses.
 pub fn throttle_time_ms(throttle_time: Duration) -> i32 {
     i32::try_from(throttle_time.as_millis()).unwrap_or(i32::MAX)
 }

@@ -20,15 +20,15 @@ use waybill_types::{NodeId, Offset};
 pub(super) const KEYS_MAX: usize = 800_000;
 /// Entries that are looked up at a time.
 pub(super) const ENTRIES_AT_ONCE: usize = 256;
-/// How long another connector is waited for, once in each walk.
+/// How long to wait for another connector, at most once per walk.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Stands for a record's key. Partners choose keys, too, so the hash is a cryptographic one.
+/// A hash of a record's key. It is cryptographic, because partners choose keys too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct KeyId([u8; 16]);
 
 impl KeyId {
-    /// None for a record without a key, from a time when the topic was not compacted: nothing replaces it.
+    /// `None` for a record without a key, written before the topic was compacted. Nothing supersedes such a record.
     pub fn of(record: &WholeRecord) -> Option<Self> {
         digest(&SHA256, record.key()?).as_ref().first_chunk().copied().map(KeyId)
     }
@@ -37,13 +37,13 @@ impl KeyId {
 /// A batch as our consumers would get it.
 pub(super) struct Opened {
     pub entry: Arc<Entry>,
-    /// None if it cannot be had now, or we may not read it.
+    /// `None` if it is unavailable now, or we may not read it.
     pub batch: Option<Canonical>,
 }
 
 impl Opened {
-    /// The records that have keys, with their offsets, as far as they can be read. Those of open and aborted transactions, and of withheld batches,
-    /// replace nothing, and are left out.
+    /// The readable records that have keys, with their offsets. Records of open or aborted transactions and of withheld
+    /// batches supersede nothing, and are left out.
     pub fn keyed(&self) -> impl Iterator<Item = (KeyId, Offset, WholeRecord)> {
         let records = self
             .batch
@@ -56,12 +56,12 @@ impl Opened {
     }
 }
 
-/// A record's offset. A dishonest sender can name any, so it is held within the batch.
+/// A record's offset, clamped to the batch because a dishonest sender could state any.
 pub(super) fn offset_of(batch: &Entry, record: &WholeRecord) -> Offset {
     batch.base_offset.saturating_add(record.offset_delta.max(0).into()).min(batch.last_offset())
 }
 
-/// Whether a batch has records left, by the ledger.
+/// Whether the ledger says that a batch has records left.
 pub(super) fn has_records(entry: &Entry) -> bool {
     entry.send.plain_bytes() as usize > HEADER_BYTES
 }
@@ -85,7 +85,8 @@ impl<'a> Log<'a> {
         Batches { log: self, left: offsets, wanted, away: HashSet::new() }
     }
 
-    /// All in which our consumers may find records: of a partner's emptied batch we may still have an earlier copy.
+    /// All batches in which our consumers may find records. That includes a partner's emptied batches, of which we may
+    /// still have an earlier copy.
     pub(super) fn all_batches(self, offsets: Range<Offset>) -> Batches<'a, impl Fn(&Entry) -> bool> {
         self.batches(offsets, move |entry| has_records(entry) || entry.sender != *self.node.org())
     }
@@ -116,7 +117,7 @@ impl<'a> Log<'a> {
 }
 
 impl<Wanted: Fn(&Entry) -> bool> Batches<'_, Wanted> {
-    /// The next ones; none at the end.
+    /// The next batches, or `None` at the end.
     pub async fn next(&mut self) -> Result<Option<Vec<Opened>>, CleanError> {
         let reader = &self.log.replica.reader;
         while !self.left.is_empty() {
@@ -136,7 +137,7 @@ impl<Wanted: Fn(&Entry) -> bool> Batches<'_, Wanted> {
         Ok(None)
     }
 
-    /// Shows each batch to `visit`, on a thread that may block, until that returns false.
+    /// Calls `visit` for each batch, on a blocking thread, until it returns false.
     pub async fn fold<T: Send + 'static>(
         mut self,
         mut state: T,

@@ -1,11 +1,12 @@
-//! Whether partners have removed only what they may. Without this check a sender could change what it has sent.
+//! Checks that a partner's rewrite removed only records that it may remove. Without this check a sender could alter
+//! what it has sent.
 //!
-//! A new payload has the records of our copy, less some. Of each key it is enough to justify the last record that was removed, which
-//! justifies those before it:
-//! - its sender has erased it; or
+//! A new payload must be our copy minus some records. For each key it is enough to justify the last removed record,
+//! since that also justifies the earlier ones. A removal is justified if:
+//! - the sender has erased the record; or
 //! - its transaction is aborted; or
-//! - the log has a later committed record of the key; or
-//! - it is an expired tombstone, and the log keeps no earlier record of the key.
+//! - the log has a later committed record with the same key; or
+//! - it is an expired tombstone, and the log has no earlier record with that key.
 
 use super::batches::{KEYS_MAX, KeyId, Opened, offset_of};
 use crate::batch::{Canonical, WholeRecords, taken_out};
@@ -18,11 +19,11 @@ use waybill_types::Offset;
 /// Batches that are checked with one walk over the log.
 const BATCHES_MAX: usize = 65_536;
 
-/// What becomes of a new payload; the worst one last.
+/// The verdict on a new payload, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Verdict {
     Accept,
-    /// It cannot be told yet.
+    /// Undecided for now.
     Postpone,
     Refuse,
 }
@@ -32,7 +33,7 @@ pub(super) enum Verdict {
 #[derive(Default)]
 pub(super) struct Check {
     pub erasures: Erasures,
-    /// Tombstones have expired that were ordered by this time. None if the topic is not compacted now.
+    /// Tombstones ordered by this time have expired. `None` if the topic is not compacted now.
     expired_ms: Option<u64>,
     batches: BTreeMap<Offset, (Arc<Entry>, Verdict)>,
     /// The keys whose last removed record is not justified yet.
@@ -59,7 +60,7 @@ impl Check {
         self.open.len() >= KEYS_MAX || self.batches.len() >= BATCHES_MAX
     }
 
-    /// Takes our copy of a batch and its new payload; none if one of them is no batch.
+    /// Compares our copy of a batch with its new payload. `pair` is `None` if either is not a valid batch.
     pub fn compare(&mut self, entry: Arc<Entry>, pair: Option<(Canonical, Canonical)>) {
         let noted = pair.and_then(|(former, current)| self.note_removed(&entry, &former, &current));
         self.batches.insert(entry.base_offset, (entry, noted.map_or(Verdict::Refuse, |()| Verdict::Accept)));
@@ -80,7 +81,7 @@ impl Check {
             return None;
         }
         if !entry.is_committed() {
-            // While a transaction is open, only erased records can go.
+            // While a transaction is open, only erased records may be removed.
             return (entry.is_aborted() || removed.iter().all(|record| is_erased(record.offset_delta))).then_some(());
         }
         for record in removed {
@@ -99,12 +100,12 @@ impl Check {
         Some(())
     }
 
-    /// From where on the log has to be read; none if it need not be.
+    /// The offset from which the log must be read, or `None` if no reading is needed.
     pub fn needs_log_from(&self) -> Option<Offset> {
         self.open.values().map(|last| if last.is_tombstone { 0 } else { last.offset }).min()
     }
 
-    /// Takes the next batch of the log, with our copies as they still are. False once all is justified.
+    /// Takes the next batch of the log, from our unreplaced copies. Returns false once every removal is justified.
     pub fn read(&mut self, opened: &Opened) -> bool {
         self.has_gaps |= opened.batch.is_none();
         for (key, offset, record) in opened.keyed() {
@@ -132,7 +133,7 @@ impl Check {
             });
             drop_tombstones.extend(last.is_tombstone.then_some(*first));
         }
-        // A copy that stays may have what a later tombstone deletes.
+        // A copy that we keep may hold a value that a later tombstone deletes, so that tombstone must stay too.
         let stays = self.batches.iter().find(|(_, (_, verdict))| *verdict != Verdict::Accept).map(|(first, _)| *first);
         for first in drop_tombstones.into_iter().filter(|first| stays.is_some_and(|stays| stays < *first)) {
             self.batches.entry(first).and_modify(|(_, verdict)| *verdict = (*verdict).max(Verdict::Postpone));

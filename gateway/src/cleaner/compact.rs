@@ -1,7 +1,7 @@
 //! One pass of compaction over our own batches.
 //!
-//! A record goes when its key has a later record that we can read, whoever sent that. A tombstone goes when it is old enough and nobody
-//! needs it any more: otherwise the value that it deletes would be the key's last one again.
+//! A record is removed when we can read a later record with its key, from any sender. A tombstone is removed when it is
+//! old enough and no longer needed. Removing it too early would make the deleted value the key's latest again.
 
 use super::batches::{KEYS_MAX, KeyId, Opened, has_records};
 use super::schedule::{Done, Pass};
@@ -26,7 +26,7 @@ impl Latest {
     fn add(&mut self, opened: &Opened) -> bool {
         let entry = &opened.entry;
         if self.offsets.len() >= KEYS_MAX {
-            // Going back to an unreadable batch each time would never get beyond this one.
+            // Resume here. If every pass went back to an unreadable batch, none would get past this point.
             self.done = Done { end: entry.base_offset, redo_from: Some(entry.base_offset) };
             return false;
         }
@@ -40,6 +40,8 @@ impl Latest {
 }
 
 impl Log<'_> {
+    /// Runs one pass: indexes the keys of the dirty range, removes superseded records, then removes unneeded
+    /// tombstones.
     pub(super) async fn compact(self, pass: Pass) -> Result<Done, CleanError> {
         let is_ours = |entry: &Entry| self.connector.holds(entry) && has_records(entry);
         let done = Done { end: pass.end, redo_from: None };
@@ -48,6 +50,7 @@ impl Log<'_> {
         }
         let latest = Latest { offsets: Offsets::new(), erasures: self.replica.reader.erasures(), done };
         let Latest { offsets, mut done, .. } = self.all_batches(pass.from..pass.end).fold(latest, Latest::add).await?;
+        // Expired tombstones are only collected here. They are removed below, after the values that they delete.
         let state = (offsets, Offsets::new());
         let replaced = self.rewrite(
             self.batches(0..done.end, is_ours),
@@ -63,6 +66,7 @@ impl Log<'_> {
         let ((_, expired), _) = replaced.await?;
         let count = expired.len();
         let unneeded = self.unneeded(expired).await?;
+        // Some tombstones must stay for now, or did not fit in memory, so a later pass has to return to them.
         if unneeded.len() < count || count == KEYS_MAX {
             done.redo_from.get_or_insert(done.end);
         }
@@ -79,7 +83,7 @@ impl Log<'_> {
         let end = tombstones.values().max().map_or(0, |last| last + 1);
         let without_older_records = self.all_batches(0..end).fold(tombstones, |tombstones, opened| {
             if opened.batch.is_none() {
-                // It may have any key.
+                // An unreadable batch may contain any key.
                 tombstones.retain(|_, tombstone| *tombstone < opened.entry.base_offset);
                 return false;
             }
@@ -93,7 +97,8 @@ impl Log<'_> {
         without_older_records.await
     }
 
-    /// Leaves out the tombstones that a reader with earlier batches has not received. It will need them to check the rewrites of these.
+    /// Leaves out tombstones that a reader of earlier batches has not received. That reader needs them to check the
+    /// rewrites of those batches.
     async fn received_by_all(self, tombstones: Offsets) -> Result<Offsets, CleanError> {
         let (reader, ledger, global) = (&self.replica.reader, self.replica.ledger, self.node.global().clone());
         let (config, log_start) = (reader.config(), reader.log_start_offset());

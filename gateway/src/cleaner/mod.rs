@@ -1,11 +1,13 @@
-//! The cleaner removes records from batches: those that compaction does not keep, and those that their sender has erased.
+//! The cleaner removes records from batches: those that compaction does not keep, and those that their sender has
+//! erased.
 //!
 //! ```text
 //! sender     compact, erase -> rewrite: new payloads in the outbox, their commitments on the ledger
-//! everybody  replace: pull the new payloads -> check -> remove the old copies
+//! everyone   replace: pull the new payloads -> check -> remove the old copies
 //! ```
 //!
-//! Each organisation rewrites only what it has sent, so none waits for another one. It runs wherever a connector does.
+//! Each organisation rewrites only its own batches, so none waits for another. The cleaner runs wherever a connector
+//! does.
 //!
 //! | module | does |
 //! |---|---|
@@ -38,7 +40,7 @@ use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::partition::ReadError;
 use waybill_types::{Height, LedgerId, Offset, Outcome, codec_struct};
 
-/// How often erasures and other nodes' rewrites are looked for.
+/// How often to check for erasures and other nodes' rewrites.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Why a partition is not cleaned now.
@@ -91,7 +93,7 @@ fn may_need_cleaning(ReplicaHandle { reader, .. }: &ReplicaHandle) -> bool {
     reader.is_rewritten() || !reader.erasures().is_empty() || reader.config().is_some_and(|config| config.compacted)
 }
 
-/// One partition, and what it takes to clean it.
+/// One partition, and everything needed to clean it.
 #[derive(Clone, Copy)]
 struct Log<'a> {
     node: &'a Node,
@@ -100,7 +102,7 @@ struct Log<'a> {
     keeps_erased: bool,
 }
 
-/// What the cleaner knows of a partition while the process runs.
+/// The cleaner's in-memory state for a partition.
 #[derive(Default)]
 struct State {
     /// The newest erasure when our batches were last searched for erased records.
@@ -112,11 +114,11 @@ struct State {
     replacing: Retry,
 }
 
-/// What it knows after a restart. If that is lost, the work is done again.
+/// The cleaner's persistent state for a partition. If it is lost, the work is repeated.
 #[derive(Clone, Default, PartialEq)]
 struct Progress {
     compacted: Compacted,
-    /// The batches that rewrites before this leaf have named are replaced here, or in `to_replace`.
+    /// Batches named by rewrites before this leaf are either replaced here or listed in `to_replace`.
     next_leaf: u64,
     to_replace: Vec<Offset>,
 }
@@ -138,7 +140,7 @@ impl Log<'_> {
     async fn try_clean(self, state: &mut State, backoff: Duration) -> Result<(), CleanError> {
         let noted: Progress = self.connector.cleaned(self.replica.ledger)?.unwrap_or_default();
         let mut progress = noted.clone();
-        // A failure to rewrite our batches, as on a full disk, must not keep old copies from going.
+        // A failure to rewrite our batches, for example on a full disk, must not block the removal of old copies.
         let rewritten = self.rewrite_own(state, &mut progress.compacted, backoff).await;
         let (mut batches, next_leaf) = self.replica.reader.rewritten_since(progress.next_leaf)?;
         if !batches.is_empty() || !progress.to_replace.is_empty() && !state.replacing.is_waiting() {

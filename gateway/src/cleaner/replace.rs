@@ -1,7 +1,8 @@
-//! Replaces our copies of rewritten batches. A copy of a partner's batch goes only if the new payload passes the [check](super::check);
-//! otherwise it stays, and is what our consumers get.
+//! Replaces our copies of rewritten batches. A copy of a partner's batch is removed only if the new payload passes the
+//! [check](super::check). Otherwise our consumers keep getting the old copy.
 //!
-//! On a lazy topic the new payload is not pulled, so there is nothing to check: the copy goes, and we are like a reader that never had it.
+//! On a lazy topic the new payload is not pulled, so there is nothing to check. The copy is removed, as if we had never
+//! pulled it.
 
 use super::batches::{ENTRIES_AT_ONCE, TIMEOUT};
 use super::check::{Check, Verdict};
@@ -75,13 +76,13 @@ impl Replacing<'_> {
         for entry in entries {
             match log.grant(&entry).filter(|_| pulls_ahead || entry.sender == *log.node.org()) {
                 Some(grant) if entry.sender == *log.node.org() => {
-                    // Each of our nodes keeps a copy of what the others have taken.
+                    // Each of our nodes keeps a copy of the batches that our other nodes accepted.
                     log.connector.announce(&grant);
                     own.push(entry);
                 }
                 Some(_) if self.away.contains(&entry.send.connector) => self.postponed.push(entry.base_offset),
                 Some(grant) => grants.push(grant),
-                // We get no replacement, or pull none. Erased records have to go all the same.
+                // We get no replacement, or do not pull one, but erased records must still be removed.
                 None if is_lazy || log.replica.reader.erasures().newest_in(&entry) > 0 => unreadable.push(entry),
                 None => self.postponed.push(entry.base_offset),
             }
@@ -91,7 +92,7 @@ impl Replacing<'_> {
         self.compare(grants).await
     }
 
-    /// Pulls the new payloads of partners' batches, and shows them to the check beside our copies.
+    /// Pulls the new payloads of partners' batches, and passes them to the check with our copies.
     async fn compare(&mut self, grants: Vec<Grant>) -> Result<(), CleanError> {
         let Log { node, connector, replica, .. } = self.log;
         let mut pairs = Vec::new();
@@ -156,7 +157,8 @@ impl Replacing<'_> {
         let mut stored = Vec::new();
         let mut is_stored = true;
         for entry in entries {
-            // In order: a tombstone must not go before the value that it deletes. Earlier copies of our own batches are never served.
+            // In order, so that a tombstone is not removed before the value that it deletes. Earlier copies of our own
+            // batches are never served.
             is_stored = (is_stored || entry.sender == *self.log.node.org())
                 && self.log.connector.has(&entry.sender, entry.send.commitment).await?;
             if is_stored {

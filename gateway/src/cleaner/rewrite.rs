@@ -13,7 +13,7 @@ use waybill_ledger::partition::Entry;
 use waybill_types::transaction::Rewrite;
 use waybill_types::{Offset, Outcome, Transaction};
 
-/// How long a transaction may take. After that it is submitted again, which changes nothing if both are ordered.
+/// How long to wait for a transaction before resubmitting it. It is harmless if both get ordered.
 const ORDERED_WITHIN: Duration = Duration::from_secs(10);
 
 impl Log<'_> {
@@ -28,9 +28,9 @@ impl Log<'_> {
         Ok(is_complete)
     }
 
-    /// Removes from these batches the erased records, aborted ones of a compacted topic, and those for which `goes` holds.
-    /// That is given `state` and a record's key and
-    /// offset, and whether it has a value. Returns the state, and whether all batches could be read.
+    /// Removes from these batches the erased records, the aborted ones of a compacted topic, and those selected by
+    /// `goes`. That function gets `state`, a record's key and offset, and whether it has a value. Returns the state,
+    /// and whether all batches could be read.
     pub(super) async fn rewrite<S: Send + 'static>(
         self,
         mut batches: Batches<'_, impl Fn(&Entry) -> bool>,
@@ -73,7 +73,7 @@ impl Log<'_> {
         Ok((state, is_complete))
     }
 
-    /// Has the pending rewrite ordered, if there is one: the one that was just begun, or one that a failure has left.
+    /// Submits the pending rewrite, if any: either the one just begun, or one left by a failure.
     pub(super) async fn finish_rewrite(self) -> Result<(), CleanError> {
         let Some(pending) = self.connector.pending_rewrite(self.replica.ledger)? else { return Ok(()) };
         let mut batches = Vec::new();
@@ -107,7 +107,7 @@ impl Log<'_> {
     }
 }
 
-/// The batch's next payload; none if it needs no other.
+/// The batch's next payload, or `None` if it needs no rewrite.
 fn thinned(
     entry: &Entry,
     batch: Canonical,
@@ -115,9 +115,9 @@ fn thinned(
     mut goes: impl FnMut(&WholeRecord) -> bool,
 ) -> Result<Option<Canonical>, RecordsError> {
     Ok(match without(&batch, |record| erasures.covers_record(entry, record.offset_delta) || goes(record))? {
-        // It will replace the only copy, so what was compressed again is read back.
+        // It will replace the only copy, so verify the recompressed batch by reading it back.
         Some(thinned) => taken_out(&batch, &thinned)?.map(|_| thinned),
-        // The erased records were compacted away before. Only a rewrite tells the others so.
+        // Compaction already removed the erased records, but only a rewrite tells the others so.
         None => erasures.await_rewrite(entry).then_some(batch),
     })
 }

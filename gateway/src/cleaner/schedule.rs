@@ -1,6 +1,7 @@
 //! When a partition is compacted, and how far: Kafka's settings of the log cleaner.
 //!
-//! Kafka leaves the active segment alone. Partitions have no segments here, so that is the tail within `segment.ms` and `segment.bytes`.
+//! Kafka leaves the active segment alone. Our partitions have no segments, so we leave the tail within `segment.ms` and
+//! `segment.bytes` alone.
 
 use crate::topics::settings::Compaction;
 use std::time::Duration;
@@ -31,7 +32,7 @@ codec_struct!(Compacted { end, redo_from, passes, tombstones_before });
 /// A pass that is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Pass {
-    /// The keys of `from..end` replace earlier records.
+    /// Keys in `from..end` supersede earlier records.
     pub from: Offset,
     pub end: Offset,
     /// Tombstones before this offset have outlived a pass by `delete.retention.ms`.
@@ -48,7 +49,7 @@ pub(super) struct Done {
 }
 
 impl Compacted {
-    /// The pass that is due now. What the last one has left over is a reason only with `retries`.
+    /// The pass that is due now, if any. Work left over from the last pass counts only if `retries` is set.
     pub fn due(
         &self,
         reader: &Reader,
@@ -75,7 +76,7 @@ impl Compacted {
         Ok(is_due.then_some(Pass { from, end: if is_dirty { end } else { dirty }, tombstones_before }))
     }
 
-    /// Takes note of a pass.
+    /// Records a finished pass.
     pub fn note(&mut self, pass: Pass, done: Done, delete_retention_ms: u64, now_ms: u64) {
         (self.end, self.redo_from, self.tombstones_before) = (done.end, done.redo_from, pass.tombstones_before);
         self.passes.retain(|(end, _)| *end >= pass.tombstones_before);
@@ -97,7 +98,7 @@ impl Compacted {
     }
 }
 
-/// Spaces out the tries of work that cannot be finished, as while a partner is away.
+/// Backoff for work that cannot be finished, for example while a partner is down.
 #[derive(Debug, Default)]
 pub(super) struct Retry {
     at: Option<Instant>,
@@ -105,18 +106,18 @@ pub(super) struct Retry {
 }
 
 impl Retry {
-    /// A try has ended. The pause grows with each one in vain, and is at least as long as the try took.
+    /// Records an attempt. The pause grows with each failure, and is at least as long as the attempt took.
     pub fn note(&mut self, finished: bool, began: Instant) {
         let pause = self.pause.mul_f32(1.5).clamp(RETRY_MIN, RETRY_MAX).max(began.elapsed());
         *self = if finished { Retry::default() } else { Retry { at: Some(Instant::now() + pause), pause } };
     }
 
-    /// Whether the last try was in vain, and its pause still lasts.
+    /// Whether the last attempt failed and its pause is still running.
     pub fn is_waiting(&self) -> bool {
         self.at.is_some_and(|at| Instant::now() < at)
     }
 
-    /// Whether the last try was in vain, and its pause is over.
+    /// Whether the last attempt failed and its pause is over.
     pub fn is_due(&self) -> bool {
         self.at.is_some() && !self.is_waiting()
     }

@@ -1,87 +1,87 @@
-//! `waybill access`: what organisations offer, ask for and allow each other.
+//! `waybill access`: offers, requests and approvals between organisations.
 
 use super::client::{Preferred, get_text, post};
 use super::{NodeArguments, Reason, runtime, say};
 use clap::Subcommand;
 use waybill_gateway::http::AccessChange;
 
-/// Where a node tells of it, and takes changes.
+/// The node's route for reading and changing access.
 const PATH: &str = "/v1/access";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct AccessArguments {
     #[command(subcommand)]
     command: Option<AccessCommand>,
-    /// As JSON instead of a table.
+    /// Print JSON instead of a table.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     node: NodeArguments,
 }
 
-/// Topics are named as `acme.orders`; `acme.lab-*` means all of acme's whose names begin so.
+/// Topics are named like `acme.orders`. `acme.lab-*` means all of acme's topics with that prefix.
 #[derive(Debug, Subcommand)]
 enum AccessCommand {
-    /// Tell partners of topics that they can ask for.
+    /// Offer topics to partners, who can then ask for access.
     Offer {
         /// Topics of this organisation: `orders`, or `lab-*`.
         topics: String,
-        /// What is in them.
+        /// A description of their content.
         #[arg(long)]
         description: String,
     },
-    /// Offer topics no longer. Who has access keeps it.
+    /// Withdraw an offer. Partners that have access keep it.
     Withdraw {
-        /// As they were offered.
+        /// The topics, exactly as they were offered.
         topics: String,
     },
     /// Ask a partner for access.
     Ask {
         /// The partner's topics: `acme.orders`, or `acme.lab-*`.
         topics: String,
-        /// To write to them, instead of to read.
+        /// Ask for write access instead of read access.
         #[arg(long)]
         write: bool,
-        /// What it is for.
+        /// What the access is needed for.
         #[arg(long)]
         purpose: String,
     },
-    /// Allow what a partner has asked for.
+    /// Approve a partner's request.
     Approve {
-        /// Who has asked.
+        /// The partner that asked.
         partner: String,
-        /// For which topics.
+        /// The requested topics.
         topics: String,
-        /// To write to them, instead of to read.
+        /// Approve a request for write access instead of read access.
         #[arg(long)]
         write: bool,
-        /// When it ends: 2027-01-31, or 2027-01-31T12:00Z.
+        /// When access expires: 2027-01-31, or 2027-01-31T12:00Z.
         #[arg(long, value_name = "TIME")]
         until: Option<String>,
     },
-    /// Decline what a partner has asked for.
+    /// Decline a partner's request.
     Decline {
-        /// Who has asked.
+        /// The partner that asked.
         partner: String,
-        /// For which topics.
+        /// The requested topics.
         topics: String,
-        /// To write to them, instead of to read.
+        /// Decline a request for write access instead of read access.
         #[arg(long)]
         write: bool,
-        /// Why.
+        /// The reason, which the partner sees.
         #[arg(long)]
         reason: String,
     },
-    /// Take a name from the partner's topic for which it stands.
+    /// Remove a name that is bound to a partner's topic.
     Free {
         /// The name that clients of this organisation use.
         name: String,
     },
-    /// Give a partner's topic another name here.
+    /// Give a partner's topic a local name.
     Name {
         /// The partner's topic: `acme.orders`.
         topic: String,
-        /// What clients of this organisation are to call it.
+        /// The name for clients of this organisation to use.
         name: String,
     },
 }
@@ -102,7 +102,7 @@ pub(super) fn run(arguments: AccessArguments) -> Result<(), Reason> {
 fn change(command: AccessCommand) -> Result<AccessChange, Reason> {
     let partners = |topics: String| match topics.split_once('.') {
         Some((owner, topics)) => Ok((owner.to_owned(), topics.to_owned())),
-        None => Err(format!("{topics}: whose? Write it as acme.{topics}")),
+        None => Err(format!("{topics}: name the owner too, as in acme.{topics}")),
     };
     Ok(match command {
         AccessCommand::Offer { topics, description } => AccessChange::Offer { topics, description },

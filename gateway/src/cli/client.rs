@@ -1,4 +1,4 @@
-//! Questions to a node's HTTP port.
+//! The HTTP client with which commands talk to a node.
 
 use super::{NodeArguments, Reason};
 use bytes::Bytes;
@@ -37,7 +37,7 @@ impl NodeArguments {
     }
 }
 
-/// Asks and hands each piece of the answer's body to `take`, or all of it to the caller when it is a refusal.
+/// Sends a GET and passes each piece of the body to `take`. For an error status, returns the whole body instead.
 pub(super) async fn get(
     address: &str,
     path: &str,
@@ -49,7 +49,7 @@ pub(super) async fn get(
     let mut body = response.into_body();
     let mut refusal = Vec::new();
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| format!("the answer of {address} breaks off: {error}"))?;
+        let frame = frame.map_err(|error| format!("the response from {address} was interrupted: {error}"))?;
         let Some(bytes) = frame.data_ref() else { continue };
         if status.is_success() {
             take(bytes)?;
@@ -60,7 +60,7 @@ pub(super) async fn get(
     if status.is_success() { Ok(Ok(())) } else { Ok(Err((status, String::from_utf8_lossy(&refusal).into_owned()))) }
 }
 
-/// The same for a page that is to be printed.
+/// Like `get`, but collects the body as text.
 pub(super) async fn get_text(address: &str, path: &str) -> Result<Result<String, (StatusCode, String)>, Reason> {
     let mut page = Vec::new();
     let answered = get(address, path, |bytes| {
@@ -70,13 +70,13 @@ pub(super) async fn get_text(address: &str, path: &str) -> Result<Result<String,
     Ok(answered.await?.map(|()| String::from_utf8_lossy(&page).trim_end().to_owned()))
 }
 
-/// Hands a text over, and returns the answer; a refusal is an error.
+/// Sends a POST and returns the response body. An error status is an error.
 pub(super) async fn post(address: &str, path: &str, text: String) -> Result<String, Reason> {
     let request = Request::post(path).header("host", address).body(Full::from(text));
     let response = ask(address, request.map_err(|error| format!("{path}: {error}"))?).await?;
     let status = response.status();
     let body = response.into_body().collect().await;
-    let body = body.map_err(|error| format!("the answer of {address} breaks off: {error}"))?.to_bytes();
+    let body = body.map_err(|error| format!("the response from {address} was interrupted: {error}"))?.to_bytes();
     let answer = String::from_utf8_lossy(&body).into_owned();
     if status.is_success() { Ok(answer) } else { Err(answer) }
 }
@@ -90,7 +90,7 @@ async fn ask(address: &str, request: Request<Full<Bytes>>) -> Result<Response<In
         let stream = TcpStream::connect(address).await.map_err(|error| unreachable(&error))?;
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(|error| unreachable(&error))?;
-        // It ends with the answer; what breaks it shows there.
+        // The task ends with the response, which also reports any failure.
         tokio::spawn(connection);
         sender.send_request(request).await.map_err(|error| unreachable(&error))
     };

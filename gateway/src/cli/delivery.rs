@@ -25,13 +25,13 @@ pub(super) enum DeliveryCommand {
         /// The organisation that made the claim.
         #[arg(long)]
         reader: String,
-        /// The reply. It stays on the ledger, where partners read it: name nobody.
+        /// The reply. It stays on the ledger, where partners can read it, so do not include personal data.
         #[arg(long)]
         text: String,
     },
-    /// Let this organisation's consumers pass the batches that it has claimed as not served.
+    /// Let this organisation's consumers skip the batches that it has claimed as not served.
     Skip(Target),
-    /// Let them wait for these batches. This is the default.
+    /// Make consumers wait for such batches. This is the default.
     Wait(Target),
 }
 

@@ -9,7 +9,7 @@ use waybill_gateway::telemetry;
 pub(super) fn run(arguments: DevArguments) -> Result<(), Reason> {
     telemetry::log(arguments.log_format);
     let metrics = telemetry::metrics();
-    // Held to the end: it is removed when it is dropped.
+    // Kept until the end, because dropping it deletes the directory.
     let temporary = if arguments.ephemeral {
         Some(tempfile::Builder::new().prefix("waybill-").tempdir().map_err(|error| error.to_string())?)
     } else {

@@ -5,7 +5,7 @@ use super::{AuditArguments, NarrowedArguments, Reason, runtime, unwritten};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use std::io::Write;
 
-/// Prints the audit of topics, or who is proved to have signed two contents for one place.
+/// Prints the audit of topics, or the replicas proved to have signed conflicting messages.
 pub(super) fn audit(arguments: &AuditArguments) -> Result<(), Reason> {
     let address = arguments.node.address(Preferred::Witness)?;
     let format = if arguments.json { "json" } else { "table" };
@@ -29,7 +29,7 @@ pub(super) fn audit(arguments: &AuditArguments) -> Result<(), Reason> {
     out.flush().map_err(unwritten)
 }
 
-/// The part of a query that says which batches are asked for.
+/// The query parameters that select batches.
 fn narrowed(arguments: &NarrowedArguments) -> String {
     let NarrowedArguments { from, to, since, until, organisation, group } = arguments;
     let (from, to) = (from.map(|offset| offset.to_string()), to.map(|offset| offset.to_string()));

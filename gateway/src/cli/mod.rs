@@ -1,6 +1,6 @@
 //! The command line.
 
-/// Prints a line. Unlike with the standard one, a reader that has read enough (`| head`) is no error.
+/// Prints a line. Unlike the standard macro, it does not treat a closed pipe (`| head`) as an error.
 macro_rules! println {
     ($($words:tt)*) => {{
         let _ = $crate::cli::say(format_args!($($words)*));
@@ -43,7 +43,7 @@ struct Cli {
 enum Command {
     /// Run a network of four organisations in one process, to try Waybill.
     Dev(DevArguments),
-    /// Run one organisation's node, or make its keys.
+    /// Run an organisation's node, or create its keys.
     #[command(args_conflicts_with_subcommands = true)]
     Node {
         #[command(subcommand)]
@@ -53,13 +53,13 @@ enum Command {
     },
     /// Run an organisation's connector beside its storage, for gateways that have none.
     Connector(RunArguments),
-    /// An organisation's offline root: it says who the organisation's nodes are, and agrees to networks.
+    /// Manage an organisation's offline root key, which admits its nodes and signs for it in networks.
     #[command(subcommand)]
     Org(OrgCommand),
-    /// Make a network of organisations; join and leave one.
+    /// Create, join or leave a network of organisations.
     #[command(subcommand)]
     Network(NetworkCommand),
-    /// Show what partners offer and who asks for access; offer, ask, approve and decline.
+    /// List, offer, request, approve and decline access to topics.
     Access(access::AccessArguments),
     /// List failed checks and unusual behaviour; mark an alert as expected.
     Alerts(alerts::AlertsArguments),
@@ -68,19 +68,19 @@ enum Command {
     /// Write, test and install a topic's rules; release or reject the batches that they hold.
     #[command(subcommand)]
     Contract(contract::ContractCommand),
-    /// Batches that were not served in time: show claims, answer one, wait or skip.
+    /// Handle batches that were not served in time: show or answer claims, wait or skip.
     #[command(subcommand)]
     Delivery(delivery::DeliveryCommand),
-    /// Erase what must not stay.
+    /// Erase records everywhere, or show the status of erasures.
     #[command(subcommand)]
     Payload(payload::PayloadCommand),
     /// Configuration files.
     #[command(subcommand)]
     Config(ConfigCommand),
-    /// Proofs of delivery that verify offline.
+    /// Export and verify proofs of delivery. Verification works offline.
     #[command(subcommand)]
     Receipt(receipt::ReceiptCommand),
-    /// Tell the story of a topic's offsets from the global ledger, or which replicas were caught signing two contents.
+    /// Show the delivery history of topics, past permissions, or replicas caught signing conflicting messages.
     Audit(AuditArguments),
 }
 
@@ -89,14 +89,14 @@ struct RunArguments {
     /// Its configuration file. `waybill config example` prints one with every setting.
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
-    /// How log lines look.
+    /// The log format.
     #[arg(long, value_enum, default_value = "human")]
     log_format: LogFormat,
 }
 
 #[derive(Debug, Subcommand)]
 enum NodeCommand {
-    /// Make a node's keys on its own machine, and a request for its organisation's root.
+    /// Create a node's keys on its own machine, and a request for its organisation's root to admit it.
     Init(InitArguments),
 }
 
@@ -109,36 +109,36 @@ struct InitArguments {
     /// Other nodes cannot use the connector of node 0, because connector.node = 0 means a node's own.
     #[arg(long, value_parser = clap::value_parser!(u32).range(..=2_147_483_647))]
     id: u32,
-    /// Where the keys are to be.
+    /// The directory for the keys.
     #[arg(long, value_name = "DIR", default_value = "keys")]
     keys: PathBuf,
-    /// Where other nodes reach this one.
+    /// The address at which other nodes reach this one.
     #[arg(long, value_name = "HOST:PORT", value_parser = address)]
     peer_address: String,
-    /// Where other organisations pull what this one sends. A node without it is a witness.
+    /// The address from which other organisations pull this node's payloads. A node without one is a witness.
     #[arg(long, value_name = "HOST:PORT", value_parser = address)]
     connector_address: Option<String>,
-    /// Make another key for the certificate, where the node has keys. It needs the new certificate at once.
+    /// Replace the TLS key of a node that already has keys. The node then needs the new certificate at once.
     #[arg(long)]
     new_tls_key: bool,
-    /// The request's file.
+    /// The request file to write.
     #[arg(short, long, value_name = "FILE", default_value = "request.json")]
     output: PathBuf,
 }
 
 #[derive(Debug, Subcommand)]
 enum OrgCommand {
-    /// Make the root of a new organisation.
+    /// Create the root of a new organisation.
     Init {
         /// The organisation: 1 to 63 of a-z, 0-9 and '-'.
         org: String,
-        /// Its directory: on a medium that is connected only when it is needed.
+        /// The root's directory. Keep it on a medium that is connected only when needed.
         #[arg(long, value_name = "DIR")]
         root: PathBuf,
     },
     /// Admit a node, and write its certificate.
     Admit {
-        /// What `waybill node init` has written.
+        /// The request file from `waybill node init`.
         request: PathBuf,
         /// The root's directory.
         #[arg(long, value_name = "DIR")]
@@ -147,7 +147,7 @@ enum OrgCommand {
         #[arg(short, long, value_name = "FILE", default_value = "tls.crt.der")]
         output: PathBuf,
     },
-    /// Stand for a node no longer: it was replaced, or lost with its keys.
+    /// Remove a node from the organisation, because it was replaced or lost with its keys.
     Dismiss {
         /// The node's number.
         node: u32,
@@ -159,25 +159,25 @@ enum OrgCommand {
 
 #[derive(Debug, Subcommand)]
 enum NetworkCommand {
-    /// Put a genesis together from the organisations' public parts.
+    /// Build a genesis from the organisations' organisation.json files.
     Create(CreateArguments),
-    /// Show who is in a genesis, and who has signed it: to be compared with the others before signing.
+    /// Show who is in a genesis and who has signed it. Compare this with the other organisations before signing.
     Show {
         /// The genesis.
         genesis: PathBuf,
     },
-    /// Agree to a genesis, or to the change that waits in it. Nodes start when all organisations have signed the genesis.
+    /// Sign a genesis, or the change that is pending in it. Nodes start once all organisations have signed the genesis.
     Sign {
         /// The genesis.
         genesis: PathBuf,
         /// The root's directory.
         #[arg(long, value_name = "DIR")]
         root: PathBuf,
-        /// The change gives the organisation another root than this one.
+        /// Confirm that the change replaces this organisation's root with another.
         #[arg(long)]
         hand_over: bool,
     },
-    /// Propose that an organisation joins, or has other nodes, keys or addresses.
+    /// Propose that an organisation joins, or changes its nodes, keys or addresses.
     Join {
         /// The genesis.
         genesis: PathBuf,
@@ -191,7 +191,7 @@ enum NetworkCommand {
         /// Its name.
         organisation: String,
     },
-    /// Bring a genesis and the running network together: signed changes take effect, and those of others are noted.
+    /// Synchronise a genesis file with the running network: submit its signed changes, and fetch those made by others.
     Sync {
         /// The genesis.
         genesis: PathBuf,
@@ -204,11 +204,12 @@ enum NetworkCommand {
 
 #[derive(Debug, clap::Args)]
 struct RulesArguments {
-    /// Have the node vote for newer rules although this one is away and may not know them. The vote lapses if it comes back before they
-    /// are in force; after that it has to be upgraded. May be repeated. Operators of a quorum have to do the same.
+    /// Make the node vote for newer rules without this node, which is down and may not know them. The vote lapses if
+    /// that node returns before they are in force; afterwards it must be upgraded. May be repeated. The operators of a
+    /// quorum must do the same.
     #[arg(long, value_name = "NODE")]
     without: Vec<u32>,
-    /// As JSON instead of a table.
+    /// Print JSON instead of a table.
     #[arg(long, conflicts_with = "without")]
     json: bool,
     #[command(flatten)]
@@ -223,13 +224,15 @@ struct CreateArguments {
     /// Each organisation's organisation.json.
     #[arg(required = true)]
     organisations: Vec<PathBuf>,
-    /// Fewer than four organisations: whoever runs several replicas, or the only one, is trusted by the others.
+    /// Allow fewer than four organisations. One that runs several replicas, or the only one, must then be trusted by
+    /// the others.
     #[arg(long)]
     allow_shared_trust: bool,
-    /// An organisation joins or leaves when more than this share of all has signed that: 50 is the majority, 99 everybody.
+    /// An organisation joins or leaves once more than this percentage of all have signed: 50 means a majority, 99
+    /// everyone.
     #[arg(long, value_name = "PERCENT", default_value_t = 50, value_parser = clap::value_parser!(u8).range(..=99))]
     approval_percent: u8,
-    /// The rules to begin with, named after a release: where an organisation has no newer one yet.
+    /// The initial rules, named after a release. Choose older ones if an organisation has not upgraded yet.
     #[arg(long, value_name = "RELEASE", default_value_t = Rules::NEWEST)]
     rules: Rules,
     /// The file to write.
@@ -239,9 +242,9 @@ struct CreateArguments {
 
 #[derive(Debug, Subcommand)]
 enum ConfigCommand {
-    /// Say what is wrong with a node's configuration, a sentence per mistake, and with what it names.
+    /// Check a node's configuration and the files that it names, and print each problem.
     Check {
-        /// It is a connector's.
+        /// The file is a connector's configuration.
         #[arg(long)]
         connector: bool,
         /// The file.
@@ -261,7 +264,7 @@ struct DevArguments {
     /// its Kafka port. 0 lets the system choose.
     #[arg(long, default_value_t = 9092)]
     port: u16,
-    /// Where the network is kept.
+    /// The network's data directory.
     #[arg(long, default_value = "./waybill-data")]
     data_dir: PathBuf,
     /// Keep the network in a temporary directory and remove it at the end.
@@ -273,7 +276,7 @@ struct DevArguments {
     /// Run only this organisation's node. Other processes with the same data directory run the others. May be repeated.
     #[arg(long, value_name = "ORG", conflicts_with = "ephemeral")]
     only: Vec<String>,
-    /// How many partitions a topic gets that does not say, as one that a client creates by writing to it.
+    /// The default number of partitions, for example for a topic that a client creates by writing to it.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(i32).range(1..=10_000))]
     num_partitions: i32,
     /// Do not create a topic when a client asks for its metadata, as with Kafka's auto.create.topics.enable=false.
@@ -282,19 +285,20 @@ struct DevArguments {
     /// How long an empty consumer group waits for more members before its first generation, in milliseconds.
     #[arg(long, value_name = "MS", default_value_t = 0, value_parser = clap::value_parser!(u64).range(..=60_000))]
     group_initial_rebalance_delay_ms: u64,
-    /// Open listeners with TLS and log-in as well: SSL, SASL_PLAINTEXT and SASL_SSL are two, three and four above each
-    /// Kafka port, and the web page with a sign-in is five above. The certificates' authority is in DATA_DIR/ORG/tls/ca.pem.
+    /// Also open listeners with TLS and authentication: SSL, SASL_PLAINTEXT and SASL_SSL are two, three and four ports
+    /// above each Kafka port, and the web page with a sign-in is five above. The CA certificate is
+    /// DATA_DIR/ORG/tls/ca.pem.
     #[arg(long)]
     secure: bool,
-    /// Make a user who can log in, or give one a new password. May be repeated. The list of processes shows it: passwords
-    /// that matter are set by kafka-configs.
+    /// Create a user, or set a user's password. May be repeated. The password is visible in the process list, so set
+    /// real ones with kafka-configs.
     #[arg(long, value_name = "ORG:NAME:PASSWORD", requires = "secure")]
     user: Vec<String>,
     /// Send an organisation's events to this URL, signed with the secret in DATA_DIR/ORG/webhook.secret. May be repeated for other
     /// organisations.
     #[arg(long, value_name = "ORG=URL")]
     webhook: Vec<String>,
-    /// How log lines look.
+    /// The log format.
     #[arg(long, value_enum, default_value = "human")]
     log_format: LogFormat,
 }
@@ -310,7 +314,7 @@ struct NodeArguments {
     data_dir: PathBuf,
 }
 
-/// Which batches an audit tells of.
+/// Filters for an audit.
 #[derive(Debug, clap::Args)]
 struct NarrowedArguments {
     /// From this offset on.
@@ -325,27 +329,27 @@ struct NarrowedArguments {
     /// Sent at this time or earlier.
     #[arg(long, value_name = "TIME", conflicts_with = "evidence")]
     until: Option<String>,
-    /// What this organisation has sent, or got, or was refused.
+    /// Only batches that this organisation sent, received or was refused.
     #[arg(long, value_name = "ORG", conflicts_with = "evidence")]
     organisation: Option<String>,
-    /// What this consumer group has passed. Only nodes of its own organisation know that.
+    /// Only batches that this consumer group has committed past. Ask a node of the group's own organisation.
     #[arg(long, conflicts_with = "evidence")]
     group: Option<String>,
 }
 
 #[derive(Debug, clap::Args)]
 struct AuditArguments {
-    /// One topic; all that the node keeps, unless one is named.
+    /// The topic. By default, all topics that the node keeps.
     #[arg(long)]
     topic: Option<String>,
-    /// The replicas that are proved to have signed two contents for one place, instead of what was delivered; of all
-    /// ledgers, unless a topic is named (`__system` is the system ledger).
+    /// Instead of deliveries, list replicas proved to have signed conflicting messages. Covers all ledgers unless a
+    /// topic is named (`__system` is the system ledger).
     #[arg(long)]
     evidence: bool,
-    /// Who could read and write topics, and when, instead of what was delivered.
+    /// Instead of deliveries, list who could read and write topics, and when.
     #[arg(long, conflicts_with = "evidence")]
     permissions: bool,
-    /// Only who could at this time: 2023-11-14, or 2023-11-14T22:13:20Z.
+    /// Only the permissions at this time: 2023-11-14, or 2023-11-14T22:13:20Z.
     #[arg(long, value_name = "TIME", requires = "permissions")]
     at: Option<String>,
     /// One partition only.
@@ -353,14 +357,14 @@ struct AuditArguments {
     partition: Option<u32>,
     #[command(flatten)]
     narrowed: NarrowedArguments,
-    /// As JSON instead of a table.
+    /// Print JSON instead of a table.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     node: NodeArguments,
 }
 
-/// Parses, does, and says in one sentence what went wrong.
+/// Parses the command line, runs the command, and reports any failure in one sentence.
 pub fn run() -> ExitCode {
     let done = match Cli::parse().command {
         Command::Node { run: Some(arguments), .. } => return end(node::run(Kind::Node, &arguments)),
@@ -421,13 +425,13 @@ fn end(done: Result<(), Failure>) -> ExitCode {
     code
 }
 
-/// What a command that failed says.
+/// The message of a failed command.
 type Reason = String;
 
 /// How a command failed.
 enum Failure {
     Failed(Reason),
-    /// Whoever wrote the configuration has to mend it.
+    /// The operator must fix the configuration.
     Misconfigured(Reason),
 }
 

@@ -11,9 +11,9 @@ use waybill_gateway::credentials::Root;
 use waybill_ledger::genesis::{Agreement, Genesis, GenesisError, load_part, parse_changes, render_changes};
 use waybill_types::{NetworkChange, OrgId, OrganisationNodes, Rules};
 
-/// Where a node tells of the network's changes, and takes new ones.
+/// The node's route for listing and submitting network changes.
 const PATH: &str = "/v1/network";
-/// Where it tells of the rules.
+/// The node's route for the rules.
 const RULES: &str = "/v1/rules";
 
 /// Puts a network together from its organisations' public parts.
@@ -43,13 +43,13 @@ pub(super) fn create(arguments: super::CreateArguments) -> Result<(), Reason> {
     Ok(())
 }
 
-/// An organisation is to be in the network as it says itself: it joins, or has other nodes or keys from then on.
+/// Proposes that an organisation joins, or changes its nodes or keys, as its own file describes it.
 pub(super) fn join(genesis: &Path, part: &Path) -> Result<(), Reason> {
     let part = load_organisation(part)?;
     propose(genesis, |agreement| Ok(agreement.roster().change_to(part)))
 }
 
-/// An organisation is to be in the network no more.
+/// Proposes that an organisation leaves.
 pub(super) fn leave(genesis: &Path, org: &str) -> Result<(), Reason> {
     let org = organisation(org)?;
     propose(genesis, |agreement| {
@@ -72,7 +72,7 @@ fn propose(genesis: &Path, change: impl FnOnce(&Agreement) -> Result<NetworkChan
     save(&agreement, genesis)
 }
 
-/// An organisation agrees to the genesis, or to the change that waits.
+/// Signs the genesis, or the pending change, for an organisation.
 pub(super) fn sign(genesis: &Path, root: &Path, hands_over: bool) -> Result<(), Reason> {
     let root = Root::load(root).map_err(|error| error.to_string())?;
     let mut agreement = load(genesis)?;
@@ -87,13 +87,13 @@ pub(super) fn sign(genesis: &Path, root: &Path, hands_over: bool) -> Result<(), 
     Ok(())
 }
 
-/// Shows a network to whoever is to sign it.
+/// Shows a network for review before signing.
 pub(super) fn show(genesis: &Path) -> Result<(), Reason> {
     tell(&load(genesis)?, genesis);
     Ok(())
 }
 
-/// Brings file and network together: the file learns what has changed, and the network gets the changes that it lacks.
+/// Synchronises file and network: the file gets the network's changes, and the network gets those that it lacks.
 pub(super) fn sync(genesis: &Path, node: &NodeArguments) -> Result<(), Reason> {
     let address = node.address(Preferred::Trader)?;
     let mut agreement = load(genesis)?;
@@ -123,7 +123,8 @@ pub(super) fn sync(genesis: &Path, node: &NodeArguments) -> Result<(), Reason> {
     }
 }
 
-/// Shows which rules are in force and who holds newer ones back, and has the node go on without nodes that are away.
+/// Shows which rules are in force and which nodes hold newer ones back. Can also make the node proceed without nodes
+/// that are down.
 pub(super) fn rules(arguments: &super::RulesArguments) -> Result<(), Reason> {
     let super::RulesArguments { without, json, node } = arguments;
     let (address, runtime) = (node.address(Preferred::Trader)?, super::runtime()?);
@@ -190,7 +191,7 @@ fn save(agreement: &Agreement, path: &Path) -> Result<(), Reason> {
     Ok(())
 }
 
-/// What somebody who signs should compare with the others.
+/// Prints what a signer should compare with the other organisations.
 fn tell(agreement: &Agreement, path: &Path) {
     let (genesis, roster) = (&agreement.genesis, agreement.roster());
     let changed = match roster.revision() {

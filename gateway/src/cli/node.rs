@@ -20,10 +20,10 @@ pub(super) enum Kind {
     Connector,
 }
 
-/// Whoever stops a node waits ten seconds for it.
+/// Leaves a margin within the ten seconds that a node is given to stop.
 const SHUTDOWN_MAX: Duration = Duration::from_secs(8);
 
-/// Runs a node or a connector until Ctrl-C or SIGTERM. SIGHUP: it takes up what was renewed.
+/// Runs a node or a connector until Ctrl-C or SIGTERM. SIGHUP reloads renewed keys and certificates.
 pub(super) fn run(kind: Kind, arguments: &super::RunArguments) -> Result<(), Failure> {
     telemetry::log(arguments.log_format);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
@@ -32,7 +32,7 @@ pub(super) fn run(kind: Kind, arguments: &super::RunArguments) -> Result<(), Fai
         let mut interrupt = signal(SignalKind::interrupt()).map_err(|error| error.to_string())?;
         let mut terminate = signal(SignalKind::terminate()).map_err(|error| error.to_string())?;
         let mut hangup = signal(SignalKind::hangup()).map_err(|error| error.to_string())?;
-        // Reading a long journal keeps a thread busy, and whoever stops the node does not wait for that.
+        // Reading a long journal blocks a thread, and a stop signal must not wait for that.
         let config = arguments.config.clone();
         let starting = tokio::spawn(async move { start(kind, &config).await });
         let started = tokio::select! {
@@ -74,7 +74,7 @@ pub(super) fn run(kind: Kind, arguments: &super::RunArguments) -> Result<(), Fai
         }
         ended
     });
-    // What still writes has a moment more.
+    // Give remaining writers a moment to finish.
     runtime.shutdown_timeout(Duration::from_secs(1));
     ended
 }
@@ -87,14 +87,14 @@ async fn start(kind: Kind, config: &Path) -> Result<Node, NodeError> {
     }
 }
 
-/// Where systemd does not listen, nothing happens.
+/// Does nothing unless systemd is listening.
 fn tell_systemd(what: &[sd_notify::NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(false, what) {
         tracing::warn!(%error, "systemd is not told how the node is");
     }
 }
 
-/// Says what is wrong with a configuration, and with what it names.
+/// Reports problems in a configuration and in the files that it names.
 pub(super) fn check(kind: Kind, config: &Path) -> Result<(), Failure> {
     let (what, checked) = match kind {
         Kind::Node => ("node", NodeConfig::load(config).and_then(|config| Ok((config.prepare()?, config.process)))),
@@ -110,7 +110,7 @@ pub(super) fn check(kind: Kind, config: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Makes a node's keys, and what its organisation's root is to be shown.
+/// Creates a node's keys, and the request for its organisation's root.
 pub(super) fn init(arguments: &super::InitArguments) -> Result<(), Reason> {
     let who = (organisation(&arguments.org)?, NodeId(arguments.id));
     let mut keys = NodeKeys::make(&arguments.keys, who.0.clone(), who.1).map_err(|error| error.to_string())?;
@@ -136,7 +136,7 @@ pub(super) fn found(org: &str, root: &Path) -> Result<(), Reason> {
     Ok(())
 }
 
-/// An organisation's root no longer stands for a node.
+/// Removes a node from its organisation.
 pub(super) fn dismiss(node: u32, root: &Path) -> Result<(), Reason> {
     let mut root = Root::load(root).map_err(|error| error.to_string())?;
     root.dismiss(NodeId(node)).map_err(|error| error.to_string())?;

@@ -1,16 +1,17 @@
-//! `waybill payload`: what is in topics, beyond what Kafka's tools can do with it.
+//! `waybill payload`: operations on records that Kafka's tools do not offer.
 
 use super::client::{Preferred, get_text, post};
 use super::{NodeArguments, Reason, runtime, say};
 use clap::Subcommand;
 use waybill_gateway::http::Erasing;
 
-/// Where a node takes erasures, and tells of them.
+/// The node's route for submitting and listing erasures.
 const PATH: &str = "/v1/erasures";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum PayloadCommand {
-    /// Erase records everywhere: those that this organisation has sent, or batches of a topic that it owns. Consumers pass them from then on.
+    /// Erase records everywhere: those that this organisation sent, or batches of a topic that it owns. Consumers skip
+    /// them from then on.
     Erase(EraseArguments),
 }
 
@@ -22,16 +23,16 @@ pub(super) struct EraseArguments {
     /// The partition.
     #[arg(long, required_unless_present = "status")]
     partition: Option<i32>,
-    /// The offset of a record, or a range like 5-9. Of what others have sent, the whole batches go that have them.
+    /// The offset of a record, or a range like 5-9. For records that others sent, their whole batches are erased.
     #[arg(long, required_unless_present = "status", value_parser = offsets)]
     offsets: Option<(i64, i64)>,
-    /// Why. It stays on the ledger, where partners read it: name nobody.
+    /// The reason. It stays on the ledger, where partners can read it, so do not include personal data.
     #[arg(long, required_unless_present = "status")]
     reason: Option<String>,
-    /// Show what is erased, instead.
+    /// List the erasures instead of making one.
     #[arg(long, conflicts_with_all = ["partition", "offsets", "reason"])]
     status: bool,
-    /// As JSON instead of a table.
+    /// Print JSON instead of a table.
     #[arg(long, requires = "status")]
     json: bool,
     #[command(flatten)]

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::receipt::{self, Story, Summary, VerifyError};
 
-/// How long an export waits for evidence to come under a certificate.
+/// How long an export waits for a certificate to cover the evidence.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 const EXPORT_PAUSE: Duration = Duration::from_millis(200);
 
@@ -38,7 +38,7 @@ pub(super) struct ExportArguments {
     /// The topic.
     #[arg(long)]
     topic: String,
-    /// One partition; all, unless one is named.
+    /// The partition. By default, all.
     #[arg(long)]
     partition: Option<u32>,
     /// The offset of one record.
@@ -64,10 +64,10 @@ pub(super) struct ExportArguments {
 pub(super) struct VerifyArguments {
     /// The receipt.
     file: PathBuf,
-    /// The network's genesis file. It is all that is trusted, so use your own copy.
+    /// The network's genesis file. It is the only thing trusted, so use your own copy.
     #[arg(long, value_name = "FILE")]
     genesis: PathBuf,
-    /// As one JSON object, for programs.
+    /// Print one JSON object, for programs.
     #[arg(long)]
     json: bool,
 }
@@ -108,7 +108,7 @@ fn is_converted(start: &[u8]) -> bool {
 type Stories<'a> = &'a mut dyn Iterator<Item = Result<Story, VerifyError>>;
 type Verdict = Result<(), VerifyError>;
 
-/// Hands over each story up to the first error.
+/// Passes each story to `take`, up to the first error.
 fn each(stories: Stories<'_>, mut take: impl FnMut(Story) -> io::Result<()>) -> io::Result<Verdict> {
     for story in stories {
         match story {
@@ -182,7 +182,7 @@ fn export(arguments: &ExportArguments) -> Result<(), Reason> {
 }
 
 impl ExportArguments {
-    /// The path to ask for, and what it is in words.
+    /// The path to request, and a description of it.
     fn request(&self) -> (String, String) {
         let topic = &self.topic;
         if let Some((partition, offset)) = self.partition.zip(self.offset) {

@@ -1,4 +1,4 @@
-//! `connector.toml`: what an operator says about a connector that is a process of its own.
+//! `connector.toml`: the configuration of a connector that runs as a separate process.
 
 use super::process::{Prepared, ProcessConfig};
 use super::values::{Mistakes, Values, number};
@@ -6,7 +6,7 @@ use crate::broker::Settings;
 use std::path::Path;
 
 const GIBIBYTE: i64 = 1 << 30;
-/// Half of them are for gateways, each of which may need a hundred and more.
+/// Half are for gateways, each of which may need over a hundred.
 const CONNECTIONS_MAX: usize = 2048;
 
 /// A connector's configuration, as it was written.
@@ -52,11 +52,11 @@ impl ConnectorConfig {
                 pull_bytes_per_second: pull_bytes_per_second?,
             })
         };
-        // Whatever was not read is among the mistakes.
+        // A setting that could not be read has already been reported as a mistake.
         read().ok_or_else(|| Mistakes::one(file, None, "a setting is missing".into()))
     }
 
-    /// Finds what the configuration names, and whether it belongs together.
+    /// Loads the files that the configuration names, and checks that they belong together.
     pub fn prepare(&self) -> Result<Prepared, Mistakes> {
         let prepared = self.process.prepare(&[])?;
         if !prepared.has_connector {
@@ -67,7 +67,7 @@ impl ConnectorConfig {
         Ok(prepared)
     }
 
-    /// How the process behaves: like a node without Kafka clients.
+    /// The settings of the process, which runs like a node without Kafka clients.
     pub fn settings(&self) -> Settings {
         let mut settings = Settings::new(Vec::new());
         settings.payloads.store = self.process.payload_store.clone();

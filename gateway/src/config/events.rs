@@ -5,7 +5,7 @@ use crate::events::{Filter, Secrets, Settings, Webhook};
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// None if one of the settings is mistaken: `values` knows which.
+/// `None` if a setting is invalid. `values` records which.
 pub(super) fn read(values: &mut Values, dir: &Path) -> Option<Settings> {
     let enabled = values.read("events.enable", "true", flag);
     let default_bytes = Settings::default().retention_bytes.to_string();
@@ -16,7 +16,7 @@ pub(super) fn read(values: &mut Values, dir: &Path) -> Option<Settings> {
     if enabled == Some(false) && !names.is_empty() {
         values.mistaken("events.enable", "events.enable", "is false, but webhooks need events".into());
     }
-    // All are read, so that all their mistakes are told.
+    // Read all of them, so that every mistake is reported.
     let webhooks: Vec<_> = names.into_iter().map(|name| webhook(values, dir, name)).collect();
     Some(Settings {
         enabled: enabled?,
@@ -63,7 +63,7 @@ mod tests {
         assert!(read(&mut values, Path::new("")).is_none());
         let told = values.finish().unwrap_err().to_string();
         for part in
-            ["need events", "needs a name", "begins with https://", "with the secret", "no type of event", "b.topics?"]
+            ["need events", "needs a name", "begins with https://", "with the secret", "not an event type", "b.topics?"]
         {
             assert!(told.contains(part), "{part}: {told}");
         }

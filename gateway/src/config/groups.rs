@@ -31,7 +31,7 @@ pub(super) fn limits(values: &mut Values) -> Option<Limits> {
     })
 }
 
-/// `group.consumer.NAME` with its `min` and `max`, which make room for it unless they are given.
+/// Reads `group.consumer.NAME` with its `min` and `max`. Bounds that are not set explicitly widen to include the value.
 fn bounded(values: &mut Values, name: &str, usual: Bounded) -> Option<Bounded> {
     let default = at_least(values, &format!("group.consumer.{name}"), usual.default, None);
     let within = default.unwrap_or(usual.default);

@@ -1,10 +1,11 @@
-//! `node.toml`: what an operator says about a node; `connector.toml` about a connector that is a process of its own. Kafka's things have Kafka's names (`listeners`, `num.partitions`).
+//! The configuration files: `node.toml` for a node, and `connector.toml` for a separate connector process. Settings
+//! that Kafka has keep Kafka's names (`listeners`, `num.partitions`).
 //!
 //! Each setting can be given in the file, or in the environment, which wins: `num.partitions` is
-//! `WAYBILL_NUM_PARTITIONS` there. Relative paths are relative to the file. A new setting also goes into the [`Example`],
-//! from which `docs/configuration.md` is generated; tests check both.
+//! `WAYBILL_NUM_PARTITIONS` there. Relative paths are relative to the file. A new setting also goes into the
+//! [`Example`], from which `docs/configuration.md` is generated; tests check both.
 //!
-//! A file is read whole, and all that is wrong with it is said at once, with its line ([`Mistakes`]).
+//! The whole file is checked, and all problems are reported together with their lines ([`Mistakes`]).
 
 mod checks;
 mod connector;
@@ -69,7 +70,7 @@ pub struct NodeConfig {
 /// One of Kafka's `listeners`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientListener {
-    /// What connections are wrapped in.
+    /// The security protocol.
     pub protocol: SecurityProtocol,
     /// Where it listens.
     pub bind: Address,
@@ -160,11 +161,12 @@ impl NodeConfig {
                 metadata_log_bytes: metadata_log_bytes?.unsigned_abs(),
             })
         };
-        // Whatever was not read is among the mistakes.
+        // A setting that could not be read has already been reported as a mistake.
         read().ok_or_else(|| Mistakes::one(file, None, "a setting is missing".into()))
     }
 
-    /// Finds what the configuration names: keys, genesis, certificates, the connector; and whether they belong together.
+    /// Loads the keys, genesis, certificates and connector that the configuration names, and checks that they belong
+    /// together.
     pub fn prepare(&self) -> Result<Prepared, Mistakes> {
         let mut clients: Vec<_> = self.listeners.iter().map(|listener| ("listeners", &listener.bind)).collect();
         clients.extend(self.web.listener.iter().map(|address| ("web.listener", address)));
@@ -229,7 +231,7 @@ impl NodeConfig {
         }
     }
 
-    /// How the gateway behaves.
+    /// The gateway's settings.
     pub fn settings(&self, listeners: Vec<Arc<Listener>>) -> Settings {
         let payloads = waybill_connector::Options { store: self.process.payload_store.clone(), ..Default::default() };
         Settings {
@@ -262,7 +264,7 @@ fn organisations(text: &str) -> Result<Vec<OrgId>, String> {
     list(text).map(|name| OrgId::new(name).map_err(|error| format!("{name}: {error}"))).collect()
 }
 
-/// `User:alice;User:bob`, as in Kafka; commas do as well.
+/// `User:alice;User:bob`, as in Kafka. Commas work too.
 fn users(text: &str) -> Result<Vec<String>, String> {
     let users = text.split([';', ',']).map(str::trim).filter(|user| !user.is_empty());
     let user = |user: &str| match user.strip_prefix("User:") {
@@ -291,7 +293,7 @@ fn listeners(text: &str) -> Result<Vec<(SecurityProtocol, Address)>, String> {
     }
 }
 
-/// Each listener with what clients are told of it. The error names the setting.
+/// Pairs each listener with its advertised address. The error names the setting.
 fn pair(
     bound: Vec<(SecurityProtocol, Address)>,
     advertised: Option<Vec<(SecurityProtocol, Address)>>,

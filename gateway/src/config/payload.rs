@@ -1,10 +1,10 @@
-//! Where an organisation's payloads are kept: on the disk, in a bucket, in a database.
+//! The settings for payload storage: disk, bucket or database.
 
 use super::values::{Values, flag, number};
 use waybill_connector::store::choice::Choice;
 use waybill_ledger::contract::ERASE_REASON_BYTES_MAX;
 
-/// None if one of the settings is mistaken: `values` knows which.
+/// `None` if a setting is invalid. `values` records which.
 pub(super) fn read(values: &mut Values) -> Option<Choice> {
     let environment = values.environment();
     let store = values.read("payload.store", "disk", |text| Choice::parse(text, environment.as_ref()));
@@ -26,7 +26,7 @@ pub(super) fn read(values: &mut Values) -> Option<Choice> {
     Some(store)
 }
 
-/// Why copies of what is erased are kept; none if the text is empty.
+/// The reason for keeping copies of erased records. `None` if the text is empty.
 pub(super) fn reason(text: &str) -> Result<Option<String>, String> {
     match text.trim() {
         "" => Ok(None),

@@ -1,4 +1,4 @@
-//! What every process of an organisation is told, a node as a connector: who it is, in which network, and where it listens.
+//! The settings that nodes and connectors share: identity, network and listeners.
 
 use super::WEEK_MS;
 use super::checks::Listening;
@@ -23,11 +23,11 @@ const ADD_NODE: &str =
 /// The settings that `node.toml` and `connector.toml` have in common.
 #[derive(Clone, Debug)]
 pub struct ProcessConfig {
-    /// The network's file.
+    /// The genesis file.
     pub genesis: PathBuf,
     /// The directory of the node's keys.
     pub(super) keys: PathBuf,
-    /// Where the process keeps everything.
+    /// The data directory.
     pub data_dir: PathBuf,
     /// Where other nodes dial in.
     pub peer_listener: Address,
@@ -37,11 +37,11 @@ pub struct ProcessConfig {
     pub http_listener: Address,
     /// Where payloads are kept, if the process has a connector.
     pub(super) payload_store: Choice,
-    /// Why copies of what is erased are kept, if they are.
+    /// The reason for keeping copies of erased records, if they are kept.
     pub(super) keeps_erased: Option<String>,
     /// How often the cleaner looks for partitions to compact.
     pub(super) cleaner_backoff: Duration,
-    /// How long the blocks of deleted batches stay; for good if none.
+    /// How long the blocks of deleted batches are kept. `None` means forever.
     pub(super) ledger_retention: Option<Duration>,
     /// The event log and webhooks.
     pub(super) events: crate::events::Settings,
@@ -53,15 +53,15 @@ pub struct ProcessConfig {
     pub(super) origins: Origins,
 }
 
-/// What a process starts with: everything that the configuration names has been found, and fits together.
+/// Everything that the configuration names, loaded and checked for consistency.
 pub struct Prepared {
     /// The node's keys.
     pub identity: Identity,
-    /// The network's beginning, signed by all its organisations.
+    /// The network's genesis, signed by all its organisations.
     pub genesis: Genesis,
     /// Its organisations and nodes, as far as the file says.
     pub roster: Roster,
-    /// Whom links are accepted from, and where to dial.
+    /// The identities and addresses of other nodes.
     pub directory: Arc<Directory>,
     /// The certificate of listeners with TLS.
     pub tls: Option<Keystore>,
@@ -72,7 +72,7 @@ pub struct Prepared {
 }
 
 impl ProcessConfig {
-    /// None if one of them is mistaken: `values` knows which.
+    /// `None` if a setting is invalid. `values` records which.
     pub(super) fn read(values: &mut Values, file: &Path) -> Option<Self> {
         let dir = file.parent().unwrap_or(Path::new("")).to_owned();
         let path = |text: &str| Ok::<_, String>(dir.join(text));
@@ -107,12 +107,12 @@ impl ProcessConfig {
         })
     }
 
-    /// Something is wrong with what a setting names.
+    /// Reports a problem with the file or directory that a setting names.
     pub(super) fn wrong(&self, setting: &str, what: impl ToString) -> Mistakes {
         self.origins.locate(setting, what)
     }
 
-    /// The genesis, as a sentence about it begins.
+    /// The genesis file's path, for messages.
     pub(super) fn genesis(&self) -> std::path::Display<'_> {
         self.genesis.display()
     }
@@ -148,7 +148,7 @@ impl ProcessConfig {
             let what = format!("{path} names another key of node {id} of {org} than the one in {keys}: {ADD_NODE}");
             return Err(self.wrong("keys", what));
         }
-        // What every link will need is looked at before the key is bound to a journal.
+        // Check the certificate, which every link needs, before the key is bound to a journal.
         identity.check_certificate(&directory).map_err(|error| {
             let path = self.keys.join(NodeKeys::CERTIFICATE);
             let remedy = match error {

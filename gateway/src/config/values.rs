@@ -1,4 +1,4 @@
-//! Settings by their names, from a TOML file and the environment, and what is wrong with them.
+//! Reads named settings from a TOML file and the environment, and collects their mistakes.
 
 use super::example::Example;
 use super::variables::{self, Verdict};
@@ -13,16 +13,16 @@ use toml_edit::{Document, Item, TableLike, Value};
 use waybill_ledger::genesis::split_address;
 use waybill_ledger::text_file;
 
-/// Something that an operator has to mend.
+/// A problem that the operator must fix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mistake {
-    /// The line in the file, from 1; none if it has no place there.
+    /// The line in the file, counting from 1. `None` if the mistake is not tied to a line.
     pub line: Option<usize>,
     /// One sentence.
     pub what: String,
 }
 
-/// All that is wrong with a configuration, a line each.
+/// All problems with a configuration, displayed one per line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct Mistakes {
     file: PathBuf,
@@ -42,7 +42,7 @@ impl Mistakes {
     }
 }
 
-/// Both, or all that is wrong with either.
+/// Both values, or the mistakes of both.
 pub(super) fn both<A, B>(one: Result<A, Mistakes>, other: Result<B, Mistakes>) -> Result<(A, B), Mistakes> {
     match (one, other) {
         (Ok(one), Ok(other)) => Ok((one, other)),
@@ -67,7 +67,7 @@ impl fmt::Display for Mistakes {
 /// The value of a variable.
 pub(super) type Environment = Rc<dyn Fn(&str) -> Option<String>>;
 
-/// What was given, and what was asked for so far.
+/// The given settings, and which of them have been read.
 pub(super) struct Values {
     given: BTreeMap<String, Given>,
     environment: Environment,
@@ -158,7 +158,7 @@ impl Values {
         Ok(Values { given, environment, variables: Vec::new(), asked: BTreeSet::new(), origins, mistakes })
     }
 
-    /// A setting's value, or its default. None if it is mistaken.
+    /// A setting's value, or its default. `None` if it is invalid.
     pub(super) fn read<T>(
         &mut self,
         name: &str,
@@ -185,18 +185,18 @@ impl Values {
         &self.origins.file
     }
 
-    /// The environment, for what other programs are told there, too.
+    /// The environment, for variables that other programs' conventions define.
     pub(super) fn environment(&self) -> Environment {
         self.environment.clone()
     }
 
-    /// Something is wrong with a setting beside `asking`, which is why it is needed.
+    /// Reports a problem with a setting that is needed because of `asking`.
     pub(super) fn mistaken(&mut self, name: &str, asking: &str, what: String) {
         let line = [name, asking].into_iter().find_map(|name| self.given.get(name)).map(|given| given.line);
         self.mistakes.push(Mistake { line, what: format!("{name} {what}") });
     }
 
-    /// Where the file gives each setting that it gives.
+    /// The line of each setting in the file.
     pub(super) fn lines(&self) -> BTreeMap<String, usize> {
         self.given.iter().map(|(name, given)| (name.clone(), given.line)).collect()
     }
@@ -265,7 +265,7 @@ fn flatten(prefix: &str, table: &dyn TableLike, take: &mut dyn FnMut(String, &It
     }
 }
 
-/// A value as it could stand in the environment; lists with commas.
+/// A value in the form of an environment variable, with lists comma-separated.
 fn text_of(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.value().clone()),

@@ -9,7 +9,8 @@ use waybill_ledger::contract::{DECISION_REASON_BYTES_MAX, NoticeKind};
 use waybill_types::conditions::{Decide, Ruling};
 use waybill_types::{Height, Offset, Outcome, Rejection, Transaction};
 
-/// What became of each held batch that has one of these offsets: its own offsets, and why it is still held if it is.
+/// Decides on each held batch that contains one of these offsets. Returns each batch's offsets and, if it is still
+/// held, why.
 pub async fn decide(
     ledgers: &Ledgers,
     partition: &Partition,
@@ -49,7 +50,7 @@ async fn submit(partition: &Partition, decide: Decide) -> Result<(), String> {
             });
             format!("the contract denies it: {}", reason.unwrap_or_default())
         }
-        Some(Outcome::Rejected(Rejection::NotAuthorised)) => format!("this is for {} to decide", partition.topic.owner),
+        Some(Outcome::Rejected(Rejection::NotAuthorised)) => format!("only {} can decide this", partition.topic.owner),
         Some(Outcome::Rejected(Rejection::NotHeld)) => "somebody else was first, or the deadline has passed".into(),
         Some(_) => "the topic's contract is being replaced: try again".into(),
         None => "the partition's cluster does not answer: see `waybill contract holds`, and try again".into(),

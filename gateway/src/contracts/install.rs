@@ -22,7 +22,8 @@ pub async fn install(
 ) -> Result<Binding, Failure> {
     let (ledgers, invalid) = (&topics.ledgers, |reason: String| Failure::new(Refusal::InvalidRequest, reason));
     topics.check_rules_know_conditions()?;
-    check_topic_name(&name).map_err(|error| invalid(format!("a contract is named like a topic: {error}")))?;
+    check_topic_name(&name)
+        .map_err(|error| invalid(format!("a contract's name must be a valid topic name: {error}")))?;
     let loaded = Module::load(Runtime::default(), &module).map_err(|error| invalid(error.to_string()))?;
     let binding = Binding { name: name.clone(), module: loaded.hash(), runtime: loaded.runtime() };
     let own = |name: &String| {

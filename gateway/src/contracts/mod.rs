@@ -6,7 +6,7 @@
 //! | [`install`] | publishes a module, and binds topics to it |
 //! | [`holds`] | releases and rejects held batches |
 //! | [`payloads`] | runs `transform` and `check` |
-//! | [`upkeep`] | brings partitions their modules, and ends holds at their deadlines |
+//! | [`upkeep`] | loads modules into partitions, and ends holds at their deadlines |
 
 pub mod holds;
 pub mod install;
@@ -25,10 +25,10 @@ use waybill_sandbox::Module;
 use waybill_types::conditions::Declaration;
 use waybill_types::{Commitment, Digest, Height, Rules};
 
-/// How long a request waits for a block that is on its way.
+/// How long a request waits for a pending block.
 const BLOCK_WITHIN: Duration = Duration::from_secs(2);
 
-/// Whether a partition has the conditions that its topic's owner has set. Until then no batch may slip past them.
+/// Whether a partition has applied the conditions that its topic's owner set. Until then, no batch may bypass them.
 pub fn has_conditions(partition: &Partition) -> bool {
     let (reader, wanted) = (&partition.replica.reader, conditions(&partition.topic.policy.settings, Rules::NEWEST));
     reader.config().is_some_and(|config| config.conditions == wanted) && !reader.awaits_contract()
@@ -39,7 +39,7 @@ pub async fn await_conditions(partition: &Partition) -> bool {
     soon(&partition.replica, || has_conditions(partition).then_some(())).await.is_some()
 }
 
-/// What goes on the ledger with a batch of this user.
+/// The declaration that goes on the ledger with a batch from this user.
 fn declare(
     ledgers: &Ledgers,
     partition: &Partition,
@@ -61,16 +61,17 @@ pub async fn denial(replica: &ReplicaHandle, after: Height, batch: Commitment) -
     soon(replica, reason).await.unwrap_or_else(|| "the topic's contract has denied the batch".into())
 }
 
-/// How a topic's contract knows one of our users. It differs between topics. None until a new organisation has agreed on its secret.
+/// The pseudonym by which a topic's contract knows one of our users. It differs between topics. `None` until a new
+/// organisation has agreed on its secret.
 fn pseudonym(ledgers: &Ledgers, partition: &Partition, principal: &Principal) -> Option<Digest> {
     let Principal::User(user) = principal else { return Some(Digest::ZERO) };
     let key = hmac::Key::new(hmac::HMAC_SHA256, &ledgers.organisation().secret()?);
-    // Names of groups are hashed under the same key. They are UTF-8, and this is not.
+    // Group names are hashed with the same key. They are UTF-8, and this prefix is not, so the two cannot collide.
     let tag = hmac::sign(&key, &[&b"\xffprincipal"[..], &partition.topic.id.0, user.user().as_bytes()].concat());
     tag.as_ref().try_into().ok().map(Digest)
 }
 
-/// Looks again after each block, for a short while.
+/// Calls `find` after each block, for a short while.
 async fn soon<T>(replica: &ReplicaHandle, find: impl Fn() -> Option<T>) -> Option<T> {
     let mut progress = replica.progress();
     let found = async move {

@@ -1,6 +1,6 @@
-//! Brings partitions the modules that they lack, and ends holds at their deadlines.
+//! Loads missing contract modules into partitions, and ends holds at their deadlines.
 //!
-//! The owner does both at once. If it is away, every other organisation on the ledger stands in.
+//! The topic's owner does both immediately. If it is down, every other organisation on the ledger stands in.
 
 use crate::server::stopped;
 use crate::txns::markers::order;
@@ -53,7 +53,7 @@ fn needs_tending(replica: &ReplicaHandle) -> bool {
 
 async fn tend(node: &Node, replica: &ReplicaHandle) {
     let (reader, mut progress) = (&replica.reader, replica.progress());
-    // In how long there is something to do.
+    // The time until there is work to do.
     let due = || match reader.awaits_contract() {
         true => Some(Duration::ZERO),
         false => {
@@ -86,7 +86,7 @@ fn missing_module(node: &Node, replica: &ReplicaHandle) -> Option<Transaction> {
     let config = replica.reader.config().filter(|_| replica.reader.awaits_contract())?;
     let bound = config.conditions.contract.as_ref()?;
     let module = node.global().system().modules().get(&bound.module)?.clone();
-    // A dishonest owner can install anything, and we would be the ones who fill the ledger with it.
+    // A dishonest owner can install anything. Check that it loads, or we would be the ones filling the ledger with it.
     Module::load(bound.runtime, &module).is_ok().then(|| Transaction::LoadContract(Bytes::from_owner(module)))
 }
 

@@ -1,4 +1,4 @@
-//! The certificates of a running node: loaded again when an operator says so, and watched as their end comes near.
+//! A running node's certificates: reloaded on request, and monitored for expiry.
 
 use crate::security::tls::Keystore;
 use crate::server::stopped;
@@ -12,12 +12,12 @@ use waybill_ledger::genesis::Agreement;
 use waybill_ledger::identity::{Directory, Identity, expiry_unix_s};
 
 const DAY_S: u64 = 24 * 60 * 60;
-/// From then on the log says it, once a day.
+/// From this many days before expiry, a warning is logged daily.
 const WARNING_DAYS: u64 = 30;
 
-/// What the node shows to other nodes, and to clients where listeners have TLS.
+/// The certificates that the node presents to other nodes, and to clients on TLS listeners.
 pub struct Certificates {
-    /// The network's file.
+    /// The genesis file.
     genesis: PathBuf,
     consensus: Node,
     identity: Arc<Identity>,
@@ -26,7 +26,7 @@ pub struct Certificates {
 }
 
 impl Certificates {
-    /// Those that the node has started with.
+    /// The certificates with which the node started.
     pub fn new(
         genesis: PathBuf,
         consensus: Node,
@@ -37,11 +37,12 @@ impl Certificates {
         Certificates { genesis, consensus, identity, directory, listeners }
     }
 
-    /// Loads them again, for all connections to come. One that is of no use changes nothing.
+    /// Reloads them for new connections. An unusable certificate is ignored.
     pub fn reload(&self) {
         let mut links = self.identity.reload(&self.directory);
         if links.is_err() {
-            // If it is of the organisation's new CA, the others may have let go of this node before it heard of that.
+            // If it is from the organisation's new CA, other nodes may have disconnected this one before it learned of
+            // the change.
             self.read_network();
             links = self.identity.reload(&self.directory);
         }
@@ -52,7 +53,7 @@ impl Certificates {
         self.measure();
     }
 
-    /// Looks for what has changed into the file that the organisations have signed.
+    /// Reads network changes from the genesis file that the organisations have signed.
     fn read_network(&self) {
         match Agreement::load(&self.genesis) {
             Ok(agreement) if agreement.genesis.network_id() == self.consensus.network() => {
@@ -63,7 +64,7 @@ impl Certificates {
         }
     }
 
-    /// Looks at them every day until the node stops.
+    /// Checks for expiry daily, until the node stops.
     pub async fn watch(self: Arc<Self>, mut stop: watch::Receiver<bool>) {
         let mut days = tokio::time::interval(Duration::from_secs(DAY_S));
         loop {

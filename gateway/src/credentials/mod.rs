@@ -1,4 +1,4 @@
-//! Keys and certificates, and who makes them where.
+//! Creating keys and certificates.
 //!
 //! | who | has | which is used for |
 //! |---|---|---|
@@ -6,7 +6,7 @@
 //! | a node ([`NodeKeys`]), made on its own machine | an Ed25519 key | votes and envelopes |
 //! | | a TLS key, with a certificate of the CA | links |
 //!
-//! No private key travels: a node's [`Request`] goes to the root, and a certificate comes back.
+//! Private keys never leave their machine: a node sends its [`Request`] to the root, and gets a certificate back.
 
 pub mod certificates;
 mod organisation;
@@ -32,15 +32,15 @@ use waybill_types::{NodeId, OrgId, PublicKey, Signature};
 /// Why keys or certificates cannot be made or used.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
-    /// A file.
+    /// A file cannot be read or written.
     #[error("{}: {source}", path.display())]
     File {
-        /// Which.
+        /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
-    /// There are keys already, and whoever trusts them would be lost with them.
+    /// Keys already exist. Overwriting them would cut off everyone who trusts them.
     #[error("{} has keys already: nothing was changed, take an empty directory", .0.display())]
     Exists(PathBuf),
     /// A directory that should hold a node's keys does not.
@@ -60,25 +60,25 @@ pub enum CredentialsError {
     Request {
         /// The request's file.
         path: PathBuf,
-        /// Why not.
+        /// The reason.
         reason: String,
     },
-    /// The organisation's public part.
+    /// The organisation's public file is invalid.
     #[error(transparent)]
     Part(#[from] GenesisError),
 }
 
-/// An Ed25519 key, with the bytes that keep it.
+/// An Ed25519 key, with its PKCS #8 encoding.
 pub struct SigningKey {
     pair: Ed25519KeyPair,
     pkcs8: Vec<u8>,
 }
 
 impl SigningKey {
-    /// A new one.
+    /// Generates a key.
     pub fn make() -> Result<Self, CredentialsError> {
         let key = Ed25519KeyPair::generate_pkcs8(&SystemRandom::new());
-        let key = key.map_err(|_| CredentialsError::Make("the system gives no random numbers".into()))?;
+        let key = key.map_err(|_| CredentialsError::Make("the system's random number generator failed".into()))?;
         Self::from_pkcs8(key.as_ref().to_vec())
     }
 
@@ -93,14 +93,14 @@ impl SigningKey {
         Ok(SigningKey { pair, pkcs8 })
     }
 
-    /// What its signatures verify with.
+    /// The public key.
     pub fn public_key(&self) -> PublicKey {
         let mut key = [0; 32];
         key.copy_from_slice(self.pair.public_key().as_ref());
         PublicKey(key)
     }
 
-    /// Signs.
+    /// Signs `bytes`.
     pub fn sign(&self, bytes: &[u8]) -> Signature {
         let mut signature = [0; 64];
         signature.copy_from_slice(self.pair.sign(bytes).as_ref());
@@ -108,14 +108,14 @@ impl SigningKey {
     }
 }
 
-/// An organisation's CA: what it certifies is a node of this organisation.
+/// An organisation's CA. It certifies only that organisation's nodes.
 pub struct Authority {
     certificate: Vec<u8>,
     issuer: Issuer<'static, KeyPair>,
 }
 
 impl Authority {
-    /// A new one.
+    /// Generates a CA.
     pub fn make(org: &OrgId) -> Result<Self, CredentialsError> {
         let (mut params, key) = (Self::params(org)?, KeyPair::generate().map_err(failed)?);
         limit_validity(&mut params, CA_YEARS);
@@ -141,7 +141,8 @@ impl Authority {
         &self.certificate
     }
 
-    /// A certificate for a node's TLS key, DER. It ends with the node's signing key, or after two years.
+    /// Issues a DER certificate for a node's TLS key. It is valid for two years, or until the node's signing key is
+    /// replaced.
     pub fn certify(
         &self,
         (org, node): (&OrgId, NodeId),
@@ -158,7 +159,7 @@ impl Authority {
     }
 }
 
-/// For whoever looks at it: links trust a CA as long as the network names it.
+/// Informational only: links trust a CA for as long as the network names it.
 const CA_YEARS: u32 = 20;
 const NODE_YEARS: u32 = 2;
 
@@ -197,7 +198,7 @@ impl NodeKeys {
     pub const CERTIFICATE: &str = "tls.crt.der";
     const TLS_KEY: &str = "tls.key.der";
 
-    /// Makes a node's keys in a directory, or finds those that the same node has there.
+    /// Creates a node's keys in a directory, or loads them if the same node already has keys there.
     pub fn make(dir: &Path, org: OrgId, node: NodeId) -> Result<Self, CredentialsError> {
         let (path, tls_path) = (dir.join("signing.pk8"), dir.join(Self::TLS_KEY));
         if path.exists() {
@@ -211,12 +212,12 @@ impl NodeKeys {
         let (signing, tls) = (SigningKey::make()?, make_tls_key(&tls_path)?);
         let name = format!("{org} {node}\n");
         files::replace(&dir.join("node"), name.as_bytes(), Readers::All).map_err(file_error(dir))?;
-        // Last: without it the keys are made anew.
+        // Written last: if it is missing, the keys are generated again.
         write_private(&path, &signing.pkcs8)?;
         Ok(NodeKeys { dir: dir.to_owned(), signing, tls })
     }
 
-    /// Makes another key for the certificate: the one that is there proves nothing from then on.
+    /// Generates a new TLS key. The existing certificate becomes useless.
     pub fn renew_tls_key(&mut self) -> Result<(), CredentialsError> {
         self.tls = make_tls_key(&self.dir.join(Self::TLS_KEY))?;
         Ok(())
@@ -227,7 +228,7 @@ impl NodeKeys {
         dir.join(Self::CERTIFICATE).exists() && !dir.join("journal").exists()
     }
 
-    /// Whose keys are in a directory.
+    /// The organisation and node whose keys are in a directory.
     pub fn owner(dir: &Path) -> Result<(OrgId, NodeId), CredentialsError> {
         let path = dir.join("node");
         let text = text_file::read(&path).map_err(|error| match error.kind() {
@@ -241,12 +242,12 @@ impl NodeKeys {
         owner.ok_or_else(|| file_error(&path)(io::Error::other("not an organisation and a node's number")))
     }
 
-    /// What its votes and envelopes verify with.
+    /// The public key for its votes and envelopes.
     pub fn public_key(&self) -> PublicKey {
         self.signing.public_key()
     }
 
-    /// What its certificate is to be for.
+    /// The public key to certify.
     pub fn tls_key(&self) -> &TlsKey {
         &self.tls
     }
@@ -263,7 +264,7 @@ pub(crate) fn write_private(path: &Path, bytes: &[u8]) -> Result<(), Credentials
     files::replace(path, bytes, Readers::Owner).map_err(file_error(path))
 }
 
-/// Puts a new key for a node's certificate into its file; returns the public half.
+/// Generates a TLS key and writes it to its file. Returns the public key.
 fn make_tls_key(path: &Path) -> Result<TlsKey, CredentialsError> {
     let key = KeyPair::generate().map_err(failed)?;
     write_private(path, &key.serialize_der())?;

@@ -12,7 +12,7 @@ use waybill_types::digest::Hasher;
 use waybill_types::network::{NodeEntry, OrgEntry, OrganisationNodes};
 use waybill_types::{Codec, NodeId, OrgId, PublicKey, Signature};
 
-/// What a node asks its organisation's root for. It is signed with the node's own key.
+/// A node's request to be admitted by its organisation's root, signed with the node's own key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
     node: NodeEntry,
@@ -34,7 +34,7 @@ struct RequestJson {
 }
 
 impl Request {
-    /// Of a node that others reach at these addresses, `host:port` each.
+    /// A request for a node with these `host:port` addresses.
     pub fn new(
         keys: &NodeKeys,
         (org, id): (OrgId, NodeId),
@@ -93,7 +93,7 @@ impl Request {
 /// ```text
 /// root.pk8            its Ed25519 key
 /// ca.key.der          its CA's key
-/// organisation.json   what the others are told: keys, CA and nodes, signed by the root
+/// organisation.json   the public description: keys, CA and nodes, signed by the root
 /// ```
 pub struct Root {
     dir: PathBuf,
@@ -103,7 +103,7 @@ pub struct Root {
 }
 
 impl Root {
-    /// Makes one in a directory that has none.
+    /// Creates a root in a directory that has none.
     pub fn make(dir: &Path, org: OrgId) -> Result<Self, CredentialsError> {
         let path = dir.join("root.pk8");
         if path.exists() {
@@ -119,12 +119,12 @@ impl Root {
         };
         let root = Root { dir: dir.to_owned(), key, authority, part };
         root.save()?;
-        // Last: without it the root is made anew.
+        // Written last: if it is missing, the root is generated again.
         write_private(&path, &root.key.pkcs8)?;
         Ok(root)
     }
 
-    /// Finds the root in its directory.
+    /// Loads the root from its directory.
     pub fn load(dir: &Path) -> Result<Self, CredentialsError> {
         let path = dir.join("root.pk8");
         if path.try_exists().is_ok_and(|exists| !exists) {
@@ -137,12 +137,12 @@ impl Root {
         Ok(Root { dir: dir.to_owned(), key, authority, part })
     }
 
-    /// What the others are told of the organisation.
+    /// The organisation's public description.
     pub fn part(&self) -> &OrganisationNodes {
         &self.part
     }
 
-    /// Where what the others are told is.
+    /// The path of `organisation.json`.
     pub fn public_part(&self) -> PathBuf {
         self.dir.join("organisation.json")
     }
@@ -152,8 +152,8 @@ impl Root {
         self.key.sign(bytes)
     }
 
-    /// Admits a node: it is among those that the others are told of, and gets a certificate. One of the same number is
-    /// replaced: it has other keys from then on, or, with the same, only a new certificate.
+    /// Adds a node to the public description, and issues its certificate. A node with the same number is replaced: it
+    /// gets new keys or, if they are unchanged, only a new certificate.
     pub fn admit(&mut self, request: &Path) -> Result<Vec<u8>, CredentialsError> {
         let Request { node, tls_key } = Request::load(request)?;
         if node.org != self.part.org.id {
@@ -168,7 +168,7 @@ impl Root {
         Ok(certificate)
     }
 
-    /// Stands for a node no longer: the others are not told of it any more.
+    /// Removes a node from the public description.
     pub fn dismiss(&mut self, node: NodeId) -> Result<(), CredentialsError> {
         let before = self.part.nodes.len();
         self.part.nodes.retain(|known| known.id != node);

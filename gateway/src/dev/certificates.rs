@@ -6,8 +6,8 @@
 //! tls/listener.key.pem  its private key
 //! ```
 //!
-//! The authority is not the one of the organisation's nodes: whoever trusts it trusts these listeners, and no node
-//! takes a certificate of it. Its key is forgotten at once.
+//! This CA is separate from the one for the organisation's nodes, so trusting it means trusting only these listeners,
+//! and no node accepts its certificates. Its private key is discarded immediately.
 
 use super::network::{NetworkError, file_error};
 use crate::credentials::{CredentialsError, write_private};
@@ -28,8 +28,8 @@ pub(super) struct Certificates {
 }
 
 impl Certificates {
-    /// Finds the certificates of an organisation, or makes them. The authority's file is written last: without it
-    /// everything is made anew.
+    /// Loads an organisation's certificates, or creates them. The CA's file is written last: if it is missing,
+    /// everything is created again.
     pub(super) fn open(organisation_dir: &Path, name: &str) -> Result<Self, NetworkError> {
         let dir = organisation_dir.join("tls");
         let certificates = Certificates {
@@ -60,14 +60,14 @@ impl Certificates {
         params.distinguished_name.push(DnType::CommonName, "localhost");
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-        // Some clients look for the authority by it.
+        // Some clients use it to find the CA.
         params.use_authority_key_identifier_extension = true;
         let key = KeyPair::generate().map_err(failed)?;
         let certificate = params.signed_by(&key, &issuer).map_err(failed)?.pem();
 
         write_private(&self.files.private_key, key.serialize_pem().as_bytes())?;
         for (path, text) in [(&self.files.certificate_chain, certificate), (&self.ca, ca)] {
-            // Clients of other users of this machine read them.
+            // World-readable, for clients that other users of this machine run.
             files::replace(path, text.as_bytes(), Readers::All).map_err(|source| file_error(path, source))?;
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! The doors of a node: its plain listener and, with `--secure`, those with TLS and log-in.
+//! A node's Kafka listeners: the plain one and, with `--secure`, those with TLS and authentication.
 
 use super::certificates::Certificates;
 use super::endpoints::Secured;
@@ -12,20 +12,20 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 
-/// What clients come in by.
+/// The bound listeners of one node.
 pub(super) struct Doors {
     pub(super) all: Vec<BoundListener>,
     /// Each listener once: it has a socket for IPv4, and may have one for IPv6.
     pub(super) listeners: Vec<Arc<Listener>>,
-    /// Where the plain one is.
+    /// The plain listener's address.
     pub(super) plain: SocketAddr,
-    /// Where the others are.
+    /// The addresses of the other listeners.
     pub(super) secured: Option<Secured>,
     pub(super) web: Option<WebListener>,
 }
 
 impl Doors {
-    /// The certificate is made when it is first needed, and stays.
+    /// The certificate is created on first use, and kept.
     pub(super) fn new(
         org: &DevOrg,
         plain: TcpListener,

@@ -44,7 +44,7 @@ pub struct Secured {
 /// The content of `dev.json`, which is there while the network is up.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Endpoints {
-    /// All that run, in the order of their nodes. With `--only`, those that other processes have announced too.
+    /// All running nodes, in node order. With `--only`, this includes those that other processes have announced.
     pub organisations: Vec<Endpoint>,
 }
 
@@ -58,7 +58,7 @@ impl Endpoints {
         serde_json::from_str(&text).map_err(|error| file_error(&path, io::Error::other(error)))
     }
 
-    /// Says that these nodes are ready, beside those of other processes. Returns them all.
+    /// Announces these nodes as ready, alongside those of other processes. Returns all of them.
     pub(super) fn announce(own: Vec<Endpoint>, data_dir: &Path, hosts: &Hosts) -> Result<Self, DevError> {
         let _lock = Self::lock(data_dir)?;
         let mut organisations = Self::of_others(data_dir, hosts);
@@ -69,7 +69,7 @@ impl Endpoints {
         Ok(endpoints)
     }
 
-    /// Says that this process's nodes are not ready, or no longer.
+    /// Withdraws this process's nodes from the file.
     pub(super) fn withdraw(data_dir: &Path, hosts: &Hosts) -> Result<(), DevError> {
         let _lock = Self::lock(data_dir)?;
         let organisations = Self::of_others(data_dir, hosts);
@@ -90,7 +90,7 @@ impl Endpoints {
         found
     }
 
-    /// Processes of one network write its shared files in turn.
+    /// Serialises access to the shared files among the processes of one network.
     pub(super) fn lock(data_dir: &Path) -> Result<fs::File, DevError> {
         let path = data_dir.join("dev.lock");
         let locked = fs::File::create(&path).and_then(|file| file.lock().map(|()| file));
@@ -100,7 +100,7 @@ impl Endpoints {
     fn save(&self, data_dir: &Path) -> Result<(), DevError> {
         let path = data_dir.join(Self::FILE);
         let text = serde_json::to_string_pretty(self).map_err(|error| file_error(&path, io::Error::other(error)))?;
-        // Its presence says that the network is ready, so it comes whole or not at all.
+        // The file's presence means that the network is ready, so write it atomically.
         let draft = path.with_extension("draft");
         fs::write(&draft, text).and_then(|()| fs::rename(&draft, &path)).map_err(|source| file_error(&path, source))
     }

@@ -1,8 +1,8 @@
 //! `waybill dev`: four organisations with a node each, in one process. Two trade, two witness.
 //!
-//! Nothing between them is short-cut: links are mutual TLS over loopback, connectors pull over HTTPS, each node has its
-//! own directory. Only the process is shared, and not even that with `--only`: several such processes on one data
-//! directory are one network, because the ports of all nodes are chosen once and kept there ([`ports`]).
+//! There are no shortcuts between them: links use mutual TLS over loopback, connectors pull over HTTPS, and each node
+//! has its own directory. They share only the process. With `--only`, several processes on one data directory form one
+//! network, because all nodes' ports are chosen once and saved there ([`ports`]).
 
 mod certificates;
 mod doors;
@@ -42,7 +42,7 @@ pub use users::{NotAUser, User};
 
 /// How long the network may take to form.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a client may take to log in, if nothing else is said.
+/// The default time that a client has to log in.
 const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(30);
 /// Kafka's default.
 const CONNECTION_IDLE_MAX: Duration = Duration::from_secs(600);
@@ -50,28 +50,28 @@ const CONNECTION_IDLE_MAX: Duration = Duration::from_secs(600);
 /// Short, so that retention and compaction can be watched at work.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What `waybill dev` was asked for.
+/// The options of `waybill dev`.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The first organisation's Kafka port; 0 lets the system choose every port.
     pub port: u16,
-    /// Where everything is kept.
+    /// The data directory.
     pub data_dir: PathBuf,
     /// Organisations whose node stays off.
     pub without: Vec<String>,
-    /// If not empty: the organisations whose nodes this process runs, the others being left to other processes.
+    /// If not empty, the only organisations whose nodes this process runs. Other processes run the rest.
     pub only: Vec<String>,
-    /// Partitions of a topic that does not say how many: Kafka's `num.partitions`.
+    /// The default number of partitions: Kafka's `num.partitions`.
     pub default_partitions: i32,
     /// Kafka's `auto.create.topics.enable`.
     pub auto_create_topics: bool,
     /// How long an empty group waits for more members: Kafka's `group.initial.rebalance.delay.ms`.
     pub initial_rebalance_delay_ms: u64,
-    /// How long a consumer group that nobody uses is kept: Kafka's `offsets.retention.minutes`.
+    /// How long an unused consumer group is kept: Kafka's `offsets.retention.minutes`.
     pub offsets_retention: Duration,
     /// Whether there are listeners with TLS and with log-in besides the plain ones.
     pub secure: bool,
-    /// Users to be made, or given new passwords. They log in where there are such listeners.
+    /// Users to create, or to give new passwords. They can log in on SASL listeners.
     pub users: Vec<User>,
     /// Where organisations' events are sent, each as `ORG=URL`.
     pub webhooks: Vec<String>,
@@ -108,9 +108,9 @@ pub enum DevError {
     /// A port is taken.
     #[error("port {port} is in use: stop what uses it, or choose other ports with --port ({source})")]
     Port {
-        /// Which.
+        /// The port.
         port: u16,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
     /// Another `waybill dev` runs a node that this one is to run.
@@ -129,12 +129,12 @@ pub enum DevError {
     /// No such organisation.
     #[error("there is no organisation {0}: they are acme, globex, notary and observer")]
     UnknownOrganisation(String),
-    /// A file.
+    /// A file cannot be read or written.
     #[error("{path}: {source}")]
     File {
-        /// Which.
+        /// The file.
         path: String,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
     /// Keys, certificates, genesis.
@@ -146,37 +146,37 @@ pub enum DevError {
     /// Users cannot be made.
     #[error("users of {org}: {reason}")]
     Users {
-        /// Whose.
+        /// The organisation.
         org: OrgId,
-        /// Why not.
+        /// The reason.
         reason: String,
     },
     /// A webhook cannot be used.
     #[error("--webhook: {0}")]
     Webhook(String),
-    /// A listener's certificate.
+    /// A listener's certificate cannot be loaded.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// A listener without one.
+    /// A TLS listener has no certificate.
     #[error(transparent)]
     NoCertificate(#[from] NoCertificate),
     /// A node does not start.
     #[error("{org}: {source}")]
     Node {
-        /// Whose.
+        /// The organisation.
         org: OrgId,
-        /// Why.
+        /// The cause.
         source: BrokerError,
     },
-    /// The nodes do not find together.
+    /// The network did not form in time.
     #[error("the network did not form within {} s: {missing}", READY_TIMEOUT.as_secs())]
     NotReady {
-        /// Who is missing.
+        /// The nodes that are not ready.
         missing: String,
     },
 }
 
-/// Which nodes are a matter of this process.
+/// Which nodes this process is responsible for.
 #[derive(Clone, Debug)]
 struct Hosts {
     without: Vec<String>,
@@ -197,7 +197,7 @@ impl Hosts {
         self.only.is_empty()
     }
 
-    /// Whether this organisation's node, running or left off, is this process's.
+    /// Whether this process is responsible for the organisation's node, even if it is left off.
     fn own(&self, organisation: &str) -> bool {
         self.alone() || self.only.iter().any(|name| name == organisation)
     }
@@ -251,7 +251,7 @@ impl Dev {
             return Err(DevError::UserWithoutNode(user.organisation.clone()));
         }
         let mut urls = webhooks::parse(&options.webhooks, &hosts).map_err(DevError::Webhook)?;
-        let manner = Manner {
+        let shared = SharedSettings {
             default_partitions: options.default_partitions,
             auto_create_topics: options.auto_create_topics,
             groups: group::Limits {
@@ -295,7 +295,7 @@ impl Dev {
                 directory.set_addresses(*node, peers.clone(), connector.clone());
             }
             let webhook = urls.remove(bound.org.id.as_str()).map(|url| webhooks::open(&bound.org, url)).transpose()?;
-            starting.spawn(start_node(bound, genesis.clone(), directory, manner, webhook));
+            starting.spawn(start_node(bound, genesis.clone(), directory, shared, webhook));
         }
         let mut nodes = Vec::new();
         while let Some(started) = starting.join_next().await {
@@ -304,7 +304,7 @@ impl Dev {
         nodes.sort_by_key(|node| node.broker.ledgers.node);
         let stop = watch::Sender::new(false);
         let mut serving = JoinSet::new();
-        // Health is answered before the network has formed: `/readyz` says that it has not.
+        // Serve health checks before the network has formed. `/readyz` reports that it has not.
         for node in &mut nodes {
             for listener in node.http.take().into_iter().flat_map(ports::with_ipv6) {
                 serving.spawn(http::serve(node.broker.clone(), metrics.clone(), listener, stop.subscribe()));
@@ -329,12 +329,12 @@ impl Dev {
         Ok(Dev { data_dir, hosts, endpoints, brokers, serving, stop, _claims: claims })
     }
 
-    /// Where everybody is.
+    /// The addresses of all nodes.
     pub fn endpoints(&self) -> &Endpoints {
         &self.endpoints
     }
 
-    /// What a newcomer reads first.
+    /// The text printed at start-up.
     pub fn banner(&self) -> String {
         let processes = if self.hosts.alone() {
             "in one process".to_owned()
@@ -417,9 +417,9 @@ struct Started {
     web: Option<WebListener>,
 }
 
-/// How all nodes of this process behave.
+/// The settings that all nodes of this process share.
 #[derive(Clone, Copy)]
-struct Manner {
+struct SharedSettings {
     default_partitions: i32,
     auto_create_topics: bool,
     groups: group::Limits,
@@ -431,7 +431,7 @@ async fn start_node(
     bound: Bound,
     genesis: Arc<waybill_ledger::genesis::Genesis>,
     directory: Arc<Directory>,
-    manner: Manner,
+    shared: SharedSettings,
     webhook: Option<Webhook>,
 ) -> Result<Started, DevError> {
     let Bound { org, doors, http, peers, connector } = bound;
@@ -446,15 +446,15 @@ async fn start_node(
     };
     let traders = ORGANISATIONS.iter().filter(|(_, trades)| *trades);
     let settings = Settings {
-        authentication_timeout: manner.authentication_timeout,
-        connection_idle_max: manner.connection_idle_max,
-        default_partitions: manner.default_partitions,
-        auto_create_topics: manner.auto_create_topics,
+        authentication_timeout: shared.authentication_timeout,
+        connection_idle_max: shared.connection_idle_max,
+        default_partitions: shared.default_partitions,
+        auto_create_topics: shared.auto_create_topics,
         retention_check_interval: CHECK_INTERVAL,
         cleaner_backoff: CHECK_INTERVAL,
         permissions: Permissions { anyone_shares: true, ..Permissions::default() },
         default_readers: traders.filter_map(|(name, _)| OrgId::new(name).ok()).collect(),
-        groups: manner.groups,
+        groups: shared.groups,
         events: events::Settings { webhooks: Vec::from_iter(webhook), ..events::Settings::default() },
         ..Settings::new(doors.listeners)
     };

@@ -11,7 +11,7 @@ use waybill_types::{NodeId, OrgId, Rules};
 /// Name, and whether it trades (has a connector) or only witnesses.
 pub const ORGANISATIONS: [(&str, bool); 4] = [("acme", true), ("globex", true), ("notary", false), ("observer", false)];
 
-/// Real addresses are chosen at each start and told to the directory.
+/// A placeholder. Real addresses are chosen at each start and set in the directory.
 const ADDRESS_AT_START: &str = "127.0.0.1:0";
 
 /// Why the network cannot be made or loaded.
@@ -20,9 +20,9 @@ pub enum NetworkError {
     /// A file of the data directory.
     #[error("{path}: {source}")]
     File {
-        /// Which.
+        /// The file.
         path: String,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
     /// The genesis file.
@@ -36,7 +36,7 @@ pub enum NetworkError {
     Credentials(#[from] CredentialsError),
 }
 
-/// A member of the network, with everything that its node needs to speak for it.
+/// An organisation of the network, with everything that its node needs.
 #[derive(Debug)]
 pub struct DevOrg {
     /// The organisation.
@@ -52,7 +52,7 @@ pub struct DevOrg {
 /// The network in a data directory.
 #[derive(Debug)]
 pub struct DevNetwork {
-    /// Its beginning.
+    /// Its genesis.
     pub genesis: Genesis,
     /// The organisations, in the order of their node ids.
     pub organisations: Vec<DevOrg>,
@@ -76,14 +76,14 @@ impl DevNetwork {
         Ok(DevNetwork { genesis, organisations })
     }
 
-    /// Writes all keys first and the genesis last: without a genesis the network is made anew.
+    /// Writes all keys first and the genesis last: without a genesis, the network is created again.
     fn make(data_dir: &Path, genesis_path: &Path, now_ms: u64) -> Result<(), NetworkError> {
         let (mut organisations, mut nodes) = (Vec::new(), Vec::new());
         for (index, (name, trades)) in ORGANISATIONS.into_iter().enumerate() {
             let id = organisation(name)?;
-            // Both roots are forgotten at once: nobody can join a throw-away network.
+            // Both root keys are discarded, so no one can join a throw-away network.
             let (authority, root) = (Authority::make(&id)?, SigningKey::make()?);
-            // An attempt that came to no genesis may have left some.
+            // An earlier attempt that failed before the genesis may have left keys.
             let keys = NodeKeys::make(&data_dir.join(name).join("keys"), id.clone(), node_id(index))?;
             keys.certify(&authority.certify((&id, node_id(index)), &keys.public_key(), keys.tls_key())?)?;
             organisations.push(OrgEntry {

@@ -1,7 +1,7 @@
 //! The ports of all nodes of a data directory, chosen once.
 //!
-//! A restart takes the same ones again, so that clients find their brokers; and the processes of one network that runs
-//! its nodes apart (`--only`) find each other by them.
+//! A restart reuses them, so that clients find their brokers. With `--only`, the processes of one network use them to
+//! find each other.
 
 use super::{DevError, file_error};
 use crate::security::SecurityProtocol;
@@ -12,7 +12,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::Path;
 use tokio::net::{TcpListener, TcpSocket};
 
-/// The second organisation's Kafka port is so many above the first's, and so on.
+/// The distance between consecutive organisations' Kafka ports.
 const PORT_STEP: u16 = 100;
 /// How far above the plain Kafka port the HTTP port is, and the others that clients know.
 const HTTP_ABOVE: u16 = 1;
@@ -62,14 +62,14 @@ pub(super) struct Ports {
 impl Ports {
     const FILE: &str = "ports.json";
 
-    /// What was chosen for this data directory before, if anything.
+    /// Loads the ports that were chosen earlier for this data directory, if any.
     pub(super) fn load(data_dir: &Path, first: u16) -> Self {
         let saved = fs::read_to_string(data_dir.join(Self::FILE)).ok();
         let nodes = saved.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default();
         Ports { first, nodes }
     }
 
-    /// Keeps what was chosen.
+    /// Saves the chosen ports.
     pub(super) fn save(&self, data_dir: &Path) -> Result<(), DevError> {
         let path = data_dir.join(Self::FILE);
         let text = serde_json::to_string(&self.nodes).map_err(|error| file_error(&path, io::Error::other(error)))?;
@@ -78,13 +78,13 @@ impl Ports {
         fs::write(&draft, text).and_then(|()| fs::rename(&draft, &path)).map_err(|source| file_error(&path, source))
     }
 
-    /// The ports of the node at this place, if they are chosen.
+    /// The ports of the node with this index, if chosen.
     pub(super) fn of(&self, index: usize) -> NodePorts {
         self.nodes.get(index).copied().unwrap_or_default()
     }
 
-    /// Opens a node's sockets. One that the system chose earlier and that something else has taken meanwhile is replaced,
-    /// if `may_move`: other processes of this network would not hear of it.
+    /// Binds a node's sockets. If a port that the system chose earlier is now taken, another is chosen, but only if
+    /// `may_move`, since other processes of this network would not learn of it.
     pub(super) async fn bind(&mut self, index: usize, may_move: bool, secure: bool) -> Result<Sockets, DevError> {
         let mut known = self.of(index);
         let again = |port| async move {
@@ -94,7 +94,7 @@ impl Ports {
             }
         };
         let first = self.first;
-        // Clients know these: they are where the user says, if the user does.
+        // Client-facing ports follow `--port`, if it is given.
         let known_to_clients = |chosen: u16, above: u16| async move {
             match first {
                 0 => again(chosen).await,
@@ -139,8 +139,8 @@ impl Ports {
         Ok(sockets)
     }
 
-    /// Chooses a node's ports without keeping them open, if that has not been done before: the node is another process's,
-    /// or off for now.
+    /// Chooses a node's ports, if that is not done yet, without keeping them open. For a node that is off or belongs to
+    /// another process.
     pub(super) async fn reserve(&mut self, index: usize) -> Result<(), DevError> {
         if self.of(index).peers == 0 { self.bind(index, true, false).await.map(drop) } else { Ok(()) }
     }

@@ -1,4 +1,4 @@
-//! Users that `waybill dev` is told to make.
+//! The users that `waybill dev --user` creates.
 
 use super::DevError;
 use crate::broker::Ledgers;
@@ -6,17 +6,17 @@ use crate::security;
 use std::fmt;
 use waybill_ledger::organisation::{Answer, Command, ScramMechanism, SetCredential, UserChange, UserOutcome};
 
-/// A user to be made at the start, as `ORG:NAME:PASSWORD` says. The password may hold colons.
+/// A user to create at start-up, parsed from `ORG:NAME:PASSWORD`. The password may contain colons.
 #[derive(Clone, PartialEq, Eq)]
 pub struct User {
-    /// Whose user it is.
+    /// The user's organisation.
     pub organisation: String,
-    /// How the user logs in.
+    /// The user's login name.
     pub name: String,
     password: String,
 }
 
-/// Not `ORG:NAME:PASSWORD`. What was said instead is not repeated: it may hold a password.
+/// The argument is not `ORG:NAME:PASSWORD`. The message does not repeat it, as it may contain a password.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("--user takes ORG:NAME:PASSWORD, and none of them empty")]
 pub struct NotAUser;
@@ -39,8 +39,8 @@ impl fmt::Debug for User {
     }
 }
 
-/// Writes the organisation's users to its ledger, for both SCRAM mechanisms, each under a fresh salt. Nobody is written
-/// where there are none, and still the ledger has caught up when it answers: who was there before can log in.
+/// Writes the organisation's users to its ledger, for both SCRAM mechanisms and with fresh salts. Even with no users to
+/// write, the ledger has caught up on return, so existing users can log in.
 pub(super) async fn write(ledgers: &Ledgers, users: &[User]) -> Result<(), DevError> {
     let failed = |reason: String| DevError::Users { org: ledgers.org.clone(), reason };
     let own: Vec<User> = users.iter().filter(|user| user.organisation == ledgers.org.as_str()).cloned().collect();

@@ -1,23 +1,23 @@
-//! What the Java client and librdkafka do with each code that the gateway answers, and whether that is what the refusal's
-//! cause asks for.
+//! What the Java client and librdkafka do with each error code that the gateway returns, and whether that suits the
+//! refusal's cause.
 //!
-//! Java's handlers are those of Kafka 4's `clients`, and of its earlier versions where they knew fewer codes; librdkafka's
-//! are of 2.x. "Asks again" includes looking for the leader or coordinator first. Whoever does not ask again tells the
-//! application, by an exception, an error event or a failed delivery.
+//! The Java behaviour is that of Kafka 4's `clients`, and of earlier versions where they knew fewer codes. librdkafka's
+//! is that of 2.x. "Asks again" means a retry, including any lookup of the leader or coordinator. A client that does
+//! not retry reports to the application, by an exception, an error event or a failed delivery.
 
 use super::codes::{ANY_VERSION, Retriability};
 use super::*;
 use crate::wire::versions::{Api, TABLE};
 use ResponseError as Kafka;
 
-/// After which codes a client asks again by itself.
+/// The codes after which a client retries by itself.
 enum AsksAgain {
     After(&'static [Kafka]),
     AfterAllBut(&'static [Kafka]),
 }
 use AsksAgain::{After, AfterAllBut};
 
-/// An API's refusals, and how its clients take them.
+/// An API's refusals, and how clients handle them.
 struct Handler {
     api: Api,
     refusals: &'static [Refusal],
@@ -165,7 +165,7 @@ const HANDLERS: &[Handler] = &[
         ]),
     },
     Handler {
-        // For groups both ask again after what is left; the codes below are what ends a transactional producer.
+        // For groups, both retry after any other code. The codes below end a transactional producer.
         api: Api::FindCoordinator,
         refusals: &[Refusal::CoordinatorUnavailable, Refusal::TransactionsNotServed],
         java: After(RETRIABLE),
@@ -174,7 +174,7 @@ const HANDLERS: &[Handler] = &[
     Handler {
         api: Api::InitProducerId,
         refusals: &[Refusal::CoordinatorUnavailable, Refusal::TransactionsNotServed],
-        // After `COORDINATOR` it looks for that of a transactional id, which an idempotent producer has not.
+        // After `COORDINATOR` it looks up the coordinator of its transactional id, which an idempotent producer lacks.
         java: After(&[Kafka::CoordinatorLoadInProgress, Kafka::RequestTimedOut, Kafka::NotEnoughReplicas]),
         librdkafka: AfterAllBut(&[
             Kafka::InvalidTransactionTimeout,
@@ -235,7 +235,7 @@ const HANDLERS: &[Handler] = &[
         librdkafka: AfterAllBut(&[Kafka::FencedInstanceId]),
     },
     Handler {
-        // That groups are being loaded is no error here.
+        // Loading groups is not an error here.
         api: Api::Heartbeat,
         refusals: &[Refusal::CoordinatorUnavailable, Refusal::Group(GroupError::Unavailable)],
         java: After(COORDINATOR),
@@ -269,8 +269,8 @@ const HANDLERS: &[Handler] = &[
     },
 ];
 
-/// Codes that came after the oldest version served, and the first version whose clients are sure to know them. They are
-/// UNKNOWN_SERVER_ERROR to the others.
+/// Codes newer than the oldest version served, each with the first version whose clients are sure to know it. Older
+/// clients see UNKNOWN_SERVER_ERROR.
 const SINCE: &[(Api, Kafka, i16)] = &[
     (Api::Produce, Kafka::KafkaStorageError, 4),
     (Api::Fetch, Kafka::KafkaStorageError, 6),
@@ -314,8 +314,7 @@ fn clients_ask_again_exactly_when_the_cause_passes() {
     }
 }
 
-/// Administrators' clients tell the application of most errors; the Java client says by the exception's type whether to
-/// try again.
+/// Admin clients report most errors to the application. The Java client's exception type says whether to retry.
 #[test]
 fn exceptions_for_administrators_are_retriable_when_the_cause_passes() {
     for refusal in [

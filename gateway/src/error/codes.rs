@@ -1,13 +1,13 @@
-//! Which code a refusal gets in which API and version.
+//! The error code for each refusal, by API and version.
 //!
-//! What a client does after an error code is up to its handler for that API, and handlers differ: a code after which a
-//! producer tries again may end a consumer. A client also knows only the codes of its time, of which the version it asks
-//! in is a sign, and takes any other for a fault of the server. So a refusal has a usual code ([`Refusal::kafka`]), and
-//! [`Refusal::code_for`] has the exceptions.
+//! A client's reaction to a code depends on its handler for that API: a code that a producer retries may be fatal to a
+//! consumer. A client also knows only the codes of its time, which its request version indicates, and treats any other
+//! as a server fault. So each refusal has a default code ([`Refusal::kafka`]), and [`Refusal::code_for`] has the
+//! exceptions.
 //!
-//! The rule is: a cause that passes gets a code after which the Java client and librdkafka ask again by themselves, one
-//! that stays a code after which both tell the application. The tests have what the two do with each code, and hold every
-//! choice against the rule.
+//! The rule is that a transient cause gets a code that both the Java client and librdkafka retry, and a permanent cause
+//! gets one that both report to the application. The tests record what the two clients do with each code, and check
+//! every choice against this rule.
 
 use kafka_protocol::ResponseError as Kafka;
 
@@ -18,29 +18,29 @@ use crate::wire::versions::Api;
 /// For an API in which the choice is the same in every version.
 pub const ANY_VERSION: i16 = 0;
 
-/// What becomes of a refusal's cause.
+/// How a client should react to a refusal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Retriability {
-    /// It passes, or the client finds its way around it: it is to ask again.
+    /// The cause is transient, or the client can work around it, so it should retry.
     Retriable,
-    /// It stays: the client is to give up and tell the application.
+    /// The cause is permanent, so the client should report it to the application.
     Fatal,
-    /// The code itself says what to do next, as the protocol defines it, or nobody knows more than it says.
+    /// The protocol defines the reaction to this code, or we know no more than the code says.
     Defined,
 }
 
 impl Refusal {
-    /// The code for this refusal in an answer of this API and version.
+    /// The numeric code for this refusal in this API and version.
     pub const fn code_for(self, api: Api, version: i16) -> i16 {
         self.kafka_for(api, version).code()
     }
 
-    /// The error for this refusal in an answer of this API and version.
+    /// The error for this refusal in this API and version.
     pub const fn kafka_for(self, api: Api, version: i16) -> Kafka {
         let usual = self.kafka();
         match (api, usual) {
-            // Clients need to know KAFKA_STORAGE_ERROR only from the next version on, and Kafka does the same. This code
-            // makes them look for the leader and ask again.
+            // Clients know KAFKA_STORAGE_ERROR only from the next version on, and Kafka makes the same substitution.
+            // This code makes them look up the leader and retry.
             (Api::Produce, Kafka::KafkaStorageError) if version <= 3 => Kafka::NotLeaderOrFollower,
             (Api::Fetch, Kafka::KafkaStorageError) if version <= 5 => Kafka::NotLeaderOrFollower,
             (Api::ListOffsets, Kafka::KafkaStorageError) if version <= 2 => Kafka::NotLeaderOrFollower,
@@ -69,7 +69,7 @@ impl Refusal {
             (Api::InitProducerId, Kafka::CoordinatorNotAvailable | Kafka::NotCoordinator) => {
                 Kafka::CoordinatorLoadInProgress
             }
-            // Java's consumers throw before Kafka 3.9, and librdkafka leaves the partition alone until the next rebalance.
+            // Java's consumers throw before Kafka 3.9, and librdkafka ignores the partition until the next rebalance.
             (Api::OffsetFetch, Kafka::CoordinatorNotAvailable) => Kafka::CoordinatorLoadInProgress,
             // As in Kafka: Java's consumer expects no such error here and throws. This one makes it join again.
             (Api::SyncGroup, Kafka::CoordinatorLoadInProgress) => Kafka::RebalanceInProgress,
@@ -81,16 +81,16 @@ impl Refusal {
 
             // As in Kafka, for a topic that the client may not create. Any other code leaves it waiting for the topic.
             (Api::Metadata, Kafka::ClusterAuthorizationFailed) => Kafka::TopicAuthorizationFailed,
-            // A topic that is being created, or will be when the client asks again, as it does with Kafka.
+            // The topic is being created, or will be when the client retries, as with Kafka.
             (Api::Metadata, _) if matches!(self.retriability(), Retriability::Retriable) => Kafka::LeaderNotAvailable,
             _ => usual,
         }
     }
 
-    /// What becomes of the cause.
+    /// How a client should react to this refusal.
     pub const fn retriability(self) -> Retriability {
         match self {
-            // Sent again, the batch may arrive whole.
+            // A resent batch may arrive intact.
             Self::CorruptBatch
             | Self::QuorumUnavailable
             | Self::RequestTimedOut
@@ -108,7 +108,8 @@ impl Refusal {
             | Self::UnstableOffset
             | Self::Group(GroupError::Unavailable | GroupError::Gone) => Retriability::Retriable,
 
-            // The name may be wrong, or not known here yet: Java's clients ask again, librdkafka tells the application.
+            // The name may be wrong, or not known here yet. Java's clients retry, and librdkafka reports it to the
+            // application.
             Self::UnknownTopicOrPartition
             | Self::UnknownTopicId
             | Self::OutOfOrderSequence

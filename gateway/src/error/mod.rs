@@ -1,9 +1,8 @@
-//! Why the gateway says no, and Kafka's usual code for each reason.
+//! The reasons for which the gateway refuses a request, and the default Kafka code for each.
 //!
-//! Every other part of the crate names its outcomes in its own words and turns them into a [`Refusal`] where it
-//! answers; only this module knows Kafka's codes. A code decides what a client does next, so each choice below that is
-//! not Kafka's own for the same situation says what it makes clients do. Where clients need another code in some API or
-//! version, [`codes`] has it.
+//! Other modules have their own error types, and convert them to a [`Refusal`] when they respond. Only this module
+//! knows Kafka's codes. A code determines what a client does next, so wherever our choice differs from Kafka's, its
+//! comment says what clients do. [`codes`] has the exceptions for particular APIs and versions.
 
 #[cfg(test)]
 mod clients;
@@ -16,7 +15,7 @@ use crate::batch::BatchError;
 use crate::groups::group::GroupError;
 use crate::security::sasl::AuthenticationError;
 
-/// A reason not to do what a client asked.
+/// Why a client's request is refused.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Refusal {
     /// The topic or the partition does not exist, or is not yet known at this node.
@@ -31,9 +30,9 @@ pub enum Refusal {
     InvalidPartitions,
     /// The replication factor is not -1, 1 or of the form 3f+1.
     InvalidReplicationFactor,
-    /// Replicas are placed by the network, not by clients.
+    /// The client's choice of replicas is not valid.
     InvalidReplicaAssignment,
-    /// There is nothing to take back.
+    /// There is no reassignment to cancel.
     NoReassignmentInProgress,
     /// A configuration key or value that is not known.
     InvalidConfig,
@@ -58,7 +57,7 @@ pub enum Refusal {
 
     /// The batch was changed between producer and gateway. Producers send it again.
     CorruptBatch,
-    /// The batch breaks a rule of Kafka's; sent again it would break it again.
+    /// The batch breaks one of Kafka's rules, so resending it is pointless.
     InvalidRecord,
     /// The batch claims a time that only brokers may set, or one out of bounds.
     InvalidTimestamp,
@@ -76,27 +75,29 @@ pub enum Refusal {
     InvalidProducerEpoch,
     /// A newer instance of the producer has taken over (transactional producers).
     ProducerFenced,
-    /// Nothing is remembered of this producer id and its sequence does not begin at zero.
+    /// The producer id is unknown, and its sequence does not start at zero.
     UnknownProducerId,
 
     /// Too few replicas answer: the batch was not submitted, and is safe to send again.
     QuorumUnavailable,
-    /// The batch was submitted and its fate is not known in time. An idempotent producer sends it again safely.
+    /// The batch was submitted, but its outcome is not known in time. An idempotent producer can safely resend it.
     RequestTimedOut,
-    /// The organisation's own store cannot keep or return bytes.
+    /// The organisation's own store cannot write or read.
     StoreUnavailable,
-    /// The stored bytes do not match their commitment; they are never served. Consumers try again, for the sender
-    /// may mend or mirror them. CORRUPT_MESSAGE would stop a Java consumer for good.
+    /// The stored bytes do not match their commitment, and are never served. Consumers retry, since the sender may
+    /// repair or mirror them. CORRUPT_MESSAGE would stop a Java consumer permanently.
     PayloadDamaged,
-    /// Nobody has the key of a sealed batch. Clients would retry a storage error in silence, and the topic would look empty.
+    /// No node has the key of a sealed batch. Clients would silently retry a storage error, and the topic would look
+    /// empty.
     KeyLost,
     /// The sending organisation's connector does not answer. Consumers try again.
     PayloadUnreachable,
-    /// This gateway's node has not executed as far as the offset asked for (decision 9: never out of range).
+    /// This gateway's node has not executed as far as the requested offset. This is never reported as out of range,
+    /// which would make consumers reset their position.
     GatewayBehind,
     /// The offset is below the first or beyond the last one.
     OffsetOutOfRange,
-    /// This node is no gateway for the partition any more.
+    /// This node is no longer a gateway for the partition.
     NotLeader,
     /// The client knows an older configuration of the partition.
     FencedLeaderEpoch,
@@ -115,7 +116,7 @@ pub enum Refusal {
     InvalidGroupId,
     /// The group does not exist.
     UnknownGroup,
-    /// What a consumer group's state machine says.
+    /// An error from a consumer group's state machine.
     Group(GroupError),
     /// Members of the group subscribe to the topic: its positions are in use.
     TopicSubscribed,
@@ -136,7 +137,7 @@ pub enum Refusal {
     TxnEnding,
     /// A transaction may still change the committed offset.
     UnstableOffset,
-    /// Another part of the request was refused.
+    /// Not attempted, because another part of the request was refused.
     NotAttempted,
     /// A regular expression does not compile.
     InvalidPattern,
@@ -152,20 +153,20 @@ pub enum Refusal {
     PreferredLeaderAway,
     /// A feature cannot have this level.
     FeatureLevel,
-    /// There are no delegation tokens, as in a Kafka without a key for them.
+    /// Delegation tokens are not supported, as in a Kafka cluster without a key for them.
     TokensDisabled,
 
-    /// The network does not follow rules 0.2 yet. librdkafka asks for ever after any code but a few about
-    /// authorisation; [`codes`] has the one that comes with a message.
+    /// The network does not follow rules 0.2 yet. librdkafka retries forever after any code except a few about
+    /// authorisation. [`codes`] has the one that carries a message.
     TransactionsNotServed,
-    /// Rules of what users and partners may do cannot be changed yet.
+    /// ACLs for users and partners cannot be changed yet.
     AclsNotServed,
     /// Controllers were asked for, and this is a broker.
     MismatchedEndpointType,
     /// An endpoint that does not exist was asked for.
     UnsupportedEndpointType,
 
-    /// Nobody logs in so: user, password or proof are wrong.
+    /// The user name, password or proof is wrong.
     AuthenticationFailed,
     /// A mechanism that is not offered.
     UnsupportedMechanism,
@@ -178,18 +179,18 @@ pub enum Refusal {
     /// The credential breaks a limit.
     UnacceptableCredential,
 
-    /// The organisation has as much of it as it may have, until somebody makes room.
+    /// The organisation has reached a limit, and must delete something first.
     LimitReached,
     /// A fault of this node, logged where it was found.
     Internal,
 }
 
-/// Why something cannot be had, with a reason for people where there is one.
+/// A refusal, with an optional readable reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// For Kafka's code.
+    /// Determines Kafka's error code.
     pub refusal: Refusal,
-    /// For people.
+    /// The error message.
     pub reason: Option<String>,
 }
 
@@ -198,7 +199,7 @@ impl Failure {
         Failure { refusal, reason: Some(reason.to_string()) }
     }
 
-    /// Both, for answers that always have room for a reason.
+    /// The refusal and a message, for responses that always carry one.
     pub(crate) fn into_parts(self) -> (Refusal, String) {
         (self.refusal, self.reason.unwrap_or_default())
     }
@@ -217,7 +218,7 @@ impl From<Failure> for Refusal {
 }
 
 impl Refusal {
-    /// Kafka's usual error for it.
+    /// The default Kafka error for this refusal.
     pub const fn kafka(self) -> ResponseError {
         use ResponseError as Kafka;
         match self {
@@ -304,7 +305,7 @@ impl Refusal {
         }
     }
 
-    /// Its code, as it stands in responses of APIs for which [`Refusal::code_for`] makes no exception.
+    /// The default numeric code, for APIs where [`Refusal::code_for`] makes no exception.
     pub const fn code(self) -> i16 {
         self.kafka().code()
     }
@@ -322,7 +323,7 @@ const fn of_group(error: GroupError) -> ResponseError {
         GroupError::Full => Kafka::GroupMaxSizeReached,
         GroupError::InvalidSessionTimeout => Kafka::InvalidSessionTimeout,
         GroupError::TooLarge => Kafka::InvalidRequest,
-        // Clients look for the coordinator anew, and find the group in whatever state it is in there.
+        // Clients look up the coordinator again, and find the group's current state there.
         GroupError::Unavailable | GroupError::Gone => Kafka::CoordinatorNotAvailable,
         GroupError::NotCoordinator => Kafka::NotCoordinator,
         GroupError::NotEmpty => Kafka::NonEmptyGroup,

@@ -1,6 +1,7 @@
 //! Copies events from the ledgers to the log.
 //!
-//! One node of the organisation does this. If two believe that it is their turn, the log takes only one's [`Append`].
+//! One node of the organisation does this. If two both believe that it is their turn, the log accepts the [`Append`] of
+//! only one.
 
 use super::source::{LOOK_BACK_MS, Source};
 use super::{Changes, RETRY_PAUSE, alerts, wait_for, write};
@@ -19,12 +20,12 @@ use waybill_consensus::replica::Progress;
 use waybill_ledger::organisation::events::{Append, EventCommand, EventLog};
 use waybill_types::LedgerId;
 
-/// Events gather for so long after a round, since each round costs every node of the organisation a sync.
+/// How long events collect after a round, since each round costs every node of the organisation a sync.
 const LINGER: Duration = Duration::from_millis(25);
-/// The most that one round appends, but for its last event.
+/// The byte limit of one round. Its last event may exceed it.
 const ROUND_BYTES_MAX: u64 = 512 << 10;
-/// When to look again at ledgers that wake nobody: those that could not be read, and those of deleted topics, whose last blocks may
-/// reach the global ledger late.
+/// When to recheck ledgers that send no notification: those that could not be read, and those of deleted topics, whose
+/// last blocks may reach the global ledger late.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(15);
 
 /// Collects whenever it is this node's turn. Never returns.
@@ -35,14 +36,15 @@ pub(super) async fn follow(topics: &Arc<Topics>, mut coordinator_state: watch::R
         tokio::select! {
             () = wait_for_turn(topics, &mut coordinator_state, false) => {}
             outcome = collect(topics, started_ms) => {
-                tracing::debug!(?outcome, "collecting events starts over from the log's cursors");
+                tracing::debug!(?outcome, "restarting event collection from the log's cursors");
                 sleep(RETRY_PAUSE).await;
             }
         }
     }
 }
 
-/// It is the turn of the groups' coordinator, whose settings say what clients call topics; without any gateway, of Raft's leader.
+/// The group coordinator collects, because its settings determine clients' topic names. Without any gateway, the Raft
+/// leader does.
 async fn wait_for_turn(topics: &Topics, coordinator_state: &mut watch::Receiver<CoordinatorState>, wanted: bool) {
     let (ledgers, mut changes) = (&topics.ledgers, Changes::of(&topics.ledgers));
     loop {
@@ -58,7 +60,7 @@ async fn wait_for_turn(topics: &Topics, coordinator_state: &mut watch::Receiver<
     }
 }
 
-/// Returns when the log has not taken a round.
+/// Collects until the log rejects a round.
 async fn collect(topics: &Arc<Topics>, started_ms: u64) -> Result<(), Refusal> {
     let (ledgers, node) = (&topics.ledgers, &topics.ledgers.consensus);
     ledgers.organisation_loaded().await?;
@@ -133,7 +135,7 @@ async fn next_block(
     (ledger, progress.changed().await.ok().map(|()| progress))
 }
 
-/// Waits while webhooks keep the log full. Those of nodes that have left the network are given up.
+/// Waits while slow webhooks keep the log full. Webhooks of nodes that have left the network are dropped.
 async fn wait_for_room(topics: &Topics) -> Result<(), Refusal> {
     let ledgers = &topics.ledgers;
     let (mut changes, mut system_changes) = (Changes::of(ledgers), ledgers.consensus.system_changed());
@@ -159,12 +161,12 @@ async fn wait_for_room(topics: &Topics) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Reads ledgers in turn until the budget is spent. None if there is nothing to tell the log.
+/// Reads ledgers in turn until the budget is spent. `None` if there is nothing to append.
 fn read_round(topics: &Topics, started_ms: u64, due: &mut Due) -> Option<Append> {
     let (organisation, names) = (topics.ledgers.organisation(), topics.names());
     let (revision, has_caught_up) = organisation.events(|log| (log.revision(), log.has_caught_up()));
     let retention_bytes = topics.settings.events.retention_bytes;
-    // Readers need the time of a few rounds before an event is pushed out.
+    // Keep rounds small, so that readers have several rounds' time before an event is evicted.
     let mut budget_bytes = ROUND_BYTES_MAX.min(retention_bytes / 8);
     let has_alerts = alerts::are_due(&topics.ledgers);
     let (events, last_alert) =
@@ -198,7 +200,7 @@ fn read_round(topics: &Topics, started_ms: u64, due: &mut Due) -> Option<Append>
     (has_alerts || !append.cursors.is_empty() || !has_caught_up).then_some(append)
 }
 
-/// The ledgers that may have unread blocks, each once, in the order in which they came.
+/// A FIFO queue, without duplicates, of the ledgers that may have unread blocks.
 #[derive(Default)]
 struct Due {
     queue: VecDeque<LedgerId>,

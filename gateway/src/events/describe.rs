@@ -33,7 +33,7 @@ impl Subject {
         }
     }
 
-    /// The event of something that the topic's contract has said.
+    /// The event for a notice from the topic's contract.
     pub fn of_notice(&self, notice: &Notice) -> Event {
         let batch = |first, last, reason| json!({ "first_offset": first, "last_offset": last, "reason": reason });
         let (kind, mut data) = match &notice.kind {

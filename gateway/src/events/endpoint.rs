@@ -16,7 +16,7 @@ use waybill_ledger::text_file;
 const TIMEOUT: Duration = Duration::from_secs(15);
 const SECRET_PREFIX: &str = "whsec_";
 
-/// The keys that sign a webhook's requests: several while one replaces another.
+/// The keys that sign a webhook's requests. There are several during a rotation.
 #[derive(Clone, Debug)]
 pub struct Secrets(Vec<hmac::Key>);
 
@@ -61,7 +61,7 @@ impl Secrets {
 /// A receiver of events.
 #[derive(Clone, Debug)]
 pub struct Webhook {
-    /// What the organisation keeps its place under.
+    /// The name under which its position is stored on the organisation's ledger.
     pub name: String,
     /// Which events it gets.
     pub filter: Filter,
@@ -71,11 +71,11 @@ pub struct Webhook {
     client: Client,
 }
 
-/// Why a receiver has not taken an event.
+/// Why a receiver did not accept an event.
 #[derive(Debug)]
 pub(super) struct Failed {
     pub reason: String,
-    /// The pause that it has asked for.
+    /// The delay that it requested.
     pub retry_after: Duration,
 }
 
@@ -95,9 +95,9 @@ impl Webhook {
             .ok_or_else(|| format!("{} has no certificates in PEM form", file.display()))
     }
 
-    /// One that gets all events. Without `authorities` it trusts those of the system.
+    /// A webhook for all events. Without `authorities` it trusts the system's CAs.
     pub fn new(name: &str, url: Url, secrets: Secrets, authorities: Vec<Certificate>) -> Result<Self, String> {
-        // The client takes the process's provider, and one that is installed already will do.
+        // The client uses the process-wide provider. One that is already installed is fine.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let mut client =
             Client::builder().redirect(redirect::Policy::none()).no_proxy().timeout(TIMEOUT).user_agent("waybill");
@@ -136,7 +136,7 @@ impl Webhook {
     }
 }
 
-/// With its causes: reqwest's own message says only that a request has failed.
+/// Formats the error with its causes, since reqwest's own message says only that the request failed.
 fn reason(error: reqwest::Error) -> String {
     let error = error.without_url();
     let causes = std::iter::successors(Some(&error as &dyn Error), |error| (*error).source());

@@ -41,12 +41,12 @@ pub(super) const TYPES: &[&str] = &[
     GAP,
 ];
 
-/// Names an event for good. Offsets alone would repeat in an organisation that has lost all its nodes, and the log with them.
+/// An event's permanent id. Offsets alone would repeat if an organisation lost all its nodes, and with them the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EventId {
     /// When the log started.
     pub started_ms: u64,
-    /// -1 is the place before the first event.
+    /// -1 is the position before the first event.
     pub offset: Offset,
 }
 
@@ -102,21 +102,22 @@ impl Filter {
     pub fn add_types(&mut self, kinds: &str) -> Result<(), String> {
         for kind in kinds.split(',').map(str::trim) {
             if !TYPES.contains(&kind) {
-                return Err(format!("{kind:?} is no type of event: they are {}", TYPES.join(", ")));
+                return Err(format!("{kind:?} is not an event type: the types are {}", TYPES.join(", ")));
             }
             self.types.push(kind.to_owned());
         }
         Ok(())
     }
 
-    /// With the full names of what its topics mean now: a topic can have several names, and an event has only one of them.
+    /// Adds the full names that the filter's topics currently resolve to. A topic can have several names, and an event
+    /// carries only one.
     pub fn resolved(&self, names: &Names<'_>) -> Self {
         let found = self.topics.iter().filter_map(|name| names.find(name).ok());
         let full_names = found.map(|found| format!("{}.{}", found.topic.owner, found.topic.name));
         Filter { topics: self.topics.iter().cloned().chain(full_names).collect(), types: self.types.clone() }
     }
 
-    /// A gap passes as any type, since it may stand for any.
+    /// A gap matches every type, since it may stand for any.
     pub fn matches(&self, event: &Event) -> bool {
         let is_wanted = |about: &str| {
             self.topics

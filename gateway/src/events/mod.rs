@@ -1,4 +1,4 @@
-//! Events: what happens in the topics that the organisation is a party to, in one order.
+//! Events: a single ordered log of what happens in the topics to which the organisation is a party.
 //!
 //! ```text
 //!                                                              /--> server-sent events (`http::events`)
@@ -7,11 +7,11 @@
 //! ```
 //!
 //! # Invariants
-//! - **No ledger is read and nothing is written until somebody asks for events** ([`open`]).
-//! - **An event has the same offset and bytes on every node**, since outlets read nothing but the log. They need not know where an event
-//!   came from, and it need not be about a topic.
-//! - **No loss is silent.** The log waits for webhooks, and cuts of ledgers wait for the collector ([`cut_limit_ms`]). What is
-//!   lost all the same becomes an event of type `gap`, or Kafka's OFFSET_OUT_OF_RANGE.
+//! - **No ledger is read and nothing is written until someone asks for events** ([`open`]).
+//! - **An event has the same offset and bytes on every node**, since outlets read nothing but the log. They need not
+//!   know where an event came from, and it need not be about a topic.
+//! - **No loss is silent.** The log waits for webhooks, and ledger cuts wait for the collector ([`cut_limit_ms`]).
+//!   Anything that is still lost becomes an event of type `gap`, or Kafka's OFFSET_OUT_OF_RANGE.
 
 mod alerts;
 mod collector;
@@ -40,15 +40,15 @@ use waybill_ledger::organisation::{Answer, Command};
 
 /// How long the first readers wait for the events from before the log's start.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
-/// The pause after the organisation's ledger has not answered.
+/// The pause before a retry when the organisation's ledger does not respond.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-/// What a node's configuration says about events.
+/// A node's event settings.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// Whether the node collects and serves them when asked.
     pub enabled: bool,
-    /// How much the log keeps. It is in the memory of each node.
+    /// The size of the log, which each node holds in memory.
     pub retention_bytes: u64,
     /// The webhooks that this node can call.
     pub webhooks: Vec<Webhook>,
@@ -73,7 +73,7 @@ pub async fn follow(
     }
 }
 
-/// Starts the log if it has not started, and waits until this node has all that another one may have shown.
+/// Starts the log if necessary, and waits until this node has every event that another node may have served.
 pub async fn open(topics: &Topics) -> Result<(), Failure> {
     let ledgers = &topics.ledgers;
     if !topics.settings.events.enabled {
@@ -88,7 +88,7 @@ pub async fn open(topics: &Topics) -> Result<(), Failure> {
         write(ledgers, EventCommand::Start(ledgers.now_ms())).await.map_err(unavailable)?;
     }
     let caught_up = wait_for(ledgers, |log| (log.has_caught_up() || log.is_full()).then_some(()));
-    // The rest follows while the reader reads.
+    // On a time-out, the remaining events follow while the reader reads.
     let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, caught_up).await;
     Ok(())
 }

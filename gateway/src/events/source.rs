@@ -14,9 +14,9 @@ use waybill_types::{Height, Leaf, LedgerId, OrgId, Outcome, Transaction};
 
 /// A new log begins with what happened within this time before its start, …
 pub(super) const LOOK_BACK_MS: u64 = 3_600_000;
-/// … in at most so many blocks of each ledger.
+/// … and within at most this many blocks of each ledger.
 const LOOK_BACK_BLOCKS: Height = 1000;
-/// What a block takes of a round's budget besides its events, so that a round ends even if it finds none.
+/// The budget that each block costs besides its events, so that a round ends even if it finds none.
 const BLOCK_COST_BYTES: u64 = 64;
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
@@ -32,7 +32,7 @@ pub fn cut_limit_ms(node: &Node, ledger: LedgerId) -> Result<u64> {
     let time_of = |height| node.global().header(ledger, height).map(|header| header.map(|header| header.time_ms));
     Ok(match time_of(cursor.height + 1)? {
         Some(unread_ms) => unread_ms.saturating_sub(1),
-        // Blocks that come while it is cut are newer than this.
+        // Blocks that arrive during the cut are newer than this.
         None => time_of(cursor.height.min(node.global().height(ledger)))?.unwrap_or(0),
     })
 }
@@ -76,7 +76,7 @@ impl<'a> Source<'a> {
         Ok(self.cursor_at(by_time.max(by_count)))
     }
 
-    /// For a block whose configuration is not known: the present one stands in for it.
+    /// A cursor for a block whose configuration is unknown. It uses the current one instead.
     fn cursor_at(&self, height: Height) -> Cursor {
         let config = self.reader.as_ref().and_then(Reader::config);
         let has_contract = config.is_some_and(|config| config.conditions.contract.is_some());
@@ -104,7 +104,7 @@ impl<'a> Source<'a> {
         Ok(low)
     }
 
-    /// The events behind a cursor, until the ledger or the budget ends, and the cursor behind them.
+    /// Reads events after a cursor until the ledger or the budget ends, and returns them with the new cursor.
     pub fn read(&self, names: &Names<'_>, mut cursor: Cursor, budget_bytes: &mut u64) -> Result<(Vec<Event>, Cursor)> {
         let (subject, end, mut events) = (self.subject(names)?, self.height(), Vec::new());
         while cursor.height < end && *budget_bytes > 0 {
@@ -132,13 +132,13 @@ impl<'a> Source<'a> {
         Ok(Subject { topic: names.last_name_of(topic), full_name, partition: Some(self.ledger.partition) })
     }
 
-    /// All events of the block behind a cursor, and the cursor behind that block.
+    /// All events of the block after a cursor, and the cursor after that block.
     fn next_block(&self, subject: &Subject, cursor: &mut Cursor) -> Result<(Vec<Event>, Cursor)> {
         let mut after = Cursor { height: cursor.height + 1, taken: 0, ..*cursor };
         let notices = self.reader.as_ref().map(|reader| reader.notices(after.height..=after.height)).transpose()?;
-        // The cut is asked for last: one that came meanwhile may have taken the notices.
+        // Check the cut last: a concurrent cut may have removed the notices.
         let Some(leaves) = self.leaves(after.height)?.filter(|_| after.height > self.cut_height()) else {
-            // What was taken of the block must not hide the gap.
+            // Reset, so that events already taken from the block do not hide the gap.
             cursor.taken = 0;
             return Ok(self.skip_gap(subject, *cursor));
         };
@@ -159,7 +159,7 @@ impl<'a> Source<'a> {
         match notices {
             _ if !cursor.is_party && !after.is_party => {}
             Some(notices) => events.extend(notices.iter().map(|notice| subject.of_notice(notice))),
-            // Only a running replica knows what a contract has said.
+            // Only a running replica has a contract's notices.
             None if cursor.has_contract
                 || after.has_contract
                 || leaves.iter().any(|leaf| matches!(leaf.transaction, Transaction::Decide(_))) =>
@@ -187,7 +187,7 @@ impl<'a> Source<'a> {
         let cut = self.cut_height();
         let (last, reason) = if cut > cursor.height { (cut, "ledger_cut") } else { (self.height(), "blocks_missing") };
         let gap = (cursor.is_party || self.is_party).then(|| self.gap(subject, reason, cursor.height + 1, last));
-        // Of a deleted topic only the first policy is known.
+        // For a deleted topic, only the first policy is known.
         let is_party = self.is_party || cursor.is_party && self.reader.is_none();
         (Vec::from_iter(gap), Cursor { is_party, ..self.cursor_at(last) })
     }

@@ -13,16 +13,18 @@ pub const NAME: &str = "__waybill_events";
 /// Its id, in every organisation. A partner can give a topic any id, so one that has this id is ignored.
 pub const ID: TopicId = TopicId(*b"__waybill_events");
 
-/// A batch is made under the lock of the organisation's ledger.
+/// Kept small, because a batch is built under the lock of the organisation's ledger.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 /// The most that a record takes besides its key and value.
 const RECORD_OVERHEAD_BYTES: usize = 32;
 
-/// The answer to whoever wants to create, write, change or share it.
+/// The error for an attempt to create, write, change or share it.
 pub fn read_only(refusal: Refusal) -> Failure {
     Failure::new(
         refusal,
-        format!("{NAME} has the organisation's events: it can only be read, by the organisation's own clients"),
+        format!(
+            "{NAME} holds the organisation's events: it can only be read, and only by the organisation's own clients"
+        ),
     )
 }
 

@@ -1,6 +1,7 @@
-//! Delivers the log to webhooks: one event at a time, each until it is taken.
+//! Delivers the log to webhooks, one event at a time, retrying each until it is accepted.
 //!
-//! A webhook's place is on the organisation's ledger and moves after each answer, so a crash repeats one event and loses none.
+//! A webhook's position is on the organisation's ledger and advances after each response, so a crash repeats one event
+//! and loses none.
 
 use super::{Changes, EventId, RETRY_PAUSE, Webhook, open, to_json, wait_for, write};
 use crate::broker::Ledgers;
@@ -68,7 +69,7 @@ async fn deliver(topics: &Topics, webhook: &Webhook) {
     }
 }
 
-/// Waits until a webhook has an event to get, and this is the first of its nodes that answers.
+/// Waits until a webhook has a pending event, and this node is the first live one that has it configured.
 async fn next_due(ledgers: &Ledgers, name: &str) -> Offset {
     let (mut changes, mut siblings) = (Changes::of(ledgers), ledgers.consensus.siblings());
     loop {
@@ -77,7 +78,7 @@ async fn next_due(ledgers: &Ledgers, name: &str) -> Offset {
             let webhook = log.webhooks().get(name).filter(|webhook| webhook.next < log.end())?;
             (webhook.nodes.intersection(&there).next() == Some(&ledgers.node)).then_some(webhook.next)
         });
-        // A node that is cut off has been replaced.
+        // A node that is cut off from the majority has been replaced.
         if let Some(next) = due.filter(|_| 2 * there.len() > ledgers.consensus.organisation_size()) {
             return next;
         }

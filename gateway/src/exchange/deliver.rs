@@ -1,4 +1,5 @@
-//! The second walk: entries of the ledger, permission, payload, and the batch as a consumer is to see it.
+//! The fetch path: find the ledger's entries, check permission, get the payloads, and stamp the batches for the
+//! consumer.
 
 use super::claims::skip;
 use super::{Exchange, records};
@@ -28,13 +29,13 @@ const BYTES_AT_ONCE: usize = 16 << 20;
 pub enum Isolation {
     /// All batches.
     ReadUncommitted,
-    /// None of open or aborted transactions. Consumers would tell aborted batches by the producer id alone, which a partner can use as
-    /// well, so the gateway leaves them out.
+    /// No batches of open or aborted transactions. The gateway omits aborted batches itself, because consumers would
+    /// identify them by producer id alone, which a partner can also use.
     ReadCommitted,
 }
 
 impl Isolation {
-    /// By its number in requests.
+    /// Parses the level in a request.
     pub fn of(level: i8) -> Self {
         if level == 0 { Isolation::ReadUncommitted } else { Isolation::ReadCommitted }
     }
@@ -47,7 +48,7 @@ impl Isolation {
         }
     }
 
-    /// How many bytes an entry takes in an answer, by the ledger.
+    /// An entry's size in a response, according to the ledger.
     pub fn served_bytes(self, entry: &Entry, erasures: &Erasures) -> usize {
         match entry {
             _ if entry.is_marker() => Stamped::MARKER_BYTES,
@@ -64,22 +65,22 @@ impl Isolation {
     }
 }
 
-/// What a consumer is to get of a partition.
+/// The part of a partition to read for a consumer.
 #[derive(Clone, Debug)]
 pub struct Wanted {
     /// The batches that have some of these offsets, which end no later than [`Isolation::end`].
     pub offsets: Range<Offset>,
     /// Which of them it may see.
     pub isolation: Isolation,
-    /// The most bytes in all.
+    /// The total byte limit.
     pub bytes_max: usize,
-    /// Whether they come first in the answer, so that one batch with records may exceed the client's limits.
+    /// Whether they come first in the response, so that one batch with records may exceed the client's limits.
     pub first_whole: bool,
 }
 
-/// Reads batches; the first is always included. What was read before a batch that cannot be had is returned without it.
+/// Reads batches, always including the first. If a batch is unavailable, returns those before it.
 ///
-/// With `first_whole`, batches without records at the beginning do not count, and are passed until the deadline.
+/// With `first_whole`, leading batches without records do not count, and are skipped until the deadline.
 pub async fn read(
     exchange: &Exchange,
     partition: &Partition,
@@ -176,7 +177,7 @@ fn marker(entry: &Entry, leader_epoch: i32) -> Option<Stamped> {
         .then(|| Stamped::marker(entry.base_offset, producer, ending, entry.max_timestamp_ms(), leader_epoch))
 }
 
-/// How many of these batches are asked of the connector together: at least one, if there is one.
+/// How many of these batches to request from the connector together. At least one, unless there are none.
 pub fn at_once(entries: &[Arc<Entry>]) -> usize {
     let mut bytes = 0;
     let fitting = entries.iter().take_while(|entry| {
@@ -220,7 +221,7 @@ async fn payloads(
     let batch = |(entry, payload): (&Arc<Entry>, Result<Verified, DeliverError>)| {
         let verified = payload.map_err(|error| refusal(&exchange.undelivered, partition, entry, &error))?;
         let refused = |reason: &dyn std::fmt::Display| {
-            // The commitment holds: the sender's gateway does not check what it sends.
+            // The commitment matches, so the sender's gateway must have skipped its checks.
             if let Some(count) =
                 exchange.undelivered.due((entry.sender.clone(), Refusal::PayloadDamaged), Instant::now())
             {
@@ -230,7 +231,7 @@ async fn payloads(
             Refusal::PayloadDamaged
         };
         let batch = canonical(&verified).map_err(|error| refused(&error))?;
-        // More records than were announced would take the offsets of the batches behind.
+        // More records than announced would overlap the offsets of later batches.
         if batch.facts().record_count == entry.send.record_count {
             Ok((batch, verified.commitment()))
         } else {
@@ -263,7 +264,7 @@ async fn payloads(
     Ok(batches)
 }
 
-/// A batch that fails its contract's `check` loses all its records, so consumers go past it.
+/// A batch that fails its contract's `check` loses all its records, so consumers skip it.
 async fn checked(
     exchange: &Exchange,
     entry: &Arc<Entry>,
@@ -275,7 +276,7 @@ async fn checked(
     Ok(if passes.map_err(|_| Refusal::PayloadUnreachable)?? { batch } else { batch.emptied() })
 }
 
-/// Erased records are left out at once, also while our copy of the batch still has them.
+/// Erased records are filtered out immediately, even while our copy of the batch still has them.
 async fn without_erased(entry: Arc<Entry>, batch: &Canonical, erasures: Erasures) -> Result<Canonical, Refusal> {
     let all = erasures.touch(entry.base_offset, entry.last_offset());
     let thin =
@@ -284,7 +285,7 @@ async fn without_erased(entry: Arc<Entry>, batch: &Canonical, erasures: Erasures
     Ok(thinned.unwrap_or_else(|| batch.clone()))
 }
 
-/// What was just kept is still in two pieces, header and records: they stay apart, and are not copied.
+/// A freshly stored batch is still in two pieces, header and records, which are used without copying.
 pub fn canonical(verified: &Verified) -> Result<Canonical, BatchError> {
     if let Some(plaintext) = verified.plaintext() {
         return Canonical::from_stored(plaintext.clone());
@@ -316,7 +317,7 @@ fn refusal(undelivered: &Undelivered, partition: &Partition, entry: &Entry, erro
         DeliverError::KeyLost | DeliverError::Pull(PullError::KeyLost { .. }) => {
             let (reader, last) = (&partition.replica.reader, entry.last_offset());
             if last < reader.log_start_offset() || reader.erasures().touch(entry.base_offset, last) {
-                // The key went with its batch during this fetch.
+                // The key was removed with its batch during this fetch.
                 return Refusal::PayloadUnreachable;
             }
             Refusal::KeyLost
@@ -325,20 +326,21 @@ fn refusal(undelivered: &Undelivered, partition: &Partition, entry: &Entry, erro
         DeliverError::Outbox(_) | DeliverError::InboxUnavailable(_) | DeliverError::ShuttingDown => {
             Refusal::StoreUnavailable
         }
-        // Also where it says that we may not: by our own ledger we may, and a partner must not end our consumers.
+        // Retriable even if the partner denies access: our own ledger allows it, and a partner must not be able to stop
+        // our consumers.
         DeliverError::Pull(_) | DeliverError::Late { .. } => Refusal::PayloadUnreachable,
         DeliverError::TooLarge { .. } => Refusal::BatchTooLarge,
     };
     metrics::counter!("waybill_delivery_failures_total", "reason" => format!("{refusal:?}")).increment(1);
     if let Some(count) = undelivered.due((entry.sender.clone(), refusal), Instant::now()) {
         tracing::warn!(topic = %partition.topic.name, ledger = %entry.ledger, offset = entry.base_offset, sender = %entry.sender,
-            %error, count, "payloads cannot be delivered now; the last one's reason");
+            %error, count, "payloads cannot be delivered now (showing the latest failure)");
     }
     refusal
 }
 
-/// What was said of payloads that cannot be delivered, by sender and reason: consumers ask again and again for each batch of a partner
-/// that is away.
+/// Limits logging of undeliverable payloads, by sender and reason. Consumers keep retrying each batch of a partner that
+/// is down.
 pub type Undelivered = LogLimiter<(OrgId, Refusal)>;
 
 /// Logs that the ledger cannot be read.

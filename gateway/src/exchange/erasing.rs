@@ -1,6 +1,8 @@
-//! Destroys our copies of what is erased, and says so on the ledger; or says that the organisation keeps them, and why.
+//! Destroys our copies of erased records and confirms that on the ledger, or states there why the organisation keeps
+//! them.
 //!
-//! Whole batches go at once. A batch that loses single records is first replaced by the [cleaner](crate::cleaner).
+//! Whole batches are destroyed at once. A batch that loses single records is first replaced by the
+//! [cleaner](crate::cleaner).
 
 use super::deliver::canonical;
 use super::records::with_records;
@@ -39,11 +41,12 @@ enum EraseError {
     Evidence(#[from] SourceError),
 }
 
-/// Carries out erasures until the node stops. If the organisation `keeps` what is erased, that says why.
+/// Carries out erasures until the node stops. `keeps` is the organisation's reason for keeping erased records, if it
+/// does.
 pub async fn follow(node: Node, connector: Arc<Connector>, keeps: Option<String>, mut stop: watch::Receiver<bool>) {
     let erasing = Erasing { node, connector, keeps };
     let erase = async {
-        // After a start every erasure is looked at again: it costs little, and needs no notes.
+        // After a start every erasure is checked again. That is cheap, and needs no saved progress.
         let mut stages: HashMap<LedgerId, Stages> = HashMap::new();
         let mut with_erasures = Selection::new(&erasing.node, |_, replica| !replica.reader.erasures().is_empty());
         loop {
@@ -67,19 +70,20 @@ struct Erasing {
     keeps: Option<String>,
 }
 
-/// How far an erasure has come on this node, once it waits for nothing here.
+/// The state of an erasure that needs no more local work.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
     /// A sender has named records that are not its own. Confirming that would claim too much.
     Void,
     CarriedOut,
-    /// The ledger has our organisation's word.
+    /// Our organisation's answer is on the ledger.
     Answered,
 }
 
 type Stages = HashMap<Erasure, Stage>;
 
 impl Erasing {
+    /// Carries out a partition's erasures on this node, and answers for the organisation once all its nodes are done.
     async fn look(&self, replica: &ReplicaHandle, stages: &mut Stages) -> Result<(), EraseError> {
         let ReplicaHandle { ledger, reader, .. } = replica;
         stages.retain(|erasure, _| erasure.last >= reader.log_start_offset());
@@ -98,9 +102,11 @@ impl Erasing {
         if self.keeps.is_none() {
             self.node.note_erased(*ledger, here.clone());
         }
+        // Every node destroys its own copies, but only one submits the answer.
         if !self.node.looks_after(*ledger) {
             return Ok(());
         }
+        // An organisation that keeps its copies has nothing to wait for on its other nodes.
         let everywhere =
             if self.keeps.is_some() { here } else { self.node.erased_everywhere(*ledger).await.unwrap_or_default() };
         for (erasure, stage) in stages.iter_mut() {
@@ -114,7 +120,7 @@ impl Erasing {
         Ok(())
     }
 
-    /// None while the cleaner has still to do its part.
+    /// `None` while the cleaner still has work to do.
     async fn carry_out(&self, reader: &Reader, erasure: &Erasure) -> Result<Option<Stage>, EraseError> {
         if let Some(sender) = &erasure.sender
             && !reader.are_sent_by(sender, erasure.first..=erasure.last)?
@@ -165,7 +171,7 @@ impl Erasing {
         if !self.connector.has(&entry.sender, entry.send.commitment).await? {
             return Ok(true);
         }
-        // We sign for it, so the sender's word is not enough.
+        // We sign the confirmation, so we check instead of trusting the sender.
         let Some(Ok(grant)) = reader.config().map(|config| authorise_sender(&config, self.node.org(), entry)) else {
             return Ok(false);
         };
@@ -184,7 +190,7 @@ impl Erasing {
         Ok(said.iter().any(|answer| answer.organisation == self.node.org().as_str() && answer.copies == ours))
     }
 
-    /// False if it may have to be said again.
+    /// Returns false if it may need to be resubmitted.
     async fn submit_answer(&self, replica: &ReplicaHandle, erasure: &Erasure) -> bool {
         let Erasure { first, last, .. } = *erasure;
         let destroy = Transaction::Destroy(Destroy { first, last, kept: self.keeps.clone() });

@@ -1,4 +1,4 @@
-//! Between the node's ledgers and its connector: what may be handed out, what is new, and what is to be ledgered.
+//! Connects the node's ledgers to its connector: permission checks, announcements of new batches, and evidence.
 
 use super::{claims, retrieves};
 use crate::holds;
@@ -21,9 +21,9 @@ use waybill_types::sealing::SealingKey;
 use waybill_types::transaction::{Config, Send};
 use waybill_types::{Commitment, Height, LedgerId, NodeId, Offset, OrgId, Rules, Transaction};
 
-/// How soon a report is tried again that found its partition's queue full.
+/// The pause before retrying a report whose partition's queue was full.
 pub(super) const BUSY_PAUSE: Duration = Duration::from_millis(50);
-/// How long a gateway waits at most to hear what became of its batches.
+/// How long a gateway waits for the outcome of its batches.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How far back a restarted node looks for batches that it has not acknowledged.
 const UNACKNOWLEDGED_ENTRIES_MAX: usize = 10_000;
@@ -42,13 +42,13 @@ impl Deleted {
         Deleted { before: reader.log_start_offset(), erasures: reader.erasures() }
     }
 
-    /// A batch is kept as long as one of its records is, and erased as a whole.
+    /// Whether a batch is gone: all its records are deleted, or it is erased as a whole.
     fn has(&self, first: Offset, last: Offset) -> bool {
         last < self.before || self.erasures.touch(first, last)
     }
 }
 
-/// The node's own copies of the ledgers decide what its connector hands out.
+/// Answers the connector's permission checks from the node's own copies of the ledgers.
 pub struct OwnLedgers(pub Node);
 
 impl OwnLedgers {
@@ -56,25 +56,26 @@ impl OwnLedgers {
     fn readable(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> Result<(ReplicaHandle, Arc<Config>), Refusal> {
         let replica = self.0.replica(ledger).ok_or(Refusal::UnknownLedger)?;
         let config = replica.reader.config().ok_or(Refusal::NotReached)?;
-        // What the owner takes back is in force at once, also before the partition has ordered it.
+        // The owner's revocation applies at once, even before the partition has ordered it.
         let (system, now_ms) = (self.0.global().system(), self.0.clock().now_ms());
         let topic = system.topic(ledger.topic);
         let is_revoked = topic.is_some_and(|topic| !topic.allows(org, PartnerOperation::Read, now_ms));
         let is_held = topic.is_some_and(|topic| holds::pauses(topic, &config, org, PartnerOperation::Read));
         let (is_reader, deleted) = (!is_revoked && may_read(&config, org), Deleted::of(&replica.reader));
-        // This is asked before every write, and mostly needs no look at the batch.
+        // This runs before every write, and usually needs no lookup of the batch.
         if is_reader && !is_held && offset >= deleted.before && deleted.erasures.is_empty() {
             return Ok((replica, config));
         }
         let entry = replica.reader.entry_at(offset).ok().flatten().filter(|entry| entry.base_offset <= offset);
-        // A sender gets its own batches back, also from a topic that it may not read.
+        // A sender may get its own batches back, even from a topic that it may not read.
         let is_sender = entry.as_ref().is_some_and(|entry| entry.sender == *org);
         match entry {
             _ if !is_reader && !is_sender => Err(Refusal::Denied),
             _ if is_held && !is_sender => Err(Refusal::PartnerHeld),
             None if offset < deleted.before => Err(Refusal::Gone),
             Some(entry) if deleted.has(entry.base_offset, entry.last_offset()) => Err(Refusal::Gone),
-            // Our own gateways leave erased records out, and their sender needs the batch to rewrite it. Partners wait for that.
+            // Our own gateways filter out erased records, and the sender needs the batch to rewrite it. Other partners
+            // wait for the rewrite.
             Some(entry) if deleted.erasures.await_rewrite(&entry) && !is_sender && org != self.0.org() => {
                 Err(Refusal::NotReached)
             }
@@ -121,7 +122,7 @@ impl Permissions for OwnLedgers {
 
     fn order(&self, ledger: LedgerId, sends: Vec<Send>) -> Result<Submitted, Refusal> {
         let replica = self.0.replica(ledger).ok_or(Refusal::UnknownLedger)?;
-        // What does not fit now is not passed by what comes after it.
+        // Stop at the first one that does not fit, to keep their order.
         let submitted = sends.into_iter().map_while(|send| replica.submit(Transaction::Send(send)).ok());
         let submitted: Vec<_> = submitted.collect();
         let (count, deadline) = (submitted.len(), Instant::now() + ORDER_TIMEOUT);
@@ -137,7 +138,7 @@ impl Permissions for OwnLedgers {
     }
 }
 
-/// The connector's evidence goes on the node's ledgers, and is looked up there.
+/// Writes the connector's evidence to the node's ledgers, and looks it up there.
 pub struct EvidenceLedgers(pub Node);
 
 impl NodeLedgers for EvidenceLedgers {
@@ -156,7 +157,7 @@ impl NodeLedgers for EvidenceLedgers {
                     self.0.findings().raise(finding.on(ledger).with("offset", refuse.offset));
                 }
                 let Some(replica) = self.0.replica(ledger) else { continue };
-                // Nobody waits for the outcome: the receipt will show it.
+                // The outcome is not awaited. The receipt will show it.
                 while let Err(SubmitError::Busy) = replica.submit(transaction.clone()) {
                     tokio::time::sleep(BUSY_PAUSE).await;
                 }
@@ -226,7 +227,8 @@ fn fate_on(reader: &Reader, copy: BatchCopy) -> Fate {
     }
 }
 
-/// Tells the connector of every new batch that it is to pull, and watches the deliveries, on every partition of this node, until the node stops.
+/// Announces new batches to the connector and monitors deliveries, on every partition of this node, until the node
+/// stops.
 pub async fn announce_all(node: Node, connector: std::sync::Arc<Connector>, mut stop: watch::Receiver<bool>) {
     let mut followed = std::collections::HashSet::new();
     let mut events = node.topic_events();
@@ -249,7 +251,8 @@ pub async fn announce_all(node: Node, connector: std::sync::Arc<Connector>, mut 
 async fn announce(node: Node, connector: std::sync::Arc<Connector>, replica: ReplicaHandle) {
     let (mut progress, mut siblings) = (replica.progress(), node.siblings());
     let (reader, org) = (&replica.reader, node.org());
-    // Each of our nodes keeps a copy of our own batches, also of held ones. One node pulls the others', up to the high watermark.
+    // Each of our nodes keeps a copy of our own batches, including held ones. One node pulls partners' batches, up to
+    // the high watermark.
     let mut next_own = first_unacknowledged(&node, &replica);
     let mut next_foreign = None;
     let mut system = node.system_changed();
@@ -264,7 +267,7 @@ async fn announce(node: Node, connector: std::sync::Arc<Connector>, replica: Rep
         system.mark_unchanged();
         let pulls_ahead = holds::pulls_ahead(&node, &replica);
         let pulls = pulls_ahead && node.looks_after(replica.ledger);
-        // The node that pulled before us may have gone before it had everything.
+        // The node that pulled before us may have stopped before it had everything.
         let first = pulls.then(|| next_foreign.unwrap_or_else(|| first_unacknowledged(&node, &replica)));
         let foreign = first.map(|first| first..if reader.awaits_contract() { first } else { reader.high_watermark() });
         let own = next_own..reader.log_end_offset();
@@ -318,15 +321,15 @@ fn kept(reader: &Reader, mut offsets: Range<Offset>) -> impl Iterator<Item = Arc
     std::iter::from_fn(lookup).flatten()
 }
 
-/// Where this organisation's receipts end, looking back from the newest batch: what came after it and was stored just
-/// before a crash is announced again, and then acknowledged.
+/// The offset after this organisation's last receipt, searching back from the newest batch. Later batches may have been
+/// stored just before a crash, so they are announced again and then acknowledged.
 pub(crate) fn first_unacknowledged(node: &Node, replica: &ReplicaHandle) -> Offset {
     let reader = &replica.reader;
     let mut offset = reader.high_watermark();
     for _ in 0..UNACKNOWLEDGED_ENTRIES_MAX {
         let Some(before) = (offset > reader.log_start_offset()).then_some(offset - 1) else { break };
         let Ok(Some(entry)) = reader.entry_at(before) else { break };
-        // Our own batches need no receipt, and it costs much to look for one.
+        // Our own batches need no receipt, and looking for one is expensive.
         let is_acknowledged = || reader.receives(before).is_ok_and(|orgs| orgs.contains_key(node.org()));
         if entry.sender != *node.org() && is_acknowledged() {
             break;

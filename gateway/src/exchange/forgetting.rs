@@ -1,6 +1,7 @@
-//! Removes the payloads that no ledger keeps: those before a partition's log start, and those of deleted topics.
+//! Removes payloads that no ledger retains: those before a partition's log start, and those of deleted topics.
 //!
-//! Each organisation removes its own copies, after the topic's `file.delete.delay.ms`: consumers and partners may be reading them.
+//! Each organisation removes its own copies, after the topic's `file.delete.delay.ms`: consumers and partners may be
+//! reading them.
 
 use crate::server::stopped;
 use crate::topics::settings::delete_delay;
@@ -21,7 +22,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Batches whose payloads are removed together.
 const AT_ONCE: usize = 1024;
 
-/// Why payloads stay where they are for now.
+/// Why payloads cannot be removed now.
 #[derive(Debug, thiserror::Error)]
 enum ForgetError {
     #[error(transparent)]
@@ -51,10 +52,11 @@ pub async fn follow(node: Node, connector: Arc<Connector>, mut stop: watch::Rece
 struct Forgetting {
     node: Node,
     events: TopicEvents,
-    /// How far the global ledger was at the last look that succeeded.
+    /// The global ledger's position at the last successful check.
     applied: Option<Bytes>,
     connector: Arc<Connector>,
-    /// Up to which offset a ledger's payloads go next, and since when that is known. What is deleted meanwhile has its turn afterwards.
+    /// The offset up to which each ledger's payloads are removed next, and when we learned of it. Later deletions wait
+    /// for the next round.
     due: HashMap<LedgerId, (Offset, Instant)>,
 }
 
@@ -76,7 +78,8 @@ impl Forgetting {
 
     async fn forget(&mut self, ledger: LedgerId) -> Result<(), ForgetError> {
         let global = self.node.global().clone();
-        // The global ledger tells of partitions that this node follows no longer: deleted ones, and those that it may not read any more.
+        // The global ledger covers partitions that this node no longer follows: deleted ones, and those that it may no
+        // longer read.
         let followed = self.node.replica(ledger).filter(|replica| {
             let progress = *replica.progress().borrow();
             (progress.member || progress.learner) && !progress.halted
@@ -126,7 +129,7 @@ impl Forgetting {
         Ok(())
     }
 
-    /// By the topic's settings now or, once it is deleted, by those that it was created with.
+    /// The topic's current deletion delay or, once the topic is deleted, the one that it was created with.
     fn delay_of(&self, ledger: LedgerId) -> Duration {
         let global = self.node.global();
         let current = global.system().topic(ledger.topic).map(|topic| delete_delay(&topic.policy.settings));

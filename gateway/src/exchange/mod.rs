@@ -1,5 +1,5 @@
-//! How batches get to partners and back: what is produced is kept by the connector and announced on its partition's ledger
-//! ([`publish`]); what is fetched is pulled from its sender and checked against the ledger ([`deliver`]).
+//! The data paths. Produced batches are stored by the connector and announced on their partition's ledger
+//! ([`publish`]). Fetched batches are pulled from their sender and verified against the ledger ([`deliver`]).
 
 pub mod claims;
 pub mod deliver;
@@ -27,12 +27,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use waybill_types::LedgerId;
 
-/// A node that runs for so long has caught up with what it acknowledged before: see [`Exchange::is_settled`].
+/// After running this long, a node is assumed to have caught up with what it acknowledged before: see
+/// [`Exchange::is_settled`].
 const SETTLED_AFTER: Duration = Duration::from_secs(10);
 
-/// A node has room to spare while fewer Produce requests than this are under way, …
+/// A node has spare capacity while fewer Produce requests than this are in flight, …
 const PIPELINE_REQUESTS: usize = 4096;
-/// … and fewer bytes than this wait for the store. What is stored takes little memory while it is ordered.
+/// … and fewer bytes than this wait for the store. Stored batches take little memory while they are being ordered.
 const PIPELINE_BYTES: usize = 8 << 20;
 
 /// The partitions that a node serves, and the payloads behind them.
@@ -49,15 +50,15 @@ pub struct Exchange {
     room: Arc<Semaphore>,
     room_bytes: usize,
     pipeline: Arc<Semaphore>,
-    /// What was said of payloads that could not be had.
+    /// Limits logging of unavailable payloads.
     undelivered: Undelivered,
     unserved: claims::Unserved,
-    unkept: Arc<NotStored>,
+    not_stored: Arc<NotStored>,
     started: Instant,
 }
 
 impl Exchange {
-    /// With room for so many bytes of batches on their way to the store.
+    /// `room_bytes` limits the batches that are received and not yet stored.
     pub fn new(ledgers: Ledgers, connector: Option<Payloads>, checker: Arc<Checker>, room_bytes: usize) -> Self {
         Exchange {
             redirects: Redirects::new(ledgers.clone()),
@@ -70,7 +71,7 @@ impl Exchange {
             pipeline: Arc::new(Semaphore::new(PIPELINE_REQUESTS)),
             undelivered: Undelivered::default(),
             unserved: claims::Unserved::default(),
-            unkept: Arc::default(),
+            not_stored: Arc::default(),
             started: Instant::now(),
         }
     }
@@ -80,8 +81,8 @@ impl Exchange {
         self.ledgers.partition(&topic.topic, index)
     }
 
-    /// Whether an offset beyond the high watermark is the client's mistake. A node that has just started may not have
-    /// executed again what it acknowledged before, and clients may come from another node that was further (decision 9).
+    /// Whether an offset beyond the high watermark is the client's mistake. It may not be: a node that has just started
+    /// may not have re-executed what it acknowledged, and a client may come from another node that is further ahead.
     pub fn is_settled(&self, partition: &Partition) -> bool {
         let long_enough = self.started.elapsed().min(self.ledgers.consensus.serving_for()) > SETTLED_AFTER;
         long_enough && !partition.replica.progress().borrow().behind
@@ -99,12 +100,12 @@ impl Exchange {
         if let Some(publisher) = self.publishers.get(&ledger).filter(|publisher| publisher.is_open()) {
             return Ok(publisher.clone());
         }
-        // Those of deleted topics go now and then: looking for them takes as long as there are many.
+        // Drop the queues of deleted topics only occasionally, since the scan is linear.
         if self.publishers.len().is_power_of_two() {
             let system = self.ledgers.system();
             self.publishers.retain(|ledger, _| system.topic(ledger.topic).is_some());
         }
-        let start = || Publisher::start(connector.clone(), partition.replica.clone(), self.unkept.clone());
+        let start = || Publisher::start(connector.clone(), partition.replica.clone(), self.not_stored.clone());
         let mut publisher = self.publishers.entry(ledger).or_insert_with(start);
         if !publisher.is_open() {
             *publisher = start();
@@ -112,18 +113,18 @@ impl Exchange {
         Ok(publisher.clone())
     }
 
-    /// Waits for room for a batch in the node's memory.
+    /// Waits until the node's memory budget has room for a batch.
     pub async fn room_for_batch(&self, bytes: u32) -> Result<OwnedSemaphorePermit, Refusal> {
         let bytes = (bytes as usize).clamp(1, self.room_bytes) as u32;
         self.room.clone().acquire_many_owned(bytes).await.map_err(|_| Refusal::Internal)
     }
 
-    /// Counts a Produce request as under way while the permit is held. There is none if the pipeline is full anyway.
+    /// Counts a Produce request as in flight while the permit is held. `None` if the pipeline is already full.
     pub fn count_request(&self) -> Option<OwnedSemaphorePermit> {
         self.pipeline.clone().try_acquire_owned().ok()
     }
 
-    /// Whether a connection may have more than its share of requests under way.
+    /// Whether a connection may exceed its share of in-flight requests.
     pub fn has_spare_room(&self) -> bool {
         self.pipeline.available_permits() > 0 && self.room_bytes - self.room.available_permits() < PIPELINE_BYTES
     }

@@ -1,4 +1,4 @@
-//! The connector of this node's organisation as requests use it: in this process, or in one of its own.
+//! The organisation's connector as requests use it, whether embedded or a separate process.
 
 use bytes::Bytes;
 use std::sync::Arc;
@@ -7,17 +7,17 @@ use waybill_connector::{Connector, DeliverError, KeepError, SeparateConnector, S
 use waybill_ledger::contract::Grant;
 use waybill_types::conditions::Sealing;
 
-/// Where payloads are kept and come from.
+/// The connector that stores and fetches payloads.
 #[derive(Clone, Debug)]
 pub enum Payloads {
-    /// On this node's disk.
+    /// In this process.
     Embedded(Arc<Connector>),
-    /// With `waybill connector`, beside the storage.
+    /// In a `waybill connector` process beside the storage.
     Separate(Arc<SeparateConnector>),
 }
 
 impl Payloads {
-    /// Resolves when the canonical batch that `parts` make up together is durable; with `sealing`, its ciphertext and its key.
+    /// Resolves when the canonical batch made up of `parts` is durable or, with `sealing`, its ciphertext and key are.
     pub async fn keep(&self, parts: Vec<Bytes>, sealing: Option<Sealing>) -> Result<Stored, KeepError> {
         match self {
             Payloads::Embedded(connector) if sealing.is_some() => connector.keep_sealed(parts).await,
@@ -27,7 +27,7 @@ impl Payloads {
         }
     }
 
-    /// The batches that the contract allows us, in the order asked for, each verified against the ledger.
+    /// Gets granted batches in the order asked for, each verified against the ledger.
     pub async fn read(&self, grants: &[Grant], deadline: Instant) -> Vec<Result<Verified, DeliverError>> {
         match self {
             Payloads::Embedded(connector) => connector.payloads(grants, deadline).await,
@@ -35,7 +35,7 @@ impl Payloads {
         }
     }
 
-    /// Ends with the node.
+    /// Stops the connector when the node stops.
     pub async fn shutdown(&self) {
         match self {
             Payloads::Embedded(connector) => connector.shutdown().await,

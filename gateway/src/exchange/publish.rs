@@ -1,4 +1,5 @@
-//! The first walk: a batch is kept by our connector, then its metadata goes to the partition's cluster, in order.
+//! The produce path: our connector stores a batch, and its metadata is then submitted to the partition's cluster, in
+//! order.
 //!
 //! One task per partition that is written to. Batches are stored concurrently (their syncs are shared) and submitted in
 //! the order in which their requests arrived, which is what an idempotent producer's sequence numbers rely on.
@@ -26,12 +27,12 @@ use waybill_types::{Commitment, LedgerId, Outcome, Rejection, Transaction};
 
 mod separate;
 
-/// How many batches of one partition may be on their way to disk.
+/// How many batches of one partition may be stored concurrently.
 const KEEPING_MAX: usize = 256;
-/// Batches that wait for the partition's task; the limits of requests under way keep it below.
+/// Batches queued for the partition's task. The limits on in-flight requests keep the queue shorter than this.
 const QUEUE_MAX: usize = 8192;
 
-/// A batch that has its place in a partition's queue.
+/// A batch that is queued for its partition.
 #[derive(Debug)]
 pub struct Publication {
     submitted: oneshot::Receiver<Result<Submitted, Refusal>>,
@@ -42,11 +43,11 @@ pub struct Publication {
 enum Submitted {
     /// By our own replica.
     Here(oneshot::Receiver<Executed>, Leftover),
-    /// By that of our organisation's connector.
+    /// By the replica of our organisation's connector.
     There(oneshot::Receiver<Result<Executed, Refusal>>, Commitment),
 }
 
-/// A payload in our outbox that no ledger may ever name: its batch can be refused, or be on the ledger already.
+/// A payload in our outbox that may never be referenced, because its batch could be refused or be a duplicate.
 #[derive(Debug)]
 struct Leftover {
     ledger: Reader,
@@ -55,7 +56,7 @@ struct Leftover {
 }
 
 impl Leftover {
-    /// Removes the payload if its batch is not on the ledger. Nobody waits for that.
+    /// Removes the payload in the background if its batch is not on the ledger.
     fn settle(self, outcome: Outcome) {
         let is_ordered = match outcome {
             Outcome::Appended { .. } => true,
@@ -70,13 +71,13 @@ impl Leftover {
         }
         tokio::spawn(async move {
             if let Err(error) = self.connector.discard(self.commitment).await {
-                tracing::debug!(%error, "a payload that is on no ledger stays in the outbox");
+                tracing::debug!(%error, "failed to remove an unused payload from the outbox");
             }
         });
     }
 }
 
-/// Who has a partition's batches ordered.
+/// Which node submits a partition's batches.
 enum Orders {
     Here(ReplicaHandle, Arc<Connector>),
     There(mpsc::Sender<separate::Waiting>),
@@ -87,11 +88,12 @@ struct Queued {
     txn_number: Option<u64>,
     declaration: Option<Declared>,
     submitted: oneshot::Sender<Result<Submitted, Refusal>>,
-    /// The share of the node's memory for batches under way; given back when the batch is stored.
+    /// Its share of the node's memory budget, released when the batch is stored.
     _room: OwnedSemaphorePermit,
 }
 
-/// What was said of batches that cannot be kept, for all partitions: while a store is away, clients try each of them again and again.
+/// Limits logging of batches that cannot be stored, across all partitions. Clients keep retrying each one while a store
+/// is down.
 pub type NotStored = LogLimiter<()>;
 
 /// The queue of one partition.
@@ -102,9 +104,9 @@ pub struct Publisher {
 
 impl Publisher {
     /// Starts the partition's task; it ends when the last handle is gone.
-    pub fn start(payloads: Payloads, replica: ReplicaHandle, unkept: Arc<NotStored>) -> Self {
+    pub fn start(payloads: Payloads, replica: ReplicaHandle, not_stored: Arc<NotStored>) -> Self {
         let (queue, queued) = mpsc::channel(QUEUE_MAX);
-        tokio::spawn(drive(payloads, replica, queued, unkept));
+        tokio::spawn(drive(payloads, replica, queued, not_stored));
         Publisher { queue }
     }
 
@@ -113,7 +115,7 @@ impl Publisher {
         !self.queue.is_closed()
     }
 
-    /// Takes the next place in the partition's queue.
+    /// Appends a batch to the partition's queue.
     pub fn publish(
         &self,
         canonical: Canonical,
@@ -132,7 +134,7 @@ impl Publisher {
 }
 
 impl Publication {
-    /// Waits until the batch is on the ledger, or will not be.
+    /// Waits until the batch is on the ledger, or has failed.
     pub async fn executed(self) -> Result<(Executed, Commitment), Refusal> {
         match self.submitted.await.map_err(|_| Refusal::NotLeader)?? {
             Submitted::Here(executed, leftover) => {
@@ -148,7 +150,7 @@ impl Publication {
     }
 }
 
-/// What a producer is told of its batch: the offset, or Kafka's error.
+/// The producer's result for a batch: its offset, or Kafka's error.
 pub fn acknowledge(outcome: Outcome) -> Result<i64, Refusal> {
     match outcome {
         Outcome::Appended { base_offset } | Outcome::Duplicate { base_offset } => Ok(base_offset),
@@ -160,10 +162,10 @@ pub fn acknowledge(outcome: Outcome) -> Result<i64, Refusal> {
             Rejection::DuplicateSequence => Refusal::DuplicateSequence,
             Rejection::TooLarge => Refusal::BatchTooLarge,
             Rejection::InvalidTimestamp => Refusal::InvalidTimestamp,
-            // The topic was sealed meanwhile. Sent again, the batch is, too.
+            // The topic was sealed meanwhile. A resent batch will be sealed too.
             Rejection::NotSealed => Refusal::NotLeader,
             Rejection::UnknownTopic => Refusal::UnknownTopicOrPartition,
-            // Sent again, the batch is refused by the coordinator, which knows why.
+            // When the batch is resent, the coordinator refuses it with the precise reason.
             Rejection::TxnNotOpen => Refusal::TxnEnding,
             Rejection::TxnExpired | Rejection::TxnOpen => Refusal::InvalidTxnState,
             Rejection::TooManyTxns => Refusal::LimitReached,
@@ -179,12 +181,17 @@ pub fn acknowledge(outcome: Outcome) -> Result<i64, Refusal> {
             | Rejection::OffsetOutOfRange
             | Rejection::AlreadyRecorded => Refusal::ContractRejected,
         }),
-        // Only other transactions than a batch are merely recorded.
+        // These outcomes occur only for transactions other than a batch.
         Outcome::Recorded | Outcome::Reconfigured => Err(Refusal::Internal),
     }
 }
 
-async fn drive(payloads: Payloads, replica: ReplicaHandle, mut queue: mpsc::Receiver<Queued>, unkept: Arc<NotStored>) {
+async fn drive(
+    payloads: Payloads,
+    replica: ReplicaHandle,
+    mut queue: mpsc::Receiver<Queued>,
+    not_stored: Arc<NotStored>,
+) {
     let (ledger, reader) = (replica.ledger, replica.reader.clone());
     let orders = match &payloads {
         Payloads::Embedded(connector) => Orders::Here(replica, connector.clone()),
@@ -198,8 +205,8 @@ async fn drive(payloads: Payloads, replica: ReplicaHandle, mut queue: mpsc::Rece
     loop {
         tokio::select! {
             Some((send, submitted)) = keeping.next(), if !keeping.is_empty() => {
-                let result = submit(ledger, &orders, send, &unkept);
-                // Who waited may have given up; the batch takes its place all the same.
+                let result = submit(ledger, &orders, send, &not_stored);
+                // The waiter may have given up. The batch is submitted regardless.
                 let _ = submitted.send(result);
             }
             queued = queue.recv(), if keeping.len() < KEEPING_MAX => {
@@ -210,7 +217,7 @@ async fn drive(payloads: Payloads, replica: ReplicaHandle, mut queue: mpsc::Rece
         }
     }
     while let Some((send, submitted)) = keeping.next().await {
-        let _ = submitted.send(submit(ledger, &orders, send, &unkept));
+        let _ = submitted.send(submit(ledger, &orders, send, &not_stored));
     }
 }
 
@@ -223,17 +230,18 @@ async fn keep(payloads: Payloads, sealing: Option<Sealing>, queued: Queued) -> K
     (stored.map(|stored| metadata(&stored, sealing, &facts, queued.txn_number, queued.declaration)), queued.submitted)
 }
 
+/// Submits a stored batch to our own replica, or queues it for the separate connector. Never waits.
 fn submit(
     ledger: LedgerId,
     orders: &Orders,
     send: Result<Send, KeepError>,
-    unkept: &NotStored,
+    not_stored: &NotStored,
 ) -> Result<Submitted, Refusal> {
     let send = send.map_err(|error| match error {
         KeepError::ClientSent { .. } | KeepError::Store(StoreError::TooLarge { .. }) => Refusal::BatchTooLarge,
         KeepError::NoRandomness | KeepError::Store(_) => {
-            if let Some(count) = unkept.due((), Instant::now()) {
-                tracing::error!(%ledger, %error, count, "batches cannot be kept now; the last one's ledger and reason");
+            if let Some(count) = not_stored.due((), Instant::now()) {
+                tracing::error!(%ledger, %error, count, "batches cannot be kept now (showing the latest failure)");
             }
             Refusal::StoreUnavailable
         }
@@ -257,7 +265,7 @@ fn submit(
     }
 }
 
-/// The transaction about a batch. It takes the proof that the payload is durable.
+/// Builds a batch's `Send` transaction. It requires proof that the payload is durable.
 fn metadata(
     stored: &Stored,
     sealing: Option<Sealing>,

@@ -1,14 +1,15 @@
-//! Looking into batches, for the APIs that must: not where other clients' requests are handled, if it may take long.
+//! Reads records for the APIs that need them. Slow reads run on blocking threads, so that they do not delay other
+//! clients.
 
 use crate::batch::{Canonical, Codec};
 use crate::error::Refusal;
 use std::sync::LazyLock;
 use tokio::sync::Semaphore;
 
-/// What is not compressed and no larger takes microseconds.
+/// An uncompressed batch up to this size takes microseconds, and is read inline.
 const AT_ONCE_BYTES_MAX: u32 = 64 * 1024;
-/// Batches that are decompressed at a time: one for each processor, and some at least. Each may take tens of megabytes for the codec's
-/// window.
+/// Limits concurrent decompression to one batch per processor, with a minimum. Each may need tens of megabytes for the
+/// codec's window.
 static LOOKING: LazyLock<Semaphore> = LazyLock::new(|| {
     const AT_LEAST: usize = 4;
     Semaphore::new(std::thread::available_parallelism().map_or(AT_LEAST, |count| count.get().max(AT_LEAST)))
@@ -26,12 +27,12 @@ pub(crate) async fn with_records<T: Send + 'static>(
     let turn = LOOKING.acquire().await.map_err(|_| Refusal::Internal)?;
     let batch = batch.clone();
     let looking = move || {
-        // Kept until it is done, also if the client has gone.
+        // Hold the permit until the work is done, even if the client has gone.
         let _turn = turn;
         look(&batch)
     };
     tokio::task::spawn_blocking(looking).await.map_err(|error| {
-        tracing::error!(%error, "looking into a batch failed");
+        tracing::error!(%error, "failed to read a batch's records");
         Refusal::Internal
     })
 }

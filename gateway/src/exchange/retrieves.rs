@@ -66,8 +66,8 @@ pub async fn report(node: &Node, replica: ReplicaHandle, mut served: Vec<Retriev
     }
 }
 
-/// Joins reports that one request covers, since every replica verifies a signature for each. `may_span` is asked about the offsets
-/// strictly between two reports.
+/// Merges reports that one request covers, since every replica verifies a signature for each. `may_span` is called with
+/// the offsets strictly between two reports.
 fn join(mut served: Vec<Retrieve>, may_span: impl Fn(Offset, Offset) -> bool) -> Vec<Retrieve> {
     served.sort_by(|left, right| (&left.receiver, left.first).cmp(&(&right.receiver, right.first)));
     served.dedup_by(|next, joined| {

@@ -1,8 +1,8 @@
-//! What consumer groups have passed goes on the partitions' ledgers, batched: only the newest offset of each group and
-//! partition counts (the paper's steps 19 to 22).
+//! Puts consumer groups' commits on the partitions' ledgers as evidence. They are batched, and only the newest offset
+//! of each group and partition is sent.
 //!
-//! The organisation's own ledger has the truth; what a coordinator had not put on the partitions' ledgers when it stopped is
-//! found again by the next one.
+//! The organisation's own ledger is the source of truth. If a coordinator stops before its commits are on the
+//! partitions' ledgers, the next one finds and submits them.
 
 use crate::events;
 use crate::groups::coordinator::CoordinatorState;
@@ -17,9 +17,9 @@ use waybill_consensus::node::Node;
 use waybill_types::transaction::Commit;
 use waybill_types::{Digest, LedgerId, Offset, TopicId, Transaction};
 
-/// Commits gather for so long.
+/// How long commits collect before they are submitted.
 const LINGER: Duration = Duration::from_millis(100);
-/// Groups and partitions that wait to be ledgered; beyond it the oldest news is dropped, and found again at a restart.
+/// The limit on pending pairs of group and partition. Commits beyond it are dropped, and found again after a restart.
 const PENDING_MAX: usize = 1_000_000;
 
 /// Gathers commits for the ledgers.
@@ -45,8 +45,8 @@ impl Commits {
         }
     }
 
-    /// Puts what gathers on the ledgers until the node stops. Group names go there as HMAC under the organisation's secret
-    /// (decision 15), which it must have.
+    /// Submits collected commits until the node stops. Group names go on the ledgers as an HMAC under the
+    /// organisation's secret, so that partners cannot read them. The secret must exist.
     pub async fn drive(
         self: Arc<Self>,
         node: Node,
@@ -75,7 +75,7 @@ impl Commits {
 
     fn submit(&self, node: &Node) {
         let Some(secret) = node.organisation().secret() else {
-            // Another node has it already, and this one in a moment.
+            // Another node already has the secret, and this one will shortly.
             return self.some.notify_one();
         };
         let key = hmac::Key::new(hmac::HMAC_SHA256, &secret);
@@ -83,9 +83,9 @@ impl Commits {
         for ((ledger, group), offset) in pending {
             let Some(replica) = node.replica(ledger) else { continue };
             let commit = Commit { group: group_digest(&key, &group), offset };
-            // Its outcome is nobody's to wait for: the receipt will show it.
+            // The outcome is not awaited. The receipt will show it.
             if let Err(error) = replica.submit(Transaction::Commit(commit)) {
-                tracing::debug!(%ledger, %error, "a commit waits for the next one");
+                tracing::debug!(%ledger, %error, "a commit was not submitted; the next one will cover it");
                 self.passed(&group, ledger.topic, ledger.partition, offset);
             }
         }
@@ -108,7 +108,7 @@ impl Commits {
     }
 }
 
-/// What stands for a group's name on ledgers.
+/// The pseudonym for a group's name on ledgers.
 fn group_digest(key: &hmac::Key, group: &str) -> Digest {
     let tag = hmac::sign(key, group.as_bytes());
     let mut bytes = [0; 32];

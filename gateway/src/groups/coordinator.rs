@@ -1,9 +1,9 @@
 //! The shell around groups: one task per group, its timers, and its persisted form in the organisation's own ledger.
 //!
-//! One of the organisation's nodes coordinates all its groups ([`appointment`]). A task's requests are answered in their own time:
-//! joins and syncs wait for others. What must be persisted is written one after the other, in order, while the group goes on
-//! ([`task`]). A group without members, timers and requests ends its task; the ledger keeps it, and another node goes on from
-//! there if this one is gone.
+//! One of the organisation's nodes coordinates all its groups ([`appointment`]). Requests complete out of order, since
+//! joins and syncs wait for other members. Writes are persisted one at a time and in order, while the group keeps
+//! running ([`task`]). A task ends when its group has no members, timers or requests. The ledger keeps the group, so
+//! another node can take over if this one fails.
 
 mod appointment;
 mod expiry;
@@ -40,13 +40,13 @@ const QUEUE_MAX: usize = 4096;
 const GROUPS_MAX: usize = 100_000;
 /// How long a write to the organisation's ledger may take.
 const ORGANISATION_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a request waits, after a start or a change of coordinators, for what groups have stored; then the client is
-/// told to ask again.
+/// How long a request waits for groups to load after a start or a change of coordinator. After that the client gets a
+/// retriable error.
 const LOADING_TIMEOUT: Duration = Duration::from_secs(2);
 /// Kafka's name for the state of a group without members.
 const EMPTY: &str = "Empty";
 
-/// The groups of this node's organisation, as far as it coordinates them.
+/// The coordinator of this organisation's groups. It serves them only while this node is appointed.
 pub struct Coordinator {
     node: Node,
     clock: Clock,
@@ -71,9 +71,10 @@ pub struct Listed {
     pub kind: &'static str,
 }
 
-/// Forgets what groups have committed on topics that are deleted, as Kafka does, until the node stops.
+/// Deletes committed offsets of deleted topics, as Kafka does, until the node stops.
 ///
-/// Only a topic that was there and is gone is taken for deleted: a node that has just started does not know all topics.
+/// A topic counts as deleted only if we saw it and it then disappeared, because a node that has just started does not
+/// know all topics.
 pub async fn forget_deleted_topics(node: Node, mut stop: watch::Receiver<bool>) {
     let mut changes = node.system_changed();
     let topics = || node.global().system().topics().map(|topic| topic.id).collect::<BTreeSet<_>>();
@@ -87,8 +88,8 @@ pub async fn forget_deleted_topics(node: Node, mut stop: watch::Receiver<bool>) 
         for deleted in known.difference(&now).filter(|id| **id != events::topic::ID) {
             let command = Command::ForgetTopic(*deleted).to_bytes();
             if let Err(error) = node.write_organisation(command, ORGANISATION_TIMEOUT).await {
-                // They take room and nothing else: no request finds them, for the id does not come back.
-                tracing::warn!(topic = %deleted, %error, "offsets on a deleted topic are kept");
+                // They only waste space: topic ids are never reused, so no request finds them.
+                tracing::warn!(topic = %deleted, %error, "failed to delete the offsets of a deleted topic");
             }
         }
         known = now;
@@ -98,7 +99,7 @@ pub async fn forget_deleted_topics(node: Node, mut stop: watch::Receiver<bool>) 
 /// A request without its token; the task gives it one.
 enum Request {
     ConsumerHeartbeat(Box<ConsumerHeartbeat>, Box<dyn Catalog>, oneshot::Sender<Result<HeartbeatReply, Refusal>>),
-    /// Answered with none by a classic group.
+    /// A classic group replies with `None`.
     DescribeConsumers(oneshot::Sender<Option<consumer::State>>),
     Join(Join, Box<dyn Catalog>, oneshot::Sender<Result<Joined, JoinRefusal>>),
     Sync(Sync, oneshot::Sender<Result<Synced, GroupError>>),
@@ -107,14 +108,14 @@ enum Request {
     Commit(Commit, oneshot::Sender<Result<(), GroupError>>),
     Describe(oneshot::Sender<Description>),
     Delete(oneshot::Sender<Deleted>),
-    /// Deletes the group if nobody has used it for long.
+    /// Deletes the group if it has been unused for long enough.
     Expire(oneshot::Sender<Deleted>),
 }
 
-/// Whether there was such a group; it goes only without members, and if the ledger can be written.
+/// Whether the group existed. Deletion fails if it has members, or if the ledger cannot be written.
 type Deleted = Result<Result<bool, GroupError>, Refusal>;
 
-/// Stands in a request until the task gives it its own.
+/// A placeholder until the task assigns the request a token.
 pub const NO_TOKEN: Token = Token(0);
 
 impl Coordinator {
@@ -135,13 +136,13 @@ impl Coordinator {
         self.clock.now_ms() as i64
     }
 
-    /// Who coordinates.
+    /// Watches which node is the coordinator.
     pub fn state(&self) -> watch::Receiver<CoordinatorState> {
         self.state.clone()
     }
 
-    /// The epoch in which we coordinate. Waits until what groups have stored is here: before that a group of many
-    /// generations would look new, and its positions would be missing.
+    /// The epoch in which we coordinate. Waits until the groups are loaded. Before that, an old group would look new
+    /// and have no offsets.
     async fn epoch(&self) -> Result<u64, Refusal> {
         let mut state = self.state.clone();
         let settled = state.wait_for(|state| *state != CoordinatorState::Loading);
@@ -153,18 +154,18 @@ impl Coordinator {
             },
             Ok(Err(_)) => Err(Refusal::NotCoordinator),
             Err(_) => {
-                tracing::warn!("what groups have stored is not here yet");
+                tracing::warn!("the stored groups are still loading");
                 Err(Refusal::CoordinatorLoading)
             }
         }
     }
 
-    /// Waits until we coordinate and know what groups have stored.
+    /// Waits until we are the coordinator and the groups are loaded.
     pub async fn loaded(&self) -> Result<(), Refusal> {
         self.epoch().await.map(drop)
     }
 
-    /// Has the organisation's ledger do something in the coordinator's name.
+    /// Writes a command to the organisation's ledger as the coordinator.
     pub async fn write(&self, command: &Command) -> Result<Answer, Refusal> {
         let epoch = self.epoch().await?;
         match task::write(&self.node, epoch, command).await {
@@ -192,7 +193,7 @@ impl Coordinator {
         self.ask(group, Request::DescribeConsumers).await
     }
 
-    /// The times of a group's members of the consumer protocol.
+    /// A group's session time-out and heartbeat interval under the consumer protocol.
     pub fn timing(&self, group: &str) -> Timing {
         Timing::of(&self.ledger().settings(&Configured::Group(group.to_owned())), &self.limits)
     }
@@ -239,7 +240,7 @@ impl Coordinator {
         self.ask(group, |answer| Request::Commit(commit, answer)).await
     }
 
-    /// The group as DescribeGroups shows it; none if nobody has heard of it.
+    /// The group as DescribeGroups shows it, or `None` if it is unknown.
     pub async fn describe(&self, group: &Authorised<GroupId>) -> Result<Option<Description>, Refusal> {
         self.describe_named(group).await
     }
@@ -250,8 +251,8 @@ impl Coordinator {
         Ok(known.then_some(description))
     }
 
-    /// Every group: those with members, those that were saved, and those that have only committed offsets. Where another node
-    /// coordinates there are none, as in Kafka: whoever wants all asks every broker.
+    /// Every group: those with members, those that were saved, and those that only have committed offsets. Empty if
+    /// another node coordinates. As in Kafka, clients ask every broker.
     pub async fn list(&self) -> Result<Vec<Listed>, Refusal> {
         match self.loaded().await {
             Err(Refusal::NotCoordinator) => return Ok(Vec::new()),
@@ -275,8 +276,8 @@ impl Coordinator {
         Ok(listed)
     }
 
-    /// The protocol type of a group without members and without a task: it need not be woken to be listed. One that was
-    /// saved with members is: their sessions are to end, if they are gone.
+    /// The protocol type of a group without members and without a task, which can be listed without starting one. A
+    /// group that was saved with members needs its task, so that stale sessions expire.
     fn sleeping(&self, name: &str) -> Option<String> {
         if self.groups.contains_key(name) {
             return None;

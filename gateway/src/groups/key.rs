@@ -1,6 +1,6 @@
-//! The key under which the names of an organisation's consumer groups go on ledgers: who does not have it cannot tell them.
+//! The secret key that pseudonymises an organisation's group names on ledgers.
 //!
-//! Each node has one in a file. The first that any of them has offered is everybody's, until an operator replaces it.
+//! Each node has one in a file. The first key that any node offers is used by all, until an operator replaces it.
 
 use bytes::Bytes;
 use ring::rand::{SecureRandom, SystemRandom};
@@ -9,14 +9,14 @@ use std::path::{Path, PathBuf};
 use waybill_ledger::files::{self, Readers};
 use waybill_ledger::organisation::SECRET_BYTES;
 
-/// A node's own file.
+/// A node's key file.
 #[derive(Debug)]
 pub struct GroupKey {
     path: PathBuf,
 }
 
 impl GroupKey {
-    /// That of the node with this directory.
+    /// The key file in this data directory.
     pub fn of(dir: &Path) -> Self {
         GroupKey { path: dir.join("keys").join("groups.key") }
     }
@@ -26,11 +26,11 @@ impl GroupKey {
         &self.path
     }
 
-    /// What the file holds; it is made if there is none.
+    /// Reads the key, creating the file if it is missing.
     pub fn load(&self) -> io::Result<Bytes> {
         match std::fs::read(&self.path) {
             Ok(key) if key.len() == SECRET_BYTES => Ok(key.into()),
-            Ok(_) => Err(Error::other(format!("the key has not {SECRET_BYTES} bytes"))),
+            Ok(_) => Err(Error::other(format!("the key must have {SECRET_BYTES} bytes"))),
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 let key = random()?;
                 self.keep(&key)?;
@@ -40,8 +40,8 @@ impl GroupKey {
         }
     }
 
-    /// A new one, if the file has been deleted: so an operator asks for it. It is to be kept when it is in force: until then the
-    /// file is missing, and can be asked for again.
+    /// Generates a new key if the file was deleted, which is how an operator requests one. Save it only once it is in
+    /// force, so that a failed renewal can be repeated.
     pub fn renew(&self) -> io::Result<Option<Bytes>> {
         if self.path.try_exists()? { Ok(None) } else { random().map(Some) }
     }

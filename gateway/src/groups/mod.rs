@@ -1,6 +1,5 @@
-//! Consumer groups: the state machines of both protocols ([`group`], [`consumer`]),
-//! the node that runs them ([`coordinator`]), and what they have read
-//! ([`commits`]), which partners learn under names that a key hides ([`key`]).
+//! Consumer groups: the state machines of both protocols ([`group`], [`consumer`]), the node that runs them
+//! ([`coordinator`]), and the evidence of their commits ([`commits`]), which partners see under pseudonyms ([`key`]).
 
 pub mod commits;
 pub mod consumer;

@@ -1,4 +1,4 @@
-//! The settings that single groups can be given with `kafka-configs --entity-type groups`.
+//! Per-group settings, as set with `kafka-configs --entity-type groups`.
 
 use crate::groups::group::{Bounded, Limits};
 
@@ -17,7 +17,7 @@ pub struct Timing {
 }
 
 impl Timing {
-    /// By what a group was given, and otherwise by the node's settings.
+    /// Takes the group's own settings, falling back to the node's.
     pub fn of(given: &[(String, String)], limits: &Limits) -> Self {
         let value = |wanted: &str, bounded: Bounded| {
             given
@@ -33,7 +33,7 @@ impl Timing {
     }
 }
 
-/// Says what is wrong with a group's settings.
+/// Validates a group's settings.
 pub fn check(given: &[(String, String)], limits: &Limits) -> Result<(), String> {
     for (name, value) in given {
         let Bounded { min, max, .. } = match name.as_str() {
@@ -47,7 +47,7 @@ pub fn check(given: &[(String, String)], limits: &Limits) -> Result<(), String> 
         };
         if !value.trim().parse::<u64>().is_ok_and(|value| (min..=max).contains(&value)) {
             return Err(format!(
-                "{name} must be a number from {min} to {max}, which the node's group.consumer.min and max settings say"
+                "{name} must be a number from {min} to {max}, as set by the node's group.consumer.min and max settings"
             ));
         }
     }

@@ -170,7 +170,10 @@ async fn order(ledgers: &Ledgers, change: SystemChange, deadline: Instant) -> Re
     {
         return Ok(Some(rejection));
     }
-    ledgers.system_loaded(deadline).await.map_err(|_| "it is ordered, and does not show yet: see `waybill hold`")?;
+    ledgers
+        .system_loaded(deadline)
+        .await
+        .map_err(|_| "the change is ordered, but not yet visible on this node: see `waybill hold`")?;
     Ok(None)
 }
 

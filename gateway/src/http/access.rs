@@ -1,4 +1,4 @@
-//! What organisations offer, ask for and allow each other: `/v1/access` for `waybill access`, and
+//! Offers, requests and permissions between organisations: `/v1/access` for `waybill access`, and
 //! `/v1/permissions/TOPIC?at=TIME&format=json` for `waybill audit --permissions`.
 
 use super::audit::{is_json, pairs, time};
@@ -21,67 +21,67 @@ use waybill_types::access::{
 use waybill_types::transaction::SystemChange;
 use waybill_types::{OrgId, Outcome};
 
-/// Where offers and requests are.
+/// The route for offers and requests.
 pub(super) const PATH: &str = "/v1/access";
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What an operator wants. Topics are written as `orders`, `lab-*` for all that begin so, or `*`.
+/// An operator's change. Topics are written as `orders`, `lab-*` for a prefix, or `*`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum AccessChange {
-    /// Tell partners of topics.
+    /// Offer topics to partners.
     Offer {
-        /// Which of our own.
+        /// Our topics to offer.
         topics: String,
-        /// What is in them.
+        /// A description of their content.
         description: String,
     },
-    /// Offer them no longer.
+    /// Withdraw an offer.
     Withdraw {
         /// As they were offered.
         topics: String,
     },
     /// Ask a partner for access.
     Ask {
-        /// Whose topics.
+        /// The topics' owner.
         owner: String,
-        /// Which.
+        /// The requested topics.
         topics: String,
-        /// To write instead of to read.
+        /// Whether write access is meant, instead of read access.
         write: bool,
-        /// What for.
+        /// What the access is needed for.
         purpose: String,
     },
     /// Allow what a partner has asked for.
     Approve {
-        /// Who asked.
+        /// The partner that asked.
         partner: String,
-        /// For which topics.
+        /// The requested topics.
         topics: String,
-        /// To write instead of to read.
+        /// Whether write access is meant, instead of read access.
         write: bool,
-        /// When it ends, if it does: 2027-01-31, or with a time.
+        /// When access expires, if ever: 2027-01-31, optionally with a time.
         until: Option<String>,
     },
     /// Decline what a partner has asked for.
     Decline {
-        /// Who asked.
+        /// The partner that asked.
         partner: String,
-        /// For which topics.
+        /// The requested topics.
         topics: String,
-        /// To write instead of to read.
+        /// Whether write access is meant, instead of read access.
         write: bool,
-        /// Why.
+        /// The reason.
         reason: String,
     },
-    /// Take a name from a partner's topic.
+    /// Remove a name that is bound to a partner's topic.
     Free {
         /// The name that our clients use.
         name: String,
     },
-    /// Give a partner's topic a name among our own.
+    /// Give a partner's topic a local name.
     Name {
-        /// Whose it is.
+        /// The topic's owner.
         owner: String,
         /// Its owner's name for it.
         topic: String,
@@ -114,7 +114,7 @@ struct Request {
 struct Listed {
     organisation: String,
     offers: Vec<Offer>,
-    /// Those of this organisation, and those to it, that have not been approved.
+    /// Unapproved requests from and to this organisation.
     requests: Vec<Request>,
     /// Partners' topics that this organisation's clients know by a name of their own.
     names: Vec<Name>,
@@ -171,11 +171,11 @@ fn listed(ledgers: &Ledgers) -> Listed {
     }
 }
 
-/// What is offered and asked for.
+/// Lists offers and requests.
 pub(super) fn tell(ledgers: &Ledgers, query: &str, is_local: bool) -> Answer {
     let mut listed = listed(ledgers);
     if !is_local {
-        // They are on no ledger that others have.
+        // Local names are private to the organisation.
         listed.names.clear();
     }
     if query.split('&').any(|part| part == "format=json") {
@@ -185,9 +185,9 @@ pub(super) fn tell(ledgers: &Ledgers, query: &str, is_local: bool) -> Answer {
     text(StatusCode::OK, table(&listed))
 }
 
-/// What other organisations have written goes to terminals without what would control them.
+/// Replaces control characters in text from other organisations, so that it is safe to print on a terminal.
 pub(crate) fn plain(text: &str) -> String {
-    // Some characters turn the direction of what follows.
+    // Bidirectional overrides could reorder the displayed text.
     let turns =
         |character| matches!(character, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     text.chars().map(|character| if character.is_control() || turns(character) { ' ' } else { character }).collect()
@@ -237,7 +237,7 @@ fn operation(write: bool) -> PartnerOperation {
     if write { PartnerOperation::Write } else { PartnerOperation::Read }
 }
 
-/// Does what an operator wants, and says what came of it.
+/// Applies an operator's change, and describes the result.
 pub(crate) async fn apply(names: &Topics, change: AccessChange) -> Result<String, String> {
     let ledgers = &names.ledgers;
     // `waybill access` shows our topics as `acme.orders`.
@@ -258,7 +258,7 @@ pub(crate) async fn apply(names: &Topics, change: AccessChange) -> Result<String
             (
                 SystemChange::OfferTopics(OfferTopics { topics: topics.clone(), description: Some(description) }),
                 format!("{}.{topics} is offered", ledgers.org),
-                "no topic can have such a name, or there are too many offers".to_owned(),
+                "the topic name is invalid, or there are too many offers".to_owned(),
             )
         }
         AccessChange::Withdraw { topics } => {
@@ -296,12 +296,14 @@ pub(crate) async fn apply(names: &Topics, change: AccessChange) -> Result<String
             });
             if !is_asked {
                 return Err(format!(
-                    "{partner} has not asked to {} {topics}: `kafka-acls` allows what nobody has asked for",
+                    "{partner} has not asked to {} {topics}: use `kafka-acls` to grant access without a request",
                     word(operation)
                 ));
             }
             let until_ms = match until {
-                Some(text) => Some(parse_utc(&text).ok_or_else(|| format!("{text} is no time: write 2027-01-31"))?),
+                Some(text) => {
+                    Some(parse_utc(&text).ok_or_else(|| format!("{text} is not a time: write it like 2027-01-31"))?)
+                }
                 None => None,
             };
             if until_ms.is_some_and(|until| until <= ledgers.now_ms()) {
@@ -334,7 +336,7 @@ pub(crate) async fn apply(names: &Topics, change: AccessChange) -> Result<String
         }
         AccessChange::Free { name } => {
             if ledgers.organisation().meaning(&name).is_none() {
-                return Err(format!("{name} was given to no partner's topic"));
+                return Err(format!("{name} is not bound to a partner's topic"));
             }
             names.free_name(&name).await.map_err(|_| "the organisation's ledger does not answer")?;
             return Ok(format!("{name} is free"));
@@ -344,23 +346,26 @@ pub(crate) async fn apply(names: &Topics, change: AccessChange) -> Result<String
         }
     };
     if !ledgers.system().rules().policies_can_change() {
-        return Err("the network does not follow the rules yet that this needs: see `waybill network rules`".into());
+        return Err("the network does not yet follow the rules that this needs: see `waybill network rules`".into());
     }
     let (deadline, before) = (Instant::now() + TIMEOUT, ledgers.consensus.global().system_version());
     let outcome = ledgers.order(change, deadline).await;
     if let Outcome::Rejected(_) = outcome.map_err(|failure| failure.reason.unwrap_or_default())? {
         return Err(refused);
     }
-    // So that whoever looks next sees it.
+    // Wait, so that the next listing shows the change.
     let shows = || (ledgers.consensus.global().system_version() > before).then_some(());
-    ledgers.wait_for(deadline, shows).await.map_err(|_| "it is ordered, and does not show yet".to_owned())?;
+    ledgers
+        .wait_for(deadline, shows)
+        .await
+        .map_err(|_| "the change is ordered, but not yet visible on this node".to_owned())?;
     Ok(done)
 }
 
 async fn give_name(ledgers: &Ledgers, owner: OrgId, topic: String, name: String) -> Result<String, String> {
     let system = ledgers.system();
     if !system.rules().names_belong_to_organisations() {
-        return Err("the network does not follow the rules yet that this needs: see `waybill network rules`".into());
+        return Err("the network does not yet follow the rules that this needs: see `waybill network rules`".into());
     }
     if owner == ledgers.org {
         return Err(format!("{topic} is a topic of {owner}'s own, and has a name"));
@@ -399,7 +404,7 @@ pub(super) async fn permissions(ledgers: &Ledgers, topic: Option<String>, query:
         let read = match name {
             "at" => time(name, &value).map(|at_ms| asked.at_ms = Some(at_ms)),
             "format" => is_json(&value).map(|is_json| json = is_json),
-            _ => Err(format!("{name}: known are at and format")),
+            _ => Err(format!("{name}: unknown parameter; use at and format")),
         };
         if let Err(reason) = read {
             return text(StatusCode::BAD_REQUEST, reason);

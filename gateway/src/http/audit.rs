@@ -1,6 +1,8 @@
-//! `/v1/audit/TOPIC?partition=P&from=O&to=O&since=T&until=T&organisation=O&group=G&format=json` tells what was delivered,
-//! `/v1/audit?since=T&until=T&organisation=O&group=G&format=json` of all topics that are kept here, `/v1/evidence` and
-//! `/v1/evidence/TOPIC?partition=P&format=json` who was caught signing two contents for one place.
+//! The audit routes:
+//! - `/v1/audit/TOPIC?partition=P&from=O&to=O&since=T&until=T&organisation=O&group=G&format=json` lists a topic's
+//!   deliveries;
+//! - `/v1/audit?since=T&until=T&organisation=O&group=G&format=json` lists those of all topics on this node;
+//! - `/v1/evidence` and `/v1/evidence/TOPIC?partition=P&format=json` list replicas caught signing conflicting messages.
 
 use super::{Answer, text, withheld};
 use crate::broker::Ledgers;
@@ -24,11 +26,11 @@ const CHUNK_BYTES: usize = 32 << 10;
 /// Chunks that wait for a slow reader.
 const CHUNKS_WAITING: usize = 8;
 
-/// A question, and the form of its answer.
+/// A parsed query, and the format of its response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Asked {
     what: What,
-    /// Only what this consumer group of ours has passed. Its name is on no ledger that others have.
+    /// Only batches that this consumer group of ours has committed past. Its name is on no shared ledger.
     group: Option<String>,
     json: bool,
 }
@@ -40,13 +42,15 @@ enum What {
 }
 
 impl Asked {
-    /// Of all topics, if none is named.
+    /// Parses a query for deliveries, of all topics if none is named.
     pub(super) fn deliveries(topic: Option<&str>, query: &str) -> Result<Self, String> {
         let (mut json, mut partition, mut group, mut organisation) = (false, None, None, None);
         let ((mut from, mut to), (mut since, mut until)) = ((0, i64::MAX), (0, u64::MAX));
         for (name, value) in pairs(query) {
             match name {
-                "partition" | "from" | "to" if topic.is_none() => return Err(format!("{name}: of which topic?")),
+                "partition" | "from" | "to" if topic.is_none() => {
+                    return Err(format!("{name}: this parameter needs a topic"));
+                }
                 "partition" => partition = Some(number(name, &value)?),
                 "from" => from = number(name, &value)?,
                 "to" => to = number(name, &value)?,
@@ -57,7 +61,7 @@ impl Asked {
                 "format" => json = is_json(&value)?,
                 _ => {
                     let known = "partition, from, to, since, until, organisation, group and format";
-                    return Err(format!("{name}: known are {known}"));
+                    return Err(format!("{name}: unknown parameter; use {known}"));
                 }
             }
         }
@@ -66,21 +70,21 @@ impl Asked {
         Ok(Asked { what: What::Deliveries(query), group, json })
     }
 
-    /// Of all ledgers, if no topic is named.
+    /// Parses a query for evidence, of all ledgers if no topic is named.
     pub(super) fn evidence(topic: Option<&str>, query: &str) -> Result<Self, String> {
         let (mut json, mut partition) = (false, None);
         for (name, value) in pairs(query) {
             match name {
                 "partition" if topic.is_some() => partition = Some(number(name, &value)?),
                 "format" => json = is_json(&value)?,
-                _ => return Err(format!("{name}: known are format and, of a topic, partition")),
+                _ => return Err(format!("{name}: unknown parameter; use format and, with a topic, partition")),
             }
         }
         let query = EvidenceQuery { topic: topic.map(str::to_owned), partition };
         Ok(Asked { what: What::Evidence(query), group: None, json })
     }
 
-    /// Finds out how far the group has come that was asked for.
+    /// Looks up the committed offsets of the requested group.
     fn look_up_group(&mut self, ledgers: &Ledgers) -> Result<(), String> {
         let (What::Deliveries(query), Some(group)) = (&mut self.what, &self.group) else { return Ok(()) };
         let committed = ledgers.organisation().committed_all(group);
@@ -97,7 +101,7 @@ impl Asked {
         Ok(())
     }
 
-    /// The topic and partition that are asked for, if it is not all of them.
+    /// The requested topic and partition, if the query names them.
     fn place(&self) -> (Option<&str>, Option<u32>) {
         match &self.what {
             What::Deliveries(query) => (query.topic.as_deref(), query.partition),
@@ -127,7 +131,7 @@ impl Asked {
     }
 }
 
-/// Rows are read and sent as they come, in bounded memory.
+/// Streams the rows as they are read, in bounded memory.
 pub(super) async fn answer(ledgers: &Ledgers, asked: Result<Asked, String>) -> Answer {
     let mut asked = match asked {
         Ok(asked) => asked,
@@ -143,7 +147,7 @@ pub(super) async fn answer(ledgers: &Ledgers, asked: Result<Asked, String>) -> A
     }
     let global = ledgers.consensus.global().clone();
     let (chunks, mut sent) = mpsc::channel(CHUNKS_WAITING);
-    // What is wrong with the question is known before the first row.
+    // Validate the query before sending the first row.
     let checked = {
         let (global, asked) = (global.clone(), asked.clone());
         tokio::task::spawn_blocking(move || asked.check(&global).map_err(|error| error.to_string()))
@@ -158,7 +162,7 @@ pub(super) async fn answer(ledgers: &Ledgers, asked: Result<Asked, String>) -> A
         let mut out = io::BufWriter::with_capacity(CHUNK_BYTES, Chunks(chunks.clone()));
         let written = asked.write(&global, &mut out);
         if let Err(error) = written.and_then(|_| out.flush()) {
-            // The reader sees that the answer breaks off; it may be the one who has gone.
+            // Abort the response, so that the reader notices. The send fails if the reader has already gone.
             let _ = chunks.blocking_send(Err(error));
         }
     });
@@ -175,7 +179,7 @@ pub(super) fn pairs(query: &str) -> impl Iterator<Item = (&str, Cow<'_, str>)> {
 }
 
 pub(super) fn number<N: std::str::FromStr>(name: &str, value: &str) -> Result<N, String> {
-    value.parse().map_err(|_| format!("{name}={value}: not a number that it can have"))
+    value.parse().map_err(|_| format!("{name}={value}: not a number, or out of range"))
 }
 
 pub(super) fn time(name: &str, value: &str) -> Result<u64, String> {
@@ -186,7 +190,7 @@ pub(super) fn time(name: &str, value: &str) -> Result<u64, String> {
 pub(super) fn only_format(query: &str) -> Result<bool, String> {
     pairs(query).try_fold(false, |_, (name, value)| match name {
         "format" => is_json(&value),
-        _ => Err(format!("{name}: known is format")),
+        _ => Err(format!("{name}: unknown parameter; use format")),
     })
 }
 
@@ -194,7 +198,7 @@ pub(super) fn is_json(value: &str) -> Result<bool, String> {
     match value {
         "json" => Ok(true),
         "table" => Ok(false),
-        _ => Err(format!("format={value}: known are json and table")),
+        _ => Err(format!("format={value}: use json or table")),
     }
 }
 
@@ -227,7 +231,7 @@ mod tests {
         assert_eq!(deliveries("since=1970-01-01T00:00:01Z&organisation=acme"), asked(narrowed, false));
         let everywhere = Query { organisation: Some("acme".into()), ..Query::everything() };
         assert_eq!(Asked::deliveries(None, "organisation=acme&format=json"), asked(everywhere, true));
-        assert_eq!(Asked::deliveries(None, "from=3"), Err("from: of which topic?".into()));
+        assert_eq!(Asked::deliveries(None, "from=3"), Err("from: this parameter needs a topic".into()));
         assert_eq!(deliveries("group=a%26b%20c").map(|asked| asked.group), Ok(Some("a&b c".into())));
         for bad in ["partition=x", "partition=-1", "from=", "to=1.5", "since=today", "format=xml", "offset=3", "json"] {
             assert!(deliveries(bad).is_err(), "{bad}");

@@ -1,4 +1,5 @@
-//! For `waybill contract`: `/v1/contracts` installs one, `/v1/holds/TOPIC?format=json` lists held batches, `/v1/holds` decides about them.
+//! The routes for `waybill contract`: `/v1/contracts` installs one, `/v1/holds/TOPIC?format=json` lists held batches,
+//! and `/v1/holds` releases or rejects them.
 
 use super::access::plain;
 use super::audit::only_format;
@@ -36,7 +37,7 @@ pub struct Installing {
 }
 
 impl Installing {
-    /// Where it is posted.
+    /// The route to post it to.
     pub const PATH: &str = "/v1/contracts";
 }
 
@@ -52,9 +53,9 @@ pub struct Deciding {
     pub first: i64,
     /// The last offset.
     pub last: i64,
-    /// Otherwise they are rejected.
+    /// True to release the batches, false to reject them.
     pub release: bool,
-    /// Why. Partners can read it.
+    /// The reason. Partners can read it.
     #[serde(default)]
     pub reason: String,
     /// The Kafka user who decides; none for an anonymous operator.
@@ -65,7 +66,7 @@ pub struct Deciding {
 }
 
 impl Deciding {
-    /// Where it is posted.
+    /// The route to post it to.
     pub const PATH: &str = "/v1/holds";
 }
 

@@ -11,7 +11,7 @@ use waybill_ledger::contract::{Topic, conditions};
 use waybill_types::OrgId;
 use waybill_types::claims::Answer;
 
-/// Where decisions are taken.
+/// The route that accepts decisions.
 pub(super) const PATH: &str = "/v1/delivery";
 
 /// What an operator decides about batches that were not served.
@@ -33,23 +33,23 @@ pub enum DeliveryOrder {
         /// The reply. Partners can read it.
         text: String,
     },
-    /// Let our consumers pass what we have claimed.
+    /// Let our consumers skip the batches that we have claimed.
     Skip {
         /// The topic.
         topic: String,
     },
-    /// Let them wait for it.
+    /// Make our consumers wait for such batches.
     Wait {
         /// The topic.
         topic: String,
     },
 }
 
-/// Carries out a decision, and says what came of it.
+/// Carries out a decision, and describes the result.
 pub(super) async fn order(topics: &Topics, order: DeliveryOrder) -> Result<String, String> {
     let ledgers = &topics.ledgers;
     if !ledgers.system().rules().know_conditions() {
-        return Err("the network does not follow the rules yet that this needs: see `waybill network rules`".into());
+        return Err("the network does not yet follow the rules that this needs: see `waybill network rules`".into());
     }
     let skips = matches!(order, DeliveryOrder::Skip { .. });
     match order {

@@ -1,4 +1,4 @@
-//! What is erased, and why: `/v1/erasures` for `waybill payload erase`, `/v1/erasures/TOPIC?format=json` for its `--status`.
+//! Erasures: `/v1/erasures` for `waybill payload erase`, and `/v1/erasures/TOPIC?format=json` for its `--status`.
 
 use super::access::plain;
 use super::audit::only_format;
@@ -13,11 +13,11 @@ use tokio::time::Instant;
 use waybill_ledger::audit::{Answer, Copies, answers};
 use waybill_ledger::receipt::utc;
 
-/// Where erasures are taken.
+/// The route that accepts erasures.
 pub(super) const PATH: &str = "/v1/erasures";
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What an operator wants to have erased.
+/// An operator's request to erase records.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Erasing {
@@ -29,7 +29,7 @@ pub struct Erasing {
     pub first: i64,
     /// The last offset.
     pub last: i64,
-    /// Why. Partners can read it.
+    /// The reason. Partners can read it.
     pub reason: String,
 }
 
@@ -44,7 +44,7 @@ struct Erased {
     copies: Vec<Answer>,
 }
 
-/// Does what an operator wants, and says what came of it.
+/// Orders an erasure, and describes the result.
 pub(super) async fn order(topics: &Topics, wanted: Erasing) -> Result<String, String> {
     let Erasing { topic: name, partition: index, first, last, reason } = &wanted;
     let (ledgers, unknown) = (&topics.ledgers, || format!("there is no partition {index} of a topic {name}"));
@@ -55,7 +55,7 @@ pub(super) async fn order(topics: &Topics, wanted: Erasing) -> Result<String, St
     Ok(format!("offsets {first} to {last} are erased: nodes serve them no longer, and remove their copies"))
 }
 
-/// What is erased of a topic.
+/// Lists a topic's erasures.
 pub(super) fn tell(ledgers: &Ledgers, topic: &str, query: &str) -> Response {
     let json = match only_format(query) {
         Ok(json) => json,

@@ -1,6 +1,6 @@
 //! `/events?topic=NAME&type=TYPE&from=start`: the organisation's events as server-sent events.
 //!
-//! A stream has a place in the log and no queue, so a slow reader costs no memory and holds up nobody.
+//! A stream has only a position in the log and no queue, so a slow reader costs no memory and delays no one.
 
 use super::audit::pairs;
 use super::{Answer, CONNECTIONS_MAX, text, typed};
@@ -22,7 +22,7 @@ use waybill_ledger::organisation::events::{Event, EventLog};
 /// Half of the port's connections stay free for health checks and operators.
 pub(super) const STREAMS_MAX: usize = CONNECTIONS_MAX / 2;
 const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(10);
-/// A reader that takes nothing for so long loses its connection.
+/// A reader that stalls for this long is disconnected.
 const STALLED_AFTER: Duration = Duration::from_secs(60);
 const EVENTS_PER_CHUNK: usize = 256;
 
@@ -30,7 +30,7 @@ const EVENTS_PER_CHUNK: usize = 256;
 pub(super) struct Connection {
     /// Shared by all connections of the port.
     pub streams: Arc<Semaphore>,
-    /// Closes the connection. Ending the body would not, while the socket takes nothing.
+    /// Closes the connection. Ending the body is not enough while the socket is blocked.
     pub close: Notify,
 }
 
@@ -49,7 +49,9 @@ impl Asked {
                 "topic" => asked.filter.add_topics(&value)?,
                 "type" => asked.filter.add_types(&value)?,
                 "from" if value == "start" => asked.from_start = true,
-                _ => return Err(format!("{name}={value}: known are topic=NAME, type=TYPE and from=start")),
+                _ => {
+                    return Err(format!("{name}={value}: unknown parameter; use topic=NAME, type=TYPE and from=start"));
+                }
             }
         }
         let last = headers.get("last-event-id").filter(|id| !id.is_empty());
@@ -103,12 +105,12 @@ pub(super) async fn answer(
     response
 }
 
-/// An id without data is no event, but moves the place from which the reader resumes.
+/// An id without data is not an event, but advances the position from which the reader resumes.
 fn keep_alive(last: EventId) -> String {
     format!(": keep-alive\nid: {last}\n\n")
 }
 
-/// Waits for events behind `last` that pass the filter. Cancelling it loses none.
+/// Waits for events after `last` that match the filter. Cancel-safe.
 async fn next_chunk(topics: &Topics, filter: &Filter, last: &mut EventId) -> String {
     let ledgers = &topics.ledgers;
     loop {

@@ -1,6 +1,5 @@
-//! A node's HTTP port: `/livez`, `/readyz`, `/metrics`, `/events`, receipts and audits for `waybill receipt` and `waybill audit`, and the
-//! network's changes and rules for `waybill network`, what partners offer and ask for, for `waybill access`, and
-//! what is erased, for `waybill payload`.
+//! A node's HTTP port: `/livez`, `/readyz`, `/metrics` and `/events`, and the routes behind the commands
+//! `waybill receipt`, `audit`, `network`, `access`, `contract`, `delivery` and `payload`.
 //!
 //! It is for the organisation's own operators: it listens on loopback unless configured otherwise.
 
@@ -53,12 +52,12 @@ use waybill_ledger::contract::Visibility;
 /// Operators and scrapers are few.
 const CONNECTIONS_MAX: usize = 64;
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
-/// The longest order that an operator's command sends: a contract, in Base64.
+/// The largest body that an operator's command sends, which is a contract in Base64.
 const ORDER_BYTES_MAX: usize = 512 << 10;
-/// What histograms were given stays in memory, one by one, until it is counted: so often where nobody asks for metrics.
+/// Histogram samples stay in memory until they are aggregated. This interval bounds them when metrics are not scraped.
 const COUNT_EVERY: Duration = Duration::from_secs(5);
 
-/// Serves until `stop` says so.
+/// Serves until `stop` is set.
 pub async fn serve(
     broker: Arc<Broker>,
     metrics: PrometheusHandle,
@@ -174,20 +173,19 @@ async fn answer(
     })
 }
 
-/// Takes what an operator decides.
+/// Handles an operator's POST.
 async fn take(broker: &Broker, is_local: bool, request: Request<Incoming>) -> Answer {
-    // Browsers name the page that sends something, and no page may speak for an operator.
+    // Browsers send `Origin`, and no web page may act as an operator.
     if request.headers().contains_key(ORIGIN) {
         return text(StatusCode::FORBIDDEN, "this is not for web pages: use the command line");
     }
     let (head, body) = request.into_parts();
     match head.uri.path() {
         network::PATH => network::take(&broker.ledgers, body).await,
-        // Nobody logs in here, and the port may be open to whoever collects metrics.
-        _ if !is_local => text(
-            StatusCode::FORBIDDEN,
-            "what an operator decides is taken on the node's own machine: run the command there",
-        ),
+        // This port has no authentication, and may be exposed to metrics collectors.
+        _ if !is_local => {
+            text(StatusCode::FORBIDDEN, "changes are accepted only from the node's own machine: run the command there")
+        }
         rules::PATH => rules::leave_out(&broker.ledgers.consensus, body).await,
         Installing::PATH => obey(body, |wanted| contracts::install(&broker.topics, wanted)).await,
         Deciding::PATH => obey(body, |wanted| contracts::decide(broker, wanted)).await,
@@ -200,13 +198,13 @@ async fn take(broker: &Broker, is_local: bool, request: Request<Incoming>) -> An
     }
 }
 
-/// Carries out an order that comes as JSON, and answers what came of it, or why it was refused.
+/// Carries out an order given as JSON, and responds with the result or the reason for refusal.
 async fn obey<T: DeserializeOwned, Done: Future<Output = Result<String, String>>>(
     body: Incoming,
     order: impl FnOnce(T) -> Done,
 ) -> Answer {
     let Ok(body) = Limited::new(body, ORDER_BYTES_MAX).collect().await else {
-        return text(StatusCode::PAYLOAD_TOO_LARGE, "that is too long");
+        return text(StatusCode::PAYLOAD_TOO_LARGE, "the request body is too long");
     };
     match serde_json::from_slice(&body.to_bytes()) {
         Ok(wanted) => match order(wanted).await {
@@ -228,7 +226,7 @@ fn typed(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>)
     response
 }
 
-/// How the global ledger knows the topic that clients of this organisation mean by a name.
+/// Resolves a client's topic name to the name on the global ledger.
 fn meant(topics: &Topics, name: &str) -> String {
     let meant = topics.names().find(name).ok().filter(|found| found.has_ledgers()).map(|found| found.topic.id);
     let known = topics.ledgers.consensus.global().topic(name).map(|known| known.topic.id);
@@ -238,7 +236,7 @@ fn meant(topics: &Topics, name: &str) -> String {
     }
 }
 
-/// What is answered of partitions whose blocks are not here, or not all, because they are for the topic's parties.
+/// The error response for partitions whose blocks are not all here, because only the topic's parties get them.
 fn withheld(ledgers: &Ledgers, topic: &str, partition: Option<u32>) -> Option<Answer> {
     let global = ledgers.consensus.global();
     let topic = &global.topic(topic)?.topic;
@@ -247,7 +245,7 @@ fn withheld(ledgers: &Ledgers, topic: &str, partition: Option<u32>) -> Option<An
             let progress = *replica.progress().borrow();
             progress.member || progress.learner
         });
-        // Nobody keeps a deleted topic, and what was there is.
+        // A deleted topic has no replicas, but the blocks that we had are still here.
         kept || global.height(ledger) > 0 && global.whole_height(ledger) == global.height(ledger)
     };
     let mut asked = topic.ledgers().filter(|ledger| partition.is_none_or(|only| only == ledger.partition));

@@ -1,5 +1,5 @@
-//! Changes of the network: those that the ledger has, and new ones that an operator brings. Who brings them does not matter, since
-//! the organisations' roots have signed them.
+//! Network changes: lists those on the ledger, and accepts new ones from an operator. The submitter needs no
+//! authentication, since the organisations' roots have signed the changes.
 
 use super::{Answer, text, typed};
 use crate::broker::Ledgers;
@@ -12,7 +12,7 @@ use waybill_ledger::genesis::{is_same_change, parse_changes, render_changes};
 use waybill_types::transaction::SystemChange;
 use waybill_types::{NetworkChange, Outcome, Rejection};
 
-/// Where they are.
+/// The route for network changes.
 pub(super) const PATH: &str = "/v1/network";
 const BODY_BYTES_MAX: usize = 16 << 20;
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -31,14 +31,14 @@ async fn ledgered(ledgers: &Ledgers) -> Result<Vec<NetworkChange>, String> {
     read.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
 }
 
-/// Takes all changes that somebody has, puts those that the ledger lacks on it, and answers when they are in force here.
+/// Takes a list of changes, orders those that the ledger lacks, and responds once they are in force on this node.
 pub(super) async fn take(ledgers: &Ledgers, body: Incoming) -> Answer {
     let Ok(body) = Limited::new(body, BODY_BYTES_MAX).collect().await else {
-        return text(StatusCode::PAYLOAD_TOO_LARGE, "these are too many changes at a time");
+        return text(StatusCode::PAYLOAD_TOO_LARGE, "too many changes in one request");
     };
     let changes = match parse_changes(&String::from_utf8_lossy(&body.to_bytes())) {
         Ok(changes) => changes,
-        Err(reason) => return text(StatusCode::BAD_REQUEST, format!("these are no changes of a network: {reason}")),
+        Err(reason) => return text(StatusCode::BAD_REQUEST, format!("not a valid list of network changes: {reason}")),
     };
     let known = match ledgered(ledgers).await {
         Ok(known) => known,
@@ -69,6 +69,6 @@ async fn apply(ledgers: &Ledgers, change: NetworkChange) -> Result<(), String> {
         Outcome::Rejected(Rejection::StaleVersion) => {
             Err("the network has changed at the same time: sync again".into())
         }
-        _ => Err("too few of those who order the system ledger would be left: let others join first".into()),
+        _ => Err("too few replicas of the system ledger would be left: let others join first".into()),
     }
 }

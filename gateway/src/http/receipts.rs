@@ -26,7 +26,7 @@ pub(super) async fn of_offset(
     query: &str,
 ) -> Answer {
     let (Ok(partition), Ok(offset)) = (partition.parse::<u32>(), offset.parse::<Offset>()) else {
-        return text(StatusCode::BAD_REQUEST, "partition and offset are numbers");
+        return text(StatusCode::BAD_REQUEST, "partition and offset must be numbers");
     };
     let global = ledgers.consensus.global().clone();
     let format = pairs(query).find(|(name, _)| *name == "format").map(|(_, value)| value);
@@ -35,7 +35,7 @@ pub(super) async fn of_offset(
         Some("2") => false,
         // Until the network leaves the first rules, a partner may run a release that reads format 1 only.
         Some("auto") => global.system().rules() == Rules::FIRST,
-        Some(other) => return text(StatusCode::BAD_REQUEST, format!("format={other}: known are 1, 2 and auto")),
+        Some(other) => return text(StatusCode::BAD_REQUEST, format!("format={other}: use 1, 2 or auto")),
     };
     if !is_text {
         return bundle(ledgers, Selection { topic, partition: Some(partition), offsets: offset..=offset }).await;
@@ -69,16 +69,18 @@ fn selection(topic: String, query: &str) -> Result<Selection, String> {
             "partition" => partition = Some(number(name, &value)?),
             "from" => from = number(name, &value)?,
             "to" => to = number(name, &value)?,
-            _ => return Err(format!("{name}: known are partition, from and to")),
+            _ => return Err(format!("{name}: unknown parameter; use partition, from and to")),
         }
     }
     if !(0..=to).contains(&from) {
-        return Err(format!("from {from} to {to} is no range of offsets: the first must lie between 0 and the last"));
+        return Err(format!(
+            "from {from} to {to} is not a valid offset range: the first must lie between 0 and the last"
+        ));
     }
     Ok(Selection { topic, partition, offsets: from..=to })
 }
 
-/// The first section decides the status. An error after it breaks the answer off.
+/// The first section determines the status. A later error aborts the response.
 async fn bundle(ledgers: &Ledgers, selection: Selection) -> Answer {
     if let Some(answer) = withheld(ledgers, &selection.topic, selection.partition) {
         return answer;
@@ -100,7 +102,7 @@ async fn bundle(ledgers: &Ledgers, selection: Selection) -> Answer {
         stream::iter([Ok(first)]).chain(stream::poll_fn(move |context| pieces.poll_recv(context))).map(|piece| {
             piece
                 .map(Frame::data)
-                .inspect_err(|error| tracing::warn!(%error, "a bundle breaks off"))
+                .inspect_err(|error| tracing::warn!(%error, "aborted a receipt bundle"))
                 .map_err(io::Error::other)
         });
     let mut response = Response::new(BodyExt::boxed(StreamBody::new(frames)));
@@ -108,7 +110,7 @@ async fn bundle(ledgers: &Ledgers, selection: Selection) -> Answer {
     response
 }
 
-/// 425 says that asking again in a moment may help: the evidence is not certified yet.
+/// Status 425 means that the evidence is not certified yet, so a retry may succeed.
 fn refusal(error: &ExportError) -> Answer {
     let status = match error {
         ExportError::UnknownOffset(_) | ExportError::NotCertified(_) | ExportError::Empty(_) => StatusCode::TOO_EARLY,

@@ -1,4 +1,4 @@
-//! Which rules the network follows, and who keeps newer ones from coming into force.
+//! Which rules the network follows, and which nodes hold newer ones back.
 
 use super::{Answer, text, typed};
 use http_body_util::{BodyExt, Limited};
@@ -11,22 +11,22 @@ use waybill_consensus::node::Node;
 use waybill_consensus::node::{NodeStatus, RulesStatus};
 use waybill_types::NodeId;
 
-/// Where they are.
+/// The route for the rules.
 pub(super) const PATH: &str = "/v1/rules";
 const BODY_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Serialize)]
-struct Told {
+struct RulesReport {
     in_force: String,
     newest_known: String,
-    nodes: Vec<ToldNode>,
+    nodes: Vec<NodeRules>,
 }
 
 #[derive(Serialize)]
-struct ToldNode {
+struct NodeRules {
     node: u32,
     organisation: String,
-    /// None if the node was not there since the one that is asked has started.
+    /// `None` if this node has not heard from that one since it started.
     release: Option<String>,
     knows_rules: Option<String>,
     connected: bool,
@@ -44,10 +44,10 @@ pub(super) fn tell(node: &Node, query: &str) -> Answer {
     text(StatusCode::OK, table(&status))
 }
 
-/// Takes the numbers of nodes that are away, separated by commas: newer rules no longer wait for them here.
+/// Takes a comma-separated list of nodes that are down. This node then votes for newer rules without waiting for them.
 pub(super) async fn leave_out(node: &Node, body: Incoming) -> Answer {
     let Ok(body) = Limited::new(body, BODY_BYTES_MAX).collect().await else {
-        return text(StatusCode::PAYLOAD_TOO_LARGE, "these are too many nodes");
+        return text(StatusCode::PAYLOAD_TOO_LARGE, "too many nodes in one request");
     };
     let listed = String::from_utf8_lossy(&body.to_bytes()).into_owned();
     let numbers = listed.split(',').map(str::trim).filter(|number| !number.is_empty());
@@ -63,9 +63,9 @@ pub(super) async fn leave_out(node: &Node, body: Incoming) -> Answer {
     }
 }
 
-fn told(status: &RulesStatus) -> Told {
+fn told(status: &RulesStatus) -> RulesReport {
     let outdated: BTreeSet<NodeId> = status.outdated().map(|node| node.node).collect();
-    let node = |known: &NodeStatus| ToldNode {
+    let node = |known: &NodeStatus| NodeRules {
         node: known.node.0,
         organisation: known.org.to_string(),
         release: known.about.as_ref().map(|about| about.program.clone()),
@@ -74,7 +74,7 @@ fn told(status: &RulesStatus) -> Told {
         left_out: known.is_left_out,
         outdated: outdated.contains(&known.node),
     };
-    Told {
+    RulesReport {
         in_force: status.in_force.to_string(),
         newest_known: status.newest.to_string(),
         nodes: status.nodes.iter().map(node).collect(),
@@ -82,10 +82,10 @@ fn told(status: &RulesStatus) -> Told {
 }
 
 fn table(status: &RulesStatus) -> String {
-    let Told { in_force, newest_known, nodes } = told(status);
+    let RulesReport { in_force, newest_known, nodes } = told(status);
     let mut out = format!("rules {in_force} are in force, and this node's program knows {newest_known}\n\n");
     let _ = writeln!(out, "{:>10}  {:24} {:10} {:8}", "NODE", "ORGANISATION", "RELEASE", "KNOWS");
-    for ToldNode { node, organisation, release, knows_rules, connected, left_out, outdated } in &nodes {
+    for NodeRules { node, organisation, release, knows_rules, connected, left_out, outdated } in &nodes {
         let remark = match (connected, left_out, outdated) {
             (false, true, _) => "is away, and left out",
             (false, false, true) => "is away, and may have to be upgraded",

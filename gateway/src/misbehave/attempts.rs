@@ -1,4 +1,4 @@
-//! Misdeeds that are done once, to the first batch of a topic's first partition. The log says what came of each.
+//! One-off misdeeds, aimed at the first batch of a topic's first partition. The outcome of each is logged.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -112,7 +112,7 @@ impl Liar<'_> {
     }
 }
 
-/// A reader's signed request for a batch, as its `Retrieve` shows it to everybody.
+/// A reader's signed request for a batch, which its `Retrieve` makes public.
 fn ledgered_request(replica: &ReplicaHandle, entry: &Entry) -> Option<SignedPullRequest> {
     let reader = &replica.reader;
     let (_, index) = reader.retrieves(entry.base_offset).ok()?.pop_first()?;

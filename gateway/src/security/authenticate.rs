@@ -1,4 +1,4 @@
-//! Log-in: what a connection with SASL does before its first request.
+//! SASL authentication, which precedes all other requests on a SASL listener.
 //!
 //! Only ApiVersions, SaslHandshake and SaslAuthenticate are served here, in small frames; anything else ends the
 //! connection, as in Kafka. The caller limits the time.
@@ -16,14 +16,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
-/// A refusal is sent so much later than a welcome, as by Kafka (`connection.failed.authentication.delay.ms`): guessing
-/// takes time.
+/// The delay before a failed login is reported, to slow down guessing. Kafka's
+/// `connection.failed.authentication.delay.ms`.
 pub(crate) const FAILURE_DELAY: Duration = Duration::from_millis(100);
 
-/// A user, and the dialogue in which they may log in again.
+/// A user, and the dialogue in which they may re-authenticate.
 pub(crate) type LoggedIn = (Authenticated, Dialogue);
 
-/// Serves a client until it has logged in; none if it leaves before.
+/// Serves a client until it has logged in. `None` if it disconnects first.
 pub(crate) async fn authenticate<R, W>(
     caller: &Caller,
     users: Arc<Users>,
@@ -55,13 +55,13 @@ where
     }
 }
 
-/// What one step of SASL comes to: an answer in any case, and a user, nobody yet, or a reason to close.
+/// The result of one SASL step: a response, and either a user, no user yet, or a reason to close the connection.
 pub(crate) struct SaslStep {
     pub(crate) response: Response,
     pub(crate) outcome: Result<Option<Authenticated>, AuthenticationError>,
 }
 
-/// Takes a step that came as a Kafka request; none if the request is something else.
+/// Handles a SASL step that came as a Kafka request. `None` for any other request.
 pub(crate) async fn step(
     dialogue: &mut Dialogue,
     context: &Context,
@@ -94,7 +94,7 @@ async fn request<W: AsyncWrite + Unpin>(
 ) -> Result<Option<Authenticated>, ConnectionError> {
     const SERVED: [Api; 3] = [Api::ApiVersions, Api::SaslHandshake, Api::SaslAuthenticate];
     let (header, body) = RequestHeader::read(frame)?;
-    // Before decoding: a stranger reaches three decoders, no more.
+    // Check before decoding, so that an unauthenticated client can reach only three decoders.
     if SERVED.iter().all(|api| api.key() != header.api_key) {
         return Err(ConnectionError::NotLoggedIn(header.api_key));
     }
@@ -117,7 +117,7 @@ async fn request<W: AsyncWrite + Unpin>(
     stepped.outcome.map_err(|error| ConnectionError::refused(dialogue, error))
 }
 
-/// A handshake of version 0 is followed by tokens behind their lengths. A refusal has no form there.
+/// After a version 0 handshake, tokens are sent with just a length prefix. That form cannot carry an error.
 async fn raw_token<W: AsyncWrite + Unpin>(
     dialogue: &mut Dialogue,
     token: &[u8],
@@ -140,7 +140,8 @@ async fn raw_token<W: AsyncWrite + Unpin>(
 
 #[cfg(test)]
 mod tests {
-    //! Whatever strangers send, whole or torn: nobody gets in, nothing breaks, and the end of their stream is the end.
+    //! Whatever an unauthenticated client sends, however it is split, it is not admitted, nothing panics, and the
+    //! connection ends with its stream.
 
     use super::*;
     use crate::security::{Address, Listener, Principal, SecurityProtocol};
@@ -160,7 +161,7 @@ mod tests {
         }
     }
 
-    /// Sends all of it in pieces of this size, and hears whatever is answered, to the end.
+    /// Sends the bytes in pieces of this size, and reads all responses.
     fn outcome(bytes: &[u8], piece: usize) -> Result<Option<LoggedIn>, ConnectionError> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {

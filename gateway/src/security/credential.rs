@@ -1,4 +1,4 @@
-//! From a password to what is kept of it (RFC 5802, section 3), with the primitives of `ring`.
+//! Derives SCRAM credentials from a password (RFC 5802, section 3), using `ring`.
 
 use bytes::Bytes;
 use ring::rand::{SecureRandom, SystemRandom};
@@ -6,12 +6,12 @@ use ring::{digest, hmac, pbkdf2};
 use std::num::NonZeroU32;
 use waybill_ledger::organisation::{SCRAM_ITERATIONS_MIN, ScramCredential, ScramMechanism};
 
-/// Random bytes behind a salt.
+/// Random bytes from which a salt is made.
 pub(super) const SALT_SEED_BYTES: usize = 17;
 
-/// The system gives no random bytes.
+/// The system's random number generator failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("the system gives no random bytes")]
+#[error("the system's random number generator failed")]
 pub struct NoRandomness;
 
 /// A credential for a password, under a fresh salt. Takes milliseconds of hashing.
@@ -23,8 +23,8 @@ pub fn derive(mechanism: ScramMechanism, password: &str) -> Result<ScramCredenti
     Ok(from_salted_password(mechanism, salt, SCRAM_ITERATIONS_MIN, &salted))
 }
 
-/// A salt as Kafka's tools make theirs (`ScramFormatter.secureRandomString`): a number of 130 bits, written to the base
-/// 36. A salt of another form would tell by whom a user was made, or that there is no such user.
+/// A salt in the form that Kafka's tools use (`ScramFormatter.secureRandomString`): a 130-bit number in base 36. Any
+/// other form would reveal how a user was created, or that the user does not exist.
 pub(super) fn salt(seed: [u8; SALT_SEED_BYTES]) -> Bytes {
     const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
     let mut number = seed;
@@ -58,7 +58,7 @@ pub(super) fn salted_password(mechanism: ScramMechanism, password: &[u8], salt: 
     salted
 }
 
-/// What is kept, from a salted password that somebody has calculated: Kafka's tools do so before they ask (KIP-554).
+/// A credential from a salted password. Kafka's tools compute that on the client side (KIP-554).
 pub(crate) fn from_salted_password(
     mechanism: ScramMechanism,
     salt: Bytes,

@@ -1,22 +1,22 @@
-//! Listeners: what clients are told to connect to, depending on where they ask.
+//! Listeners, and the addresses that each advertises to clients.
 
 use std::fmt;
 
-/// What a connection is wrapped in, as in Kafka's `listener.security.protocol.map`.
+/// A listener's security protocol, as in Kafka's `listener.security.protocol.map`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SecurityProtocol {
     /// Neither encrypted nor authenticated.
     Plaintext,
     /// TLS.
     Ssl,
-    /// Log-in without encryption.
+    /// SASL without encryption.
     SaslPlaintext,
-    /// Log-in over TLS.
+    /// SASL over TLS.
     SaslSsl,
 }
 
 impl SecurityProtocol {
-    /// Kafka's name of it.
+    /// Kafka's name for it.
     pub const fn name(self) -> &'static str {
         match self {
             SecurityProtocol::Plaintext => "PLAINTEXT",
@@ -49,10 +49,10 @@ impl fmt::Display for SecurityProtocol {
     }
 }
 
-/// Host and port, as clients are told them.
+/// A host and port, as advertised to clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
-    /// A name or a number.
+    /// A host name or IP address.
     pub host: String,
     /// The port.
     pub port: u16,
@@ -73,13 +73,13 @@ impl fmt::Display for Address {
     }
 }
 
-/// One of a node's listeners. A client that asks here is told addresses of the listener of this name, at every node of the
-/// organisation: it could not log in at another, or would send its records unencrypted.
+/// One of a node's listeners. Its clients are given the address of the same-named listener on every node of the
+/// organisation. On another listener they could not log in, or would send records unencrypted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
     /// Its name, the same at all nodes of the organisation.
     pub name: String,
-    /// What its connections are wrapped in.
+    /// Its security protocol.
     pub protocol: SecurityProtocol,
     /// Where clients reach it at this node.
     pub address: Address,

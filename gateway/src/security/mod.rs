@@ -1,7 +1,7 @@
-//! Who is at the other end of a client's connection, and over what: listeners, TLS, log-in by SASL.
+//! Client security: listeners, TLS and SASL authentication.
 //!
-//! A node has several [`Listener`]s, each with a [`SecurityProtocol`] as in Kafka. Behind each is a socket, a
-//! [`crate::server::BoundListener`]. What passes one with SASL has come by [`authenticate`]:
+//! A node has several [`Listener`]s, each with a [`SecurityProtocol`] as in Kafka, and a socket
+//! ([`crate::server::BoundListener`]). On a SASL listener, every connection goes through [`authenticate`]:
 //!
 //! ```text
 //! socket -> TLS handshake -> authenticate: ApiVersions, SaslHandshake, tokens -> Authenticated -> requests
@@ -9,18 +9,18 @@
 //! ```
 //!
 //! # Invariants
-//! - An [`Authenticated`] is made by a completed [`sasl::Dialogue`] or by [`Users::sign_in`], and nowhere else.
-//! - Passwords are neither kept nor logged: users are SCRAM credentials on the organisation's ledger. PLAIN derives
-//!   from the password what SCRAM keeps, off the reactor and few at a time ([`Users`]). That one was right is remembered
-//!   as a MAC, in memory.
-//! - Keys and proofs are compared in constant time, and a user who does not exist is asked, answered and calculated
-//!   like one who does.
+//! - Only a completed [`sasl::Dialogue`] or [`Users::sign_in`] creates an [`Authenticated`].
+//! - Passwords are neither stored nor logged: users are SCRAM credentials on the organisation's ledger. PLAIN derives
+//!   the SCRAM keys from the password, on blocking threads and only a few at a time ([`Users`]). A successful check is
+//!   cached in memory as a MAC.
+//! - Keys and proofs are compared in constant time. A user who does not exist gets the same challenge, computation and
+//!   response as one who does.
 //!
 //! # Deliberately absent
 //! - SASLprep (RFC 4013): names and passwords are taken as their UTF-8 bytes, as Kafka and librdkafka take them. A
 //!   password that is typed in another Unicode form is another password.
 //! - Channel binding (`SCRAM-...-PLUS`), delegation tokens, GSSAPI, OAUTHBEARER, client certificates.
-//! - Who may do what: every user of an organisation may do what the organisation may, until there are ACLs.
+//! - Authorisation, which is in [`crate::access`].
 
 pub mod authenticate;
 mod credential;
@@ -87,7 +87,7 @@ impl fmt::Display for Mechanism {
     }
 }
 
-/// A user who has proved to be who they say.
+/// A user who has authenticated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Authenticated {
     user: Arc<str>,
@@ -100,23 +100,23 @@ impl Authenticated {
         &self.user
     }
 
-    /// How they proved it.
+    /// The mechanism that they used.
     pub fn mechanism(&self) -> Mechanism {
         self.mechanism
     }
 }
 
-/// Who asks, in Kafka's sense.
+/// The identity behind a request, in Kafka's sense.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Principal {
-    /// Whoever reaches a listener without SASL.
+    /// A client of a listener without SASL.
     Anonymous,
     /// A user of the organisation.
     User(Authenticated),
 }
 
 impl Principal {
-    /// The user's name, which is Kafka's for whoever has none.
+    /// The user's name, or Kafka's name for anonymous clients.
     pub fn user(&self) -> &str {
         match self {
             Principal::Anonymous => "ANONYMOUS",

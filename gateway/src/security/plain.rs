@@ -2,23 +2,23 @@
 
 use waybill_ledger::organisation::USER_NAME_BYTES_MAX;
 
-/// Longer ones are taken for garbage; RFC 4616 asks for 255 bytes.
+/// Longer passwords are rejected as garbage. RFC 4616 requires only 255 bytes.
 const PASSWORD_BYTES_MAX: usize = 4_096;
 
-/// What the one token says.
+/// The fields of a PLAIN token.
 #[derive(PartialEq, Eq)]
 pub(super) struct PlainToken<'a> {
-    /// Whom to act as; empty for oneself.
+    /// The identity to act as. Empty for the user's own.
     pub(super) authorization: &'a str,
     pub(super) user: &'a str,
     pub(super) password: &'a str,
 }
 
-/// The bytes are no such token.
+/// The bytes are not a PLAIN token.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct NotPlain;
 
-/// Whether they are of a length that is worth checking.
+/// Whether the user name and password have acceptable lengths.
 pub(super) fn fits(user: &str, password: &str) -> bool {
     (1..=USER_NAME_BYTES_MAX).contains(&user.len()) && (1..=PASSWORD_BYTES_MAX).contains(&password.len())
 }

@@ -1,7 +1,8 @@
-//! Passwords that were right before, so that clients that come again need no hashing.
+//! A cache of successful password checks, so that returning clients need no hashing.
 //!
-//! What is kept is no password, and nothing on a disk: a MAC over user, password and credentials, under a key that this
-//! process makes and shows to nobody. With another password a user has other credentials, so the old one is not found.
+//! It holds no passwords and is never written to disk. Each entry is a MAC over user, password and credentials, under a
+//! random key that never leaves this process. Changing a password changes the credentials, so the old entry no longer
+//! matches.
 
 use parking_lot::Mutex;
 use ring::hmac;
@@ -9,20 +10,20 @@ use ring::rand::SystemRandom;
 use std::collections::HashSet;
 use waybill_ledger::organisation::ScramCredential;
 
-/// More than the users of most organisations, in less than a megabyte. Beyond it all are forgotten, and hashed once more.
+/// More than most organisations have users, in under a megabyte. Above it the cache is cleared.
 const REMEMBERED_MAX: usize = 10_000;
 
 const MAC_BYTES: usize = 32;
 
-/// Only right passwords get in, so wrong ones displace nothing.
+/// Only correct passwords are cached, so wrong ones cannot evict anything.
 #[derive(Debug)]
 pub(super) struct Remembered {
-    /// None where the system gives no random bytes: then nothing is remembered.
+    /// `None` if the random number generator failed. Nothing is cached then.
     key: Option<hmac::Key>,
     macs: Mutex<HashSet<[u8; MAC_BYTES]>>,
 }
 
-/// A log-in as it is remembered.
+/// A cache entry.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Mac(Option<[u8; MAC_BYTES]>);
 
@@ -32,7 +33,7 @@ impl Remembered {
         Remembered { key, macs: Mutex::default() }
     }
 
-    /// What stands for a user's password while these are the user's credentials.
+    /// The entry for a user's password under their current credentials.
     pub(super) fn mac<'a>(
         &self,
         user: &str,
@@ -51,12 +52,13 @@ impl Remembered {
         Mac(self.key.as_ref().and_then(mac))
     }
 
-    /// Whether this was right before. Nobody can make a MAC, so the time of looking it up tells nothing.
+    /// Whether this password was verified before. An attacker cannot compute a MAC, so the lookup's timing reveals
+    /// nothing.
     pub(super) fn knows(&self, mac: Mac) -> bool {
         mac.0.is_some_and(|mac| self.macs.lock().contains(&mac))
     }
 
-    /// This was right.
+    /// Caches a successful check.
     pub(super) fn remember(&self, mac: Mac) {
         let Some(mac) = mac.0 else { return };
         let mut macs = self.macs.lock();

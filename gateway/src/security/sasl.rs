@@ -1,8 +1,8 @@
-//! The SASL dialogue of one connection: a mechanism is chosen, tokens go to and fro, and in the end there is an
-//! [`Authenticated`], or the connection is closed.
+//! One connection's SASL dialogue: the client chooses a mechanism and tokens are exchanged, until there is an
+//! [`Authenticated`] or the connection is closed.
 //!
-//! The same dialogue serves the log-in and, on the same connection, logging in again (KIP-368): as the same user, with
-//! the same mechanism. Nobody has to: sessions do not expire.
+//! The same dialogue handles re-authentication on the connection (KIP-368), with the same user and mechanism. That is
+//! never required, since sessions do not expire.
 
 use super::plain::PlainToken;
 use super::scram::{AwaitingFinal, ClientFirst, ScramError};
@@ -15,10 +15,10 @@ use std::sync::Arc;
 use thiserror::Error;
 use waybill_ledger::organisation::{ScramMechanism, USER_NAME_BYTES_MAX};
 
-/// Half of what makes an exchange unrepeatable; without padding in Base64.
+/// The server's half of the nonce. A multiple of three, so that its Base64 has no padding.
 const SERVER_NONCE_BYTES: usize = 24;
 
-/// Why nobody is authenticated. Each ends the connection, but for a step that comes out of turn later on.
+/// Why authentication failed. Each closes the connection, except an out-of-turn step after login.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum AuthenticationError {
     /// A mechanism that is not offered.
@@ -27,10 +27,10 @@ pub enum AuthenticationError {
     /// A handshake within an exchange, a token without a handshake.
     #[error("a step of SASL came out of turn")]
     OutOfTurn,
-    /// User, password, proof or token are wrong: which of them is nobody's business.
+    /// The user, password, proof or token is wrong. The client is deliberately not told which.
     #[error("invalid credentials with {0}")]
     InvalidCredentials(Mechanism),
-    /// PLAIN with the right password, to act as somebody else.
+    /// PLAIN with the right password, but asking to act as another user.
     #[error("a user asked to act as another one")]
     OtherIdentity,
     /// Another user than before, on the same connection.
@@ -44,8 +44,8 @@ pub enum AuthenticationError {
         /// The mechanism now.
         asked: Mechanism,
     },
-    /// A fault of this node's.
-    #[error("the system gives no random bytes")]
+    /// This node's random number generator failed.
+    #[error("the system's random number generator failed")]
     NoRandomness,
 }
 
@@ -73,12 +73,12 @@ impl AuthenticationError {
     }
 }
 
-/// The answer to one token.
+/// The result of handling one token.
 #[derive(Debug)]
 pub struct Step {
-    /// What the client is sent.
+    /// The reply to the client.
     pub reply: Vec<u8>,
-    /// Who it is, if this was the last token.
+    /// The user, if this was the last token.
     pub authenticated: Option<Authenticated>,
 }
 
@@ -114,13 +114,12 @@ impl Dialogue {
         self.claimed_user.as_ref().map(|user| user.chars().take(USER_NAME_BYTES_MAX).collect())
     }
 
-    /// Whether the next bytes are a token behind its length, without a request header: what follows a handshake of
-    /// version 0.
+    /// Whether the next bytes are a length-prefixed token without a request header, as after a version 0 handshake.
     pub fn expects_raw_token(&self) -> bool {
         matches!(self.state, State::AwaitingToken { raw: true, .. })
     }
 
-    /// The client has chosen a mechanism. Kafka's clients log in again by SaslAuthenticate only.
+    /// Handles the client's choice of mechanism. Kafka's clients re-authenticate only by SaslAuthenticate.
     pub fn handle_handshake(&mut self, version: i16, mechanism: &str) -> Result<(), AuthenticationError> {
         let raw = version == 0;
         if !matches!(self.state, State::AwaitingHandshake) || raw && self.before.is_some() {
@@ -135,7 +134,7 @@ impl Dialogue {
         Ok(())
     }
 
-    /// The client has sent a token. After an error the dialogue begins anew, if the connection lasts.
+    /// Handles a token. After an error the dialogue restarts, if the connection stays open.
     pub async fn handle_token(&mut self, token: &[u8]) -> Result<Step, AuthenticationError> {
         let state = std::mem::replace(&mut self.state, State::AwaitingHandshake);
         let State::AwaitingToken { mechanism, exchange, raw } = state else {

@@ -7,8 +7,8 @@
 //! server-final  v=SIGNATURE
 //! ```
 //!
-//! Kafka's own server forgives more (a wrong channel binding, reserved extensions); the RFC's rules are kept here, and
-//! Kafka's clients keep to them.
+//! Kafka's own server is more lenient (about a wrong channel binding, and reserved extensions). We follow the RFC, as
+//! Kafka's clients do.
 
 use super::credential::{hash, keyed};
 use base64::Engine;
@@ -19,7 +19,7 @@ use waybill_ledger::organisation::{ScramCredential, ScramMechanism, USER_NAME_BY
 /// Client nonces are some 25 characters; ours is appended and both are sent back.
 const NONCE_BYTES_MAX: usize = 1_024;
 
-/// What separates fields; no field contains it.
+/// The field separator, which no field may contain.
 const COMMA: char = ',';
 
 /// Why a message is refused. A client is told only that it failed.
@@ -29,7 +29,7 @@ pub(super) enum ScramError {
     Malformed,
     /// It follows the grammar and belongs to another exchange.
     WrongExchange,
-    /// The proof is not one of the password.
+    /// The proof does not match the password.
     WrongProof,
 }
 
@@ -37,7 +37,7 @@ pub(super) enum ScramError {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct ClientFirst {
     pub(super) user: String,
-    /// `gs2-header`, as it stands: the last message repeats it.
+    /// `gs2-header`, verbatim, since the final message repeats it.
     gs2_header: String,
     /// `client-first-message-bare`.
     bare: String,
@@ -51,7 +51,7 @@ impl ClientFirst {
         if text.contains('\0') {
             return Err(Malformed);
         }
-        // "y" says that the client knows channel binding and believes that we do not, which is so.
+        // "y" means that the client supports channel binding and believes that we do not, which is true.
         let rest = text.strip_prefix("n,").or_else(|| text.strip_prefix("y,")).ok_or(Malformed)?;
         let (authorization, bare) = rest.split_once(COMMA).ok_or(Malformed)?;
         let (name, after_name) = bare.strip_prefix("n=").ok_or(Malformed)?.split_once(COMMA).ok_or(Malformed)?;
@@ -61,7 +61,7 @@ impl ClientFirst {
             "" => None,
             other => Some(decode_name(other.strip_prefix("a=").ok_or(Malformed)?)?),
         };
-        // A delegation token's id would stand where the user's name does.
+        // With a delegation token, the user name would be the token's id.
         let by_token = extensions.contains(&"tokenauth=true");
         if by_token || acts_as.is_some_and(|other| other != user) || !is_nonce(nonce) {
             return Err(Malformed);
@@ -117,7 +117,7 @@ pub(super) struct AwaitingFinal {
 }
 
 impl AwaitingFinal {
-    /// Checks the proof; gives the user's name and the server's own proof.
+    /// Checks the proof. Returns the user's name and the server's own proof.
     pub(super) fn finish(self, token: &[u8]) -> Result<(String, Vec<u8>), ScramError> {
         let last = ClientFinal::parse(token)?;
         if !self.is_own_nonce(last.nonce) || last.channel_binding != self.client_first.gs2_header.as_bytes() {
@@ -141,16 +141,16 @@ impl AwaitingFinal {
 }
 
 impl AwaitingFinal {
-    /// librdkafka before 2.6.1 puts its own nonce before both once more; Kafka has let it pass since 3.8.1. Whatever
-    /// stands before them, it is ours that makes the exchange unrepeatable.
+    /// librdkafka before 2.6.1 repeats its own nonce before the combined one, and Kafka accepts that since 3.8.1. It is
+    /// safe, because our nonce is what prevents replay.
     fn is_own_nonce(&self, nonce: &str) -> bool {
         let rest = nonce.strip_suffix(self.nonce.as_str());
         rest.is_some_and(|before| before.is_empty() || before == self.client_first.nonce)
     }
 }
 
-/// A value, and the extensions behind it; each must look like one. One called `m` is mandatory, and we know none: RFC 5802,
-/// section 5.1, has the exchange fail.
+/// Splits a value from the extensions after it, which must be well formed. An extension called `m` is mandatory and we
+/// support none, so it fails the exchange (RFC 5802, section 5.1).
 fn split_extensions(text: &str) -> Result<(&str, Vec<&str>), ScramError> {
     let mut parts = text.split(COMMA);
     let value = parts.next().ok_or(ScramError::Malformed)?;

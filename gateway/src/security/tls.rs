@@ -1,5 +1,5 @@
-//! TLS for clients: 1.3 and, for older Java and Node clients, 1.2. What links between nodes use is another matter
-//! ([`waybill_ledger::identity`]).
+//! TLS for clients: 1.3 and, for older Java and Node clients, 1.2. TLS between nodes is in
+//! [`waybill_ledger::identity`].
 
 use super::keystore;
 use rustls::ServerConfig;
@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use waybill_ledger::identity::{OwnCertificate, expiry_unix_s};
 
-/// Where a listener's certificate is, as an operator says it.
+/// The files of a listener's certificate and key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TlsFiles {
@@ -22,40 +22,40 @@ pub struct TlsFiles {
     pub private_key: PathBuf,
 }
 
-/// Why a listener has no TLS. Each says which file.
+/// Why a listener's certificate cannot be loaded. Each error names the file.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// A file that cannot be read, or is not PEM.
     #[error("{path}: {reason}")]
     File {
-        /// Which.
+        /// The file.
         path: String,
         /// What is wrong with it.
         reason: String,
     },
-    /// Certificate and key do not fit each other, or are of a kind that is not known.
+    /// The certificate and key do not match, or are of an unsupported kind.
     #[error(
         "the certificate in {path} cannot be used with its key: {reason}. The first certificate must be that of the key"
     )]
     Refused {
         /// The certificate's file.
         path: String,
-        /// What the TLS library says.
+        /// The TLS library's error.
         reason: String,
     },
 }
 
-/// What listeners show to clients. It can be loaded again while they listen.
+/// The certificate that listeners present to clients. It can be reloaded while they run.
 #[derive(Clone, Debug)]
 pub struct Keystore {
-    /// For their connections.
+    /// The TLS configuration for their connections.
     pub config: Arc<ServerConfig>,
     files: TlsFiles,
     shown: Arc<OwnCertificate>,
 }
 
 impl Keystore {
-    /// Reads the files again. If something is wrong with them, listeners go on with what they have.
+    /// Reloads the files. If they are invalid, listeners keep the current certificate.
     pub fn reload(&self) -> Result<(), TlsError> {
         self.shown.replace(self.files.read()?);
         Ok(())

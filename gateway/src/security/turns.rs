@@ -1,5 +1,5 @@
-//! One at a time for each key, in the order in which they came. Whoever asks a thousand times waits for itself, and
-//! holds one place in the queue that all keys share behind this.
+//! A FIFO lock per key. A caller that makes a thousand requests queues behind itself, and so holds only one place in
+//! the shared queue that follows.
 
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -9,19 +9,19 @@ use tokio::sync::OwnedMutexGuard;
 
 type Queue = Arc<tokio::sync::Mutex<()>>;
 
-/// The queues of all keys for which somebody waits.
+/// The queues of all keys that are in use.
 #[derive(Debug)]
 pub(super) struct Turns<K: Hash + Eq>(Mutex<HashMap<K, Queue>>);
 
 /// The turn of a key, until it is dropped.
 #[derive(Debug)]
 pub(super) struct Turn<'a, K: Hash + Eq> {
-    // Dropped in this order: the next one's turn comes before the queue is looked at.
+    // Drop order matters: release the lock before checking whether the queue is still used.
     _first: OwnedMutexGuard<()>,
     _place: Place<'a, K>,
 }
 
-/// A place in the queue of a key. The last one to leave takes the queue away.
+/// A place in a key's queue. The last one to leave removes the queue.
 #[derive(Debug)]
 struct Place<'a, K: Hash + Eq> {
     turns: &'a Turns<K>,
@@ -47,7 +47,8 @@ impl<K: Hash + Eq + Clone> Turns<K> {
 impl<K: Hash + Eq> Drop for Place<'_, K> {
     fn drop(&mut self) {
         let mut queues = self.turns.0.lock();
-        // Ours goes while the map is locked: two that leave at a time do not take each other for one who stays.
+        // Drop our reference under the map's lock, so that two concurrent leavers do not each think that the other is
+        // staying.
         drop(std::mem::take(&mut self.queue));
         if queues.get(&self.key).is_some_and(|queue| Arc::strong_count(queue) == 1) {
             queues.remove(&self.key);

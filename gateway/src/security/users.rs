@@ -1,12 +1,12 @@
-//! The organisation's users as log-ins see them.
+//! Looks up the organisation's users for authentication.
 //!
-//! A user who does not exist has a decoy: a salt that is always the same for that name, keys that nobody knows. So
-//! neither the answers nor their time tell who exists. (SCRAM sends salt and rounds of hashing to whoever asks. So a
-//! user with more than the usual rounds, or with a salt of another form than that of Kafka's own tools, can be told from
-//! a decoy.)
+//! A user who does not exist gets a decoy credential, with a fixed salt for that name and keys that no one knows. So
+//! neither the responses nor their timing reveal which users exist. (SCRAM sends the salt and iteration count to anyone
+//! who asks. A user with more than the usual iterations, or with a salt unlike those of Kafka's tools, can therefore be
+//! told from a decoy.)
 //!
-//! Only PLAIN makes this node hash passwords. Wrong ones must not hold up right ones, so a password that was right before
-//! is not hashed again, and the others take turns:
+//! Only PLAIN makes this node hash passwords. Wrong passwords must not delay correct ones, so a password that was
+//! verified before is not hashed again, and the others are queued fairly:
 //!
 //! ```text
 //! those of one user at one host -> those of one host -> those of all hosts, some at a time -> hashed
@@ -29,12 +29,12 @@ use waybill_ledger::organisation::{Organisation, SCRAM_ITERATIONS_MIN, ScramCred
 #[derive(Debug)]
 pub struct Users {
     organisation: Arc<Organisation>,
-    /// Makes decoys. Of this node: it tells nobody anything.
+    /// This node's secret for deriving decoys. It is never revealed.
     secret: hmac::Key,
-    /// Passwords that are hashed at a time; beyond it log-ins wait, and their time limit counts.
+    /// Limits concurrent hashing. Further logins wait, which counts against their time limit.
     hashing: Arc<Semaphore>,
     turns_of_hosts: Turns<IpAddr>,
-    /// One client that has the wrong password, and tries it again and again, often shares its host with others.
+    /// Queued per user too, because a client that keeps retrying a wrong password often shares its host with others.
     turns_of_users: Turns<(IpAddr, String)>,
     remembered: Remembered,
 }
@@ -42,14 +42,14 @@ pub struct Users {
 /// What a proof is checked against.
 pub(super) struct Lookup {
     pub(super) credential: ScramCredential,
-    /// False for a decoy, whatever is proved.
+    /// False for a decoy, which never authenticates.
     pub(super) exists: bool,
 }
 
 impl Users {
     /// The users of this ledger. Decoys come from the secret.
     pub fn new(organisation: Arc<Organisation>, secret: &[u8]) -> Self {
-        // Half of the cores at most: log-ins must not hold up those who have logged in.
+        // At most half of the cores, so that logins do not starve authenticated clients.
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Users {
             organisation,
@@ -62,7 +62,7 @@ impl Users {
     }
 
     pub(super) fn lookup(&self, user: &str, mechanism: ScramMechanism) -> Lookup {
-        // Calculated for those who exist too, which takes microseconds.
+        // Computed for real users too, to keep the timing equal. It takes microseconds.
         let decoy = self.decoy(user, mechanism);
         let found = self.organisation.credential(user, mechanism);
         Lookup { exists: found.is_some(), credential: found.unwrap_or(decoy) }
@@ -74,8 +74,8 @@ impl Users {
         is_right.then(|| Authenticated { user: user.into(), mechanism: Mechanism::Plain })
     }
 
-    /// Whether this is the user's password, by what SCRAM keeps of it. Both mechanisms are calculated, whichever the
-    /// user has; a user may have two passwords.
+    /// Checks a password against the user's SCRAM credentials. Both mechanisms are always computed, and a user may have
+    /// a different password for each.
     pub(super) async fn check_password(&self, host: IpAddr, user: &str, password: &str) -> bool {
         let lookups = ScramMechanism::ALL.map(|mechanism| (mechanism, self.lookup(user, mechanism)));
         let mac = self.remembered.mac(user, password, lookups.iter().map(|(_, lookup)| &lookup.credential));

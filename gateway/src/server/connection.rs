@@ -1,7 +1,7 @@
 //! One client's connection: frames in, responses out in the order of the requests.
 //!
-//! Kafka handles one request of a connection at a time. So do we, except that Produce requests overlap: each is
-//! *begun* in order, which fixes the order of its batches, and answered in order when its batches are on the ledger.
+//! Like Kafka, we handle one request per connection at a time, except that Produce requests overlap. Each is *begun* in
+//! order, which fixes the order of its batches, and answered in order once its batches are on the ledger.
 
 use crate::api::fetch::FetchSession;
 use bytes::Bytes;
@@ -37,30 +37,30 @@ pub(crate) use admit::drive;
 pub use error::ConnectionError;
 pub(crate) use incoming::Incoming;
 
-/// Produce requests that each connection may have under way. Beyond it the client's socket waits, unless the node has room to spare: the
-/// more batches are under way, the more share a block.
+/// In-flight Produce requests per connection. Beyond this we stop reading the socket, unless the node has spare
+/// capacity, since more batches in flight means fuller blocks.
 const IN_FLIGHT_MAX: usize = 64;
-/// Spare room is not used while the oldest request has waited so long: the next ones could run out of time here.
+/// Spare capacity is not used once the oldest request has waited this long, since further ones could time out here.
 const BACKLOG_MAX: Duration = Duration::from_secs(5);
 
-/// Who is at the other end, and where they came in.
+/// The client of a connection.
 #[derive(Clone, Debug)]
 pub struct Caller {
-    /// Where the client is.
+    /// The client's address.
     pub address: SocketAddr,
     /// The listener it came through.
     pub listener: Arc<Listener>,
-    /// Who it has proved to be.
+    /// The authenticated user.
     pub principal: Principal,
-    /// What it fetches.
+    /// The connection's fetch session.
     pub fetch_session: FetchSession,
     /// Which client library it uses.
     pub software: api::brokers::Software,
 }
 
 impl Caller {
-    /// What clients are told apart by where they share something before they are known: the address without its port. Whoever has
-    /// one address of IPv6 has a whole network of them (/64), which counts as one.
+    /// The key for per-client limits before authentication: the IP address. An IPv6 client controls a whole /64, so
+    /// that counts as one host.
     pub(crate) fn host(&self) -> IpAddr {
         crate::security::host_of(self.address.ip())
     }
@@ -73,17 +73,17 @@ struct Connection<R, W> {
     incoming: Incoming<R>,
     writer: W,
     caller: Caller,
-    /// Where users log in: they may do so again.
+    /// On SASL listeners, the dialogue for re-authentication.
     dialogue: Option<Dialogue>,
     stop: watch::Receiver<bool>,
     times: Times,
-    /// The client has used up its quota: until then it is not heard.
+    /// The client is over its quota, and its socket is not read until then.
     muted_until: Option<tokio::time::Instant>,
 }
 
-/// How long the requests take that carry records.
+/// Latency metrics for the requests that carry records.
 struct Times {
-    /// When the Produce requests came that are under way, in their order, and their places in the node's pipeline.
+    /// The arrival times of in-flight Produce requests, in order, and their permits for the node's pipeline.
     produce_since: VecDeque<(Instant, Option<OwnedSemaphorePermit>)>,
     produce_seconds: Histogram,
     fetch_seconds: Histogram,
@@ -100,7 +100,7 @@ impl Default for Times {
 }
 
 impl Times {
-    /// The oldest Produce requests have their answers.
+    /// Records that the oldest `count` Produce requests are answered.
     fn produced(&mut self, count: usize) {
         for (since, _) in self.produce_since.drain(..count) {
             self.produce_seconds.record(since.elapsed());
@@ -132,7 +132,8 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
                 frame = unless_idle(idle_max, self.incoming.next()),
                     if has_room && muted_until.is_none() =>
                 {
-                    // The frame has its place until the request is answered, or its batches have room of their own.
+                    // The frame holds its share of the budget until the request is answered, or its batches have their
+                    // own.
                     let Some((frame, _place)) = frame? else { return self.drain(&mut in_flight).await };
                     self.request(frame, &mut in_flight).await?;
                 }
@@ -171,7 +172,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
             self.drain(in_flight).await?;
             self.write(vec![stepped.response]).await?;
             return match stepped.outcome {
-                // A token that nobody asked for says nothing about who sends it.
+                // An unsolicited token does not change who the client is, so the connection stays open.
                 Ok(_) | Err(AuthenticationError::OutOfTurn) => Ok(()),
                 Err(error) => Err(ConnectionError::Authentication { error, user }),
             };
@@ -187,7 +188,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
                 self.times.produce_since.push_back((since, self.broker.exchange.count_request()));
             }
             Begun::Other(answer) => {
-                // One after the other, as in Kafka: what was asked before is answered before.
+                // As in Kafka, earlier requests are answered first.
                 self.drain(in_flight).await?;
                 let stopped = self.stop.clone();
                 let response = answer(stopped).await?;
@@ -208,7 +209,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
         }
     }
 
-    /// Writes a response together with those behind it that are ready too.
+    /// Writes a response together with any following ones that are ready.
     async fn answer(&mut self, first: Option<Response>, in_flight: &mut InFlight) -> Result<(), ConnectionError> {
         let (mut responses, mut count): (Vec<Response>, usize) = (first.into_iter().collect(), 1);
         while let Some(next) = futures_util::FutureExt::now_or_never(in_flight.next()).flatten() {
@@ -218,7 +219,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
                     count += 1;
                 }
                 Err(error) => {
-                    // It ends the connection, but what came before it has its answer.
+                    // The error closes the connection, but earlier requests still get their responses.
                     self.write(responses).await?;
                     return Err(error);
                 }
@@ -243,7 +244,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
     }
 }
 
-/// A step that waits for the client; one that is gone without a word must not hold its connection for ever.
+/// Waits for the client with a time limit, so that one that vanishes silently does not hold its connection forever.
 async fn unless_idle<T, E>(limit: Duration, step: impl Future<Output = Result<T, E>>) -> Result<T, ConnectionError>
 where
     ConnectionError: From<E>,

@@ -1,21 +1,21 @@
-//! File descriptors, which clients share with the stores: a journal that cannot open its next segment ends the node, so
-//! clients must never have the last of them.
+//! Limits clients' file descriptors. They are shared with the stores, and a journal that cannot open its next segment
+//! stops the node, so clients must never take the last ones.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::sync::{Arc, LazyLock};
 use tokio::sync::Semaphore;
 
-/// What stores, links between nodes, pulls and the HTTP port of one process may need.
+/// Descriptors reserved for a process's stores, node links, pulls and HTTP port.
 const RESERVED_MAX: u64 = 2_048;
 
 /// How many clients the nodes of this process can have together. The soft limit is raised to the hard one, as JVMs do.
 pub(super) static CLIENTS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| {
     let clients = usize::try_from(clients_max(raised_limit())).unwrap_or(usize::MAX);
-    tracing::debug!(clients, "file descriptors for clients");
+    tracing::debug!(clients, "file descriptors available for clients");
     Arc::new(Semaphore::new(clients.min(Semaphore::MAX_PERMITS)))
 });
 
-/// A small limit is small for everybody, and the stores come first.
+/// Under a small limit, the stores' reserve still comes first: three quarters of it.
 fn clients_max(descriptors: u64) -> u64 {
     descriptors - (descriptors / 4 * 3).min(RESERVED_MAX)
 }
@@ -23,9 +23,9 @@ fn clients_max(descriptors: u64) -> u64 {
 fn raised_limit() -> u64 {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
-        tracing::warn!(%error, "the limit of open files stays as it is");
+        tracing::warn!(%error, "failed to raise the limit of open files");
     }
-    // None is no limit.
+    // `None` means unlimited.
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 

@@ -15,21 +15,21 @@ use tokio_rustls::TlsAcceptor;
 pub mod connection;
 mod descriptors;
 
-/// How long connections may finish what is under way when the node stops.
+/// How long connections have to finish in-flight requests when the node stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A listener's socket at this node.
+/// A listener and its bound socket.
 #[derive(Debug)]
 pub struct BoundListener {
     socket: TcpListener,
     acceptor: Acceptor,
 }
 
-/// What a connection goes through before its first request.
+/// What is needed to set up a connection before its first request.
 #[derive(Clone)]
 pub(crate) struct Acceptor {
     pub(crate) listener: Arc<Listener>,
-    /// There exactly where the listener's protocol asks for it.
+    /// Present exactly if the listener's protocol uses TLS.
     pub(crate) tls: Option<TlsAcceptor>,
 }
 
@@ -45,7 +45,7 @@ impl std::fmt::Debug for Acceptor {
 pub struct NoCertificate(SecurityProtocol);
 
 impl BoundListener {
-    /// A socket of this listener. A certificate is used only where the listener's protocol asks for one.
+    /// Pairs a socket with its listener. The certificate is used only if the listener's protocol needs one.
     pub fn new(
         socket: TcpListener,
         listener: Arc<Listener>,
@@ -59,28 +59,28 @@ impl BoundListener {
         Ok(BoundListener { socket, acceptor: Acceptor { listener, tls } })
     }
 
-    /// Whose socket it is.
+    /// The listener.
     pub fn listener(&self) -> &Arc<Listener> {
         &self.acceptor.listener
     }
 }
 
-/// Serves clients at all doors until `stop` says so, then lets what is in flight be answered. The limits of connections and
-/// of what they send are the node's, whichever doors they come through; and all nodes of a process share its file descriptors.
-pub async fn serve(broker: Arc<Broker>, doors: Vec<BoundListener>, stop: watch::Receiver<bool>) {
+/// Serves clients on all listeners until `stop` is set, then drains in-flight requests. The limits on connections and
+/// request memory are per node, across its listeners. All nodes of a process share its file descriptors.
+pub async fn serve(broker: Arc<Broker>, listeners: Vec<BoundListener>, stop: watch::Receiver<bool>) {
     let slots = Arc::new(Semaphore::new(broker.settings.connections_max));
     let budget = Budget::new(broker.settings.queued_requests_bytes_max);
     let mut open = JoinSet::new();
     broker.ledgers.consensus.open();
-    for door in doors {
-        open.spawn(serve_door(broker.clone(), door, (slots.clone(), budget.clone()), stop.clone()));
+    for bound in listeners {
+        open.spawn(serve_listener(broker.clone(), bound, (slots.clone(), budget.clone()), stop.clone()));
     }
     while open.join_next().await.is_some() {}
 }
 
-async fn serve_door(
+async fn serve_listener(
     broker: Arc<Broker>,
-    door: BoundListener,
+    bound: BoundListener,
     (slots, budget): (Arc<Semaphore>, Arc<Budget>),
     mut stop: watch::Receiver<bool>,
 ) {
@@ -88,7 +88,7 @@ async fn serve_door(
     loop {
         let accepted = tokio::select! {
             () = stopped(&mut stop) => break,
-            accepted = door.socket.accept() => accepted,
+            accepted = bound.socket.accept() => accepted,
             Some(_) = connections.join_next() => continue,
         };
         let (stream, address) = match accepted {
@@ -106,7 +106,7 @@ async fn serve_door(
             metrics::counter!("waybill_kafka_connections_refused_total").increment(1);
             continue;
         };
-        let (broker, acceptor, budget, stop) = (broker.clone(), door.acceptor.clone(), budget.clone(), stop.clone());
+        let (broker, acceptor, budget, stop) = (broker.clone(), bound.acceptor.clone(), budget.clone(), stop.clone());
         connections.spawn(async move {
             connection::drive(broker, acceptor, stream, address, &budget, stop).await;
             drop((slot, descriptor));

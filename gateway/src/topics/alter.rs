@@ -1,4 +1,4 @@
-//! What owners change of their topics: partitions, where these are ordered, settings; and their end.
+//! Changes that owners make to their topics: adding and moving partitions, altering settings, and deletion.
 
 use super::placement::{self, place};
 use super::{PARTITIONS_MAX, Topics};
@@ -23,7 +23,8 @@ fn created(topic: &NamedTopic) -> Result<&Topic, Failure> {
 }
 
 impl Topics {
-    /// Deletes a topic of ours and waits until this node knows. From a partner's it takes the name that it has here.
+    /// Deletes a topic of ours and waits until this node has applied that. For a partner's topic, only removes its
+    /// local name.
     pub async fn delete(&self, topic: &Authorised<NamedTopic>, timeout: Duration) -> Result<(), Failure> {
         let deadline = Instant::now() + timeout;
         if topic.is_awaited() || topic.is_bound() {
@@ -31,7 +32,7 @@ impl Topics {
             // Consumers that still read the topic bind the name again.
             return Ok(self.ledgers.organisation_loaded().await?);
         }
-        // A creation that was interrupted may have left it.
+        // An interrupted creation may have left the name awaited.
         self.free_name(&topic.name).await?;
         self.keep_name(&topic.name).await?;
         let topic = &topic.topic;
@@ -46,7 +47,7 @@ impl Topics {
         Ok(())
     }
 
-    /// What would be ordered so that a topic of ours has so many partitions in all.
+    /// Plans the transaction that brings a topic of ours to `count` partitions.
     pub fn plan_partitions(
         &self,
         topic: &Authorised<NamedTopic>,
@@ -82,21 +83,21 @@ impl Topics {
         let factor = topic.partitions.first().map_or(-1, |replicas| replicas.len() as i16);
         let placement = |partition| match topic.visibility() {
             Visibility::Network => place(&self.ledgers, factor, LedgerId::new(topic.id, partition as u32), None),
-            // Who has the others may have these.
+            // Use the nodes that already see the topic's other partitions.
             Visibility::Parties => Ok(placement::like_the_first(&self.ledgers, topic, partition)),
         };
         let placements = (now..count).map(placement).collect::<Result<Vec<_>, _>>()?;
         Ok(topic.with_added_partitions(placements, beginnings))
     }
 
-    /// Adds partitions to a topic of ours and waits until they answer here.
+    /// Adds partitions to a topic of ours, and waits until this node serves them.
     pub async fn add_partitions(&self, planned: AddPartitions, timeout: Duration) -> Result<(), Failure> {
         let deadline = Instant::now() + timeout;
         let (id, count) = (planned.topic.id, planned.topic.partitions.len());
         match self.ledgers.order(SystemChange::AddPartitions(planned), deadline).await? {
             Outcome::Rejected(Rejection::UnknownTopic) => return Err(Refusal::UnknownTopicOrPartition.into()),
             Outcome::Rejected(Rejection::NotAuthorised) => return Err(Refusal::TopicDenied.into()),
-            // Clients try again after this one.
+            // Use a code that clients retry.
             Outcome::Rejected(Rejection::StaleVersion) => {
                 return Err(Failure::new(Refusal::RequestTimedOut, "the network is changing: try again"));
             }
@@ -117,8 +118,8 @@ impl Topics {
         Ok(())
     }
 
-    /// Has partitions of a topic of ours ordered by other nodes. It takes as long as these need to copy their ledgers: the answer is
-    /// that it has been ordered.
+    /// Moves partitions of a topic of ours to other nodes. Returns once the move is ordered, without waiting for those
+    /// nodes to copy the ledgers.
     pub async fn relocate(
         &self,
         topic: &Authorised<NamedTopic>,
@@ -131,13 +132,13 @@ impl Topics {
             Outcome::Rejected(Rejection::NotAuthorised) => Err(Refusal::TopicDenied.into()),
             Outcome::Rejected(_) => Err(Refusal::InvalidReplicaAssignment.into()),
             _ => {
-                tracing::info!(topic = %topic.name, "partitions are to move");
+                tracing::info!(topic = %topic.name, "partition reassignment ordered");
                 Ok(())
             }
         }
     }
 
-    /// Gives a topic of ours these settings in the place of those that it has, and waits until this node knows.
+    /// Replaces the settings of a topic of ours, and waits until this node has applied that.
     pub async fn alter_settings(
         &self,
         topic: &Authorised<NamedTopic>,
@@ -147,7 +148,7 @@ impl Topics {
         self.replace_settings(created(topic)?, settings, deadline).await
     }
 
-    /// Checks what the settings of a topic of ours ask of the network.
+    /// Checks that the network supports what a topic's settings require.
     pub fn check_conditions(&self, settings: &[(String, String)]) -> Result<(), Failure> {
         if super::settings::need_partner_holds(settings) && !self.ledgers.system().rules().know_partner_holds() {
             return Err(Failure::new(Refusal::InvalidConfig, crate::holds::NEEDS_NEWER_RULES));
@@ -172,7 +173,7 @@ impl Topics {
         }
     }
 
-    /// [`Topics::alter_settings`] for an operator, whom no ACL binds.
+    /// [`Topics::alter_settings`] for an operator, to whom ACLs do not apply.
     pub(crate) async fn replace_settings(
         &self,
         topic: &Topic,
@@ -191,7 +192,7 @@ impl Topics {
         }
         if !self.ledgers.system().rules().policies_can_change() {
             let reason =
-                "the network does not follow the rules yet by which settings can change: see `waybill network rules`";
+                "the network does not yet follow the rules that allow changing settings: see `waybill network rules`";
             return Err(Failure::new(Refusal::InvalidRequest, reason));
         }
         let change = AlterSettings { topic: topic.id, changes };

@@ -1,4 +1,4 @@
-//! Topics come by transactions on the system ledger, and are there when this node's replicas have started.
+//! Creates topics by transactions on the system ledger. A topic is usable once this node's replicas have started.
 
 use super::placement::place;
 use super::{INTERNAL, NewTopic, PARTITIONS_MAX, Topics, check_name, is_own_state, random_id, settings};
@@ -13,11 +13,11 @@ use waybill_ledger::organisation::NameTarget;
 use waybill_types::transaction::{CreateTopic, SystemChange};
 use waybill_types::{LedgerId, OrgId, Outcome, Rejection};
 
-/// How soon a topic is planned anew after the network has changed.
+/// The pause before planning a topic again after the network has changed.
 const STALE_PAUSE: Duration = Duration::from_millis(50);
 
 impl Topics {
-    /// What would be ordered for this topic: checked, placed, with a fresh id.
+    /// Plans the transaction that creates this topic: validated, placed, and with a fresh id.
     pub fn plan(&self, new: &NewTopic) -> Result<CreateTopic, Failure> {
         self.check_new_name(&new.name)?;
         settings::check(new.settings.iter().map(|(name, value)| (name.as_str(), Some(value.as_str()))))
@@ -75,7 +75,7 @@ impl Topics {
     pub fn check_new_name(&self, name: &str) -> Result<(), Failure> {
         check_name(name)?;
         if !self.ledgers.trades {
-            // It could not be written to.
+            // Without a connector, nothing could be written to the topic.
             let reason = format!("{} has no connector: it only witnesses, and owns no topics", self.ledgers.org);
             return Err(Failure::new(Refusal::TopicDenied, reason));
         }
@@ -83,8 +83,9 @@ impl Topics {
             return Err(events::topic::read_only(Refusal::InvalidTopic));
         }
         if INTERNAL.contains(&name) {
-            let reason =
-                format!("{name} is Kafka's own, and no topic here: `kafka-consumer-groups` describes consumer groups");
+            let reason = format!(
+                "{name} is internal to Kafka, and does not exist here: `kafka-consumer-groups` describes consumer groups"
+            );
             return Err(Failure::new(Refusal::InvalidTopic, reason));
         }
         let system = self.ledgers.system();
@@ -98,12 +99,12 @@ impl Topics {
         if let Some(own) = system.colliding_topic(&self.ledgers.org, name) {
             return Err(collides(own));
         }
-        // One that is gone, or not shared any more, keeps nobody from the name.
+        // A partner's topic that is deleted or no longer shared does not block the name.
         if let Some(NameTarget::Partner(bound)) = self.ledgers.organisation().meaning(name)
             && self.names().find(name).is_ok()
         {
             let reason = format!(
-                "'{name}' stands for topic '{}' of {}: `waybill access free {name}` takes the name from it, once its consumers have stopped",
+                "'{name}' stands for topic '{}' of {}: `waybill access free {name}` frees the name, once its consumers have stopped",
                 bound.name, bound.owner
             );
             return Err(Failure::new(Refusal::TopicExists, reason));
@@ -118,7 +119,7 @@ impl Topics {
         }
     }
 
-    /// Creates a topic and waits until its partitions answer here.
+    /// Creates a topic, and waits until this node serves its partitions.
     pub async fn create(&self, new: &NewTopic, timeout: Duration) -> Result<Arc<Topic>, Failure> {
         let deadline = Instant::now() + timeout;
         let (id, outcome) = loop {
@@ -126,12 +127,13 @@ impl Topics {
             let id = planned.id;
             let awaited = matches!(self.ledgers.organisation().meaning(&new.name), Some(NameTarget::Awaited(_)));
             match self.ledgers.order(SystemChange::CreateTopic(planned), deadline).await? {
-                // Another organisation may have used the id: with a fresh one it works, or the fault is another one.
+                // Another organisation may have used the id. Retry with a fresh one: if that fails too, the cause is
+                // something else.
                 Outcome::Rejected(Rejection::Invalid) if awaited && Instant::now() < deadline => {
                     self.free_name(&new.name).await?;
                     self.ledgers.organisation_loaded().await?;
                 }
-                // The network has changed, and we had not heard of it.
+                // The network changed after we planned the topic.
                 Outcome::Rejected(Rejection::StaleVersion) if Instant::now() < deadline => {
                     tokio::time::sleep(STALE_PAUSE).await;
                 }
@@ -155,20 +157,21 @@ impl Topics {
         }
         let topic = self.ledgers.wait_for(deadline, || self.ledgers.system().topic(id).cloned()).await?;
         self.wait_until_started(&topic, deadline).await?;
-        // It is awaited no more. Without this the name would show as an empty topic again when the topic is deleted.
+        // The name is no longer awaited. Otherwise it would reappear as an empty topic when this one is deleted.
         self.free_name(&topic.name).await?;
         tracing::info!(topic = %topic.name, id = %topic.id, partitions = topic.partitions.len(), "topic created");
         settings::warn_of_no_effect(&topic.name, &[], &new.settings);
         Ok(topic)
     }
 
-    /// Makes a name mean something that a client has asked for: an awaited topic, or by older rules one of our own, with the defaults.
+    /// Makes a name that a client asked for resolve: to an awaited topic or, under older rules, to a new topic of our
+    /// own with the defaults.
     pub async fn ensure(&self, name: &str, timeout: Duration) -> Result<(), Failure> {
         let deadline = Instant::now() + timeout;
         if let Some(NameTarget::Partner(bound)) = self.ledgers.organisation().meaning(name)
             && bound.owner != self.ledgers.org
         {
-            // It may come again, or be shared again.
+            // The partner's topic may be recreated or shared again.
             return Err(Refusal::UnknownTopicOrPartition.into());
         }
         if self.ledgers.system().rules().names_belong_to_organisations() && !self.is_own_name(name) {
@@ -186,7 +189,7 @@ impl Topics {
         }
     }
 
-    /// Waits until each partition of a topic answers here.
+    /// Waits until this node serves every partition of a topic.
     pub(super) async fn wait_until_started(&self, topic: &Arc<Topic>, deadline: Instant) -> Result<(), Refusal> {
         for index in 0..topic.partitions.len() {
             let started = || {

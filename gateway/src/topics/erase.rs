@@ -1,4 +1,5 @@
-//! Records go before their time: the topic's owner erases whole batches, a sender also single records of its own.
+//! Erasure removes records before their retention ends. A topic's owner can erase whole batches, and a sender also
+//! single records of its own.
 
 use crate::broker::Partition;
 use std::ops::RangeInclusive;
@@ -8,8 +9,8 @@ use waybill_ledger::partition::ReadError;
 use waybill_types::transaction::Erase;
 use waybill_types::{Offset, OrgId, Outcome, Rejection, Rules, Transaction};
 
-/// Erases exactly these records if `org` has sent them all; else, if it owns the topic, the whole batches that have them. Returns the
-/// erased offsets, or a sentence that says why not.
+/// Erases exactly these records if `org` sent them all. Otherwise, if it owns the topic, erases the whole batches that
+/// contain them. Returns the erased offsets, or an error message.
 pub async fn erase(
     partition: &Partition,
     org: &OrgId,
@@ -19,11 +20,11 @@ pub async fn erase(
 ) -> Result<RangeInclusive<Offset>, String> {
     let reader = &partition.replica.reader;
     if !reader.rules().is_some_and(Rules::batches_can_be_erased) {
-        return Err("the partition does not follow the rules yet that this needs: see `waybill network rules`".into());
+        return Err("the partition does not yet follow the rules that this needs: see `waybill network rules`".into());
     }
     if reason.trim().is_empty() || reason.len() > ERASE_REASON_BYTES_MAX {
         return Err(format!(
-            "a reason of 1 to {ERASE_REASON_BYTES_MAX} bytes is needed: it stays on the ledger, so name nobody"
+            "a reason of 1 to {ERASE_REASON_BYTES_MAX} bytes is needed: it stays on the ledger, so do not include personal data"
         ));
     }
     let (batches, owner) = (whole_batches(partition, &offsets)?, &partition.topic.owner);
@@ -34,7 +35,7 @@ pub async fn erase(
             partition.topic.name
         ));
     }
-    // Whole batches need no rewriting, so nobody waits for the connector that has them.
+    // Whole batches need no rewrite, so their erasure does not wait for the connector that holds them.
     let records_only = is_sender && (org != owner || offsets != batches);
     let (first, last) = if records_only { offsets } else { batches }.into_inner();
     let (erasures, sender) = (reader.erasures(), records_only.then_some(org));
@@ -57,12 +58,12 @@ pub async fn erase(
     }
 }
 
-/// All offsets of the batches that have these.
+/// The full offset range of the batches that contain these offsets.
 fn whole_batches(partition: &Partition, offsets: &RangeInclusive<Offset>) -> Result<RangeInclusive<Offset>, String> {
     let reader = &partition.replica.reader;
     let (log_start, end) = (reader.log_start_offset(), reader.log_end_offset());
     if offsets.is_empty() || *offsets.start() < log_start || *offsets.end() >= end {
-        return Err(format!("the partition has the offsets from {log_start} up to {end}, without the last"));
+        return Err(format!("the partition has the offsets from {log_start} up to {end}, exclusive"));
     }
     let entry_at = |offset| {
         let entry = reader.entry_at(offset).and_then(|entry| entry.ok_or(ReadError::Corrupt("a batch")));
@@ -71,7 +72,7 @@ fn whole_batches(partition: &Partition, offsets: &RangeInclusive<Offset>) -> Res
     Ok(entry_at(*offsets.start())?.base_offset..=entry_at(*offsets.end())?.last_offset())
 }
 
-/// The sentence for a ledger that cannot be read.
+/// The error message for a ledger that cannot be read.
 pub fn unreadable(error: ReadError) -> String {
     format!("the ledger cannot be read: {error}")
 }

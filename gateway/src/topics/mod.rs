@@ -1,4 +1,4 @@
-//! The organisation's topics: what they are called, how they come, change and go.
+//! The organisation's topics: naming, creating, altering and deleting them.
 
 mod alter;
 mod create;
@@ -24,22 +24,22 @@ use waybill_types::{NodeId, TopicId};
 
 /// The topics that an organisation's clients see.
 pub struct Topics {
-    /// What says which there are.
+    /// The ledgers that record the topics.
     pub ledgers: Ledgers,
-    /// What holds for topics and users that do not say.
+    /// Defaults for topics and users.
     pub(crate) settings: Arc<broker::Settings>,
     /// Where what clients do is counted.
     pub detection: Arc<Detection>,
-    /// Until then no names of partners' topics are bound: that has just failed.
+    /// After a failure, binding names of partners' topics is suspended until this time.
     pub(crate) unbound_until: parking_lot::Mutex<Option<Instant>>,
-    /// What was said of partners' topics that clients tried to write to, by their names.
+    /// Limits logging of refused writes to partners' topics, by topic name.
     pub(crate) unwritable: LogLimiter<String>,
-    /// The names that topic ids had when clients last used them. Finding one anew may take a walk over all topics.
+    /// Caches the name under which clients last used each topic id. A miss may scan all topics.
     pub(crate) names_by_id: DashMap<uuid::Uuid, String>,
 }
 
 impl Topics {
-    /// As the ledgers have them.
+    /// The topics on these ledgers.
     pub fn new(ledgers: Ledgers, settings: Arc<broker::Settings>, detection: Arc<Detection>) -> Self {
         Topics {
             ledgers,
@@ -55,19 +55,19 @@ impl Topics {
 /// The most partitions that one request may ask for: each is a cluster of its own.
 pub const PARTITIONS_MAX: i32 = 10_000;
 
-/// How long a client that changes topics waits, within what makes sense: a second to two minutes.
+/// Clamps a client's time-out for topic changes to between one second and two minutes.
 pub fn clamp_timeout(timeout_ms: i32) -> Duration {
     Duration::from_millis(timeout_ms.clamp(1_000, 120_000) as u64)
 }
 
-/// What a client asks for.
+/// A client's request for a new topic.
 #[derive(Clone, Debug)]
 pub struct NewTopic {
     /// Its name.
     pub name: String,
     /// -1 for the default.
     pub partitions: i32,
-    /// -1 for the default; a smaller one than the default gets the default (decision 13).
+    /// -1 for the default. A smaller factor is raised to the default, because existing tools ask for 1 or 3.
     pub replication_factor: i16,
     /// The replicas of each partition, if the client has chosen them.
     pub assigned: Option<Vec<Vec<NodeId>>>,
@@ -100,13 +100,13 @@ pub(crate) fn random_id() -> Result<TopicId, Failure> {
     Ok(TopicId(id))
 }
 
-/// What Kafka keeps of its own in topics, which clients cannot create.
+/// Kafka's internal topics, which clients cannot create.
 pub const INTERNAL: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
 
-/// Whether a topic holds what an application keeps for itself: that is never shared by default.
+/// Whether a topic holds an application's internal state, which is never shared by default.
 pub fn is_own_state(name: &str, settings: &[(String, String)]) -> bool {
     let compacted = |(key, value): &(String, String)| key == "cleanup.policy" && value.contains("compact");
-    // The ends are those of Kafka Streams' changelogs, repartitioned streams and foreign-key joins.
+    // The suffixes of Kafka Streams' changelog, repartition and foreign-key join topics.
     let of_streams = ["-changelog", "-repartition", "-subscription-registration-topic", "-subscription-response-topic"];
     name.starts_with('_') || settings.iter().any(compacted) || of_streams.iter().any(|end| name.ends_with(end))
 }

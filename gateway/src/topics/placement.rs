@@ -1,5 +1,6 @@
-//! Which nodes run the replicas of a partition: one of each organisation, 3f + 1 of them, or those that a client names. Only a network
-//! that began with fewer than four organisations gives several to one of them: its founders have said that they share trust.
+//! Chooses the nodes that run a partition's replicas: 3f + 1 nodes of different organisations, or those that a client
+//! names. An organisation gets several replicas only in a network that began with fewer than four, whose founders
+//! agreed to share trust.
 
 use crate::broker::Ledgers;
 use crate::error::{Failure, Refusal};
@@ -10,7 +11,7 @@ use waybill_ledger::placement::{BFT_FACTOR_MIN, REPLICATION_FACTORS, shared_fact
 use waybill_pbft::primary_of;
 use waybill_types::{LedgerId, NodeId, OrgId};
 
-/// The replicas of a partition that does not say how many, and the least it gets: 4, where there are so many organisations.
+/// The default and minimum replication factor: 4, if there are that many organisations.
 pub fn default_replication_factor(ledgers: &Ledgers) -> usize {
     let system = ledgers.system();
     default_factor(replicas_max(&system, &nodes_by_organisation(&system)))
@@ -20,7 +21,7 @@ fn default_factor(replicas_max: usize) -> usize {
     REPLICATION_FACTORS.into_iter().find(|factor| *factor <= replicas_max.min(BFT_FACTOR_MIN)).unwrap_or(1)
 }
 
-/// Who can fail or lie independently of the others: organisations, or nodes where trust is shared.
+/// The number of independent fault domains: organisations, or nodes if trust is shared.
 fn replicas_max(system: &SystemState, organisations: &[Vec<NodeId>]) -> usize {
     match system.shares_trust() && organisations.len() < BFT_FACTOR_MIN {
         true => shared_factor_max(organisations),
@@ -37,7 +38,8 @@ fn nodes_by_organisation(system: &SystemState) -> Vec<Vec<NodeId>> {
     nodes
 }
 
-/// As many replicas as the network can give: 4 or 7, or 1. If a topic is for its parties, as few others as possible get one.
+/// Places a partition on 1, 4 or 7 nodes, as far as the network allows. A topic that is visible only to its parties is
+/// placed on as few other organisations as possible.
 pub(super) fn place(
     ledgers: &Ledgers,
     replication_factor: i16,
@@ -98,7 +100,7 @@ fn order_primaries(load: &Load, ledger: LedgerId, nodes: &mut [NodeId]) {
     nodes.rotate_right(first);
 }
 
-/// The nodes that order a topic's first partition, another one of them as the primary.
+/// The nodes of a topic's first partition, rotated so that another one is the primary.
 pub(super) fn like_the_first(ledgers: &Ledgers, topic: &Topic, partition: usize) -> Vec<NodeId> {
     let mut nodes = replicas(ledgers, topic, 0);
     let turn = partition % nodes.len().max(1);
@@ -107,8 +109,8 @@ pub(super) fn like_the_first(ledgers: &Ledgers, topic: &Topic, partition: usize)
     nodes
 }
 
-/// What a client has assigned to the partitions from `first` on, as Kafka takes it: their indices without a gap, and no broker
-/// twice for one of them.
+/// Validates a client's assignment of the partitions from `first` on, as Kafka does: consecutive indexes, and no broker
+/// twice in one partition.
 pub fn assigned(
     ledgers: &Ledgers,
     first: usize,
@@ -124,7 +126,7 @@ pub fn assigned(
     placed.collect()
 }
 
-/// The same for one partition.
+/// Validates the assignment of one partition.
 pub fn assigned_to(
     ledgers: &Ledgers,
     partition: usize,
@@ -142,32 +144,32 @@ pub fn assigned_to(
             return Err(invalid(format!("node {node} is named twice")));
         }
         if !organisations.insert(org) && !system.shares_trust() {
-            return Err(invalid(format!("two replicas are {org}'s, which could fail or lie with both at once")));
+            return Err(invalid(format!("two replicas belong to {org}, so both could fail or lie at once")));
         }
         nodes.push(node);
     }
     if !REPLICATION_FACTORS.contains(&nodes.len()) {
-        return Err(invalid(format!("{} replicas tolerate no more than fewer do: take 1, 4 or 7", nodes.len())));
+        return Err(invalid(format!("{} replicas tolerate no more faults than fewer do: use 1, 4 or 7", nodes.len())));
     }
     if !system.check_placement(&nodes) {
         let reason =
-            "several replicas can be one organisation's only if each other one has some, and it cannot decide alone";
+            "an organisation can have several replicas only if every other one has some, and it cannot decide alone";
         return Err(invalid(reason.into()));
     }
     Ok(nodes)
 }
 
-/// A partition that is not where its owner wants it.
+/// A partition whose replicas are not yet those that its owner chose.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Moving {
-    /// Who orders it now.
+    /// The current replicas.
     pub now: Vec<NodeId>,
-    /// Who is to.
+    /// The target replicas.
     pub wanted: Vec<NodeId>,
 }
 
 impl Moving {
-    /// None if the partition is where it is to be.
+    /// `None` if the partition is not moving.
     pub fn of(ledgers: &Ledgers, topic: &Topic, partition: usize) -> Option<Self> {
         let now = replicas(ledgers, topic, partition);
         let wanted = ledgers.system().wanted(LedgerId::new(topic.id, partition as u32))?.to_vec();
@@ -175,7 +177,7 @@ impl Moving {
     }
 }
 
-/// The nodes that order a partition now, as far as the global ledger is here.
+/// A partition's current replicas, according to our copy of the global ledger.
 pub fn replicas(ledgers: &Ledgers, topic: &Topic, partition: usize) -> Vec<NodeId> {
     let members = ledgers.consensus.global().membership_of(LedgerId::new(topic.id, partition as u32));
     let nodes = members.map(|members| members.members.iter().map(|member| member.node).collect());

@@ -1,7 +1,7 @@
-//! Partitions get their topic's policy: the owner says on the system ledger who may use a topic, and its settings, and each
-//! partition's contract goes by the configuration that has been ordered there.
+//! Propagates topics' policies to their partitions. The owner records a topic's permissions and settings on the system
+//! ledger, but each partition's contract follows only the configuration ordered on that partition.
 //!
-//! What is taken back is in force before that: gateways and connectors also ask the system ledger.
+//! Revocations take effect sooner, because gateways and connectors also check the system ledger.
 
 use crate::server::stopped;
 use crate::topics::is_own_state;
@@ -17,32 +17,32 @@ use waybill_ledger::contract::Topic;
 use waybill_types::transaction::Config;
 use waybill_types::{LedgerId, OrgId, Outcome, TopicId, Transaction};
 
-/// How long a configuration may take until it is submitted again.
+/// How long to wait for a configuration before resubmitting it.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Partitions that are configured at a time: one whose cluster does not answer holds up few others.
+/// Partitions configured concurrently, so that an unresponsive cluster does not hold up the rest.
 const AT_ONCE: usize = 256;
-/// How often it is looked for configurations that another node should have brought, and for access that has ended.
+/// How often to check for configurations that another node should have submitted, and for expired access.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// How long each further node of the owner waits for those before it.
 const TURN: Duration = Duration::from_secs(3);
 
-/// Tells of topics that are shared and look like an application's own state: they were before that was kept to itself, or a rule for
-/// many topics includes them. They stay shared until the owner closes them.
-fn tell_of_shared_state(node: &Node, told: &mut BTreeSet<(TopicId, OrgId)>) {
+/// Warns about shared topics that look like an application's internal state. They were shared before such topics were
+/// exempt, or by a rule for many topics. They stay shared until the owner revokes that.
+fn warn_of_shared_state(node: &Node, warned: &mut BTreeSet<(TopicId, OrgId)>) {
     let system = node.global().system();
     let shared = system.topics().filter(|topic| topic.owner == *node.org() && !topic.policy.readers.is_empty());
     for topic in shared.filter(|topic| is_own_state(&topic.name, &topic.policy.settings)) {
         let name = &topic.name;
-        for reader in topic.policy.readers.iter().filter(|reader| told.insert((topic.id, (*reader).clone()))) {
+        for reader in topic.policy.readers.iter().filter(|reader| warned.insert((topic.id, (*reader).clone()))) {
             tracing::warn!(topic = %name, %reader, "a partner can read what looks like an application's own state; \
                 `kafka-acls --remove --allow-principal Org:{reader} --operation Read --topic {name}` ends that");
         }
     }
 }
 
-/// Brings each partition of the organisation's topics the policy in force, until the node stops.
+/// Submits the current policy to each partition of the organisation's topics, until the node stops.
 pub async fn follow(node: Node, mut stop: watch::Receiver<bool>) {
-    let mut told = BTreeSet::new();
+    let mut warned = BTreeSet::new();
     let mut changes = node.system_changed();
     let mut behind_since: Option<Instant> = None;
     let mut unsettled = Selection::new(&node, |node, replica| {
@@ -51,7 +51,7 @@ pub async fn follow(node: Node, mut stop: watch::Receiver<bool>) {
     let mut version = None;
     loop {
         if version.replace(*changes.borrow_and_update()) != version {
-            tell_of_shared_state(&node, &mut told);
+            warn_of_shared_state(&node, &mut warned);
         }
         let behind: Vec<_> = unsettled.replicas().iter().filter_map(|replica| if_behind(&node, replica)).collect();
         if behind.is_empty() {
@@ -59,7 +59,7 @@ pub async fn follow(node: Node, mut stop: watch::Receiver<bool>) {
         }
         let since = *behind_since.get_or_insert_with(Instant::now);
         let me = node.links().map(|links| links.me());
-        // The others stand by: the first may be away.
+        // The other nodes stand by, in case the first is down.
         let turn = |ledger| node.gateways(ledger).iter().position(|gateway| Some(*gateway) == me).unwrap_or(0);
         let ours = behind.iter().filter(|(_, ledger)| since.elapsed() >= TURN * turn(*ledger) as u32);
         let configured =
@@ -99,7 +99,7 @@ async fn configure(node: &Node, topic: &Topic, ledger: LedgerId) {
         Ok(Ok(Outcome::Recorded)) => {
             tracing::info!(topic = %topic.name, %ledger, version, "the partition has the topic's policy")
         }
-        // Another node of ours was first, or it is looked for again.
+        // Another of our nodes was first, or the next check retries.
         outcome => tracing::debug!(topic = %topic.name, %ledger, version, ?outcome, "the policy is not in force yet"),
     }
 }

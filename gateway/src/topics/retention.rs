@@ -1,6 +1,6 @@
-//! Partitions delete what their topic's `retention.ms` and `retention.bytes` do not keep: the log's new start is ordered on the ledger.
+//! Enforces `retention.ms` and `retention.bytes`, by ordering a new log start on each partition's ledger.
 //!
-//! One of the owner's nodes looks after it. What has been due for an hour and is still there any other node has deleted.
+//! One of the owner's nodes does this. If a deletion is an hour overdue, any other node may order it.
 
 use crate::error::{Failure, Refusal};
 use crate::server::stopped;
@@ -14,9 +14,9 @@ use waybill_ledger::contract::Settings;
 use waybill_types::transaction::Advance;
 use waybill_types::{Offset, Outcome, Rejection, Rules, Transaction};
 
-/// Partitions that are shortened at a time: one whose cluster does not answer holds up few others.
+/// Partitions truncated concurrently, so that an unresponsive cluster does not hold up the rest.
 const AT_ONCE: usize = 256;
-/// How long one may take. It is looked at again.
+/// How long one deletion may take. The next check retries it.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Looks after all partitions of this node, until it stops.
@@ -45,7 +45,7 @@ fn all_due(node: &Node, replicas: Vec<ReplicaHandle>, check_every: Duration) -> 
     replicas.into_iter().filter_map(due).collect()
 }
 
-/// Where a partition is to begin, if that is later than it does.
+/// A partition's new log start, if retention moves it forward.
 fn due(node: &Node, replica: &ReplicaHandle, check_every: Duration) -> Option<Offset> {
     let (reader, now_ms) = (&replica.reader, node.clock().now_ms());
     let config = reader.config()?;
@@ -54,11 +54,11 @@ fn due(node: &Node, replica: &ReplicaHandle, check_every: Duration) -> Option<Of
         let topic = node.global().system().topic(replica.ledger.topic).cloned()?;
         let retention = Settings::parse(&topic.policy.settings).ok()?.retention?;
         let log_start = reader.log_start_by(retention, now_ms).inspect_err(|error| {
-            tracing::error!(ledger = %replica.ledger, %error, "what is due to be deleted cannot be found");
+            tracing::error!(ledger = %replica.ledger, %error, "failed to find the batches that retention should delete");
         });
         return log_start.ok().filter(|log_start| *log_start > reader.log_start_offset());
     }
-    // The others take turns: the next one only finds something if the one before it did nothing.
+    // The other nodes wait in turn, so each finds work only if the ones before it did nothing.
     let me = node.links().map(|links| links.me())?;
     let members = replica.membership();
     let turn = members.members.iter().position(|member| member.node == me)?;
@@ -69,23 +69,25 @@ fn due(node: &Node, replica: &ReplicaHandle, check_every: Duration) -> Option<Of
 async fn shorten(replica: ReplicaHandle, log_start: Offset) {
     match delete_before(&replica, log_start, Instant::now() + TIMEOUT).await {
         Ok(()) => {
-            tracing::debug!(ledger = %replica.ledger, log_start, "the partition begins later, as its retention says")
+            tracing::debug!(ledger = %replica.ledger, log_start, "retention advanced the partition's log start")
         }
-        Err(error) => tracing::debug!(ledger = %replica.ledger, log_start, ?error, "the partition was not shortened"),
+        Err(error) => {
+            tracing::debug!(ledger = %replica.ledger, log_start, ?error, "failed to advance the partition's log start")
+        }
     }
 }
 
-/// Has everything before an offset deleted, and waits until our replica knows.
+/// Orders the deletion of everything before an offset, and waits until our replica has executed it.
 pub async fn delete_before(replica: &ReplicaHandle, log_start: Offset, deadline: Instant) -> Result<(), Failure> {
     if !replica.reader.rules().is_some_and(Rules::logs_can_be_cut) {
-        let reason = "some nodes of the partition run a release that deletes no records";
+        let reason = "some nodes of the partition run a release that cannot delete records";
         return Err(Failure::new(Refusal::UnsupportedVersion, reason));
     }
     let advance = Transaction::Advance(Advance { log_start });
     let executed = replica.submit(advance).map_err(|_| Refusal::QuorumUnavailable)?;
     let executed = timeout_at(deadline, executed).await.map_err(|_| Refusal::RequestTimedOut)?;
     match executed.map_err(|_| Refusal::QuorumUnavailable)?.outcome {
-        // Somebody else had it done.
+        // Another node may already have done it.
         Outcome::Recorded | Outcome::Rejected(Rejection::AlreadyRecorded) => Ok(()),
         Outcome::Rejected(Rejection::NotAuthorised) => Err(Refusal::TopicDenied.into()),
         Outcome::Rejected(Rejection::OffsetOutOfRange) => Err(Refusal::OffsetOutOfRange.into()),

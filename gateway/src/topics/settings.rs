@@ -1,8 +1,9 @@
-//! Kafka's topic settings: every key of Kafka 4, its type, its default here, and what Waybill makes of it.
+//! Kafka's topic settings: every key of Kafka 4, with its type, its default here, and its effect in Waybill.
 //!
-//! CreateTopics checks what it is given against this table; DescribeConfigs shows it. A setting is either obeyed, or
-//! refused by name where ignoring it would deceive, or best effort: then it can be given, because existing tools give it,
-//! it is kept and shown, and its description says so.
+//! CreateTopics validates settings against this table, and DescribeConfigs shows it. Each setting is one of:
+//! - obeyed;
+//! - refused by name, if ignoring it would mislead;
+//! - best effort: accepted because existing tools set it, stored and shown, and described as such.
 
 use crate::batch::RecordRules;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use waybill_types::conditions::Runtime;
 use waybill_types::holds::HoldScope;
 use waybill_types::transaction::Retention;
 
-/// What a value looks like, by the numbers of DescribeConfigs.
+/// A value's type, with the numeric codes of DescribeConfigs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(i8)]
 pub enum Kind {
@@ -27,7 +28,7 @@ pub enum Kind {
     Long = 5,
     /// A decimal fraction.
     Double = 6,
-    /// Words between commas.
+    /// A comma-separated list.
     List = 7,
 }
 
@@ -40,11 +41,11 @@ pub struct TopicSetting {
     pub broker_name: Option<&'static str>,
     /// The type.
     pub kind: Kind,
-    /// What holds if nothing is said.
+    /// The default value.
     pub default: &'static str,
     /// What it does here.
     pub documentation: &'static str,
-    /// Whether anything here obeys it.
+    /// Whether it has any effect here.
     pub obeyed: bool,
     allowed: Allowed,
 }
@@ -54,10 +55,10 @@ enum Allowed {
     Any,
     AtLeast(i64),
     Within(i64, i64),
-    /// Kafka's levels of gzip: its own choice, or one of nine.
+    /// Kafka's gzip levels: -1 for the default, or 1 to 9.
     GzipLevel,
     Between(f64, f64),
-    /// Any but this flag, for this reason.
+    /// A flag that must not have this value, and the reason.
     Never(bool, &'static str),
     OneOf(&'static [&'static str]),
     /// `name@sha256`, or nothing.
@@ -75,14 +76,14 @@ const NEWEST: &str =
 const REPLICATION: &str = "Without effect: replicas agree on metadata by PBFT and do not copy payloads.";
 const TIERED: &str = "Without effect: there is no tiered storage.";
 
-/// All of them, ordered by name.
+/// All settings, sorted by name.
 pub const TOPIC_SETTINGS: [TopicSetting; 40] = [
     list(
         "cleanup.policy",
         "log.cleanup.policy",
         "delete",
         &["delete", "compact"],
-        "With delete, retention.ms and retention.bytes say what is kept. With compact, of each key the last record is, and \
+        "With delete, retention.ms and retention.bytes say what is kept. With compact, the last record of each key is kept, and \
          records without a key are refused.",
     )
     .obeyed(),
@@ -113,7 +114,7 @@ pub const TOPIC_SETTINGS: [TopicSetting; 40] = [
         Kind::Long,
         "60000",
         0,
-        "How long after its deletion a payload is removed: whoever is reading it can finish.",
+        "How long after its deletion a payload is removed, so that readers can finish.",
     )
     .obeyed(),
     number(
@@ -122,9 +123,9 @@ pub const TOPIC_SETTINGS: [TopicSetting; 40] = [
         Kind::Long,
         "1",
         1,
-        "Every batch is synced before it counts.",
+        "Every batch is synced before it is acknowledged.",
     ),
-    number("flush.ms", "log.flush.interval.ms", Kind::Long, "0", 0, "Every batch is synced before it counts."),
+    number("flush.ms", "log.flush.interval.ms", Kind::Long, "0", 0, "Every batch is synced before it is acknowledged."),
     free_list("follower.replication.throttled.replicas", REPLICATION),
     number("index.interval.bytes", "log.index.interval.bytes", Kind::Int, "4096", 0, JOURNAL),
     free_list("leader.replication.throttled.replicas", REPLICATION),
@@ -173,7 +174,7 @@ pub const TOPIC_SETTINGS: [TopicSetting; 40] = [
         "log.message.timestamp.type",
         "CreateTime",
         &["CreateTime", "LogAppendTime"],
-        "Whose time records carry: the producer's, or the block's in which the batch was ordered.",
+        "Which timestamp records carry: the producer's, or that of the block in which the batch was ordered.",
     )
     .obeyed(),
     fraction(
@@ -219,7 +220,7 @@ pub const TOPIC_SETTINGS: [TopicSetting; 40] = [
         Kind::Long,
         "-1",
         -1,
-        "How long a batch is kept, by its latest timestamp; -1 is for good, which is the default here.",
+        "How long a batch is kept, by its latest timestamp; -1 is forever, which is the default here.",
     )
     .obeyed(),
     number("segment.bytes", "log.segment.bytes", Kind::Int, "1073741824", 14, NEWEST).obeyed(),
@@ -274,7 +275,7 @@ pub fn warn_of_no_effect(topic: &str, before: &[(String, String)], settings: &[(
     }
 }
 
-/// Checks the settings of a topic to be, given as key and value. The error is for people.
+/// Validates a new topic's settings. The error is a message for the user.
 pub fn check<'a>(settings: impl IntoIterator<Item = (&'a str, Option<&'a str>)>) -> Result<(), String> {
     let mut given: Vec<(&str, &str)> = Vec::new();
     for (name, value) in settings {
@@ -292,7 +293,7 @@ pub fn check<'a>(settings: impl IntoIterator<Item = (&'a str, Option<&'a str>)>)
     check_together(&given)
 }
 
-/// What each setting allows for itself may still contradict another.
+/// Checks for settings that are valid alone but contradict each other.
 fn check_together(given: &[(&str, &str)]) -> Result<(), String> {
     let value = |name: &str| {
         let own = given.iter().find(|(other, _)| *other == name).map(|(_, value)| *value);
@@ -363,15 +364,14 @@ pub fn compaction(settings: &[(String, String)]) -> Option<Compaction> {
     })
 }
 
-/// How long after their deletion payloads of a topic that was given these settings are removed.
+/// How long after their deletion the payloads of a topic with these settings are removed.
 pub fn delete_delay(settings: &[(String, String)]) -> Duration {
     let setting = "file.delete.delay.ms";
     let value = given(settings, setting).or(topic_setting(setting).map(|setting| setting.default));
     Duration::from_millis(value.and_then(|value| value.parse().ok()).unwrap_or_default())
 }
 
-/// What a topic's settings demand of each record that is produced at this time. Where the ledger's time is the
-/// records', what they say themselves does not count.
+/// The rules for each record produced at this time. With LogAppendTime, the records' own timestamps are not checked.
 pub fn record_rules(given: &[(String, String)], log_append_time: bool, now_ms: i64) -> RecordRules {
     let mut rules = RecordRules::default();
     let (mut before_ms, mut after_ms) = (None, None);
@@ -428,7 +428,7 @@ impl TopicSetting {
         }
     }
 
-    /// In any case, as Kafka takes it.
+    /// Case-insensitive, as in Kafka.
     fn allows_flag(&self, value: &str) -> bool {
         let flag = value.to_ascii_lowercase().parse::<bool>();
         flag.is_ok_and(|flag| !matches!(self.allowed, Allowed::Never(never, _) if flag == never))
@@ -556,7 +556,7 @@ mod tests {
         assert!(!is_idle("retention.ms", "5", "delete"));
     }
 
-    /// Every key of Kafka 4's `LogConfig`, and none that it does not know but those that begin with our name.
+    /// The table has every key of Kafka 4's `LogConfig`, and no others except those that begin with `waybill.`.
     #[test]
     fn the_keys_are_those_of_kafka_4() {
         let names = TOPIC_SETTINGS.iter().map(|setting| setting.name).filter(|name| !name.starts_with("waybill."));

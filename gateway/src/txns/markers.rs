@@ -8,7 +8,7 @@ use waybill_types::access::PartnerOperation;
 use waybill_types::txn::{Marker, TxnId};
 use waybill_types::{LedgerId, Outcome, Rules, Transaction};
 
-/// How long an outcome is waited for. Submitting again does no harm: the contract takes one marker for each transaction.
+/// How long to wait for an outcome. Resubmitting is harmless, since the contract accepts one marker per transaction.
 const ORDERED_WITHIN: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
@@ -38,20 +38,22 @@ pub(super) async fn write(ledgers: &Ledgers, ledger: LedgerId, marker: Marker, s
             return;
         }
         if is_shut_out && now_ms.saturating_sub(since_ms) > TXN_OPEN_MAX_MS {
-            return tracing::error!(%ledger, ?marker, "a partner's partition takes no marker from us: its contract aborts the transaction");
+            return tracing::error!(%ledger, ?marker, "a partner's partition refuses our marker: its contract will abort the transaction");
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     }
 }
 
-/// Waits until our replica has the markers of all our completed transactions; false if that takes too long. Kafka Streams restores its
-/// state up to a partition's end, and would lose committed updates if a node that has just taken over named an earlier one.
+/// Waits until our replica has the markers of all our completed transactions. Returns false on a time-out. Kafka
+/// Streams restores its state up to a partition's end, and would lose committed updates if a node that has just taken
+/// over reported an earlier end.
 pub async fn catch_up(ledgers: &Ledgers, replica: &ReplicaHandle) -> bool {
     let (org, reader) = (&ledgers.org, &replica.reader);
     let may_have_some = super::are_in_use(ledgers)
         && reader.rules().is_some_and(Rules::know_txns)
         && reader.config().is_some_and(|config| may_write(&config, org) && may_read(&config, org));
-    // No producer has this id: the question changes nothing, and is executed after all that was decided before.
+    // No producer has this id, so the transaction is a no-op. It acts as a barrier: it executes after everything
+    // decided before.
     let question = Transaction::Expired(TxnId { org: org.clone(), producer_id: -1, number: 0 });
     !may_have_some || order(replica, question).await.is_some()
 }

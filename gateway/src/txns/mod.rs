@@ -1,12 +1,13 @@
-//! Kafka's transactions. The organisation's ledger decides them; this module asks it, and carries its decisions to the partitions.
+//! Kafka's transactions. The organisation's ledger decides their outcome. This module submits the steps to it, and
+//! carries its decisions to the partitions.
 //!
 //! ```text
 //! Produce:  the organisation's ledger has the partition in an open transaction -> Send with that transaction's number
 //! EndTxn:   Prepare on the organisation's ledger -> a Marker on each partition -> Complete, which stores the offsets
 //! ```
 //!
-//! Each step can be repeated by any node, so a node can be killed at any point: the one that coordinates groups [finishes](upkeep) what is
-//! prepared, and aborts what has timed out.
+//! Any node can repeat any step, so a node can be killed at any point. The group coordinator [finishes](upkeep)
+//! prepared transactions, and aborts those that have timed out.
 
 pub mod markers;
 pub mod upkeep;
@@ -32,10 +33,10 @@ use waybill_types::txn::Ending;
 
 /// How long a request waits for markers. After that they are written in the background.
 const MARKERS_TIMEOUT: Duration = Duration::from_secs(2);
-/// Markers of one transaction that are under way at a time.
+/// Markers of one transaction that are written concurrently.
 const MARKERS_AT_ONCE: usize = 1024;
 
-/// The transaction coordinator, as each node of an organisation has it.
+/// The transaction coordinator. Every node of an organisation has one.
 pub struct TxnCoordinator {
     ledgers: Ledgers,
     groups: Arc<Coordinator>,
@@ -76,7 +77,7 @@ impl TxnCoordinator {
         self.step(id, TxnStep::Add(add)).await.map(drop)
     }
 
-    /// The number of the open transaction that has these partitions. With `adds` they join it if need be.
+    /// The number of the open transaction that has these partitions. With `adds`, missing partitions are added to it.
     pub async fn admit(
         self: &Arc<Self>,
         id: &Authorised<TransactionalId>,
@@ -112,12 +113,12 @@ impl TxnCoordinator {
         Ok(producer)
     }
 
-    /// A transactional id as it is now.
+    /// The current state of a transactional id.
     pub async fn describe(&self, id: &Authorised<TransactionalId>) -> Result<Txn, Refusal> {
         self.read(id, |txn| txn.cloned()).await?.ok_or(Refusal::UnknownTxnId)
     }
 
-    /// Sees all that any node has written before.
+    /// A linearisable read: sees everything that any node wrote before.
     async fn read<T>(&self, id: &str, read: impl FnOnce(Option<&Txn>) -> T) -> Result<T, Refusal> {
         self.ledgers.organisation_loaded().await?;
         Ok(self.ledgers.organisation().txns(|txns| read(txns.get(id))))
@@ -152,7 +153,11 @@ impl TxnCoordinator {
             Answer::Txn(producer) => Ok(producer),
             Answer::TxnRefused(error) => Err(error.into()),
             answer => {
-                tracing::error!(id, ?answer, "the organisation's ledger does not understand a step of a transaction");
+                tracing::error!(
+                    id,
+                    ?answer,
+                    "unexpected response from the organisation's ledger to a transaction step"
+                );
                 Err(Refusal::CoordinatorUnavailable)
             }
         }
@@ -165,7 +170,7 @@ impl TxnCoordinator {
         }
     }
 
-    /// Finishes a prepared transaction in a task of its own, unless one does so already.
+    /// Finishes a prepared transaction in a background task, unless one is already running.
     fn start_finishing(self: &Arc<Self>, id: &str, txn: Txn) -> watch::Receiver<()> {
         let key = (txn.marker.producer_id, txn.marker.number);
         let start = || {

@@ -1,4 +1,4 @@
-//! Ends the transactions that no client ends: our own at their time-out, and partners' when their partition's contract allows it.
+//! Ends abandoned transactions: our own at their time-out, and partners' when the partition's contract allows it.
 
 use super::{TxnCoordinator, markers};
 use crate::groups::coordinator::CoordinatorState;
@@ -73,7 +73,7 @@ impl TxnCoordinator {
             .collect()
     }
 
-    /// What fails is found again in the next turn.
+    /// Failures are retried in the next round.
     async fn expire(&self, steps: Vec<(String, TxnStep)>) {
         stream::iter(steps)
             .for_each_concurrent(AT_ONCE, |(id, step)| async move { _ = self.write(&id, step).await })

@@ -1,10 +1,10 @@
-//! From a byte stream to requests: cutting length-prefixed frames, reading request headers.
+//! Splits a byte stream into length-prefixed frames, and reads request headers.
 //!
-//! The shell reads from its socket straight into [`Cutter::room`]; each complete frame comes out as a slice of that
-//! same memory, so that a record batch is never copied between socket and store. Because frames share the buffer
-//! they were read into, whoever keeps a few bytes of a request for long (a client id, a member's metadata) copies them.
+//! The shell reads from its socket straight into [`Cutter::room`]. Each complete frame is a slice of that same memory,
+//! so a record batch is never copied between socket and store. Frames share the buffer that they were read into, so
+//! code that keeps part of a request for long (a client id, a member's metadata) must copy it.
 //!
-//! Nothing here trusts a length: memory follows the bytes that have arrived, not those that were announced.
+//! No length is trusted: memory grows with the bytes that have arrived, not with those announced.
 
 mod budget;
 mod header;
@@ -27,26 +27,26 @@ pub const UNAUTHENTICATED_FRAME_BYTES_LIMIT: usize = 64 * 1024;
 /// The size of a fresh buffer, so that small frames arrive many at a time.
 const READ_BYTES: usize = 64 * 1024;
 
-/// A buffer is used up to its last page before a fresh one is taken: requests under way keep theirs alive.
+/// A buffer is used up to its last page before a new one is allocated, since in-flight requests keep theirs alive.
 const SPARE_BYTES_MIN: usize = 4 * 1024;
 
-/// Room is made for a whole announced frame up to this size; beyond it, room doubles with what has arrived.
+/// A frame up to this size is allocated in full when announced. Beyond it, the buffer doubles as bytes arrive.
 const EAGER_BYTES: usize = 2 * 1024 * 1024;
 
 const MARGIN_BYTES: usize = 64 * 1024;
 const PREFIX_BYTES: usize = 4;
 
-/// API key, version, correlation id: what no request can lack.
+/// API key, version and correlation id, which every request has.
 const HEADER_BYTES_MIN: usize = 8;
 
-/// Why a stream cannot be cut any further. The client sent it; the connection cannot go on.
+/// Why a client's stream cannot be framed. The connection must be closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum FrameError {
     /// The length prefix is negative.
     #[error("frame of {0} bytes")]
     Negative(i32),
     /// The frame would be larger than this connection may send.
-    #[error("frame of {claimed} bytes, at most {limit} are taken{}", hint(*claimed))]
+    #[error("frame of {claimed} bytes, the limit is {limit}{}", hint(*claimed))]
     Oversized {
         /// The announced length.
         claimed: usize,
@@ -70,9 +70,9 @@ impl FrameError {
 pub(crate) struct Large {
     /// Its size, as announced.
     pub(crate) bytes: usize,
-    /// What is here of it, with its length prefix.
+    /// Bytes received, including the length prefix.
     pub(crate) arrived: usize,
-    /// What is not.
+    /// Bytes still to come.
     pub(crate) missing: usize,
 }
 
@@ -90,7 +90,7 @@ impl Cutter {
         Self { buffer: BytesMut::new(), frame_bytes_limit, frame_bytes_min: HEADER_BYTES_MIN }
     }
 
-    /// Raises or lowers the limit, for frames not yet cut: a client has authenticated.
+    /// Changes the limit for later frames, for example once a client has authenticated.
     pub fn limit(&mut self, frame_bytes_limit: usize) {
         self.frame_bytes_limit = frame_bytes_limit;
     }
@@ -105,7 +105,8 @@ impl Cutter {
     /// Called after [`Cutter::cut`] has returned `None`.
     pub fn room(&mut self) -> &mut BytesMut {
         let missing = self.announced().map_or(0, |frame| (PREFIX_BYTES + frame).saturating_sub(self.buffer.len()));
-        // An announced frame may never come: thousands of idle connections must not hold what they merely claimed.
+        // An announced frame may never arrive, and thousands of idle connections must not hold memory that they merely
+        // claimed.
         let trusted = missing.min(self.buffer.len().max(EAGER_BYTES));
         let spare = self.buffer.capacity() - self.buffer.len();
         if spare < trusted.max(SPARE_BYTES_MIN) {
@@ -129,19 +130,19 @@ impl Cutter {
         }
         let mut frame = self.buffer.split_to(PREFIX_BYTES + frame_bytes).freeze();
         if frame_bytes > READ_BYTES && self.buffer.is_empty() {
-            // Else a client that falls silent would keep the memory of its largest request.
+            // Otherwise an idle client would keep the memory of its largest request.
             self.buffer = BytesMut::new();
         }
         Ok(Some(frame.split_off(PREFIX_BYTES)))
     }
 
-    /// What is being received, if it is large. To be asked after [`Cutter::cut`] has returned `None`.
+    /// The frame being received, if it is large. Call after [`Cutter::cut`] has returned `None`.
     pub(crate) fn large(&self) -> Option<Large> {
         let (bytes, arrived) = (self.announced().filter(|&frame| frame > READ_BYTES)?, self.buffer.len());
         Some(Large { bytes, arrived, missing: (PREFIX_BYTES + bytes).saturating_sub(arrived) })
     }
 
-    /// Whether the stream stands between two frames: ending here, a client has lost nothing.
+    /// Whether the stream is between frames, so that closing it here loses nothing.
     pub fn is_at_boundary(&self) -> bool {
         self.buffer.is_empty()
     }
@@ -155,7 +156,7 @@ impl Cutter {
     }
 }
 
-/// What a stranger's first four bytes betray when they are taken for a length.
+/// Recognises other protocols whose first four bytes were read as a length.
 fn hint(claimed: usize) -> &'static str {
     match u32::try_from(claimed).unwrap_or_default().to_be_bytes() {
         [0x16, 0x03, ..] => " (this looks like a TLS handshake on a plaintext port)",

@@ -9,7 +9,7 @@ const COMPILED_BYTES_MAX: usize = 256 << 10;
 /// Compiles a pattern that, as in Kafka, must match a whole name.
 pub fn compile(pattern: &str) -> Result<Regex, Failure> {
     let build = |pattern: &str| RegexBuilder::new(pattern).size_limit(COMPILED_BYTES_MAX).build();
-    // Alone first: `a)|(b` would be valid between the brackets.
+    // Compile it alone first, since `a)|(b` would be valid inside the brackets.
     let compiled = build(pattern).and_then(|_| build(&format!("^(?:{pattern})$")));
     compiled
         .map_err(|error| Failure::new(Refusal::InvalidPattern, format!("the regular expression is not valid: {error}")))

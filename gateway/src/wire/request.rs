@@ -1,7 +1,7 @@
 //! From a frame's body to a typed request, safely.
 //!
-//! [`Request::decode`] is the only place where `kafka-protocol` sees bytes of a client, and they have passed
-//! `shape::check` by then. The structs are that crate's; the records in them are slices of the frame.
+//! [`Request::decode`] is the only place where `kafka-protocol` sees a client's bytes, and they have passed
+//! `shape::check` by then. The structs are that crate's, and the records in them are slices of the frame.
 
 mod old_produce;
 mod shape;
@@ -33,7 +33,7 @@ pub enum DecodeError {
         /// The version asked for.
         version: i16,
     },
-    /// A length in the body cannot be true. The connection cannot go on.
+    /// A length in the body is impossible. The connection must be closed.
     #[error("{api:?} version {version}: {reason}")]
     Malformed {
         /// Which API.
@@ -43,14 +43,14 @@ pub enum DecodeError {
         /// What was wrong where.
         reason: ShapeError,
     },
-    /// The lengths are right and the content is not: a null where there can be none, text that is not UTF-8.
+    /// The lengths are valid but the content is not: an unexpected null, or text that is not UTF-8.
     #[error("{api:?} version {version}: {reason}")]
     Invalid {
         /// Which API.
         api: Api,
         /// The version of the body.
         version: i16,
-        /// The decoder's words.
+        /// The decoder's message.
         reason: String,
     },
 }
@@ -179,7 +179,8 @@ pub fn consumer_assignment(assignment: &Bytes) -> Option<messages::ConsumerProto
     embedded(shapes::CONSUMER_ASSIGNMENT, assignment)
 }
 
-/// A message behind its version. Later versions only add to the end, and some clients name one without writing all of it.
+/// Decodes a version-prefixed message. Later versions only append fields, and some clients declare a version without
+/// writing all its fields.
 fn embedded<T: Decodable>(fields: &[shape::Field], bytes: &Bytes) -> Option<T> {
     let named = i16::from_be_bytes(*bytes.first_chunk()?);
     let body = bytes.slice(size_of::<i16>()..);

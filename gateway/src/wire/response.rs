@@ -1,4 +1,4 @@
-//! From an answer to bytes: length, response header, body; records stay slices of where they are.
+//! Encodes responses: length, header and body. Records stay slices of their buffers.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::protocol::Encodable;
@@ -8,15 +8,15 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 
 use crate::wire::versions::{self, Api};
 
-/// An encoded response, in pieces that follow each other.
+/// An encoded response, in consecutive pieces.
 #[derive(Debug)]
 pub struct Response {
     parts: Vec<Bytes>,
-    /// How long the client is not heard after this.
+    /// How long the connection is muted after this response.
     pub throttle_time: Duration,
 }
 
-/// An answer that this version cannot express: a defect of ours, never the client's.
+/// A response that this version cannot express. It is always our bug, never the client's.
 #[derive(Debug, thiserror::Error)]
 #[error("{api:?} version {version} cannot be encoded: {reason}")]
 pub struct EncodeError {
@@ -26,7 +26,7 @@ pub struct EncodeError {
 }
 
 impl Response {
-    /// Encodes an answer of `kafka-protocol`.
+    /// Encodes a `kafka-protocol` response.
     pub fn encode<T: Encodable>(api: Api, version: i16, correlation_id: i32, body: &T) -> Result<Self, EncodeError> {
         let failed = |error: &dyn ToString| EncodeError { api, version, reason: error.to_string() };
         let size = body.compute_size(version).map_err(|error| failed(&error))?;
@@ -46,7 +46,7 @@ impl Response {
         out
     }
 
-    /// Closes a response: the first piece was begun with [`Response::start`], the others follow it.
+    /// Completes a response from the piece begun with [`Response::start`] and those that follow it.
     pub fn finish(mut first: BytesMut, rest: Vec<Bytes>) -> Self {
         let length = first.len() - 4 + rest.iter().map(Bytes::len).sum::<usize>();
         first[..4].copy_from_slice(&(length as u32).to_be_bytes());
@@ -63,7 +63,7 @@ impl Response {
 
     /// Writes responses one after the other, without copying their pieces together.
     pub async fn write_all(responses: Vec<Response>, out: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
-        /// Linux takes 1,024 slices at most; more only cost.
+        /// Linux accepts at most 1,024 slices per write, and more than this gains nothing.
         const SLICES_MAX: usize = 64;
         let parts: Vec<Bytes> = responses.into_iter().flat_map(|response| response.parts).collect();
         let (mut index, mut skip) = (0, 0);

@@ -1,14 +1,15 @@
 //! The Kafka APIs this gateway speaks, and in which versions.
 //!
-//! The table is written by hand: `ApiKey::valid_versions()` of `kafka-protocol` claims versions that its decoders
-//! refuse. What stands here is advertised in ApiVersions, and what is advertised is served and tested; a client falls
-//! back from, or does without, what is missing.
+//! The table is written by hand, because `kafka-protocol`'s `ApiKey::valid_versions()` claims versions that its
+//! decoders refuse. Everything in it is advertised in ApiVersions, served and tested. Clients fall back from, or do
+//! without, whatever is missing.
 //!
 //! Some rows need a reason:
 //! - Produce starts at 0, because librdkafka 2.0 otherwise believes that the broker knows no gzip, snappy or lz4 and
 //!   silently sends uncompressed. Versions 0 to 2 are decoded and refused partition by partition.
-//! - Fetch ends at 16 and AddPartitionsToTxn at 3: what later versions add is for Kafka's brokers among themselves.
-//! - Client telemetry (KIP-714) is not listed, as in a Kafka without a plugin for it: every librdkafka client would log a line.
+//! - Fetch ends at 16 and AddPartitionsToTxn at 3: later versions only add features for traffic between Kafka brokers.
+//! - Client telemetry (KIP-714) is not listed, as in a Kafka without a plugin for it: every librdkafka client would log
+//!   a line.
 //! - JoinGroup starts at 0, because librdkafka takes a higher minimum for a broker without consumer groups.
 //! - ApiVersions answers with a version 0 header whatever the version (KIP-511), so that a client can always read it.
 
@@ -100,11 +101,11 @@ apis! {
     AlterConfigs = 33, 0..=2, 2;
     /// Move partitions to another directory.
     AlterReplicaLogDirs = 34, 1..=2, 2;
-    /// How much each partition keeps, and the room on the disk.
+    /// The size of each partition, and the free disk space.
     DescribeLogDirs = 35, 1..=4, 2;
     /// Log in.
     SaslAuthenticate = 36, 0..=2, 2;
-    /// Give topics further partitions.
+    /// Add partitions to topics.
     CreatePartitions = 37, 0..=3, 2;
     /// Delegation tokens, which are switched off.
     DescribeDelegationToken = 41, 1..=3, 2;
@@ -114,19 +115,19 @@ apis! {
     ElectLeaders = 43, 0..=2, 2;
     /// Change settings of topics.
     IncrementalAlterConfigs = 44, 0..=1, 1;
-    /// Have partitions ordered by other nodes.
+    /// Move partitions to other nodes.
     AlterPartitionReassignments = 45, 0..=0, 0;
-    /// Which partitions are on their way to other nodes.
+    /// The partitions that are being moved.
     ListPartitionReassignments = 46, 0..=0, 0;
     /// Delete some of a group's positions.
     OffsetDelete = 47, 0..=0, NEVER;
-    /// What users and clients are limited to.
+    /// The quotas of users and clients.
     DescribeClientQuotas = 48, 0..=1, 1;
-    /// Limit users and clients.
+    /// Set the quotas of users and clients.
     AlterClientQuotas = 49, 0..=1, 1;
     /// The users who can log in.
     DescribeUserScramCredentials = 50, 0..=0, 0;
-    /// Users come, change and go.
+    /// Create, change and delete users.
     AlterUserScramCredentials = 51, 0..=0, 0;
     /// The Raft group of the global ledger.
     DescribeQuorum = 55, 0..=2, 0;
@@ -178,7 +179,7 @@ pub fn is_flexible(api: Api, version: i16) -> bool {
 
 /// Whether the header of such a request ends with tagged fields (request header version 2).
 ///
-/// False for what is not served: nothing behind the client id of such a request is ever read.
+/// False for an unsupported request, of which nothing after the client id is read.
 pub fn request_header_has_tags(api_key: i16, version: i16) -> bool {
     served(api_key).is_some_and(|row| row.supports(version) && version >= row.flexible_since)
 }
@@ -191,14 +192,14 @@ pub fn response_header_version(api: Api, version: i16) -> i16 {
 }
 
 impl Api {
-    /// The key that stands in request headers.
+    /// The API key in request headers.
     pub const fn key(self) -> i16 {
         self as i16
     }
 }
 
 impl Row {
-    /// Whether a request of this version can be answered in kind.
+    /// Whether this version is served.
     pub const fn supports(&self, version: i16) -> bool {
         self.min <= version && version <= self.max
     }

@@ -1,4 +1,4 @@
-//! A client that writes and reads frames, and waits for nothing longer than a limit.
+//! A frame-level client, with a time limit on every wait.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{RequestHeader, ResponseHeader};
@@ -10,7 +10,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// No answer takes so long.
+/// No response should take this long.
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// One connection.
@@ -20,7 +20,7 @@ pub struct Client {
     client_id: &'static str,
 }
 
-/// What clients call themselves, unless a test says otherwise.
+/// The default client id.
 const CLIENT_ID: &str = "kafka-api-test";
 
 enum Stream {
@@ -65,7 +65,7 @@ impl Client {
         Ok(Client { stream: Stream::Tls(Box::new(stream)), correlation_id: 100, client_id: CLIENT_ID })
     }
 
-    /// Asks and waits for the answer, which must be of this request and be understood to its last byte.
+    /// Sends a request and waits for its response, which must decode completely.
     pub fn ask<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
         let sent = self.send(version, request);
         let (received, response) = self.receive::<R>(version);
@@ -113,7 +113,7 @@ impl Client {
         let _ = self.stream.write_all(bytes);
     }
 
-    /// The next answer, which must be understood to its last byte.
+    /// The next response, which must decode completely.
     pub fn receive<R: Request>(&mut self, version: i16) -> (i32, R::Response) {
         let mut frame = self.frame().unwrap_or_else(|| panic!("{} v{version}: connection closed", R::KEY));
         let header = ResponseHeader::decode(&mut frame, R::Response::header_version(version)).expect("a header");

@@ -1,4 +1,4 @@
-//! Of each key the last record is kept, at its offset, whoever has sent it. Each organisation keeps no more than that of what all have sent.
+//! Compaction keeps each key's last record at its offset, whoever sent it. No organisation stores more than that.
 
 use crate::client::Client;
 use crate::permissions::{ALLOW, READ, WRITE, add, creation};

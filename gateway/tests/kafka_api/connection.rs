@@ -1,4 +1,4 @@
-//! What holds for a connection whatever is asked on it: order, silence, and how it ends.
+//! Behaviour common to all requests on a connection: ordering, silence, and closing.
 
 use crate::client::Client;
 use crate::network::{acme, globex};

@@ -117,7 +117,7 @@ fn an_offset_that_does_not_exist_is_out_of_range_once_the_node_has_caught_up() {
     let mut code_at =
         |offset| fetched(&mut client, 12, &fetch_request(name, vec![fetch_partition(0, offset)])).error_code;
     assert_eq!(code_at(-1), code::OFFSET_OUT_OF_RANGE);
-    // A node that has just started may not have executed again what it acknowledged: it says so, and not "never".
+    // A node that has just started may not have re-executed what it acknowledged, so it returns a retriable error.
     eventually("the node is settled", || match code_at(2) {
         code::OFFSET_NOT_AVAILABLE => false,
         code => {

@@ -118,7 +118,7 @@ impl Member {
     }
 }
 
-/// Commits with a note.
+/// Commits with a metadata string.
 pub fn commit_noted(client: &mut Client, member: &Member, name: &str, offset: i64, note: &str) -> i16 {
     let partition =
         OffsetCommitRequestPartition::default().with_committed_offset(offset).with_committed_metadata(Some(text(note)));
@@ -366,7 +366,7 @@ fn metadata_and_assignments_are_opaque_and_groups_need_not_be_consumers() {
     assert_eq!((&shown.member_metadata, &shown.member_assignment), (&opaque, &backwards));
 }
 
-/// What the threads of the next test are to do, and what they have.
+/// Instructions for the next test's threads, and their state.
 #[derive(Default)]
 struct Stage {
     /// Members with a higher number leave.
@@ -376,7 +376,7 @@ struct Stage {
 }
 
 impl Stage {
-    /// Waits until so many members, and nobody else, are in one generation after `before`; which it is.
+    /// Waits until exactly this many members are in one generation after `before`, and returns that generation.
     fn settle(&self, members: usize, before: i32) -> i32 {
         self.members.store(members as u8, Ordering::SeqCst);
         let generation = |index: usize| self.generations[index].load(Ordering::SeqCst);
@@ -387,7 +387,7 @@ impl Stage {
         generation(0)
     }
 
-    /// A member as clients have them: joins, shares out if it leads, syncs, heartbeats, and joins again when told to.
+    /// Behaves like a real client: joins, assigns if it leads, syncs, sends heartbeats, and rejoins when told to.
     fn play(&self, name: &str, index: usize) {
         let mut client = Client::connect(acme());
         let request = join_request(name, 9).with_session_timeout_ms(6_000);
@@ -423,7 +423,7 @@ impl Stage {
                     other => panic!("heartbeat: {other}"),
                 }
             }
-            // Every other one says goodbye; the rest are just gone.
+            // Every other member leaves properly. The rest just disappear.
             if index % 2 == 1 {
                 member.leave(&mut client);
             }
@@ -432,7 +432,7 @@ impl Stage {
     }
 }
 
-/// Sends everybody home, also when the test fails.
+/// Stops all members, even if the test fails.
 struct Curtain<'a>(&'a Stage);
 
 impl Drop for Curtain<'_> {

@@ -1,5 +1,4 @@
-//! Clients that are gone without a word give their connections back: who sends nothing, and who reads nothing. A consumer group that
-//! nobody uses gives its place back.
+//! Clients that stop sending or stop reading lose their connections, and unused consumer groups expire.
 
 use crate::client::Client;
 use bytes::{BufMut, BytesMut};
@@ -16,7 +15,7 @@ use std::time::{Duration, Instant};
 use waybill_gateway::dev::{Dev, Options};
 use waybill_gateway::telemetry;
 
-/// Long enough for who is not idle on a busy machine, short enough to wait for.
+/// Long enough for an active client on a busy machine, and short enough to wait for.
 const IDLE_MAX: Duration = Duration::from_secs(5);
 /// The same for a consumer group.
 const GROUPS_KEPT_FOR: Duration = Duration::from_secs(5);

@@ -1,4 +1,5 @@
-//! Each organisation has names of its own. What the rules are is tested in `access::names`; here clients meet them.
+//! Each organisation has its own topic names. `access::names` tests the rules, and this module tests them through
+//! clients.
 
 use crate::client::Client;
 use crate::network::{acme, globex};

@@ -1,4 +1,4 @@
-//! Clients above their organisation's byte rates are told to be quiet, and are not heard before.
+//! Clients above their quota get a throttle time, and their connection is not read until it has passed.
 
 use crate::client::Client;
 use crate::network::acme;

@@ -263,7 +263,7 @@ pub fn wait_until_known(client: &mut Client, name: &str) {
     });
 }
 
-/// Waits for what no event tells a client of.
+/// Polls for a condition that a client cannot be notified of.
 pub fn eventually(what: &str, mut found: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(60);
     while !found() {

@@ -1,4 +1,4 @@
-//! What is the same after every node has been restarted: names, sequences of producers, generations, positions, transactions.
+//! What survives a restart of every node: names, producer sequences, generations, offsets and transactions.
 
 use crate::client::Client;
 use crate::consumer_groups::{Consumer, join_topic, settle};
@@ -12,10 +12,10 @@ use tokio::runtime::Runtime;
 use waybill_gateway::dev::{Dev, Options};
 use waybill_gateway::telemetry;
 
-/// How the nodes come to their end.
+/// How the nodes stop.
 #[derive(Clone, Copy, Debug)]
 enum End {
-    /// They write down what they know.
+    /// A clean shutdown.
     Told,
     /// Their tasks stop where they are.
     Killed,

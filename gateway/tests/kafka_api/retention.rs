@@ -1,5 +1,5 @@
-//! What a topic does not keep is deleted for everybody, and each organisation removes its copies. A network of its own shows that nothing
-//! else is in its stores.
+//! Retention deletes batches for everyone, and each organisation removes its copies. The test has its own network, so
+//! that nothing else is in the stores.
 
 use crate::client::Client;
 use crate::compaction;
@@ -45,7 +45,7 @@ fn what_a_topic_does_not_keep_goes_everywhere() {
     std::fs::remove_dir_all(&dir).expect("its files are ours");
 }
 
-/// What is of use in a store, by a copy of its segments: its node has the store open.
+/// The live bytes in a store, measured on a copy of its segments because its node has the store open.
 fn used_bytes(store: &Path) -> u64 {
     let copy = tempfile::tempdir().expect("a directory");
     for file in std::fs::read_dir(store).expect("the store's files").flatten() {
@@ -100,7 +100,7 @@ fn a_partition_keeps_nothing_longer_than_its_topic_says(clients: &mut Clients, b
     wait_for_first_offset(clients, name, end + 1);
 }
 
-/// Of a batch that comes again, or is refused, no ledger will ever say that its payload can go.
+/// No ledger will ever delete the payload of a duplicate or refused batch, so it must be removed at once.
 fn only_what_is_ordered_is_kept(clients: &mut Clients) {
     let name = "retention-unordered";
     fill(clients, &batch(&["x"]), name);

@@ -59,7 +59,7 @@ pub fn copies_a_topic_and_opens_it_to_no_partner(tools: &Tools, _: &Network<'_>)
     // It tries again every second.
     eventually("MirrorMaker may not copy what partners may do", LIMIT, || {
         mirror.expect_running();
-        mirror.log().contains("does not change what partners may do").then_some(())
+        mirror.log().contains("may not change what partners may do").then_some(())
     });
     let listed = tools.run("kafka-acls", &globex, "--list --topic mirror.orders");
     assert!(listed.contains("User:ann"), "{listed}");

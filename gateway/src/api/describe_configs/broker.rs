@@ -15,12 +15,12 @@ use waybill_ledger::organisation::{
 };
 use waybill_types::{NodeId, OrgId};
 
-/// The settings that clients may change, so that scripts which tune Kafka's brokers go through. They change nothing, since every write
-/// is synced and there is no Kerberos.
+/// Settings that clients may change, so that scripts which tune Kafka brokers still run. They have no effect, since
+/// every write is synced and there is no Kerberos.
 pub const WITHOUT_EFFECT: [&str; 3] = ["log.flush.interval.messages", "log.flush.interval.ms", KERBEROS_RELOGIN];
 const KERBEROS_RELOGIN: &str = "sasl.kerberos.min.time.before.relogin";
 
-/// What a client means by a broker's id. An empty one stands for all brokers.
+/// Resolves a broker id. An empty one means all brokers.
 pub fn resource(ledgers: &Ledgers, id: &str) -> Result<Configured, Failure> {
     let own = ledgers.node.0.to_string();
     if let Some((_, org)) = brokers::partner(ledgers, id) {
@@ -94,13 +94,13 @@ fn of_node(ledgers: &Ledgers, settings: &Settings, (id, org): (NodeId, OrgId)) -
     };
     vec![
         set("advertised.listeners", Kind::String, &advertised, "Where clients are told to connect to."),
-        set(
-            "listener.security.protocol.map",
-            Kind::String,
-            &protocols,
-            "What the connections of each listener are wrapped in.",
+        set("listener.security.protocol.map", Kind::String, &protocols, "The security protocol of each listener."),
+        fixed(
+            "sasl.enabled.mechanisms",
+            Kind::List,
+            &mechanisms,
+            "The SASL mechanisms offered on listeners with authentication.",
         ),
-        fixed("sasl.enabled.mechanisms", Kind::List, &mechanisms, "How users prove who they are, where they log in."),
         set(
             "auto.create.topics.enable",
             Kind::Boolean,
@@ -111,7 +111,7 @@ fn of_node(ledgers: &Ledgers, settings: &Settings, (id, org): (NodeId, OrgId)) -
             "allow.everyone.if.no.acl.found",
             Kind::Boolean,
             &settings.permissions.allow_without_acl,
-            "Whether users may do what no ACL is about.",
+            "Whether users may access resources that have no ACL.",
         ),
         set(
             "super.users",
@@ -135,21 +135,31 @@ fn of_node(ledgers: &Ledgers, settings: &Settings, (id, org): (NodeId, OrgId)) -
             &settings.queued_requests_bytes_max,
             "Bytes of large requests that are being received; beyond it clients wait.",
         ),
-        set("num.partitions", Kind::Int, &settings.default_partitions, "Partitions of a topic that does not say."),
+        set("num.partitions", Kind::Int, &settings.default_partitions, "The default number of partitions of a topic."),
         set(
             "group.initial.rebalance.delay.ms",
             Kind::Int,
             &groups.initial_rebalance_delay_ms,
             "How long an empty group waits for more members.",
         ),
-        set("group.max.session.timeout.ms", Kind::Int, &groups.session_timeout_ms_max, "The longest session."),
-        set("group.max.size", Kind::Int, &groups.members_max, "Members of a consumer group."),
-        set("group.min.session.timeout.ms", Kind::Int, &groups.session_timeout_ms_min, "The shortest session."),
+        set(
+            "group.max.session.timeout.ms",
+            Kind::Int,
+            &groups.session_timeout_ms_max,
+            "The longest allowed session time-out.",
+        ),
+        set("group.max.size", Kind::Int, &groups.members_max, "The most members in a consumer group."),
+        set(
+            "group.min.session.timeout.ms",
+            Kind::Int,
+            &groups.session_timeout_ms_min,
+            "The shortest allowed session time-out.",
+        ),
         fixed(
             "default.replication.factor",
             Kind::Int,
             &topics::default_replication_factor(ledgers),
-            "Replicas of a partition that does not say, and the least it gets.",
+            "The default and minimum number of replicas of a partition.",
         ),
         fixed("delete.topic.enable", Kind::Boolean, &true, "Owners may delete their topics."),
         fixed(
@@ -158,18 +168,23 @@ fn of_node(ledgers: &Ledgers, settings: &Settings, (id, org): (NodeId, OrgId)) -
             &settings.connections_max,
             "Each connection can have one fetch session.",
         ),
-        fixed("offset.metadata.max.bytes", Kind::Int, &OFFSET_METADATA_BYTES_MAX, "A note beside a committed offset."),
+        fixed(
+            "offset.metadata.max.bytes",
+            Kind::Int,
+            &OFFSET_METADATA_BYTES_MAX,
+            "The largest metadata string of a committed offset.",
+        ),
         set(
             "offsets.retention.minutes",
             Kind::Int,
             &(groups.offsets_retention_ms / 60_000),
-            "How long a consumer group that nobody uses is kept, with its offsets.",
+            "How long an unused consumer group is kept, with its offsets.",
         ),
         set(
             "log.retention.check.interval.ms",
             Kind::Long,
             &settings.retention_check_interval.as_millis(),
-            "How often it is looked for what topics are not to keep.",
+            "How often retention is enforced.",
         ),
         set(
             "log.cleaner.backoff.ms",
@@ -183,12 +198,42 @@ fn of_node(ledgers: &Ledgers, settings: &Settings, (id, org): (NodeId, OrgId)) -
             &PRODUCER_EXPIRATION_MS,
             "A producer silent for so long is forgotten.",
         ),
-        set("group.consumer.session.timeout.ms", Kind::Int, &session.default, "For groups without their own."),
-        set("group.consumer.min.session.timeout.ms", Kind::Int, &session.min, "The least for a group."),
-        set("group.consumer.max.session.timeout.ms", Kind::Int, &session.max, "The most for a group."),
-        set("group.consumer.heartbeat.interval.ms", Kind::Int, &heartbeat.default, "For groups without their own."),
-        set("group.consumer.min.heartbeat.interval.ms", Kind::Int, &heartbeat.min, "The least for a group."),
-        set("group.consumer.max.heartbeat.interval.ms", Kind::Int, &heartbeat.max, "The most for a group."),
+        set(
+            "group.consumer.session.timeout.ms",
+            Kind::Int,
+            &session.default,
+            "The default for groups that do not override it.",
+        ),
+        set(
+            "group.consumer.min.session.timeout.ms",
+            Kind::Int,
+            &session.min,
+            "The smallest value that a group may set.",
+        ),
+        set(
+            "group.consumer.max.session.timeout.ms",
+            Kind::Int,
+            &session.max,
+            "The largest value that a group may set.",
+        ),
+        set(
+            "group.consumer.heartbeat.interval.ms",
+            Kind::Int,
+            &heartbeat.default,
+            "The default for groups that do not override it.",
+        ),
+        set(
+            "group.consumer.min.heartbeat.interval.ms",
+            Kind::Int,
+            &heartbeat.min,
+            "The smallest value that a group may set.",
+        ),
+        set(
+            "group.consumer.max.heartbeat.interval.ms",
+            Kind::Int,
+            &heartbeat.max,
+            "The largest value that a group may set.",
+        ),
         set("transaction.max.timeout.ms", Kind::Int, &settings.txn_timeout_ms_max, "The longest transaction."),
         fixed(
             "transactional.id.expiration.ms",

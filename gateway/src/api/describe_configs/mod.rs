@@ -1,8 +1,9 @@
-//! DescribeConfigs, versions 1 to 4 (KIP-226, KIP-569): every setting of a topic, a group or this broker, with where its value
-//! comes from.
+//! DescribeConfigs, versions 1 to 4 (KIP-226, KIP-569): every setting of a topic, a group or this broker, with the
+//! source of its value.
 //!
 //! A topic's settings are those that it was given; those of the broker are those the node was started with. Where a
-//! setting is best effort, or without effect here, its description says so, and so does the synonym `waybill.effect=none` once it is given.
+//! setting is best effort, or without effect here, its description says so, and so does the synonym
+//! `waybill.effect=none` once it is given.
 
 mod broker;
 mod group;
@@ -28,21 +29,21 @@ pub(super) const TOPIC: i8 = 2;
 pub(super) const BROKER: i8 = 4;
 pub(super) const GROUP: i8 = 32;
 
-/// Where a value comes from, by Kafka's numbers.
+/// The source of a value, with Kafka's numeric codes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(i8)]
 pub(super) enum Source {
-    /// It was given to the topic.
+    /// Set on the topic.
     Topic = 1,
-    /// A client gave it to this node.
+    /// Set by a client for this node.
     ThisBroker = 2,
-    /// A client gave it to all nodes.
+    /// Set by a client for all nodes.
     AllBrokers = 3,
-    /// The node was started with it.
+    /// Set in the node's configuration.
     Broker = 4,
-    /// Nobody has said anything.
+    /// The built-in default.
     Default = 5,
-    /// It was given to the group.
+    /// Set on the group.
     Group = 8,
 }
 
@@ -55,7 +56,7 @@ pub(super) struct Setting {
     pub(super) read_only: bool,
     kind: Kind,
     documentation: &'static str,
-    /// Where the value was looked for, the first that counts first.
+    /// The candidate values, in order of precedence.
     synonyms: Vec<Synonym>,
 }
 
@@ -71,7 +72,7 @@ impl Setting {
         self.synonyms.push(Synonym { name: "waybill.effect", value: "none".into(), source: Source::Default });
     }
 
-    /// Clients can change it, and may have.
+    /// Marks the setting as changeable, and applies its override from `given` if there is one.
     fn override_by(&mut self, given: &[(String, String)], source: Source) {
         self.read_only = false;
         if let Some((_, value)) = given.iter().find(|(name, _)| name == self.name) {
@@ -88,7 +89,7 @@ struct Synonym {
     source: Source,
 }
 
-/// Why a resource is not described, with words for people.
+/// Why a resource is not described, with a readable message.
 type Refused = (Refusal, String);
 
 /// Describes each resource.
@@ -103,7 +104,7 @@ pub fn handle(
             TOPIC => topic::describe(session, name),
             BROKER => broker::describe(session, (ledgers, node), name),
             GROUP => group::describe(session, (ledgers, node), GroupId(resource.resource_name.clone())),
-            other => Err((Refusal::InvalidRequest, format!("there are no settings of resources of type {other}"))),
+            other => Err((Refusal::InvalidRequest, format!("resources of type {other} have no settings"))),
         };
         let result = DescribeConfigsResult::default()
             .with_resource_type(resource.resource_type)

@@ -14,7 +14,7 @@ pub(super) fn describe(session: &Session, name: &str) -> Result<Vec<Setting>, Re
     Ok(shown(&topic.topic.policy.settings).collect())
 }
 
-/// Every setting of a topic that was given some.
+/// Every topic setting, with the `given` overrides applied.
 pub(in crate::api) fn shown(given: &[(String, String)]) -> impl Iterator<Item = Setting> {
     TOPIC_SETTINGS.iter().map(move |setting| {
         let own = given.iter().find(|(name, _)| name == setting.name).map(|(_, value)| value.clone());
@@ -27,8 +27,8 @@ pub(in crate::api) fn shown(given: &[(String, String)]) -> impl Iterator<Item = 
             name: setting.name,
             source: if own.is_some() { Source::Topic } else { Source::Default },
             value: own.unwrap_or(default),
-            // As in Kafka, also where it is best effort: MirrorMaker takes along only what is not read-only. What Kafka does
-            // not know it must not take along.
+            // MirrorMaker copies only settings that are not read-only. So Kafka's settings are writable, even
+            // best-effort ones, and ours are read-only, because Kafka would reject them.
             read_only: setting.name.starts_with("waybill."),
             kind: setting.kind,
             documentation: setting.documentation,

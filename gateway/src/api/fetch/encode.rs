@@ -1,4 +1,5 @@
-//! A Fetch response by hand: `kafka-protocol` would copy every record, here they stay slices of where they are.
+//! A hand-written Fetch response encoder. `kafka-protocol` would copy every record, whereas this keeps them as slices
+//! of their buffers.
 
 use crate::api::Context;
 use crate::batch::Stamped;
@@ -14,23 +15,23 @@ use uuid::Uuid;
 /// The first version that names topics by id (KIP-516).
 const BY_ID_SINCE: i16 = 13;
 
-/// One topic's part of the answer.
+/// One topic's part of the response.
 #[derive(Debug)]
 pub struct FetchedTopic {
     /// As the client has named it.
     pub name: TopicName,
-    /// The id that it has given instead.
+    /// The id that the client sent instead of a name.
     pub id: Uuid,
     /// In the order of the request.
     pub partitions: Vec<FetchedPartition>,
 }
 
-/// One partition's part of the answer.
+/// One partition's part of the response.
 #[derive(Debug)]
 pub struct FetchedPartition {
     /// Which partition.
     pub index: i32,
-    /// Why there are no batches, if that is an error.
+    /// The partition's error, if any.
     pub refusal: Option<Refusal>,
     /// Where the partition begins and ends.
     pub ends: Ends,
@@ -60,19 +61,19 @@ impl FetchedPartition {
     }
 }
 
-/// An answer that is refused as a whole.
+/// A response with a top-level error.
 pub(super) fn refused(context: &Context, refusal: Refusal) -> Response {
     encode(context, refusal.code_for(Api::Fetch, context.version), 0, Vec::new(), Duration::ZERO)
 }
 
-/// The answer with every partition's part, after which the client is to be quiet for a while.
+/// Encodes the response, with the time for which the client is throttled.
 pub fn response(context: &Context, session_id: i32, topics: Vec<FetchedTopic>, throttle_time: Duration) -> Response {
     let mut response = encode(context, 0, session_id, topics, throttle_time);
     response.throttle_time = throttle_time;
     response
 }
 
-/// Collects the pieces: what is written here, and records that are only referred to.
+/// Collects the response as pieces: encoded fields, and references to record data.
 struct Writer {
     flexible: bool,
     buffer: BytesMut,
@@ -140,7 +141,7 @@ impl Writer {
         self.length(count);
     }
 
-    /// A length: as Kafka's compact ones, one more in a varint, or as an `i32`.
+    /// Writes a length, as a compact varint (length + 1) or as an `i32`.
     fn length(&mut self, length: usize) {
         if self.flexible { self.varint(length as u64 + 1) } else { self.buffer.put_i32(length as i32) }
     }

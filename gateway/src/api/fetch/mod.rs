@@ -1,10 +1,10 @@
-//! Fetch, versions 4 to 16: waits for `min_bytes` up to `max_wait_ms`, then answers with what is there.
+//! Fetch, versions 4 to 16: waits up to `max_wait_ms` for `min_bytes`, then returns what is available.
 //!
-//! - The first batch of the answer is whole, whatever the limits (KIP-74); an offset inside a batch returns the batch.
-//! - Batches without records do not count towards `min_bytes`. kafka-go goes back to offset 1 after an answer that has nothing else, unless
-//!   it comes after `max_wait_ms`.
-//! - A node that is behind never says that an offset is out of range; see [`Refusal::GatewayBehind`].
-//! - Permission is checked for every batch at every fetch: a revocation takes effect at once.
+//! - The first batch is returned whole, whatever the limits (KIP-74). An offset inside a batch returns that batch.
+//! - Batches without records do not count towards `min_bytes`. After a response with only such batches kafka-go goes
+//!   back to offset 1, unless the response took `max_wait_ms`.
+//! - A node that is behind never reports an offset as out of range; see [`Refusal::GatewayBehind`].
+//! - Permission is checked for every batch at every fetch, so a revocation takes effect at once.
 
 pub mod encode;
 mod plan;
@@ -40,13 +40,13 @@ use waybill_ledger::organisation::{AclOperation, QuotaKey};
 const ZSTD_SINCE: i16 = 10;
 /// The longest a fetch waits for new batches.
 const WAIT_MAX: Duration = Duration::from_secs(300);
-/// How long a fetch may wait for a payload from another organisation beyond the client's own limit, so that a client
-/// that waits for nothing gets something.
+/// How long a fetch may wait for another organisation's payload even if the client's limit is shorter, so that a client
+/// with `max_wait_ms = 0` still makes progress.
 const PULL_WAIT_MIN: Duration = Duration::from_millis(500);
-/// Partitions of one fetch that are read at a time: those whose senders do not answer hold up only so many others.
+/// Partitions of one fetch that are read concurrently, so that an unresponsive sender does not hold up all the others.
 const READ_AT_ONCE: usize = 16;
 
-/// Waits and answers.
+/// Waits for data, then builds the response.
 pub async fn handle(
     session: &Session,
     topics: &Topics,
@@ -66,7 +66,7 @@ pub async fn handle(
     let wait = Duration::from_millis(request.max_wait_ms.max(0) as u64).min(WAIT_MAX);
     // Clients round their own deadline down to milliseconds.
     let deadline = started + wait + wait.min(Duration::from_millis(1));
-    // Nobody waits for more than the answer may carry, as in Kafka.
+    // As in Kafka, never wait for more bytes than the response can carry.
     let min_bytes = usize::try_from(request.min_bytes).unwrap_or(0).min(plan::bytes_max(&request));
     let named: Vec<_> = request
         .topics
@@ -78,7 +78,7 @@ pub async fn handle(
     let events_opened =
         if new_events.is_some() { open_events(topics, &request).await } else { Err(Refusal::GatewayBehind) };
     loop {
-        // Subscribed before the look, so that nothing that comes between look and wait is missed.
+        // Subscribe before checking, so that no change between the check and the wait is missed.
         let mut system = topics.ledgers.consensus.system_changed();
         let mut progress = subscriptions(session, exchange, &request);
         let plan = Plan::make(session, exchange, &request, events_opened);
@@ -104,7 +104,7 @@ pub async fn handle(
         tokio::select! {
             Some(()) = changes.next(), if !changes.is_empty() => {}
             Some(()) = OptionFuture::from(new_events.as_mut().map(events::Changes::next)) => {}
-            // A topic that is deleted meanwhile is to be told of at once.
+            // Report a topic's deletion at once.
             Ok(()) = system.changed() => {}
             () = tokio::time::sleep_until(deadline) => {}
             () = stopped(&mut stop) => {}
@@ -144,7 +144,7 @@ fn count_read(session: &Session, named: &[Authorised<NamedTopic>], answer: &Answ
 
 struct Answer {
     topics: Vec<FetchedTopic>,
-    /// Of the batches that have records.
+    /// The size of the batches that have records.
     bytes: usize,
     refused: bool,
 }
@@ -158,7 +158,7 @@ fn subscriptions(session: &Session, exchange: &Exchange, request: &FetchRequest)
     partitions.map(|partition| partition.replica.progress()).collect()
 }
 
-/// A replica that has stopped has nothing new, now or ever.
+/// Waits for progress. Never resolves if the replica has stopped.
 async fn next_change(progress: &mut watch::Receiver<Progress>) {
     if progress.changed().await.is_err() {
         std::future::pending().await
@@ -178,7 +178,7 @@ async fn read(exchange: &Exchange, version: i16, plan: Plan, deadline: Instant) 
             let Some(partition) = fetched.next().await else { break };
             answer.bytes +=
                 partition.batches.iter().filter(|batch| batch.has_records()).map(Stamped::size_bytes).sum::<usize>();
-            answer.refused |= partition.refusal.is_some_and(|refusal| !plan::may_pass(refusal));
+            answer.refused |= partition.refusal.is_some_and(|refusal| !plan::is_transient(refusal));
             topic.partitions.push(partition);
         }
         answer.topics.push(topic);
@@ -209,15 +209,15 @@ async fn read_partition(
     exchange.ledgers.consensus.load().note_use(partition.replica.ledger, None);
     match deliver::read(exchange, &partition, wanted, deadline).await {
         Ok(batches) => fetched.batches = batches,
-        // Nothing is wrong with the request: the consumer asks again, and meanwhile gets other partitions' data.
+        // Not an error for the client: it retries, and meanwhile gets other partitions' data.
         Err(Refusal::PayloadUnreachable) => {}
         Err(refusal) => fetched.refusal = Some(refusal),
     }
     fetched
 }
 
-/// Whether the topic says that its batches are zstd's, of which clients of old versions know nothing (KIP-110). As in
-/// Kafka the setting counts, and no batch is looked at: some clients know zstd and fetch with version 4 (rskafka).
+/// Whether the topic is configured for zstd, which old clients cannot read (KIP-110). As in Kafka, only the setting
+/// counts and batches are not inspected: some clients support zstd but fetch with version 4 (rskafka).
 fn is_zstd(partition: &Partition) -> bool {
     partition.topic.policy.settings.iter().any(|(name, value)| name == "compression.type" && value == "zstd")
 }

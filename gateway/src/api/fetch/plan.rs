@@ -1,5 +1,5 @@
-//! What a fetch's answer is to hold, as far as this node's ledgers say: they know every batch's size. Payloads are read
-//! only for a plan that is worth it, and no partition then waits for another's.
+//! Plans a Fetch response from this node's ledgers, which know every batch's size. Payloads are read only once the plan
+//! is worth sending, and partitions are then read independently.
 
 use super::encode::Ends;
 use crate::access::Session;
@@ -24,12 +24,12 @@ const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// How many entries are looked up at a time.
 const ENTRIES_AT_ONCE: usize = 64;
 
-/// The plan of one answer.
+/// The contents of one response.
 pub(super) struct Plan {
     pub(super) topics: Vec<PlannedTopic>,
-    /// All batches of the answer together.
+    /// The total size of the planned batches.
     pub(super) bytes: usize,
-    /// Whether a partition is refused for good: that is to be told at once.
+    /// Whether a partition has a permanent error, which is returned without waiting.
     pub(super) refused: bool,
 }
 
@@ -48,19 +48,19 @@ pub(super) struct PlannedPartition {
 #[derive(Default)]
 pub(super) struct Found {
     pub(super) ends: Ends,
-    /// The batches that fit, all of them whole. None of a topic that is only awaited.
+    /// The whole batches that fit. `None` for an awaited topic.
     pub(super) batches: Option<(Partition, Wanted)>,
-    /// Of the event log, which is in memory: the batch itself.
+    /// For the event log, which is in memory, the batch itself.
     pub(super) events: Option<Stamped>,
 }
 
-/// The most that the answer may carry, but for a first batch that is larger.
+/// The response's size limit. Only its first batch may exceed it.
 pub(super) fn bytes_max(request: &FetchRequest) -> usize {
     limit(request.max_bytes).min(RESPONSE_BYTES_MAX)
 }
 
 impl Plan {
-    /// Goes through the partitions in the client's order until the answer is full.
+    /// Goes through the partitions in the client's order until the response is full.
     pub(super) fn make(
         session: &Session,
         exchange: &Exchange,
@@ -92,7 +92,7 @@ impl Plan {
                 match &found {
                     Ok(Found { events: Some(batch), .. }) => plan.bytes += batch.size_bytes(),
                     Ok(found) => plan.bytes += found.batches.as_ref().map_or(0, |(_, wanted)| wanted.bytes_max),
-                    Err(refusal) => plan.refused |= !may_pass(*refusal),
+                    Err(refusal) => plan.refused |= !is_transient(*refusal),
                 }
                 PlannedPartition { index: wanted.partition, found }
             });
@@ -108,20 +108,21 @@ impl Plan {
     }
 }
 
-/// Whether waiting may help. The client is told when its time is up, not before: it would ask again at once.
-pub(super) fn may_pass(refusal: Refusal) -> bool {
+/// Whether waiting may help. Such an error is returned only when the wait is over, or the client would retry in a tight
+/// loop.
+pub(super) fn is_transient(refusal: Refusal) -> bool {
     matches!(
         refusal,
         Refusal::GatewayBehind | Refusal::PartnerHeld | Refusal::PayloadDamaged | Refusal::StoreUnavailable
     )
 }
 
-/// A client's limit; a negative one is none at all.
+/// A client's byte limit. A negative one counts as zero.
 fn limit(bytes: i32) -> usize {
     usize::try_from(bytes).unwrap_or(0)
 }
 
-/// What is there of a topic that is only awaited.
+/// The result for an awaited topic, which is empty.
 fn nothing_yet(topic: &NamedTopic, wanted: &FetchPartition) -> Result<Found, Refusal> {
     match wanted.fetch_offset {
         _ if !topic.has(wanted.partition) => Err(Refusal::UnknownTopicOrPartition),
@@ -157,7 +158,7 @@ fn find(
     if !exchange.ledgers.trades {
         return Err(Refusal::TopicDenied);
     }
-    // The owner allows it, and the partition will a moment later.
+    // The owner's rule allows it, but the partition has not applied that yet.
     if !may_read(&config, &exchange.ledgers.org) {
         return Err(Refusal::GatewayBehind);
     }

@@ -1,7 +1,8 @@
-//! Fetch sessions (KIP-227): after a first full fetch, requests and answers name only the partitions that have changed.
+//! Fetch sessions (KIP-227): after a first full fetch, requests and responses name only the partitions that have
+//! changed.
 //!
-//! A session belongs to its connection. So there is no cache to size, and no client can evict another's. One that reconnects is told that
-//! its session is unknown, and begins a new one, as after an eviction in Kafka.
+//! A session belongs to its connection, so there is no cache to size and no client can evict another's. A client that
+//! reconnects is told that its session is unknown and starts a new one, as after an eviction in Kafka.
 
 use super::encode::{Ends, FetchedTopic};
 use crate::error::Refusal;
@@ -38,12 +39,12 @@ struct Followed {
     wanted: FetchPartition,
     /// What the client was last told.
     told: Option<Ends>,
-    /// Partitions are read in this order. One that gives batches goes to the back, so that none starves.
+    /// Partitions are read in this order. One that returned batches moves to the back, so that none starves.
     turn: u64,
 }
 
 impl FetchSession {
-    /// Begins, continues or ends the session, and makes a full request of an incremental one.
+    /// Starts, continues or ends the session, and expands an incremental request into a full one.
     pub(super) fn expand(&self, request: &mut FetchRequest, version: i16) -> Result<(), Refusal> {
         let mut session = self.0.lock();
         let mut state = match request.session_epoch {
@@ -69,7 +70,7 @@ impl FetchSession {
         Ok(())
     }
 
-    /// Leaves out of an answer what the client knows. Returns the session's id, or 0 if there is none.
+    /// Drops from a response what the client already knows. Returns the session id, or 0 if there is none.
     pub(super) fn reduce(&self, topics: &mut Vec<FetchedTopic>) -> i32 {
         let mut session = self.0.lock();
         let Some(state) = session.as_mut() else { return 0 };
@@ -101,7 +102,7 @@ impl State {
     fn update(&mut self, request: &FetchRequest) {
         self.next_epoch = self.next_epoch.checked_add(1).unwrap_or(1);
         for topic in &request.topics {
-            // Nothing is kept that points into the request's frame.
+            // Copy the name, so that the session does not keep the request's frame alive.
             let name = TopicName(topic.topic.to_string().into());
             for wanted in &topic.partitions {
                 self.next_turn += 1;
@@ -117,7 +118,7 @@ impl State {
         }
     }
 
-    /// As in Kafka, a topic comes more than once where others' partitions lie between its own.
+    /// As in Kafka, a topic appears more than once if its partitions are not adjacent in the order.
     fn topics(&self) -> Vec<FetchTopic> {
         let mut partitions = Vec::from_iter(&self.partitions);
         partitions.sort_unstable_by_key(|(_, followed)| followed.turn);

@@ -34,7 +34,7 @@ pub struct Case {
     pub expected: Expected,
 }
 
-/// What is `None` is not compared.
+/// Fields that are `None` are not compared.
 #[derive(Debug)]
 pub struct Expected {
     pub verdict: String,

@@ -17,10 +17,10 @@ pub(in crate::cli) enum RemoteCommand {
     Install {
         /// A .wasm file, or a contract's directory, which is built first.
         path: PathBuf,
-        /// Its name, by default that of the file. A module under the same name takes over the contract's state.
+        /// The contract's name; by default the file's. A module with the same name takes over the contract's state.
         #[arg(long)]
         name: Option<String>,
-        /// Bind this topic to it, in place of the contract that it has. Can be repeated.
+        /// Bind this topic to the contract, replacing its current one. May be repeated.
         #[arg(long = "topic", value_name = "TOPIC")]
         topics: Vec<String>,
         #[command(flatten)]
@@ -31,13 +31,13 @@ pub(in crate::cli) enum RemoteCommand {
         /// The topic.
         #[arg(long)]
         topic: String,
-        /// As JSON instead of a table.
+        /// Print JSON instead of a table.
         #[arg(long)]
         json: bool,
         #[command(flatten)]
         node: NodeArguments,
     },
-    /// Let consumers have held batches.
+    /// Release held batches to consumers.
     Release(Decision),
     /// Reject held batches: no consumer ever gets them.
     Reject(Decision),
@@ -51,10 +51,10 @@ pub(in crate::cli) struct Decision {
     /// The partition.
     #[arg(long)]
     partition: i32,
-    /// An offset, or a range like 5-9: every held batch that has one of them.
+    /// An offset, or a range like 5-9. Applies to every held batch that contains one of them.
     #[arg(long, value_parser = offsets)]
     offsets: (i64, i64),
-    /// Why. It stays on the ledger, where partners read it.
+    /// The reason. It stays on the ledger, where partners can read it.
     #[arg(long)]
     reason: Option<String>,
     /// Decide as this Kafka user, for contracts that ask who decides. The password is read from standard input.
@@ -92,7 +92,7 @@ fn decide(decision: Decision, release: bool) -> Result<(), Reason> {
 
 fn password() -> Result<String, Reason> {
     let input = std::io::stdin();
-    // A terminal would show it.
+    // Refuse a terminal, which would echo the password.
     let line = if std::io::IsTerminal::is_terminal(&input) { None } else { input.lines().next() };
     let line = line.ok_or("--user needs the password on standard input: pipe it in, or add `< FILE`")?;
     Ok(line.map_err(|error| format!("the password cannot be read: {error}"))?.trim_start_matches('\u{feff}').to_owned())

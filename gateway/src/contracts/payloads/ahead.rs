@@ -22,7 +22,7 @@ use waybill_types::{Offset, Rules};
 const ENTRIES_AT_ONCE: usize = 256;
 /// Lets the connector pull new batches in groups first.
 const PAUSE: Duration = Duration::from_millis(200);
-/// How long a payload is waited for, and how often missed ones are looked for.
+/// How long to wait for a payload, and how often to retry missed ones.
 const TIMEOUT: Duration = Duration::from_secs(5);
 const MISSED_MAX: usize = 1024;
 /// Batches that may have been received, but not checked, when a node stopped.
@@ -60,7 +60,7 @@ struct Follower {
     connector: Arc<Connector>,
     checker: Arc<Checker>,
     replica: ReplicaHandle,
-    /// Batches that could not be had. They are tried again once the ledger shows that we have received them.
+    /// Batches that were unavailable. They are retried once the ledger shows that we have received them.
     missed: Vec<Offset>,
 }
 
@@ -131,7 +131,7 @@ impl Follower {
         for (entry, payload) in wanted.iter().zip(self.connector.payloads(&grants, Instant::now() + TIMEOUT).await) {
             let is_done = match payload.map(|payload| (payload.commitment(), canonical(&payload))) {
                 Ok((payload, Ok(batch))) => self.checker.passes(entry, payload, &batch).await.is_ok(),
-                // No consumer gets what is not a batch.
+                // Consumers never get a malformed batch, so it needs no check.
                 Ok((_, Err(_))) => true,
                 Err(_) => false,
             };

@@ -22,7 +22,7 @@ use waybill_types::{Commitment, LedgerId, Offset, OrgId, Outcome, Transaction};
 const VERDICTS_MAX: usize = 28_000;
 /// Modules that stay compiled for the batches of replaced contracts.
 const MODULES_MAX: usize = 16;
-/// Refusals on their way to ledgers. Any beyond that are ledgered when their batch is read again.
+/// Refusals being submitted to ledgers. Any beyond this limit are submitted when their batch is read again.
 const REFUSING_MAX: usize = 4096;
 /// The head start of the node that looks after a partition, so that its siblings do not ledger the same refusal.
 const HEAD_START: Duration = Duration::from_secs(3);

@@ -93,7 +93,7 @@ impl Input {
 
     /// The payload's commitment is unique and on the ledger, so equal inputs look different and the sender need not store the salt.
     fn commit(self, payload: Commitment) -> Commitment {
-        // The same key hashes the names of groups for the ledger. Those are UTF-8, and this is not.
+        // Group names are hashed with the same key. They are UTF-8, and this prefix is not, so the two cannot collide.
         let tag = hmac::sign(&self.key, &[&b"\xffinput"[..], &payload.0.0].concat());
         self.committer.finish(&Salt(tag.as_ref().try_into().expect("SHA-256 has 32 bytes")))
     }

@@ -5,12 +5,12 @@ use waybill_consensus::replica::ReplicaHandle;
 use waybill_types::claims::Answer;
 use waybill_types::{OrgId, Outcome, Transaction};
 
-/// Puts an answer of `org` on the ledger, or says in a sentence why not.
+/// Puts `org`'s answer on the ledger. The error is a message for the operator.
 pub async fn answer(replica: &ReplicaHandle, org: &OrgId, answer: Answer) -> Result<(), String> {
     let Answer { reader, first, last, text } = &answer;
     if text.trim().is_empty() || text.len() > Answer::TEXT_BYTES_MAX {
         return Err(format!(
-            "an answer of 1 to {} bytes is needed: it stays on the ledger, so name nobody",
+            "an answer of 1 to {} bytes is needed: it stays on the ledger, so do not include personal data",
             Answer::TEXT_BYTES_MAX
         ));
     }

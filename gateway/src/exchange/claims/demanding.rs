@@ -22,8 +22,8 @@ use waybill_types::{Offset, Outcome, Rejection, Transaction};
 const ENTRIES_AT_ONCE: usize = 1024;
 /// Younger batches are left to the prefetch.
 pub(super) const AGE_MIN_MS: u64 = 1000;
-/// How long a pull is waited for. It is longer than the longest pause between a pull's attempts, so a sender that has just come back is
-/// tried before a claim is made.
+/// How long to wait for a pull. It exceeds the longest pause between a pull's attempts, so a sender that has just
+/// recovered is tried before a claim is made.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Watch {
@@ -69,7 +69,7 @@ impl Watch {
         let (owed, mut next) = self.owed(offsets.clone(), now_ms)?;
         let mut missing = Vec::new();
         for (entry, error) in self.pull(&owed).await {
-            // What fails for good through our own fault is not waited for.
+            // Do not wait for a batch that fails permanently through our own fault.
             if is_senders_fault(&error) || error.is_retriable() {
                 next = next.min(entry.base_offset.max(offsets.start));
             }
@@ -84,7 +84,8 @@ impl Watch {
         Ok((missing, next))
     }
 
-    /// The first batches that are due to us and neither received nor claimed, and the offset up to which was looked.
+    /// The first batches that are owed to us and neither received nor claimed, and the offset at which the search
+    /// ended.
     fn owed(&self, offsets: Range<Offset>, now_ms: u64) -> Result<(Vec<Grant>, Offset), ReadError> {
         let (reader, org, system) = (&self.replica.reader, self.node.org(), self.node.global().system());
         let mut entries = reader.entries(offsets.start, ENTRIES_AT_ONCE)?;
@@ -125,7 +126,7 @@ impl Watch {
         }))
     }
 
-    /// The batches that cannot be had, each with the reason.
+    /// The batches that are unavailable, each with the reason.
     async fn pull(&self, owed: &[Grant]) -> Vec<(Arc<Entry>, DeliverError)> {
         if owed.is_empty() {
             return Vec::new();
@@ -135,7 +136,8 @@ impl Watch {
         owed.iter().zip(payloads).filter_map(|(grant, payload)| Some((grant.entry().clone(), payload.err()?))).collect()
     }
 
-    /// Whether any was recorded. One that is early by the ledger's clock is made again later.
+    /// Submits claims, and returns whether any was recorded. One that is too early by the ledger's clock is repeated
+    /// later.
     pub(super) async fn claim(&self, claims: Vec<NotServed>) -> Result<bool, WatchError> {
         let outcomes = join_all(claims.iter().map(|claim| order(&self.replica, Transaction::NotServed(*claim)))).await;
         let mut recorded = false;
@@ -171,8 +173,8 @@ pub(super) fn overdue(demands: &[NotServed], missing: &[(Offset, Offset)], now_m
     claims
 }
 
-/// The first range of `wanted` that no demand covers. Everything behind a missing batch is demanded with it, so that a backlog takes one
-/// deadline and not one for each part.
+/// The first range of `wanted` that no demand covers. Everything after a missing batch is demanded with it, so that a
+/// backlog takes one deadline in total.
 pub(super) fn next_demand(
     demands: &[NotServed],
     wanted: Range<Offset>,

@@ -15,13 +15,14 @@ use waybill_types::claims::{Dispute, NotServed};
 use waybill_types::transaction::Receive;
 use waybill_types::{Height, Leaf, Offset, OrgId, Outcome, Transaction};
 
-/// Blocks that are read between two notes.
+/// Blocks that are read between two progress notes.
 const BLOCKS_AT_ONCE: Height = 64;
 const ENTRIES_PER_LOOKUP: Offset = 64;
-/// How long payloads that another of our nodes holds are waited for.
+/// How long to wait for payloads that another of our nodes holds.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Watch {
+    /// Checks the receipts and claims in the next unchecked blocks, and saves the progress.
     pub(super) async fn check_receipts(&self) -> Result<Next, WatchError> {
         let (ledger, reader) = (self.replica.ledger, &self.replica.reader);
         let (checked, executed) =
@@ -34,6 +35,7 @@ impl Watch {
             for Leaf { origin, transaction, .. } in leaves.into_iter().filter(|leaf| leaf.outcome == Outcome::Recorded)
             {
                 let Some((header, _)) = origin else { continue };
+                // Find the organisation whose node signed the transaction. Only partners' transactions are checked.
                 let member = config
                     .origins
                     .iter()
@@ -78,10 +80,10 @@ impl Watch {
         Ok(())
     }
 
-    /// None if it cannot be known any more.
+    /// Whether a receipt is true. `None` if that can no longer be determined.
     async fn is_true(&self, receiver: &OrgId, receive: &Receive, entries: &[Arc<Entry>]) -> Option<bool> {
         let (reader, org) = (&self.replica.reader, self.node.org());
-        // Asked after the entries were read: they may have been cut off meanwhile.
+        // Checked after reading the entries, since they may have been deleted meanwhile.
         if receive.first < reader.log_start_offset() || reader.erasures().touch(receive.first, receive.last) {
             return None;
         }

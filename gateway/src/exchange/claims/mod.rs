@@ -1,5 +1,5 @@
-//! Deliveries that go wrong. As a reader a node demands missing batches and claims that they were not served; as a sender it disputes
-//! false receipts. Both run beside the connector, which can tell a partner's fault from our own.
+//! Failed deliveries. As a reader, a node demands missing batches and claims that they were not served. As a sender, it
+//! disputes false receipts. Both run beside the connector, which can tell a partner's fault from our own.
 
 pub mod answer;
 mod asked;
@@ -20,7 +20,7 @@ use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::partition::ReadError;
 use waybill_types::{Outcome, Rules, Transaction};
 
-/// A partition is looked at no more often than this, and not at all while it is idle and nothing is missing.
+/// The minimum interval between checks of a partition. An idle one with nothing missing is not checked at all.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// The pause after a failure.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
@@ -86,7 +86,7 @@ impl Watch {
     }
 }
 
-/// A sender that pretends a rewrite is at fault, too: a real one reaches our ledger within moments.
+/// A sender that claims a rewrite is at fault too, since a real one reaches our ledger within moments.
 fn is_senders_fault(error: &DeliverError) -> bool {
     matches!(error, DeliverError::Pull(_) | DeliverError::Late { .. })
 }

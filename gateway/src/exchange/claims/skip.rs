@@ -1,5 +1,5 @@
-//! Which missing batches our consumers pass: those of an organisation that has left, and, if our organisation has chosen so for the
-//! topic, those that it has claimed as not served.
+//! Decides which missing batches our consumers skip: those of an organisation that has left and, if our organisation
+//! chose so for the topic, those that it has claimed as not served.
 
 use crate::broker::Ledgers;
 use crate::error::Refusal;
@@ -32,7 +32,7 @@ pub async fn choose(ledgers: &Ledgers, topic: TopicId, skip: bool) -> Result<(),
     }
 }
 
-/// Whether consumers pass a batch that has just failed with this error.
+/// Whether consumers skip a batch that has just failed with this error.
 pub fn passes(ledgers: &Ledgers, reader: &Reader, entry: &Entry, error: &DeliverError) -> bool {
     let (org, offset, system) = (&ledgers.org, entry.last_offset(), ledgers.system());
     let is_unserved =

@@ -1,7 +1,9 @@
-//! Where the connector is a process of its own, its node has the partition's batches ordered: a connector speaks for itself.
+//! Publishing through a separate connector process. The connector's node submits the batches, because only the node
+//! that holds a payload may announce it.
 //!
-//! Requests go one after the other, each with all that has gathered meanwhile, and do not wait for what becomes of those before.
-//! A producer is told when our own ledger has its batch. Of what is not on it, duplicates and refusals, the connector tells.
+//! Requests are sent in sequence, each with everything queued meanwhile, and do not wait for the outcomes of earlier
+//! ones. A producer is acknowledged once our own ledger has its batch. Duplicates and refusals, which add no batch
+//! there, are reported by the connector.
 
 use crate::error::Refusal;
 use parking_lot::Mutex;
@@ -20,57 +22,58 @@ const REQUEST_MAX: usize = 1024;
 /// Requests of one partition whose outcomes are still to come.
 const REQUESTS_AT_ONCE: usize = 8;
 const ENTRIES_PER_LOOKUP: usize = 256;
-/// How long our own ledger may take to have a batch of which the connector does not tell any more.
+/// How long to wait for a batch to appear on our own ledger when the connector reported no outcome.
 const GRACE: Duration = Duration::from_secs(2);
 
 /// A transaction that waits for its turn.
 #[derive(Debug)]
 pub(super) struct Waiting {
     pub send: Send,
-    pub executed: Tell,
+    pub executed: Waiter,
 }
 
-/// Where somebody waits for what becomes of a batch.
-type Tell = oneshot::Sender<Result<Executed, Refusal>>;
+/// Sends a batch's outcome to its waiter.
+type Waiter = oneshot::Sender<Result<Executed, Refusal>>;
 
-/// Who waits for which batch.
+/// The waiters, by their batch's commitment.
 #[derive(Clone, Default)]
-struct Told(Arc<Mutex<HashMap<Commitment, Tell>>>);
+struct Waiters(Arc<Mutex<HashMap<Commitment, Waiter>>>);
 
-impl Told {
-    /// Whoever knows it first tells it.
+impl Waiters {
+    /// Resolves a waiter. Our ledger and the connector both report outcomes, and the first wins.
     fn tell(&self, commitment: &Commitment, executed: Result<Executed, Refusal>) {
         let waiting = self.0.lock().remove(commitment);
-        // Whoever waited may have given up.
+        // The waiter may have given up.
         let _ = waiting.map(|waiting| waiting.send(executed));
     }
 }
 
-/// Has what the queue brings ordered, until it closes.
+/// Submits the queued batches until the queue closes.
 pub(super) async fn drive(
     connector: Arc<SeparateConnector>,
     replica: ReplicaHandle,
     mut queue: mpsc::Receiver<Waiting>,
 ) {
-    let (told, turns) = (Told::default(), Arc::new(Semaphore::new(REQUESTS_AT_ONCE)));
-    let following = tokio::spawn(follow(replica.clone(), connector.node(), told.clone()));
+    let (waiters, turns) = (Waiters::default(), Arc::new(Semaphore::new(REQUESTS_AT_ONCE)));
+    let following = tokio::spawn(follow(replica.clone(), connector.node(), waiters.clone()));
     let mut waiting = Vec::new();
     while let Ok(turn) = turns.clone().acquire_owned().await
         && queue.recv_many(&mut waiting, REQUEST_MAX).await > 0
     {
         let (sends, executed): (Vec<_>, Vec<_>) = waiting.drain(..).map(|waits| (waits.send, waits.executed)).unzip();
         let commitments: Vec<Commitment> = sends.iter().map(|send| send.commitment).collect();
-        told.0.lock().extend(commitments.iter().copied().zip(executed));
+        waiters.0.lock().extend(commitments.iter().copied().zip(executed));
         let ordering = connector.order(replica.ledger, sends).await;
         let ordering = commitments.into_iter().zip(ordering).collect();
-        tokio::spawn(answer(ordering, told.clone(), replica.progress(), turn));
+        tokio::spawn(answer(ordering, waiters.clone(), replica.progress(), turn));
     }
-    // What is still under way is told by the connector.
+    // The connector reports the outcomes that are still pending.
     following.abort();
 }
 
-/// Tells of batches as soon as our own ledger has them. Others can copy a commitment; in the connector's name speaks it alone.
-async fn follow(replica: ReplicaHandle, connector: NodeId, told: Told) {
+/// Resolves waiters as soon as our own ledger has their batches. Anyone can copy a commitment, so only batches in our
+/// connector's name count.
+async fn follow(replica: ReplicaHandle, connector: NodeId, waiters: Waiters) {
     let (mut progress, mut next) = (replica.progress(), replica.reader.log_end_offset());
     loop {
         while let Ok(entries) = replica.reader.entries(next, ENTRIES_PER_LOOKUP)
@@ -79,7 +82,7 @@ async fn follow(replica: ReplicaHandle, connector: NodeId, told: Told) {
             next = last.last_offset() + 1;
             for entry in entries.iter().filter(|entry| entry.send.connector == connector) {
                 let outcome = Outcome::Appended { base_offset: entry.base_offset };
-                told.tell(&entry.send.commitment, Ok(Executed { outcome, time_ms: entry.time_ms }));
+                waiters.tell(&entry.send.commitment, Ok(Executed { outcome, time_ms: entry.time_ms }));
             }
         }
         if progress.changed().await.is_err() {
@@ -88,10 +91,10 @@ async fn follow(replica: ReplicaHandle, connector: NodeId, told: Told) {
     }
 }
 
-/// Tells what the connector says of batches.
+/// Resolves waiters with the outcomes that the connector reports.
 async fn answer(
     ordering: Vec<(Commitment, Ordering)>,
-    told: Told,
+    waiters: Waiters,
     mut progress: watch::Receiver<Progress>,
     _turn: OwnedSemaphorePermit,
 ) {
@@ -99,14 +102,14 @@ async fn answer(
     for (commitment, ordering) in ordering {
         let outcome = ordering.outcome().await;
         if outcome == Err(OrderError::FateUnknown) {
-            // Most that was submitted is on our own ledger in a moment.
+            // Most submitted batches reach our own ledger within moments.
             sleep_until(*until.get_or_insert_with(|| Instant::now() + GRACE)).await;
         }
         if let Ok((Outcome::Appended { base_offset }, _)) = outcome {
-            // Whoever reads here next is to find it. If our replica stops, the batch is on the ledger all the same.
+            // Wait so that the next read on this node sees it. If our replica stops, the batch is still on the ledger.
             let _ = progress.wait_for(|progress| progress.high_watermark > base_offset || progress.halted).await;
         }
-        told.tell(&commitment, executed(outcome));
+        waiters.tell(&commitment, executed(outcome));
     }
 }
 

@@ -1,4 +1,4 @@
-//! Shares partitions out among members: Kafka's two assignors.
+//! Kafka's two server-side assignors, which distribute partitions among members.
 
 use super::{Partitions, Topic};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -7,15 +7,16 @@ use waybill_types::{LedgerId, codec_tags};
 /// A client's `group.remote.assignor`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Assignor {
-    /// About as many partitions for each member, and as few moves as that allows.
+    /// Balances the number of partitions per member, with as few moves as possible.
     #[default]
     Uniform,
-    /// A run of each topic's partitions for each member, so that topics with as many partitions can be joined.
+    /// Gives each member a range of each topic's partitions, so that topics with equal partition counts can be joined.
     Range,
 }
 codec_tags!(Assignor { 1 => Uniform, 2 => Range });
 
-/// The members' targets so far, and for each subscription its topics and the places of its members among these.
+/// The assignor's input: the members' current targets and, for each subscription, its topics and the indexes of its
+/// members.
 pub(super) struct Demand<'a> {
     pub targets: Vec<&'a Partitions>,
     pub subscriptions: Vec<(&'a [Topic], Vec<usize>)>,
@@ -28,12 +29,12 @@ struct Pool<'a> {
 }
 
 impl Assignor {
-    /// The one that clients call so.
+    /// The assignor with this name.
     pub fn named(name: &str) -> Option<Self> {
         [Assignor::Uniform, Assignor::Range].into_iter().find(|assignor| assignor.name() == name)
     }
 
-    /// What clients call it.
+    /// Its name in the protocol.
     pub fn name(self) -> &'static str {
         match self {
             Assignor::Uniform => "uniform",
@@ -118,8 +119,8 @@ struct Shares {
 }
 
 impl Shares {
-    /// Gives each partition to its least loaded subscriber, if it has no owner, or one with two more and more than `keeps`. False if
-    /// nothing has moved.
+    /// Gives each partition to its least loaded subscriber if it has no owner, or if its owner has at least two more
+    /// and more than `keeps`. Returns false if nothing moved.
     fn level(&mut self, pools: &[Pool], keeps: usize) -> bool {
         let mut has_moved = false;
         for pool in pools {

@@ -1,7 +1,7 @@
-//! Members of the classic protocol in a group of the consumer protocol, and the way from one kind of group to the other.
+//! Classic-protocol members in a consumer-protocol group, and conversion between the two kinds of group.
 //!
-//! Such a member takes its epoch for the generation, and is never the leader. JoinGroup is its step towards its target, SyncGroup tells it
-//! the result, and Heartbeat asks it to join again when there is another step to take.
+//! Such a member sees its epoch as the generation, and is never the leader. JoinGroup moves it one step towards its
+//! target, SyncGroup returns the result, and Heartbeat asks it to rejoin when another step is due.
 
 use super::{Catalog, Classic, ConsumerGroup, ConsumerHeartbeat, Held, Interest, JOINING, Member, Partitions, State};
 use crate::groups::group::{
@@ -17,7 +17,8 @@ use std::collections::BTreeSet;
 use waybill_types::LedgerId;
 
 impl ConsumerGroup {
-    /// Takes over a classic group's last completed generation, and goes on behind `generation`. None if its members are no consumers.
+    /// Converts a classic group's last completed generation, continuing after `generation`. `None` if its members are
+    /// not consumers.
     pub fn upgrade(
         limits: Limits,
         now_ms: u64,
@@ -54,7 +55,7 @@ impl ConsumerGroup {
             };
             state.members.insert(member.member_id, converted);
         }
-        // A cooperative member may still read what the leader has taken from it and given to nobody yet.
+        // A cooperative member may still be reading partitions that the leader has revoked and not yet reassigned.
         state.members.values_mut().for_each(|member| member.revoking.retain(|partition| held.insert(*partition)));
         state.subscriptions.refresh(now_ms, catalog);
         let mut group = ConsumerGroup::restore(limits, now_ms, state);
@@ -67,7 +68,7 @@ impl ConsumerGroup {
         self.state.members.values().all(|member| member.classic.is_some()) && self.state.is_stable()
     }
 
-    /// JoinGroup, which waits for nobody here.
+    /// JoinGroup, which here does not wait for other members.
     pub fn join(&mut self, now_ms: u64, join: Join, catalog: &dyn Catalog) -> Result<Joined, JoinRefusal> {
         let refused = |error| JoinRefusal { error, member_id: join.member_id.clone() };
         let session_timeout_ms = self.check_join(&join).map_err(refused)?;
@@ -155,7 +156,7 @@ impl ConsumerGroup {
         timeout_ms.ok_or(GroupError::InvalidSessionTimeout)
     }
 
-    /// The classic members need one, to be a classic group again.
+    /// A protocol that all classic members support. They need one to become a classic group again.
     fn common_protocol(&self, member_id: &str, protocols: &[Protocol]) -> Option<String> {
         let others = || {
             self.state
@@ -202,7 +203,7 @@ impl State {
         }
     }
 
-    /// The group as DescribeGroups shows it, for tools that know no other.
+    /// The group as DescribeGroups shows it, for tools that know only classic groups.
     pub fn describe(&self) -> Description {
         let members = self.members.iter().map(|(id, member)| {
             let topics = self.topics_of(member).iter().map(|topic| topic.name.clone().into());

@@ -1,4 +1,4 @@
-//! One member, and its way from the partitions that it has to those that it is to have.
+//! One member, and its reconciliation from its current partitions to its target.
 
 use super::{Assignor, Partitions};
 use bytes::Bytes;
@@ -32,7 +32,7 @@ pub struct Member {
     pub(super) session_timeout_ms: u32,
     pub(super) rebalance_timeout_ms: u32,
     pub(super) heard_ms: u64,
-    /// Since when it is expected to give up partitions, or to join again.
+    /// Since when we have been waiting for it to give up partitions, or to rejoin.
     pub(super) awaited_ms: Option<u64>,
 }
 codec_struct!(Member {
@@ -68,7 +68,7 @@ codec_struct!(Classic { protocol, protocols });
 pub(super) type Held = HashSet<LedgerId>;
 
 impl Member {
-    /// When it is removed, unless it is heard from.
+    /// When it expires, unless it sends a heartbeat.
     pub(super) fn expires_ms(&self) -> u64 {
         let session_ms = self.heard_ms + u64::from(self.session_timeout_ms);
         self.awaited_ms.map_or(session_ms, |since_ms| session_ms.min(since_ms + u64::from(self.rebalance_timeout_ms)))
@@ -78,7 +78,7 @@ impl Member {
         self.epoch == epoch && self.revoking.is_empty() && self.assigned == self.target
     }
 
-    /// Frees what it was told to give up, if it says that it has.
+    /// Frees its revoked partitions, if it reports that it has given them up.
     pub(super) fn release(&mut self, owned: &Partitions, held: &mut Held) {
         if self.revoking.is_disjoint(owned) {
             std::mem::take(&mut self.revoking).iter().for_each(|partition| _ = held.remove(partition));
@@ -86,7 +86,8 @@ impl Member {
         }
     }
 
-    /// One step towards its target. It first gives partitions up; only then it enters the epoch, and takes those that are free.
+    /// Takes one step towards its target. It first gives up partitions, and only then enters the epoch and takes those
+    /// that are free.
     pub(super) fn reconcile(&mut self, now_ms: u64, epoch: i32, held: &mut Held) {
         if self.revoking.is_empty() {
             self.revoking = &self.assigned - &self.target;

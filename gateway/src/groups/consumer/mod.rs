@@ -39,13 +39,13 @@ pub const AWAY: i32 = -2;
 
 /// The first byte of the saved form. Classic groups have 1 and 2.
 const SAVED_AS: u8 = 3;
-/// A group whose saved form is larger takes no more members: one that cannot be saved would serve none.
+/// A group whose saved form exceeds this accepts no more members, since a group that cannot be saved serves no one.
 const FULL_BYTES: usize = GROUP_METADATA_BYTES_MAX / 4 * 3;
 
-/// A ConsumerGroupHeartbeat request. What is none has not changed since the last one.
+/// A ConsumerGroupHeartbeat request. A field that is `None` is unchanged since the last one.
 #[derive(Clone, Debug, Default)]
 pub struct ConsumerHeartbeat {
-    /// Who sends it.
+    /// The sender's member id.
     pub member_id: String,
     /// The epoch that it is in, or [`JOINING`], [`LEAVING`] or [`AWAY`].
     pub epoch: i32,
@@ -76,11 +76,11 @@ pub struct ConsumerHeartbeat {
 pub struct HeartbeatReply {
     /// The member's epoch from now on.
     pub epoch: i32,
-    /// What it is to read; none if it knows.
+    /// Its assignment, or `None` if unchanged.
     pub assignment: Option<Partitions>,
 }
 
-/// What is saved of a group, and what tools are shown.
+/// A group's persistent state, which is also what admin tools see.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct State {
     /// Grows with each change that needs a new assignment.
@@ -100,7 +100,7 @@ impl State {
         (saved.first() == Some(&SAVED_AS)).then(|| State::from_bytes(&saved.slice(1..)).ok())?
     }
 
-    /// Kafka's name for it.
+    /// Kafka's name for the group's state.
     pub fn name(&self) -> &'static str {
         match self {
             _ if self.members.is_empty() => "Empty",
@@ -121,7 +121,7 @@ impl State {
         self.subscriptions.by_number.get(&member.subscription).map(|entry| entry.interest.clone()).unwrap_or_default()
     }
 
-    /// A member's partitions by topic, without those of topics that it subscribes to no longer.
+    /// A member's partitions by topic, leaving out topics that it no longer subscribes to.
     pub fn by_topic<'a>(
         &'a self,
         member: &Member,
@@ -191,7 +191,7 @@ pub struct ConsumerGroup {
 }
 
 impl ConsumerGroup {
-    /// The group as it was last saved, its members' time-outs beginning anew.
+    /// Restores the group from its saved state, and restarts its members' time-outs.
     pub fn restore(limits: Limits, now_ms: u64, mut state: State) -> Self {
         for member in state.members.values_mut() {
             (member.heard_ms, member.awaited_ms) = (now_ms, member.awaited_ms.and(Some(now_ms)));
@@ -200,12 +200,12 @@ impl ConsumerGroup {
         ConsumerGroup { limits, saved_bytes: state.to_bytes().len(), state, held, is_unsaved: false }
     }
 
-    /// As it is now.
+    /// The current state.
     pub fn state(&self) -> &State {
         &self.state
     }
 
-    /// The saved form, if the group has changed since that was last taken, or it is asked for `again`.
+    /// Returns the saved form if the group has changed since the last call, or if `again` is set.
     pub fn take_unsaved(&mut self, now_ms: u64, again: bool) -> Option<Bytes> {
         (std::mem::take(&mut self.is_unsaved) || again).then(|| {
             self.state.saved_ms = now_ms;
@@ -227,7 +227,7 @@ impl ConsumerGroup {
             return self.enter(now_ms, beat, None, catalog);
         }
         let member = self.state.member(&beat.member_id, beat.instance_id.as_deref())?;
-        // The answer that told it of its current epoch may have been lost.
+        // The response that announced its current epoch may have been lost.
         let has_missed_one = beat.epoch == member.previous_epoch
             && beat.owned.as_ref().is_some_and(|owned| owned.is_subset(&member.assigned));
         match beat.epoch {
@@ -242,7 +242,7 @@ impl ConsumerGroup {
         Ok(HeartbeatReply { epoch: beat.epoch, assignment: None })
     }
 
-    /// Whether offsets may be committed in this name.
+    /// Checks whether this member may commit offsets.
     pub fn may_commit(&self, identity: &Identity) -> Result<(), GroupError> {
         if identity.generation < 0 && self.state.members.is_empty() {
             return Ok(());
@@ -267,7 +267,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// A member joins, for the first time or again. A static one takes over from its former self.
+    /// A member joins or rejoins. A static member replaces its previous instance.
     fn enter(
         &mut self,
         now_ms: u64,
@@ -314,9 +314,9 @@ impl ConsumerGroup {
         beat: ConsumerHeartbeat,
         catalog: &dyn Catalog,
     ) -> Result<HeartbeatReply, GroupError> {
-        // After an error or a lost answer a client says everything again, and is told everything.
+        // After an error or a lost response a client sends all fields again, and gets a full response.
         let is_whole = beat.epoch == JOINING || beat.rebalance_timeout_ms.is_some() && beat.owned.is_some();
-        let has_other_wishes = self.take_wishes(&beat, catalog)?;
+        let has_other_wishes = self.update_subscription(&beat, catalog)?;
         if self.state.subscriptions.refresh(now_ms, catalog) || has_other_wishes {
             self.next_epoch();
         }
@@ -330,7 +330,7 @@ impl ConsumerGroup {
         member.session_timeout_ms = beat.session_timeout_ms;
         member.rebalance_timeout_ms = beat.rebalance_timeout_ms.unwrap_or(member.rebalance_timeout_ms);
         member.rack = beat.rack.or(member.rack.take());
-        // A joining member has no assignment on the way to it, so what it does not own can be taken from it at once.
+        // A joining member has no assignment in flight, so partitions that it does not own can be revoked at once.
         for _ in 0..if beat.epoch == JOINING { 2 } else { 1 } {
             beat.owned.iter().for_each(|owned| member.release(owned, &mut self.held));
             member.reconcile(now_ms, self.state.epoch, &mut self.held);
@@ -341,7 +341,7 @@ impl ConsumerGroup {
     }
 
     /// Takes a member's subscription and assignor. True if they have changed.
-    fn take_wishes(&mut self, beat: &ConsumerHeartbeat, catalog: &dyn Catalog) -> Result<bool, GroupError> {
+    fn update_subscription(&mut self, beat: &ConsumerHeartbeat, catalog: &dyn Catalog) -> Result<bool, GroupError> {
         if beat.names.is_none() && beat.pattern.is_none() && beat.assignor.is_none() {
             return Ok(false);
         }

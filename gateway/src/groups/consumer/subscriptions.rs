@@ -1,4 +1,4 @@
-//! What members subscribe to, and which topics that means. Members that subscribe to the same share one entry.
+//! Members' subscriptions, and the topics that they resolve to. Members with equal subscriptions share one entry.
 
 use crate::access::Session;
 use crate::access::names::NamedTopic;
@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use waybill_ledger::organisation::AclOperation;
 use waybill_types::{Codec, TopicId, codec_struct};
 
-/// The topics of a subscription are looked up at most this often, when members are heard from.
+/// The minimum interval between lookups of a subscription's topics. Heartbeats trigger them.
 const REFRESH_EVERY_MS: u64 = 1000;
 
 /// A topic as clients know it.
@@ -24,11 +24,11 @@ codec_struct!(Topic { name, id, partitions });
 
 /// The topics that exist, as the member that is being served sees them.
 pub trait Catalog: Send {
-    /// The topic of a name. It is the same for all members.
+    /// Resolves a name. The result is the same for all members.
     fn named(&self, name: &str) -> Option<Topic>;
     /// The topics that match a pattern, as far as the member's user may describe them.
     fn matching(&self, pattern: &str) -> Vec<Topic>;
-    /// That user.
+    /// The member's user.
     fn user(&self) -> String;
 }
 
@@ -82,7 +82,7 @@ pub(super) struct Subscriptions {
 codec_struct!(Subscriptions { by_number });
 
 impl Subscriptions {
-    /// The number of this subscription. None if it is new, and all would take more than so many bytes.
+    /// Interns a subscription. `None` if it is new and the total size would exceed `bytes_max`.
     pub fn number_of(&mut self, interest: Interest, bytes_max: usize) -> Option<u32> {
         if let Some((number, _)) = self.by_number.iter().find(|(_, entry)| entry.interest == interest) {
             return Some(*number);
@@ -93,7 +93,7 @@ impl Subscriptions {
         Some(number)
     }
 
-    /// Looks topics up again, as far as this catalog can. True if some have changed.
+    /// Resolves again the subscriptions that this catalog can. Returns true if any changed.
     pub fn refresh(&mut self, now_ms: u64, catalog: &dyn Catalog) -> bool {
         let mut has_changed = false;
         for Entry { interest, topics, refreshed_ms } in self.by_number.values_mut() {

@@ -1,12 +1,13 @@
-//! Which of an organisation's nodes coordinates its groups.
+//! Decides which of an organisation's nodes coordinates its groups.
 //!
 //! ```text
 //! the leader of the organisation's Raft group -> appoints a node that clients reach, on the organisation's ledger
 //! that node, when it finds itself appointed   -> loads the groups, and coordinates in the epoch that began with it
 //! ```
 //!
-//! Whoever finds itself appointed has all that coordinators before it have written, and what they still send is refused by the
-//! ledger. So a node that does not know yet that another one has been appointed can keep clients waiting, and can spoil nothing.
+//! A node that sees its own appointment has everything that earlier coordinators wrote, and the ledger refuses their
+//! later writes. So a coordinator that does not know yet that it was replaced can delay clients, but cannot corrupt
+//! anything.
 
 use super::ORGANISATION_TIMEOUT;
 use crate::server::stopped;
@@ -16,23 +17,23 @@ use waybill_consensus::node::{Node, Siblings};
 use waybill_ledger::organisation::{Command, Coordination};
 use waybill_types::{Codec, NodeId};
 
-/// How soon to try again where the ledger did not answer.
+/// The pause before a retry when the ledger does not respond.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Who coordinates, as far as this node knows.
+/// Which node is the coordinator, as far as this node knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CoordinatorState {
-    /// Nobody that we know of.
+    /// No coordinator is known.
     Unknown,
-    /// Another node.
+    /// Another node is the coordinator.
     Elsewhere(NodeId),
-    /// We do, as soon as what was stored before is here.
+    /// This node will be, once the stored groups are loaded.
     Loading,
-    /// We do, in this epoch.
+    /// This node is, in this epoch.
     Active(u64),
 }
 
-/// Follows who coordinates until the node stops. `reached` says whether clients reach this node.
+/// Tracks the coordinator until the node stops. `reached` says whether clients can reach this node.
 pub(super) async fn follow(
     node: Node,
     (me, reached): (NodeId, bool),
@@ -44,10 +45,10 @@ pub(super) async fn follow(
     let mut former = None;
     while !*stop.borrow() {
         let there = siblings.borrow_and_update().clone();
-        // Who is alone may have been replaced, and does not know.
+        // A node that is cut off from the majority may have been replaced without knowing.
         let in_contact = 2 * there.there.len() > node.organisation_size();
         if former.is_none() && node.organisation_barrier(RETRY_PAUSE).await.is_ok() {
-            // What a former run of ours was appointed to is over: some of what it wrote may still be on its way.
+            // An appointment from before our restart is void, since some of that run's writes may still be in flight.
             former = Some(node.organisation().coordinator().map_or(0, |appointed| appointed.epoch));
         }
         let appointed = node.organisation().coordinator().filter(|_| in_contact);
@@ -55,12 +56,12 @@ pub(super) async fn follow(
             (Some(appointed), _) if appointed.node != me => CoordinatorState::Elsewhere(appointed.node),
             (Some(appointed), Some(former)) if appointed.epoch > former => CoordinatorState::Active(appointed.epoch),
             (Some(_), _) => CoordinatorState::Loading,
-            // Alone in its organisation, a node will be appointed.
+            // The only node of an organisation is sure to be appointed.
             (None, _) if node.organisation_size() == 1 => CoordinatorState::Loading,
             (None, _) => CoordinatorState::Unknown,
         };
         if state.send_if_modified(|state| std::mem::replace(state, next) != next) {
-            tracing::debug!(?next, "who coordinates the organisation's groups");
+            tracing::debug!(?next, "the group coordinator changed");
         }
         let leads = status.current().leads() && in_contact && former.is_some();
         let wanted = if next == CoordinatorState::Loading && former.is_some() && appointed.is_some() {
@@ -85,7 +86,7 @@ pub(super) async fn follow(
     }
 }
 
-/// Whoever coordinates goes on as long as clients reach it: each change makes all groups load anew.
+/// Keeps the current coordinator for as long as clients can reach it, because each change reloads all groups.
 fn choose(
     node: &Node,
     (me, reached): (NodeId, bool),
@@ -102,7 +103,7 @@ fn choose(
 async fn appoint(node: &Node, wanted: NodeId) {
     let command = Command::Appoint(wanted).to_bytes();
     let written = node.write_organisation(command, ORGANISATION_TIMEOUT).await;
-    // Applied by the leader, it is not here yet: looked at too soon, it would be done again.
+    // Wait until the appointment is applied here too, or we would repeat it.
     if written.is_err() || node.organisation_barrier(ORGANISATION_TIMEOUT).await.is_err() {
         tracing::debug!("no coordinator can be appointed now");
         tokio::time::sleep(RETRY_PAUSE).await;

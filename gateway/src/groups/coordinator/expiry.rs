@@ -1,6 +1,6 @@
-//! Groups that nobody uses any more are forgotten, with what they have committed: Kafka's `offsets.retention.minutes` (KIP-211).
+//! Deletes unused groups and their offsets: Kafka's `offsets.retention.minutes` (KIP-211).
 //!
-//! A group's time begins when its last member has left, or with its last commit if that came later.
+//! A group's retention period starts when its last member leaves, or at its last commit if that is later.
 
 use super::{Coordinator, Request};
 use crate::groups::group::GroupMetadata;
@@ -13,14 +13,14 @@ use waybill_ledger::organisation::Organisation;
 /// Kafka's `offsets.retention.check.interval.ms`.
 const LOOK_EVERY: Duration = Duration::from_secs(600);
 
-/// What is to be done about a group.
+/// What to do with a group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Fate {
     Stays,
-    /// It was saved with members. If they are gone, their sessions end once its task runs.
+    /// It was saved with members. Start its task, so that their sessions expire if they are gone.
     Wakes,
-    /// Nothing says since when nobody uses it: from now on. Release 0.1 did not save the time, and kept groups for good; of clients that
-    /// assign their partitions themselves only commits are known.
+    /// We do not know since when it is unused, so start counting now. Release 0.1 did not save that time, and for
+    /// clients that assign partitions themselves only commits are known.
     Begins,
     Expires,
 }
@@ -47,14 +47,14 @@ fn decide(saved: Option<&GroupMetadata>, last_commit_ms: u64, now_ms: u64, reten
 }
 
 impl Coordinator {
-    /// Forgets groups while this node coordinates them, until it stops.
+    /// Expires groups while this node is the coordinator, until it stops.
     pub async fn expire(self: Arc<Self>, mut stop: watch::Receiver<bool>) {
         let retention = Duration::from_millis(self.limits.offsets_retention_ms);
         let mut look = tokio::time::interval(LOOK_EVERY.min(retention / 2).max(Duration::from_millis(100)));
         loop {
             let look_after_all = async {
                 look.tick().await;
-                // Programs of release 0.1 could not read what is saved for it.
+                // Release 0.1 could not read the timestamps that expiry saves.
                 if self.node.global().system().rules().groups_expire() && self.loaded().await.is_ok() {
                     for name in self.node.organisation().groups() {
                         self.look_after(&name).await;
@@ -68,12 +68,12 @@ impl Coordinator {
         }
     }
 
-    /// What fails is tried again the next time.
+    /// Failures are retried at the next check.
     async fn look_after(&self, name: &str) {
         match fate(self.node.organisation(), name, self.clock.now_ms(), self.limits.offsets_retention_ms) {
             Fate::Stays => {}
             Fate::Wakes => drop(self.ask(name, Request::Describe).await),
-            // The group's task decides again, in the order of all that happens to the group.
+            // The group's task decides again, in order with the group's other requests.
             Fate::Begins | Fate::Expires => {
                 if let Ok(Ok(Ok(true))) = self.ask(name, Request::Expire).await {
                     tracing::info!(group = name, "a consumer group has expired, with its offsets");

@@ -30,15 +30,15 @@ const VACANT_LINGER: Duration = Duration::from_secs(60);
 
 /// What happens when a write has been done, or has failed.
 enum Then {
-    /// The group is told, unless it has been deleted and begun anew since.
+    /// Notify the group, unless it has been deleted and recreated since.
     Persisted {
         incarnation: u64,
         ticket: Ticket,
     },
-    /// Members of a group of the consumer protocol are answered.
+    /// Send the replies to members of a consumer-protocol group.
     Replies(Vec<Reply>),
     Nothing,
-    /// Whoever deletes the group is told.
+    /// Notify the caller that deletes the group.
     Deleted(oneshot::Sender<Deleted>),
 }
 
@@ -46,24 +46,24 @@ type Writing = Pin<Box<dyn Future<Output = (Then, Option<Answer>)> + Send>>;
 
 pub(super) struct GroupTask {
     name: String,
-    /// In which it was loaded. It ends with it.
+    /// The coordinator epoch in which the group was loaded. The task ends with that epoch.
     epoch: u64,
     coordinator_state: watch::Receiver<CoordinatorState>,
     /// Empty while there are `consumers`.
     group: Group,
     /// The group while it speaks the consumer protocol.
     consumers: Option<ConsumerGroup>,
-    /// Its answers that wait until it is saved.
+    /// Replies that wait until the group is saved.
     replies: Vec<Reply>,
     has_failed_to_save: bool,
-    /// The last generation of the classic group, of which members may have been told.
+    /// The classic group's last generation that members may have seen.
     completed: GroupMetadata,
     node: Node,
     clock: Clock,
     limits: Limits,
-    /// To take ourselves off it. Weak, because our own sender is in it.
+    /// The task map, so that we can remove ourselves. Weak, because it holds our own sender.
     tasks: Weak<Tasks>,
-    /// How often the group has been deleted and begun anew in this task.
+    /// How often the group has been deleted and recreated in this task.
     incarnation: u64,
     next_token: u64,
     joins: HashMap<Token, oneshot::Sender<Result<Joined, JoinRefusal>>>,
@@ -73,7 +73,7 @@ pub(super) struct GroupTask {
     commits: HashMap<Token, oneshot::Sender<Result<(), GroupError>>>,
     /// What is to be written after `writing`.
     writes: VecDeque<(Then, Command)>,
-    /// At most one: two at a time might overtake each other.
+    /// At most one write, since concurrent ones could be reordered.
     writing: FuturesUnordered<Writing>,
 }
 
@@ -126,7 +126,7 @@ impl GroupTask {
                     Some(request) => self.on_request(request),
                     None => return,
                 },
-                // Another node may have the group by now: whoever waits is told to ask who.
+                // Another node may have the group by now, so tell waiting clients to look up the coordinator.
                 _ = coordinator_state.wait_for(|state| *state != held) => {
                     requests.close();
                     if let Some(tasks) = self.tasks.upgrade() {
@@ -142,7 +142,7 @@ impl GroupTask {
                         self.consumers.iter_mut().for_each(|group| group.handle_timeout(self.clock.now_ms()));
                         let outputs = self.group.handle_timeout(self.clock.now_ms());
                         self.perform(outputs);
-                    } else if self.is_taken_off(&requests) {
+                    } else if self.try_deregister(&requests) {
                         return;
                     }
                 }
@@ -150,8 +150,8 @@ impl GroupTask {
         }
     }
 
-    /// Under the lock of the map's entry: whoever has our sender already keeps us here.
-    fn is_taken_off(&self, requests: &mpsc::Receiver<Request>) -> bool {
+    /// Removes the task from the map, under the entry's lock. Fails if a caller already holds our sender.
+    fn try_deregister(&self, requests: &mpsc::Receiver<Request>) -> bool {
         let Some(tasks) = self.tasks.upgrade() else { return true };
         let unused = |_: &String, task: &mpsc::Sender<Request>| task.strong_count() == 1 && requests.is_empty();
         tasks.remove_if(&self.name, unused).is_some()
@@ -184,7 +184,7 @@ impl GroupTask {
                 self.commits.insert(token, answer);
                 self.handle(Input::Commit(Commit { token, ..commit }));
             }
-            // A client that has gone does not wait for its answer.
+            // The client may have gone.
             Request::Describe(answer) => drop(answer.send(self.group.describe())),
             Request::Delete(answer) => self.delete(answer),
             Request::Expire(answer) => self.expire(answer),
@@ -196,20 +196,20 @@ impl GroupTask {
     }
 
     /// Replaces the group by a classic one.
-    fn begin_anew(&mut self, metadata: GroupMetadata) {
+    fn reset_to_classic(&mut self, metadata: GroupMetadata) {
         self.group = Group::downgraded(self.limits, self.clock.now_ms(), metadata.clone());
         (self.consumers, self.completed) = (None, metadata);
         self.incarnation += 1;
     }
 
-    /// A group of this name may be begun at once; its generations are stored after the deletion.
+    /// A group with this name may be created at once. Its generations are written after the deletion.
     fn delete(&mut self, answer: oneshot::Sender<Deleted>) {
         match if self.has_consumers() { Err(GroupError::NotEmpty) } else { self.group.delete() } {
             Ok(()) => {
-                self.begin_anew(GroupMetadata::default());
+                self.reset_to_classic(GroupMetadata::default());
                 self.write(Then::Deleted(answer), Command::DeleteGroup(self.name.clone()));
             }
-            // A client that has gone does not wait for its answer.
+            // The client may have gone.
             Err(error) => drop(answer.send(Ok(Err(error)))),
         }
     }
@@ -226,7 +226,7 @@ impl GroupTask {
             }
             _ => {}
         }
-        // A coordinator that has stopped does not wait for its answer.
+        // The coordinator may have stopped.
         let _ = answer.send(Ok(Ok(false)));
     }
 
@@ -237,7 +237,7 @@ impl GroupTask {
 
     fn perform(&mut self, outputs: Vec<Output>) {
         for output in outputs {
-            // A client that has gone does not wait for its answer.
+            // The client may have gone.
             match output {
                 Output::Join { token, reply } => answer(&mut self.joins, token, reply),
                 Output::Sync { token, reply } => answer(&mut self.syncs, token, reply),
@@ -290,21 +290,21 @@ impl GroupTask {
                     Some(Answer::GroupDeleted(existed)) => Ok(Ok(existed)),
                     _ => Err(Refusal::CoordinatorUnavailable),
                 };
-                // A client that has gone does not wait for its answer.
+                // The client may have gone.
                 let _ = waiting.send(deleted);
             }
         }
     }
 }
 
-/// Has the organisation's ledger do something, if no coordinator of a later epoch has begun.
+/// Writes a command to the organisation's ledger, unless a coordinator of a later epoch has taken over.
 pub(super) async fn write(node: &Node, epoch: u64, command: &Command) -> Result<Answer, String> {
     let command = Command::AsCoordinator(AsCoordinator { epoch, command: command.to_bytes() });
     let answer = node.write_organisation(command.to_bytes(), ORGANISATION_TIMEOUT).await;
     Answer::from_bytes(&answer.map_err(|error| error.to_string())?).map_err(|error| error.to_string())
 }
 
-/// The same for a group. None if the ledger does not answer or refuses.
+/// Like `write`, for a group. `None` if the ledger does not respond or refuses.
 async fn save(node: &Node, epoch: u64, group: &str, command: &Command) -> Option<Answer> {
     match write(node, epoch, command).await {
         Ok(Answer::Refused(refusal)) => {
@@ -321,7 +321,7 @@ async fn save(node: &Node, epoch: u64, group: &str, command: &Command) -> Option
 
 fn answer<T>(waiting: &mut HashMap<Token, oneshot::Sender<T>>, token: Token, reply: T) {
     if let Some(waiting) = waiting.remove(&token) {
-        // A client that has gone does not wait for its answer.
+        // The client may have gone.
         let _ = waiting.send(reply);
     }
 }

@@ -1,11 +1,11 @@
-//! What goes into the state machine and what comes out.
+//! The state machine's inputs and outputs.
 
 use bytes::Bytes;
 use thiserror::Error;
 
 use super::metadata::GroupMetadata;
 
-/// Names a request of the shell's choice; its answer comes out under the same token.
+/// Identifies a request. The shell chooses it, and the reply carries the same token.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
 pub struct Token(pub u64);
 
@@ -24,7 +24,7 @@ pub enum Input {
     Heartbeat(Heartbeat),
     /// LeaveGroup.
     Leave(Leave),
-    /// OffsetCommit asks for leave to store.
+    /// An OffsetCommit asks for permission to store offsets.
     Commit(Commit),
     /// What [`Output::Persist`] asked for has been done, or has failed.
     Persisted {
@@ -77,9 +77,9 @@ pub enum Output {
     },
     /// Store this in place of what was stored before, then report [`Input::Persisted`].
     ///
-    /// In the order in which they came out: a later one replaces an earlier one.
+    /// Writes must be applied in the order of output, since each replaces the one before.
     Persist {
-        /// To report it under.
+        /// Identifies the write in `Input::Persisted`.
         ticket: Ticket,
         /// What to store.
         metadata: GroupMetadata,
@@ -89,7 +89,7 @@ pub enum Output {
 /// A JoinGroup request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Join {
-    /// To answer under.
+    /// Identifies the reply.
     pub token: Token,
     /// Empty on a first join.
     pub member_id: String,
@@ -105,7 +105,7 @@ pub struct Join {
     pub rebalance_timeout_ms: i32,
     /// "consumer", "connect", ...
     pub protocol_type: String,
-    /// What it can do, the preferred first.
+    /// The protocols that it supports, in order of preference.
     pub protocols: Vec<Protocol>,
     /// Whether a first join only hands out a member id (version 4 on, KIP-394).
     pub requires_member_id: bool,
@@ -115,7 +115,7 @@ pub struct Join {
     pub fresh: u128,
 }
 
-/// A way to share out the work, and what a member says about itself in it.
+/// An assignment protocol, and a member's metadata for it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Protocol {
     /// "range", "cooperative-sticky", ...
@@ -127,13 +127,13 @@ pub struct Protocol {
 /// A SyncGroup request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Sync {
-    /// To answer under.
+    /// Identifies the reply.
     pub token: Token,
-    /// Who asks.
+    /// The requesting member.
     pub identity: Identity,
-    /// What the member takes the group's protocol type for (version 5 on).
+    /// The protocol type that the member expects (version 5 on).
     pub protocol_type: Option<String>,
-    /// What the member takes the chosen protocol for (version 5 on).
+    /// The protocol that the member expects (version 5 on).
     pub protocol: Option<String>,
     /// From the leader: opaque assignments by member id.
     pub assignments: Vec<(String, Bytes)>,
@@ -142,16 +142,16 @@ pub struct Sync {
 /// A Heartbeat request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Heartbeat {
-    /// To answer under.
+    /// Identifies the reply.
     pub token: Token,
-    /// Who is alive.
+    /// The requesting member.
     pub identity: Identity,
 }
 
 /// A LeaveGroup request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Leave {
-    /// To answer under.
+    /// Identifies the reply.
     pub token: Token,
     /// Member ids and static names. One member up to version 2. An administrator removes static members by name alone.
     pub members: Vec<(String, Option<String>)>,
@@ -160,13 +160,13 @@ pub struct Leave {
 /// The identity part of an OffsetCommit request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Commit {
-    /// To answer under.
+    /// Identifies the reply.
     pub token: Token,
-    /// Who commits. Generation -1 and an empty member id come from clients that use no group but its offsets.
+    /// The committing member. Clients that use a group only for its offsets send generation -1 and an empty member id.
     pub identity: Identity,
 }
 
-/// Whom a request is from, and which generation it means.
+/// The member and generation that a request refers to.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Identity {
     /// The member's id.
@@ -195,9 +195,9 @@ pub struct Joined {
     pub protocol_type: String,
     /// The protocol chosen.
     pub protocol: String,
-    /// Who assigns.
+    /// The leader's member id.
     pub leader: String,
-    /// Whether the leader, though named as such, is not to assign (KIP-814).
+    /// Whether the leader must skip the assignment (KIP-814).
     pub skip_assignment: bool,
     /// For the leader: all members.
     pub members: Vec<JoinedMember>,
@@ -210,14 +210,14 @@ pub struct JoinedMember {
     pub member_id: String,
     /// Its static name.
     pub instance_id: Option<String>,
-    /// What it said about itself in the chosen protocol.
+    /// Its metadata for the chosen protocol.
     pub metadata: Bytes,
 }
 
 /// A JoinGroup that did not succeed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct JoinRefusal {
-    /// Why.
+    /// The error.
     pub error: GroupError,
     /// The id to come back with if the error is [`GroupError::MemberIdRequired`], else the one of the request.
     pub member_id: String,
@@ -241,7 +241,7 @@ pub struct Left {
     pub member_id: String,
     /// As in the request.
     pub instance_id: Option<String>,
-    /// Whether it is out.
+    /// Whether it was removed.
     pub result: Result<(), GroupError>,
 }
 
@@ -275,10 +275,10 @@ pub struct MemberDescription {
     pub assignment: Bytes,
 }
 
-/// What a group may grow to, and its times.
+/// A group's size limits and time-outs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Limits {
-    /// Members, and apart from them ids given out but not yet used. Kafka's `group.max.size`.
+    /// The limit on members and, separately, on ids that were issued but not yet used. Kafka's `group.max.size`.
     pub members_max: usize,
     /// One member's protocols and metadata together.
     pub member_bytes_max: usize,
@@ -291,7 +291,7 @@ pub struct Limits {
     pub session_timeout_ms_min: u64,
     /// Kafka's `group.max.session.timeout.ms`.
     pub session_timeout_ms_max: u64,
-    /// How long a group that nobody uses is kept, with its offsets. Kafka's `offsets.retention.minutes`.
+    /// How long an unused group is kept, with its offsets. Kafka's `offsets.retention.minutes`.
     pub offsets_retention_ms: u64,
     /// Kafka's `group.consumer.session.timeout.ms`.
     pub consumer_session_timeout_ms: Bounded,
@@ -302,16 +302,16 @@ pub struct Limits {
 /// A setting that single groups can override.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Bounded {
-    /// For groups that do not.
+    /// The value for groups that do not override it.
     pub default: u64,
-    /// The least that a group can be given.
+    /// The smallest allowed override.
     pub min: u64,
-    /// The most.
+    /// The largest allowed override.
     pub max: u64,
 }
 
 impl Default for Limits {
-    /// Kafka's times, except that a first member does not wait three seconds for others.
+    /// Kafka's defaults, except that a first member does not wait three seconds for others.
     fn default() -> Self {
         Self {
             members_max: 10_000,
@@ -327,10 +327,10 @@ impl Default for Limits {
     }
 }
 
-/// Why a group says no.
+/// Why a group refuses a request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Error)]
 pub enum GroupError {
-    /// The member id (or static name) is not in the group: join anew.
+    /// The member id (or static name) is not in the group: join again.
     #[error("unknown member")]
     UnknownMember,
     /// Another process has taken over the static name: shut down.

@@ -17,7 +17,7 @@ impl Group {
         }
     }
 
-    /// What is refused whoever asks.
+    /// Checks that apply to every joining member.
     fn check_join(&mut self, now_ms: u64, join: &Join) -> Result<(), GroupError> {
         if self.state == State::Dead {
             return Err(GroupError::Gone);
@@ -45,7 +45,7 @@ impl Group {
         if fits { Ok(()) } else { Err(GroupError::InconsistentProtocol) }
     }
 
-    /// The id under which the group knows whoever asks: a static member that was restarted does not know its own.
+    /// The id under which the group knows the caller. A restarted static member does not know its own.
     fn known_id<'a>(&'a self, join: &'a Join) -> &'a str {
         match &join.instance_id {
             Some(instance_id) if join.member_id.is_empty() => {
@@ -55,8 +55,8 @@ impl Group {
         }
     }
 
-    /// Newcomers find room while there is some; members keep theirs, unless the limit was lowered under them, when the
-    /// first to rejoin stay (KIP-389).
+    /// New members are admitted up to the size limit. Existing members always fit, unless the limit was lowered: then
+    /// the first to rejoin stay (KIP-389).
     fn has_room_for(&self, member_id: &str) -> bool {
         match (self.members.get(member_id), self.state) {
             (None, _) => self.members.len() < self.limits.members_max,
@@ -67,7 +67,7 @@ impl Group {
         }
     }
 
-    /// Nobody yet, or a static member that was restarted.
+    /// Handles a join without a member id: a new member, or a restarted static one.
     fn join_unknown(&mut self, now_ms: u64, join: Join) -> Result<(), GroupError> {
         let new_id = make_member_id(&join);
         let old_id = join.instance_id.as_deref().and_then(|name| self.members.id_of_instance(name)).map(str::to_owned);
@@ -81,8 +81,8 @@ impl Group {
         Ok(())
     }
 
-    /// The id comes back with a second JoinGroup (KIP-394): a client whose first answer got lost then leaves no ghost
-    /// behind that holds up the group.
+    /// Issues an id that the client must send in a second JoinGroup (KIP-394). If the first response is lost, no
+    /// phantom member is left to hold up the group.
     fn hand_out_id(&mut self, now_ms: u64, new_id: String, join: &Join) -> Result<(), GroupError> {
         if self.pending.len() >= self.limits.members_max {
             return Err(GroupError::Full);
@@ -106,7 +106,7 @@ impl Group {
         match self.state {
             // Its first answer was lost: the generation is still being completed.
             State::CompletingRebalance if unchanged => self.answer_again(now_ms, &join, leads),
-            // A follower has nothing new to say. A leader that joins wants to assign again.
+            // An unchanged follower needs no rebalance. A leader rejoins to trigger a new assignment.
             State::Stable if unchanged && !leads => self.answer_again(now_ms, &join, false),
             State::PreparingRebalance(_) | State::CompletingRebalance | State::Stable => {
                 self.update_member(now_ms, &member_id, join);
@@ -139,7 +139,7 @@ impl Group {
 
     fn update_member(&mut self, now_ms: u64, member_id: &str, join: Join) {
         let before = self.members.get_mut(member_id).and_then(|member| member.update(join));
-        // The client gave up on its former request; if it is still there, it is to know.
+        // The client gave up on its earlier request. Fail that, in case it is still waiting.
         let waiting = Waiting { member_id: member_id.to_owned(), join: before, sync: None };
         self.answer_waiting(waiting, GroupError::RebalanceInProgress);
         self.rebalance(now_ms);
@@ -163,7 +163,7 @@ impl Group {
         }
     }
 
-    /// The new id of a static member is persisted: it may have it, without a rebalance.
+    /// Completes a static member's join, without a rebalance, once its new id is persisted.
     pub(super) fn finish_static_join(
         &mut self,
         now_ms: u64,
@@ -180,7 +180,7 @@ impl Group {
             let leads = self.is_leader(member_id);
             Ok(Joined { skip_assignment: leads, ..self.joined(member_id, leads) })
         } else {
-            // Were it told that it leads, it would assign, and in a stable group nobody would hear of it.
+            // If told that it leads, it would compute an assignment that a stable group never distributes.
             let leader = old_leader.unwrap_or_default();
             Ok(Joined { leader, ..self.joined(member_id, false) })
         };

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use super::interface::{Join, MemberDescription, Protocol, Token};
 use super::metadata::MemberMetadata;
 
-/// How long a new member may take for its first generation. It does not heartbeat meanwhile, and if its client has
-/// gone away, so has its id: it must not hold up rebalances for as long as its session might be.
+/// How long a new member may wait for its first generation. It sends no heartbeats meanwhile, and a client that
+/// disconnects loses its id, so it must not hold up rebalances for a whole session time-out.
 const FIRST_JOIN_TIMEOUT_MS: u64 = 300_000;
 
 /// How much of a client's or instance's name goes into a member id: old response versions allow 32,767 bytes in all.
@@ -33,7 +33,7 @@ pub(super) struct Member {
     pub(super) sync: Option<Token>,
     /// It was told of this generation and has not asked for its assignment yet.
     pub(super) owes_sync: bool,
-    /// Its place in the order in which members came; [`Members::insert`] sets it for those who are new.
+    /// Its position in join order. [`Members::insert`] sets it for new members.
     came: Option<u64>,
 }
 
@@ -74,7 +74,7 @@ impl Member {
         member
     }
 
-    /// A member as it was persisted: in its generation, and as if heard of just now.
+    /// Restores a persisted member, in its generation and with a fresh session.
     pub(super) fn restore(metadata: MemberMetadata, now_ms: u64) -> Self {
         Self {
             id: metadata.member_id,
@@ -104,7 +104,7 @@ impl Member {
         member
     }
 
-    /// Takes over what a JoinGroup says and lets it wait. Returns a JoinGroup that waited before.
+    /// Updates the member from a JoinGroup, which then waits. Returns the JoinGroup that was waiting before, if any.
     pub(super) fn update(&mut self, join: Join) -> Option<Token> {
         let session_timeout_ms = u64::try_from(join.session_timeout_ms).unwrap_or_default();
         self.session_timeout_ms = session_timeout_ms;
@@ -116,7 +116,7 @@ impl Member {
         self.join.replace(waiting).map(|before| before.token)
     }
 
-    /// The session begins anew.
+    /// Restarts the session time-out.
     pub(super) fn touch(&mut self, now_ms: u64) {
         self.session_deadline_ms = now_ms.saturating_add(self.session_timeout_ms);
     }
@@ -128,13 +128,14 @@ impl Member {
         self.touch(now_ms);
     }
 
-    /// When it is lost. Whoever waits for the group is not expected to heartbeat, unless it never did.
+    /// When it expires. A member that is waiting for the group need not send heartbeats, but a new one has a deadline
+    /// of its own.
     pub(super) fn expires_at_ms(&self) -> Option<u64> {
         let waits = self.sync.is_some() || (self.join.is_some() && !self.is_new);
         (!waits).then_some(self.session_deadline_ms)
     }
 
-    /// Its unanswered requests, which this takes away.
+    /// Takes its unanswered requests.
     pub(super) fn waiting(mut self) -> Waiting {
         Waiting { join: self.join.take().map(|join| join.token), sync: self.sync.take(), member_id: self.id }
     }
@@ -143,7 +144,7 @@ impl Member {
         self.protocols == protocols
     }
 
-    /// What it says about itself in a protocol.
+    /// Its metadata for a protocol.
     pub(super) fn metadata(&self, protocol: &str) -> Bytes {
         self.protocols
             .iter()
@@ -228,7 +229,7 @@ impl Members {
         Some(member)
     }
 
-    /// Removes those for whom it holds.
+    /// Removes the members that match the condition.
     pub(super) fn remove_if(&mut self, condition: impl Fn(&Member) -> bool) -> Vec<Member> {
         let ids: Vec<String> = self.iter().filter(|member| condition(member)).map(|member| member.id.clone()).collect();
         ids.iter().filter_map(|id| self.remove(id)).collect()
@@ -275,17 +276,17 @@ impl Members {
         self.iter().filter(|member| member.join.is_some()).count()
     }
 
-    /// The one that came first, of those for whom it holds.
+    /// The earliest member that matches the condition.
     pub(super) fn first(&self, condition: impl Fn(&Member) -> bool) -> Option<&Member> {
         self.iter().filter(|member| condition(member)).min_by_key(|member| member.came)
     }
 
-    /// How long the slowest needs to rejoin.
+    /// The largest rebalance time-out of any member.
     pub(super) fn rebalance_timeout_ms(&self) -> u64 {
         self.iter().map(|member| member.rebalance_timeout_ms).max().unwrap_or_default()
     }
 
-    /// Whether one of the protocols is everybody's, `except` not asked.
+    /// Whether all members other than `except` support one of these protocols.
     pub(super) fn share_one_of(&self, protocols: &[Protocol], except: &str) -> bool {
         let others = || self.iter().filter(|member| member.id != except);
         protocols.iter().any(|protocol| others().all(|member| member.supports(&protocol.name)))

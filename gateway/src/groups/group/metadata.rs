@@ -1,7 +1,7 @@
-//! What is persisted of a group, and its one encoding.
+//! A group's persistent metadata, and its encoding.
 //!
-//! Integers are big-endian; strings and bytes stand behind a length of four bytes; what may be absent stands behind a
-//! byte 0 or 1. The first byte is the version of all this. Committed offsets are stored elsewhere.
+//! Integers are big-endian. Strings and bytes have a four-byte length prefix, and optional values a presence byte (0 or
+//! 1). The first byte is the format version. Committed offsets are stored elsewhere.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use thiserror::Error;
@@ -27,7 +27,7 @@ pub struct GroupMetadata {
     pub leader: Option<String>,
     /// The members, in the order of their ids.
     pub members: Vec<MemberMetadata>,
-    /// When it was saved, in milliseconds since 1970. Release 0.1 does not say.
+    /// When it was saved, in milliseconds since 1970. Release 0.1 does not record this.
     pub saved_ms: Option<u64>,
 }
 
@@ -46,7 +46,7 @@ pub struct MemberMetadata {
     pub session_timeout_ms: u32,
     /// How long the group waits for it to rejoin.
     pub rebalance_timeout_ms: u32,
-    /// All it can do, so that an unchanged rejoin is recognised as such after a restart.
+    /// All its protocols, so that an unchanged rejoin is recognised after a restart.
     pub protocols: Vec<Protocol>,
     /// What the leader gave it.
     pub assignment: Bytes,
@@ -64,7 +64,7 @@ pub enum MetadataError {
     /// A name is not UTF-8.
     #[error("group metadata: text is not UTF-8")]
     NotUtf8,
-    /// A byte that says whether something follows is neither 0 nor 1.
+    /// A presence byte is neither 0 nor 1.
     #[error("group metadata: presence {0}")]
     Presence(u8),
     /// Bytes are left over.
@@ -151,7 +151,7 @@ impl MemberMetadata {
     }
 }
 
-/// Lengths are far below 4 GB: the group's limits see to it.
+/// The group's limits keep lengths far below 4 GB.
 fn put_length(out: &mut BytesMut, length: usize) {
     out.put_u32(u32::try_from(length).unwrap_or(u32::MAX));
 }

@@ -1,8 +1,8 @@
-//! The classic consumer group: who is in it, which generation it is in, who was assigned what.
+//! The classic consumer group: its members, its generation and their assignments.
 //!
-//! A pure state machine: no I/O, no clock, no randomness. The shell feeds [`Input`]s with the time, performs the
-//! [`Output`]s, and calls [`Group::handle_timeout`] when [`Group::next_timeout`] has come. Every request carries a
-//! [`Token`] and is answered exactly once under it, JoinGroup and SyncGroup often much later.
+//! A pure state machine, with no I/O, clock or randomness. The shell feeds it [`Input`]s with the time, performs the
+//! [`Output`]s, and calls [`Group::handle_timeout`] when [`Group::next_timeout`] is reached. Every request carries a
+//! [`Token`] and gets exactly one reply with that token. For JoinGroup and SyncGroup that often comes much later.
 //!
 //! States are Kafka's, named for what the group waits for:
 //!
@@ -11,21 +11,26 @@
 //!      Empty ────────────────────▶ PreparingRebalance ──────────────▶ CompletingRebalance
 //!        ▲                          ▲      │       ▲                        │      │
 //!        └──────────────────────────│──────┘       └── member joins, ───────┘      │ the leader's assignments
-//!                nobody is left     │                  leaves, is lost             │ are persisted
+//!                no one is left     │                  leaves, is lost             │ are persisted
 //!                                   └─────────────────────────────────── Stable ◀──┘
 //! ```
 //!
-//! What the shell must keep:
+//! The contract with the shell:
 //! - [`Output::Persist`] is stored in the organisation's ledger, then reported as [`Input::Persisted`]. SyncGroup is
 //!   answered only after that, so a generation that a member has seen survives a restart ([`Group::restore`]).
-//! - Members' metadata and assignments are opaque. They are copied out of the request's frame, which may be far
-//!   larger and would be kept alive by a slice of it.
+//! - Members' metadata and assignments are opaque. They are copied out of the request's frame, which may be far larger
+//!   and would be kept alive by a slice of it.
 //!
 //! Deliberately absent: committed offsets (only the right to commit is checked here), and [KIP-848](super::consumer).
 //!
 //! # Layout
-//! `interface` inputs and outputs; `member` one member and the set of them; `join`, `sync` and `session` one request
-//! kind each; `rebalance` the way from one generation to the next; `metadata` what is persisted.
+//! | module | holds |
+//! |---|---|
+//! | `interface` | inputs and outputs |
+//! | `member` | one member, and the set of members |
+//! | `join`, `sync`, `session` | the request handlers |
+//! | `rebalance` | the transition from one generation to the next |
+//! | `metadata` | the persistent form |
 
 mod interface;
 mod join;
@@ -62,7 +67,7 @@ pub struct Group {
     protocol: Option<String>,
     leader: Option<String>,
     members: Members,
-    /// Ids that were given out (KIP-394) and have not come back yet, with the time until which they may.
+    /// Ids that were issued (KIP-394) and not used yet, with their expiry times.
     pending: BTreeMap<String, u64>,
     /// When members that have joined this generation and not asked for their assignment are dropped.
     sync_deadline_ms: Option<u64>,
@@ -99,7 +104,7 @@ impl Group {
         }
     }
 
-    /// The group as it was last persisted, its members' sessions beginning anew.
+    /// Restores the group from its persisted form, with fresh sessions for its members.
     pub fn restore(limits: Limits, now_ms: u64, metadata: GroupMetadata) -> Self {
         let mut group = Self::new(limits);
         group.generation = metadata.generation;
@@ -125,7 +130,7 @@ impl Group {
         group
     }
 
-    /// Takes in one thing that happened. The outputs are in the order in which they came about.
+    /// Handles one input. The outputs are in the order in which they were produced.
     pub fn handle(&mut self, now_ms: u64, input: Input) -> Vec<Output> {
         match input {
             Input::Join(join) => self.handle_join(now_ms, join),
@@ -149,12 +154,12 @@ impl Group {
         self.pending.values().copied().chain(sessions).chain(self.sync_deadline_ms).chain(preparing).min()
     }
 
-    /// Whether nothing would be lost by forgetting the group, committed offsets apart.
+    /// Whether the group can be dropped without losing anything. Committed offsets are stored separately.
     pub fn is_vacant(&self) -> bool {
         matches!(self.state, State::Empty | State::Dead) && self.pending.is_empty()
     }
 
-    /// The state in the words of DescribeGroups and ListGroups.
+    /// The state's name in DescribeGroups and ListGroups.
     pub fn state_name(&self) -> &'static str {
         match self.state {
             State::Empty => "Empty",
@@ -170,7 +175,7 @@ impl Group {
         self.generation
     }
 
-    /// What DescribeGroups and ListGroups show. Metadata and assignments only while they are settled.
+    /// What DescribeGroups and ListGroups show. Metadata and assignments are included only while the group is stable.
     pub fn describe(&self) -> Description {
         let settled = self.state == State::Stable;
         let protocol = self.protocol.as_deref().filter(|_| settled);
@@ -182,7 +187,7 @@ impl Group {
         }
     }
 
-    /// DeleteGroups: only a group without members goes. Its persisted metadata and offsets are the shell's to delete.
+    /// DeleteGroups, which fails if the group has members. The shell must delete its persisted metadata and offsets.
     pub fn delete(&mut self) -> Result<(), GroupError> {
         match self.state {
             State::Empty => {
@@ -195,7 +200,7 @@ impl Group {
         }
     }
 
-    /// This node coordinates the group no longer: whoever waits is sent to look for the new coordinator.
+    /// This node no longer coordinates the group, so waiting members are told to look up the new coordinator.
     fn unload(&mut self) {
         for member in self.members.drain() {
             self.answer_waiting(member.waiting(), GroupError::NotCoordinator);
@@ -206,7 +211,7 @@ impl Group {
         self.state = State::Dead;
     }
 
-    /// Is this who it says it is, and a member (KIP-345)?
+    /// Checks that the member exists, and is not fenced by another instance (KIP-345).
     fn check_identity(&self, member_id: &str, instance_id: Option<&str>) -> Result<(), GroupError> {
         if let Some(instance_id) = instance_id {
             let known_as = self.members.id_of_instance(instance_id).ok_or(GroupError::UnknownMember)?;
@@ -217,7 +222,7 @@ impl Group {
         if self.members.contains(member_id) { Ok(()) } else { Err(GroupError::UnknownMember) }
     }
 
-    /// The same, for a request that belongs to a generation.
+    /// Like `check_identity`, and also checks the generation.
     fn check_generation(&self, identity: &Identity) -> Result<(), GroupError> {
         self.check_identity(&identity.member_id, identity.instance_id.as_deref())?;
         if identity.generation == self.generation { Ok(()) } else { Err(GroupError::IllegalGeneration) }

@@ -1,4 +1,4 @@
-//! From one generation to the next: waiting for members, electing, timing out.
+//! Rebalancing: waiting for members, electing a leader, and handling time-outs.
 
 use super::interface::{GroupError, JoinRefusal, Output};
 use super::member::Waiting;
@@ -18,12 +18,12 @@ pub(super) struct Preparing {
 pub(super) struct InitialDelay {
     /// By how much the wait can still be extended.
     left_ms: u64,
-    /// A member has come since the last extension.
+    /// Whether a member has joined since the last extension.
     pub(super) member_added: bool,
 }
 
 impl Group {
-    /// Drops whoever and ends whatever has timed out.
+    /// Expires the members and rebalance phases that have timed out.
     pub fn handle_timeout(&mut self, now_ms: u64) -> Vec<Output> {
         self.pending.retain(|_, &mut until_ms| until_ms > now_ms);
         let lost = self.members.remove_if(|member| member.expires_at_ms().is_some_and(|at_ms| at_ms <= now_ms));
@@ -62,7 +62,7 @@ impl Group {
         if self.state == State::CompletingRebalance {
             self.abandon_assignments(now_ms, GroupError::RebalanceInProgress);
         }
-        // What is being persisted stays valid for the generation that ends here, but nobody waits for it any more.
+        // Pending writes stay valid for the generation that ends here, but no request waits for them any more.
         self.persisting.clear();
         self.sync_deadline_ms = None;
         let rebalance_timeout_ms = self.members.rebalance_timeout_ms();
@@ -81,7 +81,7 @@ impl Group {
         }
     }
 
-    /// Ends the preparation early if nobody is missing.
+    /// Ends the preparation early if all members have joined.
     pub(super) fn complete_if_all_joined(&mut self, now_ms: u64) {
         let State::PreparingRebalance(preparing) = self.state else { return };
         let all_joined = self.members.waiting_to_join() == self.members.len() && self.pending.is_empty();
@@ -90,7 +90,7 @@ impl Group {
         }
     }
 
-    /// The time to wait is over, unless the group is new and members are still pouring in.
+    /// Ends the preparation at its deadline, unless the group is new and members are still arriving.
     fn end_preparation(&mut self, now_ms: u64, preparing: Preparing) {
         match preparing.initial {
             Some(InitialDelay { left_ms, member_added: true }) if left_ms > 0 => {
@@ -113,7 +113,7 @@ impl Group {
             self.leader.as_deref().and_then(|id| self.members.get(id)).is_some_and(|m| m.join.is_some());
         if !leader_joined {
             let Some(successor) = self.members.first(|member| member.join.is_some()) else {
-                // Only absent static members: wait on, until one returns or their sessions end.
+                // Only absent static members are left. Keep waiting until one returns or their sessions end.
                 let deadline_ms = now_ms.saturating_add(self.members.rebalance_timeout_ms().max(1));
                 self.state = State::PreparingRebalance(Preparing { deadline_ms, initial: None });
                 return;
@@ -142,7 +142,7 @@ impl Group {
         }
     }
 
-    /// A generation without members is persisted as well, so that a late member of the former one is told apart.
+    /// A generation without members is persisted too, so that a late member of the previous one is recognised as stale.
     fn become_empty(&mut self) {
         self.begin_generation();
         self.protocol = None;
@@ -155,14 +155,14 @@ impl Group {
         self.generation = self.generation.checked_add(1).unwrap_or(1);
     }
 
-    /// Takes a member out and answers what it waits for. The caller sees to the rebalance.
+    /// Removes a member and fails its waiting requests. The caller must trigger the rebalance.
     pub(super) fn drop_member(&mut self, member_id: &str, error: GroupError) {
         let Some(member) = self.members.remove(member_id) else { return };
         self.answer_waiting(member.waiting(), error);
         self.elect_leader_if_gone();
     }
 
-    /// The longest-serving member takes over a leader that is gone.
+    /// If the leader is gone, the longest-serving member takes over.
     pub(super) fn elect_leader_if_gone(&mut self) {
         if !self.leader.as_deref().is_some_and(|leader| self.members.contains(leader)) {
             self.leader = self.members.first(|_| true).map(|member| member.id.clone());
@@ -171,7 +171,7 @@ impl Group {
 
     pub(super) fn answer_waiting(&mut self, waiting: Waiting, error: GroupError) {
         if let Some(token) = waiting.join {
-            // Who is unknown is to come back without an id.
+            // An unknown member must rejoin without an id.
             let member_id = if error == GroupError::UnknownMember { String::new() } else { waiting.member_id };
             self.outputs.push(Output::Join { token, reply: Err(JoinRefusal { error, member_id }) });
         }

@@ -1,4 +1,4 @@
-//! Heartbeat, LeaveGroup and the check before OffsetCommit: a member is alive, goes, or stores its position.
+//! Heartbeat, LeaveGroup, and the permission check for OffsetCommit.
 
 use super::interface::{Commit, GroupError, Heartbeat, Identity, Leave, Left, Output};
 use super::{Group, State};
@@ -65,9 +65,9 @@ impl Group {
         self.outputs.push(Output::Commit { token: commit.token, reply });
     }
 
-    /// Members of the current generation may commit, until they have been told of the next one; others only while the
-    /// group is empty, as reset tools and clients with assignments of their own do. These may name a member or an
-    /// instance all the same: librdkafka sends its `group.instance.id` along.
+    /// Members of the current generation may commit until they are told of the next one. Others, such as reset tools
+    /// and clients that assign partitions themselves, may commit only while the group is empty. They may still name a
+    /// member or an instance: librdkafka always sends its `group.instance.id`.
     fn check_commit(&mut self, now_ms: u64, identity: &Identity) -> Result<(), GroupError> {
         match self.state {
             State::Dead => Err(GroupError::Gone),

@@ -1,6 +1,6 @@
 //! Which topics the members of a consumer group subscribe to (KIP-496).
 //!
-//! A group of the protocol type "consumer" is one whose members' metadata is Kafka's own: a version, and then a
+//! In a group of protocol type "consumer", each member's metadata has a known format: a version, followed by a
 //! `ConsumerProtocolSubscription`.
 
 use std::collections::HashSet;
@@ -11,17 +11,17 @@ use crate::wire::request::consumer_subscription;
 /// The protocol type of groups that subscribe to topics.
 pub const CONSUMER: &str = "consumer";
 
-/// The topics that a group's positions are in use for.
+/// The topics whose committed offsets a group is using.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Subscription {
-    /// These.
+    /// Exactly these topics.
     Topics(HashSet<String>),
-    /// Any may be: the group rebalances, or a member's metadata cannot be read.
+    /// Possibly any, because the group is rebalancing or a member's metadata is unreadable.
     Unknown,
 }
 
 impl Subscription {
-    /// That of a group's members together. Only the members of a consumer group say what they subscribe to.
+    /// The union of the members' subscriptions. Only groups of protocol type "consumer" have one.
     pub fn of(group: &Description) -> Result<Self, GroupError> {
         if group.members.is_empty() {
             return Ok(Subscription::Topics(HashSet::new()));

@@ -1,4 +1,4 @@
-//! SyncGroup: the leader hands in assignments, everybody receives their own, once these are persisted.
+//! SyncGroup: the leader submits the assignments, and each member receives its own once they are persisted.
 
 use bytes::Bytes;
 
@@ -6,17 +6,17 @@ use super::interface::{GroupError, Output, Sync, Synced, Ticket, Token};
 use super::metadata::GroupMetadata;
 use super::{Group, State};
 
-/// Metadata on its way to the ledger.
+/// Metadata being written to the ledger.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Persisting {
     ticket: Ticket,
     after: After,
 }
 
-/// What happens when it is there.
+/// What to do once it is persisted.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum After {
-    /// Nobody waits for it.
+    /// No request waits for it.
     Nothing,
     /// The generation is complete.
     Assignments,
@@ -57,6 +57,7 @@ impl Group {
                 if let Some(before) = member.sync.replace(sync.token) {
                     self.outputs.push(Output::Sync { token: before, reply: Err(GroupError::RebalanceInProgress) });
                 }
+                // If the leader repeats its request, do not persist a second set of assignments.
                 let on_its_way = self.persisting.iter().any(|persisting| persisting.after == After::Assignments);
                 if self.is_leader(&sync.identity.member_id) && !on_its_way {
                     self.assign(&sync.assignments);
@@ -75,7 +76,7 @@ impl Group {
         Ok(())
     }
 
-    /// Whom the leader has forgotten gets nothing.
+    /// Members that the leader omitted get an empty assignment.
     fn assign(&mut self, assignments: &[(String, Bytes)]) {
         for member in self.members.iter_mut() {
             member.assignment = Bytes::new();
@@ -104,7 +105,7 @@ impl Group {
         self.outputs.push(Output::Persist { ticket, metadata });
     }
 
-    /// A report for a generation that has ended meanwhile finds nobody waiting.
+    /// Handles a completed write. One for a generation that has since ended is ignored.
     pub(super) fn on_persisted(&mut self, now_ms: u64, ticket: Ticket, stored: bool) {
         let Some(index) = self.persisting.iter().position(|persisting| persisting.ticket == ticket) else { return };
         match self.persisting.remove(index).after {
@@ -143,7 +144,7 @@ impl Group {
         self.outputs.push(Output::Sync { token, reply: Ok(synced) });
     }
 
-    /// The generation will not be completed: nobody is to act on its assignments.
+    /// The generation will not complete, so no member may act on its assignments.
     pub(super) fn abandon_assignments(&mut self, now_ms: u64, error: GroupError) {
         for member in self.members.iter_mut() {
             member.assignment = Bytes::new();

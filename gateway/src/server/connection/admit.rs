@@ -1,4 +1,4 @@
-//! From a socket to a connection whose requests are served: TLS and log-in, where the listener asks for them.
+//! Sets up a new connection: the TLS handshake and authentication, if its listener requires them.
 
 use super::{Caller, Connection, ConnectionError, Incoming, Times};
 use crate::broker::Broker;
@@ -15,10 +15,10 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// How long a closing connection may take to say so.
+/// How long a graceful close may take.
 const FAREWELL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Serves one client until either side ends it. One log line says why, if it was not the client's wish.
+/// Serves one client until either side closes. Unless the client closed normally, one log line says why.
 pub(crate) async fn drive(
     broker: Arc<Broker>,
     acceptor: Acceptor,
@@ -27,7 +27,7 @@ pub(crate) async fn drive(
     budget: &Arc<Budget>,
     stop: watch::Receiver<bool>,
 ) {
-    // Responses leave at once: a client waits for each.
+    // Send responses immediately, since the client waits for each.
     let _ = stream.set_nodelay(true);
     metrics::gauge!("waybill_kafka_connections").increment(1);
     let listener = acceptor.listener;
@@ -61,7 +61,7 @@ pub(crate) async fn drive(
     metrics::gauge!("waybill_kafka_connections").decrement(1);
 }
 
-/// Waits for a step before the first request; none when the node stops.
+/// Waits for a step before the first request. `None` if the node stops.
 async fn within<T>(
     deadline: Instant,
     mut stop: watch::Receiver<bool>,
@@ -73,6 +73,7 @@ async fn within<T>(
     }
 }
 
+/// Authenticates the client if the listener uses SASL, then serves its requests.
 async fn serve<R, W>(
     broker: Arc<Broker>,
     mut caller: Caller,
@@ -92,6 +93,7 @@ where
                 caller.principal = Principal::User(user);
                 dialogue = Some(begun);
             }
+            // The client left before logging in, or the node is stopping.
             Some(Ok(Ok(None))) | None => return Ok(()),
             Some(Ok(Err(error)) | Err(error)) => {
                 farewell(&mut writer).await;
@@ -106,8 +108,8 @@ where
     served
 }
 
-/// TLS says goodbye, so that the client knows that nothing was cut off.
+/// Sends TLS `close_notify`, so that the client knows that nothing was truncated.
 async fn farewell<W: AsyncWrite + Unpin>(writer: &mut W) {
-    // A client that is gone hears nothing, and that is as well.
+    // The client may already have gone.
     let _ = tokio::time::timeout(FAREWELL_TIMEOUT, writer.shutdown()).await;
 }

@@ -8,19 +8,19 @@ use crate::wire::response::EncodeError;
 use rustls::{AlertDescription, InvalidMessage};
 use std::net::SocketAddr;
 
-/// Why a connection ends before its client ends it.
+/// Why the gateway closes a connection.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectionError {
-    /// The client sent what is no Kafka frame.
+    /// The client sent an invalid frame.
     #[error("malformed frame: {0}")]
     Frame(#[from] FrameError),
-    /// The client sent a frame whose header is none.
+    /// The client sent an invalid request header.
     #[error("malformed request header: {0}")]
     Header(#[from] crate::wire::frame::HeaderError),
-    /// The client sent a request that cannot be read, and Kafka has no answer for that.
+    /// The client sent an undecodable request, for which Kafka's protocol has no error response.
     #[error("malformed request: {0}")]
     Request(#[from] DecodeError),
-    /// The client sent what is no TLS handshake, or one without anything in common with ours.
+    /// The TLS handshake was invalid, or had no parameters in common with ours.
     #[error("TLS handshake: {0}")]
     Tls(std::io::Error),
     /// The client asked for something before it logged in.
@@ -37,16 +37,16 @@ pub enum ConnectionError {
     /// The client took too long for the TLS handshake or to log in.
     #[error("the client did not log in in time")]
     TooSlow,
-    /// The client sent no request for too long, or took nothing of an answer. It may be gone without a word.
+    /// The client was idle, or did not read a response, for too long. It may have vanished.
     #[error("the client was idle for too long")]
     Idle,
-    /// The client has sent a part of a large request, and then next to nothing, while others waited for the room.
+    /// The client stalled in the middle of a large request while others waited for the memory.
     #[error("the client did not finish its request, and others waited for room")]
     Stalled,
-    /// Kafka's only way to say that a Produce without acknowledgement failed.
+    /// A Produce with acks=0 failed. Closing the connection is Kafka's only way to report that.
     #[error("a Produce request with acks=0 failed: {0}")]
     Unacknowledged(&'static str),
-    /// We made an answer that cannot be encoded.
+    /// We built a response that cannot be encoded.
     #[error(transparent)]
     Encode(#[from] EncodeError),
     /// The socket broke.
@@ -60,12 +60,12 @@ impl ConnectionError {
         Self::Authentication { error, user: dialogue.claimed_user() }
     }
 
-    /// Its one log line, and its metric.
+    /// Logs the error once, and counts it.
     pub(super) fn report(&self, client: SocketAddr, listener: &Listener) {
         match self {
             Self::Socket(reason) => return tracing::debug!(%client, %reason, "connection broke"),
             Self::Idle => return tracing::debug!(%client, "connection closed: {self}"),
-            // Whoever only looks whether the port is open.
+            // Probably just a port check.
             Self::Tls(reason) if reason.kind() == std::io::ErrorKind::UnexpectedEof => {
                 return tracing::debug!(%client, "connection left during its TLS handshake");
             }

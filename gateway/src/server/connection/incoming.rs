@@ -1,32 +1,33 @@
-//! What a client sends, as far as it has arrived. Large frames are read only when the node has room for them.
+//! Reads a client's frames. A large frame is read only once the node's budget has room for it.
 
 use super::ConnectionError;
 use crate::wire::frame::{Cutter, FRAME_BYTES_LIMIT, Place, Share};
 use bytes::{BufMut, Bytes};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-/// A connection's way in.
+/// The read half of a connection.
 pub(crate) struct Incoming<R> {
     reader: R,
     /// Cuts frames out of what has arrived.
     pub(crate) cutter: Cutter,
     share: Share,
-    /// The room of the large frame that is arriving.
+    /// The budget reserved for the large frame that is arriving.
     place: Option<Place>,
 }
 
 impl<R: AsyncRead + Unpin> Incoming<R> {
-    /// A fresh connection, whose large frames have their room from this share.
+    /// A new connection, whose large frames draw on this share of the budget.
     pub(crate) fn new(reader: R, share: Share) -> Self {
         Incoming { reader, cutter: Cutter::new(FRAME_BYTES_LIMIT), share, place: None }
     }
 
-    /// The next frame, with its place if it is large; none when the client has closed the connection. May be dropped and called
-    /// again. A frame that waits for its place then waits behind the others, which happens only as often as requests are under way.
+    /// The next frame, with its reservation if it is large. `None` when the client has closed the connection.
+    /// Cancel-safe, though a frame that was waiting for budget goes to the back of the queue. That happens at most once
+    /// per in-flight request.
     pub(crate) async fn next(&mut self) -> Result<Option<(Bytes, Option<Place>)>, ConnectionError> {
         let Incoming { reader, cutter, share, place } = self;
         if let Some(place) = place {
-            place.listen_anew();
+            place.restart_timer();
         }
         loop {
             if let Some(frame) = cutter.cut()? {
@@ -40,7 +41,7 @@ impl<R: AsyncRead + Unpin> Incoming<R> {
                         None => place.insert(share.room_for(large.bytes).await),
                     };
                     place.on_arrived(large.arrived);
-                    // No byte of the next frame, which has no place yet.
+                    // Do not read into the next frame, which has no reservation yet.
                     let mut room = cutter.room().limit(large.missing);
                     tokio::select! {
                         biased;

@@ -1,10 +1,11 @@
-//! Room for large frames on their way in: one budget for all clients of a node, as Kafka's `queued.max.request.bytes`.
+//! The memory budget for large incoming frames, shared by all clients of a node, like Kafka's
+//! `queued.max.request.bytes`.
 //!
-//! A frame that fits into a connection's first buffer needs none, so heartbeats get through whatever others do. A larger
-//! one waits, unread, until there is room for all of it. So no two frames ever wait for each other's second half.
+//! A frame that fits in a connection's first buffer needs no budget, so heartbeats always get through. A larger one
+//! waits, unread, until its whole size can be reserved. So two half-read frames never deadlock.
 //!
-//! One host has half of the budget at most, so that the others do not wait for what it leaves unfinished. And a frame that
-//! hardly moves loses its place once somebody waits for the room. While nobody does, clients may be as slow as they like.
+//! One host gets at most half of the budget, so its unfinished frames cannot block other hosts. A stalled frame loses
+//! its reservation once another frame is waiting for the memory. Until then, clients may be as slow as they like.
 
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -14,12 +15,13 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::Instant;
 
-/// How long a frame may take for each [`STEPS`]th part of it, while others wait for its room.
+/// How long a frame may take for each of its [`STEPS`] parts while others wait for its memory.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
-/// Few enough that the largest frame passes at some 5 Mbit/s, and so many that room is never held for minutes by a trickle.
+/// Few enough that the largest frame passes at about 5 Mbit/s, and enough that a trickle cannot hold memory for
+/// minutes.
 const STEPS: usize = 16;
 
-/// The room that all large frames of a node share.
+/// The budget that all large frames of a node share.
 #[derive(Debug)]
 pub struct Budget {
     all: Pool,
@@ -31,11 +33,11 @@ pub struct Budget {
 #[derive(Debug)]
 struct Pool {
     room: Arc<Semaphore>,
-    /// How many frames wait for room here.
+    /// How many frames are waiting on this pool.
     waiting: watch::Sender<usize>,
 }
 
-/// Where one connection's frames get their room.
+/// One connection's access to the budget.
 #[derive(Debug)]
 pub(crate) struct Share {
     budget: Arc<Budget>,
@@ -43,11 +45,11 @@ pub(crate) struct Share {
     pool: Arc<Pool>,
 }
 
-/// The room of one frame, until it is dropped.
+/// One frame's reservation, released when dropped.
 #[derive(Debug)]
 pub(crate) struct Place {
     step_bytes: usize,
-    /// With so many bytes the frame has moved on.
+    /// The byte count that completes the current step.
     next_step: usize,
     step_timeout: Duration,
     step_until: Instant,
@@ -56,18 +58,18 @@ pub(crate) struct Place {
 }
 
 impl Budget {
-    /// Room for so many bytes.
+    /// A budget of this many bytes.
     pub fn new(bytes: usize) -> Arc<Self> {
         Self::with_timeout(bytes, STEP_TIMEOUT)
     }
 
-    /// With another time than [`STEP_TIMEOUT`], which tests do not wait for.
+    /// With a step time-out other than [`STEP_TIMEOUT`], for tests.
     pub(crate) fn with_timeout(bytes: usize, step_timeout: Duration) -> Arc<Self> {
         let host_bytes_max = (bytes / 2).clamp(1, u32::MAX as usize);
         Arc::new(Budget { all: Pool::new(bytes.max(1)), hosts: Mutex::default(), host_bytes_max, step_timeout })
     }
 
-    /// What a connection from this host has.
+    /// The share for a connection from this host.
     pub(crate) fn share_of(self: &Arc<Self>, host: IpAddr) -> Share {
         let new = || Arc::new(Pool::new(self.host_bytes_max));
         let pool = self.hosts.lock().entry(host).or_insert_with(new).clone();
@@ -76,10 +78,10 @@ impl Budget {
 }
 
 impl Share {
-    /// Waits for room for a frame of so many bytes. One that is larger than the host's half gets all of that.
+    /// Waits until a frame of this size can be reserved. One larger than the host's half reserves that whole half.
     pub(crate) async fn room_for(&self, frame_bytes: usize) -> Place {
         let bytes = frame_bytes.clamp(1, self.budget.host_bytes_max) as u32;
-        // In this order, so that a host waits for others with no more than its half.
+        // The host's pool first, so that a host never queues for more than its half of the shared one.
         let of_host = self.pool.take(bytes).await;
         let of_all = self.budget.all.take(bytes).await;
         Place {
@@ -92,7 +94,7 @@ impl Share {
         }
     }
 
-    /// Resolves when a frame has not moved on in time, and another one waits for its room.
+    /// Resolves when a frame has stalled and another is waiting for its memory.
     pub(crate) async fn displaced(&self, place: &Place) {
         tokio::time::sleep_until(place.step_until).await;
         tokio::select! {
@@ -105,7 +107,8 @@ impl Share {
 impl Drop for Share {
     fn drop(&mut self) {
         let mut hosts = self.budget.hosts.lock();
-        // Ours goes while the map is locked: two that leave at a time do not take each other for one who stays.
+        // Drop our reference under the map's lock, so that two concurrent leavers do not each think that the other is
+        // staying.
         drop(std::mem::replace(&mut self.pool, Arc::new(Pool::new(1))));
         if hosts.get(&self.host).is_some_and(|pool| Arc::strong_count(pool) == 1) {
             hosts.remove(&self.host);
@@ -114,16 +117,16 @@ impl Drop for Share {
 }
 
 impl Place {
-    /// So much of the frame is here.
+    /// Records how much of the frame has arrived.
     pub(crate) fn on_arrived(&mut self, bytes: usize) {
         if bytes >= self.next_step {
             self.next_step = bytes + self.step_bytes;
-            self.listen_anew();
+            self.restart_timer();
         }
     }
 
-    /// Until now the client was not heard, which is not its fault.
-    pub(crate) fn listen_anew(&mut self) {
+    /// Restarts the step timer. We were not reading from the client, which is not its fault.
+    pub(crate) fn restart_timer(&mut self) {
         self.step_until = Instant::now() + self.step_timeout;
     }
 }
@@ -133,7 +136,7 @@ impl Pool {
         Pool { room: Arc::new(Semaphore::new(bytes.min(Semaphore::MAX_PERMITS))), waiting: watch::Sender::new(0) }
     }
 
-    /// Waits for room. There is always some in the end, since no pool is ever closed.
+    /// Waits for a permit. Always succeeds eventually, since pools are never closed.
     async fn take(&self, bytes: u32) -> Option<OwnedSemaphorePermit> {
         if let Ok(room) = self.room.clone().try_acquire_many_owned(bytes) {
             return Some(room);
@@ -143,12 +146,12 @@ impl Pool {
     }
 
     async fn is_wanted(&self) {
-        // The sender is ours, and cannot be gone.
+        // Cannot fail, because we own the sender.
         let _ = self.waiting.subscribe().wait_for(|waiting| *waiting > 0).await;
     }
 }
 
-/// Counts a frame that waits for room, until it has it or its client is gone.
+/// Counts a frame as waiting, until it gets its reservation or its client disconnects.
 struct Waiting<'a>(&'a watch::Sender<usize>);
 
 impl<'a> Waiting<'a> {

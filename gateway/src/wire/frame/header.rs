@@ -1,4 +1,4 @@
-//! The request header: which API, which version, which answer, which client.
+//! The request header: API key, version, correlation id and client id.
 
 use bytes::Bytes;
 use kafka_protocol::protocol::StrBytes;
@@ -16,11 +16,11 @@ pub struct RequestHeader {
     pub api_version: i16,
     /// What the client expects back in the response's header.
     pub correlation_id: i32,
-    /// How the client calls itself. A slice of the frame: copy it to keep it beyond the request.
+    /// The client's self-chosen id. It is a slice of the frame, so copy it to keep it beyond the request.
     pub client_id: Option<StrBytes>,
 }
 
-/// Why a frame has no readable request header. The client sent it; the connection cannot go on.
+/// Why a client's request header cannot be read. The connection must be closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum HeaderError {
     /// The frame ends within the API key, the version or the correlation id.
@@ -43,8 +43,8 @@ pub enum HeaderError {
 impl RequestHeader {
     /// Splits a frame into its header and body, copying neither.
     ///
-    /// Of a request that is not served (unknown key, or version out of range) nothing is read behind the client id,
-    /// since its layout is unknown: the body is then whatever follows.
+    /// For an unsupported key or version the layout is unknown, so nothing after the client id is parsed and the rest
+    /// is returned as the body.
     pub fn read(frame: &Bytes) -> Result<(Self, Bytes), HeaderError> {
         let mut reader = Reader::new(frame);
         let api_key = reader.int16().map_err(HeaderError::Fixed)?;
@@ -71,7 +71,7 @@ fn read_client_id(reader: &mut Reader<'_>, frame: &Bytes) -> Result<Option<StrBy
     Ok(Some(text))
 }
 
-/// No tagged field of a request header means anything to us; clients may send them (KIP-482).
+/// Clients may send tagged fields in the header (KIP-482), but we use none.
 fn skip_tags(reader: &mut Reader<'_>) -> Result<(), ReadError> {
     for _ in 0..reader.unsigned_varint()? {
         let _tag = reader.unsigned_varint()?;

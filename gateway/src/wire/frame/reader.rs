@@ -1,5 +1,5 @@
-//! Bounds-checked reading of Kafka's primitive types: the only way in which this crate looks at bytes of a client
-//! before they are known to be well formed.
+//! Bounds-checked reading of Kafka's primitive types. This is the only way in which this crate reads a client's bytes
+//! before they are validated.
 
 use thiserror::Error;
 

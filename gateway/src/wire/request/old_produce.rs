@@ -1,7 +1,7 @@
-//! Produce 0 to 2, which are advertised only so that librdkafka 2.0 compresses (KAFKA-18659) and which carry the
-//! message formats of before Kafka 0.11. They are decoded as far as it takes to refuse each partition by name, so
-//! that a client that does use them gets Kafka's error and not a closed connection. `kafka-protocol` has neither the
-//! request nor the response in these versions.
+//! Produce 0 to 2, which carry the message formats from before Kafka 0.11. They are advertised only so that librdkafka
+//! 2.0 compresses (KAFKA-18659). We decode just enough to refuse each partition, so a client that does use them gets a
+//! Kafka error and not a closed connection. `kafka-protocol` supports neither the request nor the response in these
+//! versions.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::produce_request::TopicProduceData;
@@ -23,9 +23,9 @@ pub(super) fn decode(body: &mut Bytes) -> Result<ProduceRequest, String> {
     Ok(ProduceRequest::default().with_acks(acks).with_timeout_ms(timeout_ms).with_topic_data(topic_data))
 }
 
-/// Writes a response in a version below [`FIRST_SERVED`], behind the response header.
+/// Writes the body of a response in a version below [`FIRST_SERVED`].
 ///
-/// Names beyond Kafka's 32,767 bytes cannot come from such a request; they are cut.
+/// Names longer than Kafka's 32,767 bytes cannot come from such a request, and are truncated.
 pub fn encode_response(response: &ProduceResponse, version: i16, out: &mut BytesMut) {
     put_count(out, response.responses.len());
     for topic in &response.responses {

@@ -1,19 +1,19 @@
-//! Bounds before decoding: what a request's bytes claim is checked against what is there.
+//! Checks a request's lengths against its actual size, before decoding.
 //!
-//! The decoders of `kafka-protocol` allocate an array for the number of elements it claims, before they read the
-//! first: seven bytes make them ask for 154 GB. So each body is walked first along its shape, the layout of the
-//! message as a table. The walk allocates nothing, reads nothing but lengths (records, strings and byte fields are
-//! stepped over), and passes only if every length lies within the bytes that are there. Since no element is empty on
-//! the wire, a count that passes is at most the number of bytes.
+//! `kafka-protocol`'s decoders allocate an array for its claimed element count before reading any element, so seven
+//! bytes can make them ask for 154 GB. Each body is therefore first walked along its shape, a table of the message's
+//! layout. The walk allocates nothing, reads only lengths (it skips records, strings and byte fields), and passes only
+//! if every length fits in the body. No element is empty on the wire, so a count that passes is at most the number of
+//! bytes.
 //!
-//! A claim can be true and still too dear: a two-byte topic becomes a struct of a hundred bytes, a two-byte tagged
-//! field a tree node of four hundred. Hence the other bounds, [`ELEMENTS_MAX`] and [`TAGS_MAX`].
+//! A valid count can still be too expensive: a two-byte topic becomes a 100-byte struct, and a two-byte tagged field a
+//! 400-byte tree node. Hence the further bounds [`ELEMENTS_MAX`] and [`TAGS_MAX`].
 //!
-//! Why this is safe for every advertised version: the test `shapes_agree_with_the_decoders` writes requests *from
-//! these tables* and has the decoders read them, byte for byte, for each API and version; a table that disagreed with
-//! its decoder about the place of a single length would be found out. Tagged fields are stepped over by their size.
-//! The two tags with a meaning in an advertised version (cluster id and replica state, in Fetch) are read by the decoder without
-//! regard to that size; they hold no array, and nothing but tags can follow them.
+//! This is safe for every advertised version because the test `shapes_agree_with_the_decoders` generates requests *from
+//! these tables* and has the decoders read them byte for byte, for each API and version. It would catch a table that
+//! misplaced a single length. Tagged fields are skipped by their size. The decoder ignores that size for the two tags
+//! that have a meaning in an advertised version (cluster id and replica state, in Fetch), but they hold no array, and
+//! only tags can follow them.
 
 use thiserror::Error;
 
@@ -30,7 +30,7 @@ pub const TAGS_MAX: usize = 1_000;
 /// Why a request's body is refused before it is decoded. Positions count from the start of the body.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum ShapeError {
-    /// A field, a string or an array reaches beyond the body.
+    /// A field, string or array extends beyond the body.
     #[error(transparent)]
     Read(#[from] ReadError),
     /// A length that is negative, and not the -1 that means null.
@@ -38,7 +38,7 @@ pub enum ShapeError {
     Length {
         /// The claimed length.
         length: i32,
-        /// Where it stands.
+        /// Its position.
         at: usize,
     },
     /// More than [`ELEMENTS_MAX`] elements.
@@ -70,7 +70,7 @@ pub(super) enum Kind {
     Texts,
     /// An array of structs.
     Structs(&'static [Field]),
-    /// A struct behind a byte that says whether it is there.
+    /// A struct with a presence byte in front.
     Optional(&'static [Field]),
 }
 
@@ -124,9 +124,9 @@ impl Field {
     }
 }
 
-/// Checks a body against a message's fields and gives the number of bytes they take.
+/// Checks a body against a message's fields, and returns the number of bytes that they take.
 ///
-/// Bytes behind the message are not an error: Kafka takes no notice of them either.
+/// Trailing bytes are not an error, since Kafka ignores them too.
 pub(super) fn check(fields: &[Field], version: i16, flexible: bool, body: &[u8]) -> Result<usize, ShapeError> {
     let mut walk =
         Walk { reader: Reader::new(body), version, flexible, elements_left: ELEMENTS_MAX, tags_left: TAGS_MAX };

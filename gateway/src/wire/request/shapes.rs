@@ -1,7 +1,7 @@
 //! The layouts of the requests that are decoded, one table per API (see [`super::shape`]).
 //!
 //! To add an API: a row in `versions`, a table here, a line in `requests!` of the parent module. The tests of the
-//! parent module then hold table and decoder against each other.
+//! parent module then check the table against the decoder.
 
 use super::shape::{Field, blob, fixed, fixeds, optional, structs, text, texts};
 
@@ -428,12 +428,12 @@ pub(super) const DESCRIBE_TOPIC_PARTITIONS: &[Field] = &[
 const DESCRIBED_TOPIC: &[Field] = &[text()];
 const CURSOR: &[Field] = &[text(), fixed(INT32)];
 
-/// What a consumer of the classic protocol says of itself when it joins, as far as versions 0 and 1 go.
+/// A classic consumer's subscription in JoinGroup, up to version 1.
 pub(super) const CONSUMER_SUBSCRIPTION: &[Field] = &[
     texts(),                            // topics
     blob(),                             // the assignor's own data
     structs(TOPIC_PARTITIONS).since(1), // what it owns
 ];
 
-/// What such a consumer's leader gives it.
+/// A classic consumer's assignment from the group leader.
 pub(super) const CONSUMER_ASSIGNMENT: &[Field] = &[structs(TOPIC_PARTITIONS), blob()];

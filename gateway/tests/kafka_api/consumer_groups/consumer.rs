@@ -32,7 +32,8 @@ pub fn describe(client: &mut Client, version: i16, name: &str) -> DescribedGroup
     client.ask(version, &ConsumerGroupDescribeRequest::default().with_group_ids(vec![group(name)])).groups.remove(0)
 }
 
-/// Lets all members of a group beat until it is stable with so many partitions. None may have two owners on the way.
+/// Sends heartbeats for all members until the group is stable with this many partitions. Checks that no partition ever
+/// has two owners.
 pub fn settle(client: &mut Client, members: &mut [Consumer], partitions: usize) {
     eventually("a stable group", || {
         let mut owned: BTreeSet<_> = members.iter().flat_map(|member| member.owned.clone()).collect();

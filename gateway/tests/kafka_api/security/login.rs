@@ -1,4 +1,4 @@
-//! Each mechanism, right and wrong; bare tokens; logging in again; users who come and go.
+//! Each mechanism with right and wrong passwords, raw tokens, re-authentication, and changes of users.
 
 use super::{Exchange, Hash, MECHANISMS, handshake, log_in, plain_token, token};
 use crate::client::Client;

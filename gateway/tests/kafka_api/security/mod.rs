@@ -1,4 +1,4 @@
-//! Log-in and TLS over real sockets: what gets in, what does not, and what strangers can do meanwhile.
+//! Authentication and TLS over real sockets: who is admitted, who is not, and what unauthenticated clients can do.
 
 mod login;
 mod restart;

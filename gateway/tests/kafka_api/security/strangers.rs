@@ -1,4 +1,4 @@
-//! What strangers send to a listener with log-in: anything but a log-in. Nobody else notices.
+//! Unauthenticated clients send anything but a login to a SASL listener. Other clients must not be affected.
 
 use super::{MECHANISMS, handshake, log_in, plain_token, token};
 use crate::client::Client;

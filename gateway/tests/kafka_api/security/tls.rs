@@ -1,4 +1,4 @@
-//! TLS at the door: versions, names, authorities, and what is no TLS at all.
+//! TLS on listeners: versions, host names, CAs, and clients that do not speak TLS.
 
 use super::log_in;
 use crate::client::Client;

@@ -114,7 +114,7 @@ pub(super) fn produce(version: i16, clients: &mut Clients) {
     }
     let response = clients.owner.ask(version, &sending(good.clone()).with_acks(2));
     assert_eq!(response.responses[0].partition_responses[0].error_code, code::INVALID_REQUIRED_ACKS);
-    // To who may not even know of the topic there is none.
+    // A client that may not see the topic is told that it does not exist.
     let refused = [code::TOPIC_AUTHORIZATION_FAILED, unknown_topic(version)];
     for (stranger, refused) in [&mut clients.reader, &mut clients.witness].into_iter().zip(refused) {
         let response = stranger.ask(version, &sending(good.clone()));

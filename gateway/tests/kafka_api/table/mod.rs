@@ -1,7 +1,7 @@
-//! Every advertised version of every API: what succeeds and what is refused, in the words of that version.
+//! Every advertised version of every API: what succeeds, and what is refused with which code.
 //!
-//! The answers are decoded by `kafka-protocol` in the version that was asked, to the last byte, and their content is
-//! checked. What a version does not say yet comes out as that library's default.
+//! `kafka-protocol` decodes each response completely in the requested version, and its content is checked. Fields that
+//! a version lacks come out as that library's defaults.
 
 mod cluster;
 mod consumer_groups;

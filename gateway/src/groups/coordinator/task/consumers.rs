@@ -1,6 +1,6 @@
 //! A group's task while the group speaks the consumer protocol, and its changes of protocol.
 //!
-//! The group is saved as a whole. Answers gather while a write is under way, so many members that join at once share a few writes.
+//! The group is saved as a whole. Replies collect during a write, so many members that join at once share a few writes.
 
 use super::{GroupTask, Request, Then};
 use crate::error::Refusal;
@@ -9,7 +9,7 @@ use crate::groups::group::{CONSUMER, GroupError, GroupMetadata, Input};
 use std::collections::HashSet;
 use tokio::sync::oneshot;
 
-/// Sends an answer if the group is saved. Otherwise the client is told to look for its coordinator.
+/// Sends a reply if the group was saved. Otherwise tells the client to look up its coordinator.
 pub(super) type Reply = Box<dyn FnOnce(bool) + Send>;
 
 fn reply<T: Send + 'static>(to: oneshot::Sender<T>, answer: T) -> Reply {
@@ -21,7 +21,8 @@ impl GroupTask {
         self.consumers.as_ref().is_some_and(|group| !group.state().members.is_empty())
     }
 
-    /// Returns the request if it is for the classic group, or the same for both kinds.
+    /// Handles a consumer-protocol request. Gives the request back if it is for the classic group, or common to both
+    /// kinds.
     pub(super) fn serve_consumers(&mut self, request: Request) -> Option<Request> {
         if matches!(request, Request::Join(..)) || matches!(request, Request::Heartbeat(..)) && self.has_consumers() {
             self.downgrade_if_possible();
@@ -56,7 +57,7 @@ impl GroupTask {
         }
     }
 
-    /// A member of the consumer protocol comes to a classic group, or to a new one.
+    /// Handles a consumer-protocol member that joins a classic group, or a new one.
     pub(super) fn upgrade(
         &mut self,
         beat: Box<ConsumerHeartbeat>,
@@ -67,7 +68,7 @@ impl GroupTask {
             Ok(group) => {
                 // Members that wait for a rebalance are told to ask again.
                 self.handle(Input::Unload);
-                self.begin_anew(GroupMetadata::default());
+                self.reset_to_classic(GroupMetadata::default());
                 self.consumers = Some(group);
                 self.on_request(Request::ConsumerHeartbeat(beat, catalog, to));
             }
@@ -98,7 +99,7 @@ impl GroupTask {
         if let Some(group) = self.consumers.take_if(|group| group.can_downgrade()) {
             let (classic, replies) = (group.state().as_classic(), std::mem::take(&mut self.replies));
             self.save(Then::Replies(replies), classic.encode());
-            self.begin_anew(classic);
+            self.reset_to_classic(classic);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Stories of groups, told as scripts: one line per thing that happens, one line per thing that the group does then.
+//! Scripted tests of groups: one line per input, and one line per output that follows.
 //!
 //! A member called `a` is given an id that ends in a counter; `a` in a script stands for whatever id it has now.
 

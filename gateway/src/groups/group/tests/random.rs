@@ -1,5 +1,5 @@
-//! Random lives of a group. Whatever clients, clock and store do, every request is answered exactly once, and the
-//! group's parts agree with each other.
+//! Randomised tests of a group. Whatever the clients, clock and store do, every request gets exactly one reply and the
+//! group's state stays consistent.
 
 use std::collections::BTreeSet;
 
@@ -218,7 +218,7 @@ impl World {
         matches!(self.group.state, State::PreparingRebalance(Preparing { initial: Some(_), .. }))
     }
 
-    /// The store answers, clients fall silent: nobody is left waiting and no timer is left running.
+    /// The store responds and clients go silent. No request may be left waiting, and no timer running.
     fn end(&mut self) {
         for _ in 0..20 {
             while !self.tickets.is_empty() {

@@ -1,4 +1,4 @@
-//! Members with names of their own (KIP-345, KIP-814): restarted without a rebalance, fenced when doubled.
+//! Static members (KIP-345, KIP-814): restarted without a rebalance, and fenced when duplicated.
 
 use super::*;
 
