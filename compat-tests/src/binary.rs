@@ -9,7 +9,7 @@ use serde_json::Value;
 
 /// The binary `waybill`: what `WAYBILL_BIN` names, or built by cargo, once per process, in this process's own profile.
 ///
-/// `cargo test --workspace` makes no binary of one package for the tests of another, so the tests ask for it.
+/// `cargo test --workspace` does not build one package's binary for another's tests, so the tests build it themselves.
 pub fn waybill() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| env::var_os("WAYBILL_BIN").map_or_else(|| built().to_owned(), PathBuf::from))
@@ -36,8 +36,8 @@ pub fn target_directory() -> PathBuf {
     profile.parent().expect("target").to_path_buf()
 }
 
-/// What cargo tells a test of its own package, the build of `ring` looks at, too: where it is not as in the build before, all that
-/// stands on `ring` would be compiled again.
+/// Removes the variables that cargo sets for a test's own package. The build script of `ring` depends on them, so they
+/// would force everything that uses `ring` to be recompiled.
 pub(crate) fn forget_this_package(cargo: &mut Command) {
     for (name, _) in env::vars_os() {
         if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|begin| name.to_string_lossy().starts_with(begin)) {
@@ -46,8 +46,8 @@ pub(crate) fn forget_this_package(cargo: &mut Command) {
     }
 }
 
-/// Has cargo make the binary as it does for the gateway's own tests. So nothing is compiled twice: `cargo build` would give the
-/// dependencies other features than `cargo test --workspace`, which has made nearly all of it by now.
+/// Builds the binary as cargo does for the gateway's own tests, so that nothing is compiled twice. `cargo build` would
+/// give the dependencies other features than `cargo test --workspace`, which has already built nearly everything.
 fn build() -> PathBuf {
     let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));

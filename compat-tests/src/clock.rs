@@ -1,4 +1,4 @@
-//! A clock that is set wrong, for one process.
+//! Gives one process a wrong clock.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,7 +8,7 @@ use crate::wait::LIMIT;
 
 const SOURCE: &str = include_str!("clock.c");
 
-/// Makes a library there that puts the clock so many seconds off, for whoever has it in `LD_PRELOAD`.
+/// Builds a library at this path that shifts the clock by `seconds` for any process that has it in `LD_PRELOAD`.
 pub fn wrong_by(seconds: i64, library: &Path) {
     let mut compile = Command::new("cc");
     compile.args(["-shared", "-fPIC", "-x", "c", "-"]).arg(format!("-DWRONG_BY={seconds}")).arg("-o").arg(library);

@@ -1,4 +1,4 @@
-//! Running a command to its end, within a limit.
+//! Runs a command to completion, with a time limit.
 
 use std::env;
 use std::ffi::OsStr;
@@ -7,7 +7,7 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// What a command left behind.
+/// The result of a command.
 #[derive(Debug)]
 pub struct Finished {
     /// How it ended.
@@ -24,7 +24,7 @@ impl Finished {
         String::from_utf8_lossy(&self.stdout).into_owned()
     }
 
-    /// Itself, if the command succeeded; panics with its words otherwise.
+    /// Returns `self` if the command succeeded. Otherwise panics with its output.
     #[track_caller]
     pub fn expect_success(self, what: &str) -> Self {
         assert!(self.status.success(), "{what}: {}\n{}\n{}", self.status, self.text(), self.stderr);
@@ -32,17 +32,17 @@ impl Finished {
     }
 }
 
-/// A command that builds or installs what only tests use: quickly, and behind whatever else runs, since tests beside it hold
-/// clocks against each other.
+/// A command that builds or installs a test tool. It skips optimisation and runs at low priority, so that it does not
+/// disturb timing in concurrent tests.
 pub fn build(program: impl AsRef<OsStr>) -> Command {
     /// Each reads its options here. Of C there is much: librdkafka, which several clients bring with them.
     const QUICKLY: [(&str, &str); 3] =
         [("CFLAGS", "-O0 -g0"), ("CXXFLAGS", "-O0 -g0"), ("MAVEN_OPTS", "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC")];
     let mut command = Command::new("nice");
-    // A quarter of what a test gets where both want a processor, and never nothing.
+    // Gets about a quarter of a test's CPU share under contention, and is never starved.
     command.args(["-n", "5"]).arg(program);
     for (name, options) in QUICKLY {
-        // Behind those of the machine, which it may need.
+        // Append to the machine's own options, which may be needed.
         command.env(name, format!("{} {options}", env::var(name).unwrap_or_default()));
     }
     // Cargo's search path for libraries is for cargo's programs.
@@ -62,7 +62,7 @@ pub fn run(command: &mut Command, stdin: &[u8], limit: Duration) -> Finished {
     let (mut input, mut output, mut errors) =
         (child.stdin.take().expect("piped"), child.stdout.take().expect("piped"), child.stderr.take().expect("piped"));
     let (ended, stdout, stderr) = thread::scope(|scope| {
-        // A command that ends without reading all of its input has its reasons: its exit code tells them.
+        // A command may exit without reading all its input. Its exit code says whether that is a failure.
         scope.spawn(move || {
             let _ = input.write_all(stdin);
         });

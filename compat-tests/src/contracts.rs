@@ -1,4 +1,4 @@
-//! The example contracts, made and built as their users do it.
+//! Creates and builds the example contracts, as a user would.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};

@@ -1,5 +1,4 @@
-//! A slow and lossy way for packets: a device that keeps each for a while and loses some. Linux can do that by itself (`netem`),
-//! but not every kernel has been built with it.
+//! A network device that delays packets and drops some. Linux's `netem` does the same, but not every kernel has it.
 
 use std::sync::{Arc, mpsc};
 use std::thread;
@@ -10,8 +9,8 @@ use tun_tap::{Iface, Mode};
 /// More than any packet of these networks.
 const PACKET_BYTES_MAX: usize = 2048;
 
-/// Opens the device. What is sent into it comes out of it after the delay, but for one packet in so many. It is there until
-/// the process ends.
+/// Opens the device, which lives until the process ends. Packets come out after `delay`, except that one in
+/// `one_lost_in` is dropped.
 pub fn open(name: &str, delay: Duration, one_lost_in: u32) {
     let entrance = Arc::new(Iface::without_packet_info(name, Mode::Tun).expect("a device, by /dev/net/tun"));
     let exit = entrance.clone();
@@ -20,7 +19,7 @@ pub fn open(name: &str, delay: Duration, one_lost_in: u32) {
         let mut packet = [0; PACKET_BYTES_MAX];
         for count in 0_u32.. {
             let length = entrance.recv(&mut packet).expect("a device that is up");
-            // As good as chance, and the same each time.
+            // Pseudo-random, but reproducible.
             let lost = (count.wrapping_mul(2_654_435_761) >> 8).is_multiple_of(one_lost_in);
             if !lost {
                 sender.send((Instant::now() + delay, packet[..length].to_vec())).expect("the exit is open");

@@ -1,4 +1,4 @@
-//! A small disk of its own for a directory of a test that runs in namespaces of its own (see [`crate::internet`]).
+//! Mounts a small disk on a directory, for a test that runs in its own namespaces (see [`crate::internet`]).
 
 use std::fs::File;
 use std::io::{ErrorKind, Write};
@@ -23,7 +23,7 @@ impl Disk {
         Disk { path }
     }
 
-    /// Something else takes all the room that is left.
+    /// Fills all remaining space with a file.
     pub fn fill(&self) {
         let mut file = File::create(self.other()).expect("a file on the disk");
         let full = loop {
@@ -34,7 +34,7 @@ impl Disk {
         assert_eq!(full.kind(), ErrorKind::StorageFull);
     }
 
-    /// It goes away again.
+    /// Removes that file again.
     pub fn make_room(&self) {
         std::fs::remove_file(self.other()).expect("the file that fills the disk");
     }
@@ -50,9 +50,9 @@ impl Disk {
 }
 
 impl Drop for Disk {
-    /// What a disk is mounted on cannot be deleted.
+    /// Unmounts, since a mount point cannot be deleted.
     fn drop(&mut self) {
-        // If the test has failed, something may still be open there: the disk then goes with it.
+        // Lazy, because a failed test may still have files open there.
         let _ = Command::new("umount").arg("--lazy").arg(&self.path).status();
     }
 }

@@ -1,4 +1,4 @@
-//! The three ways to get events: a stream's reader, a webhook's receiver, and a consumer.
+//! The three ways to receive events: a stream reader, a webhook receiver and a Kafka consumer.
 
 use crate::librdkafka::{read_all, texts};
 use crate::wait::{LIMIT, eventually};
@@ -15,7 +15,7 @@ use std::time::Instant;
 /// The topic that has an organisation's events.
 pub const TOPIC: &str = "__waybill_events";
 
-/// All that the topic has, which must come to be at least so many.
+/// All events in the topic. Waits until there are at least `at_least`.
 pub fn consume(broker: &str, at_least: usize) -> Vec<Value> {
     texts(&read_all(broker, TOPIC, &[0], at_least)).iter().map(|text| parse(text)).collect()
 }
@@ -141,7 +141,8 @@ impl Receiver {
         });
     }
 
-    /// The events that it has taken, without immediate repetitions. Every call must have come to its URL, signed with this secret.
+    /// The accepted events, without consecutive duplicates. Checks that every call came to its URL and was signed with
+    /// this secret.
     pub fn taken(&self, secret: &str) -> Vec<Value> {
         let secret = BASE64.decode(secret.trim().trim_start_matches("whsec_")).expect("Base64");
         let (key, mut taken) = (hmac::Key::new(hmac::HMAC_SHA256, &secret), Vec::new());

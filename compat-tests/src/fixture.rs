@@ -1,7 +1,7 @@
-//! What an earlier version has stored, and what its users saw of it.
+//! Data stored by an earlier version, and what its users saw.
 //!
-//! An archive in `compat-tests/fixtures/` holds a data directory of `waybill dev` as a killed network has left it, receipts, and
-//! `known.json`: [`Known`]. The program `fixture` makes one; later versions must show the same of it.
+//! An archive in `compat-tests/fixtures/` holds the data directory of a killed `waybill dev` network, receipts, and
+//! `known.json` ([`Known`]). The program `fixture` creates one, and later versions must serve the same data from it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -31,7 +31,7 @@ const RECORD_TIME_MS: i64 = 1_700_000_000_000;
 
 const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
 
-/// What there is in a data directory.
+/// The expected contents of a data directory.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Known {
     /// The version that has stored it, as it names itself.
@@ -184,13 +184,13 @@ impl Known {
         })
     }
 
-    /// Takes down what everybody sees now.
+    /// Records what every organisation sees now.
     pub fn take_down(&mut self, network: &Network<'_>) {
         let seen = at_once(&ORGANISATIONS, |organisation| self.look(network, organisation));
         self.seen = ORGANISATIONS.map(String::from).into_iter().zip(seen).collect();
     }
 
-    /// Everybody sees what was seen before, value by value. Only audits may tell more than they did.
+    /// Checks that every organisation sees what it saw before, value by value. Only audits may have grown.
     pub fn expect_all(&self, network: &Network<'_>) {
         at_once(&ORGANISATIONS, |organisation| {
             // A node hears of the newest blocks a moment after its start.
@@ -203,7 +203,7 @@ impl Known {
         });
     }
 
-    /// The receipts of old prove what they did, and new ones of the same deliveries prove the same.
+    /// Checks that old receipts still verify, and that new ones for the same deliveries prove the same.
     pub fn expect_receipts(&self, network: &Network<'_>, data: &Data) {
         for receipt in &self.receipts {
             let told = receipt.verify(data, &receipt.file(data));
@@ -229,8 +229,8 @@ impl Known {
         self.receipts.push(receipt);
     }
 
-    /// Each partition gets another record, and the idempotent producer goes on where it was. Everybody reads, commits, and sees
-    /// that, and what was there before.
+    /// Produces another record to each partition, and continues the idempotent producer's sequence. Everyone then reads
+    /// and commits, and must see the new records with the old.
     pub fn go_on(&mut self, network: &Network<'_>) {
         for topic in &self.topics {
             let record = |partition| Record {
@@ -292,7 +292,7 @@ impl Producer {
         producer
     }
 
-    /// The ledger knows the last batch again, refuses one that comes too early, and takes the next.
+    /// Checks that the ledger deduplicates the last batch, refuses one out of sequence, and accepts the next.
     pub fn go_on(&mut self, broker: &str) {
         assert_eq!(self.send(broker, self.sequence, &self.value), (0, self.offset), "the last batch again");
         let next = self.sequence + 1;
@@ -416,7 +416,7 @@ fn logs_in(network: &Network<'_>, organisation: &str, name: &str, password: &str
     ["SCRAM-SHA-256", "SCRAM-SHA-512"].into_iter().filter(let_in).collect()
 }
 
-/// What is no longer as it was, if anything. Objects may have got further fields.
+/// The first difference between two values, if any. Objects may have gained fields.
 fn difference(was: &Value, is: &Value, place: &str) -> Option<String> {
     let below = |name: &str, was, is| difference(was, is, &format!("{place}/{name}"));
     match (was, is) {
@@ -430,8 +430,8 @@ fn difference(was: &Value, is: &Value, place: &str) -> Option<String> {
     }
 }
 
-/// The facts of a text that another one does not tell: numbers, times, digests, and organisations. Later versions may use other
-/// words.
+/// The facts in `was` that are missing from `is`: numbers, times, digests and organisations. Later versions may use
+/// other wording.
 fn missing<'text>(was: &'text str, is: &str) -> Vec<&'text str> {
     let is = facts(is);
     facts(was).into_iter().filter(|fact| !is.contains(fact)).collect()

@@ -1,4 +1,4 @@
-//! HTTP as plain as it gets: the operators' port of a node, asked as Prometheus would, and what else listens for requests.
+//! A minimal HTTP client for a node's operator port and other local servers.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

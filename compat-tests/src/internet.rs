@@ -1,8 +1,8 @@
-//! A small internet for a test: each organisation's machine is a network namespace of its own, with one cable to a router. The
-//! test stands at the router: it reaches every machine whatever it does to what they say to each other.
+//! A small internet for a test. Each organisation's machine is a network namespace with one link to a router. The test
+//! runs at the router, so it can reach every machine even while it disrupts the traffic between them.
 //!
-//! The test's process is started once more in namespaces of its own (network, mounts, processes), where it may do as root what
-//! it likes. So nothing gets out of it, and nothing of it is left behind, whatever way it ends.
+//! The test re-executes itself in its own network, mount and process namespaces, where it is root. So no traffic
+//! escapes, and nothing is left behind however the test ends.
 
 use std::fs;
 use std::path::Path;
@@ -13,13 +13,13 @@ use crate::network::ORGANISATIONS;
 use crate::wait::LIMIT;
 use crate::{binary, command, detour};
 
-/// Tells the process that it has been started again.
+/// Set when the process has re-executed itself in the namespaces.
 const INSIDE: &str = "WAYBILL_TEST_INSIDE";
 /// How long all of a story may take.
 const STORY_LIMIT: Duration = Duration::from_secs(600);
-/// Where a rule stands that concerns what machines say to each other.
+/// The priority of the routing rules that cut traffic between machines.
 const CUT: &str = "100";
-/// The same, and the number of the table of routes that leads over the detour.
+/// The priority of the rules for the detour, and the number of its routing table.
 const DETOUR: &str = "101";
 
 /// The router.
@@ -32,7 +32,7 @@ pub fn story(test: &str, story: impl FnOnce(&Internet)) {
         return story(&Internet::new());
     }
     let mut again = Command::new("unshare");
-    // Not root, but root there: that suffices, and is all that a developer has.
+    // Root inside a user namespace is enough, and needs no privileges.
     again.args(["--map-root-user", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]);
     again.arg(std::env::current_exe().expect("a running test")).args(["--exact", test, "--nocapture"]);
     again.env(INSIDE, "yes").env("WAYBILL_BIN", binary::waybill());
@@ -54,12 +54,13 @@ pub fn on_machine(organisation: &str, program: &Path) -> Command {
 }
 
 impl Internet {
-    /// Lays the cables. The addresses are those that RFC 2544 sets aside for measuring routers.
+    /// Creates the namespaces and links. The addresses are those that RFC 2544 reserves for benchmarking routers.
     fn new() -> Self {
         // Names of namespaces are files there.
         run("mount", &["-t", "tmpfs", "tmpfs", "/run"]);
         run("ip", &["link", "set", "lo", "up"]);
-        // What comes back from a detour comes from where its sender is not.
+        // Packets return from the detour on another interface than their sender's, so reverse-path filtering must be
+        // off.
         for (setting, value) in [("ip_forward", "1"), ("conf/all/rp_filter", "0"), ("conf/default/rp_filter", "0")] {
             fs::write(format!("/proc/sys/net/ipv4/{setting}"), value).expect("a setting of a network of ours");
         }
@@ -80,12 +81,12 @@ impl Internet {
         Internet(())
     }
 
-    /// Nothing that one organisation sends reaches the other any more; nobody is told.
+    /// Silently drops everything that one organisation sends to another.
     pub fn silence(&self, from: &str, to: &str) {
         ip(&format!("rule add pref {CUT} from {} to {} blackhole", address(from), address(to)));
     }
 
-    /// Nobody hears of an organisation any more, and it hears of nobody.
+    /// Drops all traffic between an organisation and the others.
     pub fn cut_off(&self, organisation: &str) {
         for other in ORGANISATIONS.into_iter().filter(|other| *other != organisation) {
             self.silence(organisation, other);
@@ -93,7 +94,7 @@ impl Internet {
         }
     }
 
-    /// From now on every packet between organisations takes so long, and one in so many is lost.
+    /// From now on, delays every packet between organisations and drops one in `one_lost_in`.
     pub fn slow_down(&self, delay: Duration, one_lost_in: u32) {
         detour::open("detour", delay, one_lost_in);
         ip("link set detour up");
@@ -112,7 +113,7 @@ impl Internet {
         command::run(&mut command, b"", LIMIT).status.success().then(|| started.elapsed())
     }
 
-    /// All can talk to each other again, as fast as ever.
+    /// Restores normal connectivity.
     pub fn heal(&self) {
         for rules in [CUT, DETOUR] {
             while command::run(Command::new("ip").args(["rule", "del", "pref", rules]), b"", LIMIT).status.success() {}

@@ -19,7 +19,7 @@ pub fn kcat(arguments: &[&str], stdin: &[u8]) -> Finished {
     try_kcat(arguments, stdin).expect_success("kcat")
 }
 
-/// Runs kcat with these arguments, whatever comes of it.
+/// Runs kcat with these arguments, and returns the result even if it fails.
 pub fn try_kcat(arguments: &[&str], stdin: &[u8]) -> Finished {
     let kcat = installed();
     command::run(kcat.command().args(arguments), stdin, LIMIT)

@@ -1,34 +1,34 @@
 //! Real Kafka clients against real Waybill processes.
 //!
-//! This library is what the stories under `tests/` and the benchmark share: it builds and starts the binary
-//! `waybill`, and drives it with clients that know nothing of it. It depends on no crate of Waybill, so that nothing
-//! can be tested but what a user can reach: ports, files, exit codes, words.
+//! This library is shared by the stories under `tests/` and the benchmark. It builds and starts the `waybill` binary,
+//! and drives it with unmodified clients. It depends on no Waybill crate, so tests can use only what a user can: ports,
+//! files, exit codes and messages.
 //!
-//! Everything here panics when the system under test does not do what is asked: a panic is a failed test, and the
-//! message says what was expected and what came instead. Nothing sleeps and hopes: each wait is for a condition, and
-//! has a limit.
+//! Everything here panics when the system under test misbehaves. The panic fails the test, and its message says what
+//! was expected and what happened. There are no fixed sleeps: every wait is for a condition, with a time limit.
 //!
 //! # Layout
 //! - [`binary`] builds and finds `waybill`.
-//! - [`release`] builds it as an earlier release has it.
+//! - [`release`] builds an earlier release of it.
 //! - [`network`] runs `waybill dev` on a data directory: start, stop, kill, start again.
-//! - [`organisations`] makes four organisations with the commands of their operators, and runs their nodes apart.
-//! - [`internet`] gives each of them a machine of its own, and cuts and slows what these say to each other ([`detour`]).
-//! - [`disk`] is a small one, which can be full or read-only.
-//! - [`command`] runs any command to its end; [`wait`] waits for conditions.
-//! - [`kcat`] installs and runs Debian's kcat; [`librdkafka`] holds what the stories share of its Rust client.
+//! - [`organisations`] sets up four organisations with operators' commands, and runs each node as its own process.
+//! - [`internet`] gives each of them its own network namespace, and cuts or slows the traffic between them
+//!   ([`detour`]).
+//! - [`disk`] mounts a small disk, which can be made full or read-only.
+//! - [`command`] runs any command to completion; [`wait`] waits for conditions.
+//! - [`kcat`] installs and runs Debian's kcat; [`librdkafka`] has shared helpers for librdkafka's Rust client.
 //! - [`transactions`] begins and ends Kafka's transactions, and asks for their state.
 //! - [`contracts`] builds the example contracts.
 //! - [`client`] installs the programs of the client matrix and gives them tasks; [`records`] are what they carry.
-//! - [`suite`] holds what a client's own test suite came to against what is expected of it.
-//! - [`wire`] speaks the Kafka protocol byte by byte, for what no client would send.
+//! - [`suite`] compares the results of a client's own test suite with the expected ones.
+//! - [`wire`] speaks the Kafka protocol byte by byte, for requests that no client would send.
 //! - [`browser`] installs Debian's Chromium, and clicks through the web page.
 //! - [`events`] reads event streams, and receives webhooks.
-//! - [`fixture`] is what an earlier version has stored, with what its users saw of it.
+//! - [`fixture`] holds data stored by an earlier version, and what its users saw.
 //! - [`http`] and [`process`] look at a running node from outside, and so does a real [`prometheus`].
 //!
 //! # Deliberately absent
-//! A mock of anything, and a way to skip: a test whose tool cannot be installed fails and says so.
+//! Mocks, and any way to skip: a test whose tool cannot be installed fails and says so.
 
 pub mod alerts;
 pub mod binary;

@@ -1,4 +1,4 @@
-//! librdkafka through its Rust client: what the stories share.
+//! Shared helpers for librdkafka, through its Rust client.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -22,13 +22,13 @@ use crate::wait::{LIMIT, eventually};
 pub fn config(broker: &str, settings: &[(&str, &str)]) -> ClientConfig {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", broker).set("broker.address.family", "v4");
-    // Waiting is what these tests do while a network restarts; not for the default of up to ten seconds.
+    // Reconnect quickly after a restart, instead of backing off for up to the default ten seconds.
     config.set("reconnect.backoff.max.ms", "1000");
     config.extend(settings.iter().map(|&(key, value)| (key.to_owned(), value.to_owned())));
     config
 }
 
-/// What a producer's records came to: by the number each was sent with.
+/// The outcome of each record of a producer, by the number that it was sent with.
 #[derive(Debug, Default)]
 pub struct Deliveries {
     ended: Mutex<BTreeMap<usize, Result<i64, KafkaError>>>,
@@ -165,7 +165,7 @@ pub fn group_consumer(broker: &str, group: &str, topic: &str) -> BaseConsumer {
     group_consumer_with(DefaultConsumerContext, broker, group, topic)
 }
 
-/// The same, which tells somebody what it hears.
+/// Like `group_consumer`, with a context for callbacks.
 pub fn group_consumer_with<C: ConsumerContext>(context: C, broker: &str, group: &str, topic: &str) -> BaseConsumer<C> {
     let consumer: BaseConsumer<C> = config(
         broker,
@@ -322,7 +322,7 @@ pub fn create_topics(
     (results.expect("an answer to CreateTopics"), started.elapsed())
 }
 
-/// Gives a topic more partitions through the admin API: so many in all.
+/// Increases a topic's partition count to `count` through the admin API.
 pub fn create_partitions(broker: &str, topic: &str, count: usize) -> TopicResult {
     let (admin, runtime) = admin(broker);
     let results = runtime.block_on(admin.create_partitions([&NewPartitions::new(topic, count)], &admin_options()));
@@ -334,7 +334,7 @@ pub fn alter_topic(broker: &str, topic: &str, settings: &[(&str, &str)]) {
     let change = AlterConfig::new(ResourceSpecifier::Topic(topic));
     let change = settings.iter().fold(change, |change, (key, value)| change.set(key, value));
     let (admin, runtime) = admin(broker);
-    // The client gives up a question whose node leaves its list.
+    // The client abandons a request if its broker disappears from the metadata.
     let mut results = eventually("an answer to AlterConfigs", LIMIT, || {
         runtime.block_on(admin.alter_configs([&change], &admin_options())).ok()
     });
@@ -348,7 +348,7 @@ pub fn topic_setting(broker: &str, topic: &str, name: &str) -> Option<String> {
     described.ok()?.remove(0).ok()?.get(name)?.value.clone()
 }
 
-/// Creates a topic that the default readers may read. One that is compacted from the start would be kept from them.
+/// Creates a topic that the default readers may read. One that is compacted from the start would not be shared.
 pub fn create_shared_topic(broker: &str, topic: &str, partitions: i32, settings: &[(&str, &str)]) {
     create_topic(broker, topic, partitions, &[]).expect("a new topic");
     alter_topic(broker, topic, settings);

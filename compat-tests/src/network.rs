@@ -24,7 +24,7 @@ pub const STOP_LIMIT: Duration = Duration::from_secs(10);
 pub struct Data {
     directory: TempDir,
     starts: AtomicUsize,
-    /// What puts the clock of the processes wrong, see [`clock`].
+    /// The library that shifts the processes' clock. See [`clock`].
     clock: Option<PathBuf>,
     /// The build that runs here, if it is not the one under test.
     binary: Option<PathBuf>,
@@ -53,7 +53,7 @@ impl Data {
         self.binary.as_deref().unwrap_or_else(|| binary::waybill())
     }
 
-    /// From now on this is the time for the processes on this directory, and goes on from there.
+    /// Sets the clock of the processes on this directory. It keeps running from there.
     pub fn set_clock(&mut self, now: SystemTime) {
         let seconds = |time: SystemTime| {
             let since = time.duration_since(UNIX_EPOCH).expect("after 1970");
@@ -165,7 +165,7 @@ impl Data {
         (status, network.log())
     }
 
-    /// Starts the network and kills it so much later, however far it has come.
+    /// Starts the network and kills it after `time`, however far it has got.
     pub fn start_and_kill_after(&self, time: Duration) {
         let network = self.spawn(&[]);
         thread::sleep(time);
@@ -279,7 +279,7 @@ impl Network<'_> {
         command::run(&mut asking, b"", LIMIT)
     }
 
-    /// SIGKILL: what a power cut leaves is what has reached the disk's cache.
+    /// Sends SIGKILL. Unlike a power cut, this keeps writes that were not synced.
     pub fn kill(mut self) {
         self.child.kill().expect("a running network");
         self.child.wait().expect("a child of ours");

@@ -1,5 +1,5 @@
-//! Four organisations as they are in the world: each with a root, keys, a configuration and a process of its own, made
-//! with the commands that its operators have. Their nodes run on this machine, or each on its own in an [`Internet`].
+//! Four organisations set up as in production, with operators' commands: each has its own root, keys, configuration and
+//! process. Their nodes run on this machine, or on separate machines of an [`Internet`].
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -35,7 +35,7 @@ pub struct Organisations {
     program: PathBuf,
 }
 
-/// A node, and whose it is.
+/// A node and its organisation.
 #[derive(Debug)]
 struct Place {
     /// The organisation's name, or one of its own for a further node.
@@ -68,18 +68,19 @@ impl Organisations {
         Self::with_nodes(&[&ORGANISATIONS.map(|name| (name, name))[..], &further[1..]].concat())
     }
 
-    /// The same with other nodes: each with the organisation whose it is. The first of an organisation has its name.
+    /// A network with these nodes, each paired with its organisation. An organisation's first node has the
+    /// organisation's name.
     pub fn with_nodes(nodes: &[(&'static str, &'static str)]) -> Self {
         Self::with_connectors(nodes, &[])
     }
 
-    /// The same, some of the nodes being connectors beside the storage, at most one of an organisation.
+    /// Like `with_nodes`, with some nodes as separate connectors, at most one per organisation.
     pub fn with_connectors(nodes: &[(&'static str, &'static str)], connectors: &[&str]) -> Self {
         Self::at(free_ports(nodes, connectors), false)
     }
 
-    /// The same four, and nodes that are not there at first: see [`Self::join`]. One of an organisation that has a node gets that
-    /// one's ports: it is to take its place.
+    /// The usual four, plus nodes that join later: see [`Self::join`]. A latecomer of an existing organisation gets
+    /// that organisation's ports, since it replaces its node.
     pub fn with_latecomers(latecomers: &[(&'static str, &'static str)]) -> Self {
         let founders = ORGANISATIONS.map(|name| (name, name));
         let mut places = free_ports(&[&founders[..], latecomers].concat(), &[]);
@@ -137,13 +138,13 @@ impl Organisations {
         organisations
     }
 
-    /// Before they know of each other.
+    /// The organisations before they have formed a network.
     fn apart(places: Vec<Place>, apart: bool, program: &Path) -> Self {
         let directory = tempfile::Builder::new().prefix("waybill-test-").tempdir().expect("a temporary directory");
         Organisations { directory, places, apart, members: Mutex::default(), program: program.to_owned() }
     }
 
-    /// The first so many places make the network.
+    /// The first `founders` places create the network.
     fn found(&self, founders: usize) {
         let founding = self.places[..founders].iter().map(|place| place.organisation);
         *self.members.lock().expect("no panic under this lock") = founding.collect();
@@ -178,7 +179,7 @@ impl Organisations {
         self.tell_network(organisation, approving);
     }
 
-    /// An organisation's root no longer stands for a node: the next change takes it out of the network.
+    /// An organisation's root dismisses a node. The next change removes it from the network.
     pub fn dismiss(&self, name: &str) {
         let at = self.index_of(name);
         let root = format!("{}/root", self.places[at].organisation);
@@ -243,7 +244,7 @@ impl Organisations {
         });
     }
 
-    /// The network hears from an organisation how it is now.
+    /// Publishes an organisation's current nodes and keys to the network.
     fn tell_network(&self, organisation: &str, approving: &[&str]) {
         let part = format!("{organisation}/root/organisation.json");
         self.change(&["join", "genesis.json", &part], &[&[organisation], approving].concat());
@@ -436,7 +437,7 @@ impl Organisations {
         &self.places[self.index_of(organisation)]
     }
 
-    /// A node's number is one more.
+    /// The node's index, which is its number minus one.
     fn index_of(&self, name: &str) -> usize {
         self.places.iter().position(|place| place.name == name).unwrap_or_else(|| panic!("no {name}"))
     }
@@ -457,7 +458,7 @@ impl Place {
     }
 }
 
-/// Ports that the system had free a moment ago: they stand in the genesis, so that no process can choose its own.
+/// Ports that were free a moment ago. They go into the genesis, so the processes cannot choose their own.
 fn free_ports(nodes: &[(&'static str, &'static str)], connectors: &[&str]) -> Vec<Place> {
     let bind = |_| TcpListener::bind("127.0.0.1:0").expect("a free port");
     let sockets: Vec<TcpListener> = (0..4 * nodes.len()).map(bind).collect();
@@ -473,8 +474,8 @@ fn free_ports(nodes: &[(&'static str, &'static str)], connectors: &[&str]) -> Ve
     nodes.iter().zip(ports.chunks_exact(4)).map(place).collect()
 }
 
-/// The port of a socket that is to be closed. Who closes a connection first keeps its port for a minute: the system gives it to
-/// nobody who does not ask for it by number, as other tests' connections would get it.
+/// The port of a socket that is about to be closed. Closing a connection first leaves the port in TIME_WAIT for a
+/// minute, so the system does not hand it to other tests, but it can still be bound by number.
 pub fn reserved(socket: &TcpListener) -> u16 {
     let address = socket.local_addr().expect("bound");
     let mut client = TcpStream::connect(address).expect("a connection");
@@ -515,17 +516,17 @@ impl Process<'_> {
         self.child.id()
     }
 
-    /// Its operator has renewed its certificates.
+    /// Makes the node reload its certificates.
     pub fn reload(&self) {
         process::hang_up(&self.child);
     }
 
-    /// The node hangs: its links stand, and nothing comes of them.
+    /// Suspends the node: its links stay open, but it does not respond.
     pub fn hang(&self) {
         process::hold(&self.child);
     }
 
-    /// It goes on.
+    /// Resumes the node.
     pub fn wake(&self) {
         process::release(&self.child);
     }

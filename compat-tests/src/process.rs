@@ -23,7 +23,7 @@ pub fn hang_up(child: &Child) {
     signal(child, Signal::HUP);
 }
 
-/// Holds a process, as a machine does that has hung, until it is [released](release).
+/// Suspends a process, as if its machine had hung, until it is [released](release).
 pub fn hold(child: &Child) {
     signal(child, Signal::STOP);
 }
@@ -69,7 +69,7 @@ pub fn clean_up(child: &mut Child, log: &Path) {
 
 /// Kills whatever is left of a process group that this child was made the leader of.
 pub fn kill_group(leader: &Child) {
-    // An empty group is what is wanted.
+    // The group may already be empty.
     let _ = kill_process_group(pid_of(leader), Signal::KILL);
 }
 
@@ -81,7 +81,7 @@ fn pid_of(child: &Child) -> Pid {
     Pid::from_raw(child.id().cast_signed()).expect("a process id")
 }
 
-/// Whether a process is there, and has not ended without being waited for.
+/// Whether a process exists and is not a zombie.
 pub fn is_running(pid: u32) -> bool {
     fs::read_to_string(format!("/proc/{pid}/status")).is_ok_and(|status| !status.contains("State:\tZ"))
 }

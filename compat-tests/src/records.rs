@@ -1,6 +1,6 @@
-//! Records as producers make them and consumers see them, and the files in which programs are told of them.
+//! Records as producers send them and consumers see them, and the files that pass them to client programs.
 //!
-//! The files are those of `compat-tests/README.md`: a JSON object a line, bytes in base64.
+//! `compat-tests/README.md` describes the files: one JSON object per line, with bytes in base64.
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! `waybill` as an earlier release has it, built from the repository's history: for networks in which organisations have upgraded
-//! on different days.
+//! Builds an earlier release of `waybill` from the repository's history, for networks whose organisations upgrade on
+//! different days.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -43,7 +43,7 @@ fn build(commit: &str) -> PathBuf {
     built
 }
 
-/// Copies what this build has made of libraries that the release uses, too. What does not fit cargo makes anew.
+/// Copies this build's compiled libraries for the release to reuse. Cargo rebuilds any that do not match.
 fn take_over_libraries(to: &Path) {
     const COPY: &str = r#"
         mkdir -p "$2" && cd "$1"

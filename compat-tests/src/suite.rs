@@ -1,7 +1,8 @@
-//! A client's own test suite, run against Waybill: what is expected of each of its tests, and what came of it.
+//! Runs a client's own test suite against Waybill, and compares each test's result with the expected one.
 //!
-//! A list names every test of the suite, one a line: `<name> smoke`, `<name> pass` or `<name> fail <why>`. It only grows: a
-//! test that is to pass and does not is a failure of ours, and one that passes unexpectedly is to be added.
+//! A list names every test of the suite, one per line: `<name> smoke`, `<name> pass` or `<name> fail <why>`. The set of
+//! passing tests only grows: a listed one that fails is our bug, and one that passes unexpectedly should be marked as
+//! passing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::env;
@@ -23,7 +24,7 @@ pub enum Expectation {
     Smoke,
     /// It passes.
     Pass,
-    /// It does not, and this is why.
+    /// It fails, for this reason.
     Fail(String),
 }
 
@@ -42,7 +43,7 @@ pub enum Form {
     Selected,
 }
 
-/// What came of a run.
+/// The results of a run.
 #[derive(Clone, Debug)]
 pub struct Results {
     /// The suite's name, and the name of the file that is written.
@@ -79,7 +80,7 @@ impl Form {
 }
 
 impl Expectations {
-    /// Reads a list. Panics on a line that is none: a test whose fate nobody knows must not go unnoticed.
+    /// Parses a list. Panics on a malformed line, so that no test goes without an expectation unnoticed.
     pub fn parse(list: &str) -> Self {
         let mut tests = BTreeMap::new();
         for line in list.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
@@ -128,8 +129,7 @@ impl Expectations {
 }
 
 impl Results {
-    /// Writes them for the document of results, prints what has changed for the better, and panics if a test that is to
-    /// pass does not.
+    /// Writes the results, prints unexpected passes, and panics if a test that should pass failed.
     #[track_caller]
     pub fn settle(&self, expected: &Expectations) {
         let file = self.write(expected);

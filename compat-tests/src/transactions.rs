@@ -1,4 +1,4 @@
-//! Kafka's transactions through librdkafka, and the requests about them that it does not offer.
+//! Kafka's transactions through librdkafka, plus the transaction requests that it does not offer.
 
 use std::time::Duration;
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 /// How long anything that a healthy network does within seconds may take on a busy machine.
 pub const LIMIT: Duration = Duration::from_secs(90);
 
-/// Asks again and again until there is an answer, and returns it. Panics at the limit, naming what was waited for.
+/// Polls until `ask` returns a value. Panics at the limit, naming what was waited for.
 pub fn eventually<T>(what: &str, limit: Duration, mut ask: impl FnMut() -> Option<T>) -> T {
     let started = Instant::now();
     loop {

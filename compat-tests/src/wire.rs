@@ -1,6 +1,6 @@
-//! The Kafka protocol by hand: for bytes that no client would send, and for bytes that no client would show.
+//! A hand-written Kafka protocol client, for bytes that no real client would send or show.
 //!
-//! Only old, non-flexible versions are written here, plainly and field by field; the stories say what they mean.
+//! It writes only old, non-flexible versions, field by field. The stories explain what the bytes mean.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream};

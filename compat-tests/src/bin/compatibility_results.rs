@@ -1,5 +1,6 @@
-//! Writes `docs/compatibility-results.md` from what the last runs of the client matrix and of the clients' own suites left in
-//! `target/compat/results/`. Part of `just full`; alone: `cargo run -p waybill-compat-tests --bin compatibility-results`.
+//! Writes `docs/compatibility-results.md` from the results that the client matrix and the clients' own suites last left
+//! in `target/compat/results/`. It is part of `just full`. To run it alone:
+//! `cargo run -p waybill-compat-tests --bin compatibility-results`.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -10,7 +11,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde_json::{Map, Value};
 use waybill_compat_tests::client::compat_directory;
 
-/// What the name of a result begins with if it is a client of the matrix, and not a suite.
+/// The prefix that distinguishes a matrix client's results from a suite's.
 const MATRIX: &str = "matrix-";
 
 fn main() -> ExitCode {
@@ -135,7 +136,7 @@ fn document(results: &[Outcome]) -> String {
     text
 }
 
-/// A line per client that tells the common stories.
+/// One table row per client that runs the common stories.
 fn table(clients: &[&Outcome]) -> String {
     let mut text = String::from("| client | version |");
     text.extend(STORIES.iter().map(|(_, heading)| format!(" {heading} |")));

@@ -1,7 +1,7 @@
-//! Makes a data directory that all later versions must open whole: `just fixture format-2`.
+//! Creates a data directory that all later versions must be able to open: `just fixture format-2`.
 //!
-//! It is the work of the version that `WAYBILL_BIN` names, and of real clients: two organisations send to each other in every
-//! codec, ledgers reject what they must, and the network is killed twice.
+//! It runs the version that `WAYBILL_BIN` names, with real clients. Two organisations send to each other in every
+//! codec, ledgers reject invalid transactions, and the network is killed twice.
 
 use std::process::ExitCode;
 use std::sync::Barrier;
@@ -46,7 +46,7 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Has a network store everything, and kills it.
+/// Runs a network that stores every kind of data, then kills it.
 fn store(data: &Data) -> Known {
     let network = data.start_secured(&USERS);
     let [acme, globex] = TRADERS.map(|trader| network.kafka(trader));
@@ -117,14 +117,14 @@ fn create(network: &Network<'_>, owner: &str, name: &str, partitions: i32, setti
     Topic { name: name.into(), owner: owner.into(), partitions, for_parties: false }
 }
 
-/// Replicas are told of a topic, too: it has one, which is acme's, so that the witnesses are not.
+/// Replicas see a topic too, so this one has a single replica at acme, and the witnesses do not see it.
 fn create_for_parties(network: &Network<'_>, owner: &str, name: &str) -> Topic {
     let settings = [("waybill.visibility", "parties")];
     assert_eq!(create_topic_on(network.kafka(owner), name, &[1], &settings), Ok(name.into()));
     Topic { name: name.into(), owner: owner.into(), partitions: 1, for_parties: true }
 }
 
-/// Two organisations want a topic of the same name. Whose request is ordered later, the ledger rejects.
+/// Two organisations create a topic with the same name. The ledger rejects the request that is ordered second.
 fn create_at_once(network: &Network<'_>, name: &str) -> Topic {
     let barrier = Barrier::new(TRADERS.len());
     let create = |trader| {
@@ -158,7 +158,7 @@ fn send_in_every_codec(broker: &str, topic: &str) {
     }
 }
 
-/// A ledger takes no record of the day after tomorrow.
+/// Sends a record dated two days ahead, which the ledger rejects.
 fn ask_too_much(broker: &str, topic: &str) {
     let producer = producer(broker, &[]);
     let later = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() + 2 * 24 * 3_600_000;

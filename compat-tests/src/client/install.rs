@@ -1,8 +1,8 @@
-//! Installing a client: its folder is copied below `target/compat/`, and what its manifest pins is brought there.
+//! Installs a client: copies its folder below `target/compat/`, and fetches the dependencies that its manifest pins.
 //!
-//! An installation is stamped with what it was made from, so that a second run finds it; caches lie below
-//! `target/compat/cache`, so that a deleted installation is not downloaded again. Several test processes may get here
-//! together: one installs, the others wait.
+//! An installation is stamped with its inputs, so that later runs reuse it. Downloads are cached below
+//! `target/compat/cache`, so a deleted installation is not downloaded again. If several test processes get here at
+//! once, one installs and the others wait.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -14,7 +14,7 @@ use std::time::Duration;
 use super::toolchain::Toolchain;
 use crate::{binary, command};
 
-/// Downloads may be slow, and compilers wait for tests; what hangs is ended here.
+/// Generous, because downloads can be slow and builds run at low priority. It only ends an installation that hangs.
 const INSTALL_LIMIT: Duration = Duration::from_secs(1_800);
 
 /// A folder of `compat-tests/` made ready to run.
@@ -84,7 +84,7 @@ impl Installed {
 /// Options with which a short Java program starts quickly.
 pub const JAVA_OPTIONS: [&str; 4] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto", "-Xmx768m"];
 
-/// Where everything lies that the compatibility tests install, build, cache and report.
+/// The directory for everything that the compatibility tests install, build, cache and report.
 pub fn compat_directory() -> PathBuf {
     binary::target_directory().join("compat")
 }
@@ -99,7 +99,7 @@ fn install(folder: &Path, toolchain: Toolchain, version: Option<&str>) -> Result
             .env("GOMODCACHE", cache("go-mod"))
             .env("GOCACHE", cache("go-build"))
             .env("GOFLAGS", "-mod=readonly -modcacherw");
-        // The flags of this workspace's own build are none of a client's.
+        // This workspace's build flags must not apply to a client.
         command.env("CARGO_TARGET_DIR", folder.join("target")).env_remove("RUSTFLAGS");
         if has_openssl() {
             // Read by the crate openssl-sys, which builds OpenSSL otherwise: minutes.
@@ -117,7 +117,7 @@ fn install(folder: &Path, toolchain: Toolchain, version: Option<&str>) -> Result
         }
         Toolchain::Node => run(Path::new("npm"), &["ci", "--no-audit", "--no-fund"]),
         Toolchain::Go => {
-            // Those that begin together would each compile Go's own library.
+            // Concurrent builds would each compile Go's standard library.
             let _alone = alone("go")?;
             run(Path::new("go"), &["build", "-o", "client", "."])
         }

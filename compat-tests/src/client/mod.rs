@@ -1,6 +1,6 @@
-//! The clients of the matrix: what each is, what it cannot express, how its program is given a task.
+//! The clients of the matrix: what each one is, what it cannot do, and how its program is given a task.
 //!
-//! `compat-tests/README.md` has what a program is told and what it answers.
+//! `compat-tests/README.md` describes the programs' input and output.
 
 mod install;
 mod table;
@@ -33,7 +33,7 @@ pub struct Client {
     pub toolchain: Toolchain,
     /// Its version, where the manifest leaves it open.
     pub version: Option<&'static str>,
-    /// What it cannot do; everything else it must.
+    /// What it cannot do. It must pass everything else.
     pub cannot: Limits,
     installed: OnceLock<Result<Installed, String>>,
 }
@@ -106,7 +106,7 @@ impl Client {
         Self { name, folder, toolchain, version, cannot, installed: OnceLock::new() }
     }
 
-    /// Gives the program a task and waits for its end, whatever comes of it.
+    /// Runs the program on a task, and returns the result even if it fails.
     pub fn try_task(&self, task: &Value) -> Finished {
         let installed = self
             .installed
@@ -116,7 +116,7 @@ impl Client {
         command::run(installed.program(self.toolchain).arg(task.to_string()), b"", TASK_LIMIT)
     }
 
-    /// Gives the program a task, which it must do.
+    /// Runs the program on a task, which must succeed.
     #[track_caller]
     pub fn task(&self, task: &Value) {
         self.try_task(task).expect_success(&format!("{}: {task}", self.name));

@@ -5,7 +5,7 @@ use std::env;
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
 
-/// What must be there to install and run a client. Nothing below this is installed by the tests.
+/// What must already be on the machine to install and run a client. The tests do not install it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Toolchain {
     /// CPython with `venv` and `pip`.
@@ -48,7 +48,7 @@ pub fn full_demanded() -> bool {
     env::var_os("WAYBILL_COMPAT_FULL").is_some_and(|value| value == "1")
 }
 
-/// Whether a program does what it is asked. Each is asked once: npm and Maven take half a second to say their version.
+/// Whether a command succeeds. The result is cached, since npm and Maven take half a second to print their version.
 fn answers(words: &'static [&'static str]) -> bool {
     static ANSWERS: Mutex<BTreeMap<&[&str], bool>> = Mutex::new(BTreeMap::new());
     let ask = || {
