@@ -37,7 +37,7 @@ tests:
         eval_time: 2m
         exp_alerts:
           - exp_labels: {instance: acme, job: waybill}
-            exp_annotations: {summary: "acme has proof that a replica signed two contents for one place"}
+            exp_annotations: {summary: "acme has proof that a replica signed conflicting votes"}
 
   - interval: 1m
     input_series:

@@ -17,7 +17,7 @@ groups:
       - alert: WaybillEquivocation
         expr: waybill_pbft_equivocations_total > 0
         annotations:
-          summary: "{{ $labels.instance }} has proof that a replica signed two contents for one place"
+          summary: "{{ $labels.instance }} has proof that a replica signed conflicting votes"
       - alert: WaybillPayloadsLost
         expr: waybill_connector_lost_payloads_total > 0 or increase(waybill_connector_corrupt_payloads_total[10m]) > 0
         annotations:
