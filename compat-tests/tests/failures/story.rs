@@ -132,7 +132,7 @@ impl Story<'_> {
         self.browser.fill_in("globex", "Reason", "full copy at night");
         self.browser.press_in("globex", "Hold");
         assert_eq!(self.told("partner_held", "orders")["reason"], "full copy at night");
-        self.globex_gets("orders", &[NOT_LEADER_OR_FOLLOWER]);
+        self.globex_is_held("orders");
     }
 
     fn the_operator_revokes(&self) {
@@ -164,7 +164,7 @@ impl Story<'_> {
         self.copy("prices");
         let reason = format!("unusual behaviour (alert {})", self.told("alert", "prices")["alert"]);
         assert_eq!(self.told("partner_held", "prices")["reason"], reason);
-        self.globex_gets("prices", &[NOT_LEADER_OR_FOLLOWER]);
+        self.globex_is_held("prices");
         self.browser.fill_in(&reason, "Reason", "a planned export");
         self.browser.press_in(&reason, "Release");
         for offset in COPIED..RECORDS {
@@ -199,6 +199,12 @@ impl Story<'_> {
     fn fetch(&self, topic: &str, offset: i64) -> Result<Vec<u8>, i16> {
         let request = wire::limited_fetch_request(1, (topic, 0, offset), 100, 1);
         wire::fetched(&Wire::ask(&self.organisations.kafka("globex"), &request))
+    }
+
+    /// The event comes when the hold is ordered. A node obeys and lists it a moment later, once it is certified.
+    fn globex_is_held(&self, topic: &str) {
+        eventually("acme lists the hold", LIMIT, || (self.holds()[0]["topic"] == topic).then_some(()));
+        self.globex_gets(topic, &[NOT_LEADER_OR_FOLLOWER]);
     }
 
     /// Until its own node knows of a decision, globex gets empty answers. It never gets the next record.
