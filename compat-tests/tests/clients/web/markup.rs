@@ -3,7 +3,9 @@
 use waybill_compat_tests::browser::Browser;
 use waybill_compat_tests::librdkafka::{commit, create_shared_topic, create_topic, keyed, produce};
 use waybill_compat_tests::network::Data;
-use waybill_compat_tests::{binary, wire};
+use waybill_compat_tests::wait::{LIMIT, eventually};
+use waybill_compat_tests::wire::{self, Wire};
+use waybill_compat_tests::{binary, http};
 
 use super::{PASSWORD, hold_every_batch, run};
 
@@ -14,7 +16,8 @@ fn markup(field: &str) -> String {
 
 #[test]
 fn markup_stays_text() {
-    let (data, user) = (Data::new(), markup("user"));
+    let (data, user) = (Data::run_by(binary::built()), markup("user"));
+    data.misbehave("");
     let network = data.start_secured(&[("acme", &user, PASSWORD)]);
     let (acme, globex, web) = (network.kafka("acme"), network.kafka("globex"), &network.secured("acme").web);
     let browser = Browser::start();
@@ -64,6 +67,19 @@ fn markup_stays_text() {
     run(&network, "globex", &[&["payload", "erase"], &batch[..], &[&markup("erasure")]].concat());
     open("/ui/receipt?topic=invoices&partition=0&offset=0");
     shows(&["release", "erasure"].map(quoted));
+
+    data.misbehave("refuse-pulls");
+    eventually("connectors refuse", LIMIT, || network.log().contains("refuse-pulls").then_some(()));
+    create_shared_topic(globex, "late", 1, &[("waybill.delivery.deadline.ms", "1000")]);
+    produce(globex, "late", &[], &[keyed("k", Some("one"))]);
+    eventually("acme claims the batch", LIMIT, || {
+        Wire::ask(acme, &wire::limited_fetch_request(1, ("late", 0, 0), 100, 1));
+        http::get(network.http("globex"), "/v1/delivery/late")?.1.contains("acme has made claims").then_some(())
+    });
+    let claim = ["delivery", "answer", "--topic", "late", "--partition", "0", "--offsets", "0", "--reader", "acme"];
+    run(&network, "globex", &[&claim[..], &["--text", &markup("answer")]].concat());
+    open("/ui/receipt?topic=late&partition=0&offset=0");
+    shows(&[quoted("answer")]);
 
     // A link can carry markup too.
     browser.fill("Topic", &markup("link"));
