@@ -1,7 +1,7 @@
 //! The models that the node's own is compared with. Each series has a model of its own.
 
 use augurs::ets::AutoETS;
-use augurs::mstl::{MSTLModel, stlrs};
+use augurs::mstl::MSTLModel;
 use augurs::{Fit, Predict};
 use rcf3::{Forest, MStream, OnlineIForest};
 use std::f64::consts::TAU;
@@ -168,12 +168,12 @@ fn forecast(past: &[Option<Point>]) -> Vec<(f64, f64)> {
     let known: Vec<_> = past.iter().flatten().map(|point| point.level).collect();
     let mean = known.iter().sum::<f64>() / known.len().max(1) as f64;
     let levels: Vec<_> = past.iter().map(|point| point.map_or(mean, |point| point.level)).collect();
-    let mut params = stlrs::MstlParams::new();
-    params.stl_params(stlrs::params().robust(true).outer_loops(3).clone());
-    let trend = AutoETS::new(1, "ANN").expect("a valid model").into_trend_model();
-    let fitted = MSTLModel::new(vec![DAY, WEEK], trend).mstl_params(params).fit(&levels);
-    // A constant series cannot be fitted.
-    let Ok(forecast) = fitted.and_then(|fitted| fitted.predict(WEEK, 0.95)) else { return vec![(mean, 0.0); WEEK] };
+    if known.iter().all(|level| *level == known[0]) {
+        return vec![(mean, 0.0); WEEK];
+    }
+    let trend = AutoETS::non_seasonal().into_trend_model();
+    let fitted = MSTLModel::new(vec![DAY, WEEK], trend).fit(&levels);
+    let forecast = fitted.and_then(|fitted| fitted.predict(WEEK, 0.95)).expect("a series that varies can be fitted");
     let width = forecast.intervals.map_or(0.0, |intervals| intervals.upper[0] - forecast.point[0]);
     forecast.point.iter().map(|level| (*level, if width.is_finite() { width } else { 0.0 })).collect()
 }
