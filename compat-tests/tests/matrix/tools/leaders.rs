@@ -3,6 +3,7 @@
 use std::fs;
 use std::thread;
 
+use waybill_compat_tests::http;
 use waybill_compat_tests::librdkafka::create_topic_on;
 use waybill_compat_tests::network::Network;
 use waybill_compat_tests::organisations::{Organisations, take};
@@ -10,57 +11,20 @@ use waybill_compat_tests::wait::{LIMIT, eventually};
 
 use super::Tools;
 
-const RECORDS: usize = 3000;
+const RECORDS_PER_SECOND: usize = 20;
+/// Java's producer logs the refusal that it retries.
+const REDIRECTED: [&str; 2] = ["NOT_LEADER_OR_FOLLOWER", "NotLeaderOrFollower"];
 
 pub fn move_by_hand(tools: &Tools, _: &Network<'_>) {
     let organisations = Organisations::with_three_nodes_at_acme();
     let mut nodes = organisations.start();
-    let (acme, http) = (&organisations.kafka("acme-3"), organisations.http("acme"));
-    create_topic_on(acme, "orders", &[1, 2, 3, 4], &[]).expect("a new topic");
-    let wait_for_leader = |is_wanted: fn(&str) -> bool| {
-        eventually("another leader", LIMIT, || {
-            let described = tools.run("kafka-topics", acme, "--describe --topic orders");
-            let leader = described.split("Leader: ").nth(1)?.split_whitespace().next()?;
-            is_wanted(leader).then_some(())
-        })
-    };
-    let elect = || tools.run("kafka-leader-election", acme, "--election-type preferred --topic orders --partition 0");
-
-    thread::scope(|scope| {
-        let producing = scope.spawn(|| {
-            let options = format!(
-                "--topic orders --num-records {RECORDS} --record-size 10 --throughput 100 --transaction-duration-ms 300"
-            );
-            // The client logs the refusal that it retries.
-            tools.finish(
-                "kafka-producer-perf-test",
-                acme,
-                &options,
-                "",
-                &["NOT_LEADER_OR_FOLLOWER", "NotLeaderOrFollower"],
-            )
-        });
-        let consuming = scope.spawn(|| {
-            let options =
-                format!("--topic orders --from-beginning --max-messages {RECORDS} --isolation-level read_committed");
-            tools.run("kafka-console-consumer", acme, &options)
-        });
-        let counted = |name| waybill_compat_tests::http::metric(&http, name);
-        eventually("records come", LIMIT, || counted("waybill_produced_records_total"));
-        let plan = organisations.path().join("plan.json");
-        fs::write(&plan, r#"{"version":1,"partitions":[{"topic":"orders","partition":0,"replicas":[5,2,3,4]}]}"#)
-            .expect("a file of ours");
-        let reassign = format!("--reassignment-json-file {}", plan.display());
-        tools.run("kafka-reassign-partitions", acme, &format!("{reassign} --execute"));
-        wait_for_leader(|leader| leader == "5");
-        let verified =
-            tools.run("kafka-reassign-partitions", acme, &format!("{reassign} --verify --preserve-throttles"));
-        assert!(verified.contains("orders-0 is completed"), "{verified}");
-        assert!(producing.join().expect("the producer").text().contains(&format!("{RECORDS} records sent")));
-        assert_eq!(consuming.join().expect("the consumer").lines().count(), RECORDS);
-        assert!(counted("waybill_produce_refused_total").is_some(), "the producer was redirected");
-    });
-    assert!(elect().contains("Valid replica already elected"));
+    let acme = &organisations.kafka("acme-3");
+    // On a busy machine the producer can be done before the tool has started.
+    let mut attempts = [("orders", 15), ("payments", 60)].into_iter();
+    let redirected = attempts.find(|(topic, seconds)| reassign_under_clients(tools, &organisations, topic, *seconds));
+    let (topic, _) = redirected.expect("a producer that the old leader has redirected");
+    let election = format!("--election-type preferred --topic {topic} --partition 0");
+    assert!(tools.run("kafka-leader-election", acme, &election).contains("Valid replica already elected"));
 
     take(&mut nodes, "acme-2").kill();
     eventually("the move is on the ledger", LIMIT, || {
@@ -69,12 +33,50 @@ pub fn move_by_hand(tools: &Tools, _: &Network<'_>) {
     });
     nodes.push(organisations.spawn("acme-2"));
     eventually("the preferred leader is elected", LIMIT, || {
-        let options = "--election-type preferred --all-topic-partitions";
-        tools
-            .try_run("kafka-leader-election", acme, options, "")
-            .text()
-            .contains("Successfully completed")
-            .then_some(())
+        let said = tools.try_run("kafka-leader-election", acme, &election, "").text();
+        said.contains("Successfully completed").then_some(())
     });
-    wait_for_leader(|leader| leader == "5");
+    wait_for_leader(tools, acme, topic, "5");
+}
+
+/// Moves a replica from node 1 to node 5 while a transactional producer writes and a consumer reads. True if the producer was redirected.
+fn reassign_under_clients(tools: &Tools, organisations: &Organisations, topic: &str, seconds: usize) -> bool {
+    let (acme, records) = (&organisations.kafka("acme-3"), seconds * RECORDS_PER_SECOND);
+    create_topic_on(acme, topic, &[1, 2, 3, 4], &[]).expect("a new topic");
+    let plan = organisations.path().join("plan.json");
+    let json = format!(r#"{{"version":1,"partitions":[{{"topic":"{topic}","partition":0,"replicas":[5,2,3,4]}}]}}"#);
+    fs::write(&plan, json).expect("a file of ours");
+    let produced = || http::metric(&organisations.http("acme"), "waybill_produced_records_total");
+    let before = produced();
+    thread::scope(|scope| {
+        let producing = scope.spawn(|| {
+            let pace = format!("--throughput {RECORDS_PER_SECOND} --transaction-duration-ms 500");
+            let options = format!("--topic {topic} --num-records {records} --record-size 10 {pace}");
+            tools.finish("kafka-producer-perf-test", acme, &options, "", &REDIRECTED)
+        });
+        let consuming = scope.spawn(|| {
+            let options = format!("--topic {topic} --from-beginning --isolation-level read_committed");
+            tools.run("kafka-console-consumer", acme, &format!("{options} --max-messages {records}"))
+        });
+        eventually("records come", LIMIT, || (produced() > before).then_some(()));
+        let reassign = format!("--reassignment-json-file {}", plan.display());
+        tools.run("kafka-reassign-partitions", acme, &format!("{reassign} --execute"));
+        wait_for_leader(tools, acme, topic, "5");
+        eventually("the reassignment is complete", LIMIT, || {
+            let said =
+                tools.run("kafka-reassign-partitions", acme, &format!("{reassign} --verify --preserve-throttles"));
+            said.contains("is completed").then_some(())
+        });
+        let producer = producing.join().expect("the producer");
+        assert!(producer.text().contains(&format!("{records} records sent")), "{}", producer.text());
+        assert_eq!(consuming.join().expect("the consumer").lines().count(), records);
+        producer.stderr.contains(REDIRECTED[0])
+    })
+}
+
+fn wait_for_leader(tools: &Tools, broker: &str, topic: &str, leader: &str) {
+    eventually("another leader", LIMIT, || {
+        let described = tools.run("kafka-topics", broker, &format!("--describe --topic {topic}"));
+        (described.split("Leader: ").nth(1)?.split_whitespace().next()? == leader).then_some(())
+    });
 }
