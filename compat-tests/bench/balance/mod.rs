@@ -20,7 +20,7 @@ use crate::options::Options;
 use clients::{Clients, PARTITIONS, Sample, TOPIC};
 use faults::Distance;
 
-const POLICIES: [&str; 5] = ["fixed", "round-robin", "two-choices", "cost", "learned"];
+const POLICIES: [&str; 4] = ["fixed", "round-robin", "two-choices", "cost"];
 const NODES: [(&str, &str); 6] = [
     ("acme", "acme"),
     ("globex", "globex"),

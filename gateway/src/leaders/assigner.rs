@@ -146,9 +146,8 @@ impl<'a> Assigner<'a> {
             for &Usage { ledger, primary, batches, latency_sum_us } in &report.used {
                 let known = self.busy.get(&ledger).and_then(|(_, primary)| *primary);
                 self.busy.insert(ledger, (Instant::now(), primary.or(known)));
-                let situation = (batches > 0).then(|| self.situation(ledger)).flatten();
-                if let Some(candidate) = situation.as_ref().and_then(|situation| situation.candidate(node)) {
-                    self.judge.observe(candidate, latency_sum_us as f64 / 1000.0 / f64::from(batches), now_ms);
+                if batches > 0 {
+                    self.judge.observe(node, latency_sum_us as f64 / 1000.0 / f64::from(batches), now_ms);
                 }
             }
         }

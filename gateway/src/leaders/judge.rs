@@ -5,7 +5,7 @@
 
 use super::Policy;
 use super::baselines::{TwoChoices, round_robin};
-use super::cost::{Signals, Weights};
+use super::cost::Signals;
 use std::collections::HashMap;
 use waybill_consensus::load::is_clearly_worse;
 use waybill_ledger::organisation::Assignment;
@@ -72,6 +72,12 @@ pub(super) struct Candidate {
     pub others_led: usize,
 }
 
+impl Candidate {
+    fn cost_ms(&self) -> Option<f64> {
+        self.signals.map(Signals::cost_ms)
+    }
+}
+
 impl Situation {
     pub(super) fn candidate(&self, node: NodeId) -> Option<&Candidate> {
         self.candidates.iter().find(|candidate| candidate.node == node)
@@ -88,7 +94,6 @@ impl Situation {
 #[derive(Default)]
 pub(super) struct Judge {
     policy: Policy,
-    weights: Weights,
     two_choices: TwoChoices,
     /// Since when each partition has had a reason to move.
     pending: HashMap<LedgerId, (Reason, u64)>,
@@ -100,12 +105,8 @@ impl Judge {
     }
 
     /// A producer has seen this latency at a gateway.
-    pub(super) fn observe(&mut self, candidate: &Candidate, latency_ms: f64, now_ms: u64) {
-        match (self.policy, candidate.signals) {
-            (Policy::Learned, Some(signals)) => self.weights.learn(&signals, latency_ms),
-            (Policy::TwoChoices, _) => self.two_choices.observe(candidate.node, latency_ms, now_ms),
-            _ => {}
-        }
+    pub(super) fn observe(&mut self, node: NodeId, latency_ms: f64, now_ms: u64) {
+        self.two_choices.observe(node, latency_ms, now_ms);
     }
 
     /// The partitions that have a reason to move, and so must be looked at again soon.
@@ -137,7 +138,7 @@ impl Judge {
         let Some(leader) = situation.candidate(assignment.leader) else {
             // Gateways send clients to the first candidate already.
             let first = candidates.first()?;
-            return Some((self.better_than(first, candidates.iter()).unwrap_or(first.node), Reason::Away));
+            return Some((better_than(first, candidates.iter()).unwrap_or(first.node), Reason::Away));
         };
         let allowed = |node: &NodeId| situation.may_move_to(*node, now_ms);
         let for_load = match self.policy {
@@ -148,30 +149,24 @@ impl Judge {
                 let chosen = self.two_choices.choose(situation, leader, now_ms);
                 return chosen.filter(allowed).map(|node| (node, Reason::Load));
             }
-            Policy::Cost | Policy::Learned => {
-                self.better_than(leader, candidates.iter().filter(|candidate| allowed(&candidate.node)))
-            }
+            Policy::Cost => better_than(leader, candidates.iter().filter(|candidate| allowed(&candidate.node))),
         };
         let back = || {
             let preferred = situation.candidate(*preferred).filter(|preferred| allowed(&preferred.node))?;
-            is_as_good(self.cost_ms(preferred)?, self.cost_ms(leader)?).then_some((preferred.node, Reason::Preferred))
+            is_as_good(preferred.cost_ms()?, leader.cost_ms()?).then_some((preferred.node, Reason::Preferred))
         };
         for_load.map(|node| (node, Reason::Load)).or_else(back)
     }
+}
 
-    /// One of the cheapest gateways, if it is clearly better than `leader`. Among them, the one that leads the fewest partitions.
-    fn better_than<'a>(&self, leader: &Candidate, others: impl Iterator<Item = &'a Candidate>) -> Option<NodeId> {
-        let leader_ms = self.cost_ms(leader)?;
-        let costs = others.filter_map(|candidate| Some((candidate, self.cost_ms(candidate)?)));
-        let better: Vec<_> = costs.filter(|(_, cost_ms)| is_clearly_worse(leader_ms, *cost_ms)).collect();
-        let lowest_ms = better.iter().map(|(_, cost_ms)| *cost_ms).min_by(f64::total_cmp)?;
-        let cheapest = better.into_iter().filter(|(_, cost_ms)| is_as_good(*cost_ms, lowest_ms));
-        cheapest.min_by_key(|(candidate, _)| candidate.others_led).map(|(candidate, _)| candidate.node)
-    }
-
-    fn cost_ms(&self, candidate: &Candidate) -> Option<f64> {
-        Some(self.weights.cost_ms(&candidate.signals?))
-    }
+/// One of the cheapest gateways, if it is clearly better than `leader`. Among them, the one that leads the fewest partitions.
+fn better_than<'a>(leader: &Candidate, others: impl Iterator<Item = &'a Candidate>) -> Option<NodeId> {
+    let leader_ms = leader.cost_ms()?;
+    let costs = others.filter_map(|candidate| Some((candidate, candidate.cost_ms()?)));
+    let better: Vec<_> = costs.filter(|(_, cost_ms)| is_clearly_worse(leader_ms, *cost_ms)).collect();
+    let lowest_ms = better.iter().map(|(_, cost_ms)| *cost_ms).min_by(f64::total_cmp)?;
+    let cheapest = better.into_iter().filter(|(_, cost_ms)| is_as_good(*cost_ms, lowest_ms));
+    cheapest.min_by_key(|(candidate, _)| candidate.others_led).map(|(candidate, _)| candidate.node)
 }
 
 /// Narrower than [`is_clearly_worse`]: between the two, a partition stays where it is.

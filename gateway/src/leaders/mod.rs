@@ -13,7 +13,7 @@
 //! |---|---|
 //! | `assigner` | the task that gathers measurements, and writes decisions to the ledger |
 //! | `judge` | when a partition moves and where to, without I/O |
-//! | `cost` | what a partition costs at a node, and the weights that are learned |
+//! | `cost` | what a partition costs at a node |
 //! | `baselines` | round robin, and the better of two random nodes |
 //! | `redirects` | what clients are told after a move |
 
@@ -48,11 +48,9 @@ pub enum Policy {
     RoundRobin,
     /// The better of two random gateways, by peak-EWMA latency.
     TwoChoices,
-    /// The gateway with the lowest cost, with fixed weights.
+    /// The gateway with the lowest cost.
     #[default]
     Cost,
-    /// The same with weights that are learned from the latencies of producers.
-    Learned,
 }
 
 impl FromStr for Policy {
@@ -64,8 +62,7 @@ impl FromStr for Policy {
             "round-robin" => Ok(Policy::RoundRobin),
             "two-choices" => Ok(Policy::TwoChoices),
             "cost" => Ok(Policy::Cost),
-            "learned" => Ok(Policy::Learned),
-            _ => Err("not one of cost, learned, fixed, round-robin, two-choices".into()),
+            _ => Err("not one of cost, fixed, round-robin, two-choices".into()),
         }
     }
 }

@@ -20,7 +20,7 @@ fn moves(policy: Policy, seconds: u64, mut change: impl FnMut(u64, &mut Situatio
         change(elapsed_ms / 1000, &mut situation);
         let now_ms = START_MS + elapsed_ms;
         if let Some(leader) = situation.candidate(assignment.leader) {
-            judge.observe(leader, Weights::default().cost_ms(&leader.signals.unwrap()), now_ms);
+            judge.observe(leader.node, leader.cost_ms().unwrap(), now_ms);
         }
         if let Some((node, reason)) = judge.decide(&situation, now_ms) {
             assignment = moved(assignment, node, situation.preferred, reason, now_ms);
@@ -36,17 +36,15 @@ fn signals(situation: &mut Situation, node: u32) -> &mut Signals {
 
 #[test]
 fn among_equal_nodes_nothing_moves_despite_noise_and_short_stalls() {
-    for policy in [Policy::Cost, Policy::Learned] {
-        let mut random = 7_u64;
-        let noisy = |second: u64, situation: &mut Situation| {
-            for node in 1..=3 {
-                random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-                let processor_ms = if second % 60 == u64::from(node) * 10 { 500.0 } else { (random >> 61) as f64 };
-                *signals(situation, node) = Signals { processor_ms, ..Signals::default() };
-            }
-        };
-        assert_eq!(moves(policy, 3600, noisy), [], "{policy:?}");
-    }
+    let mut random = 7_u64;
+    let noisy = |second: u64, situation: &mut Situation| {
+        for node in 1..=3 {
+            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            let processor_ms = if second % 60 == u64::from(node) * 10 { 500.0 } else { (random >> 61) as f64 };
+            *signals(situation, node) = Signals { processor_ms, ..Signals::default() };
+        }
+    };
+    assert_eq!(moves(Policy::Cost, 3600, noisy), []);
 }
 
 #[test]
@@ -89,7 +87,7 @@ fn the_node_that_has_the_payload_keeps_a_partition_that_would_just_move() {
 
 #[test]
 fn a_partition_that_overloads_whoever_leads_it_moves_ever_more_rarely() {
-    for policy in [Policy::Cost, Policy::Learned, Policy::TwoChoices] {
+    for policy in [Policy::Cost, Policy::TwoChoices] {
         let moves = moves(policy, 3600, |_, situation| {
             signals(situation, situation.assignment.leader.0).processor_ms = 200.0;
         });
