@@ -99,7 +99,6 @@ impl Delivery {
             };
             counter!("waybill_connector_restored_payloads_total").increment(1);
             tracing::info!(%node, ledger = %lost.batch.ledger, offset = lost.batch.first, "restored one of our payloads");
-            lost.flight.resolve(Ok(payload.clone()));
             // A receiver may not have replaced its copy of a rewritten batch. Earlier payloads are looked for in the inbox.
             let kept = if payload.commitment() == lost.batch.commitment {
                 self.outbox.keep_committed(payload.clone()).await
@@ -109,6 +108,8 @@ impl Delivery {
             if let Err(error) = kept {
                 tracing::error!(%error, ledger = %lost.batch.ledger, offset = lost.batch.first, "failed to store a restored payload");
             }
+            // Only now: until it is stored, another reader would find it lost and restore it again.
+            lost.flight.resolve(Ok(payload.clone()));
             self.remove_if_deleted(&lost.batch, &payload).await;
         }
         still_lost
