@@ -39,7 +39,7 @@ pub fn check_writable(dir: &Path) -> Result<(), String> {
     let Err(error) = tempfile::tempfile_in(existing) else { return Ok(()) };
     let reason = match error.kind() {
         ErrorKind::PermissionDenied => "is not writable by this user",
-        ErrorKind::ReadOnlyFilesystem => "is on a read-only file system",
+        ErrorKind::ReadOnlyFilesystem => "is not writable (Read-only file system)",
         ErrorKind::NotADirectory => "is not a directory",
         ErrorKind::NotFound => "is a broken link, or cannot hold files",
         _ => return Ok(()),

@@ -29,6 +29,9 @@ pub enum NodeError {
     /// Files that the configuration names are missing or inconsistent.
     #[error(transparent)]
     Config(#[from] Mistakes),
+    /// The data directory is not writable. Unlike a mistake in the configuration this may pass, so a restart is worth trying.
+    #[error(transparent)]
+    Unwritable(Mistakes),
     /// A socket cannot be bound.
     #[error("{setting}: cannot listen on {address}: {source}. {}", listen_remedy(source))]
     Listen {
@@ -59,6 +62,7 @@ pub struct Node {
 impl Node {
     /// Starts the node. The Kafka listeners are bound, but accept no clients yet.
     pub async fn start(config: &NodeConfig, metrics: PrometheusHandle) -> Result<Self, NodeError> {
+        config.process.check_data_dir().map_err(NodeError::Unwritable)?;
         let prepared = config.prepare()?;
         let mut doors = Vec::new();
         for listener in &config.listeners {
@@ -83,6 +87,7 @@ impl Node {
 
     /// Starts a separate connector process.
     pub async fn start_connector(config: &ConnectorConfig, metrics: PrometheusHandle) -> Result<Self, NodeError> {
+        config.process.check_data_dir().map_err(NodeError::Unwritable)?;
         Self::start_process(&config.process, config.prepare()?, config.settings(), Vec::new(), metrics).await
     }
 
