@@ -8,7 +8,7 @@
 //!
 //! # Invariants
 //! - Values reach HTML only through `maud`, which escapes them. The content security policy allows no inline script or style.
-//! - Pages find topics and groups only through a [`Viewer`](viewer::Viewer), which asks the gate that Kafka requests pass.
+//! - Pages find topics and groups only through a [`Viewer`], which asks the gate that Kafka requests pass.
 //! - GET changes nothing, and no list on a page is unbounded.
 //!
 //! # Layout
