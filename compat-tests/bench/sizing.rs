@@ -1,7 +1,9 @@
 //! What partitions and data cost each kind of node in disk, memory and traffic, for `docs/operations/sizing.md`.
 
 use std::collections::BTreeMap;
+use std::panic::{self, AssertUnwindSafe};
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -21,6 +23,7 @@ const PARTITIONS: i32 = 1000;
 const VALUE_BYTES: usize = 1000;
 /// Long enough for evidence, checkpoints and the global ledger to follow.
 const SETTLE: Duration = Duration::from_secs(5);
+const SAMPLE_EVERY: Duration = Duration::from_millis(500);
 const IDLE: Duration = Duration::from_secs(10);
 
 /// Prints a row for each load and role. Each load has a new network.
@@ -57,18 +60,33 @@ pub fn measure() {
     });
 }
 
-/// Disk and memory are totals afterwards; traffic is that of the load.
+/// Disk and memory are totals afterwards. Traffic is that of the load, less what a connection carried after its last sample.
 fn run(name: &str, load: impl FnOnce(&[Network<'_>])) {
     let data = Data::new();
     let nodes = data.start_apart();
     thread::sleep(SETTLE);
     let links_of = |index: usize| links(&nodes[index], ORGANISATIONS[index]);
     let before = [0, 1, 2].map(links_of);
-    load(&nodes);
-    thread::sleep(SETTLE);
+    let is_over = AtomicBool::new(false);
+    let after = thread::scope(|scope| {
+        // Connectors close idle connections, and the kernel's counters go with them.
+        let sampler = scope.spawn(|| {
+            let mut latest = before.clone();
+            while !is_over.load(Ordering::Relaxed) {
+                thread::sleep(SAMPLE_EVERY);
+                latest.iter_mut().enumerate().for_each(|(index, links)| links.extend(links_of(index)));
+            }
+            latest
+        });
+        let loaded = panic::catch_unwind(AssertUnwindSafe(|| load(&nodes)));
+        thread::sleep(SETTLE);
+        is_over.store(true, Ordering::Relaxed);
+        loaded.unwrap_or_else(|failure| panic::resume_unwind(failure));
+        sampler.join().expect("the sampler")
+    });
     let traffic = [0, 1, 2].map(|index| {
         let since = |(link, now): (String, [u64; 2])| (now, before[index].get(&link).copied().unwrap_or_default());
-        let all = links_of(index).into_iter().map(since);
+        let all = after[index].clone().into_iter().map(since);
         all.fold([0, 0], |sum, (now, before)| [0, 1].map(|way| sum[way] + now[way].saturating_sub(before[way])))
     });
     let memory = [0, 1, 2].map(|index| resident_bytes(nodes[index].pid()));
