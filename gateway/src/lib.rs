@@ -46,6 +46,7 @@
 //! | [`broker`] | assembles one node |
 //! | [`health`] | whether the node is ready, its peers and their clocks, which replicas are in sync |
 //! | [`lag`] | what partners have not fetched and consumer groups have not read |
+//! | `text` | text for people: control characters, long numbers |
 //! | [`error`] | one table from our refusals to Kafka's codes |
 //! | [`http`], [`telemetry`] | health, metrics, receipts and audits over HTTP; logs |
 //! | [`web`] | the web page, read-only on the HTTP port and with a sign-in on `web.listener` |
@@ -93,6 +94,7 @@ pub mod node;
 pub mod security;
 pub mod server;
 pub mod telemetry;
+mod text;
 pub mod topics;
 pub mod txns;
 pub mod web;

@@ -2,6 +2,7 @@
 
 use super::{Alert, Subject};
 use crate::access::names::Names;
+use crate::text::plain;
 use serde_json::{Map, Value, json};
 use std::fmt;
 use waybill_consensus::node::Node;
@@ -84,7 +85,7 @@ impl<'a> AlertView<'a> {
         let finding = &self.alert.finding;
         tracing::warn!(
             alert = self.alert.id, kind = finding.kind, about = self.subject(), topic = self.topic, evidence = ?finding.evidence,
-            "alert: {}", printable(&finding.summary)
+            "alert: {}", plain(&finding.summary)
         );
     }
 }
@@ -93,8 +94,8 @@ impl<'a> AlertView<'a> {
 impl fmt::Display for AlertView<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Alert { id, finding, first_ms, last_ms, count, expected } = self.alert;
-        writeln!(f, "alert {id}, {}: {}", finding.kind, printable(&finding.summary))?;
-        let mut row = |name: &str, value: &str| writeln!(f, "  {name:<14} {}", printable(value));
+        writeln!(f, "alert {id}, {}: {}", finding.kind, plain(&finding.summary))?;
+        let mut row = |name: &str, value: &str| writeln!(f, "  {name:<14} {}", plain(value));
         row("about", &self.subject())?;
         if let Some(topic) = &self.topic {
             row("topic", topic)?;
@@ -119,11 +120,6 @@ pub fn rounded(number: f64) -> f64 {
     if number.abs() < 100.0 { (number * 100.0).round() / 100.0 } else { number.round() }
 }
 
-/// User names and partners' texts must not forge lines, or send commands to a terminal.
-fn printable(text: &str) -> String {
-    text.replace(char::is_control, " ")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -133,7 +129,7 @@ mod tests {
     fn an_alert_names_the_feature_its_value_and_the_usual_range_and_keeps_a_users_name_on_one_line() {
         let finding = Finding {
             kind: UNUSUAL.into(),
-            subject: Subject::User("eve\n\x1b[2J".into()),
+            subject: Subject::User("eve\n\x1b[2J\u{202e}!".into()),
             topic: None,
             unusual: Some(Unusual { feature: "bytes".into(), value: 9000.4, usual_low: 0.0, usual_high: 12.345 }),
             summary: "Too much.".into(),
@@ -144,14 +140,14 @@ mod tests {
         let time = "1970-01-01T00:00:00.000Z";
         let lines = [
             "alert 7, unusual: Too much.",
-            "  about          user eve  [2J",
+            "  about          user eve  [2J !",
             &format!("  time           {time}"),
             "  bytes          9000, usually 0 to 12.35",
             "  window         1 min",
         ];
         assert_eq!(view.to_string().lines().collect::<Vec<_>>(), lines);
         let expected = json!({
-            "alert": 7, "kind": "unusual", "summary": "Too much.", "user": "eve\n\x1b[2J", "feature": "bytes", "value": 9000.4,
+            "alert": 7, "kind": "unusual", "summary": "Too much.", "user": "eve\n\x1b[2J\u{202e}!", "feature": "bytes", "value": 9000.4,
             "usual": [0.0, 12.345], "evidence": { "window": "1 min" }, "first": time, "last": time, "count": 1,
         });
         assert_eq!(view.to_json(), expected);

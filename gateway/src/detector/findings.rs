@@ -3,6 +3,7 @@
 use super::{Series, Signal, Subject};
 use crate::alerts::{self, Alert, Finding, UNUSUAL, Unusual};
 use crate::broker::Ledgers;
+use crate::text;
 use crate::topics::Topics;
 use waybill_detector::{Anomaly, Detector, Excess, HOUR_MS, Window};
 use waybill_ledger::receipt::utc;
@@ -23,10 +24,10 @@ pub(super) fn of(anomaly: &Anomaly, topics: &Topics) -> Finding {
     let place = topic.map(|topic| format!(" on topic {}", topics.name_of(topic))).unwrap_or_default();
     let summary = format!(
         "Unusual for {who}{place}: {} {} {period}, where {} to {} is usual at this time of the week.",
-        grouped(value),
+        rounded(value),
         signal.meaning(),
-        grouped(usual_low),
-        grouped(usual_high)
+        rounded(usual_low),
+        rounded(usual_high)
     );
     Finding {
         kind: UNUSUAL.into(),
@@ -34,7 +35,7 @@ pub(super) fn of(anomaly: &Anomaly, topics: &Topics) -> Finding {
         topic: *topic,
         unusual: Some(Unusual { feature: signal.name().into(), value, usual_low, usual_high }),
         summary,
-        evidence: vec![("since".into(), utc(from_ms)), ("typical".into(), grouped(usual.typical))],
+        evidence: vec![("since".into(), utc(from_ms)), ("typical".into(), rounded(usual.typical))],
     }
 }
 
@@ -63,8 +64,6 @@ fn mark(alert: &Alert) -> Option<(Series, u64, u64)> {
     Some((Series { subject, topic: alert.finding.topic, signal }, first_ms, alert.last_ms.min(marked_ms)))
 }
 
-/// 1234567 as "1,234,567".
-fn grouped(value: f64) -> String {
-    let digits = format!("{value:.0}").into_bytes();
-    digits.rchunks(3).rev().map(String::from_utf8_lossy).collect::<Vec<_>>().join(",")
+fn rounded(value: f64) -> String {
+    text::grouped(value.round() as u64)
 }

@@ -6,6 +6,7 @@ use super::{Answer, text, typed};
 use crate::access::rules::{check_partner, replaced};
 use crate::broker::Ledgers;
 use crate::events;
+use crate::text::plain;
 use crate::topics::{INTERNAL, Topics};
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
@@ -183,14 +184,6 @@ pub(super) fn tell(ledgers: &Ledgers, query: &str, is_local: bool) -> Answer {
         return typed(StatusCode::OK, "application/json", json);
     }
     text(StatusCode::OK, table(&listed))
-}
-
-/// Replaces control characters in text from other organisations, so that it is safe to print on a terminal.
-pub(crate) fn plain(text: &str) -> String {
-    // Bidirectional overrides could reorder the displayed text.
-    let turns =
-        |character| matches!(character, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    text.chars().map(|character| if character.is_control() || turns(character) { ' ' } else { character }).collect()
 }
 
 fn table(listed: &Listed) -> String {

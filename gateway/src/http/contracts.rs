@@ -1,13 +1,13 @@
 //! The routes for `waybill contract`: `/v1/contracts` installs one, `/v1/holds/TOPIC?format=json` lists held batches,
 //! and `/v1/holds` releases or rejects them.
 
-use super::access::plain;
 use super::audit::only_format;
 use super::{Answer, text, typed, withheld};
 use crate::access::Acls;
 use crate::broker::{Broker, Ledgers};
 use crate::contracts::{holds, install};
 use crate::security::Principal;
+use crate::text::plain;
 use crate::topics::Topics;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -1,9 +1,9 @@
 //! Erasures: `/v1/erasures` for `waybill payload erase`, and `/v1/erasures/TOPIC?format=json` for its `--status`.
 
-use super::access::plain;
 use super::audit::only_format;
 use super::{Answer as Response, text, typed, withheld};
 use crate::broker::Ledgers;
+use crate::text::plain;
 use crate::topics::{Topics, erase};
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};

@@ -22,7 +22,7 @@ use crate::server::stopped;
 use crate::topics::Topics;
 use crate::web;
 pub use access::AccessChange;
-pub(crate) use access::{apply as change_access, plain};
+pub(crate) use access::apply as change_access;
 pub use alerts::Expecting;
 use audit::Asked;
 use bytes::Bytes;

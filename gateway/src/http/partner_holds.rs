@@ -1,10 +1,10 @@
 //! Holds on partners, for `waybill hold`: `GET /v1/partner-holds?format=json` lists them, and `POST` places or ends one.
 
-use super::access::plain;
 use super::audit::{is_json, pairs};
 use super::{Answer, text, typed};
 use crate::broker::Ledgers;
 use crate::holds::{self, Held, Reach};
+use crate::text::plain;
 use crate::topics::Topics;
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};

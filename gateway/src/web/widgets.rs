@@ -2,7 +2,7 @@
 
 use super::pages::Visit;
 use super::request::link;
-use crate::http::plain;
+use crate::text::{grouped, plain};
 use maud::{Markup, html};
 use std::fmt::Display;
 use waybill_ledger::receipt::utc;
@@ -92,9 +92,7 @@ pub(super) fn span(ms: u64) -> String {
 
 /// `1,234,567`.
 pub(super) fn number(value: impl TryInto<u64>) -> String {
-    let digits = value.try_into().unwrap_or(0).to_string();
-    let groups: Vec<_> = digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy).collect();
-    groups.join(",")
+    grouped(value.try_into().unwrap_or(0))
 }
 
 /// `1 topic`, `2 topics`.
