@@ -1,6 +1,7 @@
 //! One of an organisation's three nodes becomes slow, recovers, and is killed. Work avoids it, and applications see no error.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
@@ -54,7 +55,6 @@ fn work_avoids_a_slow_node_and_applications_see_no_error() {
         });
         acknowledges_more(&producer, 100, "at the new leaders");
         new_topics_avoid_it(&organisations.kafka("acme-2"));
-        it_hands_over_its_views(&organisations);
         drop(recovering);
         eventually("the preferred leader is elected", LIMIT, || {
             [0, ELECTION_NOT_NEEDED]
@@ -80,6 +80,43 @@ fn work_avoids_a_slow_node_and_applications_see_no_error() {
     nodes.into_iter().for_each(Process::terminate);
 }
 
+/// There is no other load: a primary keeps its view if its successor is just as busy.
+#[test]
+fn a_slow_primary_hands_over_its_view() {
+    let organisations =
+        Organisations::with_nodes(&[&ORGANISATIONS.map(|name| (name, name))[..], &[("acme-2", "acme")]].concat());
+    let mut nodes = organisations.start();
+    let slow = take(&mut nodes, "acme");
+    let topics =
+        [[SLOW, 2, 3, 4], [SLOW, 3, 4, 2], [SLOW, 4, 2, 3]].map(|members| led_by_acme(&organisations, members));
+    let (broker, recovered) = (organisations.kafka("globex"), &AtomicBool::new(false));
+    thread::scope(|scope| {
+        let _recovering = StopOnDrop(recovered);
+        scope.spawn(|| slow.stutter_until(recovered));
+        eventually("the slow primary hands over a view", LIMIT, || {
+            topics.iter().for_each(|topic| produce(&broker, topic, &[], &[Record::default()]));
+            http::metric(&organisations.http("acme"), "waybill_pbft_views_handed_over_total")
+        });
+        let logs = || ORGANISATIONS.map(|name| fs::read_to_string(organisations.log(name)).expect("a log")).concat();
+        eventually("the view changes for that reason", LIMIT, || logs().contains("reason=HandOver").then_some(()));
+    });
+    topics.iter().for_each(|topic| produce(&broker, topic, &[], &[Record::default()]));
+    nodes.into_iter().chain([slow]).for_each(Process::terminate);
+}
+
+/// A new topic of globex whose primary is acme's first node. The first primary follows from the topic's random id.
+fn led_by_acme(organisations: &Organisations, members: [i32; 4]) -> String {
+    let (broker, mut names) =
+        (organisations.kafka("globex"), (0..).map(|number| format!("views-{}-{number}", members[1])));
+    eventually("acme is the primary of a new topic", LIMIT, || {
+        let topic = names.next()?;
+        create_partitions_on(&broker, &topic, &[&members], &[]).ok()?;
+        produce(&broker, &topic, &[], &[Record::default()]);
+        let (_, metrics) = http::get(&organisations.http("acme"), "/metrics")?;
+        metrics.contains(&format!("waybill_pbft_primary{{topic=\"{topic}\"")).then_some(topic)
+    })
+}
+
 /// Commits one value in each transaction, and returns the values.
 fn commit_until(stop: &AtomicBool, brokers: &str) -> Vec<String> {
     let (producer, mut values) = (transactions::producer(brokers, "payer"), Vec::new());
@@ -98,25 +135,6 @@ fn new_topics_avoid_it(broker: &str) {
         create_topic(broker, &topic, 1, &[]).ok()?;
         partitions(broker, &topic).first().filter(|(_, replicas)| !replicas.contains(&SLOW)).map(drop)
     });
-}
-
-/// A partition's first primary follows from its topic's random id, so partitions are added until the node leads one.
-fn it_hands_over_its_views(organisations: &Organisations) {
-    let has_handed_over = || http::metric(&organisations.http("acme"), "waybill_pbft_views_handed_over_total");
-    let (broker, mut names) = (organisations.kafka("globex"), (0..).map(|number| format!("views-{number}")));
-    eventually("the slow primary hands over a view", LIMIT, || {
-        has_handed_over().map(drop).or_else(|| {
-            let topic = names.next()?;
-            create_partitions_on(&broker, &topic, &[&[SLOW, 2, 3, 4][..]; 6], &[]).ok()?;
-            let records = Vec::from_iter((0..6).map(|partition| Record { partition, ..Record::default() }));
-            (0..20).find_map(|_| {
-                produce(&broker, &topic, &[], &records);
-                has_handed_over().map(drop)
-            })
-        })
-    });
-    let logs = || ORGANISATIONS.map(|name| std::fs::read_to_string(organisations.log(name)).expect("a log")).concat();
-    eventually("the view changes for that reason", LIMIT, || logs().contains("reason=HandOver").then_some(()));
 }
 
 /// The error code of a preferred election for partition 0.
