@@ -44,6 +44,11 @@ impl PayloadCache {
         Some(entry.payload.clone())
     }
 
+    /// Whether a payload is here. This does not count as a use.
+    pub fn has(&self, key: &Commitment) -> bool {
+        self.held.lock().entries.contains_key(key)
+    }
+
     /// Caches a payload, unless it would take more than a quarter of the cache.
     pub fn keep(&self, key: Commitment, payload: Verified) {
         let size = payload.size_bytes();
@@ -74,7 +79,8 @@ impl PayloadCache {
     }
 }
 
-fn cost(size_bytes: usize) -> usize {
+/// The memory that a payload takes, with its bookkeeping.
+pub(crate) fn cost(size_bytes: usize) -> usize {
     size_bytes + ENTRY_OVERHEAD_BYTES
 }
 

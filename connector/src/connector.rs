@@ -195,6 +195,11 @@ impl Connector {
         self.delivery.unseal(grants, payloads, |grant| self.delivery.consignment(grant), deadline).await
     }
 
+    /// Starts to read batches that will probably be asked for next. Never blocks, and never pulls: a pull is a delivery.
+    pub fn read_ahead(&self, grants: &[Grant]) {
+        self.delivery.read_ahead(grants.iter().map(|grant| self.delivery.consignment(grant)).collect());
+    }
+
     /// Announces a new batch on our own copy of a ledger, and starts pulling it if another connector holds it. Never
     /// blocks. After a restart, batches whose `Receive` is not on the ledger yet are announced again.
     pub fn announce(&self, grant: &Grant) -> Announced {

@@ -246,6 +246,13 @@ impl Delivery {
         payloads
     }
 
+    /// Starts to read those of the batches that are in our own stores.
+    pub fn read_ahead(&self, batches: Vec<Consignment>) {
+        let (own, others): (Vec<_>, Vec<_>) = batches.into_iter().partition(|batch| self.is_ours(batch));
+        self.outbox.read_ahead(&own, &self.tasks);
+        self.inbox.read_ahead(&others, &self.tasks);
+    }
+
     /// Whether the payload is in this node's own outbox.
     fn is_ours(&self, batch: &Consignment) -> bool {
         batch.connector == self.node

@@ -4,10 +4,13 @@
 //! keyed by sender and commitment, and such a batch can neither read nor delete the other sender's copy. Release 0.1
 //! keyed them by commitment alone.
 
+use crate::ahead::Expected;
+use crate::consignment::Consignment;
 use crate::payload::Verified;
 use crate::retention::Removal;
 use crate::shelf::Shelf;
 use crate::store::{Removed, Store, StoreError};
+use crate::tasks::Tasks;
 use std::sync::Arc;
 use waybill_ledger::contract::Grant;
 use waybill_ledger::findings::Findings;
@@ -80,6 +83,12 @@ impl Inbox {
             }
         }
         payloads
+    }
+
+    /// See [`Shelf::read_ahead`].
+    pub(crate) fn read_ahead(&self, batches: &[Consignment], tasks: &Tasks) {
+        let expected = |batch: &Consignment| Expected::under(key(&batch.sender, batch.commitment), batch);
+        self.shelf.read_ahead(batches.iter().map(expected).collect(), tasks);
     }
 
     pub(crate) async fn has(&self, sender: &OrgId, commitment: Commitment) -> Result<bool, StoreError> {

@@ -24,6 +24,7 @@
 //! | [`request`] | signed pull requests |
 //! | [`pull`] | fetching payloads from other connectors, with retries, resumption and limits |
 //! | [`deliver`], [`prefetch`] | from a grant to bytes, on demand or in advance |
+//! | `shelf`, `cache`, `ahead` | verified reads of a store, and the payloads that are in memory |
 //! | `divert` | pulling from another node of the sender when the holder is slow or down |
 //! | `restore` | recovering our own lost payloads from their receivers |
 //! | [`retention`] | removing payloads that their ledgers have deleted |
@@ -39,6 +40,7 @@
 
 extern crate alloc;
 
+mod ahead;
 mod cache;
 pub mod connector;
 mod consignment;

@@ -1,8 +1,11 @@
 //! Payloads that this organisation sent. A batch is durable here before any ledger can refer to it.
 
+use crate::ahead::Expected;
+use crate::consignment::Consignment;
 use crate::payload::{Payload, Verified};
 use crate::shelf::Shelf;
 use crate::store::{Removed, Store, StoreError};
+use crate::tasks::Tasks;
 use bytes::Bytes;
 use ring::rand::{SecureRandom, SystemRandom};
 use std::sync::Arc;
@@ -150,6 +153,12 @@ impl Outbox {
             Err(error) => Err(OutboxError::StoreUnavailable(error)),
         };
         commitments.into_iter().zip(payloads).map(outcome).collect()
+    }
+
+    /// See [`Shelf::read_ahead`].
+    pub(crate) fn read_ahead(&self, batches: &[Consignment], tasks: &Tasks) {
+        let expected = |batch: &Consignment| Expected::under(batch.commitment, batch);
+        self.shelf.read_ahead(batches.iter().map(expected).collect(), tasks);
     }
 
     /// The salt of a batch of our own, to check a receiver's claim.

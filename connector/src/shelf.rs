@@ -1,12 +1,17 @@
 //! The part that outbox and inbox share: a store behind a cache, with every read verified.
 
+use crate::ahead::{Expected, ReadAhead};
 use crate::cache::PayloadCache;
 use crate::payload::{HASH_ELSEWHERE_BYTES, Payload, Verified};
 use crate::store::{Reading, Record, Removed, Store, StoreError};
+use crate::tasks::Tasks;
 use metrics::{Counter, Gauge, counter, gauge};
 use std::sync::Arc;
 use waybill_ledger::findings::{Check, Finding, Findings, Subject};
 use waybill_types::{Commitment, NodeId, Salt};
+
+/// The most memory for reading ahead. A smaller cache lowers it.
+const AHEAD_BYTES_MAX: usize = 16 << 20;
 
 /// A store whose content is verified when it is read.
 #[derive(Debug)]
@@ -14,6 +19,7 @@ pub(crate) struct Shelf {
     name: &'static str,
     store: Arc<dyn Store>,
     cache: PayloadCache,
+    ahead: ReadAhead,
     /// Where damage is reported, and as whose.
     pub findings: Option<(Findings, NodeId)>,
     kept: Counter,
@@ -34,6 +40,7 @@ impl Shelf {
             name,
             store,
             cache: PayloadCache::new(cache_bytes_limit),
+            ahead: ReadAhead::new(cache_bytes_limit.min(AHEAD_BYTES_MAX)),
             findings: None,
             kept: counter!("waybill_connector_kept_payloads_total", "store" => name),
             kept_bytes: counter!("waybill_connector_kept_bytes_total", "store" => name),
@@ -79,6 +86,7 @@ impl Shelf {
 
     fn note_removed(&self, commitments: &[Commitment], removed: Removed) -> Removed {
         self.cache.forget(commitments);
+        commitments.iter().for_each(|key| drop(self.ahead.take(key)));
         self.removed.increment(removed.payloads);
         self.removed_bytes.increment(removed.bytes);
         self.stored_bytes.set(self.store.used_bytes() as f64);
@@ -101,7 +109,10 @@ impl Shelf {
 
     /// Like `read`, for pairs of a key and the commitment that its payload must match.
     pub async fn read_under(&self, wanted: Vec<(Commitment, Commitment)>) -> Vec<Result<Option<Verified>, StoreError>> {
-        let cached: Vec<_> = wanted.iter().map(|(key, _)| self.cached(key)).collect();
+        let mut cached = Vec::with_capacity(wanted.len());
+        for (key, _) in &wanted {
+            cached.push(self.in_memory(key).await);
+        }
         let missing = wanted.iter().zip(&cached).filter(|(_, cached)| cached.is_none());
         let (keys, commitments) = missing.map(|(wanted, _)| *wanted).unzip();
         let mut read = self.read_from_store(keys, commitments).await.into_iter();
@@ -110,6 +121,33 @@ impl Shelf {
             None => read.next().unwrap_or(Ok(None)),
         };
         cached.into_iter().map(payload).collect()
+    }
+
+    /// A payload that is cached or read ahead. Waits for a read that is under way.
+    async fn in_memory(&self, key: &Commitment) -> Option<Verified> {
+        let Some(reading) = self.ahead.take(key) else { return self.cached(key) };
+        let payload = reading.await.ok()?;
+        self.cache.keep(*key, payload.clone());
+        Some(payload)
+    }
+
+    /// Starts to read and verify payloads, as far as there is room. Failures are left for the actual read to report.
+    pub fn read_ahead(&self, mut expected: Vec<Expected>, tasks: &Tasks) {
+        expected.retain(|payload| !self.cache.has(&payload.key));
+        for group in read_groups(self.ahead.reserve(expected), |(payload, _)| payload.size_bytes) {
+            self.store_reads.increment(group.len() as u64);
+            let store = self.store.clone();
+            tasks.spawn(async move {
+                let readings = store.read(group.iter().map(|(payload, _)| payload.key).collect()).await;
+                let verified = verify_all(group.iter().map(|(payload, _)| payload.commitment).zip(readings).collect());
+                for ((_, verified), (_, waiting)) in verified.await.into_iter().zip(group) {
+                    if let Ok(Some(payload)) = verified {
+                        // It may have been removed, or given way to others.
+                        let _ = waiting.send(payload);
+                    }
+                }
+            });
+        }
     }
 
     async fn read_from_store(

@@ -2,6 +2,7 @@
 //! consumer.
 
 use super::claims::skip;
+use super::payloads::Payloads;
 use super::{Exchange, records};
 use crate::batch::{BatchError, Canonical, HEADER_BYTES, Stamped, empty, without};
 use crate::broker::Partition;
@@ -109,7 +110,7 @@ pub async fn read(
             asked_bytes += isolation.served_bytes(entry, &erasures);
             entry.base_offset < offsets.end && (is_first || asked_bytes <= bytes_max)
         });
-        entries.truncate(fitting.count().min(at_once(&entries)));
+        let later = entries.split_off(fitting.count().min(at_once(&entries)));
         let has_payload = |entry: &Entry| isolation.gets_payload(entry, &erasures);
         let mut asked = entries.iter().enumerate().filter(|(_, entry)| has_payload(entry));
         match asked.find_map(|(place, entry)| Some((place, may_fetch(exchange, partition, entry).err()?))) {
@@ -121,6 +122,7 @@ pub async fn read(
         next = last.last_offset() + 1;
         let kept: Vec<_> = entries.iter().filter(|entry| has_payload(entry)).cloned().collect();
         let mut payloads = payloads(exchange, partition, &kept, deadline).await?.into_iter();
+        read_ahead(exchange, partition, later.iter().filter(|entry| has_payload(entry)), bytes_max);
         for entry in &entries {
             let payload = has_payload(entry).then(|| payloads.next().unwrap_or(Err(Refusal::Internal)));
             let payload = match payload.transpose() {
@@ -155,6 +157,26 @@ pub async fn read(
                 leader_epoch,
             ));
         }
+    }
+}
+
+/// Has the connector prepare the next response, of about `bytes_max`, while this one is sent.
+fn read_ahead<'a>(
+    exchange: &Exchange,
+    partition: &Partition,
+    entries: impl Iterator<Item = &'a Arc<Entry>>,
+    bytes_max: usize,
+) {
+    let (Some(Payloads::Embedded(connector)), Ok(config)) = (&exchange.connector, partition.config()) else { return };
+    let mut bytes = 0;
+    let next = entries.take_while(|entry| {
+        let has_room = bytes < bytes_max;
+        bytes += entry.send.size_bytes as usize;
+        has_room
+    });
+    let grants: Vec<_> = next.map_while(|entry| authorise(&config, &exchange.ledgers.org, entry).ok()).collect();
+    if !grants.is_empty() {
+        connector.read_ahead(&grants);
     }
 }
 
