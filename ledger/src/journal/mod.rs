@@ -217,7 +217,7 @@ impl Journal {
             Some(id) if !listing.segments.is_empty() => id,
             _ => directory::make_id(dir)?,
         };
-        let segments = Segments::new(dir, listing, options.spare_segments);
+        let segments = Segments::new(dir, listing, &options);
         let segments = Arc::new(segments.map_err(OpenError::io("delete spares in", dir))?);
         let memory = Memory::of(id);
         // A failed sync can surface here, because the kernel reports it to whoever opens the file next.

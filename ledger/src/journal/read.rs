@@ -3,18 +3,23 @@
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use rustix::fs::{Mode, OFlags};
 
 use super::Visitor;
 use super::error::ReadError;
-use super::format::{FIRST_RECORD, Kind, Position, RECORD_HEADER_BYTES, RecordHeader, StreamId};
+use super::format::{BLOCK_BYTES, FIRST_RECORD, Kind, Position, RECORD_HEADER_BYTES, RecordHeader, StreamId};
 use super::scan::{SegmentReader, Visited};
 use super::segments::{Segment, SegmentError, Segments};
 
 /// The size of the first read. It covers the header, and all of most records other than stored payloads.
 const FIRST_READ_BYTES: usize = 4096;
+
+/// From this size on, a payload that has left the page cache is read past it. Smaller ones gain more from the kernel's read-ahead.
+const DIRECT_BYTES_MIN: usize = 256 << 10;
 
 /// The whole payload, its checksum verified.
 pub(super) fn read(segments: &Segments, position: Position) -> Result<Bytes, ReadError> {
@@ -27,6 +32,11 @@ pub(super) fn read(segments: &Segments, position: Position) -> Result<Bytes, Rea
     let begun = &first[RECORD_HEADER_BYTES as usize..have];
     let payload = if length <= begun.len() {
         Bytes::copy_from_slice(&begun[..length])
+    } else if length >= DIRECT_BYTES_MIN
+        && segments.is_cold(position.segment)
+        && let Ok(payload) = read_directly(&segment.path, header.payload_at(), length)
+    {
+        payload
     } else {
         let mut payload = vec![0; length];
         payload[..begun.len()].copy_from_slice(begun);
@@ -38,6 +48,20 @@ pub(super) fn read(segments: &Segments, position: Position) -> Result<Bytes, Rea
         return Err(corrupt(&segment, position, "the payload fails its checksum"));
     }
     Ok(payload)
+}
+
+/// Reads with `O_DIRECT`, which saves a copy, and keeps a reader of old data from filling memory with pages that are used once.
+/// Not every file system supports it.
+fn read_directly(path: &Path, offset: u64, length: usize) -> io::Result<Bytes> {
+    // File offset, length and memory must all be aligned.
+    const BLOCK: usize = BLOCK_BYTES as usize;
+    let file = File::from(rustix::fs::open(path, OFlags::RDONLY | OFlags::DIRECT | OFlags::CLOEXEC, Mode::empty())?);
+    let skipped = (offset % BLOCK_BYTES) as usize;
+    let blocks_bytes = (skipped + length).next_multiple_of(BLOCK);
+    let mut buffer = vec![0; blocks_bytes + BLOCK];
+    let start = buffer.as_ptr().addr().wrapping_neg() % BLOCK;
+    file.read_exact_at(&mut buffer[start..][..blocks_bytes], offset - skipped as u64)?;
+    Ok(Bytes::from(buffer).slice(start + skipped..start + skipped + length))
 }
 
 /// Up to `length` bytes of the payload, from its byte `from` on.

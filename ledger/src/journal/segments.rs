@@ -11,8 +11,8 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use rustix::fs::Advice;
 
-use super::directory;
 use super::format::{self, FIRST_RECORD};
+use super::{Options, directory};
 
 /// How many idle files are kept open for reading. A payload store has thousands of segments, and the default limit is
 /// 1,024 open files per process.
@@ -39,6 +39,8 @@ pub(super) enum SegmentError {
 pub(super) struct Segments {
     dir: PathBuf,
     spares_max: usize,
+    /// How many full segments stay in the page cache.
+    cached: u64,
     set: Mutex<Set>,
     /// Held while removing segments, because concurrent removals could leave gaps.
     removal: Mutex<()>,
@@ -62,9 +64,10 @@ struct OpenFile {
 }
 
 impl Segments {
-    /// Creates the set from a directory listing. Deletes spares beyond `spares_max`, and any half-created segment left
+    /// Creates the set from a directory listing. Deletes surplus spares, and any half-created segment left
     /// by a crash.
-    pub fn new(dir: &Path, listing: directory::Listing, spares_max: usize) -> io::Result<Self> {
+    pub fn new(dir: &Path, listing: directory::Listing, options: &Options) -> io::Result<Self> {
+        let (spares_max, cached) = (options.spare_segments, options.cached_segments);
         let mut spares = listing.spares;
         for excess in spares.drain(spares_max.min(spares.len())..) {
             fs::remove_file(excess)?;
@@ -75,7 +78,7 @@ impl Segments {
         }
         let known = listing.segments.into_iter().map(|number| (number, Weak::new())).collect();
         let set = Mutex::new(Set { known, spares, ..Set::default() });
-        Ok(Self { dir: dir.to_owned(), spares_max, set, removal: Mutex::new(()) })
+        Ok(Self { dir: dir.to_owned(), spares_max, cached, set, removal: Mutex::new(()) })
     }
 
     pub fn dir(&self) -> &Path {
@@ -117,6 +120,11 @@ impl Segments {
         let segment = Arc::new(Segment { number, nonce, path, file });
         self.set.lock().keep_open(&segment);
         Ok(segment)
+    }
+
+    /// Whether a segment is too old to be kept in the page cache.
+    pub fn is_cold(&self, number: u64) -> bool {
+        number.saturating_add(self.cached) < *self.numbers_range().end()
     }
 
     /// Advises the kernel to drop a synced segment from the page cache, so that the memory is reused for later segments
