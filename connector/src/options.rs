@@ -9,7 +9,8 @@ use std::time::Duration;
 pub struct Options {
     /// The largest canonical batch that is stored or pulled.
     pub batch_bytes_limit: usize,
-    /// Cache size for recent payloads. Outbox and inbox each have a cache of this size.
+    /// Cache size for recent payloads. Outbox and inbox each have a cache of this size, and as much again, up to 16 MiB, for
+    /// reading ahead.
     pub cache_bytes_limit: usize,
     /// Where payloads are stored.
     pub store: Choice,

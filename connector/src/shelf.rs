@@ -125,10 +125,13 @@ impl Shelf {
 
     /// A payload that is cached or read ahead. Waits for a read that is under way.
     async fn in_memory(&self, key: &Commitment) -> Option<Verified> {
-        let Some(reading) = self.ahead.take(key) else { return self.cached(key) };
-        let payload = reading.await.ok()?;
-        self.cache.keep(*key, payload.clone());
-        Some(payload)
+        if let Some(reading) = self.ahead.take(key)
+            && let Ok(payload) = reading.await
+        {
+            self.cache.keep(*key, payload.clone());
+            return Some(payload);
+        }
+        self.cached(key)
     }
 
     /// Starts to read and verify payloads, as far as there is room. Failures are left for the actual read to report.
@@ -265,6 +268,33 @@ pub(crate) fn cut<T>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::store::memory::MemoryStore;
+    use bytes::Bytes;
+
+    #[tokio::test]
+    async fn what_is_read_ahead_is_served_unless_it_is_damaged_or_destroyed() {
+        let (store, tasks) = (Arc::new(MemoryStore::default()), Tasks::default());
+        let shelf = Shelf::new("outbox", store.clone(), 1 << 20);
+        let (mut keys, salt) = (Vec::new(), Salt([1; 32]));
+        for (sent, stored) in [("kept", "kept"), ("gone", "gone"), ("good", "evil")] {
+            let commitment = Commitment::new(&[sent.as_bytes()], &salt);
+            store.keep(Record { commitment, parts: vec![Bytes::from(stored)], salt }).await.unwrap();
+            keys.push(commitment);
+        }
+        shelf.read_ahead(
+            keys.iter().map(|key| Expected { key: *key, commitment: *key, size_bytes: 4 }).collect(),
+            &tasks,
+        );
+        // The runtime has one thread, so this lets the reads finish.
+        tokio::task::yield_now().await;
+        store.remove(vec![keys[0]]).await.unwrap();
+        shelf.destroy(vec![keys[1]]).await.unwrap();
+        let read = shelf.read(keys).await;
+        assert!(
+            matches!(&read[..], [Ok(Some(kept)), Ok(None), Err(StoreError::Corrupt(_))] if kept.to_bytes() == "kept"),
+            "{read:?}"
+        );
+    }
 
     #[test]
     fn a_list_is_cut_by_bytes_and_by_count() {

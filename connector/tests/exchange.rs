@@ -448,6 +448,20 @@ async fn what_the_ledger_has_deleted_is_not_kept_when_it_comes_late() {
 }
 
 #[tokio::test]
+async fn reading_ahead_pulls_nothing() {
+    let [acme, globex] = network(["acme", "globex"]);
+    let (sender, receiver) = (Site::serve(&acme, &["globex"], quick()), Site::start(&globex, &["globex"], quick()));
+    for number in 0..2 {
+        sender.send(number, 1, bytes(number as u64, 2000), &[&receiver]).await;
+    }
+    receiver.connector.read_ahead(&[receiver.grant(0), receiver.grant(1)]);
+    assert_eq!(receiver.connector.payload(&receiver.grant(1), soon()).await.unwrap().to_bytes(), bytes(1, 2000));
+    let received = receiver.reports.wait(|reports| !reports.is_empty()).await;
+    assert!(matches!(received[..], [Transaction::Receive(Receive { first: 1, last: 1, .. })]), "{received:?}");
+    assert!(receiver.connector.inbox().read(&receiver.grant(0)).await.unwrap().is_none());
+}
+
+#[tokio::test]
 async fn a_payload_damaged_at_the_receiver_is_pulled_again() {
     let [acme, globex] = network(["acme", "globex"]);
     let dir = tempfile::tempdir().unwrap();

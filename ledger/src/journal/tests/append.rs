@@ -1,5 +1,6 @@
 //! Appending and reading, normally and when the disk fails.
 
+use std::os::unix::fs::FileExt;
 use std::os::unix::process::ExitStatusExt;
 use std::process::Command;
 use std::sync::Barrier;
@@ -36,6 +37,22 @@ fn what_is_appended_is_read_and_is_there_after_reopening() {
     assert_eq!(journal.read(last).unwrap(), "one more");
     drop(journal);
     assert_eq!(open(dir.path()).unwrap().1.len(), expected.len() + 1);
+}
+
+#[test]
+fn large_payloads_that_have_left_the_page_cache_are_read_and_verified_wherever_they_begin_and_end() {
+    let dir = TempDir::new().unwrap();
+    let (journal, _) =
+        open_with(dir.path(), Options { segment_bytes: 1 << 20, cached_segments: 0, ..options() }).unwrap();
+    let lengths = [(256 << 10) + 4000, 256 << 10, 300_001, (2 << 20) - 48, (256 << 10) - 1];
+    let payloads = Vec::from_iter(lengths.into_iter().enumerate().map(|(index, length)| payload(index, length)));
+    let positions = append_group(&journal, payloads.clone());
+    for (position, payload) in positions.iter().zip(&payloads) {
+        assert!(journal.read(*position).unwrap() == payload, "{} bytes", payload.len());
+    }
+    let file = fs::File::options().write(true).open(directory::segment_path(dir.path(), positions[1].segment)).unwrap();
+    file.write_all_at(b"damage", u64::from(positions[1].offset) + 100_000).unwrap();
+    assert!(matches!(journal.read(positions[1]), Err(ReadError::Corrupt { .. })));
 }
 
 #[test]
