@@ -9,8 +9,9 @@ use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, Reb
 use rdkafka::producer::Producer;
 use rdkafka::{ClientContext, Message};
 use waybill_compat_tests::librdkafka::{self, Record, config, create_topic, produce, read_all, texts};
-use waybill_compat_tests::organisations::{Organisations, Process, take};
+use waybill_compat_tests::organisations::{ACME_NODES, Organisations, Process, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
+use waybill_compat_tests::wire;
 
 use crate::load::{PARTITIONS, StopOnDrop, acknowledges_more, assert_all_there, numbered, send_until};
 
@@ -63,6 +64,21 @@ fn read_in_group(brokers: &str, goal: &AtomicUsize, read: &AtomicUsize) -> usize
     }
     eventually("the last commit", LIMIT, || consumer.commit_consumer_state(CommitMode::Sync).ok());
     consumer.context().0.load(Ordering::Relaxed)
+}
+
+/// Two of the three gateways do not lead the organisation's ledger, and apply a change after its leader has.
+#[test]
+fn a_gateway_enforces_an_acl_as_soon_as_it_has_acknowledged_it() {
+    const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
+    let organisations = Organisations::with_nodes(&NODES[..6]);
+    let nodes = organisations.start();
+    let batch = wire::record_batch(wire::Producer::NONE, &["v"]);
+    for (number, name) in ACME_NODES.into_iter().cycle().take(90).enumerate() {
+        let (broker, topic) = (organisations.kafka(name), format!("guarded-{number}"));
+        wire::set_write_acl(&broker, "User:alice", &topic, true);
+        assert_eq!(wire::produce_batch(&broker, &topic, 0, &batch).0, TOPIC_AUTHORIZATION_FAILED, "{topic} at {name}");
+    }
+    nodes.into_iter().for_each(Process::terminate);
 }
 
 #[test]

@@ -393,7 +393,7 @@ impl Topics {
         }
         let topic = PartnerTopic { owner: self.ledgers.org.clone(), name: name.to_owned() };
         let change = NameChange::Bind(BindName { name: name.to_owned(), topic });
-        self.ledgers.write_organisation(Command::AlterNames(vec![change])).await?;
+        self.ledgers.change_organisation(Command::AlterNames(vec![change])).await?;
         Ok(())
     }
 
@@ -402,7 +402,7 @@ impl Topics {
         if self.ledgers.organisation().meaning(name).is_none() {
             return Ok(());
         }
-        self.ledgers.write_organisation(Command::AlterNames(vec![NameChange::Free(name.to_owned())])).await?;
+        self.ledgers.change_organisation(Command::AlterNames(vec![NameChange::Free(name.to_owned())])).await?;
         Ok(())
     }
 }

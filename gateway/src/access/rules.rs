@@ -213,7 +213,7 @@ impl Session {
             return Ok(());
         }
         let change = AlterAcls { removed: removed_acls, added: added_acls };
-        match ledgers.write_organisation(Command::AlterAcls(change)).await? {
+        match ledgers.change_organisation(Command::AlterAcls(change)).await? {
             Answer::AclsAltered(_) => Ok(()),
             Answer::Refused(refusal) => Err(Failure::new(Refusal::InvalidRequest, refusal)),
             _ => Err(Refusal::Internal.into()),

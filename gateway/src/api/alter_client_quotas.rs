@@ -46,7 +46,7 @@ pub async fn handle(
 }
 
 async fn alter(ledgers: &Ledgers, changes: Vec<QuotaChange>) -> Result<(), Refused> {
-    match ledgers.write_organisation(Command::AlterQuotas(changes)).await {
+    match ledgers.change_organisation(Command::AlterQuotas(changes)).await {
         Ok(Answer::QuotasAltered(_)) => Ok(()),
         Ok(Answer::Refused(refusal)) => Err((Refusal::InvalidRequest, refusal.to_string())),
         Ok(_) => Err((Refusal::Internal, "see the node's log".into())),

@@ -92,7 +92,7 @@ fn commands(accepted: Vec<Vec<UserChange>>) -> Vec<Vec<UserChange>> {
 
 async fn write(ledgers: &Ledgers, changes: Vec<UserChange>) -> Vec<(String, Result<(), Refused>)> {
     let users: Vec<String> = changes.iter().map(|change| change.user().to_string()).collect();
-    let failed = match ledgers.write_organisation(Command::AlterUsers(changes)).await {
+    let failed = match ledgers.change_organisation(Command::AlterUsers(changes)).await {
         Ok(Answer::UsersAltered(outcomes)) if outcomes.len() == users.len() => {
             return users.into_iter().zip(outcomes.into_iter().map(of)).collect();
         }

@@ -149,7 +149,7 @@ impl Ledgers {
         }
     }
 
-    /// Orders a command on the organisation's own ledger.
+    /// Orders a command on the organisation's own ledger. The answer is the leader's: this node may not have applied it yet.
     pub async fn write_organisation(&self, command: Command) -> Result<Answer, Refusal> {
         let answer = self.consensus.write_organisation(command.to_bytes(), ORGANISATION_TIMEOUT).await;
         let answer = answer.map_err(|error| {
@@ -160,6 +160,16 @@ impl Ledgers {
             tracing::error!(%error, "invalid response from the organisation's ledger");
             Refusal::Internal
         })
+    }
+
+    /// Like `write_organisation`, but also waits until this node has applied the command, so that the client's next request sees it.
+    /// The change holds even if that wait fails.
+    pub async fn change_organisation(&self, command: Command) -> Result<Answer, Refusal> {
+        let answer = self.write_organisation(command).await?;
+        if self.organisation_loaded().await.is_err() {
+            tracing::warn!("a change is on the organisation's ledger, but may not be in force on this node yet");
+        }
+        Ok(answer)
     }
 
     /// Waits until this node has applied everything that the organisation's ledger had at the time of the call.

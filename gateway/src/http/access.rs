@@ -382,7 +382,7 @@ async fn give_name(ledgers: &Ledgers, owner: OrgId, topic: String, name: String)
     }
     let bind = BindName { name: name.clone(), topic: PartnerTopic { owner: owner.clone(), name: topic.clone() } };
     let changes = vec![NameChange::Free(name.clone()), NameChange::Bind(bind)];
-    match ledgers.write_organisation(Command::AlterNames(changes)).await {
+    match ledgers.change_organisation(Command::AlterNames(changes)).await {
         Ok(Told::NamesAltered(_)) => Ok(format!("clients find {owner}.{topic} as {name}")),
         Ok(Told::Refused(refusal)) => Err(refusal.to_string()),
         _ => Err("the organisation's ledger does not answer".into()),
