@@ -29,6 +29,9 @@ use waybill_ledger::identity::node_name;
 use waybill_ledger::text_file;
 use waybill_types::{NodeId, OrgId, PublicKey, Signature};
 
+/// Of all keys of certificates. A request for a certificate has the bare public key, which does not name its algorithm.
+static KEY_ALGORITHM: &rcgen::SignatureAlgorithm = &rcgen::PKCS_ECDSA_P256_SHA256;
+
 /// Why keys or certificates cannot be made or used.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
@@ -117,7 +120,7 @@ pub struct Authority {
 impl Authority {
     /// Generates a CA.
     pub fn make(org: &OrgId) -> Result<Self, CredentialsError> {
-        let (mut params, key) = (Self::params(org)?, KeyPair::generate().map_err(failed)?);
+        let (mut params, key) = (Self::params(org)?, generate_key()?);
         limit_validity(&mut params, CA_YEARS);
         let certificate = params.self_signed(&key).map_err(failed)?.der().to_vec();
         Ok(Authority { certificate, issuer: Issuer::new(params, key) })
@@ -182,7 +185,7 @@ impl PublicKeyData for TlsKey {
     }
 
     fn algorithm(&self) -> &'static rcgen::SignatureAlgorithm {
-        &rcgen::PKCS_ECDSA_P256_SHA256
+        KEY_ALGORITHM
     }
 }
 
@@ -266,9 +269,14 @@ pub(crate) fn write_private(path: &Path, bytes: &[u8]) -> Result<(), Credentials
 
 /// Generates a TLS key and writes it to its file. Returns the public key.
 fn make_tls_key(path: &Path) -> Result<TlsKey, CredentialsError> {
-    let key = KeyPair::generate().map_err(failed)?;
+    let key = generate_key()?;
     write_private(path, &key.serialize_der())?;
     Ok(TlsKey(key.der_bytes().to_vec()))
+}
+
+/// A new key for a certificate. rcgen's default algorithm differs between its releases.
+pub(crate) fn generate_key() -> Result<KeyPair, CredentialsError> {
+    KeyPair::generate_for(KEY_ALGORITHM).map_err(failed)
 }
 
 fn load_key_pair(path: &Path) -> Result<KeyPair, CredentialsError> {

@@ -10,11 +10,9 @@
 //! and no node accepts its certificates. Its private key is discarded immediately.
 
 use super::network::{NetworkError, file_error};
-use crate::credentials::{CredentialsError, write_private};
+use crate::credentials::{CredentialsError, generate_key, write_private};
 use crate::security::tls::TlsFiles;
-use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
-};
+use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyUsagePurpose};
 use std::fs;
 use std::path::{Path, PathBuf};
 use waybill_ledger::files::{self, Readers};
@@ -50,7 +48,7 @@ impl Certificates {
         authority.distinguished_name.push(DnType::CommonName, format!("{name} throw-away client CA of waybill dev"));
         authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         authority.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];
-        let authority_key = KeyPair::generate().map_err(failed)?;
+        let authority_key = generate_key()?;
         let ca = authority.self_signed(&authority_key).map_err(failed)?.pem();
         let issuer = Issuer::new(authority, authority_key);
 
@@ -62,7 +60,7 @@ impl Certificates {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         // Some clients use it to find the CA.
         params.use_authority_key_identifier_extension = true;
-        let key = KeyPair::generate().map_err(failed)?;
+        let key = generate_key()?;
         let certificate = params.signed_by(&key, &issuer).map_err(failed)?.pem();
 
         write_private(&self.files.private_key, key.serialize_pem().as_bytes())?;
