@@ -23,7 +23,6 @@ use waybill_ledger::identity::{Directory, Identity, complaint};
 use waybill_types::{NetworkId, NodeId};
 
 pub(crate) mod allowance;
-pub mod backoff;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
 pub(crate) mod handover;
@@ -33,10 +32,10 @@ mod pool;
 pub(crate) mod unpack;
 
 use allowance::{ByteBudget, Hold, Pace};
-use backoff::Backoff;
 use pieces::Pieces;
 use pool::{PeerPool, Pools};
 use unpack::Unpacker;
+use waybill_tasks::Backoff;
 
 /// Why a payload could not be pulled, and which side is at fault.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

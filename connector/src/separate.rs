@@ -16,7 +16,6 @@ use crate::inbox::Inbox;
 use crate::options::Options;
 use crate::outbox::{KeepError, Outbox, Stored};
 use crate::payload::Verified;
-use crate::pull::backoff::Backoff;
 use crate::pull::handover::NotOrdered;
 use crate::sealing::Keyring;
 use crate::sealing::cipher::{self, DataKey};
@@ -28,6 +27,7 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 use waybill_ledger::contract::Grant;
+use waybill_tasks::Backoff;
 use waybill_types::transaction::Send;
 use waybill_types::{LedgerId, NodeId, OrgId, Outcome};
 

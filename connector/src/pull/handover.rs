@@ -1,6 +1,5 @@
 //! Hands batches over to our organisation's separate connector process, and asks it to order them.
 
-use super::backoff::Backoff;
 use super::pieces::Pieces;
 use super::pool::Connection;
 use super::{PeerPool, PullError, Puller, Setback, broken_off, own_fault, setback_of};
@@ -17,6 +16,7 @@ use hyper::{Method, Request, Response};
 use metrics::counter;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use waybill_tasks::Backoff;
 use waybill_types::transaction::Send;
 use waybill_types::{Codec, Commitment, LedgerId, NodeId};
 

@@ -10,8 +10,8 @@ use futures_util::future::{join, join_all};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::sleep;
-use waybill_connector::pull::backoff::Backoff;
 use waybill_ledger::organisation::events::{EventCommand, EventLog};
+use waybill_tasks::Backoff;
 use waybill_types::Offset;
 
 const PAUSE_FIRST: Duration = Duration::from_millis(250);

@@ -1,0 +1,35 @@
+//! Starts, names, watches and stops background tasks. No other crate calls `tokio::spawn`.
+//!
+//! | started with | may end | if it panics, or ends although it may not | at a stop |
+//! |---|---|---|---|
+//! | [`Tasks::essential`] | no | the process exits with [`EXIT_CODE`] | cancelled |
+//! | [`Tasks::graceful`] | no | the same | awaited |
+//! | [`Tasks::restarting`] | no | it starts again, and shows in [`Tasks::restarted`] | cancelled |
+//! | [`Tasks::job`] | yes | whoever waits for it gets an error | cancelled |
+//! | [`Tasks::graceful_job`] | yes | the same | awaited |
+//!
+//! Every failure is logged with the task's name, and counted in `waybill_task_failures_total`.
+//!
+//! A task whose input comes from other organisations should not be essential: what makes it panic here would end the
+//! nodes of all of them, again at each start.
+//!
+//! # Invariants
+//! - **A cancelled task is dropped at any `await`.** Work that must not be cut there is graceful, and watches
+//!   [`Tasks::stopping`] itself.
+//! - **Futures are boxed before they are spawned**, so the runtime's machinery is compiled once and not per task.
+#![deny(clippy::unwrap_used, clippy::panic)]
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
+
+mod backoff;
+mod failure;
+#[cfg(feature = "misbehave")]
+#[doc(hidden)]
+pub mod misbehave;
+mod set;
+#[cfg(test)]
+mod tests;
+
+pub use backoff::Backoff;
+pub use failure::{EXIT_CODE, Failed, contain};
+pub use futures_util::future::BoxFuture;
+pub use set::{Job, Tasks};

@@ -1,0 +1,224 @@
+//! Sets of tasks that stop together.
+
+use crate::backoff::Backoff;
+use crate::failure::{self, Failed, contain};
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::task::{AbortHandle, JoinHandle};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+const RESTART_FIRST: Duration = Duration::from_millis(200);
+const RESTART_MAX: Duration = Duration::from_secs(30);
+/// A restarted task counts as well again after this time. Longer than [`RESTART_MAX`], so one that keeps failing never does.
+const RECOVERED_AFTER: Duration = Duration::from_secs(60);
+/// A task may see a channel close just before it sees its stop, or before the runtime drops it. That is no failure.
+const STOP_GRACE: Duration = Duration::from_millis(500);
+
+/// A set of tasks that stop together. Clones are the same set; dropping them stops nothing.
+#[derive(Clone)]
+pub struct Tasks(Arc<Set>);
+
+struct Set {
+    stop: CancellationToken,
+    /// Our own, and those of all sets that contain this one.
+    trackers: Vec<TaskTracker>,
+    /// When each restarting task last failed. One for a set and all its groups.
+    failures: Arc<Mutex<BTreeMap<&'static str, Instant>>>,
+}
+
+impl Default for Tasks {
+    fn default() -> Self {
+        Tasks(Arc::new(Set { stop: CancellationToken::new(), trackers: vec![closed()], failures: Arc::default() }))
+    }
+}
+
+impl Tasks {
+    /// A set within this one. It can be stopped alone, and stops with this one at the latest.
+    pub fn group(&self) -> Tasks {
+        let trackers = std::iter::once(closed()).chain(self.0.trackers.iter().cloned()).collect();
+        Tasks(Arc::new(Set { stop: self.0.stop.child_token(), trackers, failures: self.0.failures.clone() }))
+    }
+
+    /// Starts a task that the process cannot do without. It is cancelled when the set stops.
+    pub fn essential(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        self.start_essential(name, self.cancellable(Box::pin(task)));
+    }
+
+    /// Like [`essential`](Self::essential), for a task that ends by itself after [`stopping`](Self::stopping).
+    pub fn graceful(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        self.start_essential(name, Box::pin(task));
+    }
+
+    /// Starts a task that can begin anew: `start` is called again, after a growing pause, whenever it panics or ends.
+    pub fn restarting<F>(&self, name: &'static str, mut start: impl FnMut() -> F + Send + 'static)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.start_restarting(name, Box::new(move || Box::pin(start())));
+    }
+
+    /// Starts a piece of work that ends: one connection, pull or request. It is cancelled when the set stops.
+    pub fn job<T: Send + 'static>(&self, name: &'static str, work: impl Future<Output = T> + Send + 'static) -> Job<T> {
+        let (done, result) = oneshot::channel();
+        let work = Box::pin(async move { drop(done.send(work.await)) });
+        Job { task: self.start_job(name, self.cancellable(work)), result }
+    }
+
+    /// Like [`job`](Self::job), but a stop waits for the work to end. It also starts in a set that is stopping.
+    pub fn graceful_job<T: Send + 'static>(
+        &self,
+        name: &'static str,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Job<T> {
+        let (done, result) = oneshot::channel();
+        Job { task: self.start_job(name, Box::pin(async move { drop(done.send(work.await)) })), result }
+    }
+
+    /// Tells the tasks to stop, and does not wait for them.
+    pub fn stop(&self) {
+        self.0.stop.cancel();
+    }
+
+    /// Whether the set has been told to stop.
+    pub fn is_stopping(&self) -> bool {
+        self.0.stop.is_cancelled()
+    }
+
+    /// Resolves when the set is told to stop.
+    pub async fn stopping(&self) {
+        self.0.stop.cancelled().await;
+    }
+
+    /// Stops the tasks, and resolves when all have ended and dropped what they held. No task of the set may await this.
+    pub async fn shutdown(&self) {
+        self.stop();
+        self.0.trackers[0].wait().await;
+    }
+
+    /// The names of restarting tasks that have failed within the last minute, in the outermost set or any of its groups.
+    pub fn restarted(&self) -> Vec<&'static str> {
+        let failures = self.0.failures.lock();
+        failures.iter().filter(|(_, at)| at.elapsed() < RECOVERED_AFTER).map(|(name, _)| *name).collect()
+    }
+
+    fn start_essential(&self, name: &'static str, task: BoxFuture<'static, ()>) {
+        let set = self.clone();
+        self.spawn(Box::pin(async move {
+            if set.fails(name, task).await {
+                failure::exit(name);
+            }
+            Failed::Cancelled
+        }));
+    }
+
+    fn start_restarting(&self, name: &'static str, mut start: Box<dyn FnMut() -> BoxFuture<'static, ()> + Send>) {
+        let set = self.clone();
+        let restarting = Box::pin(async move {
+            let mut backoff = Backoff::new(RESTART_FIRST, RESTART_MAX);
+            loop {
+                let began = Instant::now();
+                if !set.fails(name, Box::pin(async { start().await })).await {
+                    return;
+                }
+                set.0.failures.lock().insert(name, Instant::now());
+                if began.elapsed() >= RECOVERED_AFTER {
+                    backoff.reset();
+                }
+                sleep(backoff.pause()).await;
+                tracing::warn!(task = name, "a task starts again");
+            }
+        });
+        let restarting = self.cancellable(restarting);
+        self.spawn(Box::pin(async move {
+            restarting.await;
+            Failed::Cancelled
+        }));
+    }
+
+    fn start_job(&self, name: &'static str, work: BoxFuture<'static, ()>) -> JoinHandle<Failed> {
+        self.spawn(Box::pin(async move { contain(name, work).await.err().unwrap_or(Failed::Cancelled) }))
+    }
+
+    /// Runs a task that should last until the stop. True if it did not.
+    async fn fails(&self, name: &'static str, task: BoxFuture<'_, ()>) -> bool {
+        if contain(name, task).await.is_ok() && timeout(STOP_GRACE, self.stopping()).await.is_err() {
+            failure::report(name, "it ended before the node was told to stop");
+        }
+        !self.is_stopping()
+    }
+
+    fn cancellable(&self, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
+        let stop = self.0.stop.clone();
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => {}
+                () = task => {}
+            }
+        })
+    }
+
+    /// The task's output says why a job has no result, should it have none.
+    fn spawn(&self, task: BoxFuture<'static, Failed>) -> JoinHandle<Failed> {
+        let running: Vec<_> = self.0.trackers.iter().map(TaskTracker::token).collect();
+        tokio::spawn(async move {
+            let _running = running;
+            task.await
+        })
+    }
+}
+
+impl fmt::Debug for Tasks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Tasks").field("running", &self.0.trackers[0].len()).finish_non_exhaustive()
+    }
+}
+
+/// A closed tracker still takes tasks, and its `wait` resolves whenever it is empty.
+fn closed() -> TaskTracker {
+    let tracker = TaskTracker::new();
+    tracker.close();
+    tracker
+}
+
+/// The result of a job, to be awaited. The job goes on if this is dropped.
+#[derive(Debug)]
+pub struct Job<T> {
+    task: JoinHandle<Failed>,
+    result: oneshot::Receiver<T>,
+}
+
+impl<T> Job<T> {
+    /// Cancels the job.
+    pub fn cancel(&self) {
+        self.task.abort();
+    }
+
+    /// Lets somebody other than the one who awaits the job cancel it.
+    pub fn abort_handle(&self) -> AbortHandle {
+        self.task.abort_handle()
+    }
+
+    /// Whether the job has ended, in whatever way.
+    pub fn is_finished(&self) -> bool {
+        self.task.is_finished()
+    }
+}
+
+impl<T> Future for Job<T> {
+    type Output = Result<T, Failed>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let ended = std::task::ready!(Pin::new(&mut self.task).poll(context));
+        Poll::Ready(self.result.try_recv().map_err(|_| ended.unwrap_or(Failed::Cancelled)))
+    }
+}

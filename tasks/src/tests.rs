@@ -1,0 +1,81 @@
+use crate::{EXIT_CODE, Failed, Tasks};
+use std::future::pending;
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+use tokio::time::sleep;
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_cancels_tasks_and_waits_for_graceful_ones_also_in_groups() {
+    let (tasks, held, finished) = (Tasks::default(), Arc::new(()), Arc::new(AtomicU32::new(0)));
+    let (group, copy, count) = (tasks.group(), held.clone(), finished.clone());
+    tasks.essential("holder", async move {
+        let _held = copy;
+        pending().await
+    });
+    group.clone().graceful("drainer", async move {
+        group.stopping().await;
+        sleep(Duration::from_secs(5)).await;
+        count.fetch_add(1, Ordering::Relaxed);
+    });
+    tasks.shutdown().await;
+    assert_eq!((Arc::strong_count(&held), finished.load(Ordering::Relaxed)), (1, 1));
+    assert_eq!(tasks.job("late", async {}).await, Err(Failed::Cancelled));
+}
+
+#[tokio::test]
+async fn a_group_stops_alone() {
+    let tasks = Tasks::default();
+    let group = tasks.group();
+    let (inner, outer) = (group.job("inner", pending::<()>()), tasks.job("outer", pending::<()>()));
+    group.shutdown().await;
+    assert_eq!(inner.await, Err(Failed::Cancelled));
+    assert!(!outer.is_finished() && !tasks.is_stopping());
+}
+
+#[tokio::test]
+async fn a_panic_in_a_job_reaches_only_who_waits_for_it() {
+    let tasks = Tasks::default();
+    assert_eq!(tasks.job("bad", async { panic!("on purpose") }).await, Err::<(), _>(Failed::Panicked));
+    assert_eq!(tasks.job("good", async { 7 }).await, Ok(7));
+    assert!(tasks.restarted().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restarting_task_starts_again_after_a_panic_or_an_end_and_shows_for_a_minute() {
+    let (tasks, starts) = (Tasks::default(), Arc::new(AtomicU32::new(0)));
+    let count = starts.clone();
+    tasks.group().restarting("flaky", move || {
+        let start = count.fetch_add(1, Ordering::Relaxed);
+        async move {
+            match start {
+                0 => panic!("on purpose"),
+                1 => (),
+                _ => pending().await,
+            }
+        }
+    });
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!((starts.load(Ordering::Relaxed), tasks.restarted()), (3, vec!["flaky"]));
+    sleep(Duration::from_secs(60)).await;
+    assert_eq!((starts.load(Ordering::Relaxed), tasks.restarted()), (3, vec![]));
+}
+
+/// Runs itself as a child process, which the variable tells how to fail.
+#[tokio::test(start_paused = true)]
+async fn an_essential_task_that_panics_or_ends_ends_the_process_with_its_name() {
+    const HOW: &str = "WAYBILL_TEST_TASK_FAILS_BY";
+    if let Ok(how) = std::env::var(HOW) {
+        tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false).init();
+        Tasks::default().essential("anchor", async move { assert_eq!(how, "ending") });
+        return sleep(Duration::from_secs(60)).await;
+    }
+    for how in ["panicking", "ending"] {
+        let mut child = Command::new(std::env::current_exe().unwrap());
+        let output = child.args(["an_essential_task", "--nocapture"]).env(HOW, how).output().unwrap();
+        let log = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(EXIT_CODE), "{how}: {log}");
+        assert!(log.contains(r#"exits. Start it again task="anchor""#), "{how}: {log}");
+    }
+}
