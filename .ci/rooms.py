@@ -1,0 +1,123 @@
+#!/usr/bin/env python3
+"""Fails if top-level modules of a crate import each other in a circle, or if a task is spawned past `waybill-tasks`.
+
+Reads product code only: no comments, tests or `#[cfg(test)]` items. Arguments narrow it to some crates' folders, and
+`--lines` prints how many lines of product code each has.
+"""
+
+import re
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import tomllib
+
+ROOT = Path(__file__).resolve().parent.parent
+NOT_PRODUCT = {"compat-tests"}
+NOISE = re.compile(r"""//[^\n]*|\br(\#*)".*?"\1|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])'""", re.DOTALL)
+TEST_ONLY = re.compile(r"#\[cfg\(test\)\]")
+MODULE = re.compile(r"\bmod (\w+);")
+SPAWN = re.compile(r"\btokio::(?:task::)?spawn\(|\bJoinSet\b")
+
+# For each module, the modules that it names, and one file that does.
+Imports = dict[str, dict[str, Path]]
+
+
+def product_code(file: Path) -> str:
+    """The file without comments, the contents of literals, and items for tests."""
+    code = NOISE.sub(lambda noise: "" if noise[0].startswith("//") else '""', file.read_text())
+    while marked := TEST_ONLY.search(code):
+        depth, end = 0, marked.end()
+        while True:
+            character, end = code[end], end + 1
+            depth += (character in "{[(") - (character in "}])")
+            if depth < 0 or (depth == 0 and character in ";,}"):
+                break
+        code = code[: marked.start()] + code[end - (depth < 0) :]
+    return code
+
+
+def files(file: Path, path: tuple[str, ...]) -> Iterator[tuple[Path, tuple[str, ...], str]]:
+    """This file and those of its modules, each with its module path and its code."""
+    code = product_code(file)
+    yield file, path, code
+    folder = file.parent if file.stem in ("lib", "main", "mod") else file.with_suffix("")
+    for name in MODULE.findall(code):
+        for child in (folder / f"{name}.rs", folder / name / "mod.rs"):
+            if child.exists():
+                yield from files(child, (*path, name))
+
+
+def heads(code: str, prefix: str) -> Iterator[str]:
+    """The names that follow `prefix`, also within `prefix{a::b, c}`."""
+    for found in re.finditer(rf"(?<![\w:]){prefix}(?!super\b)(\w+|\{{)", code):
+        if found[1] != "{":
+            yield found[1]
+            continue
+        depth, previous = 1, "{"
+        for token in re.finditer(r"\w+|\S", code[found.end() :]):
+            depth += (token[0] == "{") - (token[0] == "}")
+            if depth == 0:
+                break
+            if depth == 1 and previous in "{," and token[0].isidentifier():
+                yield token[0]
+            previous = token[0]
+
+
+def imports(crate: list[tuple[Path, tuple[str, ...], str]]) -> Imports:
+    """What the crate's top-level modules import. A name that the root re-exports counts for the module that has it."""
+    homes = {path[0]: path[0] for _, path, _ in crate if path}
+    for module, names in re.findall(r"\buse (?:crate::|self::)?(\w+)::([^;]+);", crate[0][2]):
+        if module in homes:
+            homes = dict.fromkeys(re.findall(r"\w+", names), module) | homes
+    graph: Imports = {}
+    for file, path, code in crate[1:]:
+        for name in (*heads(code, "crate::"), *heads(code, "super::" * len(path))):
+            if homes.get(name, path[0]) != path[0]:
+                graph.setdefault(path[0], {}).setdefault(homes[name], file)
+    return graph
+
+
+def shortest_circle(graph: Imports, start: str) -> list[str]:
+    """The modules from `start` back to it; empty if there is no such way."""
+    ways, seen = [[start]], set[str]()
+    for way in ways:
+        for module in sorted(graph.get(way[-1], {}).keys() - seen):
+            if module == start:
+                return way
+            seen.add(module)
+            ways.append([*way, module])
+    return []
+
+
+def faults(folder: str, crate: list[tuple[Path, tuple[str, ...], str]]) -> Iterator[str]:
+    """What is wrong with a crate."""
+    graph = imports(crate)
+    circles = {frozenset(circle): circle for module in sorted(graph) if (circle := shortest_circle(graph, module))}
+    for circle in circles.values():
+        steps = zip(circle, [*circle[1:], circle[0]])
+        yield f"{folder}: a circle: " + ", ".join(f"{a} uses {b} ({graph[a][b].relative_to(ROOT)})" for a, b in steps)
+    for file, _, code in crate:
+        if folder != "tasks" and SPAWN.search(code):
+            yield f"{file.relative_to(ROOT)}: nobody watches a task of `tokio::spawn` or `JoinSet`; use `Tasks`"
+
+
+def main() -> int:
+    """Checks the crates that the arguments name, or all."""
+    members = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["members"]
+    named = [argument.rstrip("/") for argument in sys.argv[1:] if argument != "--lines"]
+    found: list[str] = []
+    for folder in named or sorted(set(members) - NOT_PRODUCT):
+        for root in ("lib.rs", "main.rs"):
+            if (file := ROOT / folder / "src" / root).exists():
+                crate = list(files(file, ()))
+                found.extend(faults(folder, crate))
+                if "--lines" in sys.argv:
+                    lines = sum(bool(line.strip()) for _, _, code in crate for line in code.splitlines())
+                    print(f"{lines:7} {file.relative_to(ROOT)}")
+    print(*found, sep="\n", end="\n" if found else "", file=sys.stderr)
+    return 1 if found else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
