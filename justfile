@@ -56,11 +56,11 @@ doc:
 
 # Take every guard of the PBFT core away in turn, and see that a test or a seed notices: `just guards quorum`.
 guards *options:
-    cargo run -p waybill-pbft --example guards -- {{options}}
+    cargo run -p waybill-pbft --features guards --example guards -- {{options}}
 
 # Replay one run of the PBFT simulator, a line per transition: `just seed 42`.
 seed number n="4":
-    cargo run --release --bin pbft-sim -- --seed {{number}} --n {{n}}
+    cargo run --release -p waybill-pbft --bin pbft-sim -- --seed {{number}} --n {{n}}
 
 # Throughput and latency on this machine: `just bench --seconds 10 --json results.json`; beside Apache Kafka: `just bench --against kafka --short`.
 bench *options:
@@ -79,10 +79,6 @@ contract-bench:
     rm -rf target/contract-bench
     for name in volume second-person schema; do cargo run --release -- contract new target/contract-bench/$name --example $name && cargo run --release -- contract test target/contract-bench/$name || exit; done
     cargo run --release -p waybill-sandbox --example contract_bench -- target/contract-bench/*/*.wasm
-
-# The detector's model beside the other candidates, on synthetic data; only some: `just detector-report median thresholds`.
-detector-report *models:
-    cargo run --release --manifest-path gateway/detector/compare/Cargo.toml -- {{models}}
 
 # What the detector costs a fetch or produce, and its own thread.
 detector-bench:

@@ -11,7 +11,7 @@ use std::collections::HashMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use waybill_ledger::identity::{Directory, Identity, Peer};
 use waybill_types::codec::{Codec, DecodeError};
-use waybill_types::{LedgerId, NetworkId, NodeId, Offset};
+use waybill_types::{LedgerId, NetworkId, NodeId, Offset, hex};
 
 pub use waybill_types::request::{PullRequest, SignedPullRequest};
 
@@ -95,13 +95,7 @@ impl HeaderEncoding for SignedPullRequest {
     }
 
     fn to_header(&self) -> String {
-        let bytes = self.to_bytes();
-        let mut text = String::with_capacity(2 * bytes.len());
-        for byte in bytes {
-            text.push(char::from(HEX[usize::from(byte >> 4)]));
-            text.push(char::from(HEX[usize::from(byte & 15)]));
-        }
-        text
+        hex::encode(&self.to_bytes())
     }
 
     fn from_header(text: &[u8]) -> Result<Self, RequestError> {
@@ -109,8 +103,8 @@ impl HeaderEncoding for SignedPullRequest {
             return Err(RequestError::Malformed(DecodeError::TrailingBytes));
         }
         let bytes =
-            from_hex(text).ok_or(RequestError::Malformed(DecodeError::Invalid("not lower-case hexadecimal")))?;
-        Self::from_bytes(&bytes).map_err(RequestError::Malformed)
+            hex::decode(text).ok_or(RequestError::Malformed(DecodeError::Invalid("not lower-case hexadecimal")))?;
+        Self::from_bytes(&Bytes::from(bytes)).map_err(RequestError::Malformed)
     }
 
     fn check(
@@ -158,22 +152,6 @@ impl Runs {
         *run = if (start..=end.saturating_add(1)).contains(&first) { (start, end.max(last)) } else { (first, last) };
         run.0
     }
-}
-
-const HEX: &[u8; 16] = b"0123456789abcdef";
-
-/// Accepts lower-case hexadecimal only, so that each value has one encoding.
-pub(crate) fn from_hex(text: &[u8]) -> Option<Bytes> {
-    let digit = |byte: u8| match byte {
-        b'0'..=b'9' => Some(byte - b'0'),
-        b'a'..=b'f' => Some(byte - b'a' + 10),
-        _ => None,
-    };
-    let pairs = text.chunks_exact(2);
-    if !pairs.remainder().is_empty() {
-        return None;
-    }
-    pairs.map(|pair| Some(digit(pair[0])? << 4 | digit(pair[1])?)).collect::<Option<Vec<u8>>>().map(Bytes::from)
 }
 
 /// The machine's clock, in milliseconds since 1970.

@@ -16,7 +16,6 @@
 //! sent, which the connector fetches for them.
 
 use crate::permissions::Refusal;
-use crate::request::from_hex;
 use hyper::StatusCode;
 use waybill_types::{Commitment, LedgerId, Offset, TopicId};
 
@@ -69,8 +68,7 @@ impl Route {
             return Some(Route::OutboxKeys);
         }
         let mut segments = path.strip_prefix("/v1/ledgers/")?.split('/');
-        let topic = from_hex(segments.next()?.as_bytes())?;
-        let topic = TopicId(topic.as_ref().try_into().ok()?);
+        let topic = TopicId(waybill_types::hex::decode_array(segments.next()?)?);
         let partition = segments.next()?.parse().ok()?;
         let ledger = LedgerId::new(topic, partition);
         let route = match (segments.next()?, segments.next()) {

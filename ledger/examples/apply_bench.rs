@@ -134,7 +134,7 @@ fn topics() -> Result<(), Failure> {
             println!("  topics {:>4} to {:>4}: {:>7} ns per topic", hundred * 100, hundred * 100 + 99, per(took, 100));
         }
     }
-    println!("  {} topics", kept.as_ref().map_or(0, SystemState::topic_count));
+    println!("  {} topics", kept.as_ref().map_or(0, |state| state.topics().count()));
     Ok(())
 }
 

@@ -26,6 +26,17 @@ const REMOVED_AT_ONCE: usize = 1024;
 /// The delay before a failed flush is retried.
 const PAUSE: Duration = Duration::from_secs(1);
 
+/// Why stored rows cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum ReadError {
+    /// The archive cannot be read.
+    #[error(transparent)]
+    Archive(#[from] TableError),
+    /// A stored row is damaged.
+    #[error("a stored row is damaged: {0}")]
+    Corrupt(&'static str),
+}
+
 /// A node's rows. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Archive(Arc<Shared>);
@@ -57,10 +68,14 @@ struct State {
 impl Archive {
     /// Opens the archive in `dir`, which is created if it is missing.
     pub fn open(dir: &Path) -> Result<Self, TableError> {
+        Self::open_gathering(dir, GATHER)
+    }
+
+    fn open_gathering(dir: &Path, gather: Duration) -> Result<Self, TableError> {
         let table = Arc::new(Table::open(dir, &Resources::new(CACHE_BYTES))?);
         let flushing = Arc::new(Flushing::default());
         let (flushed, shared) = (table.clone(), flushing.clone());
-        let flusher = std::thread::Builder::new().name("archive".into()).spawn(move || shared.drive(&flushed));
+        let flusher = crate::vital::spawn("archive".into(), move || shared.drive(&flushed, gather));
         let flusher = flusher.map_err(|source| TableError::Io { dir: dir.to_owned(), source })?;
         Ok(Archive(Arc::new(Shared {
             table,
@@ -151,15 +166,15 @@ impl Archive {
 
 impl Flushing {
     /// Flushes rows to disk until the archive is closed.
-    fn drive(&self, table: &Table) {
+    fn drive(&self, table: &Table, gather: Duration) {
         let mut state = self.state.lock();
         while !state.stopped {
             let Some(since) = state.waiting else {
                 self.changed.wait(&mut state);
                 continue;
             };
-            if table.memory_bytes() < FULL_BYTES && since.elapsed() < GATHER {
-                self.changed.wait_until(&mut state, since + GATHER);
+            if table.memory_bytes() < FULL_BYTES && since.elapsed() < gather {
+                self.changed.wait_until(&mut state, since + gather);
                 continue;
             }
             state.waiting = None;
@@ -182,7 +197,7 @@ impl Drop for Shared {
         self.flushing.state.lock().stopped = true;
         self.flushing.changed.notify_all();
         if let Some(flusher) = self.flusher.take() {
-            // The thread has already logged any error.
+            // The thread has already logged any error, and a panic in it has aborted the process.
             let _ = flusher.join();
         }
     }
@@ -191,6 +206,7 @@ impl Drop for Shared {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::vital::child;
 
     fn row(number: u64) -> Change {
         (number.to_be_bytes().to_vec(), Some(vec![number as u8; 100]))
@@ -199,16 +215,28 @@ mod tests {
     #[test]
     fn rows_come_to_the_disk_by_themselves() {
         let dir = tempfile::tempdir().unwrap();
-        let archive = Archive::open(dir.path()).unwrap();
+        let archive = Archive::open_gathering(dir.path(), Duration::from_millis(200)).unwrap();
         archive.write((0..10).map(row));
         let deadline = Instant::now() + Duration::from_secs(60);
         let files = || std::fs::read_dir(dir.path().join("tables")).map_or(0, Iterator::count);
         while files() == 0 {
             assert!(Instant::now() < deadline, "in vain");
-            std::thread::sleep(GATHER / 20);
+            std::thread::sleep(Duration::from_millis(20));
         }
         drop(archive);
         assert_eq!(Archive::open(dir.path()).unwrap().scan(&[]).count(), 10);
+    }
+
+    #[test]
+    fn a_panic_of_the_flusher_ends_the_process_with_its_name_in_the_log() {
+        if let Some((_, dir)) = child::case() {
+            // The flusher panics when it adds this to the time of the first row.
+            let archive = Archive::open_gathering(&dir, Duration::MAX).unwrap();
+            archive.write([row(0)]);
+            return std::thread::sleep(Duration::from_secs(60));
+        }
+        let log = child::aborts("panic", tempfile::tempdir().unwrap().path());
+        assert!(log.contains("aborting thread=\"archive\" reason=\"overflow"), "{log}");
     }
 
     #[test]

@@ -3,6 +3,7 @@
 
 mod agreement;
 
+pub use crate::address::split_address;
 pub use agreement::{Agreement, is_same_change, load_part, parse_changes, render_changes, save_part};
 
 use crate::files::{self, Readers};
@@ -13,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::digest::Hasher;
+use waybill_types::hex;
 use waybill_types::network::Founding;
 use waybill_types::rules::{decode_with_rules, encode_with_rules};
 use waybill_types::transaction::{Config, Founders};
@@ -294,8 +296,8 @@ impl From<&OrgEntry> for OrgJson {
     fn from(org: &OrgEntry) -> Self {
         OrgJson {
             id: org.id.to_string(),
-            root_key: to_hex(&org.root_key.0),
-            ca_certificate: to_hex(&org.ca_certificate),
+            root_key: hex::encode(&org.root_key.0),
+            ca_certificate: hex::encode(&org.ca_certificate),
         }
     }
 }
@@ -305,7 +307,7 @@ impl From<&NodeEntry> for NodeJson {
         NodeJson {
             id: node.id.0,
             org: node.org.to_string(),
-            key: to_hex(&node.key.0),
+            key: hex::encode(&node.key.0),
             peer_address: node.peer_address.clone(),
             connector_address: node.connector_address.clone(),
         }
@@ -328,7 +330,7 @@ impl GenesisJson {
 
 impl OrgJson {
     fn into_org(self) -> Result<OrgEntry, String> {
-        let certificate = from_hex(&self.ca_certificate).ok_or("a CA certificate is not hexadecimal")?;
+        let certificate = hex::decode(&self.ca_certificate).ok_or("a CA certificate is not hexadecimal")?;
         Ok(OrgEntry { id: org_id(&self.id)?, ca_certificate: certificate.into(), root_key: key(&self.root_key)? })
     }
 }
@@ -366,7 +368,7 @@ fn org_id(name: &str) -> Result<OrgId, String> {
 }
 
 fn key(text: &str) -> Result<PublicKey, String> {
-    array_from_hex(text).map(PublicKey).ok_or_else(|| format!("{text:?} is not a key: 64 hexadecimal digits"))
+    hex::decode_array(text).map(PublicKey).ok_or_else(|| format!("{text:?} is not a key: 64 hexadecimal digits"))
 }
 
 fn read(path: &Path) -> Result<String, GenesisError> {
@@ -378,47 +380,9 @@ fn write(path: &Path, json: &impl Serialize) -> Result<(), GenesisError> {
     written.map_err(|source| GenesisError::File { path: path.display().to_string(), source })
 }
 
-/// Splits `host:port`, removing the brackets of an IPv6 address. Accepts only host names and IP addresses, because
-/// addresses stay in a genesis permanently and are shown to everyone who signs it.
-pub fn split_address(text: &str) -> Result<(&str, u16), String> {
-    let named = |host: &str| {
-        !host.is_empty() && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.'))
-    };
-    let split = text.rsplit_once(':').and_then(|(host, port)| {
-        let version_6 = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-        let valid = version_6.map_or_else(|| named(host), |host| host.parse::<std::net::Ipv6Addr>().is_ok());
-        Some((version_6.unwrap_or(host), port.parse().ok().filter(|_| valid)?))
-    });
-    split.ok_or_else(|| format!("{text:?} is no address: host:port"))
-}
-
 /// Renders JSON deterministically.
 fn render(json: &impl Serialize) -> String {
     serde_json::to_string_pretty(json).unwrap_or_default() + "\n"
-}
-
-/// Lower-case hexadecimal.
-pub fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-/// Parses lower-case hexadecimal. Upper case is rejected, so that a genesis has only one spelling.
-pub fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let digit = |byte: u8| match byte {
-        b'0'..=b'9' => Some(byte - b'0'),
-        b'a'..=b'f' => Some(byte - b'a' + 10),
-        _ => None,
-    };
-    let pairs = text.as_bytes().chunks_exact(2);
-    if !pairs.remainder().is_empty() {
-        return None;
-    }
-    pairs.map(|pair| Some(digit(pair[0])? << 4 | digit(pair[1])?)).collect()
-}
-
-/// Like [`from_hex`], for exactly `N` bytes.
-pub fn array_from_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
-    from_hex(text)?.try_into().ok()
 }
 
 #[cfg(test)]
@@ -468,17 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_is_a_host_and_a_port_and_nothing_that_a_terminal_obeys() {
-        for (good, host, port) in [
-            ("waybill.acme.example:9094", "waybill.acme.example", 9094),
-            ("10.0.0.1:1", "10.0.0.1", 1),
-            ("[::1]:65535", "::1", 65535),
-        ] {
-            assert_eq!(split_address(good), Ok((host, port)));
-        }
-        for bad in ["", "acme", "acme:", ":9094", "acme:65536", "::1:9094", "[acme]:1", "\u{1b}[2Kacme:1"] {
-            assert!(split_address(bad).is_err(), "{bad:?}");
-        }
+    fn a_genesis_with_an_invalid_address_is_refused() {
         let mut genesis = sample();
         genesis.nodes[0].peer_address = "nonsense".into();
         let error = Genesis::parse(&genesis.to_json()).unwrap_err().to_string();

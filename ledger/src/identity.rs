@@ -22,7 +22,6 @@ pub use directory::{Admitted, Directory, LinkTarget, Watcher};
 pub use handshake::Handshake;
 pub use refusal::{Complaint, HandshakeError, Refusal, complaint};
 
-use crate::genesis::to_hex;
 use crate::journal::JournalId;
 use parking_lot::RwLock;
 use ring::signature::{Ed25519KeyPair, KeyPair};
@@ -30,7 +29,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use waybill_types::{NodeId, OrgEntry, OrgId, PublicKey, Signature};
+use waybill_types::hex;
+use waybill_types::{NodeId, OrgId, PublicKey, Signature};
 
 /// A node's signing keys and TLS certificate.
 pub struct Identity {
@@ -120,14 +120,6 @@ pub enum IdentityError {
     /// Other nodes would reject this node's certificate.
     #[error("the other nodes would refuse this one: {0}. `waybill org admit` issues certificates")]
     OwnRefused(Refusal),
-    /// An organisation's CA certificate is invalid.
-    #[error("the CA certificate of {org} cannot be used: {reason}")]
-    CaCertificate {
-        /// The organisation.
-        org: OrgId,
-        /// The TLS library's error.
-        reason: String,
-    },
     /// The network switched to the node's new signing key before the node had loaded it.
     #[error(
         "the network already lists this node's new signing key, and its ledgers no longer accept the old one: \
@@ -289,7 +281,7 @@ fn certified(certificate: Vec<u8>, tls_key: Vec<u8>) -> Result<Arc<CertifiedKey>
 
 /// The name in a node's certificate. It includes the signing key, so it becomes invalid when the key is replaced.
 pub fn node_name(org: &str, node: NodeId, key: &PublicKey) -> String {
-    format!("key-{}.{}", to_hex(&key.0[..8]), place(org, node))
+    format!("key-{}.{}", hex::encode(&key.0[..8]), place(org, node))
 }
 
 /// The part of the name that stays when the key is replaced.
@@ -310,13 +302,6 @@ impl std::fmt::Display for Peer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "node {} of {}", self.node, self.org)
     }
-}
-
-/// Checks that an organisation's CA certificate is usable. Every node must be able to load all of them.
-pub fn check_authority(org: &OrgEntry) -> Result<(), IdentityError> {
-    let certificate = CertificateDer::from(org.ca_certificate.to_vec());
-    let anchor = webpki::anchor_from_trusted_cert(&certificate);
-    anchor.map(drop).map_err(|error| IdentityError::CaCertificate { org: org.id.clone(), reason: error.to_string() })
 }
 
 #[cfg(test)]

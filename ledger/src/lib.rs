@@ -2,7 +2,7 @@
 //! that verify offline.
 //!
 //! Ledgers are passive: callers apply blocks and commands to them, and they never contact other nodes. Nothing here is
-//! async. The only threads write the journal and the archive.
+//! async. The only threads write the journal and the archive, and a panic in one of them aborts the process.
 //!
 //! # Terms
 //! | term | meaning |
@@ -32,12 +32,17 @@
 //! | [`journal`] | append-only CRC'd segments with group commit |
 //! | [`genesis`] | the network's initial members, and the digest that identifies it |
 //! | [`roster`] | the network's current members, and who must sign a change |
+//! | [`address`] | `host:port` |
+//! | [`calendar`] | ledger time as ISO 8601 |
 //! | [`files`] | atomic replacement of small files |
 //! | [`derived`] | handling of damaged databases that can be rebuilt |
 //! | [`identity`] | a node's keys; identifying a peer by its certificate |
 //! | [`placement`] | which nodes order a ledger |
+//! | `vital` | threads whose panic aborts the process |
 //! | [`archive`] | the rows of all ledgers of a node |
 //! | [`keys`] | every key in the archive |
+//! | [`entry`] | one batch or marker on a ledger |
+//! | [`evidence`] | what a leaf says about a batch, and its proof |
 //! | [`partition`] | applies one ledger's bodies in order; reads its entries, leaves and blocks |
 //! | [`contract`] | the deterministic rules: `exchange` for topics, `system` for the network itself |
 //! | [`epochs`] | which replicas order a ledger, from which height |
@@ -58,11 +63,15 @@
 
 extern crate alloc;
 
+pub mod address;
 pub mod archive;
 pub mod audit;
+pub mod calendar;
 pub mod contract;
 pub mod derived;
+pub mod entry;
 pub mod epochs;
+pub mod evidence;
 pub mod files;
 pub mod findings;
 #[cfg(feature = "fuzzing")]
@@ -82,3 +91,4 @@ pub mod table;
 pub mod text_file;
 pub mod tiles;
 pub mod versions;
+mod vital;

@@ -13,7 +13,7 @@
 //! The same roster is maintained by the system ledger's contract, by every reader of that ledger, and in the file that
 //! a new node starts from ([`Agreement`](crate::genesis::Agreement)).
 
-use crate::genesis::split_address;
+use crate::address::split_address;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use waybill_types::codec::{Codec, DecodeError, Reader};

@@ -4,9 +4,9 @@
 //! A claim is valid if it comes from the batch's sender, matches the batch's offsets, and names the payload that was
 //! current until then.
 
-use crate::archive::Archive;
+use crate::archive::{Archive, ReadError};
+use crate::entry::Entry;
 use crate::keys;
-use crate::partition::{Entry, ReadError};
 use crate::table::TableError;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -15,16 +15,7 @@ use std::sync::Arc;
 use waybill_types::transaction::{Rewrite, Rewritten, Send};
 use waybill_types::{Codec, Commitment, Height, LedgerId, NodeId, Offset, OrgId, codec_struct};
 
-/// One payload of a batch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Version {
-    /// The salted commitment to it.
-    pub commitment: Commitment,
-    /// Its size in bytes.
-    pub size_bytes: u32,
-    /// It contains no record that was erased at or below this height. 0 for the original payload.
-    pub erased_through: Height,
-}
+pub use crate::entry::Version;
 
 /// A recorded [`Rewrite`].
 #[derive(Clone, Debug)]

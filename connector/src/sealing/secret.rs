@@ -6,7 +6,6 @@
 use super::cipher::{DataKey, random};
 use super::keyring::Slot;
 use super::messages::Recipient;
-use crate::request::from_hex;
 use crate::store::{Kept, Record};
 use ring::hmac;
 use std::path::Path;
@@ -82,7 +81,7 @@ fn read(file: &Path) -> Result<hmac::Key, String> {
         Err(error) if error.kind() == io::ErrorKind::InvalidData => String::new(),
         text => text.map_err(failed(file))?.to_ascii_lowercase(),
     };
-    match from_hex(text.trim().as_bytes()) {
+    match waybill_types::hex::decode(text.trim()) {
         Some(secret) if secret.len() == 32 => Ok(hmac::Key::new(hmac::HMAC_SHA256, &secret)),
         _ => Err(format!("{}: expected 64 hexadecimal digits; restore the file from its backup", file.display())),
     }

@@ -23,7 +23,7 @@ pub fn make(guards: &[Guard], into: &Path) -> Result<(), String> {
     let manifest = fs::read_to_string(root.join("Cargo.toml")).map_err(|error| format!("Cargo.toml: {error}"))?;
     write(&into.join("Cargo.toml"), only_members(&manifest)?.as_bytes())?;
     write(&into.join("Cargo.lock"), &read(&root.join("Cargo.lock"))?)?;
-    for member in ["ledger/types", "consensus/pbft"] {
+    for member in ["ledger/types", "ledger/sandbox", "consensus/pbft"] {
         for file in files_below(&root.join(member))? {
             let relative = file.strip_prefix(&root).map_err(|error| error.to_string())?;
             write(&into.join(relative), &read(&file)?)?;
@@ -56,7 +56,7 @@ fn forget_what_is_gone(original: &Path, copy: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// The workspace's manifest, of two members.
+/// The workspace's manifest, of two members and what they depend on.
 fn only_members(manifest: &str) -> Result<String, String> {
     let mut text = manifest.to_owned();
     for (key, value) in

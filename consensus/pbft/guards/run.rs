@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// The tests that take long: they are left out, the seeds are run by themselves.
-const SLOW: [&str; 2] = ["simulation", "model"];
+/// The tests that take long: they are left out.
+const SLOW: [&str; 1] = ["model"];
 /// How long one run of the tests or of some seeds may take: many times what it does on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(300);
 /// How much memory a run without a guard may take, in kilobytes.

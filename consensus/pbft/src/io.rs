@@ -6,6 +6,7 @@ use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use waybill_types::vote::Kind;
 use waybill_types::{Certificate, Checkpoint, Digest, Envelope, NodeId, Origins, PublicKey, Signature};
 
 /// Signs with our node's key and verifies other nodes' signatures. Ed25519 in production. Signing must be
@@ -225,7 +226,7 @@ pub struct Evidence {
     /// The replica that signed both.
     pub replica: ReplicaIndex,
     /// The kind of both votes.
-    pub kind: crate::vote::Kind,
+    pub kind: Kind,
     /// The view.
     pub view: View,
     /// The sequence.

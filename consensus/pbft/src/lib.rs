@@ -25,16 +25,18 @@
 //! | written, durable | a journal record that survives a process crash; one that also survives a machine crash |
 //!
 //! # Layout
+//! The modules below `replica` extend [`Replica`] by one part of the protocol each. The others are what it is made of.
+//!
 //! | part of the protocol | modules |
 //! |---|---|
-//! | requests | `request`, `submissions`: envelopes replace client requests, and complaints replace their multicast; `pauses` throttles origins whose transactions are rejected |
-//! | normal case | `normal`, `proposal` (when a backup accepts one), `log` |
-//! | garbage collection | `checkpoint`: replicas sign the ledger's tree head, so a stable checkpoint is also the ledger's certificate |
-//! | view changes | `view_change` (the state machine), `new_view` (pure verification and choice of proposals) |
-//! | liveness | `timer`, and `wish` in `view_change`; [`patience`] adapts timeouts to the load of the whole node |
-//! | non-determinism | `proposal`: the primary proposes the time, and backups check that it is plausible |
-//! | persistence | `journal`, `record`, `recover`; `silence` after a machine crash; `memory` detects a lost or outdated journal |
-//! | our additions | `sync`: status messages recover lost messages, bodies are fetched by digest, and the shell fetches certified blocks; `epoch`: membership changes through ordered transactions |
+//! | requests | `replica::request`, `submissions`: envelopes replace client requests, and complaints replace their multicast; `pauses` throttles origins whose transactions are rejected |
+//! | normal case | `replica::normal`, `replica::proposal` (when a backup accepts one), `log` |
+//! | garbage collection | `replica::checkpoint`: replicas sign the ledger's tree head, so a stable checkpoint is also the ledger's certificate |
+//! | view changes | `replica::view_change` (the state machine), `new_view` (pure verification and choice of proposals) |
+//! | liveness | `replica::timer`, and `wish` in `replica::view_change`; [`patience`] adapts timeouts to the load of the whole node |
+//! | non-determinism | `replica::proposal`: the primary proposes the time, and backups check that it is plausible |
+//! | persistence | `journal`, `record`, `replica::recover`; `replica::silence` after a machine crash; `replica::memory` detects a lost or outdated journal |
+//! | our additions | `replica::sync`: status messages recover lost messages, bodies are fetched by digest, and the shell fetches certified blocks; `replica::epoch`: membership changes through ordered transactions |
 //!
 //! # Invariants
 //! - No message is sent before it is recorded. A proposal or prepare only binds for one view, so its record only has to
@@ -84,8 +86,8 @@
 //! - State transfer: blocks certified by checkpoints are fetched and verified by the shell ([`Output::NeedSync`]).
 //!
 //! # Trying it
-//! `cargo run --release --bin pbft-sim -- --seeds 0..1000 --n 4` runs seeds, `-- --seed 7 --n 4` prints one, a line
-//! per transition.
+//! `cargo run --release -p waybill-pbft --bin pbft-sim -- --seeds 0..1000 --n 4` runs seeds, `-- --seed 7 --n 4`
+//! prints one, a line per transition.
 #![cfg_attr(not(feature = "simulator"), no_std)]
 #![forbid(unsafe_code)]
 #![deny(clippy::unwrap_used, clippy::panic)]
@@ -93,44 +95,29 @@
 
 extern crate alloc;
 
-mod checkpoint;
 mod config;
-mod epoch;
-#[cfg(feature = "simulator")]
-mod footprint;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
 mod io;
 mod journal;
 mod log;
-mod memory;
 pub mod message;
 mod new_view;
-mod normal;
 pub mod patience;
 mod pauses;
-mod proposal;
 pub mod record;
-mod recover;
 mod replica;
-mod request;
-mod silence;
 #[cfg(feature = "simulator")]
 pub mod simulator;
 mod submissions;
-mod sync;
-#[cfg(all(test, feature = "simulator"))]
+#[cfg(test)]
 mod tests;
-mod timer;
-mod view_change;
 pub mod vote;
 
 pub use config::{Config, ConfigError, Limits, Timing, primary_of};
-pub use epoch::answer_straggler;
 pub use io::{Event, Evidence, Input, Output, PersistId, Reason, Restored, Signatures, To};
-pub use recover::StartError;
-pub use replica::Replica;
+pub use replica::{Replica, StartError, answer_straggler};
 
 /// A replica's index in its membership.
 pub type ReplicaIndex = u8;

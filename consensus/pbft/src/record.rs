@@ -64,7 +64,8 @@ pub fn outdates(record: &Bytes) -> Option<fn(&Bytes) -> bool> {
 }
 
 /// The height of our own checkpoint, if the record holds one. The ledger had executed at least that far.
-pub fn checkpointed(record: &Bytes) -> Option<Sequence> {
+#[cfg(feature = "simulator")]
+pub(crate) fn checkpointed(record: &Bytes) -> Option<Sequence> {
     match Record::parse(record) {
         Ok((_, Record::Checkpoint(vote))) => Some(vote.checkpoint.height),
         _ => None,

@@ -268,7 +268,7 @@ mod tests {
     fn golden_append() {
         let [Request::Append(append), ..] = &requests()[..] else { unreachable!() };
         let bytes = Request::Append(append.clone()).to_wire();
-        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = waybill_types::hex::encode(&bytes);
         let leader = "00000000000000010000000000000002";
         let expected = format!("01{leader}00") // vote
             + &format!("01{leader}0000000000000003") // previous log id

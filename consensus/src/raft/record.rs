@@ -129,13 +129,10 @@ mod tests {
 
     use super::super::types::Commands;
     use super::*;
+    use waybill_types::hex;
 
     fn joined(parts: Vec<Bytes>) -> Bytes {
         parts.concat().into()
-    }
-
-    fn hex(bytes: &Bytes) -> String {
-        bytes.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
     #[test]
@@ -144,12 +141,12 @@ mod tests {
         let commands = Commands(Arc::from([Bytes::from_static(b"ab")]));
         let whole = Entry { log_id, payload: EntryPayload::Normal(commands) };
         let id = "000000000000000100000000000000020000000000000003";
-        assert_eq!(hex(&joined(entry(&whole))), format!("01{id}0100000001000000026162"));
-        assert_eq!(hex(&joined(vote(&Vote::new(1, 2)))), "020000000000000001000000000000000200");
-        assert_eq!(hex(&joined(committed(&log_id))), format!("03{id}"));
-        assert_eq!(hex(&joined(truncated(9))), "040000000000000009");
+        assert_eq!(hex::encode(&joined(entry(&whole))), format!("01{id}0100000001000000026162"));
+        assert_eq!(hex::encode(&joined(vote(&Vote::new(1, 2)))), "020000000000000001000000000000000200");
+        assert_eq!(hex::encode(&joined(committed(&log_id))), format!("03{id}"));
+        assert_eq!(hex::encode(&joined(truncated(9))), "040000000000000009");
         let based = Base { vote: None, committed: None, purged: Some(log_id) };
-        assert_eq!(hex(&joined(base(&based))), format!("05000001{id}"));
+        assert_eq!(hex::encode(&joined(base(&based))), format!("05000001{id}"));
     }
 
     #[test]

@@ -302,7 +302,7 @@ fn read_ends(file: &mut (impl Read + Seek), file_bytes: u64) -> io::Result<Descr
 }
 
 fn openraft_meta(applied: &Applied, digest: &[u8]) -> SnapshotMeta {
-    let digest: String = digest.iter().take(8).map(|byte| format!("{byte:02x}")).collect();
+    let digest = waybill_types::hex::encode(digest.get(..8).unwrap_or(digest));
     let last = applied.log_id.map_or_else(|| "none".to_owned(), |log_id| log_id.to_string());
     SnapshotMeta {
         last_log_id: applied.log_id,

@@ -230,20 +230,17 @@ fn take_count(input: &mut Reader, item_bytes: usize) -> Result<usize, DecodeErro
 #[cfg(test)]
 mod tests {
     use super::*;
+    use waybill_types::hex;
 
     fn log_id(term: u64, node: u64, index: u64) -> LogId {
         LogId::new(CommittedLeaderId::new(term, node), index)
-    }
-
-    fn hex(bytes: &Bytes) -> String {
-        bytes.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
     #[test]
     fn golden_encodings() {
         let mut vote = Vote::new(3, 2);
         vote.committed = true;
-        assert_eq!(hex(&vote.to_wire()), "0000000000000003000000000000000201");
+        assert_eq!(hex::encode(&vote.to_wire()), "0000000000000003000000000000000201");
 
         let commands = Commands(Arc::from([Bytes::from_static(b"ab"), Bytes::new(), Bytes::from_static(b"c")]));
         let entry = Entry { log_id: log_id(1, 2, 3), payload: EntryPayload::Normal(commands) };
@@ -251,7 +248,7 @@ mod tests {
             + "01"
             + "00000003000000020000000000000001"
             + "616263";
-        assert_eq!(hex(&entry.to_wire()), expected);
+        assert_eq!(hex::encode(&entry.to_wire()), expected);
 
         let nodes = with_generation(BTreeSet::from([1, 2, 9]), Generation(7));
         let membership = Membership::new(vec![BTreeSet::from([1, 2])], nodes);
@@ -259,7 +256,7 @@ mod tests {
             + "0000000200000000000000010000000000000002"
             + "00000003000000000000000100000000000000020000000000000009"
             + "00000007";
-        assert_eq!(hex(&membership.to_wire()), expected);
+        assert_eq!(hex::encode(&membership.to_wire()), expected);
     }
 
     #[test]
@@ -276,7 +273,7 @@ mod tests {
             let bytes = entry.to_wire();
             assert!(Entry::from_wire(&bytes) == Ok(entry));
             for length in 0..bytes.len() {
-                assert!(Entry::from_wire(&bytes.slice(..length)).is_err(), "{length} bytes of {}", hex(&bytes));
+                assert!(Entry::from_wire(&bytes.slice(..length)).is_err(), "{length} bytes of {}", hex::encode(&bytes));
             }
         }
         let stored = StoredMembership::new(Some(log_id(1, 1, 1)), membership);

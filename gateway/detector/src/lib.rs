@@ -4,8 +4,8 @@
 //! requests, pulls, ledgers -> Counters -> (Series, Tally) -> Detector -> Anomaly
 //! ```
 //!
-//! The model is a robust seasonal median: an hour is compared with the same hour of the last five weeks. `docs/detector.md` has the
-//! comparison that chose it.
+//! The model is a robust seasonal median: an hour is compared with the same hour of the last five weeks. `docs/detector.md` says
+//! why.
 //!
 //! # Invariants
 //! - **No I/O and no clock.** The caller says what time it is.
@@ -22,7 +22,6 @@
 //! | `outlook` | the model: from these medians to usual ranges |
 //! | `watch` | one series: its current hour, and what operators have marked as expected |
 //! | `detector` | all series of an organisation |
-//! | `replay` | synthetic exchange with labelled incidents, in tests and with the feature `replay` |
 #![forbid(unsafe_code)]
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
@@ -33,8 +32,6 @@ mod counters;
 mod detector;
 mod history;
 mod outlook;
-#[cfg(any(test, feature = "replay"))]
-pub mod replay;
 mod signal;
 #[cfg(test)]
 mod tests;

@@ -46,7 +46,7 @@ fn a_golden_batch() {
         "6869",
         "00",
     ];
-    assert_eq!(bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>(), golden.concat());
+    assert_eq!(waybill_types::hex::encode(&bytes), golden.concat());
     assert_eq!(read_by_reference(bytes)[0].value.as_deref(), Some(&b"hi"[..]));
 }
 

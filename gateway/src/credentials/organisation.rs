@@ -6,9 +6,10 @@ use serde::{Deserialize, Serialize};
 use std::fs;
 use std::path::{Path, PathBuf};
 use waybill_ledger::files::{self, Readers};
-use waybill_ledger::genesis::{array_from_hex, load_part, save_part, to_hex};
+use waybill_ledger::genesis::{load_part, save_part};
 use waybill_ledger::text_file;
 use waybill_types::digest::Hasher;
+use waybill_types::hex;
 use waybill_types::network::{NodeEntry, OrgEntry, OrganisationNodes};
 use waybill_types::{Codec, NodeId, OrgId, PublicKey, Signature};
 
@@ -50,11 +51,11 @@ impl Request {
         let json = RequestJson {
             organisation: self.node.org.to_string(),
             node: self.node.id.0,
-            key: to_hex(&self.node.key.0),
-            tls_key: to_hex(&self.tls_key),
+            key: hex::encode(&self.node.key.0),
+            tls_key: hex::encode(&self.tls_key),
             peer_address: self.node.peer_address.clone(),
             connector_address: self.node.connector_address.clone(),
-            signature: to_hex(&keys.signing.sign(&self.signed()).0),
+            signature: hex::encode(&keys.signing.sign(&self.signed()).0),
         };
         let text = serde_json::to_string_pretty(&json).unwrap_or_default() + "\n";
         files::replace(path, text.as_bytes(), Readers::All).map_err(file_error(path))
@@ -70,13 +71,13 @@ impl Request {
         let node = NodeEntry {
             id: NodeId(json.node),
             org: OrgId::new(&json.organisation).map_err(|error| refused(error.to_string()))?,
-            key: PublicKey(array_from_hex(&json.key).ok_or_else(garbled)?),
+            key: PublicKey(hex::decode_array(&json.key).ok_or_else(garbled)?),
             peer_address: json.peer_address,
             connector_address: json.connector_address,
         };
         let request =
-            Request { node, tls_key: array_from_hex::<65>(&json.tls_key).ok_or_else(garbled)?.to_vec().into() };
-        let signature = Signature(array_from_hex(&json.signature).ok_or_else(garbled)?);
+            Request { node, tls_key: hex::decode_array::<65>(&json.tls_key).ok_or_else(garbled)?.to_vec().into() };
+        let signature = Signature(hex::decode_array(&json.signature).ok_or_else(garbled)?);
         if !request.node.key.verifies(&request.signed(), &signature) {
             return Err(damaged("the node has not signed this: it was altered on its way"));
         }

@@ -1,7 +1,8 @@
 //! The status of an erasure: who has destroyed their copies, who keeps them and why, and who has not responded.
 
+use crate::calendar::utc;
 use crate::global::{GlobalLedger, SentBatch, StoreError};
-use crate::receipt::{LedgerSource, Level, SourceError, utc};
+use crate::receipt::{LedgerSource, Level, SourceError};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

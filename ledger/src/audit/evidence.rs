@@ -1,12 +1,12 @@
 //! Lists the replicas that the global ledger proves to have signed conflicting votes.
 
 use super::AuditError;
+use crate::calendar::utc;
 use crate::contract::SystemState;
 use crate::global::{GlobalLedger, RecordedEquivocation};
-use crate::receipt::utc;
 use serde::Serialize;
-use std::fmt::Write as _;
 use std::io::{self, Write};
+use waybill_types::hex;
 use waybill_types::{Digest, Height, LedgerId, NodeId, Signature};
 
 /// Selects the ledgers to report on.
@@ -135,7 +135,7 @@ fn told(global: &GlobalLedger, system: &SystemState, recorded: &RecordedEquivoca
     let accused = accused.as_ref().map_or_else(Party::default, |member| Party {
         org: Some(member.org.to_string()),
         node: Some(member.node.0),
-        key: Some(hex(&member.key.0)),
+        key: Some(hex::encode(&member.key.0)),
     });
     Equivocation {
         topic,
@@ -163,13 +163,5 @@ fn reported_by(global: &GlobalLedger, system: &SystemState, ledger: LedgerId, no
 }
 
 fn vote((digest, signature): &(Digest, Signature)) -> Vote {
-    Vote { digest: digest.to_string(), signature: hex(&signature.0) }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::with_capacity(2 * bytes.len()), |mut text, byte| {
-        // Writing to a string does not fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    Vote { digest: digest.to_string(), signature: hex::encode(&signature.0) }
 }

@@ -17,10 +17,11 @@ pub use partner_holds::HoldStory;
 pub use permissions::{Permission, PermissionQuery, permissions, write_permissions_table};
 pub use render::{write_json, write_table};
 
+use crate::calendar::utc;
 use crate::contract::SystemState;
 use crate::epochs::wanted_rules;
 use crate::global::{Covered, GlobalLedger, SentBatch, StoreError};
-use crate::receipt::{Level, reconcile, refusal, utc};
+use crate::receipt::{Level, reconcile, refusal};
 use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;

@@ -1,8 +1,8 @@
 //! The history of holds on partners, as rows among the [permissions](super::permissions).
 
 use super::Permission;
+use crate::calendar::utc;
 use crate::contract::{SystemState, Topic};
-use crate::receipt::utc;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt;

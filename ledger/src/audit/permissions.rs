@@ -2,9 +2,9 @@
 
 use super::AuditError;
 use super::partner_holds::{HoldHistory, HoldStory};
+use crate::calendar::utc;
 use crate::contract::{SystemEvent, SystemState, Topic};
 use crate::global::GlobalLedger;
-use crate::receipt::utc;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::io::{self, Write};

@@ -200,9 +200,7 @@ fn evidence_as_json_verifies_with_nothing_but_what_it_says_and_the_network() {
     use waybill_types::vote::{Equivocation, Kind};
     use waybill_types::{ClusterId, Digest, PublicKey, Signature};
     fn bytes<const N: usize>(value: &serde_json::Value) -> [u8; N] {
-        let text = value.as_str().unwrap();
-        assert_eq!(text.len(), 2 * N);
-        std::array::from_fn(|at| u8::from_str_radix(&text[2 * at..2 * at + 2], 16).unwrap())
+        waybill_types::hex::decode_array(value.as_str().unwrap()).unwrap()
     }
     let global = with_evidence();
     let asked = EvidenceQuery { topic: Some("orders".into()), partition: Some(0) };

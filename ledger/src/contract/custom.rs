@@ -11,7 +11,7 @@ use super::Call;
 use super::holds::{DECISION_REASON_BYTES_MAX, HOLD_MAX_MS, HOLDS_PER_ORGANISATION_MAX, Hold, Holds};
 use super::notice::{Notice, NoticeKind};
 use super::rights::Rights;
-use crate::partition::Entry;
+use crate::entry::Entry;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use waybill_sandbox::{self as sandbox, Decision, Delivery, Hook, Module, Permission, Run, State, Verdict};

@@ -3,7 +3,7 @@
 //! The contract does not know who sent a batch. So each sender's erasures are kept separately, and affect only that
 //! sender's batches.
 
-use crate::partition::Entry;
+use crate::entry::Entry;
 use std::sync::Arc;
 use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::{Height, Offset, OrgId, Rejection, codec_struct};

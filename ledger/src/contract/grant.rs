@@ -1,7 +1,7 @@
 //! [`Grant`]: permission to hand out one batch's payload, as a value that only the permission check can create.
 
 use super::rights::may_read;
-use crate::partition::{Entry, Withheld};
+use crate::entry::{Entry, Withheld};
 use std::sync::Arc;
 use waybill_types::OrgId;
 use waybill_types::transaction::Config;
@@ -11,7 +11,6 @@ use waybill_types::transaction::Config;
 pub struct Grant {
     reader: OrgId,
     entry: Arc<Entry>,
-    config_version: u32,
 }
 
 impl Grant {
@@ -23,11 +22,6 @@ impl Grant {
     /// The batch.
     pub fn entry(&self) -> &Arc<Entry> {
         &self.entry
-    }
-
-    /// The version of the configuration that allowed it.
-    pub fn config_version(&self) -> u32 {
-        self.config_version
     }
 }
 
@@ -104,7 +98,7 @@ pub fn authorise(config: &Config, org: &OrgId, entry: &Arc<Entry>) -> Result<Gra
     if let Some(withheld) = entry.withheld {
         return Err(Denied::Withheld(withheld));
     }
-    Ok(Grant { reader: org.clone(), entry: entry.clone(), config_version: config.version })
+    Ok(Grant { reader: org.clone(), entry: entry.clone() })
 }
 
 /// Like [`authorise`], but also grants a sender its own batches when it may not read them, so that it can rewrite or
@@ -112,7 +106,7 @@ pub fn authorise(config: &Config, org: &OrgId, entry: &Arc<Entry>) -> Result<Gra
 pub fn authorise_sender(config: &Config, org: &OrgId, entry: &Arc<Entry>) -> Result<Grant, Denied> {
     match authorise(config, org, entry) {
         Err(Denied::NotAReader | Denied::Withheld(_)) if entry.sender == *org => {
-            Ok(Grant { reader: org.clone(), entry: entry.clone(), config_version: config.version })
+            Ok(Grant { reader: org.clone(), entry: entry.clone() })
         }
         granted => granted,
     }

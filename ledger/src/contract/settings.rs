@@ -1,6 +1,7 @@
 //! The topic settings that the ledgers enforce. Gateways handle all others.
 
 use waybill_types::conditions::{Binding, Conditions, Runtime, Sealing};
+use waybill_types::hex;
 use waybill_types::transaction::Retention;
 use waybill_types::{Digest, Rules};
 
@@ -125,11 +126,9 @@ pub fn conditions(settings: &[(String, String)], rules: Rules) -> Conditions {
 
 /// Reads `name@sha256`.
 pub fn parse_binding(text: &str, runtime: Runtime) -> Option<Binding> {
-    let (name, hex) = text.split_once('@')?;
+    let (name, digest) = text.split_once('@')?;
     super::check_topic_name(name).ok()?;
-    let digits =
-        hex.chars().map(|digit| digit.to_digit(16)).collect::<Option<Vec<_>>>().filter(|all| all.len() == 64)?;
-    let module = Digest(std::array::from_fn(|index| (digits[2 * index] << 4 | digits[2 * index + 1]) as u8));
+    let module = Digest(hex::decode_array(&digest.to_ascii_lowercase())?);
     Some(Binding { name: name.to_owned(), module, runtime })
 }
 

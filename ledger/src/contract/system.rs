@@ -211,11 +211,6 @@ impl SystemState {
         self.topics.by_id.iter().map(|(_, living)| &living.topic)
     }
 
-    /// How many topics there are.
-    pub fn topic_count(&self) -> usize {
-        self.topics.by_id.len()
-    }
-
     /// The topic with this id.
     pub fn topic(&self, id: TopicId) -> Option<&Arc<Topic>> {
         self.topics.by_id.get(&id).map(|living| &living.topic)

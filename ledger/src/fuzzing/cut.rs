@@ -2,9 +2,9 @@
 
 use super::global::anchor;
 use super::{DATABASE_MEMORY_BYTES, with_archive};
+use crate::evidence::SourceError;
 use crate::global::{CutLimits, GlobalLedger};
 use crate::partition::Partition;
-use crate::receipt::SourceError;
 use crate::receipt::fixture::{Chain, START_MS, advance, four_upgraded, handed_over, org};
 use bytes::Bytes;
 use std::sync::{Arc, LazyLock};

@@ -7,17 +7,15 @@
 //! ...                          -'
 //! ```
 
-use super::{
-    ChangeJson, Genesis, GenesisError, GenesisJson, NodeJson, OrgJson, array_from_hex, load, org_id, read, render,
-    to_hex, write,
-};
-use crate::identity;
+use super::{ChangeJson, Genesis, GenesisError, GenesisJson, NodeJson, OrgJson, load, org_id, read, render, write};
 use crate::placement::{BFT_FACTOR_MIN, REPLICATION_FACTORS, shared_factor_max, spread};
 use crate::roster::{ChangeError, Roster};
+use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use waybill_types::digest::Hasher;
+use waybill_types::hex;
 use waybill_types::{Codec, NetworkChange, NodeEntry, NodeId, OrgEntry, OrgId, OrganisationNodes, Rules, Signature};
 
 /// The format of `organisation.json`: the organisation, its nodes, and its root key's signature.
@@ -44,7 +42,9 @@ pub fn load_part(path: &Path) -> Result<OrganisationNodes, GenesisError> {
     if let Some(foreign) = part.nodes.iter().find(|node| node.org != part.org.id) {
         return Err(shape(format!("{} brings node {} of {}", part.org.id, foreign.id, foreign.org)));
     }
-    identity::check_authority(&part.org).map_err(|error| shape(error.to_string()))?;
+    // Every node must be able to load the CA certificates of all organisations.
+    webpki::anchor_from_trusted_cert(&CertificateDer::from(&part.org.ca_certificate[..]))
+        .map_err(|error| shape(format!("the CA certificate of {} cannot be used: {error}", part.org.id)))?;
     Ok(part)
 }
 
@@ -57,7 +57,7 @@ pub fn save_part(
     let json = PartJson {
         organisation: OrgJson::from(&part.org),
         nodes: part.nodes.iter().map(NodeJson::from).collect(),
-        signature: to_hex(&sign(&signed(part)).0),
+        signature: hex::encode(&sign(&signed(part)).0),
     };
     write(path, &json)
 }
@@ -153,7 +153,8 @@ impl Agreement {
 
     /// Writes the genesis with its signatures and changes.
     pub fn save(&self, path: &Path) -> Result<(), GenesisError> {
-        let signatures = self.consents.iter().map(|(org, signature)| (org.to_string(), to_hex(&signature.0))).collect();
+        let signatures =
+            self.consents.iter().map(|(org, signature)| (org.to_string(), hex::encode(&signature.0))).collect();
         let changes = self.changes.iter().chain(&self.proposed).map(ChangeJson::from).collect();
         write(path, &GenesisJson { signatures, changes, ..GenesisJson::from(&self.genesis) })
     }
@@ -278,7 +279,7 @@ pub fn parse_changes(text: &str) -> Result<Vec<NetworkChange>, String> {
 
 impl From<&NetworkChange> for ChangeJson {
     fn from(change: &NetworkChange) -> Self {
-        let signature = |(org, signature): &(OrgId, Signature)| (org.to_string(), to_hex(&signature.0));
+        let signature = |(org, signature): &(OrgId, Signature)| (org.to_string(), hex::encode(&signature.0));
         ChangeJson {
             revision: change.revision,
             organisation: OrgJson::from(&change.part.org),
@@ -304,7 +305,7 @@ impl ChangeJson {
 }
 
 fn signature(hex: &str) -> Option<Signature> {
-    array_from_hex(hex).map(Signature)
+    hex::decode_array(hex).map(Signature)
 }
 
 #[cfg(test)]

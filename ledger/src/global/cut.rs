@@ -18,8 +18,8 @@ use super::stage::{Stage, stored};
 use super::{GlobalLedger, StoreError};
 use crate::contract::Cluster;
 use crate::epochs::Terms;
+use crate::evidence::{LedgerSource, SourceError};
 use crate::partition::{self, ApplyError, Boundary, Cut, Head, Proved, SnapshotError, VerifiedCut};
-use crate::receipt::{LedgerSource, SourceError};
 use waybill_types::{Certificate, Header, LedgerId, Offset, OrgId};
 
 /// A cut advances by about this many leaves per step, which takes a second or two.

@@ -9,7 +9,7 @@ use super::stage::{Stage, stored};
 use super::{GlobalLedger, StoreError};
 use crate::contract::SystemState;
 use crate::epochs::Terms;
-use crate::receipt::{About, Level, Report};
+use crate::evidence::{About, Level, Report};
 use crate::versions::{Claims, Recorded};
 use std::ops::RangeInclusive;
 use waybill_types::codec::Reader;

@@ -1,7 +1,7 @@
 //! The global ledger's keys in the archive. Numbers are big-endian, so keys of one kind and ledger sort numerically.
 
+use crate::evidence::Level;
 use crate::keys::{self, BLOCK, GLOBAL};
-use crate::receipt::Level;
 use waybill_types::txn::TxnId;
 use waybill_types::{Codec, Epoch, Height, LedgerId, Offset, OrgId, TopicId};
 

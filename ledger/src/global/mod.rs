@@ -49,7 +49,7 @@ use crate::archive::Archive;
 use crate::contract::SystemState;
 use crate::epochs::wanted_rules;
 use crate::findings::Findings;
-use crate::genesis::{Genesis, array_from_hex};
+use crate::genesis::Genesis;
 use crate::partition::{BlockRow, ReadError, Tip};
 use crate::table::TableError;
 use bytes::Bytes;
@@ -59,6 +59,7 @@ use rows::LedgerRow;
 use stage::Stage;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use waybill_types::hex;
 use waybill_types::transaction::SystemChange;
 use waybill_types::{
     Block, Certificate, Codec, DecodeError, Header, Height, Leaf, LedgerId, NetworkChange, NetworkId, Outcome, Rules,
@@ -292,7 +293,7 @@ impl GlobalLedger {
                 memory.topics.values().filter(|known| known.topic.owner.as_str() == owner && known.topic.name == name);
             known.max_by_key(|known| known.leaf_index)
         });
-        of_owner.or_else(|| memory.topics.get(&TopicId(array_from_hex(name)?))).cloned()
+        of_owner.or_else(|| memory.topics.get(&TopicId(hex::decode_array(name)?))).cloned()
     }
 
     /// Looks up a topic, even if it has been deleted.

@@ -15,8 +15,8 @@ use super::stage::Stage;
 use super::{CutError, GlobalLedger, StoreError, check_rules};
 use crate::contract::Visibility;
 use crate::epochs::{Terms, decided, may_follow};
+use crate::evidence::{LedgerSource, SourceError};
 use crate::partition::{Cut, VerifyError, verify_headers, verify_known};
-use crate::receipt::{LedgerSource, SourceError};
 use waybill_types::merkle::verify_inclusion;
 use waybill_types::{Block, Epoch, Header, Height, LedgerId};
 

@@ -3,7 +3,7 @@
 
 use super::keys::Track;
 use super::{Covered, LedgerView, SentBatch, StoreError};
-use crate::receipt::{Level, SourceError};
+use crate::evidence::{Level, SourceError};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use waybill_types::{Offset, OrgId};

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use waybill_types::Codec;
+use waybill_types::hex;
 
 /// Rows layered over the archive. [`Stage::commit`] writes them atomically.
 pub(super) struct Stage<'a> {
@@ -101,8 +102,7 @@ fn numbered<T: Codec>(row: Option<(&[u8], &[u8])>) -> Result<Option<(u64, T)>, S
 }
 
 pub(super) fn decode<T: Codec>(key: &[u8], row: &[u8]) -> Result<T, StoreError> {
-    let what = || key.iter().map(|byte| format!("{byte:02x}")).collect();
-    T::from_bytes(&Bytes::copy_from_slice(row)).map_err(|error| StoreError::Corrupt { what: what(), error })
+    T::from_bytes(&Bytes::copy_from_slice(row)).map_err(|error| StoreError::Corrupt { what: hex::encode(key), error })
 }
 
 #[cfg(test)]

@@ -46,9 +46,8 @@ fn reason(answer: Answer) -> (Height, Reason) {
 
 /// A digest of each row, so that a difference names its key and no more.
 fn content(archive: &Archive) -> Vec<String> {
-    let hex = |key: &[u8]| key.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let rows = archive.scan(&[]).map(Result::unwrap);
-    rows.map(|(key, row)| format!("{} {:?}", hex(&key), Digest(sha256(&row)))).collect()
+    rows.map(|(key, row)| format!("{} {:?}", waybill_types::hex::encode(&key), Digest(sha256(&row)))).collect()
 }
 
 fn sha256(bytes: &[u8]) -> [u8; 32] {
@@ -251,7 +250,7 @@ fn watchers_see_each_change_once() {
     let (counted, seen) = (calls.clone(), topics.clone());
     global.subscribe(Box::new(move |system| {
         counted.fetch_add(1, Ordering::SeqCst);
-        seen.store(system.topic_count(), Ordering::SeqCst);
+        seen.store(system.topics().count(), Ordering::SeqCst);
     }));
     assert_eq!((calls.load(Ordering::SeqCst), topics.load(Ordering::SeqCst)), (1, 0), "the present state at once");
     apply(&global, 1, &whole(&system));

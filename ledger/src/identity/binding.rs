@@ -10,12 +10,12 @@
 
 use super::{Identity, Key};
 use crate::files::{self, Readers};
-use crate::genesis::to_hex;
 use crate::journal::JournalId;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use waybill_types::PublicKey;
+use waybill_types::hex;
 
 /// The note's file name, in the key's directory.
 const NOTE: &str = "journal";
@@ -111,18 +111,11 @@ fn read(note: &Path) -> Result<Option<(PublicKey, JournalId)>, BindingError> {
 
 fn parse(text: &str) -> Option<(PublicKey, JournalId)> {
     let (key, journal) = text.strip_prefix("key ")?.split_once("\njournal ")?;
-    let mut bytes = [0; 32];
-    if key.len() != 64 || !key.is_ascii() {
-        return None;
-    }
-    for (index, byte) in bytes.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(&key[2 * index..2 * index + 2], 16).ok()?;
-    }
-    Some((PublicKey(bytes), journal.strip_suffix('\n')?.parse().ok()?))
+    Some((PublicKey(hex::decode_array(&key.to_ascii_lowercase())?), journal.strip_suffix('\n')?.parse().ok()?))
 }
 
 fn write(note: &Path, key: &PublicKey, journal: JournalId) -> io::Result<()> {
-    let text = format!("key {}\njournal {journal}\n", to_hex(&key.0));
+    let text = format!("key {}\njournal {journal}\n", hex::encode(&key.0));
     files::replace(note, text.as_bytes(), Readers::All)
 }
 

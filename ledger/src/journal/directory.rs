@@ -21,6 +21,7 @@ use rustix::io::Errno;
 
 use super::error::OpenError;
 use super::format;
+use waybill_types::hex::{self, Hex};
 
 const SEGMENT_SUFFIX: &str = "segment";
 const SPARE_SUFFIX: &str = "spare";
@@ -31,7 +32,7 @@ pub struct JournalId(pub [u8; 16]);
 
 impl fmt::Display for JournalId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        write!(f, "{}", Hex(&self.0))
     }
 }
 
@@ -39,11 +40,7 @@ impl FromStr for JournalId {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let canonical = text.len() == 32 && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
-        match u128::from_str_radix(text, 16) {
-            Ok(number) if canonical => Ok(Self(number.to_be_bytes())),
-            _ => Err("invalid journal id: expected 32 lower-case hex digits"),
-        }
+        hex::decode_array(text).map(Self).ok_or("invalid journal id: expected 32 lower-case hex digits")
     }
 }
 

@@ -1,6 +1,7 @@
 //! The format of a segment file: its header, and the header of each record. The parent module has a diagram.
 
 use std::fmt;
+use waybill_types::hex::Hex;
 
 /// The unit in which the page cache and the disk handle data.
 pub(super) const BLOCK_BYTES: u64 = 4096;
@@ -69,7 +70,7 @@ pub struct StreamId(pub [u8; 16]);
 
 impl fmt::Debug for StreamId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        write!(f, "{}", Hex(&self.0))
     }
 }
 
@@ -237,7 +238,7 @@ mod tests {
 
     #[test]
     fn record_header_golden_bytes() {
-        let hex: String = header().to_bytes().iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = waybill_types::hex::encode(&header().to_bytes());
         let expected = [
             "57424a52",                         // magic
             "cfd12612",                         // the header's checksum
@@ -254,7 +255,7 @@ mod tests {
     #[test]
     fn segment_header_golden_bytes() {
         let block = segment_header(7, 9);
-        let hex: String = block[..32].iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = waybill_types::hex::encode(&block[..32]);
         assert_eq!(hex, "574159424a524e31070000000000000009000000000000000bf0de2200000000");
         assert!(block[32..].iter().all(|byte| *byte == 0));
         assert_eq!(parse_segment_header(&block, 7), Ok(9));

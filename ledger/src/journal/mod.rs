@@ -67,7 +67,8 @@
 //!
 //! # Failures
 //! A write or sync failure at run time, including a full disk when creating a segment, logs one line and aborts the
-//! process. Damage found while opening is an [`OpenError`], and damage found while reading is a [`ReadError`].
+//! process. So does a panic of the writer; that of a caller's callback is only logged. Damage found while opening is an
+//! [`OpenError`], and damage found while reading is a [`ReadError`].
 //!
 //! # Deliberately absent
 //! An index (callers keep [`Position`]s), crash atomicity for batches (a prefix may survive, so put what must stay
@@ -227,7 +228,7 @@ impl Journal {
         let writer = Writer::new(Arc::clone(&segments), Arc::clone(&queue), options, tail, memory.clone());
         let writer = Arc::new(Mutex::new(writer));
         let (held, driven, waiting) = (Arc::clone(&lock), Arc::clone(&writer), Arc::clone(&queue));
-        let spawned = std::thread::Builder::new().name(name).spawn(move || {
+        let spawned = crate::vital::spawn(name, move || {
             Writer::drive(&driven, &waiting);
             drop(held);
         });
@@ -359,7 +360,8 @@ impl Journal {
     }
 
     /// The number of bytes waiting to be written or synced.
-    pub fn queued_bytes(&self) -> u64 {
+    #[cfg(test)]
+    fn queued_bytes(&self) -> u64 {
         self.queue.bytes()
     }
 
@@ -416,8 +418,9 @@ impl Journal {
             return;
         }
         // The lock is held while waiting, so that a second caller waits as well.
-        if self.thread.lock().take().is_some_and(|thread| thread.join().is_err()) {
-            tracing::error!("the journal's writer thread panicked");
+        if let Some(thread) = self.thread.lock().take() {
+            // A panic in it has aborted the process.
+            let _ = thread.join();
         }
     }
 }

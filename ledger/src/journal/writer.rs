@@ -99,7 +99,6 @@ impl Writer {
     /// Runs until the queue is closed and empty. Entries are only taken from the queue while holding the writer's lock,
     /// which preserves their order.
     pub fn drive(writer: &Mutex<Self>, queue: &Queue) {
-        let _guard = AbortOnPanic;
         let mut taken = VecDeque::new();
         let mut group = Completions::default();
         while queue.wait() {
@@ -118,10 +117,11 @@ impl Writer {
 
     /// Writes an entry that needs no sync, and runs its callback.
     pub fn write_now(&mut self, entry: Entry) {
-        let _guard = AbortOnPanic;
-        let completion = self.place_entry(entry);
-        self.flush();
-        self.report(&mut vec![completion]);
+        crate::vital::run(|| {
+            let completion = self.place_entry(entry);
+            self.flush();
+            self.report(&mut vec![completion]);
+        });
     }
 
     /// One write and one sync for what is in `taken`, up to [`GROUP_BYTES_MAX`].
@@ -308,20 +308,4 @@ fn complete(completion: Completion) {
 fn offset_u32(offset: u64) -> u32 {
     debug_assert!(offset <= format::SEGMENT_BYTES_MAX.max(format::RECORD_BYTES_MAX + 2 * FIRST_RECORD));
     offset as u32
-}
-
-/// Aborts the process if the writer panics, since every append would otherwise wait forever.
-struct AbortOnPanic;
-
-impl Drop for AbortOnPanic {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            fatal(
-                "?",
-                "continue writing",
-                "".as_ref(),
-                &io::Error::other("the writer thread panicked: this is a bug in the journal"),
-            );
-        }
-    }
 }

@@ -59,11 +59,6 @@ pub const PRODUCER_IDS_MAX: u64 = 1 << 48;
 /// The largest organisation prefix: 15 bits, so that a producer id stays a positive `i64`.
 pub const PRODUCER_PREFIX_MAX: u16 = 0x7fff;
 
-/// The prefix of the organisation that allocated a producer id; none for Kafka's "no producer id", which is negative.
-pub fn producer_prefix(producer_id: i64) -> Option<u16> {
-    u64::try_from(producer_id).ok().and_then(|id| u16::try_from(id >> 48).ok())
-}
-
 /// The organisation ledger's state machine. All methods take `&self`; readers see whole commands only.
 #[derive(Debug)]
 pub struct Organisation {
@@ -131,13 +126,6 @@ impl Organisation {
     /// A group's metadata as it was last saved; none if it never was.
     pub fn group(&self, name: &str) -> Option<Bytes> {
         self.state.read().groups.get(name)?.metadata.clone()
-    }
-
-    /// Every group that was saved, with its metadata: what a gateway loads when it starts.
-    pub fn saved_groups(&self) -> Vec<(String, Bytes)> {
-        let state = self.state.read();
-        let saved = state.groups.iter().filter_map(|(name, group)| Some((name.clone(), group.metadata.clone()?)));
-        saved.collect()
     }
 
     /// The settings that a group or broker was given.

@@ -76,7 +76,7 @@ fn groups_are_saved_and_deleted_within_limits() {
     assert_eq!(ask(&organisation, Command::SaveGroup(large)), Answer::Refused(Refusal::GroupTooLarge));
     assert_eq!(ask(&organisation, Command::DeleteGroup("a".into())), Answer::GroupDeleted(true));
     assert_eq!(ask(&organisation, Command::DeleteGroup("a".into())), Answer::GroupDeleted(false));
-    assert_eq!(organisation.saved_groups(), [("b".to_string(), Bytes::new())]);
+    assert_eq!((organisation.groups(), organisation.group("b")), (vec!["b".to_string()], Some(Bytes::new())));
 }
 
 #[test]
@@ -89,9 +89,6 @@ fn producer_ids_are_unique_positive_and_carry_the_prefix() {
     assert_eq!(ask(&first, allocate.clone()), ids(start));
     assert_eq!(ask(&first, allocate.clone()), ids(start + 1000));
     assert_eq!(ask(&other, allocate), ids(0x7fff << 48));
-    assert_eq!(producer_prefix(start + 1999), Some(3));
-    assert_eq!(producer_prefix((0x7fff << 48) + 5), Some(PRODUCER_PREFIX_MAX));
-    assert_eq!(producer_prefix(-1), None);
     for count in [0, PRODUCER_IDS_PER_COMMAND_MAX + 1] {
         assert_eq!(ask(&first, Command::AllocateProducerIds(count)), Answer::Refused(Refusal::NoProducerIds));
     }

@@ -14,7 +14,7 @@ use super::head::{Head, Snapshot, SnapshotError};
 use super::{SignedLeaf, Tip};
 use crate::contract::Cluster;
 use crate::epochs::{Term, Terms, decided, may_follow};
-use crate::receipt::Proof;
+use crate::evidence::Proof;
 use bytes::Bytes;
 use waybill_types::merkle::verify_inclusion;
 use waybill_types::{

@@ -66,17 +66,6 @@ pub enum CertifiedError {
     Diverged(Height),
 }
 
-/// Why a read failed.
-#[derive(Debug, thiserror::Error)]
-pub enum ReadError {
-    /// The archive cannot be read.
-    #[error(transparent)]
-    Archive(#[from] TableError),
-    /// A stored row is damaged.
-    #[error("a stored row is damaged: {0}")]
-    Corrupt(&'static str),
-}
-
 /// Why blocks and a certificate do not continue a chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VerifyError {

@@ -2,13 +2,14 @@
 
 use super::Entry;
 use super::deliveries;
-use super::error::ReadError;
 use super::overlay::Overlay;
 use super::rewritten::Saved;
 use super::rows::{BlockRow, TimedEntry, Totals, row_entries, tile_hashes};
 use crate::archive::Archive;
+use crate::archive::ReadError;
 use crate::contract::{Cluster, Demands, Erasure, Erasures};
 use crate::epochs::Terms;
+use crate::evidence::SignedLeaf;
 use crate::keys::{self, DeliveryKind, Key};
 use crate::tiles::{self, TileId, Tiles};
 use bytes::Bytes;
@@ -22,7 +23,7 @@ use waybill_types::merkle::Frontier;
 use waybill_types::transaction::{Config, Retention};
 use waybill_types::{
     Block, Certificate, ClusterId, Codec, Digest, Epoch, Header, Height, Leaf, LedgerId, Membership, NetworkId, Offset,
-    OrgId, Outcome, Rules, Signature, Transaction, codec_struct,
+    OrgId, Outcome, Rules, Transaction,
 };
 
 /// Reads everything that has been executed. Cheap to clone. Each call sees a consistent state, but the ledger may
@@ -53,17 +54,6 @@ impl fmt::Debug for Shared {
         write!(f, "{}", self.ledger)
     }
 }
-
-/// A leaf with its origin's signature: what a receipt shows besides the path to the ledger's root.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SignedLeaf {
-    /// The leaf.
-    pub leaf: Leaf,
-    /// The envelope's signature, and the path from the transaction to the envelope's root. `None` for the first block's
-    /// configuration, which is unsigned: the cluster id commits to it.
-    pub signed: Option<(Signature, Vec<Digest>)>,
-}
-codec_struct!(SignedLeaf { leaf, signed });
 
 impl fmt::Debug for Reader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

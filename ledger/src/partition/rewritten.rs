@@ -1,8 +1,8 @@
 //! Reads batches with their current payloads, where senders have rewritten some: see [`versions`](crate::versions).
 
-use super::error::ReadError;
 use super::reader::Reader;
 use super::{Entry, Key};
+use crate::archive::ReadError;
 use crate::versions::Claims;
 use bytes::Bytes;
 use std::collections::BTreeSet;

@@ -1,6 +1,7 @@
 //! Renders a [`Story`] as sentences, for readers who know nothing about ledgers.
 
-use super::{Event, Level, Story, refusal, utc};
+use super::{Event, Level, Story, refusal};
+use crate::calendar::utc;
 use waybill_types::Transaction;
 use waybill_types::conditions::Ruling;
 use waybill_types::transaction::Send;

@@ -3,45 +3,9 @@
 use super::verify::{VerifyError, verify};
 use super::{Evidence, Level, Note, Proof, Receipt, Step};
 use crate::contract::Topic;
+use crate::evidence::{Deliveries, LedgerSource, SignedLeaf, SourceError, SystemSource};
 use crate::genesis::Genesis;
-use crate::partition::SignedLeaf;
-use waybill_types::{
-    Certificate, Codec, Digest, Epoch, Leaf, LedgerId, Member, Membership, Offset, OrgId, Transaction,
-};
-
-/// An error from a source of evidence.
-pub type SourceError = Box<dyn std::error::Error + Send + Sync>;
-
-/// The parts of a ledger that receipts need.
-pub trait LedgerSource {
-    /// Which ledger it is.
-    fn ledger(&self) -> LedgerId;
-    /// The leaf at an index of the ledger's tree, with its actor's signature.
-    fn signed_leaf(&self, index: u64) -> Result<Option<SignedLeaf>, SourceError>;
-    /// The inclusion path of a leaf in the tree of `tree_size` leaves.
-    fn inclusion(&self, index: u64, tree_size: u64) -> Result<Option<Vec<Digest>>, SourceError>;
-    /// The first stored certificate that covers the leaf.
-    fn certificate_covering(&self, index: u64) -> Result<Option<Certificate>, SourceError>;
-    /// The leaf that started an epoch. `None` for the first epoch, or one that has not started.
-    fn leaf_of_epoch(&self, epoch: Epoch) -> Result<Option<u64>, SourceError>;
-}
-
-/// The parts of the system ledger that receipts need.
-pub trait SystemSource: LedgerSource {
-    /// The leaf that created, or last added partitions to, the topic that has this name now or had it last.
-    fn topic_created(&self, name: &str) -> Result<Option<u64>, SourceError>;
-}
-
-/// The parts of a partition's ledger that receipts need.
-pub trait Deliveries: LedgerSource {
-    /// The evidence for an offset: the index of the first leaf for each level and organisation. For retrievals and
-    /// refusals, only the sender's reports count.
-    fn deliveries(&self, offset: Offset) -> Result<Vec<(Level, OrgId, u64)>, SourceError>;
-    /// Before this offset the ledger is cut, and only some evidence is left.
-    fn cut_before(&self) -> Offset {
-        0
-    }
-}
+use waybill_types::{Certificate, Codec, Leaf, LedgerId, Member, Membership, Offset, Transaction};
 
 /// Why no receipt can be made.
 #[derive(Debug, thiserror::Error)]

@@ -1,8 +1,9 @@
 //! A checkpoint with its cosignatures as text: a C2SP signed note (`tlog-checkpoint`).
 
-use super::text::{Lines, ParseError, base64, hex, line};
+use super::text::{Lines, ParseError, base64, line};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use waybill_types::checkpoint::{CertificateError, note_name};
+use waybill_types::hex;
 use waybill_types::{
     Certificate, Checkpoint, ClusterId, DecodeError, Digest, LedgerId, Membership, NetworkId, Signature, TopicId,
 };
@@ -103,9 +104,9 @@ fn parse_checkpoint(lines: &mut Lines<'_>) -> Result<Checkpoint, ParseError> {
 
 fn parse_origin(line: &str) -> Option<(NetworkId, LedgerId, ClusterId, u32)> {
     let mut parts = line.strip_prefix("waybill/")?.split('/');
-    let network = NetworkId(Digest(hex(parts.next()?)?));
+    let network = NetworkId(Digest(hex::decode_array(parts.next()?)?));
     let ledger = parse_ledger(parts.next()?)?;
-    let cluster = ClusterId(Digest(hex(parts.next()?)?));
+    let cluster = ClusterId(Digest(hex::decode_array(parts.next()?)?));
     let epoch = parts.next()?.parse().ok()?;
     parts.next().is_none().then_some((network, ledger, cluster, epoch))
 }
@@ -115,5 +116,5 @@ fn parse_ledger(text: &str) -> Option<LedgerId> {
         return Some(LedgerId::SYSTEM);
     }
     let (topic, partition) = text.split_once('-')?;
-    Some(LedgerId::new(TopicId(hex(topic)?), partition.parse().ok()?))
+    Some(LedgerId::new(TopicId(hex::decode_array(topic)?), partition.parse().ok()?))
 }

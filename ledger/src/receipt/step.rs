@@ -2,11 +2,11 @@
 //! certificate for their last height.
 
 use super::Note;
-use super::proof::Proof;
 use super::story::{Handover, Witnesses};
 use super::text::{Lines, ParseError, line};
 use super::verify::{Trusted, VerifyError};
 use crate::epochs::{self, may_follow};
+use crate::evidence::Proof;
 use waybill_types::{Certificate, Epoch, Leaf, Member, Membership, Reconfiguration};
 
 /// More epochs than any honest ledger has. Bounds the work that a file can cause.

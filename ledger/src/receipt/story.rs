@@ -1,6 +1,7 @@
 //! [`Story`]: what a verified receipt proves, and its rendering as text.
 
-use super::{Level, utc};
+use super::Level;
+use crate::calendar::utc;
 use crate::contract::RefuseReason;
 use core::fmt;
 use core::ops::RangeInclusive;

@@ -1,13 +1,14 @@
 //! Renders and parses receipt format 1. Each receipt has exactly one valid text.
 
 use super::note::Note;
-use super::proof::Proof;
 use super::step::Step;
 use super::{Evidence, Level, RECEIPT_BYTES_MAX, Receipt};
+use crate::evidence::Proof;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use core::fmt::{self, Write};
 use core::str::FromStr;
 use waybill_types::digest::Hasher;
+use waybill_types::hex;
 use waybill_types::{DecodeError, Digest, NetworkId, OrgId, TopicId};
 
 const TITLE: &str = "waybill-receipt@v1";
@@ -94,10 +95,10 @@ fn parse_lines(lines: &mut Lines<'_>) -> Result<Receipt, ParseError> {
         return Err(lines.expected("waybill-receipt@v1"));
     }
     let (network_name, network) = lines.pair("network", "network, its name and its digest")?;
-    let network = NetworkId(Digest(hex(network).ok_or_else(|| lines.expected("64 hexadecimal digits"))?));
+    let network = NetworkId(Digest(hex::decode_array(network).ok_or_else(|| lines.expected("64 hexadecimal digits"))?));
     let network_name = network_name.to_owned();
     let (topic, topic_id) = lines.pair("topic", "topic, its name and its id")?;
-    let topic_id = TopicId(hex(topic_id).ok_or_else(|| lines.expected("32 hexadecimal digits"))?);
+    let topic_id = TopicId(hex::decode_array(topic_id).ok_or_else(|| lines.expected("32 hexadecimal digits"))?);
     let topic = topic.to_owned();
     let partition = lines.number("partition", "partition and its index")?;
     let offset = lines.number("offset", "offset and its number")?;
@@ -125,7 +126,7 @@ fn parse_lines(lines: &mut Lines<'_>) -> Result<Receipt, ParseError> {
     lines.empty()?;
     let before = lines.consumed();
     let expected = lines.field("digest", "digest")?;
-    if hex(expected) != Some(digest(before).0) {
+    if hex::decode_array(expected) != Some(digest(before).0) {
         return Err(ParseError::Altered);
     }
     if !lines.rest.is_empty() {
@@ -152,23 +153,6 @@ fn label<'a>(lines: &mut Lines<'a>) -> Result<(&'a str, OrgId), ParseError> {
     let (word, org) = lines.next()?.split_once(' ').ok_or_else(|| lines.expected("a label and an organisation"))?;
     let org = OrgId::new(org).map_err(|_| lines.expected("an organisation's name"))?;
     Ok((word, org))
-}
-
-/// Lower-case hexadecimal digits of exactly `N` bytes.
-pub(super) fn hex<const N: usize>(text: &str) -> Option<[u8; N]> {
-    let digit = |byte: u8| match byte {
-        b'0'..=b'9' => Some(byte - b'0'),
-        b'a'..=b'f' => Some(byte - b'a' + 10),
-        _ => None,
-    };
-    let mut bytes = [0; N];
-    if text.len() != 2 * N {
-        return None;
-    }
-    for (byte, pair) in bytes.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
-        *byte = digit(pair[0])? << 4 | digit(pair[1])?;
-    }
-    Some(bytes)
 }
 
 /// Base64 (RFC 4648, section 4) of exactly `N` bytes.

@@ -4,8 +4,9 @@ use super::step::follow;
 use super::story::{Event, Handover, Story, Witnesses};
 use super::text::ParseError;
 use super::times::reconcile_events;
-use super::{About, Evidence, Level, Note, Receipt, Report};
+use super::{Evidence, Level, Note, Receipt};
 use crate::contract::Topic;
+use crate::evidence::{About, BAD_SIGNATURE, NOT_IN_ENVELOPE, NOT_IN_TREE, Report};
 use crate::genesis::Genesis;
 use core::ops::RangeInclusive;
 use waybill_types::checkpoint::CertificateError;
@@ -14,9 +15,6 @@ use waybill_types::{
     Certificate, ClusterId, Leaf, LedgerId, Member, Membership, NetworkId, Offset, OrgId, Outcome, Transaction,
 };
 
-pub(super) const NOT_IN_TREE: &str = "the entry is not in the checkpoint's tree";
-pub(super) const NOT_IN_ENVELOPE: &str = "the transaction is not in the envelope that the actor signed";
-pub(super) const BAD_SIGNATURE: &str = "the actor's signature does not verify";
 const BAD_REQUEST: &str = "the receiver has not signed a request for these offsets";
 const ONE_SENDER: &str = "a receipt starts with one sender";
 

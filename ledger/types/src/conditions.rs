@@ -65,8 +65,7 @@ impl Runtime {
 /// Formats the binding as in `waybill.contract`: `name@sha256`.
 impl fmt::Display for Binding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}@", self.name)?;
-        self.module.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        write!(f, "{}@{}", self.name, self.module)
     }
 }
 

@@ -1,6 +1,7 @@
 //! SHA-256 with a domain tag, and the salted commitment to a payload.
 
 use crate::codec::{Codec, DecodeError, Reader};
+use crate::hex::Hex;
 use alloc::vec::Vec;
 use core::fmt;
 use ring::digest::{Context, SHA256};
@@ -24,12 +25,12 @@ impl Codec for Digest {
 }
 impl fmt::Display for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        write!(f, "{}", Hex(&self.0))
     }
 }
 impl fmt::Debug for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0[..6].iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        write!(f, "{}", Hex(&self.0[..6]))
     }
 }
 

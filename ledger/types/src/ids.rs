@@ -3,6 +3,7 @@
 use crate::codec::{Codec, DecodeError, Reader};
 use crate::codec_struct;
 use crate::digest::{Digest, Hasher};
+use crate::hex::Hex;
 use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
 use core::fmt;
@@ -87,7 +88,7 @@ impl Codec for TopicId {
 }
 impl fmt::Display for TopicId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        write!(f, "{}", Hex(&self.0))
     }
 }
 impl fmt::Debug for TopicId {

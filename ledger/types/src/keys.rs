@@ -1,6 +1,8 @@
-//! Ed25519 public keys and signatures (RFC 8032), verified by `ring`.
+//! Public keys and signatures: Ed25519 for signing, and X25519 for sealed topics.
 
 use crate::codec::{Codec, DecodeError, Reader};
+use crate::codec_struct;
+use crate::hex::Hex;
 use alloc::vec::Vec;
 use core::fmt;
 use ring::signature::{ED25519, UnparsedPublicKey};
@@ -27,7 +29,7 @@ impl Codec for PublicKey {
 }
 impl fmt::Debug for PublicKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0[..6].iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        write!(f, "{}", Hex(&self.0[..6]))
     }
 }
 
@@ -44,6 +46,14 @@ impl Codec for Signature {
 }
 impl fmt::Debug for Signature {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0[..6].iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        write!(f, "{}", Hex(&self.0[..6]))
     }
 }
+
+/// A node's public key for sealed topics. Senders use it to wrap the data keys that the node requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SealingKey {
+    /// For DHKEM(X25519, HKDF-SHA256) of RFC 9180.
+    pub x25519: [u8; 32],
+}
+codec_struct!(SealingKey { x25519 });

@@ -14,9 +14,10 @@
 //! | module | holds |
 //! |---|---|
 //! | [`codec`] | the canonical encoding |
+//! | [`hex`] | byte strings in hexadecimal |
 //! | [`ids`] | organisations, nodes, topics, ledgers, clusters |
 //! | [`digest`] | SHA-256 with domain tags, the payload [`Commitment`] |
-//! | [`keys`] | Ed25519 public keys and signatures |
+//! | [`keys`] | public keys and signatures |
 //! | [`membership`] | the replicas of an epoch, and the quorum size |
 //! | [`network`] | the organisations and nodes of a network, and changes to them |
 //! | [`access`] | access rules between organisations |
@@ -24,8 +25,9 @@
 //! | [`holds`] | holds on partners |
 //! | [`rules`] | the rules that a ledger follows, and what each version of them adds |
 //! | [`transaction`] | the transactions that an organisation can submit |
+//! | `needs` | which rules a transaction or a body needs |
 //! | [`txn`] | identifiers and markers of Kafka transactions |
-//! | [`sealing`] | flags and public keys for encrypted batches |
+//! | [`sealing`] | the flags of encrypted batches |
 //! | [`request`], [`claims`] | a receiver's signed request; demands, claims of non-delivery, disputes |
 //! | [`envelope`] | signed groups of transactions, and their execution order |
 //! | [`block`] | ordered bodies, derived headers, outcomes, Merkle leaves |
@@ -53,11 +55,13 @@ pub mod envelope;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
+pub mod hex;
 pub mod holds;
 pub mod ids;
 pub mod keys;
 pub mod membership;
 pub mod merkle;
+mod needs;
 pub mod network;
 pub mod request;
 pub mod rules;

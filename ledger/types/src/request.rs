@@ -5,7 +5,6 @@ use crate::codec_struct;
 use crate::digest::{Digest, Hasher};
 use crate::ids::{LedgerId, NetworkId, NodeId, Offset, OrgId};
 use crate::keys::{PublicKey, Signature};
-use crate::transaction::Retrieve;
 use alloc::{boxed::Box, vec::Vec};
 
 /// A receiver's request to a sender's connector for a range of batches.
@@ -95,6 +94,19 @@ pub struct CompactRequest {
     pub signature: Signature,
 }
 codec_struct!(CompactRequest { signer, first, last, time_ms, nonce, signature });
+
+/// The sender's connector served its organisation's batches among `first..=last` to `receiver`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Retrieve {
+    /// The organisation that requested them.
+    pub receiver: OrgId,
+    /// The first offset served.
+    pub first: Offset,
+    /// The last offset served.
+    pub last: Offset,
+    /// The receiver's signed request.
+    pub request: Request,
+}
 
 impl Retrieve {
     /// Set in the length of the receiver's name if the request is signed. No name is that long, so release 0.1 refuses to decode it.

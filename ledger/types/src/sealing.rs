@@ -1,19 +1,12 @@
 //! The ledgers' part of sealing: flags that mark encrypted batches, and the public keys that wrap their data keys.
 
-use crate::codec_struct;
 use crate::conditions::Sealing;
 use crate::transaction::Send;
 
+pub use crate::keys::SealingKey;
+
 /// How much longer a sealed payload is than its batch: the hash of the data key, and the cipher's tag.
 pub const SEAL_BYTES: u32 = 32 + 16;
-
-/// A node's public key for sealed topics. Senders use it to wrap the data keys that the node requests.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SealingKey {
-    /// For DHKEM(X25519, HKDF-SHA256) of RFC 9180.
-    pub x25519: [u8; 32],
-}
-codec_struct!(SealingKey { x25519 });
 
 impl Send {
     /// In `attributes`: the payload is encrypted. Kafka assigns its bits from the low end.

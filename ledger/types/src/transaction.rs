@@ -8,16 +8,17 @@ use crate::conditions::{Conditions, Decide, Declaration, InstallContract};
 use crate::digest::{Commitment, Digest};
 use crate::holds::{EndPartnerHold, HoldPartner, HoldScope};
 use crate::ids::{Height, LedgerId, NodeId, Offset, OrgId, TopicId};
+use crate::keys::SealingKey;
 use crate::membership::{Member, Reconfiguration};
 use crate::network::{Founding, NetworkChange};
-use crate::request::Request;
 use crate::rules::{Rules, decode_with_rules, encode_with_rules};
-use crate::sealing::SealingKey;
 use crate::txn::{Marker, TxnId};
 use crate::vote::Equivocation;
 use crate::{codec_enum, codec_struct};
 use alloc::{boxed::Box, collections::BTreeMap, string::String, vec::Vec};
 use bytes::Bytes;
+
+pub use crate::request::Retrieve;
 
 /// One transaction. The contract of the ledger decides its [`Outcome`](crate::Outcome).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -211,19 +212,6 @@ pub struct Producer {
     pub base_sequence: i32,
     /// The [number](TxnId::number) of the batch's transaction, if it is part of one.
     pub txn_number: Option<u64>,
-}
-
-/// The sender's connector served its organisation's batches among `first..=last` to `receiver`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Retrieve {
-    /// The organisation that requested them.
-    pub receiver: OrgId,
-    /// The first offset served.
-    pub first: Offset,
-    /// The last offset served.
-    pub last: Offset,
-    /// The receiver's signed request.
-    pub request: Request,
 }
 
 /// The origin's connector verified the payloads of offsets `first..=last`. One `Receive` covers batches of a single
@@ -628,14 +616,11 @@ codec_struct!(MovePartitions { topic, placements });
 mod tests {
     use super::*;
     use crate::codec::Codec;
+    use crate::hex;
     use crate::keys::{PublicKey, Signature};
     use crate::membership::Membership;
     use crate::vote::Kind;
-    use alloc::{format, vec};
-
-    fn hex(bytes: &[u8]) -> String {
-        bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-    }
+    use alloc::vec;
 
     #[test]
     fn golden_equivocation_and_reconfiguration() {
@@ -650,13 +635,14 @@ mod tests {
             second: vote(6),
         }));
         let place = "08 00000001 02 01 0000000000000003 0000000000000004".replace(' ', "");
-        assert_eq!(hex(&equivocation.to_bytes()), [place, "05".repeat(96), "06".repeat(96)].concat());
+        assert_eq!(hex::encode(&equivocation.to_bytes()), [place, "05".repeat(96), "06".repeat(96)].concat());
         assert_eq!(Codec::from_bytes(&equivocation.to_bytes()), Ok(equivocation));
 
         let member = Member { node: NodeId(7), org: OrgId::new("acme").unwrap(), key: PublicKey([8; 32]) };
         let reconfigure = Transaction::Reconfigure(Membership { epoch: 2, members: vec![member] }.into());
-        let expected = ["09", "00000002", "00000001", &hex(&NodeId(7).to_bytes()), "00000004", "61636d65"].concat();
-        assert_eq!(hex(&reconfigure.to_bytes()), expected + &"08".repeat(32) + "0000000000000000");
+        let expected =
+            ["09", "00000002", "00000001", &hex::encode(&NodeId(7).to_bytes()), "00000004", "61636d65"].concat();
+        assert_eq!(hex::encode(&reconfigure.to_bytes()), expected + &"08".repeat(32) + "0000000000000000");
         assert_eq!(Codec::from_bytes(&reconfigure.to_bytes()), Ok(reconfigure));
     }
 }

@@ -118,14 +118,11 @@ impl Equivocation {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::hex;
     use bytes::Bytes;
     use ring::signature::{Ed25519KeyPair, KeyPair};
 
     const SCOPE: (NetworkId, ClusterId, Epoch) = (NetworkId(Digest([1; 32])), ClusterId(Digest([2; 32])), 3);
-
-    fn hex(bytes: &[u8]) -> alloc::string::String {
-        bytes.iter().map(|byte| alloc::format!("{byte:02x}")).collect()
-    }
 
     fn key() -> (Ed25519KeyPair, PublicKey) {
         let pair = Ed25519KeyPair::from_seed_unchecked(&[7; 32]).unwrap();
@@ -146,7 +143,7 @@ mod tests {
     #[test]
     fn golden_preimage() {
         let expected = [
-            hex(b"WAYBILL-PBFT-v1\0"),
+            hex::encode(b"WAYBILL-PBFT-v1\0"),
             "02".into(),
             "01".repeat(32),
             "02".repeat(32),
@@ -155,7 +152,7 @@ mod tests {
             "0000000000000005".into(),
             "dd".repeat(32),
         ];
-        assert_eq!(hex(&preimage(Kind::Prepare, SCOPE, 4, 5, &Digest([0xdd; 32]))), expected.concat());
+        assert_eq!(hex::encode(&preimage(Kind::Prepare, SCOPE, 4, 5, &Digest([0xdd; 32]))), expected.concat());
     }
 
     #[test]
@@ -173,7 +170,7 @@ mod tests {
             "cc".repeat(32),
             "cd".repeat(64),
         ];
-        assert_eq!(hex(&equivocation.to_bytes()), expected.concat());
+        assert_eq!(hex::encode(&equivocation.to_bytes()), expected.concat());
         assert_eq!(Codec::from_bytes(&equivocation.to_bytes()), Ok(equivocation));
     }
 

@@ -1,17 +1,14 @@
-//! What the core costs, without disk and network: `cargo bench -p waybill-pbft --bench core`.
+//! What the core costs, without disk and network: `cargo bench -p waybill-pbft --bench core [-- NAME-PART...]`.
 //!
 //! A round covers the whole cluster: one envelope, from its submission until every replica has executed it. A view
 //! change also covers the whole cluster, and each replica has a prepared certificate for every sequence between the
 //! watermarks. `toy` signatures are just a hash, which isolates the cost of the protocol; Ed25519 shows what signatures
 //! add.
 
-#![allow(missing_docs)] // What criterion generates has none.
-
 mod cluster;
 
 use bytes::Bytes;
 use cluster::{Cluster, TRANSACTIONS};
-use criterion::{BenchmarkId, Criterion, SamplingMode, Throughput, criterion_group, criterion_main};
 use std::collections::BTreeMap;
 use std::hint::black_box;
 use std::time::{Duration, Instant};
@@ -23,57 +20,58 @@ const BODY: &str = "body of 100 transactions";
 const VIEW_CHANGE_CONTENT: &str = "content of a view-change, full log";
 const NEW_VIEW_CONTENT: &str = "content of a new-view, full log";
 const KEYS: [(&str, bool); 2] = [("toy", false), ("ed25519", true)];
+/// How long each sample measures at least.
+const SAMPLE: Duration = Duration::from_millis(200);
+const SAMPLES: usize = 9;
 
-criterion_group! {
-    name = core;
-    config = Criterion::default().sample_size(10).warm_up_time(Duration::from_millis(500));
-    targets = rounds, view_changes, decoding
-}
-criterion_main!(core);
-
-fn rounds(criterion: &mut Criterion) {
-    let mut group = criterion.benchmark_group("round");
-    group.throughput(Throughput::Elements(TRANSACTIONS as u64));
-    for (n, (name, real)) in combinations() {
-        group.bench_function(BenchmarkId::new(name, n), |bencher| {
-            bencher.iter_custom(|rounds| {
-                let mut cluster = Cluster::new(n, real);
-                let mut took = Duration::ZERO;
-                for _ in 0..rounds {
-                    let envelope = cluster.envelope(0);
-                    let began = Instant::now();
-                    cluster.submit(0, envelope);
-                    took += began.elapsed();
-                }
-                assert_eq!(cluster.executed(), 1 + rounds, "each envelope has a block, after the first");
-                took
-            });
+fn main() {
+    for (n, (keys, real)) in SIZES.into_iter().flat_map(|n| KEYS.map(|keys| (n, keys))) {
+        measure(&format!("round of {TRANSACTIONS} transactions/{keys}/{n}"), |times| rounds(n, real, times));
+        measure(&format!("view change with a full log/{keys}/{n}"), |times| {
+            (0..times).map(|_| view_change(n, real)).sum()
         });
     }
+    decoding();
 }
 
-fn view_changes(criterion: &mut Criterion) {
-    let mut group = criterion.benchmark_group("view change with a full log");
-    group.sampling_mode(SamplingMode::Flat).measurement_time(Duration::from_secs(2));
-    for (n, (name, real)) in combinations() {
-        group.bench_function(BenchmarkId::new(name, n), |bencher| {
-            bencher.iter_custom(|changes| {
-                let change = |_| {
-                    let mut cluster = Cluster::new(n, real);
-                    cluster.fill_log();
-                    let began = Instant::now();
-                    cluster.change_view();
-                    began.elapsed()
-                };
-                (0..changes).map(change).sum()
-            });
-        });
+/// Prints the median time of one repetition, and the range of the samples. `repeat` returns how long so many took.
+fn measure(name: &str, repeat: impl Fn(u32) -> Duration) {
+    let wanted: Vec<_> = std::env::args().skip(1).filter(|word| !word.starts_with("--")).collect();
+    if !wanted.is_empty() && !wanted.iter().any(|word| name.contains(word)) {
+        return;
     }
+    let mut times = 1;
+    while repeat(times) < SAMPLE {
+        times *= 2;
+    }
+    let mut samples = [(); SAMPLES].map(|()| repeat(times) / times);
+    samples.sort_unstable();
+    println!("{name:60} {:>10.2?}  ({:.2?} to {:.2?})", samples[SAMPLES / 2], samples[0], samples[SAMPLES - 1]);
+}
+
+fn rounds(n: usize, real_keys: bool, rounds: u32) -> Duration {
+    let mut cluster = Cluster::new(n, real_keys);
+    let mut took = Duration::ZERO;
+    for _ in 0..rounds {
+        let envelope = cluster.envelope(0);
+        let began = Instant::now();
+        cluster.submit(0, envelope);
+        took += began.elapsed();
+    }
+    assert_eq!(cluster.executed(), 1 + u64::from(rounds), "each envelope has a block, after the first");
+    took
+}
+
+fn view_change(n: usize, real_keys: bool) -> Duration {
+    let mut cluster = Cluster::new(n, real_keys);
+    cluster.fill_log();
+    let began = Instant::now();
+    cluster.change_view();
+    began.elapsed()
 }
 
 /// One message of each kind, as it was sent; and what is inside a proposal.
-fn decoding(criterion: &mut Criterion) {
-    let mut group = criterion.benchmark_group("decode");
+fn decoding() {
     let mut cluster = Cluster::new(4, false);
     cluster.fill_log();
     cluster.change_view();
@@ -91,16 +89,19 @@ fn decoding(criterion: &mut Criterion) {
         }
     }
     for (name, bytes) in samples {
-        group.throughput(Throughput::Bytes(bytes.len() as u64));
-        group.bench_function(name, |bencher| {
-            let decodes: fn(&Bytes) -> bool = match name {
-                BODY => |bytes| Body::from_bytes(bytes).is_ok(),
-                VIEW_CHANGE_CONTENT => |bytes| ViewChangeContent::from_bytes(bytes).is_ok(),
-                NEW_VIEW_CONTENT => |bytes| NewViewContent::from_bytes(bytes).is_ok(),
-                _ => |bytes| Message::from_wire(bytes).is_ok(),
-            };
-            assert!(decodes(&bytes), "{name}");
-            bencher.iter(|| black_box(decodes(black_box(&bytes))));
+        let decodes: fn(&Bytes) -> bool = match name {
+            BODY => |bytes| Body::from_bytes(bytes).is_ok(),
+            VIEW_CHANGE_CONTENT => |bytes| ViewChangeContent::from_bytes(bytes).is_ok(),
+            NEW_VIEW_CONTENT => |bytes| NewViewContent::from_bytes(bytes).is_ok(),
+            _ => |bytes| Message::from_wire(bytes).is_ok(),
+        };
+        assert!(decodes(&bytes), "{name}");
+        measure(&format!("decode/{name}, {} bytes", bytes.len()), |times| {
+            let began = Instant::now();
+            for _ in 0..times {
+                black_box(decodes(black_box(&bytes)));
+            }
+            began.elapsed()
         });
     }
 }
@@ -121,8 +122,4 @@ fn kind(message: &Message) -> &'static str {
         Message::Stable(_) => "stable",
         Message::Reminder(_) => "reminder",
     }
-}
-
-fn combinations() -> impl Iterator<Item = (usize, (&'static str, bool))> {
-    SIZES.into_iter().flat_map(|n| KEYS.map(|keys| (n, keys)))
 }

@@ -6,7 +6,7 @@ use super::describe::describe_message;
 use super::keys::Keys;
 use super::random::mix;
 use super::world::{Event, World};
-use crate::epoch::answer_straggler;
+use crate::answer_straggler;
 use crate::io::{Input, To};
 use crate::message::Message;
 use bytes::Bytes;

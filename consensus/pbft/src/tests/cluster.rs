@@ -1,7 +1,7 @@
 //! A cluster under a test's control: time only passes on request, links deliver instantly, and the test decides when
 //! disks sync.
 
-use crate::epoch::answer_straggler;
+use crate::answer_straggler;
 use crate::io::{Event, Evidence, Input, Output, PersistId, Restored, To};
 use crate::message::Message;
 use crate::replica::Replica;

@@ -10,19 +10,12 @@ use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use core::fmt::Write;
+use waybill_types::hex;
 use waybill_types::{Body, ClusterId, Digest, NetworkId, Signature};
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        write!(text, "{byte:02x}").unwrap();
-        text
-    })
-}
 
 /// A vector in short: its length and the digest of it.
 fn short(bytes: &Bytes) -> (usize, String) {
-    (bytes.len(), hex(&Body::digest(bytes).0[..6]))
+    (bytes.len(), hex::encode(&Body::digest(bytes).0[..6]))
 }
 
 const D: Digest = Digest([0xdd; 32]);
@@ -33,7 +26,7 @@ fn golden_preimage() {
     let scope = (NetworkId(Digest([1; 32])), ClusterId(Digest([2; 32])), 3);
     let bytes = preimage(Kind::Prepare, scope, 4, 5, &D);
     let expected = [
-        hex(b"WAYBILL-PBFT-v1\0"),
+        hex::encode(b"WAYBILL-PBFT-v1\0"),
         "02".into(),
         "01".repeat(32),
         "02".repeat(32),
@@ -42,7 +35,7 @@ fn golden_preimage() {
         "0000000000000005".into(),
         "dd".repeat(32),
     ];
-    assert_eq!(hex(&bytes), expected.concat());
+    assert_eq!(hex::encode(&bytes), expected.concat());
 }
 
 #[test]
@@ -89,7 +82,7 @@ fn golden_messages() {
         }
     }
     assert_eq!(
-        hex(&messages[2].to_wire(7)),
+        hex::encode(&messages[2].to_wire(7)),
         ["00000007", "05", "0000000000000001", "0000000000000002", &"dd".repeat(32)].concat()
     );
     let wires: Vec<_> = messages.iter().map(|message| short(&message.to_wire(7))).collect();

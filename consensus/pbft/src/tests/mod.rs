@@ -29,7 +29,6 @@
 //! | `model` | the view change with four replicas, one of them faulty, over three views, without a gap |
 //! | `scripts` | the hard cases as stories with recorded logs, to be read |
 //! | `unsaid` | what seeds have found, each in its smallest form |
-//! | `simulation` | seeds |
 //!
 //! # The Byzantine test plan
 //! Each numbered row is a property, with the tests that show it. Test files refer to these numbers.
@@ -58,7 +57,7 @@
 //! | 16 replay | `replay::no_message_is_taken_for_another_networks_clusters_epochs_views_sequences_or_types`, `epochs::no_vote_crosses_an_epoch` |
 //! | 17 floods | `floods::no_flood_of_one_peer_takes_more_memory_than_the_limits_allow`, `floods::no_flood_of_one_peer_makes_a_replica_talk_without_end`, `floods::no_message_that_comes_a_thousand_times_is_worked_on_a_thousand_times`, `floods::after_a_flood_the_others_go_on_without_its_sender`, `floods::votes_of_one_peer_displace_only_its_own`, `floods::an_origin_may_fill_its_own_quota_and_nobody_elses`, `floods::an_origin_whose_transactions_are_rejected_waits_and_the_others_go_on_in_the_same_view`, `requests::a_peer_that_floods_with_questions_is_answered_at_a_limited_rate` |
 //! | 18 commit before prepare, s + 1 before s | `normal::commits_may_come_before_prepares_and_later_sequences_before_earlier_ones` |
-//! | 19 generators | `simulation`, and the module `simulator` |
+//! | 19 generators | `tests/pbft/simulation.rs`, and the module `simulator` |
 //! | 20 the harness is itself proved | `guards/` beside the sources: a table of guards, and `just guards`, which takes each away in turn |
 
 mod answers;
@@ -87,7 +86,6 @@ mod scripts;
 mod shell;
 mod silence;
 #[cfg(feature = "simulator")]
-mod simulation;
 mod timers;
 mod units;
 mod unsaid;

@@ -8,7 +8,7 @@ use crate::Sequence;
 use crate::io::{Event, Output, Reason};
 use crate::message::{FetchedBody, Message, NewViewContent, Prepared, ViewChangeContent};
 use crate::record;
-use crate::silence::Silence;
+use crate::replica::silence::Silence;
 use crate::tests::cluster::Step;
 use alloc::vec;
 use bytes::Bytes;

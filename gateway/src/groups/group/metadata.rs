@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn the_encoding_is_pinned() {
-        let hex: String = sample().encode().iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = waybill_types::hex::encode(&sample().encode());
         let golden = [
             "01",
             "00000003",

@@ -60,7 +60,7 @@ fn a_topic_comes_is_found_and_goes() {
     assert_eq!(topic.ledgers().count(), 3);
     let (outcome, event) = apply(&mut state, 1, SystemChange::DeleteTopic(create().id));
     assert_eq!((outcome, event), (Outcome::Recorded, Some(SystemEvent::TopicDeleted(topic))));
-    assert_eq!((state.topic_count(), state.topic_named("lab-results")), (0, None));
+    assert_eq!((state.topics().count(), state.topic_named("lab-results")), (0, None));
     let again = apply(&mut state, 1, SystemChange::CreateTopic(create())).0;
     assert_eq!(again, Outcome::Rejected(Invalid), "an id is used once");
     let other = CreateTopic { id: TopicId([2; 16]), ..create() };
@@ -205,7 +205,7 @@ fn a_topic_gets_further_partitions_and_keeps_what_it_has() {
     let (outcome, event) = apply(&mut state, 1, SystemChange::AddPartitions(add));
     let topic = state.topic_named("lab-results").unwrap().clone();
     assert_eq!((outcome, event), (Outcome::Recorded, Some(SystemEvent::PartitionsAdded(topic.clone()))));
-    assert_eq!((topic.partitions.len(), topic.created_ms, state.topic_count()), (5, 1000, 1));
+    assert_eq!((topic.partitions.len(), topic.created_ms, state.topics().count()), (5, 1000, 1));
     assert_ne!(state.root(), root);
     let ledger = |partition| LedgerId::new(create().id, partition);
     for partition in 0..3 {
@@ -352,7 +352,7 @@ fn a_clone_stays_as_it_was() {
     let mut before = state.clone();
     let root = before.root();
     apply(&mut state, 1, SystemChange::DeleteTopic(create().id));
-    assert_eq!((before.topic_count(), state.topic_count(), before.root()), (1, 0, root));
+    assert_eq!((before.topics().count(), state.topics().count(), before.root()), (1, 0, root));
 }
 
 #[test]

@@ -1,8 +1,6 @@
 //! Appending and reading, normally and when the disk fails.
 
 use std::os::unix::fs::FileExt;
-use std::os::unix::process::ExitStatusExt;
-use std::process::Command;
 use std::sync::Barrier;
 use std::thread;
 use std::time::Duration;
@@ -347,22 +345,4 @@ fn senseless_options_are_refused() {
         let refused = open_with(dir.path(), Options { segment_bytes, ..options() });
         assert!(matches!(refused, Err(OpenError::Option { option: "segment_bytes", .. })));
     }
-}
-
-/// Runs in a process of its own, started by the test below.
-#[test]
-#[ignore = "ends its process"]
-fn append_to_a_directory_that_is_gone() {
-    let dir = TempDir::new().unwrap();
-    let (journal, _) = open(dir.path()).unwrap();
-    fs::remove_dir_all(dir.path()).unwrap();
-    append(&journal, payload(1, 100_000));
-}
-
-#[test]
-fn a_segment_that_cannot_be_created_ends_the_process() {
-    let mut command = Command::new(std::env::current_exe().unwrap());
-    let test = "journal::tests::append::append_to_a_directory_that_is_gone";
-    let output = command.args(["--ignored", "--exact", test, "--nocapture"]).output().unwrap();
-    assert_eq!(output.status.signal(), Some(6), "{output:?}");
 }

@@ -1,9 +1,8 @@
-//! A failing disk: the process aborts at once, logs the reason, and never reports the record as durable.
-
-use std::os::unix::process::ExitStatusExt;
-use std::process::{Command, Output};
+//! A failing disk, or a bug in the writer: the process aborts at once, logs the reason, and never reports the record as
+//! durable.
 
 use super::*;
+use crate::vital::child;
 
 /// Fails at one step.
 #[derive(Debug)]
@@ -15,69 +14,81 @@ impl Probe for Refusing {
     }
 }
 
-/// Appends to a disk that refuses this step, and says so if it is told that the record is durable.
-fn append_refused_at(step: Step) {
-    let dir = std::env::var_os(DIR).unwrap();
-    let options = Options { probe: Some(Arc::new(Refusing(step))), ..options() };
-    let (journal, _) = open_with(dir.as_ref(), options).unwrap();
+#[derive(Debug)]
+struct Panicking;
+
+impl Probe for Panicking {
+    fn before(&self, _: Step, _: Tail<'_>) -> io::Result<()> {
+        panic!("a bug")
+    }
+}
+
+/// What a child does. It says so if it is told that its record is durable.
+fn append_and_fail((case, dir): (String, PathBuf)) {
+    let probe: Option<Arc<dyn Probe>> = match case.as_str() {
+        "write" => Some(Arc::new(Refusing(Step::Write))),
+        "sync" => Some(Arc::new(Refusing(Step::Sync))),
+        "panic" | "panic without sync" => Some(Arc::new(Panicking)),
+        _ => None,
+    };
+    let (journal, _) = open_with(&dir, Options { probe, ..options() }).unwrap();
     println!("memory {:?}", journal.memory());
-    let (send, receive) = mpsc::channel();
-    journal.append(STREAM, vec!["a vote".into()], move |_| send.send(()).unwrap()).unwrap();
-    // This returns only if the record is wrongly reported as durable. Otherwise the process aborts.
-    receive.recv().unwrap();
-    println!("told that it is durable");
-}
-
-#[test]
-#[ignore = "ends its process"]
-fn append_where_a_write_fails() {
-    append_refused_at(Step::Write);
-}
-
-#[test]
-#[ignore = "ends its process"]
-fn append_where_a_sync_fails() {
-    append_refused_at(Step::Sync);
-}
-
-#[test]
-#[ignore = "ends its process"]
-fn append_and_be_killed() {
-    let dir = std::env::var_os(DIR).unwrap();
-    let (journal, _) = open(dir.as_ref()).unwrap();
-    println!("memory {:?}", journal.memory());
-    journal.append_lazily(STREAM, vec!["a vote".into()], |_| std::process::abort()).unwrap();
-}
-
-/// Tells such a process where its journal is.
-const DIR: &str = "WAYBILL_TEST_JOURNAL";
-
-fn in_a_process_of_its_own(test: &str, dir: &TempDir) -> Output {
-    let mut command = Command::new(std::env::current_exe().unwrap());
-    let test = format!("journal::tests::failing::{test}");
-    command.args(["--ignored", "--exact", &test, "--nocapture"]).env(DIR, dir.path()).output().unwrap()
-}
-
-#[test]
-fn a_write_or_a_sync_that_fails_ends_the_process_before_anybody_is_told() {
-    for test in ["append_where_a_write_fails", "append_where_a_sync_fails"] {
-        let output = in_a_process_of_its_own(test, &TempDir::new().unwrap());
-        assert_eq!(output.status.signal(), Some(6), "{test}: {output:?}");
-        assert!(!String::from_utf8_lossy(&output.stdout).contains("told that"), "{test}: {output:?}");
+    match case.as_str() {
+        "killed" => journal.append_lazily(STREAM, vec!["a vote".into()], |_| std::process::abort()).unwrap(),
+        "panic without sync" => journal.append_lazily(STREAM, vec!["a vote".into()], |_| {}).unwrap(),
+        _ => {
+            append(&journal, "a vote");
+            println!("told that it is durable");
+        }
     }
 }
 
 #[test]
+fn a_write_or_a_sync_that_fails_ends_the_process_before_anybody_is_told() {
+    if let Some(case) = child::case() {
+        return append_and_fail(case);
+    }
+    for step in ["write", "sync"] {
+        let log = child::aborts(step, TempDir::new().unwrap().path());
+        assert!(log.contains(&format!("cannot {step}")) && !log.contains("told that"), "{log}");
+    }
+}
+
+#[test]
+fn a_panic_of_the_writer_ends_the_process_with_its_name_in_the_log() {
+    if let Some(case) = child::case() {
+        return append_and_fail(case);
+    }
+    let log = child::aborts("panic", TempDir::new().unwrap().path());
+    assert!(log.contains("aborting thread=\"journal-test\" reason=\"a bug\"") && !log.contains("told that"), "{log}");
+    // Such an append is written by its caller, if the writer's thread is idle.
+    let log = child::aborts("panic without sync", TempDir::new().unwrap().path());
+    assert!(log.contains("aborting thread=") && log.contains("reason=\"a bug\""), "{log}");
+}
+
+#[test]
+fn a_segment_that_cannot_be_created_ends_the_process() {
+    if let Some((_, dir)) = child::case() {
+        let (journal, _) = open(&dir).unwrap();
+        fs::remove_dir_all(&dir).unwrap();
+        append(&journal, vec![1; 100_000]);
+        return;
+    }
+    child::aborts("gone", TempDir::new().unwrap().path());
+}
+
+#[test]
 fn what_was_written_is_remembered_after_the_process_and_not_after_a_failure() {
-    let tests =
-        [("append_and_be_killed", true), ("append_where_a_write_fails", false), ("append_where_a_sync_fails", false)];
-    for (test, is_remembered) in tests {
+    if let Some(case) = child::case() {
+        return append_and_fail(case);
+    }
+    for (case, is_remembered) in [("killed", true), ("write", false), ("sync", false)] {
         let dir = TempDir::new().unwrap();
-        let output = in_a_process_of_its_own(test, &dir);
+        let told = child::aborts(case, dir.path());
         let (journal, _) = open(dir.path()).unwrap();
-        let (told, now) = (String::from_utf8_lossy(&output.stdout), format!("memory {:?}", journal.memory()));
-        assert!(told.contains("memory ["), "{test}: {output:?}");
-        assert_eq!(told.contains(&now), is_remembered, "{test}: {told} {now}");
+        let now = format!("memory {:?}", journal.memory());
+        assert!(told.contains("memory ["), "{case}: {told}");
+        assert_eq!(told.contains(&now), is_remembered, "{case}: {told} {now}");
         assert_eq!(format!("memory {:?}", journal.memory()), now);
     }
 }

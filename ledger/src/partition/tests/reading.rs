@@ -292,7 +292,7 @@ fn only_readers_are_granted() {
         let granted = authorise(&config, &org(name), &entry);
         assert_eq!(granted.as_ref().err().copied(), (!allowed).then_some(Denied::NotAReader), "{name}");
         if let Ok(grant) = granted {
-            assert_eq!((grant.reader(), grant.entry(), grant.config_version()), (&org(name), &entry, 1));
+            assert_eq!((grant.reader(), grant.entry()), (&org(name), &entry));
         }
     }
     let other = Config { ledger: LedgerId { partition: 1, ..LEDGER }, ..(*config).clone() };

@@ -1,10 +1,10 @@
 //! Leaves of one ledger with the certificate and the signatures that prove them.
 
-use super::path::{self, shared_path};
+use crate::evidence::path::{self, shared_path};
+use crate::evidence::{NOT_IN_ENVELOPE, NOT_IN_TREE, signer};
 use crate::partition::{Excerpt, SignedLeaf};
 use crate::receipt::VerifyError;
-use crate::receipt::proof::signer;
-use crate::receipt::verify::{NOT_IN_ENVELOPE, NOT_IN_TREE, Trusted};
+use crate::receipt::verify::Trusted;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use waybill_types::envelope::EnvelopeHeader;

@@ -7,7 +7,6 @@
 mod certified;
 mod export;
 mod frames;
-mod path;
 mod verify;
 
 pub(super) use certified::Certified;
@@ -18,7 +17,6 @@ pub use export::{Selection, export_bundle};
 pub(crate) use frames::with_checksums;
 #[cfg(test)]
 pub(super) use frames::{FrameReader, FrameWriter, TITLE};
-pub(crate) use path::shared_path;
 pub use verify::{Stories, stories};
 
 use waybill_types::{NetworkId, Offset, codec_struct};

@@ -8,9 +8,11 @@ use crate::global::{CutLimits, GlobalLedger};
 use crate::receipt::bundle::{FrameReader, FrameWriter, Section, TITLE};
 use crate::receipt::fixture::{ORDERS, ORDERS_0, anchored, bundle, commit, four_upgraded, marker, send_in_txn};
 use bytes::Bytes;
+use waybill_types::Transaction;
 use waybill_types::claims::{Answer, Demand, Dispute, NotServed};
 use waybill_types::conditions::{Decide, Declaration, InstallContract, Ruling, Runtime};
 use waybill_types::transaction::{Destroy, Erase, Refuse, Rewrite, Rewritten, Send, SystemChange};
+use waybill_types::txn::Ending;
 use waybill_types::{Commitment, Digest};
 
 const HOLDS_PAIRS: &str = r#"(module

@@ -3,6 +3,7 @@
 
 use super::bundles::{eventful, told};
 use super::*;
+use crate::evidence::path::shared_path;
 use crate::partition::SignedLeaf;
 use crate::receipt::bundle::{Certified, Claim, Extract, FrameWriter, Head, Section};
 use crate::receipt::fixture::{four_upgraded, handed_over, member, sign};
@@ -10,6 +11,7 @@ use std::path::Path;
 use waybill_types::request::{PullRequest, Request};
 use waybill_types::transaction::Retrieve;
 use waybill_types::{Certificate, Digest, Envelope, Membership, NodeId, merkle};
+use waybill_types::{Leaf, Transaction};
 
 /// Leaves under one certificate, as a forger who has every key can change them.
 #[derive(Clone)]

@@ -18,7 +18,7 @@ pub(super) fn digest(digest: &Digest) -> String {
     if *digest == Content::null().digest {
         return "null".to_string();
     }
-    format!("{:02x}{:02x}", digest.0[0], digest.0[1])
+    waybill_types::hex::encode(&digest.0[..2])
 }
 
 /// A body by its digest and what is in it: envelopes by origin and number, and the checkpoint flag.

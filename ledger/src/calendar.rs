@@ -1,0 +1,93 @@
+//! Formats and parses ledger time as ISO 8601 in UTC, with milliseconds.
+
+use time::{Date, Month, UtcDateTime};
+
+const MS_PER_DAY: u64 = 86_400_000;
+/// The Gregorian calendar repeats every 400 years.
+const DAYS_PER_400_YEARS: u64 = 146_097;
+const JULIAN_DAY_OF_1970: i32 = UtcDateTime::UNIX_EPOCH.to_julian_day();
+
+/// Milliseconds since 1970 as `2023-11-14T22:13:20.000Z`.
+pub fn utc(time_ms: u64) -> String {
+    // Other organisations can put any number on a ledger, and `Date` ends with the year 9999.
+    let days = time_ms / MS_PER_DAY;
+    let date = Date::from_julian_day(JULIAN_DAY_OF_1970 + (days % DAYS_PER_400_YEARS) as i32);
+    let (year, month, day) = date.unwrap_or(Date::MAX).to_calendar_date();
+    let (year, month) = (year as u64 + days / DAYS_PER_400_YEARS * 400, u8::from(month));
+    let ms = time_ms % MS_PER_DAY;
+    let (hours, minutes, seconds) = (ms / 3_600_000, ms / 60_000 % 60, ms / 1_000 % 60);
+    format!("{year:04}-{month:02}-{day:02}T{hours:02}:{minutes:02}:{seconds:02}.{:03}Z", ms % 1_000)
+}
+
+/// Parses `2023-11-14`, `2023-11-14T22:13Z`, `2023-11-14T22:13:20Z` or `2023-11-14T22:13:20.000Z`.
+pub fn parse_utc(text: &str) -> Option<u64> {
+    let digits = |text: &str, length: usize| {
+        let valid = text.len() == length && text.bytes().all(|byte| byte.is_ascii_digit());
+        valid.then(|| text.parse::<u16>().ok()).flatten()
+    };
+    let (date, time) = text.split_once('T').unwrap_or((text, "00:00Z"));
+    let mut date = date.split('-');
+    let (year, month, day) = (digits(date.next()?, 4)?, digits(date.next()?, 2)?, digits(date.next()?, 2)?);
+    let (clock, ms) = match time.strip_suffix('Z')?.split_once('.') {
+        Some((clock, ms)) => (clock, digits(ms, 3)?),
+        None => (time.strip_suffix('Z')?, 0),
+    };
+    let mut clock = clock.split(':');
+    let (hours, minutes) = (digits(clock.next()?, 2)?, digits(clock.next()?, 2)?);
+    let seconds = clock.next().map_or(Some(0), |seconds| digits(seconds, 2))?;
+    if date.next().is_some() || clock.next().is_some() {
+        return None;
+    }
+    let date = Date::from_calendar_date(year.into(), Month::try_from(month as u8).ok()?, day as u8).ok()?;
+    let time = date.with_hms(hours as u8, minutes as u8, seconds as u8).ok()?.as_utc();
+    Some(u64::try_from(time.unix_timestamp()).ok()? * 1_000 + u64::from(ms))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn known_instants() {
+        for (time_ms, text) in [
+            (0, "1970-01-01T00:00:00.000Z"),
+            (951_782_399_999, "2000-02-28T23:59:59.999Z"),
+            (951_782_400_000, "2000-02-29T00:00:00.000Z"),
+            (1_700_000_000_123, "2023-11-14T22:13:20.123Z"),
+            (1_709_251_199_000, "2024-02-29T23:59:59.000Z"),
+            (4_107_542_400_000, "2100-03-01T00:00:00.000Z"),
+            (12_622_780_799_999, "2369-12-31T23:59:59.999Z"),
+            (12_622_780_800_000, "2370-01-01T00:00:00.000Z"),
+            (253_402_300_800_000, "10000-01-01T00:00:00.000Z"),
+            (i64::MAX as u64, "292278994-08-17T07:12:55.807Z"),
+            (u64::MAX, "584556019-04-03T14:25:51.615Z"),
+        ] {
+            assert_eq!(utc(time_ms), text);
+        }
+    }
+
+    #[test]
+    fn what_is_written_can_be_read() {
+        for time_ms in [0, 951_782_399_999, 951_782_400_000, 1_700_000_000_123, 4_107_542_400_000, 253_402_300_799_999]
+        {
+            assert_eq!(parse_utc(&utc(time_ms)), Some(time_ms));
+        }
+        assert_eq!(parse_utc("2023-11-14"), Some(1_699_920_000_000));
+        assert_eq!(parse_utc("2023-11-14T22:13Z"), parse_utc("2023-11-14T22:13:00.000Z"));
+        for bad in [
+            "",
+            "2023",
+            "2023-02-29",
+            "2023-11-14T22:13",
+            "2023-11-14T24:00Z",
+            "2023-11-14T1:00Z",
+            "1969-12-31",
+            "2023-13-01",
+            "2023-11-00",
+            "2023-11-14T23:59:60Z",
+            "2023-11-14-01",
+        ] {
+            assert_eq!(parse_utc(bad), None, "{bad}");
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! The kinds of evidence about a batch.
+
+use core::fmt;
+use waybill_types::txn::{Ending, TxnId};
+use waybill_types::{Leaf, OrgId, Outcome, Rejection, Transaction};
+
+/// The kind of evidence about a batch, for one organisation. The numbers are part of stored keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[repr(u8)]
+pub enum Level {
+    /// The batch is on the ledger.
+    Sent = 1,
+    /// The sender served it on a signed request.
+    Retrieved = 2,
+    /// The receiver's connector verified the payload and signed a confirmation.
+    Received = 3,
+    /// A consumer group of the receiver committed past it.
+    Committed = 4,
+    /// The organisation was refused it.
+    Refused = 5,
+    /// The topic's owner or its sender had it erased.
+    Erased = 6,
+    /// After the erasure, the organisation confirmed that it destroyed its copies.
+    Destroyed = 7,
+    /// After the erasure, the organisation declared that it keeps its copies, and why.
+    Kept = 8,
+    /// The sender has replaced the batch's payload by one with fewer records.
+    Rewritten = 9,
+    /// The sender has committed the batch's transaction.
+    TxnCommitted = 10,
+    /// The sender or the contract has aborted it.
+    TxnAborted = 11,
+    /// The sender has committed it after the contract had aborted it. It stays aborted on this partition.
+    TxnContradicted = 12,
+    /// The sender says that the organisation's `Receive` does not match the salts that it served.
+    Disputed = 13,
+    /// The organisation demanded it, and claims that the deadline passed without it.
+    NotServed = 14,
+    /// The sender has answered that claim.
+    Answered = 15,
+    /// The organisation refused it, because it failed the contract's `check` there.
+    FailedCheck = 16,
+    /// The contract held it, and the organisation released it.
+    Released = 17,
+    /// The contract held it, and the organisation rejected it or reported that its deadline had passed.
+    Rejected = 18,
+}
+
+impl Level {
+    /// All levels, in the order in which receipts list them.
+    pub const ALL: [Level; 18] = [
+        Level::Sent,
+        Level::Retrieved,
+        Level::Received,
+        Level::Committed,
+        Level::Refused,
+        Level::Erased,
+        Level::Destroyed,
+        Level::Kept,
+        Level::Rewritten,
+        Level::TxnCommitted,
+        Level::TxnAborted,
+        Level::TxnContradicted,
+        Level::Disputed,
+        Level::NotServed,
+        Level::Answered,
+        Level::FailedCheck,
+        Level::Released,
+        Level::Rejected,
+    ];
+
+    /// If this leaf by `actor` ends a Kafka transaction, returns the transaction and its outcome.
+    pub(crate) fn of_txn(leaf: &Leaf, actor: &OrgId) -> Option<(TxnId, Level)> {
+        const EXPIRED: Outcome = Outcome::Rejected(Rejection::TxnExpired);
+        match &leaf.transaction {
+            Transaction::Marker(marker) => {
+                let level = match (marker.ending, leaf.outcome) {
+                    (Ending::Commit, Outcome::Appended { .. }) => Level::TxnCommitted,
+                    (Ending::Commit, EXPIRED) => Level::TxnContradicted,
+                    (Ending::Abort, Outcome::Appended { .. } | EXPIRED) => Level::TxnAborted,
+                    _ => return None,
+                };
+                Some((marker.txn(actor), level))
+            }
+            Transaction::Expired(txn) if leaf.outcome == Outcome::Recorded => Some((txn.clone(), Level::TxnAborted)),
+            _ => None,
+        }
+    }
+
+    /// Whether it says how the batch's transaction has ended.
+    pub(crate) const fn is_of_txn(self) -> bool {
+        matches!(self, Level::TxnCommitted | Level::TxnAborted | Level::TxnContradicted)
+    }
+
+    /// Whether evidence of this level counts only if the batch's sender gives it.
+    pub(crate) const fn is_senders_word(self) -> bool {
+        matches!(self, Level::Retrieved | Level::Refused | Level::Rewritten | Level::Disputed | Level::Answered)
+    }
+
+    /// The level's name in receipts and audits.
+    pub const fn word(self) -> &'static str {
+        match self {
+            Level::Sent => "sent",
+            Level::Retrieved => "retrieved",
+            Level::Received => "received",
+            Level::Committed => "committed",
+            Level::Refused => "refused",
+            Level::Erased => "erased",
+            Level::Destroyed => "destroyed",
+            Level::Kept => "kept",
+            Level::Rewritten => "rewritten",
+            Level::TxnCommitted => "txn-committed",
+            Level::TxnAborted => "txn-aborted",
+            Level::TxnContradicted => "txn-contradicted",
+            Level::Disputed => "disputed",
+            Level::NotServed => "not-served",
+            Level::Answered => "answered",
+            Level::FailedCheck => "failed-check",
+            Level::Released => "released",
+            Level::Rejected => "rejected",
+        }
+    }
+}
+
+impl fmt::Display for Level {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.word())
+    }
+}
