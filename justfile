@@ -12,43 +12,47 @@ dev *options:
 ci:
     .ci/run
 
-# All tests; it installs kcat where it is missing.
+# The tests that need only Rust and a C compiler.
 test:
     cargo test --workspace
+
+# The tests that are slow or need more, each listed with its reason by `just test`; some of them: `just ignored upgrades`.
+ignored *words:
+    cargo test --workspace --no-fail-fast -- --ignored --skip ::full_run:: {{words}}
 
 # Everything, whole: every client and all of every suite, and docs/compatibility-results.md from what came of it. An hour or more.
 full:
     #!/usr/bin/env bash
     set -u
     cargo build --release || exit
-    WAYBILL_BIN="$PWD/target/release/waybill" WAYBILL_COMPAT=all WAYBILL_COMPAT_FULL=1 cargo test --workspace --no-fail-fast
+    WAYBILL_BIN="$PWD/target/release/waybill" WAYBILL_COMPAT_FULL=1 cargo test --workspace --no-fail-fast -- --include-ignored
     tested=$?
-    cargo run -p waybill-compat-tests --bin compatibility-results && exit $tested
+    cargo run -p waybill-compat-tests --features programs --bin compatibility-results && exit $tested
 
 # One client of the matrix: `just client franz-go`.
 client name:
-    cargo test -p waybill-compat-tests --test matrix -- {{name}}::
+    cargo test -p waybill-compat-tests -- --ignored matrix::{{replace_regex(name, "[-.]", "_")}}::
 
 # The tests of one crate whose names contain a word: `just one waybill-ledger journal`.
 one crate *words:
     cargo test -p {{crate}} {{words}}
 
-# The stories that real clients tell, with their output: `just story clients kcat`.
-story suite *words:
-    cargo test -p waybill-compat-tests --test {{suite}} {{words}} -- --nocapture
+# The stories that real clients tell, with their output, ignored or not: `just story clients::kcat`.
+story *words:
+    cargo test -p waybill-compat-tests -- --include-ignored --nocapture {{words}}
 
 # What other machines install, in target/package: `just package --no-image`.
 package *options:
     docker/package {{options}}
 
-# A data directory that all later versions must open, made by the release that WAYBILL_BIN names: `just fixture format-2`.
+# A data directory that all later versions must open, made by the release that WAYBILL_BIN names: `just fixture format-3`.
 fixture name:
-    cargo run --release -p waybill-compat-tests --bin fixture -- {{name}}
+    cargo run --release -p waybill-compat-tests --features programs --bin fixture -- {{name}}
 
 # Formatting and lints.
 lint:
     cargo fmt --all --check
-    cargo clippy --workspace --all-targets -- -D warnings
+    cargo clippy --workspace --all-targets --features waybill-compat-tests/programs -- -D warnings
 
 # The documentation of all crates, as it is checked.
 doc:
@@ -64,7 +68,7 @@ seed number n="4":
 
 # Throughput and latency on this machine: `just bench --seconds 10 --json results.json`; beside Apache Kafka: `just bench --against kafka --short`.
 bench *options:
-    cargo run --release -p waybill-compat-tests --bin bench -- {{options}}
+    cargo run --release -p waybill-compat-tests --features programs --bin bench -- {{options}}
 
 # Throughput and latency of clusters of nodes, without gateways: `just cluster-bench --n 4 --block adaptive`.
 cluster-bench *options:

@@ -50,6 +50,13 @@ pub fn build(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
+/// Fails the test unless this command, a program with its arguments, succeeds. `need` says what to install.
+#[track_caller]
+pub fn require(probe: &[&str], need: &str) {
+    let asked = Command::new(probe[0]).args(&probe[1..]).env_remove("LD_LIBRARY_PATH").output();
+    assert!(asked.is_ok_and(|asked| asked.status.success()), "this test needs {need}: `{}` fails", probe.join(" "));
+}
+
 /// Runs a command, feeds it `stdin`, and waits for its end. At the limit it is killed, and the test fails.
 pub fn run(command: &mut Command, stdin: &[u8], limit: Duration) -> Finished {
     let words = format!("{command:?}");

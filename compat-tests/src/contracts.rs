@@ -1,6 +1,6 @@
 //! Creates and builds the example contracts, as a user would.
 
-use std::fs::{self, File};
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
@@ -38,23 +38,13 @@ fn directory() -> PathBuf {
     directory
 }
 
-/// Installs the target by rustup, or else Debian's compiler. Returns the search path that finds it.
+/// A search path whose Rust has the target: the usual one, or else Debian's.
 fn toolchain() -> String {
-    let lock = File::create(directory().join("lock")).expect("a lock file");
-    lock.lock().expect("a lock");
     let path = std::env::var("PATH").expect("a search path");
-    let add = || Command::new("rustup").args(["target", "add", TARGET]).output();
-    if has_target("rustc") || (add().is_ok() && has_target("rustc")) {
+    if has_target("rustc") {
         return path;
     }
-    if !has_target("/usr/bin/rustc") {
-        for arguments in ["update", "install --no-install-recommends cargo rustc libstd-rust-dev-wasm32 lld"] {
-            let mut apt = Command::new("apt-get");
-            apt.args(["-qy", "-o", "DPkg::Lock::Timeout=300"]).args(arguments.split(' '));
-            command::run(apt.env("DEBIAN_FRONTEND", "noninteractive"), b"", LIMIT)
-                .expect_success("installing Debian's Rust, since rustup cannot add the WebAssembly target");
-        }
-    }
+    assert!(has_target("/usr/bin/rustc"), "this test needs Rust for WebAssembly: rustup target add {TARGET}");
     format!("/usr/bin:{path}")
 }
 

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use crate::network::ORGANISATIONS;
 use crate::wait::LIMIT;
-use crate::{binary, command, detour};
+use crate::{binary, command, detour, turn};
 
 /// Set when the process has re-executed itself in the namespaces.
 const INSIDE: &str = "WAYBILL_TEST_INSIDE";
@@ -26,15 +26,18 @@ const DETOUR: &str = "101";
 #[derive(Debug)]
 pub struct Internet(());
 
-/// Runs a story in an internet of its own. `test` is the test's name as `--exact` wants it.
+/// Runs a story in an internet of its own. `test` is the ignored test's name as `--exact` wants it.
 pub fn story(test: &str, story: impl FnOnce(&Internet)) {
     if std::env::var_os(INSIDE).is_some() {
         return story(&Internet::new());
     }
+    command::require(&["ip", "-V"], "iproute2");
+    command::require(&["unshare", "--map-root-user", "--net", "true"], "root, or user namespaces");
+    let _turn = turn::take();
     let mut again = Command::new("unshare");
     // Root inside a user namespace is enough, and needs no privileges.
     again.args(["--map-root-user", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]);
-    again.arg(std::env::current_exe().expect("a running test")).args(["--exact", test, "--nocapture"]);
+    again.arg(std::env::current_exe().expect("a running test")).args(["--ignored", "--exact", test, "--nocapture"]);
     again.env(INSIDE, "yes").env("WAYBILL_BIN", binary::waybill());
     let ended = command::run(&mut again, b"", STORY_LIMIT).expect_success(test);
     print!("{}", ended.text());

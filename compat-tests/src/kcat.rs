@@ -1,17 +1,11 @@
-//! Debian's kcat, installed on first use.
+//! Runs the machine's kcat.
 
-use std::fs::{self, File};
-use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
-use std::time::Duration;
 
 use crate::command::{self, Finished};
 use crate::records::{Read, Record};
-use crate::{binary, wait::LIMIT};
-
-/// What kcat of Debian 12 needs beyond the libraries of every Debian system.
-const PACKAGES: [&str; 6] = ["kcat", "librdkafka1", "libyajl2", "libsasl2-2", "liblz4-1", "libzstd1"];
+use crate::wait::LIMIT;
 
 /// Runs kcat with these arguments, feeds it `stdin`, and expects success.
 #[track_caller]
@@ -21,8 +15,7 @@ pub fn kcat(arguments: &[&str], stdin: &[u8]) -> Finished {
 
 /// Runs kcat with these arguments, and returns the result even if it fails.
 pub fn try_kcat(arguments: &[&str], stdin: &[u8]) -> Finished {
-    let kcat = installed();
-    command::run(kcat.command().args(arguments), stdin, LIMIT)
+    command::run(command().args(arguments), stdin, LIMIT)
 }
 
 /// Everything in a topic, partition by partition, by one call of kcat that says how long each part is. `None` if kcat fails: a
@@ -87,84 +80,10 @@ pub fn version() -> String {
 
 /// kcat, to be given arguments, for a call that goes on while others are made.
 pub fn command() -> Command {
-    installed().command()
-}
-
-struct Kcat {
-    program: PathBuf,
-    /// Where its libraries lie, if it was unpacked rather than installed.
-    libraries: Option<PathBuf>,
-}
-
-impl Kcat {
-    /// Cargo puts the folders of built libraries into the tests' search path, and librdkafka is among them, built for
-    /// Rust without some codecs: kcat is to load the one that Debian made for it.
-    fn command(&self) -> Command {
-        let mut command = Command::new(&self.program);
-        command.env_remove("LD_LIBRARY_PATH");
-        command.envs(self.libraries.iter().map(|libraries| ("LD_LIBRARY_PATH", libraries)));
-        command
-    }
-}
-
-fn installed() -> &'static Kcat {
-    static KCAT: OnceLock<Kcat> = OnceLock::new();
-    KCAT.get_or_init(|| {
-        // Test binaries of several processes may get here together, and apt allows one at a time.
-        let folder = binary::target_directory().join("kcat");
-        fs::create_dir_all(&folder).expect("a folder in target/");
-        let lock = File::create(folder.join("lock")).expect("a lock file");
-        lock.lock().expect("a lock");
-        find(&folder).unwrap_or_else(|| {
-            let refusals = [apt_install(), unpack(&PACKAGES, &folder)];
-            find(&folder).unwrap_or_else(|| panic!("kcat is missing and could not be installed: {refusals:#?}"))
-        })
-    })
-}
-
-fn find(folder: &Path) -> Option<Kcat> {
-    let runs = |kcat: &Kcat| kcat.command().arg("-V").output().is_ok_and(|output| output.status.success());
-    let unpacked = folder.join("root/usr");
-    // One folder per architecture, and others.
-    let folders = fs::read_dir(unpacked.join("lib")).into_iter().flatten().filter_map(Result::ok);
-    let libraries = folders.map(|entry| entry.path()).find(|folder| folder.join("librdkafka.so.1").exists());
-    let candidates = [
-        Some(Kcat { program: "kcat".into(), libraries: None }),
-        libraries.map(|folder| Kcat { program: unpacked.join("bin/kcat"), libraries: Some(folder) }),
-    ];
-    candidates.into_iter().flatten().find(runs)
-}
-
-/// As root, the ordinary way.
-fn apt_install() -> Result<(), String> {
-    quietly(Command::new("apt-get").args(["update", "-q"]))?;
-    quietly(Command::new("apt-get").env("DEBIAN_FRONTEND", "noninteractive").args([
-        "install",
-        "-q",
-        "-y",
-        "--no-install-recommends",
-        "kcat",
-    ]))
-}
-
-/// As anybody else: the packages are fetched and unpacked below `target/`.
-pub(crate) fn unpack(packages: &[&str], folder: &Path) -> Result<(), String> {
-    quietly(Command::new("apt-get").arg("download").args(packages).current_dir(folder))?;
-    let entries = fs::read_dir(folder).map_err(|error| error.to_string())?;
-    for file in entries.filter_map(Result::ok).map(|entry| entry.path()) {
-        if file.extension().is_some_and(|extension| extension == "deb") {
-            quietly(Command::new("dpkg-deb").arg("-x").arg(&file).arg(folder.join("root")))?;
-        }
-    }
-    Ok(())
-}
-
-pub(crate) fn quietly(command: &mut Command) -> Result<(), String> {
-    let words = format!("{command:?}");
-    if command.get_program() == "apt-get" || command.get_program() == "dpkg-deb" {
-        let present = Command::new(command.get_program()).arg("--version").output();
-        present.map_err(|error| format!("{words}: {error} (the tests install tools from Debian's packages)"))?;
-    }
-    let done = command::run(command, b"", Duration::from_secs(300));
-    if done.status.success() { Ok(()) } else { Err(format!("{words}: {}", done.stderr.trim())) }
+    static IS_THERE: OnceLock<()> = OnceLock::new();
+    IS_THERE.get_or_init(|| command::require(&["kcat", "-V"], "kcat"));
+    let mut command = Command::new("kcat");
+    // Cargo's search path for libraries has the librdkafka of these tests, which lacks TLS. kcat is to load the system's.
+    command.env_remove("LD_LIBRARY_PATH");
+    command
 }

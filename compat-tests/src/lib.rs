@@ -9,26 +9,27 @@
 //!
 //! # Layout
 //! - [`binary`] builds and finds `waybill`.
-//! - [`release`] builds an earlier release of it.
+//! - [`release`] builds earlier releases of it.
 //! - [`network`] runs `waybill dev` on a data directory: start, stop, kill, start again.
 //! - [`organisations`] sets up four organisations with operators' commands, and runs each node as its own process.
 //! - [`internet`] gives each of them its own network namespace, and cuts or slows the traffic between them
 //!   ([`detour`]).
 //! - [`disk`] mounts a small disk, which can be made full or read-only.
-//! - [`command`] runs any command to completion; [`wait`] waits for conditions.
-//! - [`kcat`] installs and runs Debian's kcat; [`librdkafka`] has shared helpers for librdkafka's Rust client.
+//! - [`command`] runs any command to completion; [`wait`] waits for conditions; [`turn`] limits the busy stories.
+//! - [`kcat`] runs kcat; [`librdkafka`] has shared helpers for librdkafka's Rust client.
 //! - [`transactions`] begins and ends Kafka's transactions, and asks for their state.
 //! - [`contracts`] builds the example contracts.
 //! - [`client`] installs the programs of the client matrix and gives them tasks; [`records`] are what they carry.
 //! - [`suite`] compares the results of a client's own test suite with the expected ones.
-//! - [`wire`] speaks the Kafka protocol byte by byte, for requests that no client would send.
-//! - [`browser`] installs Debian's Chromium, and clicks through the web page.
+//! - [`wire`] speaks the Kafka protocol byte by byte, for requests that no client would send; [`login`] does SASL.
+//! - [`browser`] clicks through the web page in Chromium.
 //! - [`events`] reads event streams, and receives webhooks.
 //! - [`fixture`] holds data stored by an earlier version, and what its users saw.
 //! - [`http`] and [`process`] look at a running node from outside, and so does a real [`prometheus`].
 //!
 //! # Deliberately absent
-//! Mocks, and any way to skip: a test whose tool cannot be installed fails and says so.
+//! Mocks, the installation of system packages, and any way to skip: a test that needs a tool is marked `#[ignore]` with
+//! that need, and fails without it.
 
 pub mod alerts;
 pub mod binary;
@@ -45,6 +46,7 @@ pub mod http;
 pub mod internet;
 pub mod kcat;
 pub mod librdkafka;
+pub mod login;
 pub mod network;
 pub mod organisations;
 pub mod process;
@@ -53,5 +55,6 @@ pub mod records;
 pub mod release;
 pub mod suite;
 pub mod transactions;
+pub mod turn;
 pub mod wait;
 pub mod wire;

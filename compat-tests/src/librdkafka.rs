@@ -9,7 +9,7 @@ use rdkafka::admin::{
 };
 use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, DefaultConsumerContext};
-use rdkafka::error::KafkaError;
+use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::message::{BorrowedMessage, Headers, Message, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, DeliveryResult, Producer, ProducerContext};
 use rdkafka::types::RDKafkaErrorCode;
@@ -151,6 +151,26 @@ pub fn produce_together(broker: &str, topic: &str, settings: &[(&str, &str)], re
     });
 }
 
+/// Produces these values to partition 0 as a single batch. Creates the topic if the broker does that.
+#[track_caller]
+pub fn produce_texts(broker: &str, topic: &str, values: &[&str]) {
+    let records: Vec<Record> = values.iter().map(|value| text(value)).collect();
+    produce_together(broker, topic, &[], &records);
+}
+
+/// Produces a value to partition 0, and returns the error if it is refused.
+pub fn try_produce(broker: &str, topic: &str, settings: &[(&str, &str)], value: &str) -> KafkaResult<()> {
+    let producer = producer(broker, settings);
+    send(&producer, topic, 0, &text(value));
+    producer.flush(LIMIT)?;
+    producer.context().failures().pop().map_or(Ok(()), |(_, error)| Err(error))
+}
+
+/// A record for partition 0 that has only a value.
+pub fn text(value: &str) -> Record {
+    Record { value: Some(value.into()), ..Record::default() }
+}
+
 /// The settings of a topic that is compacted without delay.
 pub const COMPACTED_AT_ONCE: [(&str, &str); 3] =
     [("cleanup.policy", "compact"), ("max.compaction.lag.ms", "1"), ("delete.retention.ms", "0")];
@@ -236,6 +256,53 @@ pub fn read_all(broker: &str, topic: &str, partitions: &[i32], at_least: usize) 
         }
     }
     read
+}
+
+/// Everything that a topic has now, partition by partition, or the first error that a consumer is told.
+#[track_caller]
+pub fn try_read_all(broker: &str, topic: &str, settings: &[(&str, &str)]) -> KafkaResult<Vec<Read>> {
+    let client: BaseConsumer = config(broker, &[]).create().expect("a client");
+    let metadata = client.fetch_metadata(Some(topic), LIMIT)?;
+    if let Some(error) = metadata.topics()[0].error() {
+        return Err(KafkaError::MetadataFetch(error.into()));
+    }
+    let partitions: Vec<i32> = metadata.topics()[0].partitions().iter().map(|partition| partition.id()).collect();
+    let consumer = reader_with(broker, topic, &partitions, settings);
+    let (mut read, mut at_end, started) = (Vec::new(), BTreeSet::new(), Instant::now());
+    while at_end.len() < partitions.len() {
+        assert!(started.elapsed() < LIMIT, "of {topic} at {broker}, only partitions {at_end:?} have ended");
+        match consumer.poll(Duration::from_millis(100)) {
+            Some(Ok(message)) => read.push(owned(&message)),
+            Some(Err(KafkaError::PartitionEOF(partition))) => _ = at_end.insert(partition),
+            Some(Err(error)) => return Err(error),
+            None => {}
+        }
+    }
+    read.sort_by_key(|read| (read.record.partition, read.offset));
+    Ok(read)
+}
+
+/// A member joins a group, reads `count` records from where the group has committed, commits, and leaves.
+#[track_caller]
+pub fn read_in_group(broker: &str, group: &str, topic: &str, count: usize, settings: &[(&str, &str)]) -> Vec<Read> {
+    let usual = [("group.id", group), ("auto.offset.reset", "earliest"), ("enable.auto.commit", "false")];
+    let consumer: BaseConsumer = config(broker, &[&usual, settings].concat()).create().expect("a consumer");
+    consumer.subscribe(&[topic]).expect("a subscription");
+    let next = |_| {
+        eventually(&format!("{group} reads a record of {topic}"), LIMIT, || {
+            Some(owned(&consumer.poll(Duration::from_millis(100))?.ok()?))
+        })
+    };
+    let read = (0..count).map(next).collect();
+    consumer.commit_consumer_state(CommitMode::Sync).expect("a commit");
+    read
+}
+
+/// The topics that a broker lists, each with the number of its partitions.
+pub fn topics(broker: &str) -> BTreeMap<String, usize> {
+    let client: BaseConsumer = config(broker, &[]).create().expect("a client");
+    let metadata = client.fetch_metadata(None, LIMIT).expect("metadata");
+    metadata.topics().iter().map(|topic| (topic.name().to_owned(), topic.partitions().len())).collect()
 }
 
 /// A consumed message with its own memory.

@@ -53,6 +53,13 @@ impl Data {
         self.binary.as_deref().unwrap_or_else(|| binary::waybill())
     }
 
+    /// A command that runs that build, with this directory's clock.
+    pub fn command(&self) -> Command {
+        let mut command = Command::new(self.binary());
+        command.envs(self.clock.iter().map(|library| ("LD_PRELOAD", library)));
+        command
+    }
+
     /// Sets the clock of the processes on this directory. It keeps running from there.
     pub fn set_clock(&mut self, now: SystemTime) {
         let seconds = |time: SystemTime| {
@@ -176,9 +183,9 @@ impl Data {
         let number = self.starts.fetch_add(1, Ordering::Relaxed) + 1;
         let log_file = self.beside(&format!("log-{number}.txt"));
         let log = File::create(&log_file).expect("a log file");
-        let mut command = Command::new(self.binary());
+        let mut command = self.command();
         command.args(["dev", "--port", "0", "--data-dir"]);
-        command.arg(self.path()).args(options).envs(self.clock.iter().map(|library| ("LD_PRELOAD", library)));
+        command.arg(self.path()).args(options);
         let misdeeds = self.beside("misdeeds");
         command.envs(misdeeds.exists().then_some(("WAYBILL_MISBEHAVE", misdeeds)));
         let child = command

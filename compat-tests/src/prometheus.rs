@@ -2,14 +2,14 @@
 
 use std::fs::{self, File};
 use std::net::TcpListener;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::command::{self, Finished};
-use crate::kcat::{quietly, unpack};
 use crate::organisations::reserved;
 use crate::wait::{LIMIT, eventually};
 use crate::{binary, http, process};
@@ -88,14 +88,19 @@ fn program(name: &str) -> PathBuf {
     lock.lock().expect("a lock");
     let done = folder.join("unpacked");
     if !done.exists() {
-        let update =
-            |_| quietly(Command::new("apt-get").args(["update", "-q"])).and_then(|()| unpack(&["prometheus"], &folder));
-        unpack(&["prometheus"], &folder).or_else(update).expect("Debian's package prometheus");
+        unpack("prometheus", &folder);
         // Since Debian 13 the tool has a package of its own.
         if !folder.join("root/usr/bin/promtool").exists() {
-            unpack(&["promtool"], &folder).expect("Debian's package promtool");
+            unpack("promtool", &folder);
         }
         File::create(done).expect("a file of ours");
     }
     folder.join("root/usr/bin").join(name)
+}
+
+fn unpack(package: &str, folder: &Path) {
+    let script = r#"apt-get download "$1" && dpkg-deb -x "$1"_*.deb root && rm "$1"_*.deb"#;
+    let mut unpack = Command::new("sh");
+    command::run(unpack.args(["-c", script, "sh", package]).current_dir(folder), b"", Duration::from_secs(300))
+        .expect_success(&format!("this test needs Debian's package {package}, which apt-get finds after an update"));
 }

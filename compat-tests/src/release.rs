@@ -1,57 +1,60 @@
-//! Builds an earlier release of `waybill` from the repository's history, for networks whose organisations upgrade on
+//! Builds earlier releases of `waybill` from the repository's history, for networks whose organisations upgrade on
 //! different days.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::fs::{self, File};
+use std::path::PathBuf;
 use std::process::Command;
-use std::sync::OnceLock;
 use std::time::Duration;
 
 use crate::{binary, command};
 
-/// The first release.
-pub const FIRST: &str = "dc735be";
+/// A release before this one.
+#[derive(Clone, Copy, Debug)]
+pub struct Release {
+    /// The newest rules that it knows.
+    pub rules: &'static str,
+    commit: &'static str,
+}
+
+/// Release 0.1.0.
+pub const FIRST: Release = Release { rules: "0.1", commit: "dc735be" };
+/// Release 0.2.0.
+pub const SECOND: Release = Release { rules: "0.2", commit: "60d15d8" };
 
 /// Long enough to compile everything beside other tests.
 const BUILD_LIMIT: Duration = Duration::from_secs(1800);
 
-/// The binary of the first release. It is kept below `target/`, and built once.
-pub fn first() -> &'static Path {
-    static BINARY: OnceLock<PathBuf> = OnceLock::new();
-    BINARY.get_or_init(|| build(FIRST))
-}
+impl Release {
+    /// Its binary, which is built once and kept below `target/`.
+    ///
+    /// It is built with its own lock file: with later dependencies it would not be the program that was released, and with
+    /// rcgen 0.14.12 it would make keys that it cannot use. Releases share a target directory, and so most compiled libraries.
+    pub fn binary(self) -> PathBuf {
+        let releases = binary::target_directory().join("compat").join("releases");
+        let folder = releases.join(self.commit);
+        let (source, built) = (folder.join("source"), folder.join("waybill"));
+        fs::create_dir_all(&source).unwrap_or_else(|error| panic!("{}: {error}", source.display()));
+        let lock = File::create(releases.join("lock")).expect("a lock file");
+        lock.lock().expect("a lock");
+        if built.exists() {
+            return built;
+        }
+        let archive = folder.join("source.tar");
+        let mut take = Command::new("git");
+        take.args(["-C", concat!(env!("CARGO_MANIFEST_DIR"), "/.."), "archive", "--output"]).arg(&archive);
+        run(take.arg(self.commit), "git archive: this test needs the repository with its history");
+        run(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(&source), "tar");
 
-fn build(commit: &str) -> PathBuf {
-    let dir = binary::target_directory().join("compat").join("releases").join(commit);
-    let (source, built) = (dir.join("source"), dir.join("target/debug/waybill"));
-    if built.exists() {
-        return built;
-    }
-    fs::create_dir_all(&source).unwrap_or_else(|error| panic!("{}: {error}", source.display()));
-    let archive = dir.join("source.tar");
-    let mut take = Command::new("git");
-    take.args(["-C", concat!(env!("CARGO_MANIFEST_DIR"), "/.."), "archive", "--output"]).arg(&archive).arg(commit);
-    run(&mut take, "git archive: this test needs the repository with its history");
-    run(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(&source), "tar");
-    take_over_libraries(&dir.join("target/debug"));
-    let mut cargo = command::build("cargo");
-    // With the features that libraries have in these tests, so that they need not be compiled again.
-    cargo.args(["test", "--workspace", "--locked", "--no-run", "--test", "request_allocations"]);
-    cargo.arg("--target-dir").arg(dir.join("target")).current_dir(&source);
-    binary::forget_this_package(&mut cargo);
-    run(&mut cargo, "cargo build of the first release");
-    built
-}
-
-/// Copies this build's compiled libraries for the release to reuse. Cargo rebuilds any that do not match.
-fn take_over_libraries(to: &Path) {
-    const COPY: &str = r#"
-        mkdir -p "$2" && cd "$1"
-        { find deps -name '*.rlib' -o -name '*.rmeta' -o -name '*.so'; find build .fingerprint -mindepth 1 -maxdepth 1; } |
-            grep -v waybill | tar -cf - -T - | tar -xf - -C "$2""#;
-    let from = binary::target_directory().join("debug");
-    if from.is_dir() {
-        run(Command::new("sh").args(["-c", COPY, "sh"]).arg(from).arg(to), "copying libraries");
+        // Not by `command::build`, whose flags would leave ring's C code too slow for a node under load.
+        let mut cargo = Command::new("nice");
+        cargo.args(["-n", "5", "cargo", "build", "--locked", "--bin", "waybill", "--target-dir"]);
+        // From the gateway's folder: the workspace's default members would add the simulator.
+        cargo.arg(releases.join("target")).current_dir(source.join("gateway"));
+        cargo.env("CARGO_PROFILE_DEV_DEBUG", "0").env("CARGO_INCREMENTAL", "0").env_remove("LD_LIBRARY_PATH");
+        binary::forget_this_package(&mut cargo);
+        run(&mut cargo, &format!("cargo build of release {}", self.rules));
+        fs::rename(releases.join("target/debug/waybill"), &built).expect("the binary that cargo has built");
+        built
     }
 }
 

@@ -23,6 +23,12 @@ pub mod api {
     pub const API_VERSIONS: i16 = 18;
     /// FindCoordinator.
     pub const FIND_COORDINATOR: i16 = 10;
+    /// SaslHandshake.
+    pub const SASL_HANDSHAKE: i16 = 17;
+    /// SaslAuthenticate.
+    pub const SASL_AUTHENTICATE: i16 = 36;
+    /// AlterClientQuotas.
+    pub const ALTER_CLIENT_QUOTAS: i16 = 49;
     /// CreateAcls.
     pub const CREATE_ACLS: i16 = 30;
     /// DeleteAcls.
@@ -32,6 +38,9 @@ pub mod api {
     /// DescribeTransactions.
     pub const DESCRIBE_TRANSACTIONS: i16 = 65;
 }
+
+/// The client id of all requests.
+const CLIENT_ID: &str = "by hand";
 
 /// A connection that sends what it is told.
 #[derive(Debug)]
@@ -100,7 +109,7 @@ pub fn request(api_key: i16, version: i16, correlation: i32, body: &[u8]) -> Vec
     frame.extend(api_key.to_be_bytes());
     frame.extend(version.to_be_bytes());
     frame.extend(correlation.to_be_bytes());
-    put_string(&mut frame, "by hand");
+    put_string(&mut frame, CLIENT_ID);
     frame.extend(body);
     frame
 }
@@ -228,6 +237,22 @@ pub fn set_password(broker: &str, user: &str, password: Option<&str>) {
     let mut fields = Fields(&response);
     fields.take(4 + 1 + 4 + 1 + 1 + user.len()); // correlation id, tags, throttle time, one result, its user
     assert_eq!(fields.i16(), 0, "no error");
+}
+
+/// Sets `producer_byte_rate` for the requests of this module, or with `None` removes it.
+pub fn set_producer_quota(broker: &str, bytes_per_second: Option<f64>) {
+    let one = 1_i32.to_be_bytes();
+    let mut body = [one, one].concat(); // an entry, whose entity has one part
+    put_string(&mut body, "client-id");
+    put_string(&mut body, CLIENT_ID);
+    body.extend(one);
+    put_string(&mut body, "producer_byte_rate");
+    body.extend(bytes_per_second.unwrap_or_default().to_be_bytes());
+    body.extend([u8::from(bytes_per_second.is_none()), 0]); // remove, validate only
+    let response = Wire::ask(broker, &request(api::ALTER_CLIENT_QUOTAS, 0, 1, &body));
+    let mut fields = Fields(&response);
+    fields.take(4 + 4); // correlation id, throttle time
+    assert_eq!((fields.i32(), fields.i16()), (1, 0), "one result, no error");
 }
 
 /// Who sends a batch, for the broker to recognise a repetition.

@@ -1,21 +1,19 @@
-//! Creates a data directory that all later versions must be able to open: `just fixture format-2`.
+//! Creates a data directory that all later versions must be able to open: `just fixture format-3`.
 //!
 //! It runs the version that `WAYBILL_BIN` names, with real clients. Two organisations send to each other in every
-//! codec, ledgers reject invalid transactions, and the network is killed twice.
+//! codec, ledgers reject invalid transactions, and the network is killed twice. [`later`] adds what came with format 2.
 
 use std::process::ExitCode;
-use std::sync::Barrier;
-use std::thread;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::producer::Producer as _;
 use waybill_compat_tests::binary;
 use waybill_compat_tests::command;
-use waybill_compat_tests::fixture::{self, Known, Producer, TRADERS, Topic};
-use waybill_compat_tests::kcat::kcat;
+use waybill_compat_tests::fixture::{self, Known, Producer, TRADERS, Topic, later};
 use waybill_compat_tests::librdkafka::{
-    Record, commit, create_partitions, create_topic, create_topic_on, delete_topic, produce, producer, send,
+    Record, commit, create_partitions, create_topic, create_topic_on, delete_topic, produce, producer, read_in_group,
+    send,
 };
 use waybill_compat_tests::network::{Data, Network};
 use waybill_compat_tests::wait::LIMIT;
@@ -48,6 +46,7 @@ fn main() -> ExitCode {
 
 /// Runs a network that stores every kind of data, then kills it.
 fn store(data: &Data) -> Known {
+    later::found_network(data);
     let network = data.start_secured(&USERS);
     let [acme, globex] = TRADERS.map(|trader| network.kafka(trader));
     let mut topics = vec![
@@ -58,7 +57,8 @@ fn store(data: &Data) -> Known {
     ];
     assert!(create_partitions(acme, "orders", 5).is_ok());
     topics[0].partitions = 5;
-    topics.extend(["first-come", "first-served"].map(|name| create_at_once(&network, name)));
+    // Each organisation has names of its own.
+    TRADERS.iter().for_each(|trader| _ = create(&network, trader, "namesake", 1, &[]));
 
     send_in_every_codec(acme, "orders");
     for topic in &topics[1..] {
@@ -81,8 +81,7 @@ fn store(data: &Data) -> Known {
     assert!(delete_topic(acme, "drafts").is_ok());
 
     // A member that joins, reads and commits as it leaves; and offsets in the middle, as a tool sets them.
-    let settings = ["-X", "auto.offset.reset=earliest", "-X", "session.timeout.ms=6000"];
-    kcat(&[&["-b", globex, "-q", "-c", "9"], &settings[..], &["-G", "audit", "orders"]].concat(), b"");
+    read_in_group(globex, "audit", "orders", 9, &[]);
     commit(acme, "slow", "returns", &[3, 1]);
     let groups = [("globex", "audit", "orders"), ("acme", "slow", "returns")];
     let followers = topics.iter().map(|topic| (topic.reader(), fixture::FOLLOWER, topic.name.as_str()));
@@ -93,8 +92,9 @@ fn store(data: &Data) -> Known {
     let version = command::run(&mut binary::command(&["--version"]), b"", LIMIT).expect_success("waybill --version");
     let mut known = Known {
         version: version.text().trim().to_owned(),
-        killed_unix_s: 0,
+        killed_unix_s: now_unix_s(),
         topics,
+        later_topics: Vec::new(),
         deleted: vec!["drafts".to_owned()],
         groups,
         users: USERS.map(owned).into(),
@@ -104,12 +104,17 @@ fn store(data: &Data) -> Known {
     };
     fixture::deliver(&network, &known.topics);
     for place in [("orders", 0, 1), ("orders", 4, 0), ("returns", 1, 40), ("terms", 0, 2)] {
-        known.add_receipt(&network, data, place);
+        known.add_receipt(&network, data, place, &["sent", "retrieved", "received", "committed"]);
     }
+    later::store(&network, data, &mut known);
     known.take_down(&network);
     network.kill();
-    known.killed_unix_s = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_secs();
+    known.killed_unix_s = now_unix_s();
     known
+}
+
+fn now_unix_s() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_secs()
 }
 
 fn create(network: &Network<'_>, owner: &str, name: &str, partitions: i32, settings: &[(&str, &str)]) -> Topic {
@@ -124,34 +129,10 @@ fn create_for_parties(network: &Network<'_>, owner: &str, name: &str) -> Topic {
     Topic { name: name.into(), owner: owner.into(), partitions: 1, for_parties: true }
 }
 
-/// Two organisations create a topic with the same name. The ledger rejects the request that is ordered second.
-fn create_at_once(network: &Network<'_>, name: &str) -> Topic {
-    let barrier = Barrier::new(TRADERS.len());
-    let create = |trader| {
-        barrier.wait();
-        create_topic(network.kafka(trader), name, 1, &[])
-    };
-    let results = thread::scope(|scope| {
-        let creating = TRADERS.map(|trader| scope.spawn(move || create(trader)));
-        creating.map(|creating| creating.join().expect("an answer"))
-    });
-    let first = results.iter().position(Result::is_ok).expect("one is first");
-    assert_eq!(results[1 - first], Err((name.into(), RDKafkaErrorCode::TopicAlreadyExists)));
-    Topic { name: name.into(), owner: TRADERS[first].into(), partitions: 1, for_parties: false }
-}
-
 /// Each partition's batches are compressed in another way.
 fn send_in_every_codec(broker: &str, topic: &str) {
     for (partition, codec) in (0_i32..).zip(["none", "gzip", "snappy", "lz4", "zstd"]) {
-        if codec == "zstd" {
-            // The librdkafka of these tests is built without it.
-            let partition = partition.to_string();
-            let call =
-                ["-b", broker, "-P", "-t", topic, "-p", &partition, "-z", codec, "-k", "zstd", "-H", "codec=zstd"];
-            kcat(&call, long("one").repeat(3).as_bytes());
-        } else {
-            produce(broker, topic, &[("compression.codec", codec), IDEMPOTENT], &every_shape(partition));
-        }
+        produce(broker, topic, &[("compression.codec", codec), IDEMPOTENT], &every_shape(partition));
         let used = codecs(&fetch_batches(broker, topic, partition, 0).expect("the batches"));
         let number = u8::try_from(partition).expect("a codec's number");
         assert!(used.contains(&number), "{codec} was asked for, and the batches carry {used:?}");

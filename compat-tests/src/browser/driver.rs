@@ -1,17 +1,16 @@
-//! Debian's ChromeDriver, installed on first use, and one WebDriver session with it.
+//! The machine's ChromeDriver, and one WebDriver session with it.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::wait::{LIMIT, eventually};
-use crate::{binary, command, process};
+use crate::{command, process};
 
 const ARGUMENTS: [&str; 14] = [
     "--headless",
@@ -42,7 +41,7 @@ pub(super) struct Driver {
 
 impl Driver {
     pub fn start() -> Self {
-        install();
+        command::require(&["chromedriver", "--version"], "Chromium and ChromeDriver (chromium, chromium-driver)");
         let directory = tempfile::Builder::new().prefix("waybill-browser-").tempdir().expect("a temporary directory");
         let log = directory.path().join("log");
         let output = File::create(&log).expect("a log file");
@@ -107,20 +106,5 @@ impl Drop for Driver {
     fn drop(&mut self) {
         process::kill_group(&self.child);
         process::clean_up(&mut self.child, &self.directory.path().join("log"));
-    }
-}
-
-fn install() {
-    // Several tests may get here at the same time.
-    let lock = File::create(binary::target_directory().join("chromium.lock")).expect("a lock file");
-    lock.lock().expect("a lock");
-    if Command::new("chromedriver").arg("--version").output().is_ok_and(|output| output.status.success()) {
-        return;
-    }
-    for arguments in ["update", "install --no-install-recommends chromium chromium-driver"] {
-        let mut apt = Command::new("apt-get");
-        apt.args(["-qy", "-o", "DPkg::Lock::Timeout=300"]).args(arguments.split(' '));
-        command::run(apt.env("DEBIAN_FRONTEND", "noninteractive"), b"", Duration::from_secs(600))
-            .expect_success("installing Debian's chromium and chromium-driver, which needs root");
     }
 }

@@ -16,7 +16,7 @@ use crate::command::{self, Finished};
 
 pub use install::{Installed, JAVA_OPTIONS, compat_directory};
 pub use table::CLIENTS;
-pub use toolchain::{Toolchain, all_demanded, full_demanded};
+pub use toolchain::{Toolchain, full_demanded};
 pub use version::pinned_kafka;
 
 /// How long a program may work on one task. It gives up by itself after 60 seconds without progress.
@@ -106,14 +106,16 @@ impl Client {
         Self { name, folder, toolchain, version, cannot, installed: OnceLock::new() }
     }
 
+    /// Its program, which is installed on first use.
+    pub fn installed(&self) -> &Installed {
+        let install = || Installed::new(self.name, self.folder, self.toolchain, self.version);
+        let installed = self.installed.get_or_init(install).as_ref();
+        installed.unwrap_or_else(|error| panic!("{} could not be installed: {error}", self.name))
+    }
+
     /// Runs the program on a task, and returns the result even if it fails.
     pub fn try_task(&self, task: &Value) -> Finished {
-        let installed = self
-            .installed
-            .get_or_init(|| Installed::new(self.name, self.folder, self.toolchain, self.version))
-            .as_ref()
-            .unwrap_or_else(|error| panic!("{} could not be installed: {error}", self.name));
-        command::run(installed.program(self.toolchain).arg(task.to_string()), b"", TASK_LIMIT)
+        command::run(self.installed().program(self.toolchain).arg(task.to_string()), b"", TASK_LIMIT)
     }
 
     /// Runs the program on a task, which must succeed.

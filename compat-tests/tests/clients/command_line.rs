@@ -7,10 +7,12 @@ use std::process::{Child, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use waybill_compat_tests::login::Login;
 use waybill_compat_tests::network::{Data, ORGANISATIONS, STOP_LIMIT};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire::{self, Wire};
-use waybill_compat_tests::{binary, command, http, kcat, librdkafka, process};
+use waybill_compat_tests::{binary, command, http, librdkafka, process};
 
 /// Kills what a failed test would leave.
 struct Running(Child);
@@ -73,7 +75,7 @@ fn the_operators_port_tells_how_a_node_is() {
     let data = Data::new();
     let network = data.start();
     assert_eq!(network.nodes().len(), ORGANISATIONS.len());
-    kcat::kcat(&["-b", network.kafka("acme"), "-P", "-t", "orders"], b"one\n");
+    librdkafka::produce_texts(network.kafka("acme"), "orders", &["one"]);
     for organisation in ORGANISATIONS {
         for path in ["/livez", "/readyz"] {
             let (status, body) = http::get(network.http(organisation), path).expect("an answer");
@@ -90,7 +92,7 @@ fn the_operators_port_tells_how_a_node_is() {
         assert_eq!(http::get(network.http(organisation), "/nothing-here").expect("an answer").0, 404);
     }
     // What carries records is timed, once its answer is written.
-    kcat::kcat(&["-b", network.kafka("acme"), "-C", "-t", "orders", "-o", "beginning", "-e"], b"");
+    librdkafka::read_all(network.kafka("acme"), "orders", &[0], 1);
     for api in ["Produce", "Fetch"] {
         let count = format!("waybill_kafka_request_total_time_seconds_count{{api=\"{api}\"}} ");
         eventually(&format!("a {api} request was timed"), LIMIT, || {
@@ -146,9 +148,10 @@ fn the_first_mistakes_with_a_running_network_are_explained() {
         assert_eq!(TcpStream::connect(on_ipv6(address)).is_ok(), has_ipv6, "{address}");
     }
     if has_ipv6 {
-        assert!(
-            kcat::kcat(&["-b", &on_ipv6(kafka), "-X", "broker.address.family=any", "-L"], b"").text().contains(kafka)
-        );
+        let client: BaseConsumer =
+            librdkafka::config(&on_ipv6(kafka), &[("broker.address.family", "any")]).create().expect("a client");
+        let metadata = client.fetch_metadata(None, LIMIT).expect("metadata");
+        assert!(metadata.brokers().iter().any(|broker| format!("{}:{}", broker.host(), broker.port()) == kafka));
     }
 
     let settings = [("min.insync.replicas", "2")];
@@ -162,11 +165,7 @@ fn the_first_mistakes_with_a_running_network_are_explained() {
     Wire::connect(kafka).send_raw(&[0x16, 3, 1, 2, 0]);
     logs(&["the client uses TLS: set its security.protocol to PLAINTEXT"]);
     for (mechanism, user, logged) in [("SCRAM-SHA-256", "alice", r#""alice""#), ("PLAIN", "a\nb", r#""a\nb""#)] {
-        let mut kcat = kcat::command();
-        kcat.args(["-b", &secured.sasl_plaintext, "-L", "-m", "60", "-Xsecurity.protocol=SASL_PLAINTEXT"]);
-        kcat.args([format!("-Xsasl.mechanisms={mechanism}"), format!("-Xsasl.username={user}")]);
-        kcat.arg("-Xsasl.password=not-the-password").stderr(Stdio::null());
-        let _connecting = Running(kcat.spawn().expect("kcat starts"));
+        assert!(!Login { mechanism, user, password: "not-the-password" }.is_accepted(&secured.sasl_plaintext));
         logs(&["invalid credentials", mechanism, &format!("user={logged}")]);
     }
     assert!(!network.log().contains("not-the-password"));

@@ -9,7 +9,7 @@ use waybill_compat_tests::librdkafka::{Record, create_shared_topic, keyed, produ
 use waybill_compat_tests::network::{Data, Network};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire::{self, Producer, Wire};
-use waybill_compat_tests::{binary, contracts, http, transactions};
+use waybill_compat_tests::{binary, contracts, http, transactions, turn};
 
 const CARD: &str = "4111 1111 1111 1111";
 const POLICY_VIOLATION: i16 = 44;
@@ -17,6 +17,7 @@ const POLICY_VIOLATION: i16 = 44;
 const MONDAY_NOON: Duration = Duration::from_secs(1_894_017_600);
 
 #[test]
+#[ignore = "needs Rust for WebAssembly"]
 fn a_new_contract_passes_its_cases_and_mistakes_are_explained() {
     let scratch = tempfile::tempdir().unwrap();
     let run = |arguments: &[&str]| contracts::run(scratch.path(), arguments);
@@ -52,7 +53,9 @@ fn a_new_contract_passes_its_cases_and_mistakes_are_explained() {
 }
 
 #[test]
+#[ignore = "needs Rust for WebAssembly, and kcat"]
 fn the_schema_and_volume_examples_govern_an_exchange() {
+    let _turn = turn::take();
     let [schema, volume] = ["schema", "volume"].map(|name| contracts::example(name).display().to_string());
     let mut data = Data::run_by(binary::built());
     data.set_clock(UNIX_EPOCH + MONDAY_NOON);

@@ -1,8 +1,11 @@
 //! What a topic's owner erases is gone for everybody, and consumers go on behind it.
 
+use std::time::Duration;
+
+use rdkafka::consumer::Consumer;
 use rdkafka::producer::Producer;
-use waybill_compat_tests::kcat::kcat;
-use waybill_compat_tests::librdkafka::{self, Record, read_all, texts};
+use rdkafka::{Offset, TopicPartitionList};
+use waybill_compat_tests::librdkafka::{self, Record, produce_texts, read_all, texts};
 use waybill_compat_tests::network::{Data, Network};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{http, transactions};
@@ -19,7 +22,13 @@ fn only_the_others_are_read(network: &Network<'_>) {
         eventually("nobody gets what is erased", LIMIT, || {
             (texts(&read_all(broker, "orders", &[0], 2)) == ["one", "four"]).then_some(())
         });
-        assert_eq!(kcat(&["-b", broker, "-q", "-e", "-C", "-o", "2", "-t", "orders"], b"").text(), "four\n");
+        let (consumer, mut erased) = (librdkafka::reader(broker, "orders", &[]), TopicPartitionList::new());
+        erased.add_partition_offset("orders", 0, Offset::Offset(2)).expect("an offset");
+        consumer.assign(&erased).expect("an assignment");
+        let next = eventually("a consumer goes on from an erased offset", LIMIT, || {
+            Some(librdkafka::owned(&consumer.poll(Duration::from_millis(100))?.expect("no error")))
+        });
+        assert_eq!(texts(&[next]), ["four"]);
     }
 }
 
@@ -38,8 +47,8 @@ fn what_the_owner_erases_is_gone_for_everybody() {
     let data = Data::new();
     let network = data.start();
     // Each is a batch of its own.
-    for word in ["one\n", "two\n", "three\n", "four\n"] {
-        kcat(&["-b", network.kafka("acme"), "-P", "-t", "orders"], word.as_bytes());
+    for word in ["one", "two", "three", "four"] {
+        produce_texts(network.kafka("acme"), "orders", &[word]);
     }
     assert_eq!(read_all(network.kafka("globex"), "orders", &[0], 4).len(), 4);
 

@@ -6,8 +6,9 @@ use serde_json::json;
 use std::time::Duration;
 use waybill_compat_tests::events::{Receiver, Stream, TOPIC, consume, first};
 use waybill_compat_tests::http;
-use waybill_compat_tests::kcat::{kcat, try_kcat};
-use waybill_compat_tests::librdkafka::{create_topic, group_consumer, keyed, produce};
+use waybill_compat_tests::librdkafka::{
+    create_topic, group_consumer, keyed, produce, topics, try_produce, try_read_all,
+};
 use waybill_compat_tests::network::{Data, Network};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
@@ -57,10 +58,10 @@ fn all_outlets_tell_the_same_events_and_lose_none_in_a_kill() {
 
 fn events_begin_with_their_first_use(network: &Network<'_>) {
     let broker = network.kafka("globex");
-    let is_listed = || kcat(&["-b", broker, "-L"], b"").text().contains(TOPIC);
+    let is_listed = || topics(broker).contains_key(TOPIC);
     assert!(!is_listed() && http::metric(network.http("globex"), "waybill_events_total").is_none());
-    let keys = kcat(&["-b", broker, "-C", "-t", TOPIC, "-o", "beginning", "-e", "-q", "-f", "%k\n"], b"").text();
-    assert!(keys.lines().any(|key| key == "orders") && is_listed(), "{keys}");
+    let events = try_read_all(broker, TOPIC, &[]).expect("the events");
+    assert!(events.iter().any(|event| event.record.key.as_deref() == Some(b"orders")) && is_listed(), "{events:?}");
 }
 
 fn organisations_see_only_what_concerns_them(network: &Network<'_>) {
@@ -122,8 +123,7 @@ fn what_a_contract_says_is_told(data: &Data, network: &Network<'_>) {
     std::fs::write(&module, wat::parse_str(CONTRACT).expect("a module")).expect("a file");
     create_topic(network.kafka("acme"), "judged", 1, &[]).expect("a topic");
     network.ask(&["contract", "install", &module.to_string_lossy(), "--topic", "judged"]).expect_success("install");
-    let send =
-        |bytes| try_kcat(&["-b", network.kafka("acme"), "-P", "-t", "judged"], ("x".repeat(bytes) + "\n").as_bytes());
+    let send = |bytes| _ = try_produce(network.kafka("acme"), "judged", &[], &"x".repeat(bytes));
     let decide = |how, offset| {
         network.ask(&["contract", how, "--topic", "judged", "--partition", "0", "--offsets", offset, "--reason", "so"])
     };

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use waybill_compat_tests::binary;
 use waybill_compat_tests::command::{self, Finished};
-use waybill_compat_tests::kcat::kcat;
+use waybill_compat_tests::librdkafka::{produce_texts, read_in_group, texts};
 use waybill_compat_tests::network::{Data, Network, ORGANISATIONS};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
@@ -28,11 +28,8 @@ fn says(words: &str, what: &str, who: &str) -> bool {
 
 /// A network in which acme has sent three records and globex's group `audit` has read and committed them.
 fn delivered(network: &Network<'_>) {
-    kcat(&["-b", network.kafka("acme"), "-P", "-t", "orders"], b"one\ntwo\nthree\n");
-    let settings = ["-X", "auto.offset.reset=earliest", "-X", "session.timeout.ms=6000"];
-    let reading =
-        [&["-b", network.kafka("globex"), "-q", "-c", "3"], &settings[..], &["-G", "audit", "orders"]].concat();
-    assert_eq!(kcat(&reading, b"").text(), "one\ntwo\nthree\n");
+    produce_texts(network.kafka("acme"), "orders", &["one", "two", "three"]);
+    assert_eq!(texts(&read_in_group(network.kafka("globex"), "audit", "orders", 3, &[])), ["one", "two", "three"]);
 }
 
 #[test]

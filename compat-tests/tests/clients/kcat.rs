@@ -12,6 +12,7 @@ fn read_all(broker: &str, topic: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs kcat"]
 fn kcat_reads_at_globex_what_kcat_wrote_at_acme() {
     let data = Data::new();
     let network = data.start();
@@ -48,6 +49,7 @@ fn kcat_reads_at_globex_what_kcat_wrote_at_acme() {
 }
 
 #[test]
+#[ignore = "needs kcat"]
 fn every_codec_passes_untouched_and_none_is_silently_dropped() {
     let data = Data::new();
     let network = data.start();
@@ -75,6 +77,7 @@ fn every_codec_passes_untouched_and_none_is_silently_dropped() {
 }
 
 #[test]
+#[ignore = "needs kcat"]
 fn a_group_goes_on_where_it_has_committed() {
     let data = Data::new();
     let network = data.start();
@@ -92,6 +95,7 @@ fn a_group_goes_on_where_it_has_committed() {
 }
 
 #[test]
+#[ignore = "needs kcat"]
 fn a_witness_holds_the_ledger_and_may_not_read() {
     let data = Data::new();
     let network = data.start();

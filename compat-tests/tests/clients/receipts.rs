@@ -13,24 +13,33 @@ use waybill_compat_tests::{binary, command, http};
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/receipt");
 
-/// What both verifiers say of a receipt that lies beside its genesis.
-fn agreed(receipt: &Path) -> Value {
+/// Returns the verdict on a receipt that lies beside its genesis.
+type Verify = fn(&Path) -> Value;
+
+fn by_waybill(receipt: &Path) -> Value {
+    verdict(binary::command(&["receipt", "verify"]), receipt)
+}
+
+/// The independent verifier must agree.
+fn by_both(receipt: &Path) -> Value {
     let mut python = Command::new("python3");
-    // Without site packages, as on a fresh machine.
-    python.arg("-S").arg(Path::new(FOLDER).join("verify.py"));
-    let [first, second] = [binary::command(&["receipt", "verify"]), python].map(|mut verifier| {
-        verifier.arg(receipt).arg("--genesis").arg(receipt.with_file_name("genesis.json")).arg("--json");
-        let ended = command::run(&mut verifier, b"", LIMIT);
-        let mut said: Value = serde_json::from_slice(&ended.stdout).expect(&ended.stderr);
-        assert_eq!(ended.status.code(), Some(i32::from(said["valid"] != true)), "{verifier:?}: {}", ended.stderr);
-        // Each has its own words, and may notice damage after more or fewer stories.
-        if said["valid"] == false {
-            (said["message"], said["stories"]) = Default::default();
-        }
-        said
-    });
-    assert_eq!(first, second, "{}", receipt.display());
-    first
+    // Without site packages, as on a fresh machine, and without writing bytecode beside the sources.
+    python.args(["-S", "-B"]).arg(Path::new(FOLDER).join("verify.py"));
+    let said = by_waybill(receipt);
+    assert_eq!(said, verdict(python, receipt), "{}", receipt.display());
+    said
+}
+
+fn verdict(mut verifier: Command, receipt: &Path) -> Value {
+    verifier.arg(receipt).arg("--genesis").arg(receipt.with_file_name("genesis.json")).arg("--json");
+    let ended = command::run(&mut verifier, b"", LIMIT);
+    let mut said: Value = serde_json::from_slice(&ended.stdout).expect(&ended.stderr);
+    assert_eq!(ended.status.code(), Some(i32::from(said["valid"] != true)), "{verifier:?}: {}", ended.stderr);
+    // Each has its own words, and may notice damage after more or fewer stories.
+    if said["valid"] == false {
+        (said["message"], said["stories"]) = Default::default();
+    }
+    said
 }
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
@@ -42,13 +51,30 @@ fn entries(folder: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn both_verifiers_give_each_vector_the_verdict_that_the_specification_lists() {
+fn each_vector_gets_the_verdict_that_the_specification_lists() {
+    check_vectors(by_waybill);
+}
+
+#[test]
+fn an_offset_a_range_and_a_topic_are_exported_across_epochs() {
+    export_across_epochs(by_waybill);
+}
+
+#[test]
+#[ignore = "needs Python"]
+fn the_independent_verifier_agrees_on_vectors_and_exports() {
+    command::require(&["python3", "--version"], "Python");
+    check_vectors(by_both);
+    export_across_epochs(by_both);
+}
+
+fn check_vectors(verify: Verify) {
     let specification = include_str!("../../../docs/receipt-format.md");
     let networks = entries(&Path::new(FOLDER).join("vectors")).into_iter().filter(|path| path.is_dir());
     let mut seen = BTreeSet::new();
     for file in networks.flat_map(|network| entries(&network)).filter(|file| !file.ends_with("genesis.json")) {
         let name: Vec<_> = file.file_name().and_then(|name| name.to_str()).expect("a name").split('.').collect();
-        assert_eq!(agreed(&file)["reason"].as_str().unwrap_or("valid"), name[0], "{}", file.display());
+        assert_eq!(verify(&file)["reason"].as_str().unwrap_or("valid"), name[0], "{}", file.display());
         seen.insert(name[..2].join("."));
     }
     let (_, vectors) = specification.split_once("## Test vectors").expect("a heading");
@@ -61,8 +87,7 @@ fn both_verifiers_give_each_vector_the_verdict_that_the_specification_lists() {
     assert!(example.contains(note.split_once("```").expect("its end").0));
 }
 
-#[test]
-fn an_offset_a_range_and_a_topic_are_exported_across_epochs_and_verified_by_both() {
+fn export_across_epochs(verify: Verify) {
     let organisations = Organisations::new();
     let nodes = organisations.start();
     let (acme, globex, node) =
@@ -74,7 +99,7 @@ fn an_offset_a_range_and_a_topic_are_exported_across_epochs_and_verified_by_both
     let file = organisations.path().join("r.receipt");
     let stories = |what: &str| {
         export(what).expect_success(what);
-        agreed(&file)["stories"].take()
+        verify(&file)["stories"].take()
     };
     let produce = |topic, partition| {
         produce_together(&acme, topic, &[], &vec![Record { partition, ..keyed("key", Some("value")) }; 3]);

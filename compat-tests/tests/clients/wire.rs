@@ -4,7 +4,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use waybill_compat_tests::http;
-use waybill_compat_tests::kcat::kcat;
+use waybill_compat_tests::librdkafka::{produce_texts, read_all, texts};
 use waybill_compat_tests::network::{Data, Network};
 use waybill_compat_tests::process::resident_bytes;
 use waybill_compat_tests::wait::{LIMIT, eventually};
@@ -78,7 +78,7 @@ fn expect_closed(network: &Network<'_>, what: &str, bytes: &[u8]) {
 fn malformed_frames_cost_a_connection_and_nothing_else() {
     let data = Data::new();
     let network = data.start();
-    kcat(&["-b", network.kafka("acme"), "-P", "-t", "orders"], b"before\n");
+    produce_texts(network.kafka("acme"), "orders", &["before"]);
     let bytes_before = resident_bytes(network.pid());
     let counted_before = http::metric(network.http("acme"), "malformed").unwrap_or_default();
 
@@ -99,9 +99,9 @@ fn malformed_frames_cost_a_connection_and_nothing_else() {
     assert!(grown < 100 << 20, "a hundred bad frames cost {} MB", grown >> 20);
 
     // And everything still works, on the same node.
-    kcat(&["-b", network.kafka("acme"), "-P", "-t", "orders"], b"after\n");
-    let read = kcat(&["-b", network.kafka("acme"), "-C", "-t", "orders", "-o", "beginning", "-e", "-q"], b"");
-    assert_eq!(read.text(), "before\nafter\n");
+    produce_texts(network.kafka("acme"), "orders", &["after"]);
+    let read = texts(&read_all(network.kafka("acme"), "orders", &[0], 0));
+    assert_eq!(read, ["before", "after"]);
     network.terminate();
 }
 
@@ -170,7 +170,7 @@ fn acks_0_gets_no_bytes_and_a_corrupt_batch_is_named() {
     let data = Data::new();
     let network = data.start();
     let acme = network.kafka("acme");
-    kcat(&["-b", acme, "-P", "-t", "orders"], b"zero\n");
+    produce_texts(acme, "orders", &["zero"]);
     let mut wire = Wire::connect(acme);
     wire.send(&produce_request(1, 0, "orders", 0, &record_batch(Producer::NONE, &["unanswered"])));
     wire.send(&metadata_request(2, "orders"));
@@ -189,8 +189,7 @@ fn acks_0_gets_no_bytes_and_a_corrupt_batch_is_named() {
     assert_eq!(wire.receive(), None, "an error under acks=0 closes the connection");
 
     eventually("three good records", LIMIT, || {
-        let read = kcat(&["-b", acme, "-C", "-t", "orders", "-o", "beginning", "-e", "-q"], b"").text();
-        let mut lines: Vec<&str> = read.lines().collect();
+        let mut lines = texts(&read_all(acme, "orders", &[0], 0));
         lines.sort_unstable();
         (lines == ["answered", "unanswered", "zero"]).then_some(())
     });
@@ -206,7 +205,7 @@ fn produce_error(wire: &mut Wire, correlation: i32) -> i16 {
 fn a_repeated_batch_gets_its_old_offset_and_a_gap_is_refused() {
     let data = Data::new();
     let mut network = data.start();
-    kcat(&["-b", network.kafka("acme"), "-P", "-t", "orders"], b"zero\n");
+    produce_texts(network.kafka("acme"), "orders", &["zero"]);
     let producer = |organisation: &str| new_producer(network.kafka(organisation));
     let (id, epoch) = producer("acme");
     assert_ne!(producer("acme"), (id, epoch), "each producer has an id of its own");
@@ -227,8 +226,8 @@ fn a_repeated_batch_gets_its_old_offset_and_a_gap_is_refused() {
     // A producer that nobody remembers, its ledger entries long expired elsewhere, begins anywhere.
     let stranger = record_batch(Producer { id: id + 1_000, epoch: 0, sequence: 77 }, &["g"]);
     assert_eq!(send(&network, &stranger), (0, 7));
-    let read = kcat(&["-b", network.kafka("acme"), "-C", "-t", "orders", "-o", "beginning", "-e", "-q"], b"");
-    assert_eq!(read.text(), "zero\na\nb\nc\nd\ne\nf\ng\n");
+    let read = texts(&read_all(network.kafka("acme"), "orders", &[0], 0));
+    assert_eq!(read, ["zero", "a", "b", "c", "d", "e", "f", "g"]);
     network.terminate();
 }
 
@@ -237,7 +236,7 @@ fn a_fetch_gives_whole_batches_within_its_limits() {
     let data = Data::new();
     let network = data.start();
     let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
-    kcat(&["-b", acme, "-P", "-t", "orders"], b"zero\n");
+    produce_texts(acme, "orders", &["zero"]);
     let mut wire = Wire::connect(acme);
     for values in [&["a", "b", "c"][..], &["d", "e"], &["f"]] {
         wire.send(&produce_request(1, -1, "orders", 0, &record_batch(Producer::NONE, values)));
@@ -274,7 +273,7 @@ fn a_long_poll_is_never_overtaken_and_holds_nobody_else() {
     let data = Data::new();
     let network = data.start();
     let acme = network.kafka("acme");
-    kcat(&["-b", acme, "-P", "-t", "orders"], b"zero\n");
+    produce_texts(acme, "orders", &["zero"]);
     let end = 1;
     assert!(fetch_batches(acme, "orders", 0, 0).is_ok_and(|batches| !batches.is_empty()));
 
@@ -301,7 +300,7 @@ fn a_long_poll_is_never_overtaken_and_holds_nobody_else() {
         waiting.send(&metadata_request(6, "orders"));
         let started = Instant::now();
         thread::scope(|scope| {
-            scope.spawn(|| kcat(&["-b", acme, "-P", "-t", "orders"], b"news\n"));
+            scope.spawn(|| produce_texts(acme, "orders", &["news"]));
             let response = waiting.receive().expect("a response");
             assert!(response.windows(4).any(|window| window == b"news"), "{organisation}: the record is in it");
         });

@@ -7,9 +7,9 @@ use waybill_compat_tests::librdkafka::{create_topic, read_all, texts};
 use waybill_compat_tests::organisations::{Organisations, Process, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire::{self, Producer, Wire};
-use waybill_compat_tests::{alerts, events, http};
+use waybill_compat_tests::{alerts, events, http, turn};
 
-use crate::misbehaving::total;
+use crate::failures::misbehaving::total;
 
 /// Globex runs its connector as a process of its own.
 const STORE: &str = "globex-store";
@@ -26,6 +26,7 @@ const LAZY: (&str, &str) = ("waybill.pull", "lazy");
 
 #[test]
 fn every_attack_of_a_dishonest_partner_fails() {
+    let _turn = turn::take();
     let organisations = Organisations::with_connectors(&NODES, &[STORE]);
     let config = fs::read_to_string(organisations.config("acme")).expect("its configuration");
     fs::write(organisations.config("acme"), config.replace(", \"initech\"", "")).expect("a file of ours");

@@ -4,14 +4,17 @@ use std::fs;
 
 use waybill_compat_tests::http;
 use waybill_compat_tests::organisations::{Organisations, take};
+use waybill_compat_tests::turn;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
-use crate::exchange::under_load;
+use crate::failures::exchange::under_load;
 
 const SHORT_LOG: [(&str, &str); 1] = [("WAYBILL_METADATA_LOG_MAX_RECORD_BYTES_BETWEEN_SNAPSHOTS", "65536")];
 
 #[test]
+#[ignore = "slow: fills a log until it is cut"]
 fn a_node_that_was_away_for_long_goes_on_from_a_snapshot_while_records_flow() {
+    let _turn = turn::take();
     let organisations = Organisations::new();
     let spawn = |name| organisations.spawn_with(name, &SHORT_LOG);
     let mut nodes: Vec<_> = organisations.members().into_iter().map(spawn).collect();

@@ -6,9 +6,10 @@ use std::path::PathBuf;
 use waybill_compat_tests::librdkafka::{Record, create_topic, produce, read_all, texts};
 use waybill_compat_tests::network::Data;
 use waybill_compat_tests::organisations::{Organisations, take};
+use waybill_compat_tests::turn;
 
-use crate::corruption::{flip, middle_of, tear};
-use crate::exchange::under_load;
+use crate::failures::corruption::{flip, middle_of, tear};
+use crate::failures::exchange::under_load;
 
 /// A node's journal, its oldest segment first.
 fn journal(organisations: &Organisations, name: &str) -> Vec<PathBuf> {
@@ -20,7 +21,9 @@ fn journal(organisations: &Organisations, name: &str) -> Vec<PathBuf> {
 }
 
 #[test]
+#[ignore = "slow: each kind of damage in turn, under load"]
 fn an_exchange_survives_torn_deleted_and_altered_files_of_its_nodes() {
+    let _turn = turn::take();
     let organisations = Organisations::new();
     let mut nodes = organisations.start();
     under_load(&organisations, "orders", 3, |exchange| {

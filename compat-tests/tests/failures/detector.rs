@@ -5,12 +5,11 @@ use std::fs;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
-use waybill_compat_tests::kcat::try_kcat;
-use waybill_compat_tests::librdkafka::{commit, create_topic, keyed, produce, read_all};
+use waybill_compat_tests::librdkafka::{commit, create_topic, keyed, produce, read_all, try_produce};
 use waybill_compat_tests::organisations::{Organisations, Process, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire::{self, Producer, Wire};
-use waybill_compat_tests::{alerts, http};
+use waybill_compat_tests::{alerts, http, turn};
 
 const STORE: &str = "acme-store";
 const ACME: [&str; 3] = ["acme", "acme-2", STORE];
@@ -39,7 +38,9 @@ const CONTRACT: &str = r#"(module
         (if (i64.gt_u (call $number (i32.const 4)) (i64.const 500)) (then (call $deny (i32.const 0) (i32.const 3))))))"#;
 
 #[test]
+#[ignore = "slow: six nodes, and waits for the detector"]
 fn the_detector_sees_all_nodes_outlives_its_own_and_learns_what_is_expected() {
+    let _turn = turn::take();
     let organisations = Organisations::with_connectors(&NODES, &[STORE]);
     fs::create_dir_all(organisations.data("globex")).expect("a directory");
     fs::write(organisations.data("globex").join("detector"), "in the way").expect("a file");
@@ -106,7 +107,7 @@ fn every_signal_is_gathered(organisations: &Organisations) {
     let node = organisations.http("acme");
     organisations.waybill(&["contract", "install", "judge.wasm", "--topic", "judged", "--node", &node]);
     for bytes in [1, 600] {
-        try_kcat(&["-b", &acme, "-P", "-t", "judged"], ("x".repeat(bytes) + "\n").as_bytes());
+        _ = try_produce(&acme, "judged", &[], &"x".repeat(bytes));
     }
     wire::set_write_acl(&acme, "User:alice", "guarded", true);
     wire::produce_batch(&acme, "guarded", 0, &wire::record_batch(Producer::NONE, &["v"]));

@@ -3,41 +3,53 @@
 use std::time::{Duration, SystemTime};
 
 use waybill_compat_tests::fixture::{self, Known, TRADERS};
-use waybill_compat_tests::http;
 use waybill_compat_tests::librdkafka::{Record, create_topic, produce, read_all, texts};
 use waybill_compat_tests::network::{Data, ORGANISATIONS};
+use waybill_compat_tests::{http, turn};
 
-/// Opens every fixture, after something was done to its data directory.
-fn opens_whole(prepare: fn(&Data)) {
-    let archives = fixture::archives();
-    assert!(!archives.is_empty(), "there is no fixture");
-    for archive in archives {
-        let (data, mut known) = Known::unpack(&archive);
-        prepare(&data);
-        let network = data.start_secured(&[]);
-        known.expect_all(&network);
-        known.expect_receipts(&network, &data);
-        let pulled = http::metric(network.http("globex"), "waybill_connector_pulled_payloads_total");
-        assert_eq!(pulled, None, "the inboxes' copies are found");
-        known.go_on(&network);
-        network.kill();
-        let network = data.start_secured(&[]);
-        known.expect_all(&network);
-        known.expect_receipts(&network, &data);
-        network.terminate();
-    }
+/// Opens a fixture, after something was done to its data directory. Its nodes and listeners start with the keys that it has.
+fn opens_whole(fixture: &str, prepare: fn(&Data)) {
+    let _turn = turn::take();
+    let (data, mut known) = Known::unpack(&fixture::archive(fixture));
+    prepare(&data);
+    let network = data.start_secured(&[]);
+    known.expect_all(&network);
+    known.expect_receipts(&network, &data);
+    let pulled = http::metric(network.http("globex"), "waybill_connector_pulled_payloads_total");
+    assert_eq!(pulled, None, "the inboxes' copies are found");
+    known.go_on(&network, &data);
+    network.kill();
+    let network = data.start_secured(&[]);
+    known.expect_all(&network);
+    known.expect_receipts(&network, &data);
+    network.terminate();
 }
 
 #[test]
-fn what_an_earlier_version_has_stored_is_all_there() {
-    opens_whole(|_| ());
+fn what_release_0_1_has_stored_is_all_there() {
+    opens_whole("format-1", |_| ());
 }
 
 #[test]
-fn the_journals_of_an_earlier_version_are_enough() {
-    opens_whole(|data| {
+fn what_release_0_2_has_stored_is_all_there() {
+    opens_whole("format-2", |_| ());
+}
+
+#[test]
+fn the_journals_of_release_0_1_are_enough() {
+    opens_whole("format-1", |data| {
         ORGANISATIONS.iter().for_each(|organisation| data.delete(organisation, "state"));
         TRADERS.iter().for_each(|trader| data.delete(trader, "index"));
+    });
+}
+
+/// The witnesses keep their archives, which have the cut.
+#[test]
+fn the_journals_of_release_0_2_are_enough() {
+    opens_whole("format-2", |data| {
+        for trader in TRADERS {
+            ["archive", "outbox/index", "inbox/index"].iter().for_each(|part| data.delete(trader, part));
+        }
     });
 }
 

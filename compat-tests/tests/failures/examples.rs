@@ -8,7 +8,7 @@ use waybill_compat_tests::librdkafka::{Record, create_topic, produce, read_all, 
 use waybill_compat_tests::organisations::Organisations;
 use waybill_compat_tests::wait::LIMIT;
 
-use crate::separate_connector::{NODES, STORAGE};
+use crate::failures::separate_connector::{NODES, STORAGE};
 
 #[test]
 fn the_example_files_start_a_node_and_its_connector() {

@@ -2,28 +2,26 @@
 //! records, and a consumer group of globex reads them.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rdkafka::client::ClientContext;
-use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext};
-use rdkafka::error::{KafkaResult, RDKafkaErrorCode};
+use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
+use rdkafka::error::RDKafkaErrorCode;
 use rdkafka::message::Message;
 use rdkafka::producer::{BaseProducer, Producer};
 use rdkafka::{Offset, TopicPartitionList};
 use serde_json::Value;
 use waybill_compat_tests::http;
-use waybill_compat_tests::librdkafka::{self, Deliveries, Record, committed, create_topic, group_consumer_with};
+use waybill_compat_tests::librdkafka::{self, Deliveries, Record, committed, create_topic, group_consumer};
 use waybill_compat_tests::organisations::Organisations;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
-use crate::load::StopOnDrop;
+use crate::failures::load::StopOnDrop;
 
 const GROUP: &str = "audit";
-/// What is read between two commits of the group.
-const COMMIT_EVERY: usize = 500;
+/// What is read of a partition between two commits of the group.
+const COMMIT_EVERY: i64 = 500;
 /// Longer than any interruption should be where processes of eight tests share two cores; what it really was is printed.
 const GAP_MAX: Duration = Duration::from_secs(30);
 /// From one record to the next.
@@ -105,14 +103,12 @@ pub fn over(
     let ends = group.expect_all(sent, partitions);
     assert_eq!(group.consumer.client().fatal_error(), None, "clients get over everything");
     let expected: Vec<Option<i64>> = ends.iter().copied().map(Some).collect();
-    eventually("what the group has read is committed", LIMIT, || {
-        // An earlier commit that the client has had to repeat may come behind the last one.
-        group.commit(&ends);
-        (committed(&receiving, GROUP, topic, partitions) == expected).then_some(())
-    });
+    group.commit(&ends);
+    assert_eq!(committed(&receiving, GROUP, topic, partitions), expected, "an acknowledged commit is lost");
     expect_one_story(organisations, topic, sent);
     expect_receipts(organisations, (sender, receiver), topic, &ends);
-    let disputed = crate::misbehaving::total(organisations, sender, "waybill_receipts_checked_total{result=\"false\"}");
+    let disputed =
+        crate::failures::misbehaving::total(organisations, sender, "waybill_receipts_checked_total{result=\"false\"}");
     assert_eq!(disputed, 0.0, "an honest receiver was accused");
     assert!(
         halted(organisations) <= halted_before,
@@ -175,34 +171,24 @@ impl Exchange {
 /// A consumer group's only member, and the numbers that it has read: by partition and offset.
 struct Group {
     topic: String,
-    consumer: BaseConsumer<Commits>,
+    consumer: BaseConsumer,
     read: BTreeMap<i32, BTreeMap<i64, usize>>,
-    uncommitted: usize,
+    /// By partition, the last commit that was acknowledged.
+    committed: BTreeMap<i32, i64>,
     /// What the client was told, but for what it gets over by itself.
     errors: Vec<RDKafkaErrorCode>,
 }
 
-/// What was committed, by partition, as far as the client knows.
-#[derive(Default)]
-struct Commits(Mutex<BTreeMap<i32, i64>>);
-
-impl ClientContext for Commits {}
-
-impl ConsumerContext for Commits {
-    fn commit_callback(&self, result: KafkaResult<()>, offsets: &TopicPartitionList) {
-        let mut commits = self.0.lock().expect("nobody panics with it");
-        for committed in offsets.elements().iter().filter(|committed| result.is_ok() && committed.error().is_ok()) {
-            if let Offset::Offset(offset) = committed.offset() {
-                commits.insert(committed.partition(), offset);
-            }
-        }
-    }
-}
-
 impl Group {
     fn new(broker: &str, topic: &str) -> Self {
-        let consumer = group_consumer_with(Commits::default(), broker, GROUP, topic);
-        Group { topic: topic.to_owned(), consumer, read: BTreeMap::new(), uncommitted: 0, errors: Vec::new() }
+        let consumer = group_consumer(broker, GROUP, topic);
+        Group {
+            topic: topic.to_owned(),
+            consumer,
+            read: BTreeMap::new(),
+            committed: BTreeMap::new(),
+            errors: Vec::new(),
+        }
     }
 
     fn poll(&mut self) {
@@ -217,24 +203,17 @@ impl Group {
                 return;
             }
         };
-        let committed =
-            self.consumer.context().0.lock().expect("nobody panics with it").get(&message.partition()).copied();
-        assert!(
-            committed <= Some(message.offset()),
-            "{committed:?} was committed, and {} comes again",
-            message.offset()
-        );
+        let (partition, offset) = (message.partition(), message.offset());
+        let committed = self.committed.get(&partition).copied();
+        assert!(committed <= Some(offset), "{committed:?} was committed, and {offset} comes again");
         let text = message.payload().and_then(|value| std::str::from_utf8(value).ok()).unwrap_or_default();
         let number = text.parse().expect("a number");
         // What was not committed may come again, and then it is the same.
-        let before = self.read.entry(message.partition()).or_default().insert(message.offset(), number);
+        let before = self.read.entry(partition).or_default().insert(offset, number);
         assert!(before.is_none_or(|before| before == number), "{before:?} has become {number}");
-        drop(message);
-        self.uncommitted += 1;
-        if self.uncommitted >= COMMIT_EVERY {
-            // One that fails is made good by the next.
-            let _ = self.consumer.commit_consumer_state(CommitMode::Async);
-            self.uncommitted = 0;
+        // Synchronous, or the client might repeat one behind the final commit. One that fails is made good by the next.
+        if (offset + 1) % COMMIT_EVERY == 0 && self.consumer.commit_message(&message, CommitMode::Sync).is_ok() {
+            self.committed.insert(partition, offset + 1);
         }
     }
 

@@ -20,6 +20,7 @@ const GROUP: (&str, &str) = ("night \"shift\"} 1\\", r#""night \"shift\"} 1\\""#
 const RARE: [&str; 8] = ["refused", "failures", "wrong", "malformed", "dropped", "rejected", "view_changes", "alerts"];
 
 #[test]
+#[ignore = "needs Prometheus, which it fetches with apt-get"]
 fn every_alert_rule_has_a_test_that_makes_it_fire() {
     let tests = fs::read_to_string(RULE_TESTS).expect("the tests of the rules");
     for name in RULES.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
@@ -29,6 +30,7 @@ fn every_alert_rule_has_a_test_that_makes_it_fire() {
 }
 
 #[test]
+#[ignore = "needs Prometheus, which it fetches with apt-get"]
 fn prometheus_and_readyz_show_backlogs_absent_nodes_and_a_wrong_clock() {
     let organisations = Organisations::new();
     organisations.configure("acme", "super.users = \"User:ANONYMOUS\"");

@@ -3,11 +3,14 @@
 
 use waybill_compat_tests::librdkafka::create_topic_on;
 use waybill_compat_tests::organisations::{Organisations, take};
+use waybill_compat_tests::turn;
 
-use crate::exchange::{between, outsiders, over, under_load};
+use crate::failures::exchange::{between, outsiders, over, under_load};
 
 #[test]
+#[ignore = "slow: each change of the network in turn, under load"]
 fn organisations_join_and_leave_and_nodes_and_keys_are_replaced_while_records_flow() {
+    let _turn = turn::take();
     let organisations = Organisations::with_latecomers(&[("initech", "initech"), ("notary-2", "notary")]);
     let mut nodes = organisations.start();
     under_load(&organisations, "orders", 3, |exchange| {
@@ -59,7 +62,7 @@ fn organisations_join_and_leave_and_nodes_and_keys_are_replaced_while_records_fl
     between(&organisations, ("initech", "acme"), "invoices", 3, |exchange| {
         exchange.during("an organisation leaves", || {
             organisations.leave("observer", &["acme", "globex", "initech"]);
-            crate::health::readyz(&organisations, "observer", 503, "has left the network");
+            crate::failures::health::readyz(&organisations, "observer", 503, "has left the network");
             take(&mut nodes, "observer").terminate();
         });
         exchange.during("a node of another one is away", || {

@@ -10,14 +10,18 @@ use rdkafka::producer::Producer;
 use rdkafka::{Offset, TopicPartitionList};
 use waybill_compat_tests::librdkafka::{self, Record, group_consumer, produce, read_all, texts};
 use waybill_compat_tests::network::Data;
+use waybill_compat_tests::turn;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
-use crate::load::{PARTITIONS, StopOnDrop, acknowledges_more, assert_all_there, by_partition, numbered, send_until};
+use crate::failures::load::{
+    PARTITIONS, StopOnDrop, acknowledges_more, assert_all_there, by_partition, numbered, send_until,
+};
 
 const KILLS: usize = 3;
 
 #[test]
 fn an_idempotent_producer_loses_and_repeats_nothing_over_three_kills() {
+    let _turn = turn::take();
     let data = Data::new();
     let mut network = data.start();
     let acme = network.kafka("acme").to_owned();
@@ -86,6 +90,7 @@ fn what_was_acknowledged_to_a_client_that_died_too_is_there() {
 
 #[test]
 fn a_group_reads_on_through_a_kill_and_nothing_committed_comes_again() {
+    let _turn = turn::take();
     let data = Data::new();
     let mut network = data.start();
     let (acme, globex) = (network.kafka("acme").to_owned(), network.kafka("globex").to_owned());

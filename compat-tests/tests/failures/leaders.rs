@@ -6,13 +6,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use rdkafka::producer::Producer;
-use waybill_compat_tests::librdkafka::{self, Record, create_partitions_on, create_topic, produce, read_all, texts};
+use waybill_compat_tests::librdkafka::{
+    self, Record, create_partitions_on, create_topic, produce, read_all, text, texts,
+};
 use waybill_compat_tests::network::ORGANISATIONS;
 use waybill_compat_tests::organisations::{ACME_NODES, Organisations, Process, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{http, transactions, wire};
+use waybill_compat_tests::{http, transactions, turn, wire};
 
-use crate::load::{StopOnDrop, acknowledges_more, assert_all_there, send_until};
+use crate::failures::load::{StopOnDrop, acknowledges_more, assert_all_there, send_until};
 
 /// Acme's first node, which has the replicas of the first partitions of each topic.
 const SLOW: i32 = 1;
@@ -20,7 +22,9 @@ const ELECT_LEADERS: i16 = 43;
 const ELECTION_NOT_NEEDED: i16 = 84;
 
 #[test]
+#[ignore = "slow: seven nodes under load"]
 fn work_avoids_a_slow_node_and_applications_see_no_error() {
+    let _turn = turn::take();
     let further = [("acme-2", "acme"), ("acme-3", "acme"), ("globex-2", "globex")];
     let organisations = Organisations::with_nodes(&[&ORGANISATIONS.map(|name| (name, name))[..], &further].concat());
     let mut nodes = organisations.start();
@@ -80,27 +84,56 @@ fn work_avoids_a_slow_node_and_applications_see_no_error() {
     nodes.into_iter().for_each(Process::terminate);
 }
 
-/// There is no other load: a primary keeps its view if its successor is just as busy.
+/// The load is light, since a primary keeps its view if its successor is just as busy: each client waits for its last write.
 #[test]
-fn a_slow_primary_hands_over_its_view() {
+fn a_slow_primary_hands_over_its_view_and_clients_see_no_error() {
+    let _turn = turn::take();
     let organisations =
         Organisations::with_nodes(&[&ORGANISATIONS.map(|name| (name, name))[..], &[("acme-2", "acme")]].concat());
     let mut nodes = organisations.start();
     let slow = take(&mut nodes, "acme");
     let topics =
         [[SLOW, 2, 3, 4], [SLOW, 3, 4, 2], [SLOW, 4, 2, 3]].map(|members| led_by_acme(&organisations, members));
-    let (broker, recovered) = (organisations.kafka("globex"), &AtomicBool::new(false));
-    thread::scope(|scope| {
-        let _recovering = StopOnDrop(recovered);
-        scope.spawn(|| slow.stutter_until(recovered));
+    let topics = topics.each_ref().map(String::as_str);
+    let (broker, stop) = (&organisations.kafka("globex"), &AtomicBool::new(false));
+    let idempotent = librdkafka::producer(broker, &[("enable.idempotence", "true")]);
+    let transactional = transactions::producer(broker, "payer");
+    let write = |number: usize| {
+        for (index, topic) in topics.iter().enumerate() {
+            librdkafka::send(&idempotent, topic, number * topics.len() + index, &text(&format!("sent {number}")));
+        }
+        idempotent.flush(LIMIT).expect("all records delivered");
+        assert_eq!(idempotent.context().failures(), []);
+    };
+    let commit = |number: usize| {
+        transactions::begin_with(&transactional, &topics, &format!("committed {number}"));
+        transactional.commit_transaction(LIMIT).expect("a commit without an error, not even a retriable one");
+    };
+    let until_stopped = |step: &dyn Fn(usize)| (0..).take_while(|_| !stop.load(Ordering::Relaxed)).map(step).count();
+    let counts = thread::scope(|scope| {
+        let stopping = StopOnDrop(stop);
+        let clients = [scope.spawn(|| until_stopped(&write)), scope.spawn(|| until_stopped(&commit))];
+        let both_go_on = |when| {
+            [&idempotent, &transactional].iter().for_each(|client| acknowledges_more(client, 2 * topics.len(), when));
+        };
+        both_go_on("at first");
+        scope.spawn(|| slow.stutter_until(stop));
         eventually("the slow primary hands over a view", LIMIT, || {
-            topics.iter().for_each(|topic| produce(&broker, topic, &[], &[Record::default()]));
             http::metric(&organisations.http("acme"), "waybill_pbft_views_handed_over_total")
         });
         let logs = || ORGANISATIONS.map(|name| fs::read_to_string(organisations.log(name)).expect("a log")).concat();
         eventually("the view changes for that reason", LIMIT, || logs().contains("reason=HandOver").then_some(()));
+        both_go_on("in the new view");
+        drop(stopping);
+        clients.map(|client| client.join().expect("a client without an error"))
     });
-    topics.iter().for_each(|topic| produce(&broker, topic, &[], &[Record::default()]));
+    for topic in topics {
+        let read = texts(&read_all(broker, topic, &[0], 1 + counts[0] + counts[1]));
+        for (word, count) in ["sent", "committed"].into_iter().zip(counts) {
+            let own = Vec::from_iter(read.iter().filter(|value| value.starts_with(word)).cloned());
+            assert_eq!(own, Vec::from_iter((0..count).map(|number| format!("{word} {number}"))), "{topic}");
+        }
+    }
     nodes.into_iter().chain([slow]).for_each(Process::terminate);
 }
 

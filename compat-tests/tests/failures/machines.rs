@@ -9,14 +9,16 @@ use waybill_compat_tests::internet;
 use waybill_compat_tests::librdkafka::{Record, produce};
 use waybill_compat_tests::organisations::{Organisations, Process, take};
 
-use crate::exchange::under_load;
+use crate::failures::exchange::under_load;
 
 /// What an empty node takes, what it reserves for its ledgers, and room for payloads. In mebibytes.
 const DISK: usize = 700;
 
 #[test]
+#[ignore = "needs root or user namespaces, and iproute2"]
 fn an_exchange_survives_bad_disks_wrong_clocks_and_an_organisation_that_is_off_for_a_while() {
-    let name = "machines::an_exchange_survives_bad_disks_wrong_clocks_and_an_organisation_that_is_off_for_a_while";
+    let name =
+        "failures::machines::an_exchange_survives_bad_disks_wrong_clocks_and_an_organisation_that_is_off_for_a_while";
     internet::story(name, |internet| {
         let organisations = Organisations::on(internet);
         let disk = Disk::new(organisations.data("acme"), DISK);
@@ -49,7 +51,7 @@ fn an_exchange_survives_bad_disks_wrong_clocks_and_an_organisation_that_is_off_f
             clock::wrong_by(seconds, &library);
             take(&mut nodes, "acme").terminate();
             nodes.push(organisations.spawn_with("acme", &[("LD_PRELOAD", library.to_str().expect("a plain path"))]));
-            crate::health::readyz(&organisations, "acme", 503, "fault: this node's clock is 300 s");
+            crate::failures::health::readyz(&organisations, "acme", 503, "fault: this node's clock is 300 s");
             assert_clock(&organisations, seconds);
             // With as many partitions some have the wrong clock as their primary's.
             under_load(&organisations, &format!("clock{seconds}"), 8, |exchange| {

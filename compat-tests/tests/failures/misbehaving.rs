@@ -5,21 +5,24 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use rdkafka::error::RDKafkaErrorCode;
 use serde_json::Value;
-use waybill_compat_tests::kcat::try_kcat;
+use waybill_compat_tests::librdkafka::try_read_all;
 use waybill_compat_tests::librdkafka::{Record, create_topic, produce, read_all};
 use waybill_compat_tests::network::ORGANISATIONS;
 use waybill_compat_tests::organisations::{Organisations, Process, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{alerts, command, http};
+use waybill_compat_tests::{alerts, command, http, turn};
 
-use crate::exchange::{Exchange, over, under_load};
-use crate::load::numbered;
+use crate::failures::exchange::{Exchange, over, under_load};
+use crate::failures::load::numbered;
 
 const PARTITIONS: i32 = 3;
 
 #[test]
+#[ignore = "slow: every misdeed in turn, under load"]
 fn an_exchange_goes_on_whatever_one_organisation_does_wrong_and_the_others_say_what_it_was() {
+    let _turn = turn::take();
     let organisations = Organisations::new();
     let nodes: Vec<Process<'_>> = ORGANISATIONS.map(|name| organisations.spawn_corruptible(name)).into();
     nodes.iter().for_each(Process::wait_until_open);
@@ -39,7 +42,9 @@ fn an_exchange_goes_on_whatever_one_organisation_does_wrong_and_the_others_say_w
 /// The seventh misdeed needs no liar's build: its means are the operator's. It is worst where the node leads the global ledger, and
 /// is back before anybody has missed it.
 #[test]
+#[ignore = "slow: under load"]
 fn a_node_restored_from_an_old_backup_with_its_old_keys_does_not_vote_and_the_others_go_on() {
+    let _turn = turn::take();
     let organisations = Organisations::new();
     let mut nodes = organisations.start();
     let (leader, other) = a_witness_leads(&organisations, &mut nodes);
@@ -204,8 +209,8 @@ impl Story<'_> {
         expect_log(self.organisations, "globex", &["its organisation is not allowed to", "node=4"]);
         self.somebody_is_alerted("denied-transaction", Some("observer"));
         let observer = self.organisations.kafka("observer");
-        let read = try_kcat(&["-b", &observer, "-C", "-t", self.topic, "-o", "beginning", "-e"], b"");
-        assert!(read.stdout.is_empty() && read.stderr.contains("Unknown topic or partition"), "{read:?}");
+        let refusal = try_read_all(&observer, self.topic, &[]).expect_err("a witness reads nothing");
+        assert_eq!(refusal.rdkafka_error_code(), Some(RDKafkaErrorCode::UnknownTopicOrPartition));
     }
 
     /// Has an organisation do wrong until the others have noticed, while the exchange goes on.

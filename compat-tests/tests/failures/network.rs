@@ -11,7 +11,7 @@ use waybill_compat_tests::network::ORGANISATIONS;
 use waybill_compat_tests::organisations::{Organisations, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
-use crate::exchange::{Exchange, under_load};
+use crate::failures::exchange::{Exchange, under_load};
 
 /// How many primaries die: for a minute, unless `WAYBILL_TEST_KILLS` says how many.
 const KILLS: usize = 12;
@@ -23,69 +23,73 @@ const WHILE: usize = 20;
 const CUT_FOR: Duration = Duration::from_secs(2);
 
 #[test]
+#[ignore = "needs root or user namespaces, and iproute2"]
 fn an_exchange_survives_cuts_slow_links_and_the_death_of_its_primaries() {
-    internet::story("network::an_exchange_survives_cuts_slow_links_and_the_death_of_its_primaries", |internet| {
-        let organisations = Organisations::on(internet);
-        let mut nodes = organisations.start();
-        under_load(&organisations, "minority", 3, |exchange| {
-            exchange.during("a witness is cut off for a while", || {
-                internet.cut_off("notary");
-                assert_eq!(internet.connect("globex", "notary", CUT_FOR), None);
-                (0..WHILE).for_each(|_| exchange.goes_on("without the notary"));
-                internet.heal();
-            });
-            // It is needed at once: what it missed, and how its links stand, must not keep the others waiting for long.
-            exchange.during("another one is cut off as soon as it is back", || {
-                internet.cut_off("observer");
-                exchange.goes_on("without the observer");
-                internet.heal();
-            });
-        });
-        under_load(&organisations, "primary", 3, |exchange| {
-            let primary = primary(&organisations, "primary");
-            exchange.during(&format!("a primary ({primary}) is cut off"), || {
-                internet.cut_off(primary);
-                assert_eq!(internet.connect(other_than(primary), primary, CUT_FOR), None);
-                goes_on_without(exchange, primary);
-                internet.heal();
-            });
-        });
-        under_load(&organisations, "asymmetric", 3, |exchange| {
-            let primary = primary(&organisations, "asymmetric");
-            exchange.during(&format!("nobody hears a primary ({primary}), which hears all"), || {
-                for other in ORGANISATIONS.into_iter().filter(|other| *other != primary) {
-                    internet.silence(primary, other);
-                }
-                assert_eq!(internet.connect(other_than(primary), primary, CUT_FOR), None, "no answer comes back");
-                goes_on_without(exchange, primary);
-                internet.heal();
-            });
-        });
-        under_load(&organisations, "slow", 3, |exchange| {
-            exchange.during("every packet takes 100 ms, and one in a hundred is lost", || {
-                internet.slow_down(Duration::from_millis(100), 100);
-                let there_and_back = internet.connect("globex", "notary", LIMIT).expect("a slow link");
-                assert!(there_and_back >= Duration::from_millis(200), "{there_and_back:?}");
-                (0..10).for_each(|_| exchange.goes_on("slowly"));
-                internet.heal();
-            });
-        });
-        under_load(&organisations, "kills", 3, |exchange| {
-            let kills = std::env::var("WAYBILL_TEST_KILLS").map_or(KILLS, |kills| kills.parse().expect("a number"));
-            for _ in 0..kills {
-                let next = Instant::now() + KILL_EVERY;
-                let primary = primary(&organisations, "kills");
-                exchange.during(&format!("a primary ({primary}) is killed"), || {
-                    take(&mut nodes, primary).kill();
-                    goes_on_without(exchange, primary);
-                    nodes.push(organisations.spawn(primary));
-                    nodes[3].wait_until_open();
+    internet::story(
+        "failures::network::an_exchange_survives_cuts_slow_links_and_the_death_of_its_primaries",
+        |internet| {
+            let organisations = Organisations::on(internet);
+            let mut nodes = organisations.start();
+            under_load(&organisations, "minority", 3, |exchange| {
+                exchange.during("a witness is cut off for a while", || {
+                    internet.cut_off("notary");
+                    assert_eq!(internet.connect("globex", "notary", CUT_FOR), None);
+                    (0..WHILE).for_each(|_| exchange.goes_on("without the notary"));
+                    internet.heal();
                 });
-                thread::sleep(next.saturating_duration_since(Instant::now()));
-            }
-        });
-        nodes.into_iter().for_each(|node| node.terminate());
-    });
+                // It is needed at once: what it missed, and how its links stand, must not keep the others waiting for long.
+                exchange.during("another one is cut off as soon as it is back", || {
+                    internet.cut_off("observer");
+                    exchange.goes_on("without the observer");
+                    internet.heal();
+                });
+            });
+            under_load(&organisations, "primary", 3, |exchange| {
+                let primary = primary(&organisations, "primary");
+                exchange.during(&format!("a primary ({primary}) is cut off"), || {
+                    internet.cut_off(primary);
+                    assert_eq!(internet.connect(other_than(primary), primary, CUT_FOR), None);
+                    goes_on_without(exchange, primary);
+                    internet.heal();
+                });
+            });
+            under_load(&organisations, "asymmetric", 3, |exchange| {
+                let primary = primary(&organisations, "asymmetric");
+                exchange.during(&format!("nobody hears a primary ({primary}), which hears all"), || {
+                    for other in ORGANISATIONS.into_iter().filter(|other| *other != primary) {
+                        internet.silence(primary, other);
+                    }
+                    assert_eq!(internet.connect(other_than(primary), primary, CUT_FOR), None, "no answer comes back");
+                    goes_on_without(exchange, primary);
+                    internet.heal();
+                });
+            });
+            under_load(&organisations, "slow", 3, |exchange| {
+                exchange.during("every packet takes 100 ms, and one in a hundred is lost", || {
+                    internet.slow_down(Duration::from_millis(100), 100);
+                    let there_and_back = internet.connect("globex", "notary", LIMIT).expect("a slow link");
+                    assert!(there_and_back >= Duration::from_millis(200), "{there_and_back:?}");
+                    (0..10).for_each(|_| exchange.goes_on("slowly"));
+                    internet.heal();
+                });
+            });
+            under_load(&organisations, "kills", 3, |exchange| {
+                let kills = std::env::var("WAYBILL_TEST_KILLS").map_or(KILLS, |kills| kills.parse().expect("a number"));
+                for _ in 0..kills {
+                    let next = Instant::now() + KILL_EVERY;
+                    let primary = primary(&organisations, "kills");
+                    exchange.during(&format!("a primary ({primary}) is killed"), || {
+                        take(&mut nodes, primary).kill();
+                        goes_on_without(exchange, primary);
+                        nodes.push(organisations.spawn(primary));
+                        nodes[3].wait_until_open();
+                    });
+                    thread::sleep(next.saturating_duration_since(Instant::now()));
+                }
+            });
+            nodes.into_iter().for_each(|node| node.terminate());
+        },
+    );
 }
 
 fn other_than(name: &str) -> &'static str {

@@ -9,16 +9,18 @@ use waybill_compat_tests::http;
 use waybill_compat_tests::librdkafka::{self, Record, create_topic};
 use waybill_compat_tests::network::ORGANISATIONS;
 use waybill_compat_tests::organisations::{Organisations, Process, take};
+use waybill_compat_tests::turn;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
-use crate::exchange::under_load;
-use crate::misbehaving::global_leader;
+use crate::failures::exchange::under_load;
+use crate::failures::misbehaving::global_leader;
 
 /// `EX_CONFIG` of sysexits.h.
 pub const MISCONFIGURED: i32 = 78;
 
 #[test]
 fn separate_organisations_lose_and_repeat_nothing_whatever_happens_to_the_node_of_each() {
+    let _turn = turn::take();
     let organisations = Organisations::new();
     let mut nodes = organisations.start();
     under_load(&organisations, "orders", 3, |exchange| {

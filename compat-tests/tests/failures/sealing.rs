@@ -6,16 +6,17 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use rdkafka::consumer::Consumer;
+use rdkafka::error::RDKafkaErrorCode;
 use rdkafka::{Offset, TopicPartitionList};
-use waybill_compat_tests::kcat::try_kcat;
 use waybill_compat_tests::librdkafka::{
     self, COMPACTED_AT_ONCE, Record, alter_topic, create_topic, keyed, produce_together,
 };
 use waybill_compat_tests::organisations::{Organisations, Process, take};
 use waybill_compat_tests::transactions;
+use waybill_compat_tests::turn;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
-use crate::forgetting::Story;
+use crate::failures::forgetting::Story;
 
 const STORE: &str = "globex-store";
 const ACME: [&str; 2] = ["acme", "acme-2"];
@@ -34,6 +35,7 @@ const ORDERS: &str = "0:a=open-before 1:b=hush-hush-1 2:c=hush-hush-2 3:d=open-a
 
 #[test]
 fn sealed_topics_are_read_by_their_readers_and_by_no_disk() {
+    let _turn = turn::take();
     let organisations = Organisations::with_connectors(&NODES, &[STORE]);
     for (name, _) in NODES {
         organisations.configure(name, "log.cleaner.backoff.ms = 200");
@@ -168,9 +170,9 @@ fn a_lost_key_is_an_error_until_the_backup_is_restored(story: &mut Story) {
     let readers = [("globex", "_plans"), ("acme", "globex._plans")];
     for (reader, topic) in readers {
         eventually("the consumer is told", LIMIT, || {
-            let read = try_kcat(&["-b", &organisations.kafka(reader), "-C", "-e", "-t", topic], b"");
-            assert!(!read.status.success(), "{topic} looks empty");
-            read.stderr.find("resource that does not exist")
+            let read = librdkafka::try_read_all(&organisations.kafka(reader), topic, &[]);
+            let error = read.expect_err("the topic must not look empty").rdkafka_error_code();
+            error.filter(|error| *error == RDKafkaErrorCode::ResourceNotFound)
         });
     }
     reaches(story, STORE, "waybill_connector_lost_keys_total", 1.0);

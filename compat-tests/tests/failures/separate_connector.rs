@@ -9,11 +9,12 @@ use std::time::Duration;
 use rdkafka::producer::Producer;
 use waybill_compat_tests::librdkafka::{self, read_all, texts};
 use waybill_compat_tests::organisations::{Organisations, Process, take};
+use waybill_compat_tests::turn;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
-use crate::exchange::under_load;
-use crate::load::{PARTITIONS, StopOnDrop, acknowledges_more, assert_all_there, numbered, send_until};
-use crate::organisations::MISCONFIGURED;
+use crate::failures::exchange::under_load;
+use crate::failures::load::{PARTITIONS, StopOnDrop, acknowledges_more, assert_all_there, numbered, send_until};
+use crate::failures::organisations::MISCONFIGURED;
 
 pub const STORAGE: &str = "acme-storage";
 /// Acme's connector is the last one.
@@ -30,7 +31,9 @@ fn receipt(organisations: &Organisations, node: &str, [topic, partition, offset]
 }
 
 #[test]
+#[ignore = "slow: kills under load"]
 fn a_connector_beside_the_storage_is_killed_while_it_keeps_and_serves() {
+    let _turn = turn::take();
     let organisations = Organisations::with_connectors(&NODES, &[STORAGE]);
     let checked = organisations.waybill(&["config", "check", "--connector", "acme-storage/connector.toml"]);
     assert_eq!(checked.text(), "connector 5 of acme in network trade\n");
@@ -78,7 +81,9 @@ fn a_connector_beside_the_storage_is_killed_while_it_keeps_and_serves() {
 
 /// A node that has payloads already becomes the connector of a new gateway, while clients go on.
 #[test]
+#[ignore = "slow: under load"]
 fn a_node_with_data_becomes_the_connector_and_all_that_it_has_sent_is_served() {
+    let _turn = turn::take();
     let organisations = Organisations::with_gateway("acme-gate", "acme");
     let mut nodes = organisations.start();
     assert!(librdkafka::create_topic(&organisations.kafka("acme"), "orders", PARTITIONS.len() as i32, &[]).is_ok());

@@ -2,13 +2,16 @@
 
 use waybill_compat_tests::librdkafka::create_topic_on;
 use waybill_compat_tests::organisations::{Organisations, take};
+use waybill_compat_tests::turn;
 
-use crate::exchange::over;
+use crate::failures::exchange::over;
 
 const SEVEN: [&str; 7] = ["acme", "globex", "notary", "observer", "initech", "hooli", "umbrella"];
 
 #[test]
+#[ignore = "slow: seven nodes under load"]
 fn an_exchange_of_seven_organisations_goes_on_without_any_two() {
+    let _turn = turn::take();
     let organisations = Organisations::with_nodes(&SEVEN.map(|name| (name, name)));
     let mut nodes = organisations.start();
     create_topic_on(&organisations.kafka("acme"), "orders", &[1, 2, 3, 4, 5, 6, 7], &[]).expect("a new topic");

@@ -1,6 +1,8 @@
 //! An organisation of three nodes: its producers and its consumer groups go on when any one of them is gone, and so does an
 //! organisation that has no replica of what it reads.
 
+use std::fs;
+use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
@@ -9,11 +11,13 @@ use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, Reb
 use rdkafka::producer::Producer;
 use rdkafka::{ClientContext, Message};
 use waybill_compat_tests::librdkafka::{self, Record, config, create_topic, produce, read_all, texts};
-use waybill_compat_tests::organisations::{ACME_NODES, Organisations, Process, take};
+use waybill_compat_tests::login::Login;
+use waybill_compat_tests::organisations::{ACME_NODES, Organisations, Process, reserved, take};
+use waybill_compat_tests::turn;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire;
 
-use crate::load::{PARTITIONS, StopOnDrop, acknowledges_more, assert_all_there, numbered, send_until};
+use crate::failures::load::{PARTITIONS, StopOnDrop, acknowledges_more, assert_all_there, numbered, send_until};
 
 const NODES: [(&str, &str); 7] = [
     ("acme", "acme"),
@@ -68,21 +72,54 @@ fn read_in_group(brokers: &str, goal: &AtomicUsize, read: &AtomicUsize) -> usize
 
 /// Two of the three gateways do not lead the organisation's ledger, and apply a change after its leader has.
 #[test]
-fn a_gateway_enforces_an_acl_as_soon_as_it_has_acknowledged_it() {
-    const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
+fn a_gateway_enforces_acls_users_and_quotas_as_soon_as_it_has_acknowledged_them() {
     let organisations = Organisations::with_nodes(&NODES[..6]);
+    let with_log_in = ACME_NODES.map(|name| {
+        let listener = format!("127.0.0.1:{}", reserved(&TcpListener::bind("127.0.0.1:0").expect("a port")));
+        let config = fs::read_to_string(organisations.config(name)).expect("its configuration");
+        let config = config.replace("PLAINTEXT://", &format!("SASL_PLAINTEXT://{listener},PLAINTEXT://"));
+        fs::write(organisations.config(name), config).expect("a file of ours");
+        (name, listener)
+    });
     let nodes = organisations.start();
-    let batch = wire::record_batch(wire::Producer::NONE, &["v"]);
-    for (number, name) in ACME_NODES.into_iter().cycle().take(90).enumerate() {
-        let (broker, topic) = (organisations.kafka(name), format!("guarded-{number}"));
-        wire::set_write_acl(&broker, "User:alice", &topic, true);
-        assert_eq!(wire::produce_batch(&broker, &topic, 0, &batch).0, TOPIC_AUTHORIZATION_FAILED, "{topic} at {name}");
+    create_topic(&organisations.kafka("acme"), "orders", 1, &[]).expect("a new topic");
+    for (round, (name, listener)) in with_log_in.iter().cycle().take(60).enumerate() {
+        let broker = organisations.kafka(name);
+        an_acl_is_enforced(&broker, &format!("guarded-{round}"));
+        a_user_is_let_in_until_deleted(&broker, listener, &format!("user-{round}"));
+        a_quota_throttles_until_removed(&broker);
     }
     nodes.into_iter().for_each(Process::terminate);
 }
 
+fn an_acl_is_enforced(broker: &str, topic: &str) {
+    const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
+    let batch = wire::record_batch(wire::Producer::NONE, &["v"]);
+    wire::set_write_acl(broker, "User:alice", topic, true);
+    assert_eq!(wire::produce_batch(broker, topic, 0, &batch).0, TOPIC_AUTHORIZATION_FAILED, "{topic} at {broker}");
+}
+
+fn a_user_is_let_in_until_deleted(broker: &str, listener: &str, user: &str) {
+    let login = Login { mechanism: "SCRAM-SHA-256", user, password: "open-sesame" };
+    for password in [Some(login.password), None] {
+        wire::set_password(broker, user, password);
+        assert_eq!(login.is_accepted(listener), password.is_some(), "{user} at {broker}");
+    }
+}
+
+fn a_quota_throttles_until_removed(broker: &str) {
+    let request = wire::produce_request(1, -1, "orders", 0, &wire::record_batch(wire::Producer::NONE, &["v"]));
+    for quota in [Some(1.0), None] {
+        wire::set_producer_quota(broker, quota);
+        let is_throttled = !wire::Wire::ask(broker, &request).ends_with(&[0; 4]); // the throttle time comes last
+        assert_eq!(is_throttled, quota.is_some(), "at {broker}");
+    }
+}
+
 #[test]
+#[ignore = "slow: seven nodes under load"]
 fn an_organisations_clients_go_on_when_any_one_of_its_three_nodes_is_gone() {
+    let _turn = turn::take();
     let organisations = Organisations::with_nodes(&NODES);
     let mut nodes = organisations.start();
     let brokers = ["acme", "acme-2", "acme-3"].map(|name| organisations.kafka(name)).join(",");

@@ -13,10 +13,11 @@ use waybill_compat_tests::events::Receiver;
 use waybill_compat_tests::http;
 use waybill_compat_tests::librdkafka::{create_topic, keyed, produce};
 use waybill_compat_tests::organisations::{Organisations, Process, reserved};
+use waybill_compat_tests::turn;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire::{self, Producer, Wire};
 
-use crate::detector::import_office_hours;
+use crate::failures::detector::import_office_hours;
 
 const NODES: [(&str, &str); 4] = [("acme", "acme"), ("globex", "globex"), ("initech", "initech"), ("notary", "notary")];
 const SECRET: &str = "whsec_MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=";
@@ -32,7 +33,9 @@ const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 
 #[test]
+#[ignore = "needs Chromium"]
 fn a_partner_that_copies_a_topic_at_night_is_noticed_held_and_revoked() {
+    let _turn = turn::take();
     let (organisations, webhook) = (Organisations::with_nodes(&NODES), Receiver::start(200));
     let web = configure_acme(&organisations, &webhook);
     let nodes = organisations.start();

@@ -18,9 +18,9 @@ use waybill_compat_tests::librdkafka::{
 use waybill_compat_tests::organisations::{ACME_NODES, Organisations, Process, take};
 use waybill_compat_tests::transactions::{self, abort, begin_with, commit, retrying};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{clock, http, wire};
+use waybill_compat_tests::{clock, http, turn, wire};
 
-use crate::load::{PARTITIONS, StopOnDrop, by_partition, numbered};
+use crate::failures::load::{PARTITIONS, StopOnDrop, by_partition, numbered};
 
 /// The observer alone orders `invoices`. While it is down, a commit reaches `orders` only, and no replica holds the other marker.
 const TOPICS: [&str; 2] = ["orders", "invoices"];
@@ -69,7 +69,9 @@ fn a_transaction_survives_the_kill_of_its_coordinator_in_each_phase() {
 }
 
 #[test]
+#[ignore = "slow: kills gateways again and again"]
 fn a_consume_transform_produce_loop_stays_exact_while_gateways_are_killed() {
+    let _turn = turn::take();
     let organisations = Organisations::with_three_nodes_at_acme();
     let mut nodes = organisations.start();
     let acme = organisations.brokers("acme");
@@ -108,6 +110,7 @@ fn a_consume_transform_produce_loop_stays_exact_while_gateways_are_killed() {
 }
 
 #[test]
+#[ignore = "slow: waits for time-outs"]
 fn the_contract_aborts_what_an_absent_organisation_left_open_and_a_contradicted_commit_is_reported() {
     let organisations = Organisations::new();
     let mut nodes = organisations.start();

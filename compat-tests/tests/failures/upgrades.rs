@@ -5,15 +5,18 @@ use std::fs;
 
 use serde_json::Value;
 use waybill_compat_tests::command::Finished;
-use waybill_compat_tests::kcat::try_kcat;
-use waybill_compat_tests::librdkafka::create_topic;
+use waybill_compat_tests::librdkafka::{create_topic, try_produce};
 use waybill_compat_tests::network::ORGANISATIONS;
 use waybill_compat_tests::organisations::{Organisations, take};
+use waybill_compat_tests::release::{self, Release};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{binary, http, release};
+use waybill_compat_tests::{binary, http, turn};
 
-use crate::exchange::{over, under_load};
-use crate::organisations::MISCONFIGURED;
+use crate::failures::exchange::{over, under_load};
+use crate::failures::organisations::MISCONFIGURED;
+
+/// The rules of the program under test.
+const NEWEST: &str = "0.3";
 
 /// What a node says of the network's rules.
 fn rules(organisations: &Organisations, name: &str) -> Value {
@@ -33,13 +36,76 @@ fn go_ahead(organisations: &Organisations, name: &str, without: &str) -> Finishe
     organisations.try_waybill(&["network", "rules", "--without", without, "--node", &organisations.http(name)])
 }
 
+/// Waits until these nodes follow such rules.
+fn come_into_force(organisations: &Organisations, names: &[&str], expected: &str) {
+    for name in names {
+        eventually(&format!("{name} follows rules {expected}"), LIMIT, || {
+            (rules(organisations, name)["in_force"] == expected).then_some(())
+        });
+    }
+}
+
 #[test]
-fn one_organisation_after_the_other_upgrades_under_load_and_then_newer_rules_come_into_force() {
-    let first = release::first();
-    let organisations = Organisations::made_by(first);
-    let mut nodes: Vec<_> = ORGANISATIONS.map(|name| organisations.spawn_release(name, first)).into();
+#[ignore = "needs git and the repository's history; slow: builds earlier releases"]
+fn one_organisation_after_the_other_upgrades_under_load_from_0_1() {
+    upgrade_under_load(release::FIRST);
+}
+
+#[test]
+#[ignore = "needs git and the repository's history; slow: builds earlier releases"]
+fn one_organisation_after_the_other_upgrades_under_load_from_0_2() {
+    upgrade_under_load(release::SECOND);
+}
+
+#[test]
+#[ignore = "needs git and the repository's history; slow: builds earlier releases"]
+fn operators_go_ahead_without_a_node_that_is_away_from_0_1() {
+    go_ahead_without_a_node(release::FIRST);
+}
+
+#[test]
+#[ignore = "needs git and the repository's history; slow: builds earlier releases"]
+fn operators_go_ahead_without_a_node_that_is_away_from_0_2() {
+    go_ahead_without_a_node(release::SECOND);
+}
+
+#[test]
+#[ignore = "needs git and the repository's history; slow: builds earlier releases"]
+fn three_releases_side_by_side_follow_the_newest_rules_that_all_know() {
+    let (first, second, this) = (release::FIRST.binary(), release::SECOND.binary(), binary::waybill());
+    let _turn = turn::take();
+    let organisations = Organisations::made_by(&first);
+    let programs = [("acme", this), ("globex", &second), ("notary", this), ("observer", &first)];
+    let mut nodes: Vec<_> = programs.map(|(name, program)| organisations.spawn_release(name, program)).into();
     nodes.iter().for_each(|node| node.wait_until_open());
-    create_topic(&organisations.kafka("globex"), "of-the-first-release", 1, &[]).expect("a new topic");
+    under_load(&organisations, "orders", 1, |exchange| {
+        let mut waiting = BTreeSet::from(["globex", "observer"]);
+        for (name, before, after) in [("observer", "0.1", "0.2"), ("globex", "0.2", NEWEST)] {
+            eventually(&format!("acme knows that its rules wait for {waiting:?}"), LIMIT, || {
+                (outdated(&rules(&organisations, "acme")) == waiting).then_some(())
+            });
+            exchange.is_read(&format!("by rules {before}"));
+            assert_eq!(rules(&organisations, "acme")["in_force"], before);
+            exchange.during(&format!("{name} is upgraded"), || {
+                take(&mut nodes, name).terminate();
+                nodes.push(organisations.spawn(name));
+                nodes[3].wait_until_open();
+                come_into_force(&organisations, &ORGANISATIONS, after);
+            });
+            waiting.remove(name);
+        }
+    });
+    nodes.into_iter().for_each(|node| node.terminate());
+}
+
+/// Newer rules come into force when the last organisation has upgraded.
+fn upgrade_under_load(release: Release) {
+    let earlier = &*release.binary();
+    let _turn = turn::take();
+    let organisations = Organisations::made_by(earlier);
+    let mut nodes: Vec<_> = ORGANISATIONS.map(|name| organisations.spawn_release(name, earlier)).into();
+    nodes.iter().for_each(|node| node.wait_until_open());
+    create_topic(&organisations.kafka("globex"), "of-the-earlier-release", 1, &[]).expect("a new topic");
     under_load(&organisations, "orders", 3, |exchange| {
         let mut upgraded = Vec::new();
         for name in ["acme", "notary", "globex", "observer"] {
@@ -49,8 +115,8 @@ fn one_organisation_after_the_other_upgrades_under_load_and_then_newer_rules_com
                 nodes[3].wait_until_open();
             });
             if name == "notary" {
-                // The rules are still those that the first release knows.
-                for (what, binary) in [("goes back", first), ("is upgraded again", binary::waybill())] {
+                // The rules are still those that the earlier release knows.
+                for (what, binary) in [("goes back", earlier), ("is upgraded again", binary::waybill())] {
                     exchange.during(&format!("{name} {what}"), || {
                         take(&mut nodes, name).terminate();
                         nodes.push(organisations.spawn_release(name, binary));
@@ -67,7 +133,7 @@ fn one_organisation_after_the_other_upgrades_under_load_and_then_newer_rules_com
                 eventually(&format!("{asked} knows that newer rules wait for {waiting:?}"), LIMIT, || {
                     (outdated(&rules(&organisations, asked)) == waiting).then_some(())
                 });
-                assert_eq!(rules(&organisations, asked)["in_force"], "0.1");
+                assert_eq!(rules(&organisations, asked)["in_force"], release.rules);
             }
             if waiting.len() == 1 {
                 let refused = go_ahead(&organisations, "acme", "4").stderr;
@@ -81,26 +147,25 @@ fn one_organisation_after_the_other_upgrades_under_load_and_then_newer_rules_com
                 assert_eq!(refused.unwrap_or_default(), 0.0, "{old} has refused messages");
             }
         }
-        exchange.during("newer rules come into force", || {
-            for name in ORGANISATIONS {
-                eventually(&format!("{name} follows newer rules"), LIMIT, || {
-                    (rules(&organisations, name)["in_force"] == "0.2").then_some(())
-                });
-            }
-        });
+        exchange.during("newer rules come into force", || come_into_force(&organisations, &ORGANISATIONS, NEWEST));
         exchange.is_read("by the newer rules");
     });
     let told = fs::read_to_string(organisations.log("acme")).expect("a log");
-    assert!(told.contains("rules 0.2 need these nodes to be upgraded"), "{told}");
+    assert!(told.contains(&format!("rules {NEWEST} need these nodes to be upgraded")), "{told}");
     // What was there before, and what comes now.
-    over(&organisations, ("globex", "acme"), "of-the-first-release", 1, |exchange| exchange.goes_on("on an old topic"));
+    over(&organisations, ("globex", "acme"), "of-the-earlier-release", 1, |exchange| {
+        exchange.goes_on("on an old topic")
+    });
     under_load(&organisations, "new", 1, |exchange| exchange.goes_on("on a new topic"));
     nodes.into_iter().for_each(|node| node.terminate());
 }
 
-#[test]
-fn newer_rules_wait_for_a_node_that_is_away_until_enough_operators_go_ahead_without_it() {
-    let organisations = Organisations::made_by(release::first());
+/// Newer rules wait for a node that is away until enough operators say otherwise.
+fn go_ahead_without_a_node(release: Release) {
+    let organisations = Organisations::made_by(&release.binary());
+    let _turn = turn::take();
+    // This program can use a root that the earlier one has made.
+    organisations.waybill(&["org", "admit", "acme/request.json", "--root", "acme/root", "-o", "acme/keys/tls.crt.der"]);
     let there = ["acme", "globex", "notary"];
     let mut nodes: Vec<_> = there.map(|name| organisations.spawn(name)).into();
     nodes.iter().for_each(|node| node.wait_until_open());
@@ -113,18 +178,14 @@ fn newer_rules_wait_for_a_node_that_is_away_until_enough_operators_go_ahead_with
         assert!(!refused.status.success() && refused.stderr.contains(why), "{}", refused.stderr);
     }
     for name in there {
-        assert_eq!(rules(&organisations, name)["in_force"], "0.1", "a quorum has not agreed yet");
+        assert_eq!(rules(&organisations, name)["in_force"], release.rules, "a quorum has not agreed yet");
         go_ahead(&organisations, name, "4").expect_success("going ahead without node 4");
     }
-    for name in there {
-        eventually(&format!("{name} follows newer rules"), LIMIT, || {
-            (rules(&organisations, name)["in_force"] == "0.2").then_some(())
-        });
-    }
+    come_into_force(&organisations, &there, NEWEST);
     nodes.push(organisations.spawn("observer"));
     nodes[3].wait_until_open();
     under_load(&organisations, "orders", 1, |exchange| exchange.goes_on("with all four"));
-    assert_eq!(rules(&organisations, "observer")["in_force"], "0.2");
+    assert_eq!(rules(&organisations, "observer")["in_force"], NEWEST);
     nodes.into_iter().for_each(|node| node.terminate());
 }
 
@@ -140,8 +201,7 @@ fn a_program_that_is_too_old_for_its_network_ends_and_names_the_release_that_it_
     eventually("they vote for newer rules", LIMIT, || {
         // Nodes look at what to vote for when something has changed, as by a new topic. For the last one it may be too late.
         let topic = format!("topic-{topics}");
-        let send = ["-b", &organisations.kafka("acme"), "-X", "message.timeout.ms=1000", "-P", "-t", &topic];
-        let _ = try_kcat(&send, b"one book\n");
+        _ = try_produce(&organisations.kafka("acme"), &topic, &[("message.timeout.ms", "1000")], "one book");
         topics += 1;
         let votes =
             |name: &&str| fs::read_to_string(organisations.log(name)).is_ok_and(|log| log.contains("next epoch"));

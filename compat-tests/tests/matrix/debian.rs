@@ -44,16 +44,6 @@ const BOOT: &str = r#"
         umount -l /before
         exec env -i container=test PATH=/usr/sbin:/usr/bin /usr/lib/systemd/systemd' sh "$@""#;
 
-/// The programs among these, each with an argument, that do not run here: what a story needs and this machine does not have.
-pub fn missing(probes: &[&[&str]]) -> Option<String> {
-    let answers = |words: &[&str]| {
-        let asked = Command::new(words[0]).args(&words[1..]).stdout(Stdio::null()).stderr(Stdio::null()).status();
-        asked.is_ok_and(|status| status.success())
-    };
-    let missing: Vec<&str> = probes.iter().filter(|probe| !answers(probe)).map(|probe| probe[0]).collect();
-    (!missing.is_empty()).then(|| format!("no {}", missing.join(", no ")))
-}
-
 /// The version of Debian that all of this is.
 pub const RELEASE: &str = "trixie";
 
@@ -61,6 +51,9 @@ pub const RELEASE: &str = "trixie";
 pub fn root() -> &'static Path {
     static ROOT: OnceLock<PathBuf> = OnceLock::new();
     ROOT.get_or_init(|| {
+        command::require(&["unshare", "--net", "true"], "root");
+        command::require(&["ip", "-V"], "iproute2");
+        command::require(&["debootstrap", "--version"], "debootstrap");
         let folder = binary::target_directory().join("debian");
         fs::create_dir_all(&folder).expect("a folder in target/");
         let archive = folder.join(RELEASE).with_extension("tar");

@@ -13,9 +13,9 @@ use serde_json::Value;
 use tempfile::TempDir;
 use waybill_compat_tests::command::Finished;
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{command, process};
+use waybill_compat_tests::{command, process, turn};
 
-use crate::{debian, package};
+use crate::matrix::{debian, package};
 
 /// The client of Debian's package docker.io, which can build by itself: another one may stand before it in the path.
 const DOCKER: &str = "/usr/bin/docker";
@@ -23,18 +23,13 @@ const DOCKERFILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docker/Dockerf
 const COMPOSE_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docker/compose.yaml");
 /// What runs Waybill in `compose.yaml`: a node of each organisation, and the connectors of those that trade.
 const SERVICES: [&str; 6] = ["acme", "acme-connector", "globex", "globex-connector", "notary", "observer"];
-/// What the story needs and this machine does not have: packages of Debian, and root, without whom there is no `unshare`.
-pub fn missing() -> Option<String> {
-    debian::missing(&[
-        &["unshare", "--net", "true"],
-        &["ip", "-V"],
-        &["debootstrap", "--version"],
-        &["dockerd", "--version"],
-        &["docker-compose", "version"],
-    ])
-}
 
-pub fn four_organisations_in_containers_exchange_records() {
+#[test]
+#[ignore = "needs root, Docker, docker-compose, debootstrap, iproute2 and kcat"]
+fn four_organisations_in_containers_exchange_records() {
+    command::require(&["dockerd", "--version"], "Docker (docker.io)");
+    command::require(&["docker-compose", "version"], "docker-compose");
+    let _turn = turn::take();
     let base = base_image();
     assert_eq!(base, format!("debian:{}-slim", debian::RELEASE));
     let root = debian::root();
@@ -67,7 +62,8 @@ pub fn four_organisations_in_containers_exchange_records() {
     daemon.compose(&["down", "--volumes"]);
 }
 
-pub fn the_dashboard_and_the_alerts_ask_for_metrics_that_exist() {
+#[test]
+fn the_dashboard_and_the_alerts_ask_for_metrics_that_exist() {
     let repository = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");
     let dashboard = fs::read(repository.join("docker/grafana/dashboards/waybill.json")).expect("a dashboard");
     let dashboard: Value = serde_json::from_slice(&dashboard).expect("JSON");
@@ -82,18 +78,21 @@ pub fn the_dashboard_and_the_alerts_ask_for_metrics_that_exist() {
     let words = expressions.flat_map(|expression| expression.split(|c: char| c != '_' && !c.is_alphanumeric()));
     let asked: BTreeSet<&str> = words.filter(|word| word.starts_with("waybill_")).collect();
     assert!(asked.len() > 20, "{asked:?}");
-    let crates = ["gateway", "consensus", "ledger", "connector"];
-    let sources: String = crates.iter().map(|name| sources_below(&repository.join(name).join("src"))).collect();
+    let rooms = ["gateway", "consensus", "ledger", "connector", "tasks"];
+    let sources: String = rooms.iter().map(|name| sources_below(&repository.join(name))).collect();
     // A histogram is asked for by its buckets.
     let counted = |name: &str| sources.contains(&format!("\"{}\"", name.strip_suffix("_bucket").unwrap_or(name)));
     let unknown: Vec<&&str> = asked.iter().filter(|name| !counted(name)).collect();
     assert!(unknown.is_empty(), "nobody counts {unknown:?}");
 }
 
+/// The Rust files of all crates below a folder, without their integration tests.
 fn sources_below(folder: &Path) -> String {
     let entries = fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
     let text = |path: PathBuf| match path.is_dir() {
+        true if path.ends_with("tests") || path.ends_with("target") => String::new(),
         true => sources_below(&path),
+        false if path.extension().is_none_or(|extension| extension != "rs") => String::new(),
         false => String::from_utf8_lossy(&fs::read(&path).expect("a file that stays")).into_owned(),
     };
     entries.map(|entry| text(entry.expect("a folder that stays").path())).collect()

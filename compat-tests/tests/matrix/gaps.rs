@@ -9,8 +9,8 @@ use waybill_compat_tests::network::Network;
 use waybill_compat_tests::records::Read;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
-use crate::door::Door;
-use crate::round_trip::{CODECS, consume};
+use crate::matrix::door::Door;
+use crate::matrix::round_trip::{CODECS, consume};
 
 /// All clients read the same topic.
 const TOPIC: &str = "gaps";

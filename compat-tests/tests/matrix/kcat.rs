@@ -3,7 +3,7 @@
 //!
 //! What it cannot express: timestamps of its own, keys and headers with bytes that no argument can hold.
 
-use crate::gaps::kcat_passes_gaps;
+use crate::matrix::gaps::kcat_passes_gaps;
 use std::fs;
 use std::path::Path;
 
@@ -14,23 +14,32 @@ use waybill_compat_tests::records::{Read, Record};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire::{codecs, fetch_batches};
 
-use crate::round_trip::CODECS;
-use crate::security::{USERS, WAYS};
+use crate::matrix::round_trip::CODECS;
+use crate::matrix::security::{USERS, WAYS};
 
-/// The name of the client in the results.
-pub const NAME: &str = "kcat";
+/// Makes a test of each story, by its name in the results.
+macro_rules! stories {
+    ($($name:ident: $story:ident,)*) => {
+        mod stories {
+            use crate::matrix::{results, shared};
+            $(#[test]
+            #[ignore = "needs kcat"]
+            fn $name() {
+                let version = waybill_compat_tests::kcat::version();
+                results::record("kcat", version, stringify!($name), || shared::with_network(super::$story));
+            })*
+        }
+    };
+}
 
-type Story = fn(&Network<'_>);
-
-/// What kcat is asked to do.
-pub const STORIES: [(&str, Story); 6] = [
-    ("every_codec_crosses_byte_for_byte", every_codec_crosses_byte_for_byte),
-    ("records_of_10_mb_cross", records_of_10_mb_cross),
-    ("gaps_are_passed", kcat_passes_gaps),
-    ("two_members_share_and_one_takes_over", two_members_share_and_one_takes_over),
-    ("metadata_and_offsets_are_told", metadata_and_offsets_are_told),
-    ("log_in_and_tls_let_users_in_and_nobody_else", log_in_and_tls_let_users_in_and_nobody_else),
-];
+stories! {
+    every_codec_crosses_byte_for_byte: every_codec_crosses_byte_for_byte,
+    records_of_10_mb_cross: records_of_10_mb_cross,
+    gaps_are_passed: kcat_passes_gaps,
+    two_members_share_and_one_takes_over: two_members_share_and_one_takes_over,
+    metadata_and_offsets_are_told: metadata_and_offsets_are_told,
+    log_in_and_tls_let_users_in_and_nobody_else: log_in_and_tls_let_users_in_and_nobody_else,
+}
 
 fn every_codec_crosses_byte_for_byte(network: &Network<'_>) {
     let files = tempfile::tempdir().expect("a temporary directory");

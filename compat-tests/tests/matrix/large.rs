@@ -5,8 +5,8 @@ use waybill_compat_tests::librdkafka::create_topic;
 use waybill_compat_tests::network::Network;
 use waybill_compat_tests::records::Record;
 
-use crate::door::Door;
-use crate::round_trip::{assert_same, consume, produce};
+use crate::matrix::door::Door;
+use crate::matrix::round_trip::{assert_same, consume, produce};
 
 pub fn records_of_10_mb_cross(client: &Client, network: &Network<'_>) {
     let topic = format!("{}-large", client.name);

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{binary, command};
 
-use crate::debian::{self, Machine};
+use crate::matrix::debian::Machine;
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docker/package");
 /// The first run installs what makes Debian packages.
@@ -28,17 +28,6 @@ const CONFIGURE: &str = "
     chown -R waybill /etc/waybill/keys
     waybill config check /etc/waybill/node.toml";
 
-/// What the stories need and this machine does not have.
-pub fn missing() -> Option<String> {
-    debian::missing(&[
-        &["unshare", "--net", "true"],
-        &["ip", "-V"],
-        &["debootstrap", "--version"],
-        &["dpkg-shlibdeps", "--version"],
-        &["strip", "--version"],
-    ])
-}
-
 /// Has the script pack the binary under test, and returns the files that it has made.
 pub fn pack(output: &Path, options: &[&str], environment: &[(&str, &str)]) -> Vec<PathBuf> {
     let mut script = command::build(SCRIPT);
@@ -48,7 +37,11 @@ pub fn pack(output: &Path, options: &[&str], environment: &[(&str, &str)]) -> Ve
     made.lines().map(PathBuf::from).collect()
 }
 
-pub fn it_is_installed_and_upgraded_while_its_node_runs() {
+#[test]
+#[ignore = "needs root, debootstrap, iproute2 and kcat"]
+fn it_is_installed_and_upgraded_while_its_node_runs() {
+    command::require(&["dpkg-shlibdeps", "--version"], "dpkg-dev");
+    let _turn = waybill_compat_tests::turn::take();
     let output = TempDir::new().expect("a temporary directory");
     let packages = ["1.0", "1.1"].map(|version| {
         let made = pack(output.path(), &["--no-image", "--version", version], &[]);

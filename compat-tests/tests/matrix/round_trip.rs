@@ -9,7 +9,7 @@ use waybill_compat_tests::network::Network;
 use waybill_compat_tests::records::{self, Read, Record};
 use waybill_compat_tests::wire::{codecs, fetch_batches};
 
-use crate::door::Door;
+use crate::matrix::door::Door;
 
 /// Kafka's names, at the numbers that stand in a batch's attributes.
 pub const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];

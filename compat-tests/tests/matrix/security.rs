@@ -7,8 +7,8 @@ use waybill_compat_tests::librdkafka::create_topic;
 use waybill_compat_tests::network::Network;
 use waybill_compat_tests::records::{self, Record};
 
-use crate::door::{Door, LogIn};
-use crate::round_trip::{assert_same, consume, produce};
+use crate::matrix::door::{Door, LogIn};
+use crate::matrix::round_trip::{assert_same, consume, produce};
 
 /// The users of the network: organisation, name, password. One of them has what must be escaped somewhere.
 pub const USERS: [(&str, &str, &str); 2] =

@@ -27,56 +27,92 @@ use std::net::TcpListener;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::OnceLock;
 
-use waybill_compat_tests::client::JAVA_OPTIONS;
+use waybill_compat_tests::client::{Installed, JAVA_OPTIONS, Toolchain, pinned_kafka};
 use waybill_compat_tests::command::{self, Finished};
 use waybill_compat_tests::librdkafka::{Record, produce};
 use waybill_compat_tests::network::{Network, Secured};
 use waybill_compat_tests::organisations::reserved;
 use waybill_compat_tests::wait::LIMIT;
 
+use super::{results, shared};
+
 pub use permissions::USERS;
 
-/// What a story is given: the tools, and a network whose organisations trade.
-pub type Story = fn(&Tools, &Network<'_>);
+/// The folder of Kafka's own tools, which is their name in the results.
+const TOOLS: &str = "java-tools";
 
-/// The stories that run only with `WAYBILL_COMPAT_FULL=1`.
-pub const HEAVY_STORIES: &[(&str, Story)] = &[
-    ("mirror_maker_follows_kafka_through_two_networks", mirror::follows_kafka_through_two_networks),
-    ("flink_copies_exactly_once_across_a_failure", flink::copies_exactly_once_across_a_failure),
-    ("debezium_streams_a_table_to_a_partner", debezium::streams_a_table_to_a_partner),
-    ("leaders_move_by_hand_under_a_transactional_producer", leaders::move_by_hand),
-    ("apicurio_keeps_its_schemas_in_a_topic", apicurio::keeps_its_schemas_in_a_topic),
-];
+/// Makes a test of each story, by its name in the results.
+macro_rules! stories {
+    ($needs:literal, $($name:ident: $story:path,)*) => {
+        $(#[test]
+        #[ignore = $needs]
+        fn $name() {
+            run(stringify!($name), $story);
+        })*
+    };
+}
 
-/// Every other story, by its name.
-pub const STORIES: &[(&str, Story)] = &[
-    // What takes long by itself comes first.
-    ("streams_counts_exactly_once_through_kills_and_lost_state", streams::counts_exactly_through_kills_and_lost_state),
-    ("connect_is_scaled_killed_and_restarted", connect::is_scaled_killed_and_restarted),
-    ("groups_move_to_the_consumer_protocol_and_back", migration::groups_move_to_the_consumer_protocol_and_back),
-    ("mirror_maker_copies_a_topic_and_opens_it_to_no_partner", mirror::copies_a_topic_and_opens_it_to_no_partner),
-    ("two_organisations_run_connect_with_the_same_names", connect::two_organisations_run_it_with_the_same_names),
-    ("two_organisations_run_streams_with_the_same_names", streams::two_organisations_run_it_with_the_same_names),
-    ("kafka_acls_let_users_and_partners_in_and_audits_tell_when", permissions::users_and_partners_are_let_in_and_out),
-    ("kafka_topics_creates_describes_and_deletes", topics::creates_describes_and_deletes),
-    ("kafka_topics_shows_a_dead_replica", topics::shows_a_dead_replica),
-    ("kafka_topics_adds_partitions", topics::adds_partitions),
-    ("the_admin_client_moves_a_partition", topics::move_a_partition),
-    ("consoles_carry_keys_headers_and_nulls_to_the_other_organisation", console::carry_everything_across),
-    ("console_producer_compresses_with_every_codec", console::compress_with_every_codec),
-    ("console_consumer_goes_on_where_its_group_committed", console::goes_on_where_its_group_committed),
-    ("kafka_consumer_groups_shows_lag_members_and_state", groups::shows_lag_members_and_state),
-    ("kafka_consumer_groups_resets_and_deletes", groups::resets_and_deletes),
-    ("kafka_get_offsets_finds_ends_and_timestamps", offsets::finds_ends_and_timestamps),
-    ("kafka_configs_describes_topics_and_brokers", configs::describes_topics_and_brokers),
-    ("kafka_configs_changes_what_a_topic_takes", configs::changes_what_a_topic_takes),
-    ("kafka_configs_makes_users_who_can_log_in", configs::makes_users_who_can_log_in),
-    ("kafka_configs_sets_the_session_timeout_of_a_group", configs::sets_the_session_timeout_of_a_group),
-    ("kafka_transactions_shows_and_terminates_an_open_one", transactions::shows_and_terminates_an_open_one),
-    ("perf_tests_move_megabytes_across", perf::move_megabytes_across),
-    ("cluster_tools_see_one_cluster", cluster::see_one_cluster),
-];
+stories! {
+    "needs a JDK and Maven",
+    streams_counts_exactly_once_through_kills_and_lost_state: streams::counts_exactly_through_kills_and_lost_state,
+    connect_is_scaled_killed_and_restarted: connect::is_scaled_killed_and_restarted,
+    groups_move_to_the_consumer_protocol_and_back: migration::groups_move_to_the_consumer_protocol_and_back,
+    mirror_maker_copies_a_topic_and_opens_it_to_no_partner: mirror::copies_a_topic_and_opens_it_to_no_partner,
+    two_organisations_run_connect_with_the_same_names: connect::two_organisations_run_it_with_the_same_names,
+    two_organisations_run_streams_with_the_same_names: streams::two_organisations_run_it_with_the_same_names,
+    kafka_acls_let_users_and_partners_in_and_audits_tell_when: permissions::users_and_partners_are_let_in_and_out,
+    kafka_topics_creates_describes_and_deletes: topics::creates_describes_and_deletes,
+    kafka_topics_shows_a_dead_replica: topics::shows_a_dead_replica,
+    kafka_topics_adds_partitions: topics::adds_partitions,
+    the_admin_client_moves_a_partition: topics::move_a_partition,
+    consoles_carry_keys_headers_and_nulls_to_the_other_organisation: console::carry_everything_across,
+    console_producer_compresses_with_every_codec: console::compress_with_every_codec,
+    console_consumer_goes_on_where_its_group_committed: console::goes_on_where_its_group_committed,
+    kafka_consumer_groups_shows_lag_members_and_state: groups::shows_lag_members_and_state,
+    kafka_consumer_groups_resets_and_deletes: groups::resets_and_deletes,
+    kafka_get_offsets_finds_ends_and_timestamps: offsets::finds_ends_and_timestamps,
+    kafka_configs_describes_topics_and_brokers: configs::describes_topics_and_brokers,
+    kafka_configs_changes_what_a_topic_takes: configs::changes_what_a_topic_takes,
+    kafka_configs_makes_users_who_can_log_in: configs::makes_users_who_can_log_in,
+    kafka_configs_sets_the_session_timeout_of_a_group: configs::sets_the_session_timeout_of_a_group,
+    kafka_transactions_shows_and_terminates_an_open_one: transactions::shows_and_terminates_an_open_one,
+    perf_tests_move_megabytes_across: perf::move_megabytes_across,
+    cluster_tools_see_one_cluster: cluster::see_one_cluster,
+}
+
+/// Each of these takes minutes. `just full` runs them, and `.ci/run` does not.
+mod full_run {
+    use super::*;
+
+    stories! {
+        "slow: takes minutes; needs a JDK and Maven, for Debezium also PostgreSQL, for Apicurio Java 21",
+        mirror_maker_follows_kafka_through_two_networks: mirror::follows_kafka_through_two_networks,
+        flink_copies_exactly_once_across_a_failure: flink::copies_exactly_once_across_a_failure,
+        debezium_streams_a_table_to_a_partner: debezium::streams_a_table_to_a_partner,
+        leaders_move_by_hand_under_a_transactional_producer: leaders::move_by_hand,
+        apicurio_keeps_its_schemas_in_a_topic: apicurio::keeps_its_schemas_in_a_topic,
+    }
+}
+
+fn run(name: &str, story: fn(&Tools, &Network<'_>)) {
+    results::record(TOOLS, pinned_kafka(TOOLS), name, || {
+        let tools = installed_tools();
+        shared::with_network(|network| story(tools, network));
+    });
+}
+
+/// Kafka's tools, which are installed on first use.
+pub fn installed_tools() -> &'static Tools {
+    static INSTALLED: OnceLock<Result<Tools, String>> = OnceLock::new();
+    let install = || {
+        let installed = Installed::new(TOOLS, TOOLS, Toolchain::Java, None)?;
+        Ok(Tools::new(&installed.folder().join("target/dependency")))
+    };
+    let installed = INSTALLED.get_or_init(install).as_ref();
+    installed.unwrap_or_else(|error| panic!("Kafka's tools could not be installed: {error}"))
+}
 
 /// The names under which Kafka installs its tools, and the classes that those scripts run.
 const MAIN_CLASSES: [(&str, &str); 17] = [

@@ -32,12 +32,20 @@ const SLOWEST: [&str; 3] = ["0113", "0150", "0139"];
 /// wildcard and creates hundreds of partitions.
 const ALONE: [&str; 3] = ["0055", "0077", "0081"];
 
-pub fn its_own_tests_pass_as_listed() {
+#[test]
+#[ignore = "needs libssl-dev, zlib1g-dev and rapidjson-dev; slow: builds librdkafka"]
+fn its_own_tests_pass_as_listed() {
     story(Mode::Plain, include_str!("../../librdkafka/tests.txt"));
 }
 
-pub fn its_own_tests_pass_as_listed_with_idempotent_producers() {
+#[test]
+#[ignore = "needs libssl-dev, zlib1g-dev and rapidjson-dev; slow: builds librdkafka"]
+fn its_own_tests_pass_as_listed_with_idempotent_producers() {
     story(Mode::Idempotent, include_str!("../../librdkafka/tests-idempotent.txt"));
+}
+
+pub fn build() {
+    Suite::shared();
 }
 
 fn story(mode: Mode, list: &str) {

@@ -4,8 +4,7 @@
 //! as far as today's compiler accepts it. Each test runs in a process of its own, so that one that hangs or dies is one
 //! test and no more; it has passed if that process says that one test was run and passed.
 //!
-//! Some of these tests return at once, and pass, where their environment lacks something: here it lacks nothing. Those that
-//! need Java are named as not run where there is none, or fail if all clients are demanded.
+//! Some of these tests return at once, and pass, where their environment lacks something: here it lacks nothing.
 
 mod build;
 mod single_node;
@@ -17,7 +16,7 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::Duration;
 
-use waybill_compat_tests::client::{Toolchain, all_demanded};
+use waybill_compat_tests::client::Toolchain;
 use waybill_compat_tests::command;
 use waybill_compat_tests::network::{Data, Network};
 use waybill_compat_tests::suite::{Expectations, Form, Results};
@@ -35,9 +34,19 @@ const TEST_LIMIT: Duration = Duration::from_secs(120);
 /// On one CPU under `SCHED_BATCH`, the woken test does not preempt that thread.
 const ON_ONE_CPU: &str = "test_low_consumers::test_produce_consume_message_queue_nonempty_callback";
 
-pub fn rust_rdkafkas_own_tests_pass_as_listed() {
+const RDKAFKA: Package = Package { name: "rdkafka", lock: None };
+/// Its lock file names a version of a dependency (rsasl 2.2.0) that Rust has refused since 1.95; ours has a newer one.
+const RSKAFKA: Package = Package { name: "rskafka", lock: Some(include_str!("rust_clients/rskafka.lock")) };
+
+pub fn build() {
+    [RDKAFKA, RSKAFKA].iter().for_each(|package| _ = Suite::built(package));
+}
+
+#[test]
+#[ignore = "needs root or user namespaces, iproute2 and zlib1g-dev; slow: builds the suite"]
+fn rust_rdkafkas_own_tests_pass_as_listed() {
     let plan = Plan {
-        package: Package { name: "rdkafka", lock: None },
+        package: RDKAFKA,
         list: include_str!("rust_clients/rdkafka.txt"),
         // Their broker creates topics with three partitions.
         options: &["--num-partitions", "3"],
@@ -57,10 +66,12 @@ pub fn rust_rdkafkas_own_tests_pass_as_listed() {
     story(&plan);
 }
 
-pub fn rskafkas_own_tests_pass_as_listed() {
+#[test]
+#[ignore = "needs a JDK and Maven; slow: builds the suite"]
+fn rskafkas_own_tests_pass_as_listed() {
+    Toolchain::Java.require();
     let plan = Plan {
-        // Its lock file names a version of a dependency (rsasl 2.2.0) that Rust has refused since 1.95; ours has a newer one.
-        package: Package { name: "rskafka", lock: Some(include_str!("rust_clients/rskafka.lock")) },
+        package: RSKAFKA,
         list: include_str!("rust_clients/rskafka.txt"),
         options: &["--no-auto-create-topics", "--secure", "--user", "acme:admin:admin-secret"],
         environment: |network| {
@@ -102,8 +113,7 @@ fn story(plan: &Plan) {
     let suite = Suite::built(&plan.package);
     assert_every_test_is_listed(&suite, &expected);
     let form = Form::asked_for();
-    let mut to_run: Vec<&Test> = expected.to_run(form).iter().map(|name| &suite.tests[name]).collect();
-    leave_out_java(&mut to_run, plan.needs_java);
+    let to_run: Vec<&Test> = expected.to_run(form).iter().map(|name| &suite.tests[name]).collect();
     let mut verdicts = run(&suite, plan, &to_run);
     // These tests hold clocks against each other, on a machine that may be busy: what did not pass has one more try, alone.
     let again = to_run.iter().filter(|test| expected.passes(&test.name) && verdicts[&test.name] != Verdict::Passed);
@@ -144,18 +154,6 @@ fn run(suite: &Suite, plan: &Plan, tests: &[&Test]) -> Verdicts {
 fn assert_no_panic(suite: &Suite, log: &str) {
     let panics: Vec<&str> = log.lines().filter(|line| line.contains("panicked")).collect();
     assert!(panics.is_empty(), "the tests of {} made the network panic: {panics:#?}", suite.name);
-}
-
-fn leave_out_java(tests: &mut Vec<&Test>, needs_java: fn(&str) -> bool) {
-    let Some(missing) = Toolchain::Java.missing() else { return };
-    let left_out: Vec<&str> =
-        tests.iter().filter(|test| needs_java(&test.name)).map(|test| test.name.as_str()).collect();
-    assert!(
-        left_out.is_empty() || !all_demanded(),
-        "{missing} on this machine, and WAYBILL_COMPAT=all demands it for {left_out:#?}"
-    );
-    println!("not run, {missing}: {left_out:?}");
-    tests.retain(|test| !needs_java(&test.name));
 }
 
 /// A test that a new version brings must not go unnoticed, nor one that it takes away.

@@ -127,7 +127,7 @@ impl World {
             nodes: [&identity, &asker].map(node).to_vec(),
             system_replicas: vec![identity.node],
             approval_percent: 50,
-            rules: Rules::NEWEST,
+            rules: Rules::SECOND,
         };
         let (directory, network) = (Directory::from_genesis(&genesis), genesis.network_id());
         let peer = Arc::new(Peer { org: asker.org.clone(), node: asker.node });

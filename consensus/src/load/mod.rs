@@ -1,6 +1,6 @@
 //! What a node measures of itself and of the others, so that work can avoid slow nodes.
 //!
-//! Only nodes of an organisation that has several of them measure, and only with rules 0.2. Without measurements no node counts as
+//! Only nodes of an organisation that has several of them measure, and only from rules 0.2 on. Without measurements no node counts as
 //! slow. Measurements choose among nodes that are all allowed to do the work: they never decide what is ordered or who may read.
 
 mod report;

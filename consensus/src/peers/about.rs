@@ -89,7 +89,7 @@ mod tests {
     fn a_release_is_read_from_an_answer_with_fields_of_later_ones() {
         // The release with its length, and the rules.
         let answer = b"\0\0\0\x050.2.1\0\x02";
-        let about = About { program: "0.2.1".into(), rules: Rules::from_node(NodeId(0x8000_0002)).unwrap() };
+        let about = About { program: "0.2.1".into(), rules: Rules::SECOND };
         assert_eq!(about.to_answer(), answer[..]);
         assert_eq!(About::from_answer(Bytes::from_static(answer)), Ok(about.clone()));
         let appended = [&answer[..], b"more"].concat();

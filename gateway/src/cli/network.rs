@@ -36,7 +36,7 @@ pub(super) fn create(arguments: super::CreateArguments) -> Result<(), Reason> {
     save(&Agreement::new(Genesis { rules, ..genesis }), &output)?;
     if rules > Rules::FIRST {
         println!(
-            "Releases before {rules} cannot read it. If an organisation has an earlier one, begin with its rules: --rules {}",
+            "Releases before {rules} cannot read it. If an organisation has an earlier one, begin with its rules, such as --rules {}",
             Rules::FIRST
         );
     }

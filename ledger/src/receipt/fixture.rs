@@ -95,9 +95,9 @@ pub(crate) fn four() -> Genesis {
     genesis(&["acme", "globex", "initech", "umbrella"])
 }
 
-/// The same four in a network that begins with the newest rules.
+/// The same four in a network that begins with rules 0.2, as in the receipts' test vectors.
 pub(crate) fn four_upgraded() -> Genesis {
-    Genesis { rules: Rules::NEWEST, ..four() }
+    Genesis { rules: Rules::SECOND, ..four() }
 }
 
 /// One ledger's blocks, executed by its real contract.

@@ -315,7 +315,7 @@ pub fn sample_transactions() -> Vec<Transaction> {
         settings: vec![(String::from("max.message.bytes"), String::from("1000"))],
         beginnings: vec![sample_beginning(Rules::FIRST)],
     };
-    let newer = CreateTopic { beginnings: vec![sample_beginning(Rules::NEWEST)], ..topic.clone() };
+    let newer = CreateTopic { beginnings: vec![sample_beginning(Rules::SECOND)], ..topic.clone() };
     vec![
         Transaction::Send(Send { producer: None, ..send.clone() }),
         Transaction::Send(Send {
@@ -352,7 +352,7 @@ pub fn sample_transactions() -> Vec<Transaction> {
         Transaction::Commit(Commit { group: digest, offset: 3 }),
         Transaction::Refuse(Refuse { to: org("initech"), offset: 0, reason: 1 }),
         Transaction::Config(sample_config()),
-        Transaction::Config(Config { rules: Rules::NEWEST, ..sample_config() }),
+        Transaction::Config(Config { rules: Rules::SECOND, ..sample_config() }),
         Transaction::Config(Config {
             retention: Some(Retention { time_ms: Some(1000), bytes: None }),
             ..sample_config()

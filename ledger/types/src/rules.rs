@@ -8,6 +8,7 @@
 //! |---|---|
 //! | 0.1 | the baseline that every release supports |
 //! | 0.2 | topic names per organisation; changes to a topic's access rules and settings, after which a former reader can still confirm earlier deliveries; retention, erasure and compaction; cutting ledgers; throttling of origins whose transactions are rejected; delayed checkpoints; Kafka transactions and KIP-848 groups; contracts, events, sealing and delivery deadlines; signed requests in `Retrieve`, and disputes; holds on partners; work avoids slow nodes; a ledger's first block names its initial rules |
+//! | 0.3 | nothing yet; whatever changes a ledger after release 0.2 belongs here |
 //!
 //! # How a ledger switches to newer rules
 //! Its replicas [vote](crate::Reconfiguration) for an epoch with newer rules, as they do for a change of members, and
@@ -32,12 +33,14 @@ pub struct Rules {
 impl Rules {
     /// The rules of a ledger that does not name any.
     pub const FIRST: Rules = Rules { major: 0, minor: 1 };
+    /// The rules of release 0.2. Golden vectors and the fuzzing corpus name these, so that new rules leave them unchanged.
+    pub const SECOND: Rules = Rules { major: 0, minor: 2 };
     /// The newest rules that this build supports.
-    pub const NEWEST: Rules = Rules::SECOND;
+    pub const NEWEST: Rules = Rules::THIRD;
     /// All rules that this build supports, in ascending order.
-    const KNOWN: [Rules; 2] = [Rules::FIRST, Rules::NEWEST];
+    const KNOWN: [Rules; 3] = [Rules::FIRST, Rules::SECOND, Rules::THIRD];
 
-    pub(crate) const SECOND: Rules = Rules { major: 0, minor: 2 };
+    const THIRD: Rules = Rules { major: 0, minor: 3 };
 
     /// Two organisations may own topics of the same name.
     pub fn names_belong_to_organisations(self) -> bool {
@@ -229,7 +232,8 @@ mod tests {
 
     #[test]
     fn a_vote_names_rules_as_no_node_is_numbered() {
-        assert_eq!(Rules::NEWEST.as_node(), NodeId(0x8000_0002));
+        assert_eq!(Rules::SECOND.as_node(), NodeId(0x8000_0002));
+        assert_eq!(Rules::THIRD.as_node(), NodeId(0x8000_0003));
         for rules in [Rules::FIRST, Rules::NEWEST, Rules { major: 255, minor: 255 }] {
             assert_eq!(Rules::from_node(rules.as_node()), Some(rules));
         }
@@ -248,9 +252,9 @@ mod tests {
             out
         };
         assert_eq!(encoded(Rules::FIRST), list.to_vec().to_bytes());
-        assert_eq!(encoded(Rules::NEWEST), [0x80, 0, 0, 2, 0, 2, 7, 8]);
+        assert_eq!(encoded(Rules::SECOND), [0x80, 0, 0, 2, 0, 2, 7, 8]);
         let decode = |bytes: &[u8]| decode_with_rules::<u8>(&mut Reader::new(Bytes::copy_from_slice(bytes)));
-        for rules in [Rules::FIRST, Rules::NEWEST] {
+        for rules in Rules::KNOWN {
             assert_eq!(decode(&encoded(rules)), Ok((list.to_vec(), rules)));
         }
         assert!(decode(&[0x80, 0, 0, 2, 0, 1, 7, 8]).is_err(), "one value has one encoding");
@@ -260,7 +264,7 @@ mod tests {
 
     #[test]
     fn rules_are_written_as_releases_are() {
-        assert_eq!("0.2".parse(), Ok(Rules::NEWEST));
+        assert_eq!(["0.1", "0.2", "0.3"].map(str::parse), Rules::KNOWN.map(Ok));
         for text in ["", "0", "0.2.0", "0.02", "+0.2", "0.256", " 0.2"] {
             let refused = text.parse::<Rules>().unwrap_err();
             assert!(refused.contains("named after a release"), "{refused}");

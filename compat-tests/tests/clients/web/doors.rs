@@ -160,7 +160,16 @@ fn sessions_end(door: &Door, kafka: &str) {
     assert!(!is_signed_in(&bob) && is_signed_in(&root));
     door.post("/ui/sign-out", &root, &format!("token={token}"));
     assert!(!is_signed_in(&root));
+}
 
+#[test]
+#[ignore = "needs Chromium"]
+fn a_browser_guards_its_cookie_and_is_signed_out_when_its_user_is_deleted() {
+    let organisations = Organisations::new();
+    let door = Door::configure(&organisations);
+    let _nodes = organisations.start();
+    let kafka = &organisations.kafka("acme");
+    wire::set_password(kafka, "bob", Some(PASSWORD));
     let browser = Browser::start();
     browser.sign_in(&door.address, "bob", PASSWORD);
     let cookie = &browser.cookies()[0];
@@ -207,6 +216,7 @@ impl Door {
         organisations.configure("acme", &format!("web.listener = '{address}'\nweb.hosts = 'proxy.example'"));
         let mut roots = RootCertStore::empty();
         roots.add(made.cert.der().clone()).unwrap();
+        #[allow(deprecated, reason = "rustls prefers a provider with post-quantum algorithms, and nodes use ring")]
         let tls = ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
         let tls = tls.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
         Door { address, tls: Arc::new(tls.with_no_client_auth()) }

@@ -5,7 +5,7 @@ use waybill_compat_tests::librdkafka::{commit, create_shared_topic, create_topic
 use waybill_compat_tests::network::Data;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire::{self, Wire};
-use waybill_compat_tests::{binary, http};
+use waybill_compat_tests::{binary, http, turn};
 
 use super::{PASSWORD, hold_every_batch, run};
 
@@ -15,7 +15,9 @@ fn markup(field: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn markup_stays_text() {
+    let _turn = turn::take();
     let (data, user) = (Data::run_by(binary::built()), markup("user"));
     data.misbehave("");
     let network = data.start_secured(&[("acme", &user, PASSWORD)]);

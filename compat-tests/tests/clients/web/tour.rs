@@ -4,12 +4,15 @@ use waybill_compat_tests::binary;
 use waybill_compat_tests::browser::{Browser, ENTER, TAB};
 use waybill_compat_tests::librdkafka::{commit, create_shared_topic, create_topic, keyed, produce, read_all, texts};
 use waybill_compat_tests::network::{Data, Network};
+use waybill_compat_tests::turn;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
 use super::{PASSWORD, hold_every_batch, run};
 
 #[test]
+#[ignore = "needs Chromium"]
 fn an_operator_clicks_through_the_page() {
+    let _turn = turn::take();
     let data = Data::run_by(binary::built());
     data.misbehave("");
     let network = data.start_secured(&[("acme", "alice", PASSWORD)]);

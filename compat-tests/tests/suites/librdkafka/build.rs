@@ -13,7 +13,7 @@ use std::time::Duration;
 use waybill_compat_tests::client::{Installed, JAVA_OPTIONS, Toolchain, compat_directory};
 use waybill_compat_tests::command;
 
-use crate::sources;
+use crate::suites::sources;
 
 /// `--disable-sasl` drops only Kerberos: PLAIN and SCRAM stay. The tests mostly wait, so optimising takes longer than it saves.
 const OPTIONS: [&str; 4] = ["--disable-curl", "--disable-sasl", "--disable-optimization", "--disable-debug-symbols"];

@@ -11,7 +11,7 @@ use serde_json::Value;
 use waybill_compat_tests::client::compat_directory;
 use waybill_compat_tests::command;
 
-use crate::sources;
+use crate::suites::sources;
 
 /// Some two hundred packages, and librdkafka, on two processors.
 const BUILD_LIMIT: Duration = Duration::from_secs(1_800);

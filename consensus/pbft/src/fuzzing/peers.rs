@@ -58,7 +58,7 @@ pub(super) fn config(me: ReplicaIndex) -> Config {
     let first_body = Body { proposed_time_ms: 1, ..Body::default() }.to_bytes();
     let (network, ledger) = (NetworkId(Digest([9; 32])), LedgerId::SYSTEM);
     Config {
-        rules: Rules::NEWEST,
+        rules: Rules::SECOND,
         network,
         ledger,
         cluster: ClusterId::new(network, ledger, Body::digest(&first_body)),

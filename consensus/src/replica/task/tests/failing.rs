@@ -3,7 +3,7 @@
 use super::moments::{BEFORE_SYNC, BEFORE_WRITE, Crash, End};
 use super::{Cluster, Moment, Stage, Story, run};
 use std::os::unix::process::ExitStatusExt;
-use std::process::{Command, Output};
+use std::process::Command;
 
 /// Runs a backup whose disk refuses to do `step` with its first vote.
 fn vote_where_the_disk_refuses(step: &'static str) {
@@ -15,18 +15,6 @@ fn vote_where_the_disk_refuses(step: &'static str) {
     println!("the disk fails");
     run(&stage, Story::Blocks, backup, Some(Crash { at, end: End::DiskFails }));
     println!("went on");
-}
-
-#[test]
-#[ignore = "ends its process"]
-fn vote_where_a_write_fails() {
-    vote_where_the_disk_refuses(BEFORE_WRITE);
-}
-
-#[test]
-#[ignore = "ends its process"]
-fn vote_where_a_sync_fails() {
-    vote_where_the_disk_refuses(BEFORE_SYNC);
 }
 
 /// Where a record is refused without a fault of the disk, the replica alone ends: it says so, and nothing more.
@@ -42,18 +30,19 @@ fn a_replica_whose_journal_takes_no_records_stops_and_says_so() {
     assert!(!said.iter().any(|kind| kind.contains("pre-prepare")), "{said:?}");
 }
 
-fn in_a_process_of_its_own(test: &str) -> Output {
-    let test = format!("replica::task::tests::failing::{test}");
-    let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--ignored", "--exact", &test, "--nocapture"]).output().unwrap()
-}
-
 /// A replica that continued after losing a record would be Byzantine, and all partitions of the node share the journal.
 #[test]
 fn a_write_or_a_sync_that_fails_ends_the_replicas_process() {
     const SIGABRT: i32 = 6;
-    for test in ["vote_where_a_write_fails", "vote_where_a_sync_fails"] {
-        let output = in_a_process_of_its_own(test);
+    // The test runs itself as a child process, which this variable tells what fails.
+    const FAILS: &str = "WAYBILL_TEST_DISK_FAILS_AT";
+    if let Ok(step) = std::env::var(FAILS) {
+        return vote_where_the_disk_refuses(if step == "write" { BEFORE_WRITE } else { BEFORE_SYNC });
+    }
+    for test in ["write", "sync"] {
+        let mut child = Command::new(std::env::current_exe().unwrap());
+        child.args(["a_write_or_a_sync_that_fails_ends_the_replicas_process", "--nocapture"]);
+        let output = child.env(FAILS, test).output().unwrap();
         let said = String::from_utf8_lossy(&output.stdout);
         assert_eq!(output.status.signal(), Some(SIGABRT), "{test}: {output:?}");
         assert!(said.contains("the disk fails") && !said.contains("went on"), "{test}: {said}");

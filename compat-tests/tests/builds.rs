@@ -1,0 +1,33 @@
+//! What the ignored stories download and build below `target/` on first use.
+//!
+//! As tests of their own these can run early, beside other work: `.ci/run` does that.
+
+use waybill_compat_tests::client::CLIENTS;
+use waybill_compat_tests::release;
+
+use crate::{matrix, suites};
+
+#[test]
+#[ignore = "needs Python, Node.js, Go, a JDK, Maven and libssl-dev"]
+fn every_client_is_installed() {
+    CLIENTS.iter().for_each(|client| _ = client.installed());
+    matrix::installed_tools();
+}
+
+#[test]
+#[ignore = "needs root and debootstrap"]
+fn a_root_of_debian_is_made() {
+    matrix::debian::root();
+}
+
+#[test]
+#[ignore = "needs git and the repository's history"]
+fn earlier_releases_are_built() {
+    [release::FIRST, release::SECOND].into_iter().for_each(|release| _ = release.binary());
+}
+
+#[test]
+#[ignore = "needs a JDK, Maven, libssl-dev and zlib1g-dev"]
+fn the_suites_of_clients_are_built() {
+    suites::build();
+}

@@ -1,0 +1,9 @@
+//! All stories, in one binary, since each binary links librdkafka and builds `waybill`.
+//!
+//! A story that needs more than Rust and a C compiler, or that takes long, is ignored with the reason. `-- --ignored` runs those.
+
+mod builds;
+mod clients;
+mod failures;
+mod matrix;
+mod suites;

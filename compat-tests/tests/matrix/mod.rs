@@ -1,0 +1,72 @@
+//! The client matrix: every mainstream Kafka client, unchanged, from one organisation to the other.
+
+mod admin;
+pub mod debian;
+mod docker;
+mod door;
+mod flights;
+mod gaps;
+mod group;
+mod kcat;
+mod large;
+mod package;
+mod results;
+mod round_trip;
+mod security;
+mod shared;
+mod tools;
+
+use waybill_compat_tests::client::{CLIENTS, Client};
+use waybill_compat_tests::network::Network;
+
+pub use tools::installed_tools;
+
+/// Makes a module of tests for each client: the stories that all are asked to do, and those in brackets.
+macro_rules! clients {
+    ($($module:ident: $name:literal, $needs:literal, [$($file:ident::$story:ident),*];)*) => {
+        const TESTED: &[&str] = &[$($name),*];
+        $(mod $module {
+            clients!(@stories $name, $needs,
+                round_trip::every_codec_crosses_byte_for_byte,
+                large::records_of_10_mb_cross,
+                gaps::gaps_are_passed,
+                admin::admin_calls_do_what_they_say,
+                security::log_in_and_tls_let_users_in_and_nobody_else
+                $(, $file::$story)*);
+        })*
+    };
+    (@stories $name:literal, $needs:literal, $($file:ident::$story:ident),*) => {
+        $(#[test]
+        #[ignore = $needs]
+        fn $story() {
+            super::run($name, stringify!($story), super::$file::$story);
+        })*
+    };
+}
+
+clients! {
+    rdkafka: "rdkafka", "needs libssl-dev, and builds a client", [group::two_members_share_and_one_takes_over];
+    rskafka: "rskafka", "slow: builds a client", [];
+    confluent_kafka: "confluent-kafka", "needs Python", [group::two_members_share_and_one_takes_over];
+    kafka_python: "kafka-python", "needs Python", [group::two_members_share_and_one_takes_over];
+    aiokafka: "aiokafka", "needs Python", [group::two_members_share_and_one_takes_over];
+    kafkajs: "kafkajs", "needs Node.js and npm", [group::two_members_share_and_one_takes_over];
+    java_4: "java-4", "needs a JDK and Maven", [group::two_members_share_and_one_takes_over];
+    java_3_9: "java-3.9", "needs a JDK and Maven", [group::two_members_share_and_one_takes_over];
+    franz_go: "franz-go", "needs Go", [group::two_members_share_and_one_takes_over];
+    sarama: "sarama", "needs Go", [group::two_members_share_and_one_takes_over];
+    kafka_go: "kafka-go", "needs Go", [group::two_members_share_and_one_takes_over];
+}
+
+#[test]
+fn every_client_has_its_stories() {
+    assert_eq!(Vec::from_iter(CLIENTS.iter().map(|client| client.name)), TESTED);
+}
+
+fn run(client: &str, name: &str, story: fn(&Client, &Network<'_>)) {
+    let client = CLIENTS.iter().find(|known| known.name == client).expect("a client of the table");
+    results::record(client.name, client.version(), name, || {
+        client.installed();
+        shared::with_network(|network| story(client, network));
+    });
+}
