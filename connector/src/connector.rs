@@ -1,137 +1,73 @@
-//! The assembled connector, as the node's gateway uses it.
+//! The assembled connector, as the node's gateway uses it. The work is done by its parts.
+//!
+//! Futures are boxed here, so that they are compiled in this crate and not again in each that awaits them.
 
-use crate::deliver::{DeliverError, Delivery};
-use crate::evidence::{BATCHES_PER_RECEIVE_MAX, Evidence, NodeLedgers, Reporter, receive_digest};
+mod receipts;
+mod rewrites;
+mod stores;
+
+pub use rewrites::Replacement;
+pub use stores::Stores;
+
+use crate::deliver::{Announced, Delivery, Prefetch};
+use crate::evidence::{BATCHES_PER_RECEIVE_MAX, Evidence, Reporter};
 use crate::inbox::Inbox;
+use crate::model::{DeliverError, KeepError, NetworkContext, NodeLedgers, Permissions, Removal, Verified};
 use crate::options::Options;
-use crate::outbox::{Outbox, OutboxError};
-use crate::payload::Verified;
-use crate::permissions::Permissions;
-use crate::prefetch::{Announced, Prefetch};
+use crate::outbox::{Outbox, Stored};
 use crate::request::SignedPullRequest;
-use crate::retention::Progress;
 use crate::sealing::Keyring;
-use crate::serve::Server;
-use crate::store::choice::Choice;
-use crate::store::disk::{DiskOptions, OpenError};
-use crate::store::{Store, StoreError};
-use parking_lot::Mutex;
+use crate::serve::Port;
+use crate::storage::Storage;
+use crate::store::disk::OpenError;
+use crate::store::{Disposal, Progress, Removed, StoreError};
+use bytes::Bytes;
+use receipts::Receipts;
+use rewrites::Rewrites;
 use std::path::Path;
 use std::sync::Arc;
 use tokio::net::TcpListener;
-use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use waybill_ledger::contract::Grant;
-use waybill_ledger::identity::{Directory, Identity};
-use waybill_ledger::table::Resources;
-use waybill_types::codec::Codec;
-use waybill_types::{Commitment, Digest, LedgerId, NetworkId, NodeId, OrgId};
-
-/// Cache size for the stores' indexes. It can be small, because the newest positions are in memory anyway.
-const INDEX_CACHE_BYTES: u64 = 8 << 20;
-
-/// This connector's identity and its view of the network.
-#[derive(Clone, Debug)]
-pub struct NetworkContext {
-    /// Its node's keys.
-    pub identity: Arc<Identity>,
-    /// The network's nodes.
-    pub directory: Arc<Directory>,
-    /// The network.
-    pub network: NetworkId,
-}
-
-/// The stores of a connector.
-#[derive(Clone, Debug)]
-pub struct Stores {
-    /// What this organisation sent.
-    pub outbox: Arc<dyn Store>,
-    /// What it received.
-    pub inbox: Arc<dyn Store>,
-    /// The keys of sealed batches: always on the local disk, wherever payloads are.
-    pub keys: Arc<dyn Store>,
-    /// The signed pull requests that it served.
-    pub requests: Arc<dyn Store>,
-    /// How far removal, rewriting and checks have got on each ledger.
-    pub progress: Progress,
-}
-
-impl Stores {
-    /// Opens the stores of a node's connector, with their local files below `dir`. Needs a tokio runtime.
-    pub async fn open(dir: &Path, node: NodeId, options: &Options) -> Result<Self, OpenError> {
-        let resources = Resources::new(INDEX_CACHE_BYTES);
-        let open = async |name, choice: &Choice, disk: &DiskOptions| {
-            choice.open(name, node, &dir.join(name), &resources, disk).await
-        };
-        // Keys and requests are small.
-        let small = DiskOptions { segment_bytes: options.disk.segment_bytes.min(4 << 20), ..options.disk.clone() };
-        let received = options.store.for_received();
-        let (outbox, inbox, keys, requests) = tokio::try_join!(
-            open("outbox", &options.store, &options.disk),
-            open("inbox", &received, &options.disk),
-            open("data-keys", &Choice::Disk, &small),
-            open("requests", &Choice::Disk, &small),
-        )?;
-        let dir = dir.to_owned();
-        let noting = tokio::task::spawn_blocking(move || {
-            remove_common_index(&dir.join("index"));
-            Progress::open(&dir.join("removed"))
-        });
-        let progress = noting.await.map_err(|error| sled::Error::Io(std::io::Error::other(error)))??;
-        Ok(Stores { outbox, inbox, keys, requests, progress })
-    }
-}
-
-/// Deletes the index that all stores shared before release 0.2. Each store now has its own.
-fn remove_common_index(dir: &Path) {
-    match std::fs::remove_dir_all(dir) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            tracing::warn!(%error, dir = %dir.display(), "this index from an earlier release can be deleted");
-        }
-        _ => {}
-    }
-}
+use waybill_ledger::partition::Entry;
+use waybill_tasks::{BoxFuture, Tasks};
+use waybill_types::transaction::Rewrite;
+use waybill_types::{Codec, Commitment, Digest, Height, LedgerId, Offset, OrgId};
 
 /// The connector of one node.
 #[derive(Debug)]
 pub struct Connector {
-    context: NetworkContext,
-    options: Options,
-    outbox: Arc<Outbox>,
-    inbox: Arc<Inbox>,
-    requests: Arc<dyn Store>,
-    pub(crate) progress: Progress,
-    pub(crate) delivery: Arc<Delivery>,
+    delivery: Arc<Delivery>,
     prefetch: Prefetch,
-    servers: Mutex<Vec<JoinHandle<()>>>,
-    reporter: Mutex<Option<JoinHandle<()>>>,
-    stop_serving: watch::Sender<bool>,
-    stop_reporting: watch::Sender<bool>,
+    rewrites: Rewrites,
+    receipts: Receipts,
+    progress: Progress,
+    port: Port,
+    reporting: Tasks,
 }
 
 impl Connector {
     /// Opens the connector whose files are below `dir`. Needs a tokio runtime.
-    pub async fn open(
+    pub fn open(
         dir: &Path,
         context: NetworkContext,
         ledgers: Arc<dyn NodeLedgers>,
         options: Options,
-    ) -> Result<Arc<Self>, OpenError> {
-        let options = Options { store: options.store.of_network(&context.network), ..options };
-        let stores = Stores::open(dir, context.identity.node, &options).await?;
-        Ok(Self::new(stores, context, ledgers, options))
+    ) -> BoxFuture<'_, Result<Arc<Self>, OpenError>> {
+        Box::pin(async move {
+            let options = Options { store: options.store.of_network(&context.network), ..options };
+            let stores = Stores::open(dir, context.identity.node, &options, &context.tasks).await?;
+            Ok(Self::new(stores, context, ledgers, options))
+        })
     }
 
     /// A connector on stores of any kind. Needs a tokio runtime.
     pub fn new(stores: Stores, context: NetworkContext, ledgers: Arc<dyn NodeLedgers>, options: Options) -> Arc<Self> {
         let node = context.identity.node;
         let outbox = Outbox::new(node, stores.outbox, options.cache_bytes_limit, options.batch_bytes_limit);
-        let outbox = Arc::new(outbox.reporting_to(ledgers.findings()));
-        let inbox =
-            Arc::new(Inbox::new(stores.inbox, options.cache_bytes_limit).reporting_to(ledgers.findings(), node));
+        let outbox = outbox.reporting_to(ledgers.findings());
+        let inbox = Inbox::new(stores.inbox, options.cache_bytes_limit).reporting_to(ledgers.findings(), node);
         let (evidence, events) = Evidence::queue(options.evidence.queue_limit);
-        let (stop_reporting, reporting) = watch::channel(false);
         let reporter = Reporter {
             receiver: context.identity.org.clone(),
             ledgers: ledgers.clone(),
@@ -139,60 +75,85 @@ impl Connector {
             linger: options.evidence.linger,
             batch_limit: options.evidence.batch_limit.clamp(1, BATCHES_PER_RECEIVE_MAX),
         };
-        let reporter = tokio::spawn(reporter.drive(events, reporting));
         let keyring = Keyring::new(&context.identity, stores.keys, ledgers.clone());
-        let delivery = Delivery::new(&context, outbox.clone(), inbox.clone(), keyring, evidence, ledgers, &options);
+        let storage = Storage { org: context.identity.org.clone(), outbox, inbox, keyring };
+        let delivery = Delivery::new(&context, storage, evidence, ledgers, &options);
+        let (port, reporting) = (Port::new(&context, delivery.clone(), options.serve), context.tasks.group());
+        let stages = [port.tasks().clone(), delivery.tasks.clone()];
+        // The queue of evidence closes only when nothing adds to it any more, also if all tasks are stopped at once.
+        let stop = reporting.clone();
+        let closing = async move {
+            stop.stopping().await;
+            for stage in stages {
+                stage.shutdown().await;
+            }
+        };
+        reporting.graceful("evidence", reporter.drive(events, closing));
         Arc::new(Connector {
-            prefetch: Prefetch::new(delivery.clone(), options.prefetch.clone()),
-            context,
-            options,
-            outbox,
-            inbox,
-            requests: stores.requests,
+            prefetch: Prefetch::new(delivery.clone(), options.prefetch),
+            rewrites: Rewrites::new(delivery.clone(), stores.progress.rewriting.clone()),
+            receipts: Receipts::new(delivery.clone(), stores.requests),
             progress: stores.progress,
             delivery,
-            servers: Mutex::default(),
-            reporter: Mutex::new(Some(reporter)),
-            stop_serving: watch::Sender::new(false),
-            stop_reporting,
+            port,
+            reporting,
         })
     }
 
     /// What this organisation sent.
-    pub fn outbox(&self) -> &Arc<Outbox> {
-        &self.outbox
+    pub fn outbox(&self) -> &Outbox {
+        &self.delivery.storage.outbox
     }
 
     /// What this organisation received.
-    pub fn inbox(&self) -> &Arc<Inbox> {
-        &self.inbox
+    pub fn inbox(&self) -> &Inbox {
+        &self.delivery.storage.inbox
     }
 
     /// Serves `listener` until [`shutdown`](Self::shutdown): pulls that `permissions` allows, and requests from our
     /// organisation's gateways that have no connector in their own process.
     pub fn serve(&self, listener: TcpListener, permissions: Arc<dyn Permissions>) {
-        let server = Server::new(self.context.clone(), self.delivery.clone(), permissions, self.options.serve.clone());
-        self.servers.lock().push(tokio::spawn(server.drive(listener, self.stop_serving.subscribe())));
+        self.port.serve(listener, permissions);
     }
 
     /// Calls `observe` with the bytes of a ledger that are about to go to another organisation. It must not block. The first call counts.
     pub fn observe_pulls(&self, observe: impl Fn(&OrgId, LedgerId, u64) + Send + Sync + 'static) {
-        self.delivery.pull_observer.set(Box::new(observe));
+        self.port.observer.set(Box::new(observe));
+    }
+
+    /// Seals the canonical batch that `parts` make up. Resolves when both the ciphertext and its key are durable.
+    pub fn keep_sealed(&self, parts: Vec<Bytes>) -> BoxFuture<'_, Result<Stored, KeepError>> {
+        Box::pin(self.delivery.storage.keep_sealed(parts))
+    }
+
+    /// Whether our organisation has sent this batch, and this connector serves it.
+    pub fn holds(&self, entry: &Entry) -> bool {
+        let Delivery { org, node, puller, .. } = &*self.delivery;
+        entry.sender == *org && puller.context.directory.holder(entry.send.connector, org) == *node
+    }
+
+    /// Whether a sender's payload is durable in the outbox or the inbox.
+    pub fn has<'a>(&'a self, sender: &'a OrgId, payload: Commitment) -> BoxFuture<'a, Result<bool, StoreError>> {
+        Box::pin(self.delivery.storage.has(sender, payload))
     }
 
     /// Gets a granted batch from the outbox, the inbox or the sender's connector. A pull that misses the deadline
     /// continues in the background, for the benefit of the next caller.
-    pub async fn payload(&self, grant: &Grant, deadline: Instant) -> Result<Verified, DeliverError> {
-        let mut payloads = self.payloads(std::slice::from_ref(grant), deadline).await;
-        payloads.pop().unwrap_or(Err(DeliverError::ShuttingDown))
+    pub fn payload<'a>(&'a self, grant: &'a Grant, deadline: Instant) -> BoxFuture<'a, Result<Verified, DeliverError>> {
+        Box::pin(async move {
+            let mut payloads = self.delivery.granted(std::slice::from_ref(grant), deadline).await;
+            payloads.pop().unwrap_or(Err(DeliverError::ShuttingDown))
+        })
     }
 
     /// Several batches, in the order asked for; those of one sender and ledger are pulled together. Sealed ones come with their
     /// [plaintext](Verified::plaintext).
-    pub async fn payloads(&self, grants: &[Grant], deadline: Instant) -> Vec<Result<Verified, DeliverError>> {
-        let batches = grants.iter().map(|grant| self.delivery.consignment(grant)).collect();
-        let payloads = self.delivery.payloads(batches, deadline).await;
-        self.delivery.unseal(grants, payloads, |grant| self.delivery.consignment(grant), deadline).await
+    pub fn payloads<'a>(
+        &'a self,
+        grants: &'a [Grant],
+        deadline: Instant,
+    ) -> BoxFuture<'a, Vec<Result<Verified, DeliverError>>> {
+        Box::pin(self.delivery.granted(grants, deadline))
     }
 
     /// Starts to read batches that will probably be asked for next. Never blocks, and never pulls: a pull is a delivery.
@@ -206,52 +167,159 @@ impl Connector {
         self.prefetch.announce(self.delivery.consignment(grant))
     }
 
-    /// The signed request behind a `Retrieve` that has only its digest.
-    pub async fn pull_request(&self, request: &Digest) -> Result<Option<SignedPullRequest>, StoreError> {
-        let reading = self.requests.read(vec![Commitment(*request)]).await.pop();
-        let Some(kept) = reading.transpose()?.flatten() else { return Ok(None) };
-        let signed = SignedPullRequest::from_bytes(&kept.batch).ok().filter(|signed| signed.digest() == *request);
-        signed.map(Some).ok_or_else(|| StoreError::Corrupt("the stored pull request does not match its digest".into()))
-    }
-
-    /// Whether a `Receive` from `receiver` proves that it was served these batches. They must all be our own, in offset
-    /// order.
-    pub async fn proves_receipt(
-        &self,
-        receiver: &OrgId,
-        batches: &[Grant],
-        salts: &Digest,
-    ) -> Result<bool, OutboxError> {
-        let mut known = Vec::with_capacity(batches.len());
-        for grant in batches {
-            known.push(self.outbox.salt(grant.entry().send.commitment).await?);
-        }
-        Ok(receive_digest(receiver, &known) == *salts)
-    }
-
     /// Stops the connector: finishes responses in flight, abandons pulls, reports pending evidence and syncs the
     /// stores.
-    pub async fn shutdown(&self) {
-        self.stop_serving.send_replace(true);
-        let servers = std::mem::take(&mut *self.servers.lock());
-        for server in servers {
-            log_panic(server.await);
-        }
-        self.delivery.tasks.shutdown().await;
-        self.stop_reporting.send_replace(true);
-        let reporter = self.reporter.lock().take();
-        if let Some(reporter) = reporter {
-            log_panic(reporter.await);
-        }
-        self.outbox.close().await;
-        self.inbox.close().await;
-        self.delivery.keyring.close().await;
-        self.requests.close().await;
+    pub fn shutdown(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.port.tasks().shutdown().await;
+            self.delivery.tasks.shutdown().await;
+            self.reporting.shutdown().await;
+            self.delivery.storage.close().await;
+            self.receipts.close().await;
+        })
     }
 }
 
-fn log_panic(outcome: Result<(), tokio::task::JoinError>) {
-    if let Err(error) = outcome {
-        tracing::error!(%error, "a connector task failed");
+/// Removal.
+impl Connector {
+    /// The first offset of a ledger whose payload may still be here.
+    pub fn removed_before(&self, ledger: LedgerId) -> Result<Offset, StoreError> {
+        Ok(self.progress.removed.read(ledger)?.unwrap_or(0))
+    }
+
+    /// Removes these payloads from outbox and inbox. They must be all of the ledger's payloads up to offset `next`.
+    pub fn remove(
+        &self,
+        ledger: LedgerId,
+        payloads: Vec<Removal>,
+        next: Offset,
+    ) -> BoxFuture<'_, Result<Removed, StoreError>> {
+        Box::pin(async move {
+            let removed = self.delivery.storage.remove(payloads, Disposal::Remove).await?;
+            self.progress.removed.write(ledger, &next)?;
+            Ok(removed)
+        })
+    }
+
+    /// Removes all payloads of these batches but the current ones.
+    pub fn remove_former(&self, batches: &[Arc<Entry>]) -> BoxFuture<'_, Result<Removed, StoreError>> {
+        let former = batches.iter().flat_map(|entry| Removal::former_of(entry)).collect();
+        Box::pin(self.delivery.storage.remove(former, Disposal::Remove))
+    }
+
+    /// Removes a payload that was stored in the outbox but never reached a ledger.
+    pub fn discard(&self, batch: Commitment) -> BoxFuture<'_, Result<Removed, StoreError>> {
+        Box::pin(self.delivery.storage.discard(vec![batch], Disposal::Remove))
+    }
+
+    /// Destroys payloads in outbox and inbox: when it resolves, their bytes are gone.
+    pub fn erase(&self, payloads: Vec<Removal>) -> BoxFuture<'_, Result<Removed, StoreError>> {
+        Box::pin(self.delivery.storage.remove(payloads, Disposal::Destroy))
+    }
+}
+
+/// Rewrites.
+impl Connector {
+    /// Stores new payloads for batches of one ledger, as its [pending rewrite](Self::pending_rewrite). There must be no other.
+    pub fn begin_rewrite(
+        &self,
+        ledger: LedgerId,
+        erased_through: Height,
+        batches: Vec<(Arc<Entry>, Vec<Bytes>)>,
+    ) -> BoxFuture<'_, Result<(), KeepError>> {
+        Box::pin(self.rewrites.begin(ledger, erased_through, batches))
+    }
+
+    /// The rewrite that was begun and not ended. After a failure not all of its payloads are [stored](Self::has).
+    pub fn pending_rewrite(&self, ledger: LedgerId) -> Result<Option<Rewrite>, StoreError> {
+        self.rewrites.pending(ledger)
+    }
+
+    /// Ends the pending rewrite, and destroys those of its payloads that the ledger does not use.
+    pub fn end_rewrite(&self, ledger: LedgerId, unused: Vec<Commitment>) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(self.rewrites.end(ledger, unused))
+    }
+
+    /// For each rewritten batch of which the inbox has an earlier copy: that copy, and the current payload, which is pulled.
+    pub fn replacements<'a>(
+        &'a self,
+        grants: &'a [Grant],
+        deadline: Instant,
+    ) -> BoxFuture<'a, Vec<Result<Option<Replacement>, DeliverError>>> {
+        Box::pin(self.rewrites.replacements(grants, deadline))
+    }
+
+    /// What was last [noted](Self::note_cleaned) for a ledger.
+    pub fn cleaned<T: Codec>(&self, ledger: LedgerId) -> Result<Option<T>, StoreError> {
+        self.progress.cleaned.read(ledger)
+    }
+
+    /// Notes how far a ledger's payloads are cleaned. The note may be lost.
+    pub fn note_cleaned(&self, ledger: LedgerId, progress: &impl Codec) -> Result<(), StoreError> {
+        self.progress.cleaned.write(ledger, progress)
+    }
+}
+
+/// Receipts.
+impl Connector {
+    /// Whether `salts` is the right digest for these batches of ours, which must be in offset order. `None` if we cannot be certain.
+    pub fn check_receive<'a>(
+        &'a self,
+        receiver: &'a OrgId,
+        batches: &'a [Grant],
+        salts: &'a Digest,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Option<bool>> {
+        Box::pin(self.receipts.check(receiver, batches, salts, deadline))
+    }
+
+    /// The signed request behind a `Retrieve` that has only its digest.
+    pub async fn pull_request(&self, request: &Digest) -> Result<Option<SignedPullRequest>, StoreError> {
+        self.receipts.pull_request(request).await
+    }
+
+    /// The last block whose receipts were [noted](Self::note_checked) as checked; 0 if there is no note.
+    pub fn checked(&self, ledger: LedgerId) -> Result<Height, StoreError> {
+        Ok(self.progress.checked.read(ledger)?.unwrap_or(0))
+    }
+
+    /// Notes that receipts are checked up to a block. The note may be lost.
+    pub fn note_checked(&self, ledger: LedgerId, height: Height) -> Result<(), StoreError> {
+        self.progress.checked.write(ledger, &height)
+    }
+
+    /// The offset that was last [noted](Self::note_awaited) as awaited; 0 if there is no note.
+    pub fn awaited(&self, ledger: LedgerId) -> Result<Offset, StoreError> {
+        Ok(self.progress.awaited.read(ledger)?.unwrap_or(0))
+    }
+
+    /// Notes that every batch before an offset is received, claimed, or not owed to us. The note may be lost.
+    pub fn note_awaited(&self, ledger: LedgerId, offset: Offset) -> Result<(), StoreError> {
+        self.progress.awaited.write(ledger, &offset)
+    }
+}
+
+#[cfg(feature = "misbehave")]
+#[doc(hidden)]
+impl Connector {
+    /// Asks any node of the network for a batch, on our own request or on a replayed one.
+    pub async fn pull_from(
+        &self,
+        grant: &Grant,
+        from: waybill_types::NodeId,
+        replayed: Option<SignedPullRequest>,
+    ) -> Option<Result<Verified, crate::pull::PullError>> {
+        use crate::{misbehave, model::Consignment, pull::Pulled};
+        let (wanted, mut outcome) = ([Consignment { connector: from, ..Consignment::from(grant) }], None);
+        let take = |_, pulled: Result<Pulled, _>| outcome = Some(pulled.map(|pulled| pulled.payload));
+        let deadline = Instant::now() + std::time::Duration::from_secs(20);
+        misbehave::REPLAYED.scope(replayed, self.delivery.puller.pull(&wanted, deadline, take)).await;
+        outcome
+    }
+}
+
+impl Drop for Connector {
+    fn drop(&mut self) {
+        [self.port.tasks(), &self.delivery.tasks, &self.reporting].into_iter().for_each(Tasks::stop);
     }
 }

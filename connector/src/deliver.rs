@@ -1,83 +1,49 @@
 //! Turns a grant into bytes, from our own outbox, the inbox, or a pull from the sender's connector.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `flights` | one fetch for all who want a batch |
+//! | `prefetch` | pulling before a consumer asks |
+//! | `divert` | pulling from another node of the sender when the holder is slow or down |
+//! | `restore` | recovering our own lost payloads from their receivers |
+//! | `unseal`, `keys` | opening sealed batches, and fetching their keys |
 
-use crate::connector::NetworkContext;
-use crate::consignment::Consignment;
-use crate::evidence::{Event, Evidence, Fate, NodeLedgers};
-use crate::flights::{FlightGuard, Flights, Waiting};
-use crate::inbox::{Inbox, Lookup};
-use crate::observer::PullObserver;
+mod divert;
+mod flights;
+mod keys;
+mod prefetch;
+mod restore;
+mod unseal;
+
+pub use prefetch::Announced;
+pub(crate) use prefetch::Prefetch;
+pub(crate) use unseal::Seal;
+
+use crate::evidence::{Event, Evidence};
+use crate::inbox::Lookup;
+use crate::model::{
+    Consignment, DeliverError, Fate, NetworkContext, NodeLedgers, OutboxError, PullError, Removal, Verified,
+    read_groups,
+};
 use crate::options::Options;
-use crate::outbox::{Outbox, OutboxError};
-use crate::payload::Verified;
-use crate::pull::{PullError, Pulled, Puller};
-use crate::retention::Removal;
-use crate::sealing::{KeyQueues, Keyring, Seal, Slot};
-use crate::shelf::read_groups;
-use crate::store::{Removed, StoreError};
-use crate::tasks::Tasks;
+use crate::pull::{Pulled, Puller};
+use crate::storage::Storage;
+use crate::store::{Disposal, StoreError};
+use flights::{FlightGuard, Flights, Waiting};
+use keys::KeyQueues;
 use metrics::counter;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use waybill_ledger::contract::Grant;
+use waybill_tasks::Tasks;
 use waybill_types::conditions::Sealing;
 use waybill_types::{Commitment, LedgerId, NodeId, OrgId};
 
-/// Why a batch cannot be delivered now, and which side is at fault.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum DeliverError {
-    /// Our own outbox failed.
-    #[error(transparent)]
-    Outbox(#[from] OutboxError),
-    /// Our own inbox failed.
-    #[error("the inbox is unavailable: {0}")]
-    InboxUnavailable(StoreError),
-    /// The sender's connector, or the connection to it, failed.
-    #[error(transparent)]
-    Pull(#[from] PullError),
-    /// The deadline passed. The pull continues in the background.
-    #[error("the payload has not come from node {node} yet")]
-    Late {
-        /// The sender's node.
-        node: NodeId,
-    },
-    /// The batch is above this connector's limit.
-    #[error("a batch of {size_bytes} bytes is above this connector's limit")]
-    TooLarge {
-        /// The batch's size.
-        size_bytes: u32,
-    },
-    /// We sealed the batch and lost its key, and no receiver has returned a copy.
-    #[error(
-        "KeyLost: this node has lost the key of a batch that it sealed; restore data-keys and sealing.key from a backup"
-    )]
-    KeyLost,
-    /// This connector is shutting down.
-    #[error("the connector is shutting down")]
-    ShuttingDown,
-}
-
-impl DeliverError {
-    /// Whether the key of a sealed batch is lost, here or at its sender.
-    pub fn is_key_lost(&self) -> bool {
-        matches!(self, DeliverError::KeyLost | DeliverError::Pull(PullError::KeyLost { .. }))
-    }
-
-    /// Whether the same request may succeed later.
-    pub fn is_retriable(&self) -> bool {
-        match self {
-            DeliverError::Outbox(error) => matches!(error, OutboxError::StoreUnavailable(_)),
-            DeliverError::Pull(error) => error.is_retriable(),
-            DeliverError::TooLarge { .. } | DeliverError::KeyLost => false,
-            DeliverError::InboxUnavailable(_) | DeliverError::Late { .. } | DeliverError::ShuttingDown => true,
-        }
-    }
-}
-
 /// Why batches are fetched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cause {
+enum Cause {
     /// A caller is waiting. A batch that is already in the inbox was acknowledged when it arrived.
     Asked,
     /// Prefetch. A batch that is already in the inbox may have arrived just before a crash, and not been acknowledged.
@@ -89,45 +55,39 @@ pub(crate) enum Cause {
 pub(crate) struct Delivery {
     pub org: OrgId,
     pub node: NodeId,
-    pub outbox: Arc<Outbox>,
-    pub inbox: Arc<Inbox>,
-    pub keyring: Keyring,
-    pub key_queues: KeyQueues,
+    pub storage: Storage,
+    key_queues: KeyQueues,
     pub puller: Puller,
     pub evidence: Evidence,
     pub ledgers: Arc<dyn NodeLedgers>,
-    pub pull_observer: PullObserver,
-    pub flights: Flights,
+    flights: Flights,
+    /// Pulls and all else that a shutdown abandons. Nothing is acknowledged before it is durable, so that is safe at any point.
     pub tasks: Tasks,
-    pub pull_deadline: Duration,
+    pull_deadline: Duration,
     /// Sizes on the ledger are the sender's claim, so larger batches are refused without a pull.
-    pub batch_bytes_limit: usize,
+    batch_bytes_limit: usize,
 }
 
 impl Delivery {
     pub fn new(
         context: &NetworkContext,
-        outbox: Arc<Outbox>,
-        inbox: Arc<Inbox>,
-        keyring: Keyring,
+        storage: Storage,
         evidence: Evidence,
         ledgers: Arc<dyn NodeLedgers>,
         options: &Options,
     ) -> Arc<Self> {
-        let NetworkContext { identity, directory, network } = context.clone();
+        let (identity, tasks) = (&context.identity, context.tasks.group());
+        let pulling = NetworkContext { tasks: tasks.clone(), ..context.clone() };
         Arc::new(Delivery {
             org: identity.org.clone(),
             node: identity.node,
-            outbox,
-            inbox,
-            keyring,
+            storage,
             key_queues: KeyQueues::default(),
-            puller: Puller::new(identity, directory, network, ledgers.findings(), options.pull.clone()),
+            puller: Puller::new(pulling, ledgers.findings(), options.pull.clone()),
             evidence,
             ledgers,
-            pull_observer: PullObserver::default(),
             flights: Flights::default(),
-            tasks: Tasks::default(),
+            tasks,
             pull_deadline: options.pull.deadline,
             batch_bytes_limit: options.batch_bytes_limit,
         })
@@ -136,11 +96,17 @@ impl Delivery {
     /// The ledger's description of a batch, with the connector that holds it now.
     pub fn consignment(&self, grant: &Grant) -> Consignment {
         let batch = Consignment::from(grant);
-        Consignment { connector: self.puller.directory.holder(batch.connector, &batch.sender), ..batch }
+        Consignment { connector: self.puller.context.directory.holder(batch.connector, &batch.sender), ..batch }
+    }
+
+    /// Several batches, in the order asked for, and opened if they are sealed.
+    pub async fn granted(self: &Arc<Self>, grants: &[Grant], deadline: Instant) -> Vec<Result<Verified, DeliverError>> {
+        let payloads = self.payloads(grants.iter().map(|grant| self.consignment(grant)).collect(), deadline).await;
+        self.unseal(grants, payloads, |grant| self.consignment(grant), deadline).await
     }
 
     /// The inbox lookup for one of a batch's payloads.
-    pub fn lookup<'a>(&self, batch: &'a Consignment, commitment: Commitment) -> Lookup<'a> {
+    fn lookup<'a>(&self, batch: &'a Consignment, commitment: Commitment) -> Lookup<'a> {
         let is_old = self.ledgers.sent_under_first_rules(batch.ledger, batch.first) == Some(commitment);
         Lookup { sender: &batch.sender, commitment, is_old }
     }
@@ -175,7 +141,7 @@ impl Delivery {
             places.resize(lookups.len(), place);
         }
         let mut oldest = vec![Ok(None); batches.len()];
-        for (place, copy) in places.into_iter().zip(self.inbox.read_all(lookups).await) {
+        for (place, copy) in places.into_iter().zip(self.storage.inbox.read_all(lookups).await) {
             if matches!(oldest[place], Ok(None)) {
                 oldest[place] = copy.map_err(DeliverError::InboxUnavailable);
             }
@@ -190,7 +156,8 @@ impl Delivery {
         deadline: Instant,
     ) -> Vec<Result<Verified, DeliverError>> {
         let (own, others): (Vec<_>, Vec<_>) = batches.iter().partition(|batch| self.is_ours(batch));
-        let cached: Vec<_> = others.iter().map(|batch| self.inbox.cached(&batch.sender, batch.commitment)).collect();
+        let cached: Vec<_> =
+            others.iter().map(|batch| self.storage.inbox.cached(&batch.sender, batch.commitment)).collect();
         let missing = others.iter().zip(&cached).filter(|(_, cached)| cached.is_none());
         let missing: Vec<Consignment> = missing.map(|(batch, _)| (*batch).clone()).collect();
         // Start all fetches before awaiting the first.
@@ -220,7 +187,7 @@ impl Delivery {
         let (mut payloads, mut lost) = (Vec::with_capacity(batches.len()), Vec::new());
         for group in read_groups(batches, |batch| batch.size_bytes) {
             let commitments = group.iter().map(|batch| batch.commitment).collect();
-            for (batch, payload) in group.into_iter().zip(self.outbox.read_committed(commitments).await) {
+            for (batch, payload) in group.into_iter().zip(self.storage.outbox.read_committed(commitments).await) {
                 let payload = match payload {
                     // Batches sent by a node that no longer exists are in the inbox.
                     Err(error @ (OutboxError::Missing { .. } | OutboxError::Corrupt { .. })) => {
@@ -249,8 +216,8 @@ impl Delivery {
     /// Starts to read those of the batches that are in our own stores.
     pub fn read_ahead(&self, batches: Vec<Consignment>) {
         let (own, others): (Vec<_>, Vec<_>) = batches.into_iter().partition(|batch| self.is_ours(batch));
-        self.outbox.read_ahead(&own, &self.tasks);
-        self.inbox.read_ahead(&others, &self.tasks);
+        self.storage.outbox.read_ahead(&own, &self.tasks);
+        self.storage.inbox.read_ahead(&others, &self.tasks);
     }
 
     /// Whether the payload is in this node's own outbox.
@@ -260,7 +227,7 @@ impl Delivery {
 
     /// Starts fetching the batches that are not in flight yet, from the inbox or their senders. Returns a waiter for
     /// each.
-    pub fn fetch(self: &Arc<Self>, batches: Vec<Consignment>, deadline: Instant, cause: Cause) -> Vec<Waiting> {
+    fn fetch(self: &Arc<Self>, batches: Vec<Consignment>, deadline: Instant, cause: Cause) -> Vec<Waiting> {
         let mut groups: BTreeMap<(NodeId, LedgerId), Vec<(Consignment, FlightGuard)>> = BTreeMap::new();
         let mut waiting = Vec::with_capacity(batches.len());
         for batch in batches {
@@ -272,7 +239,7 @@ impl Delivery {
         }
         for (_, mut group) in groups {
             group.sort_by_key(|(batch, _)| batch.first);
-            self.tasks.spawn(self.clone().fetch_group(group, deadline, cause));
+            self.tasks.job("inbox-read", self.clone().fetch_group(group, deadline, cause));
         }
         waiting
     }
@@ -282,7 +249,7 @@ impl Delivery {
         let mut missing = Vec::new();
         for group in read_groups(group, |(batch, _)| batch.size_bytes) {
             let lookups = group.iter().map(|(batch, _)| self.lookup(batch, batch.commitment)).collect();
-            let payloads = self.inbox.read_all(lookups).await;
+            let payloads = self.storage.inbox.read_all(lookups).await;
             for ((batch, flight), payload) in group.into_iter().zip(payloads) {
                 match payload {
                     Ok(Some(payload)) => {
@@ -301,7 +268,7 @@ impl Delivery {
             }
         }
         for request in self.puller.requests(missing, |(batch, _)| batch.size_bytes) {
-            self.tasks.spawn(self.clone().pull(request, deadline));
+            self.tasks.job("pull", self.clone().pull(request, deadline));
         }
     }
 
@@ -313,7 +280,7 @@ impl Delivery {
             match outcome {
                 Ok(pulled) => {
                     flight.resolve(Ok(pulled.payload.clone()));
-                    self.tasks.spawn(self.clone().keep(wanted[index].clone(), pulled, flight));
+                    self.tasks.job("inbox-write", self.clone().keep(wanted[index].clone(), pulled, flight));
                 }
                 Err(error) => flight.resolve(Err(error.into())),
             }
@@ -327,10 +294,12 @@ impl Delivery {
     async fn keep(self: Arc<Self>, batch: Consignment, pulled: Pulled, flight: FlightGuard) {
         counter!("waybill_connector_pulled_payloads_total").increment(1);
         // Otherwise a sender could get our earlier copy removed without a check, by delivering it again.
-        if !batch.former.is_empty() && self.inbox.has(&batch.sender, pulled.payload.commitment()).await != Ok(false) {
+        if !batch.former.is_empty()
+            && self.storage.inbox.has(&batch.sender, pulled.payload.commitment()).await != Ok(false)
+        {
             return;
         }
-        let kept = self.inbox.keep(&batch.sender, &pulled.payload).await;
+        let kept = self.storage.inbox.keep(&batch.sender, &pulled.payload).await;
         drop(flight);
         let fate = self.remove_if_deleted(&batch, &pulled.payload).await;
         match kept {
@@ -352,36 +321,17 @@ impl Delivery {
     /// Removes a payload that arrived after its ledger deleted the batch: the regular removal may already have passed
     /// it.
     pub(crate) async fn remove_if_deleted(&self, batch: &Consignment, payload: &Verified) -> Fate {
-        let gone = || vec![Removal { sender: batch.sender.clone(), commitment: payload.commitment() }];
-        let fate = self.ledgers.fate(batch.copy(payload));
-        let removed = match fate {
+        let fate = self.ledgers.fate(batch.copy(payload.commitment()));
+        let disposal = match fate {
             Fate::Kept => return fate,
-            Fate::Deleted | Fate::Rewritten => self.remove(gone()).await,
-            Fate::Erased => self.destroy(gone()).await,
+            Fate::Deleted | Fate::Rewritten => Disposal::Remove,
+            Fate::Erased => Disposal::Destroy,
         };
-        if let Err(error) = removed {
+        let gone = Removal { sender: batch.sender.clone(), commitment: payload.commitment() };
+        if let Err(error) = self.storage.remove(vec![gone], disposal).await {
             tracing::error!(%error, ledger = %batch.ledger, offset = batch.first, "a deleted payload cannot be removed");
         }
         fate
-    }
-
-    /// Removes payloads from outbox and inbox, and their keys.
-    pub(crate) async fn remove(&self, payloads: Vec<Removal>) -> Result<Removed, StoreError> {
-        self.keyring.remove(slots(&payloads)).await?;
-        let sent = self.outbox.remove(self.sent_by_us(&payloads)).await?;
-        Ok(sent + self.inbox.remove(&payloads).await?)
-    }
-
-    /// Like `remove`, but also destroys the bytes before it resolves.
-    pub(crate) async fn destroy(&self, payloads: Vec<Removal>) -> Result<Removed, StoreError> {
-        self.keyring.destroy(slots(&payloads)).await?;
-        let sent = self.outbox.destroy(self.sent_by_us(&payloads)).await?;
-        Ok(sent + self.inbox.destroy(&payloads).await?)
-    }
-
-    /// A partner can name our commitments in a batch of its own. Deleting that batch must not touch our outbox.
-    fn sent_by_us(&self, payloads: &[Removal]) -> Vec<Commitment> {
-        payloads.iter().filter(|gone| gone.sender == self.org).map(|gone| gone.commitment).collect()
     }
 
     /// Our own batches need no receipt. With `key-on-pull`, the receipt waits until the key is stored too.
@@ -394,10 +344,6 @@ impl Delivery {
             self.evidence.note(Event::Received { ledger, sender, first: batch.first, last: batch.last, salt }).await;
         }
     }
-}
-
-fn slots(payloads: &[Removal]) -> Vec<Slot> {
-    payloads.iter().map(|gone| Slot::new(&gone.sender, gone.commitment)).collect()
 }
 
 async fn wait_until(deadline: Instant, waiting: Option<Waiting>, node: NodeId) -> Result<Verified, DeliverError> {

@@ -4,25 +4,23 @@
 //! Events are collected briefly, merged into ranges and reported in batches. If a ledger records only the digest of a
 //! signed pull request, the request is made durable here before its `Retrieve` is reported.
 
+use crate::model::NodeLedgers;
 use crate::request::SignedPullRequest;
-use crate::store::{Pending, Record, Store};
+use crate::store::{Record, Store};
 use futures_util::future::join_all;
 use metrics::counter;
-use std::fmt;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 use waybill_ledger::contract::RefuseReason;
-use waybill_ledger::findings::Findings;
 use waybill_types::codec::Codec;
 use waybill_types::digest::Hasher;
-use waybill_types::sealing::SealingKey;
 use waybill_types::transaction::{Receive, Refuse, Retrieve};
-use waybill_types::{Commitment, Digest, LedgerId, NodeId, Offset, OrgId, Salt, Transaction};
+use waybill_types::{Commitment, Digest, LedgerId, Offset, OrgId, Salt, Transaction};
 
 mod acknowledged;
-mod check;
 mod refusals;
 
 use acknowledged::Acknowledged;
@@ -30,80 +28,6 @@ use refusals::RecentRefusals;
 
 /// The most batches that one `Receive` covers.
 pub const BATCHES_PER_RECEIVE_MAX: usize = 4096;
-
-/// A copy of a batch that a connector has obtained.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BatchCopy {
-    /// The partition.
-    pub ledger: LedgerId,
-    /// The batch's first offset.
-    pub first: Offset,
-    /// Its last offset.
-    pub last: Offset,
-    /// How often the batch had been rewritten when the copy was asked for.
-    pub revision: usize,
-    /// Which of the batch's payloads it is.
-    pub commitment: Commitment,
-}
-
-/// Whether a copy should still be stored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
-    /// The copy is still needed.
-    Kept,
-    /// The batch or its topic is deleted.
-    Deleted,
-    /// The batch was rewritten while the copy was in flight.
-    Rewritten,
-    /// The batch, or some records in this copy, were erased: its bytes must be destroyed everywhere.
-    Erased,
-}
-
-/// How the connector writes evidence to its node's ledgers and looks it up.
-pub trait NodeLedgers: Send + Sync + 'static {
-    /// Submits transactions in the name of this connector's node.
-    ///
-    /// Resolves once the transactions are handed on. Until then the next report waits, and eventually pulls do too. An
-    /// implementation must therefore not wait for a stuck ledger, which would block the reports for all others.
-    fn report(&self, transactions: Vec<(LedgerId, Transaction)>) -> Pending<'_, ()>;
-
-    /// The organisations that state on the ledger that they verified and stored the batch at this offset.
-    fn received_by(&self, ledger: LedgerId, offset: Offset) -> Vec<OrgId>;
-
-    /// Another node of the sender from which the batch at this offset comes sooner than from `holder`.
-    fn better_source(&self, _ledger: LedgerId, _offset: Offset, _holder: NodeId) -> Option<NodeId> {
-        None
-    }
-
-    /// Whether the ledger records signed pull requests whole, so that the connector need not keep them.
-    fn records_requests(&self, _ledger: LedgerId) -> bool {
-        false
-    }
-
-    /// The key that a node has published for sealed topics.
-    fn sealing_key(&self, _node: NodeId) -> Option<SealingKey> {
-        None
-    }
-
-    /// The commitment that the batch at this offset was sent with, if that was under rules 0.1.
-    fn sent_under_first_rules(&self, _ledger: LedgerId, _offset: Offset) -> Option<Commitment> {
-        None
-    }
-
-    /// Where failed checks are reported.
-    fn findings(&self) -> Findings {
-        Findings::default()
-    }
-
-    /// What the ledger says of a copy now.
-    fn fate(&self, copy: BatchCopy) -> Fate;
-}
-
-impl fmt::Debug for dyn NodeLedgers {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("NodeLedgers")
-    }
-}
 
 /// The proof of delivery in a `Receive`:
 /// `SHA-256("waybill-receive-v1\0" | canonical encoding of the receiver's name | salts in offset order)`. Computing it
@@ -173,12 +97,13 @@ pub(crate) struct Reporter {
 }
 
 impl Reporter {
-    /// Runs until `closing` is set, then reports the events that are already queued.
-    pub async fn drive(self, mut events: mpsc::Receiver<Event>, mut closing: watch::Receiver<bool>) {
+    /// Runs until `closing` resolves, then reports the events that are already queued.
+    pub async fn drive(self, mut events: mpsc::Receiver<Event>, closing: impl Future<Output = ()>) {
+        let mut closing = pin!(closing);
         let mut acknowledged = Acknowledged::default();
         let mut refusals = RecentRefusals::default();
         loop {
-            let gathered = self.gather(&mut events, &mut closing).await;
+            let gathered = self.gather(&mut events, closing.as_mut()).await;
             if gathered.is_empty() {
                 return;
             }
@@ -193,7 +118,11 @@ impl Reporter {
     }
 
     /// Waits for an event, then lingers briefly for more. An empty result means that the queue is closed.
-    async fn gather(&self, events: &mut mpsc::Receiver<Event>, closing: &mut watch::Receiver<bool>) -> Vec<Event> {
+    async fn gather(
+        &self,
+        events: &mut mpsc::Receiver<Event>,
+        mut closing: Pin<&mut impl Future<Output = ()>>,
+    ) -> Vec<Event> {
         let mut gathered = Vec::new();
         let mut until = None;
         while gathered.len() < self.batch_limit {
@@ -206,7 +135,7 @@ impl Reporter {
                     until.get_or_insert_with(|| Instant::now() + self.linger);
                 }
                 () = sleep_until(until.unwrap_or_else(Instant::now)), if until.is_some() => break,
-                _ = closing.wait_for(|closing| *closing), if !events.is_closed() => events.close(),
+                () = &mut closing, if !events.is_closed() => events.close(),
             }
         }
         gathered

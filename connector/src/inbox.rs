@@ -4,16 +4,13 @@
 //! keyed by sender and commitment, and such a batch can neither read nor delete the other sender's copy. Release 0.1
 //! keyed them by commitment alone.
 
-use crate::ahead::Expected;
-use crate::consignment::Consignment;
-use crate::payload::Verified;
-use crate::retention::Removal;
-use crate::shelf::Shelf;
-use crate::store::{Removed, Store, StoreError};
-use crate::tasks::Tasks;
+use crate::model::{Consignment, Removal, Verified};
+use crate::shelf::{Expected, Shelf};
+use crate::store::{Disposal, Removed, Store, StoreError};
 use std::sync::Arc;
 use waybill_ledger::contract::Grant;
 use waybill_ledger::findings::Findings;
+use waybill_tasks::Tasks;
 use waybill_types::digest::Hasher;
 use waybill_types::{Codec, Commitment, NodeId, OrgId};
 
@@ -97,12 +94,10 @@ impl Inbox {
     }
 
     /// Permanently removes those of the payloads that are here.
-    pub(crate) async fn remove(&self, payloads: &[Removal]) -> Result<Removed, StoreError> {
-        self.shelf.remove(all_keys(payloads)).await
-    }
-
-    pub(crate) async fn destroy(&self, payloads: &[Removal]) -> Result<Removed, StoreError> {
-        self.shelf.destroy(all_keys(payloads)).await
+    pub(crate) async fn remove(&self, payloads: &[Removal], disposal: Disposal) -> Result<Removed, StoreError> {
+        // An erasure must also reach a copy of release 0.1.
+        let keys = |gone: &Removal| old_key(gone.commitment).into_iter().chain([key(&gone.sender, gone.commitment)]);
+        self.shelf.remove(payloads.iter().flat_map(keys).collect(), disposal).await
     }
 
     pub(crate) async fn close(&self) {
@@ -121,18 +116,10 @@ fn old_key(commitment: Commitment) -> Option<Commitment> {
     (commitment.0.0[MARK_AT] != *MARK).then_some(commitment)
 }
 
-/// An erasure must also reach a copy of release 0.1.
-fn all_keys(payloads: &[Removal]) -> Vec<Commitment> {
-    payloads
-        .iter()
-        .flat_map(|gone| old_key(gone.commitment).into_iter().chain([key(&gone.sender, gone.commitment)]))
-        .collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::payload::Payload;
+    use crate::model::Payload;
     use crate::store::memory::MemoryStore;
     use waybill_types::Salt;
 
@@ -145,14 +132,17 @@ mod tests {
             matches!(inbox.read_all(vec![Lookup { sender, commitment, is_old }]).await[..], [Ok(Some(_))])
         };
         let destroy = async |sender: &OrgId| {
-            inbox.destroy(&[Removal { sender: sender.clone(), commitment }]).await.unwrap().payloads
+            inbox.remove(&[Removal { sender: sender.clone(), commitment }], Disposal::Destroy).await.unwrap().payloads
         };
 
         inbox.keep(&acme, &payload).await.unwrap();
         assert_eq!([finds(&acme, false).await, finds(&liar, true).await], [true, false]);
         let disguised = Lookup { sender: &liar, commitment: key(&acme, commitment), is_old: true };
         assert!(matches!(inbox.read_all(vec![disguised]).await[..], [Ok(None)]));
-        inbox.destroy(&[Removal { sender: liar.clone(), commitment: disguised.commitment }]).await.unwrap();
+        inbox
+            .remove(&[Removal { sender: liar.clone(), commitment: disguised.commitment }], Disposal::Destroy)
+            .await
+            .unwrap();
         assert_eq!([destroy(&liar).await, destroy(&acme).await], [0, 1]);
 
         inbox.shelf.keep(payload).await.unwrap();

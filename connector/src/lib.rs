@@ -4,7 +4,7 @@
 //! # Invariants
 //! - **Durable first.** Only [`Outbox::keep`](outbox::Outbox::keep) creates a [`Stored`], and it resolves once the
 //!   batch is synced. So there is no metadata without a payload.
-//! - **Nothing unverified.** [`Payload::verify`](payload::Payload::verify) is the only way to get a [`Verified`]. Bytes
+//! - **Nothing unverified.** [`Payload::verify`] is the only way to get a [`Verified`]. Bytes
 //!   read back from a store are verified again. A damaged payload causes an error, a log line and a metric, is never
 //!   served, and does not affect its neighbours.
 //! - **Trust only our own node.** Bytes are served only against a `Grant` from this connector's own node, whatever the
@@ -13,25 +13,35 @@
 //! - **Bounded.** Every limit on connections, requests, queues and payloads in memory is in [`options`].
 //!
 //! # Layout
+//! Each module uses only those above it.
+//!
 //! | module | holds |
 //! |---|---|
-//! | [`connector`] | the assembled connector that a gateway uses |
-//! | [`outbox`], [`inbox`] | sent and received payloads |
-//! | [`payload`] | unverified and verified batch bytes |
+//! | `model` | payloads, errors, and what the connector asks its own node |
+//! | `cache` | the set-up of all caches |
 //! | [`store`] | storage backends: disk, bucket, database |
-//! | [`permissions`] | what the connector asks its own node |
-//! | `serve`, `wire` | the HTTPS server and its protocol |
-//! | [`request`] | signed pull requests |
-//! | [`pull`] | fetching payloads from other connectors, with retries, resumption and limits |
-//! | [`deliver`], [`prefetch`] | from a grant to bytes, on demand or in advance |
-//! | `shelf`, `cache`, `ahead` | verified reads of a store, and the payloads that are in memory |
-//! | `divert` | pulling from another node of the sender when the holder is slow or down |
-//! | `restore` | recovering our own lost payloads from their receivers |
-//! | [`retention`] | removing payloads that their ledgers have deleted |
-//! | `rewrite` | new payloads for batches that lose records |
-//! | `sealing` | encrypted batches and their keys |
-//! | [`separate`] | the client for a gateway whose connector is another process |
+//! | `options` | every limit |
+//! | [`request`], `wire` | signed pull requests, and the protocol between connectors |
+//! | `shelf` | verified reads of a store, and the payloads that are in memory |
+//! | [`outbox`], [`inbox`] | sent and received payloads |
 //! | [`evidence`] | reporting deliveries and refusals to the ledger |
+//! | `sealing` | encrypted batches and their keys |
+//! | `storage` | outbox, inbox and keys as one |
+//! | [`pull`] | fetching payloads from other connectors, with retries, resumption and limits |
+//! | `deliver` | from a grant to bytes, on demand or in advance |
+//! | `serve` | the HTTPS server |
+//! | `connector` | the assembled [`Connector`] that a gateway uses |
+//! | `separate` | [`SeparateConnector`], for a gateway whose connector is another process |
+//!
+//! # Tasks
+//! All run within [`NetworkContext::tasks`]. A shutdown ends them in this order.
+//!
+//! | group | lasting tasks | jobs, whose panic affects nothing else | at shutdown |
+//! |---|---|---|---|
+//! | serving | the listener | connections, responses | drained for 5 s |
+//! | pulling | prefetch for each peer (restarts), the queue of handovers | pulls, key fetches, reading ahead | cancelled |
+//! | evidence | the reporter | | reports what is queued |
+//! | stores | the mover of segments (restarts), copies to a bucket, commits to a database | connections, writes | accepted writes end |
 //!
 //! # Deliberately absent
 //! Kafka's protocol and record format (a batch is opaque here), consensus, and deciding who may read.
@@ -40,14 +50,10 @@
 
 extern crate alloc;
 
-mod ahead;
 mod cache;
-pub mod connector;
-mod consignment;
-pub mod deliver;
-mod divert;
+mod connector;
+mod deliver;
 pub mod evidence;
-mod flights;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
@@ -55,33 +61,25 @@ pub mod inbox;
 #[cfg(feature = "misbehave")]
 #[doc(hidden)]
 pub mod misbehave;
-pub mod observer;
+mod model;
 mod options;
 pub mod outbox;
-pub mod payload;
-pub mod permissions;
-pub mod prefetch;
 pub mod pull;
 pub mod request;
-mod restore;
-pub mod retention;
-mod rewrite;
 mod sealing;
-pub mod separate;
+mod separate;
 mod serve;
 mod shelf;
+mod storage;
 pub mod store;
-mod tasks;
 mod wire;
 
-pub use connector::{Connector, NetworkContext, Stores};
-pub use deliver::DeliverError;
-pub use evidence::{BatchCopy, Fate, NodeLedgers};
+pub use connector::{Connector, Replacement, Stores};
+pub use deliver::Announced;
+pub use model::{
+    BatchCopy, DeliverError, Fate, KeepError, Mismatch, NetworkContext, NodeLedgers, Ordered, Payload, Permissions,
+    Refusal, Removal, Submitted, Verified,
+};
 pub use options::Options;
-pub use outbox::{KeepError, Outbox, Stored};
-pub use payload::{Payload, Verified};
-pub use permissions::{Ordered, Permissions, Refusal, Submitted};
-pub use prefetch::Announced;
-pub use retention::Removal;
-pub use rewrite::Replacement;
+pub use outbox::{Outbox, Stored};
 pub use separate::{OrderError, Ordering, SeparateConnector};

@@ -3,19 +3,12 @@
 #[cfg(not(debug_assertions))]
 compile_error!("the feature `misbehave` is for tests, without `--release`");
 
-use crate::connector::Connector;
-use crate::consignment::Consignment;
-use crate::payload::Verified;
-use crate::permissions::Refusal;
-use crate::pull::PullError;
+use crate::model::{Refusal, Verified};
 use crate::request::SignedPullRequest;
 use crate::wire::{ErrorCode, SALT_BYTES};
 use bytes::Bytes;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
-use tokio::time::Instant;
-use waybill_ledger::contract::Grant;
-use waybill_types::{NodeId, Salt};
+use waybill_types::Salt;
 
 /// Serves bytes that differ from those it committed to.
 pub static SERVE_WRONG_BYTES: AtomicBool = AtomicBool::new(false);
@@ -25,7 +18,7 @@ pub static REFUSE_PULLS: AtomicBool = AtomicBool::new(false);
 pub static WITHHOLD_KEYS: AtomicBool = AtomicBool::new(false);
 
 tokio::task_local! {
-    static REPLAYED: Option<SignedPullRequest>;
+    pub(crate) static REPLAYED: Option<SignedPullRequest>;
 }
 
 fn did(what: &'static str) {
@@ -55,21 +48,6 @@ pub(crate) fn refuse() -> Result<(), ErrorCode> {
 /// Whether to refuse the key of a batch that was served.
 pub(crate) fn withholds_key() -> bool {
     WITHHOLD_KEYS.load(Ordering::Relaxed)
-}
-
-/// Asks any node of the network for a batch, on our own request or on a replayed one.
-pub async fn pull(
-    connector: &Connector,
-    grant: &Grant,
-    from: NodeId,
-    replayed: Option<SignedPullRequest>,
-) -> Option<Result<Verified, PullError>> {
-    let (wanted, mut outcome) = ([Consignment { connector: from, ..Consignment::from(grant) }], None);
-    let take = |_, pulled: Result<crate::pull::Pulled, _>| outcome = Some(pulled.map(|pulled| pulled.payload));
-    REPLAYED
-        .scope(replayed, connector.delivery.puller.pull(&wanted, Instant::now() + Duration::from_secs(20), take))
-        .await;
-    outcome
 }
 
 /// The request to send instead of our own.

@@ -1,16 +1,16 @@
 //! Payloads that this organisation sent. A batch is durable here before any ledger can refer to it.
 
-use crate::ahead::Expected;
-use crate::consignment::Consignment;
-use crate::payload::{Payload, Verified};
-use crate::shelf::Shelf;
-use crate::store::{Removed, Store, StoreError};
-use crate::tasks::Tasks;
+pub use crate::model::OutboxError;
+
+use crate::model::{Consignment, KeepError, Payload, Verified};
+use crate::shelf::{Expected, Shelf};
+use crate::store::{Disposal, Removed, Store, StoreError};
 use bytes::Bytes;
 use ring::rand::{SecureRandom, SystemRandom};
 use std::sync::Arc;
 use waybill_ledger::contract::Grant;
 use waybill_ledger::findings::Findings;
+use waybill_tasks::{BoxFuture, Tasks};
 use waybill_types::{Commitment, NodeId, Salt};
 
 /// Proof that a batch is durable in the outbox. The metadata of a `Send` is built from it, and only [`Outbox::keep`]
@@ -39,45 +39,6 @@ impl Stored {
     }
 }
 
-/// Why a batch was not stored. No ledger refers to it in that case.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum KeepError {
-    /// The batch is empty or above the connector's limit.
-    #[error("a batch must have 1 to {limit} bytes, but has {size_bytes}")]
-    ClientSent {
-        /// The batch's size.
-        size_bytes: usize,
-        /// The largest accepted size.
-        limit: usize,
-    },
-    /// The system's random number generator failed, so there is no salt.
-    #[error("the system's random number generator failed")]
-    NoRandomness,
-    /// The store failed.
-    #[error(transparent)]
-    Store(#[from] StoreError),
-}
-
-/// Why a batch of our own cannot be read.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum OutboxError {
-    /// It is damaged in the store, and is never served. Other payloads are not affected.
-    #[error("the payload of {commitment} is damaged in the outbox")]
-    Corrupt {
-        /// Which payload.
-        commitment: Commitment,
-    },
-    /// This connector never stored it, or retention removed it.
-    #[error("the outbox has no payload of {commitment}")]
-    Missing {
-        /// Which payload.
-        commitment: Commitment,
-    },
-    /// The store is unavailable.
-    #[error("the outbox is unavailable: {0}")]
-    StoreUnavailable(StoreError),
-}
-
 /// Stores the payloads that this organisation sent.
 #[derive(Debug)]
 pub struct Outbox {
@@ -103,10 +64,12 @@ impl Outbox {
 
     /// Salts, commits to and durably stores the canonical batch made up of `parts`. Concurrent calls share their syncs.
     /// The parts are not copied.
-    pub async fn keep(&self, parts: Vec<Bytes>) -> Result<Stored, KeepError> {
-        let (own, stored) = self.commit(parts).await?;
-        self.shelf.keep(own).await?;
-        Ok(stored)
+    pub fn keep(&self, parts: Vec<Bytes>) -> BoxFuture<'_, Result<Stored, KeepError>> {
+        Box::pin(async move {
+            let (own, stored) = self.commit(parts).await?;
+            self.shelf.keep(own).await?;
+            Ok(stored)
+        })
     }
 
     /// Salts and commits to a batch. The caller must make it durable before using the returned `Stored`.
@@ -135,24 +98,13 @@ impl Outbox {
     /// Reads a granted batch, verified against the ledger's commitment.
     pub async fn read(&self, grant: &Grant) -> Result<Verified, OutboxError> {
         let commitment = grant.entry().send.commitment;
-        let mut payloads = self.read_all(std::slice::from_ref(grant)).await;
-        payloads.pop().unwrap_or(Err(OutboxError::Missing { commitment }))
+        self.read_committed(vec![commitment]).await.pop().unwrap_or(Err(OutboxError::Missing { commitment }))
     }
 
     /// Several batches at once, in the order asked for. They must fit into memory together.
-    pub async fn read_all(&self, grants: &[Grant]) -> Vec<Result<Verified, OutboxError>> {
-        self.read_committed(grants.iter().map(|grant| grant.entry().send.commitment).collect()).await
-    }
-
     pub(crate) async fn read_committed(&self, commitments: Vec<Commitment>) -> Vec<Result<Verified, OutboxError>> {
         let payloads = self.shelf.read(commitments.clone()).await;
-        let outcome = |(commitment, payload)| match payload {
-            Ok(Some(payload)) => Ok(payload),
-            Ok(None) => Err(OutboxError::Missing { commitment }),
-            Err(StoreError::Corrupt(_)) => Err(OutboxError::Corrupt { commitment }),
-            Err(error) => Err(OutboxError::StoreUnavailable(error)),
-        };
-        commitments.into_iter().zip(payloads).map(outcome).collect()
+        commitments.into_iter().zip(payloads).map(|(commitment, payload)| found(commitment, payload)).collect()
     }
 
     /// See [`Shelf::read_ahead`].
@@ -163,12 +115,7 @@ impl Outbox {
 
     /// The salt of a batch of our own, to check a receiver's claim.
     pub(crate) async fn salt(&self, commitment: Commitment) -> Result<Salt, OutboxError> {
-        match self.shelf.salt(commitment).await {
-            Ok(Some(salt)) => Ok(salt),
-            Ok(None) => Err(OutboxError::Missing { commitment }),
-            Err(StoreError::Corrupt(_)) => Err(OutboxError::Corrupt { commitment }),
-            Err(error) => Err(OutboxError::StoreUnavailable(error)),
-        }
+        found(commitment, self.shelf.salt(commitment).await)
     }
 
     pub(crate) async fn has(&self, commitment: Commitment) -> Result<bool, StoreError> {
@@ -176,16 +123,20 @@ impl Outbox {
     }
 
     /// Permanently removes those of the payloads that are here.
-    pub(crate) async fn remove(&self, commitments: Vec<Commitment>) -> Result<Removed, StoreError> {
-        self.shelf.remove(commitments).await
-    }
-
-    pub(crate) async fn destroy(&self, commitments: Vec<Commitment>) -> Result<Removed, StoreError> {
-        self.shelf.destroy(commitments).await
+    pub(crate) async fn remove(&self, commitments: Vec<Commitment>, disposal: Disposal) -> Result<Removed, StoreError> {
+        self.shelf.remove(commitments, disposal).await
     }
 
     pub(crate) async fn close(&self) {
         self.shelf.close().await;
+    }
+}
+
+fn found<T>(commitment: Commitment, read: Result<Option<T>, StoreError>) -> Result<T, OutboxError> {
+    match read {
+        Ok(read) => read.ok_or(OutboxError::Missing { commitment }),
+        Err(StoreError::Corrupt(_)) => Err(OutboxError::Corrupt { commitment }),
+        Err(error) => Err(OutboxError::StoreUnavailable(error)),
     }
 }
 

@@ -3,12 +3,9 @@
 //! A pull asks one connector for some batches of one ledger. Bytes are hashed as they arrive. A transfer that breaks
 //! off inside a batch resumes with a ranged `GET`. Payloads count against the in-flight limits until they are stored.
 
-use crate::consignment::Consignment;
+use crate::model::{Consignment, Incoming, NetworkContext, Refusal, Verified, cut};
 use crate::options::PullOptions;
-use crate::payload::{Incoming, Verified};
-use crate::permissions::Refusal;
 use crate::request::{HeaderEncoding, PULL_HEADER, Runs, SignedPullRequest};
-use crate::shelf::cut;
 use crate::wire::{ERROR_HEADER, ErrorCode, REVISIONS_HEADER, Route, SALT_BYTES, etag};
 use bytes::{BufMut, BytesMut};
 use http_body_util::BodyExt;
@@ -19,8 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use waybill_ledger::findings::{Check, Finding, Findings, Subject};
-use waybill_ledger::identity::{Directory, Identity, complaint};
-use waybill_types::{NetworkId, NodeId};
+use waybill_ledger::identity::complaint;
+use waybill_types::NodeId;
 
 pub(crate) mod allowance;
 #[cfg(feature = "fuzzing")]
@@ -31,92 +28,13 @@ mod pieces;
 mod pool;
 pub(crate) mod unpack;
 
+pub use crate::model::PullError;
+
 use allowance::{ByteBudget, Hold, Pace};
 use pieces::Pieces;
 use pool::{PeerPool, Pools};
 use unpack::Unpacker;
 use waybill_tasks::Backoff;
-
-/// Why a payload could not be pulled, and which side is at fault.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum PullError {
-    /// The directory names no connector for the node.
-    #[error("node {node} has no connector")]
-    NoConnector {
-        /// The sender's node.
-        node: NodeId,
-    },
-    /// The peer is unreachable or dropped the connection. A retry may help.
-    #[error("the connector of node {node} is not available: {reason}")]
-    PeerUnavailable {
-        /// The sender's node.
-        node: NodeId,
-        /// The most recent failure.
-        reason: String,
-    },
-    /// The peer's node is behind ours. A retry will help.
-    #[error("node {node} has not reached the batch yet")]
-    PeerBehind {
-        /// The sender's node.
-        node: NodeId,
-    },
-    /// The peer's node denies access.
-    #[error("node {node} refuses: {reason}")]
-    PeerRefused {
-        /// The sender's node.
-        node: NodeId,
-        /// The reason it gives.
-        reason: &'static str,
-    },
-    /// The peer's copy of the payload is missing or damaged.
-    #[error("node {node} cannot serve what it sent: {reason}")]
-    PeerLost {
-        /// The sender's node.
-        node: NodeId,
-        /// The reason it gives.
-        reason: &'static str,
-    },
-    /// The peer sent bytes that do not match the ledger.
-    #[error("node {node} misbehaved: {reason}")]
-    PeerMisbehaved {
-        /// The sender's node.
-        node: NodeId,
-        /// What it did.
-        reason: String,
-    },
-    /// The peer has no key that opens a sealed batch.
-    #[error("KeyLost: node {node} has no key that opens the sealed batch")]
-    KeyLost {
-        /// The sender's node.
-        node: NodeId,
-    },
-    /// The batch was rewritten since our ledger was read.
-    #[error("node {node} has a newer payload of the batch")]
-    Rewritten {
-        /// The sender's node.
-        node: NodeId,
-    },
-}
-
-impl PullError {
-    /// Whether the same pull may succeed later.
-    pub fn is_retriable(&self) -> bool {
-        matches!(self, PullError::PeerUnavailable { .. } | PullError::PeerBehind { .. } | PullError::Rewritten { .. })
-    }
-
-    fn kind(&self) -> &'static str {
-        match self {
-            PullError::NoConnector { .. } => "no-connector",
-            PullError::PeerUnavailable { .. } => "unavailable",
-            PullError::PeerBehind { .. } => "behind",
-            PullError::PeerRefused { .. } => "refused",
-            PullError::PeerLost { .. } => "lost",
-            PullError::PeerMisbehaved { .. } => "misbehaved",
-            PullError::KeyLost { .. } => "key-lost",
-            PullError::Rewritten { .. } => "rewritten",
-        }
-    }
-}
 
 /// A payload that has arrived. It counts against the limits until `hold` is dropped.
 #[derive(Debug)]
@@ -128,9 +46,7 @@ pub(crate) struct Pulled {
 /// Pulls payloads.
 #[derive(Debug)]
 pub(crate) struct Puller {
-    pub identity: Arc<Identity>,
-    pub directory: Arc<Directory>,
-    pub network: NetworkId,
+    pub context: NetworkContext,
     pub findings: Findings,
     options: PullOptions,
     pools: Pools,
@@ -164,26 +80,11 @@ impl Progress {
 }
 
 impl Puller {
-    pub fn new(
-        identity: Arc<Identity>,
-        directory: Arc<Directory>,
-        network: NetworkId,
-        findings: Findings,
-        options: PullOptions,
-    ) -> Self {
+    /// All connections are closed when the context's tasks stop.
+    pub fn new(context: NetworkContext, findings: Findings, options: PullOptions) -> Self {
         let in_flight = ByteBudget::new(options.in_flight_bytes_limit);
         let pace = options.bytes_per_second_limit.map(Pace::new);
-        Puller {
-            identity,
-            directory,
-            network,
-            findings,
-            options,
-            pools: Pools::default(),
-            runs: Runs::default(),
-            in_flight,
-            pace,
-        }
+        Puller { context, findings, options, pools: Pools::default(), runs: Runs::default(), in_flight, pace }
     }
 
     /// Splits the wanted batches of one connector and ledger, in ascending order, into requests within the limits.
@@ -374,14 +275,14 @@ impl Puller {
         wait_limit: Duration,
     ) -> Result<(pool::Connection, Response<hyper::body::Incoming>), Setback> {
         let silent = || Setback::Transient(broken_off(pool.node, "it stopped responding"));
-        if let Some(mut connection) = pool.reuse(&self.directory) {
+        if let Some(mut connection) = pool.reuse(&self.context.directory) {
             // The peer may have just closed the idle connection. In that case try a new one without a delay.
             let sent = timeout(wait_limit, connection.send(request.clone())).await;
             if let Ok(response) = sent.map_err(|_| silent())? {
                 return Ok((connection, response));
             }
         }
-        let connected = pool.connect(&self.identity, &self.directory, &self.options).await;
+        let connected = pool.connect(&self.context, &self.options).await;
         let mut connection = connected.map_err(|error| match error {
             PullError::PeerUnavailable { .. } => Setback::Transient(error),
             lasting => Setback::All(lasting),
@@ -432,9 +333,9 @@ impl Puller {
     ) -> Result<hyper::http::request::Builder, Setback> {
         let range = batches.first().zip(batches.last());
         let signed = range.and_then(|(first, last)| {
-            let (ledger, identity) = (first.ledger, &self.identity);
+            let (ledger, identity) = (first.ledger, &self.context.identity);
             let start = self.runs.extend(node, ledger, first.first, last.last);
-            SignedPullRequest::sign(identity, self.network, node, ledger, start, last.last)
+            SignedPullRequest::sign(identity, self.context.network, node, ledger, start, last.last)
         });
         #[cfg(feature = "misbehave")]
         let signed = crate::misbehave::replayed().or(signed);

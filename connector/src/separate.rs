@@ -8,28 +8,28 @@
 //!
 //! This side only caches recent payloads. The connector stores them and reports evidence to the ledgers.
 
-use crate::connector::NetworkContext;
-use crate::consignment::Consignment;
-use crate::deliver::{DeliverError, Delivery};
-use crate::evidence::{Evidence, NodeLedgers};
+use crate::deliver::Delivery;
+use crate::evidence::Evidence;
 use crate::inbox::Inbox;
+use crate::model::{Consignment, DeliverError, KeepError, NetworkContext, NodeLedgers, Verified, gather};
 use crate::options::Options;
-use crate::outbox::{KeepError, Outbox, Stored};
-use crate::payload::Verified;
+use crate::outbox::{Outbox, Stored};
 use crate::pull::handover::NotOrdered;
 use crate::sealing::Keyring;
 use crate::sealing::cipher::{self, DataKey};
+use crate::storage::Storage;
 use crate::store::StoreError;
 use crate::store::nowhere::Nowhere;
 use bytes::Bytes;
+use std::iter::{from_fn, once};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 use waybill_ledger::contract::Grant;
-use waybill_tasks::Backoff;
+use waybill_tasks::{Backoff, BoxFuture};
 use waybill_types::transaction::Send;
-use waybill_types::{LedgerId, NodeId, OrgId, Outcome};
+use waybill_types::{LedgerId, NodeId, Outcome};
 
 /// Concurrent handover requests. While all are busy, new batches collect for the next request.
 const REQUESTS_AT_ONCE: usize = 4;
@@ -73,7 +73,6 @@ impl Ordering {
 /// A client for a connector that runs as a separate process.
 #[derive(Debug)]
 pub struct SeparateConnector {
-    org: OrgId,
     connector: NodeId,
     delivery: Arc<Delivery>,
     queue: mpsc::Sender<Waiting>,
@@ -101,16 +100,18 @@ impl SeparateConnector {
         options.pull.requests_per_peer_limit = PULLS_AT_ONCE;
         options.pull.in_flight_bytes_per_peer_limit = options.pull.in_flight_bytes_limit;
         // This outbox salts and commits to batches in the connector's name, and stores nothing.
-        let outbox = Arc::new(Outbox::new(connector, Arc::new(Nowhere), 0, options.batch_bytes_limit));
-        let inbox = Arc::new(Inbox::new(Arc::new(Nowhere), options.cache_bytes_limit));
+        let outbox = Outbox::new(connector, Arc::new(Nowhere), 0, options.batch_bytes_limit);
+        let inbox = Inbox::new(Arc::new(Nowhere), options.cache_bytes_limit);
         // No evidence is reported from here: see `payloads`.
         let evidence = Evidence::none();
         let keyring = Keyring::new(&context.identity, Arc::new(Nowhere), ledgers);
-        let delivery = Delivery::new(context, outbox, inbox, keyring, evidence, Arc::new(Nowhere), &options);
+        let storage = Storage { org: context.identity.org.clone(), outbox, inbox, keyring };
+        let delivery = Delivery::new(context, storage, evidence, Arc::new(Nowhere), &options);
         let (queue, waiting) = mpsc::channel(QUEUE_MAX);
-        delivery.tasks.spawn(drive(delivery.clone(), connector, waiting, options.pull.handover_deadline));
+        delivery
+            .tasks
+            .essential("handover-queue", drive(delivery.clone(), connector, waiting, options.pull.handover_deadline));
         Arc::new(SeparateConnector {
-            org: context.identity.org.clone(),
             connector,
             delivery,
             queue,
@@ -121,18 +122,20 @@ impl SeparateConnector {
 
     /// Salts, commits to and hands over the canonical batch made up of `parts`. Resolves when it is durable at the
     /// connector, and retries for a while if that is unavailable. A batch that fails is on no ledger.
-    pub async fn keep(&self, parts: Vec<Bytes>) -> Result<Stored, KeepError> {
-        self.keep_with(parts, None).await
+    pub fn keep(&self, parts: Vec<Bytes>) -> BoxFuture<'_, Result<Stored, KeepError>> {
+        Box::pin(self.keep_with(parts, None))
     }
 
     /// Like `keep`, for a batch that is sealed here first. The connector stores its key too.
-    pub async fn keep_sealed(&self, parts: Vec<Bytes>) -> Result<Stored, KeepError> {
-        let (key, sealed) = cipher::seal(parts).await?;
-        self.keep_with(vec![sealed], Some(key)).await
+    pub fn keep_sealed(&self, parts: Vec<Bytes>) -> BoxFuture<'_, Result<Stored, KeepError>> {
+        Box::pin(async move {
+            let (key, sealed) = cipher::seal(parts).await?;
+            self.keep_with(vec![sealed], Some(key)).await
+        })
     }
 
     async fn keep_with(&self, parts: Vec<Bytes>, key: Option<DataKey>) -> Result<Stored, KeepError> {
-        let (batch, stored) = self.delivery.outbox.commit(parts).await?;
+        let (batch, stored) = self.delivery.storage.outbox.commit(parts).await?;
         let (kept, answer) = oneshot::channel();
         let stopped = || StoreError::Unavailable("the gateway is shutting down".into());
         self.queue
@@ -141,7 +144,7 @@ impl SeparateConnector {
             .map_err(|_| stopped())?;
         answer.await.map_err(|_| stopped())??;
         // Cache it for consumers at the end of the log.
-        self.delivery.inbox.keep(&self.org, &batch).await?;
+        self.delivery.storage.inbox.keep(&self.delivery.org, &batch).await?;
         Ok(stored)
     }
 
@@ -152,66 +155,83 @@ impl SeparateConnector {
 
     /// Asks the connector's node to put stored batches on their ledger, in order. Resolves once they are submitted or
     /// have failed to be, so consecutive calls keep their order. Outcomes arrive later.
-    pub async fn order(&self, ledger: LedgerId, sends: Vec<Send>) -> Vec<Ordering> {
-        let (mut tell, told): (Vec<_>, Vec<_>) =
-            sends.iter().map(|_| oneshot::channel()).map(|(tell, told)| (Some(tell), Ordering(told))).unzip();
-        // The batches still to submit, each with the error to report if we give up.
-        let mut left: Vec<(usize, OrderError)> = (0..sends.len()).map(|at| (at, OrderError::Unsubmitted)).collect();
-        let (deadline, mut backoff) = (Instant::now() + self.wait_limit, Backoff::new(RETRY_FIRST, RETRY_MAX));
-        while !left.is_empty() {
-            let asked: Vec<Send> = left.iter().map(|(at, _)| sends[*at].clone()).collect();
-            // The permit covers only submission, so that a slow partition does not hold up others.
-            let turn = self.orders.acquire().await;
-            let submitted = self.delivery.puller.order(self.connector, ledger, &asked).await;
-            drop(turn);
-            match submitted {
-                Ok(submitted) if submitted.count > 0 => {
-                    let tell: Vec<_> = left.drain(..submitted.count).filter_map(|(at, _)| tell[at].take()).collect();
-                    self.delivery.tasks.spawn(async move {
-                        for (tell, ordered) in tell.into_iter().zip(submitted.outcomes.await) {
-                            // The waiter may have given up.
-                            let _ = tell.send(ordered.ok_or(OrderError::FateUnknown));
-                        }
-                    });
-                    continue;
+    pub fn order(&self, ledger: LedgerId, sends: Vec<Send>) -> BoxFuture<'_, Vec<Ordering>> {
+        Box::pin(async move {
+            let (mut tell, told): (Vec<_>, Vec<_>) =
+                sends.iter().map(|_| oneshot::channel()).map(|(tell, told)| (Some(tell), Ordering(told))).unzip();
+            // The batches still to submit, each with the error to report if we give up.
+            let mut left: Vec<(usize, OrderError)> = (0..sends.len()).map(|at| (at, OrderError::Unsubmitted)).collect();
+            let (deadline, mut backoff) = (Instant::now() + self.wait_limit, Backoff::new(RETRY_FIRST, RETRY_MAX));
+            while !left.is_empty() {
+                let asked: Vec<Send> = left.iter().map(|(at, _)| sends[*at].clone()).collect();
+                // The permit covers only submission, so that a slow partition does not hold up others.
+                let turn = self.orders.acquire().await;
+                let submitted = self.delivery.puller.order(self.connector, ledger, &asked).await;
+                drop(turn);
+                match submitted {
+                    Ok(submitted) if submitted.count > 0 => {
+                        let tell: Vec<_> =
+                            left.drain(..submitted.count).filter_map(|(at, _)| tell[at].take()).collect();
+                        self.delivery.tasks.job("order-outcomes", async move {
+                            for (tell, ordered) in tell.into_iter().zip(submitted.outcomes.await) {
+                                // The waiter may have given up.
+                                let _ = tell.send(ordered.ok_or(OrderError::FateUnknown));
+                            }
+                        });
+                        continue;
+                    }
+                    Ok(_) => {}
+                    Err(NotOrdered::Unsent(error)) => {
+                        tracing::debug!(%ledger, %error, "batches are waiting to be ordered")
+                    }
+                    Err(NotOrdered::Unanswered(error)) => {
+                        tracing::debug!(%ledger, %error, "batches may have been ordered");
+                        // Retry only idempotent batches, which the contract deduplicates. Others could be appended twice.
+                        left.retain(|(at, _)| sends[*at].producer.is_some());
+                        left.iter_mut().for_each(|(_, known)| *known = OrderError::FateUnknown);
+                    }
                 }
-                Ok(_) => {}
-                Err(NotOrdered::Unsent(error)) => tracing::debug!(%ledger, %error, "batches are waiting to be ordered"),
-                Err(NotOrdered::Unanswered(error)) => {
-                    tracing::debug!(%ledger, %error, "batches may have been ordered");
-                    // Retry only idempotent batches, which the contract deduplicates. Others could be appended twice.
-                    left.retain(|(at, _)| sends[*at].producer.is_some());
-                    left.iter_mut().for_each(|(_, known)| *known = OrderError::FateUnknown);
+                let again = Instant::now() + backoff.pause();
+                if again >= deadline || self.delivery.tasks.is_stopping() {
+                    break;
                 }
+                sleep_until(again).await;
             }
-            let again = Instant::now() + backoff.pause();
-            if again >= deadline {
-                break;
+            for (at, known) in left {
+                let _ = tell[at].take().map(|tell| tell.send(Err(known)));
             }
-            sleep_until(again).await;
-        }
-        for (at, known) in left {
-            let _ = tell[at].take().map(|tell| tell.send(Err(known)));
-        }
-        told
+            told
+        })
     }
 
     /// Gets granted batches in the order asked for, verified against our own ledger.
-    pub async fn payloads(&self, grants: &[Grant], deadline: Instant) -> Vec<Result<Verified, DeliverError>> {
-        // Always ask our connector: it has the payload or pulls it, and it issues the receipt.
-        let from_connector = |grant: &Grant| Consignment {
-            connector: self.connector,
-            // Keys are not fetched ahead here, and need no receipt.
-            sealing: None,
-            ..Consignment::from(grant)
-        };
-        let payloads = self.delivery.current_payloads(grants.iter().map(from_connector).collect(), deadline).await;
-        self.delivery.unseal(grants, payloads, from_connector, deadline).await
+    pub fn payloads<'a>(
+        &'a self,
+        grants: &'a [Grant],
+        deadline: Instant,
+    ) -> BoxFuture<'a, Vec<Result<Verified, DeliverError>>> {
+        Box::pin(async move {
+            // Always ask our connector: it has the payload or pulls it, and it issues the receipt.
+            let from_connector = |grant: &Grant| Consignment {
+                connector: self.connector,
+                // Keys are not fetched ahead here, and need no receipt.
+                sealing: None,
+                ..Consignment::from(grant)
+            };
+            let payloads = self.delivery.current_payloads(grants.iter().map(from_connector).collect(), deadline).await;
+            self.delivery.unseal(grants, payloads, from_connector, deadline).await
+        })
     }
 
     /// Abandons all work in progress.
     pub async fn shutdown(&self) {
         self.delivery.tasks.shutdown().await;
+    }
+}
+
+impl Drop for SeparateConnector {
+    fn drop(&mut self) {
+        self.delivery.tasks.stop();
     }
 }
 
@@ -223,16 +243,10 @@ async fn drive(delivery: Arc<Delivery>, connector: NodeId, mut waiting: mpsc::Re
         let Some(first) = waiting.recv().await else { return };
         // Batches that queued while the connector was down fail soon, but get at least one attempt.
         let deadline = (first.since + wait_limit).max(Instant::now() + LAST_TRY);
-        let mut bytes = first.batch.size_bytes();
-        let mut request = vec![first];
-        while bytes < REQUEST_BYTES
-            && let Ok(next) = waiting.try_recv()
-        {
-            bytes += next.batch.size_bytes();
-            request.push(next);
-        }
+        let queued = once(first).chain(from_fn(|| waiting.try_recv().ok()));
+        let request = gather(queued, |waits| waits.batch.size_bytes(), REQUEST_BYTES);
         let handing_over = hand_over(delivery.clone(), connector, request, deadline);
-        delivery.tasks.spawn(async move {
+        delivery.tasks.job("handover", async move {
             handing_over.await;
             drop(turn);
         });

@@ -5,10 +5,11 @@
 //! The protocol is HTTP/1.1 over mutual TLS, and only the peer's certificate identifies the caller. Paths and frames
 //! are described in [`wire`](crate::wire).
 
-use crate::connector::NetworkContext;
 use crate::deliver::Delivery;
+use crate::model::{NetworkContext, Permissions};
 use crate::options::ServeOptions;
-use crate::permissions::Permissions;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -20,12 +21,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, watch};
-use tokio::task::JoinSet;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use waybill_ledger::identity::{Admitted, Directory, Identity, Refusal};
+use waybill_tasks::{Job, Tasks};
 use waybill_types::NetworkId;
 
 mod answer;
@@ -36,12 +37,14 @@ mod gate;
 mod handover;
 mod keys;
 mod limits;
+mod observer;
 mod outgoing;
 mod range;
 
 use answer::Caller;
 use gate::{Gate, Gated};
 use limits::{Limits, try_take};
+use observer::PullObserver;
 
 /// The pause after a failed accept, for example when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -52,81 +55,108 @@ const REFUSAL_READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long responses in flight may take at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How much longer the tasks behind those responses have to note what they served.
+const EVIDENCE_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The smallest buffer that hyper accepts for a request head.
 const HEAD_BYTES_MIN: usize = 8192;
 
-/// State shared by all connections.
-pub(crate) struct Server {
+/// A connector's port, with or without a listener yet.
+#[derive(Debug)]
+pub(crate) struct Port {
+    context: NetworkContext,
+    delivery: Arc<Delivery>,
+    options: ServeOptions,
+    pub observer: PullObserver,
+}
+
+impl Port {
+    pub fn new(context: &NetworkContext, delivery: Arc<Delivery>, options: ServeOptions) -> Self {
+        let context = NetworkContext { tasks: context.tasks.group(), ..context.clone() };
+        Port { context, delivery, options, observer: PullObserver::default() }
+    }
+
+    /// Listeners, connections and responses. When these are told to stop, they drain.
+    pub fn tasks(&self) -> &Tasks {
+        &self.context.tasks
+    }
+
+    pub fn serve(&self, listener: TcpListener, permissions: Arc<dyn Permissions>) {
+        self.tasks().graceful("connector-listener", self.server(permissions).drive(listener));
+    }
+
+    fn server(&self, permissions: Arc<dyn Permissions>) -> Arc<Server> {
+        let NetworkContext { identity, directory, network, tasks } = self.context.clone();
+        let (delivery, observer, options) = (self.delivery.clone(), self.observer.clone(), self.options.clone());
+        let limits = Limits::new(&options, &identity.org);
+        Arc::new(Server { identity, directory, network, delivery, permissions, observer, options, limits, tasks })
+    }
+}
+
+/// State shared by all connections of a listener.
+struct Server {
     identity: Arc<Identity>,
     directory: Arc<Directory>,
     network: NetworkId,
     delivery: Arc<Delivery>,
     permissions: Arc<dyn Permissions>,
+    observer: PullObserver,
     options: ServeOptions,
     limits: Limits,
+    tasks: Tasks,
 }
 
 impl Server {
-    pub fn new(
-        context: NetworkContext,
-        delivery: Arc<Delivery>,
-        permissions: Arc<dyn Permissions>,
-        options: ServeOptions,
-    ) -> Arc<Self> {
-        let limits = Limits::new(&options, &context.identity.org);
-        let NetworkContext { identity, directory, network } = context;
-        Arc::new(Server { identity, directory, network, delivery, permissions, options, limits })
-    }
-
-    /// Accepts connections until `closing` is set, then drains the open ones.
-    pub async fn drive(self: Arc<Self>, listener: TcpListener, mut closing: watch::Receiver<bool>) {
-        let mut connections = JoinSet::new();
-        let told = closing.clone();
+    /// Accepts connections until the stop, then drains the open ones.
+    async fn drive(self: Arc<Self>, listener: TcpListener) {
+        let (mut connections, open) = (FuturesUnordered::new(), gauge!("waybill_connector_connections"));
         loop {
             tokio::select! {
                 accepted = listener.accept() => match accepted {
-                    Ok((socket, address)) => self.clone().admit(socket, address, told.clone(), &mut connections),
+                    Ok((socket, address)) => connections.extend(self.admit(socket, address).inspect(|_| open.increment(1))),
                     Err(error) => {
                         tracing::warn!(%error, "the connector cannot accept a connection");
                         sleep(ACCEPT_PAUSE).await;
                     }
                 },
-                Some(_) = connections.join_next(), if !connections.is_empty() => {}
-                () = closed(&mut closing) => break,
+                Some(_) = connections.next() => open.decrement(1),
+                () = self.tasks.stopping() => break,
             }
         }
         drop(listener);
-        let drained = timeout(DRAIN_TIMEOUT, async { while connections.join_next().await.is_some() {} });
-        if drained.await.is_err() {
+        let draining = connections.len() as f64;
+        if timeout(DRAIN_TIMEOUT, async { while connections.next().await.is_some() {} }).await.is_err() {
             tracing::warn!(open = connections.len(), "closing connections at shutdown: their responses took too long");
+            connections.iter().for_each(Job::cancel);
         }
+        open.decrement(draining);
     }
 
-    fn admit(
-        self: Arc<Self>,
-        socket: TcpStream,
-        address: SocketAddr,
-        closing: watch::Receiver<bool>,
-        connections: &mut JoinSet<()>,
-    ) {
+    fn admit(self: &Arc<Self>, socket: TcpStream, address: SocketAddr) -> Option<Job<()>> {
         let Some(place) = try_take(&self.limits.handshakes) else {
-            return refused(address, &"too many concurrent handshakes");
+            refused(address, &"too many concurrent handshakes");
+            return None;
         };
-        connections.spawn(async move {
-            let open = gauge!("waybill_connector_connections");
-            open.increment(1);
-            self.drive_connection(socket, address, place, closing).await;
-            open.decrement(1);
+        Some(self.tasks.graceful_job("connector-connection", self.clone().drive_connection(socket, address, place)))
+    }
+
+    /// Feeds the body of a response. That outlives its connection, to note what was served, and a shutdown waits for it
+    /// unless a store is slow.
+    fn respond(&self, sending: impl Future<Output = ()> + Send + 'static) {
+        let tasks = self.tasks.clone();
+        self.tasks.graceful_job("pull-response", async move {
+            let overdue = async {
+                tasks.stopping().await;
+                sleep(DRAIN_TIMEOUT + EVIDENCE_TIMEOUT).await;
+            };
+            tokio::select! {
+                () = sending => {}
+                () = overdue => {}
+            }
         });
     }
 
-    async fn drive_connection(
-        self: Arc<Self>,
-        socket: TcpStream,
-        address: SocketAddr,
-        place: OwnedSemaphorePermit,
-        mut closing: watch::Receiver<bool>,
-    ) {
+    async fn drive_connection(self: Arc<Self>, socket: TcpStream, address: SocketAddr, place: OwnedSemaphorePermit) {
         let gate = Arc::<Gate>::default();
         let (tls, admitted) = match self.handshake(socket, gate.clone()).await {
             Ok(accepted) => accepted,
@@ -166,7 +196,7 @@ impl Server {
                     tracing::info!(%address, org = %caller.peer.org, "closing a connection: its receiver stopped reading");
                     return;
                 }
-                () = closed(&mut closing), if !draining => {
+                () = self.tasks.stopping(), if !draining => {
                     connection.as_mut().graceful_shutdown();
                     draining = true;
                 }
@@ -213,9 +243,4 @@ async fn drain_and_close(mut socket: Gated<TcpStream>) {
 fn refused(address: SocketAddr, reason: &dyn Display) {
     counter!("waybill_connector_connections_refused_total").increment(1);
     tracing::info!(%address, %reason, "refused a connection to the connector");
-}
-
-/// Resolves when the connector closes, or is gone.
-async fn closed(closing: &mut watch::Receiver<bool>) {
-    let _ = closing.wait_for(|closing| *closing).await;
 }

@@ -1,13 +1,18 @@
 //! The part that outbox and inbox share: a store behind a cache, with every read verified.
 
-use crate::ahead::{Expected, ReadAhead};
-use crate::cache::PayloadCache;
-use crate::payload::{HASH_ELSEWHERE_BYTES, Payload, Verified};
-use crate::store::{Reading, Record, Removed, Store, StoreError};
-use crate::tasks::Tasks;
+mod ahead;
+mod cache;
+
+pub(crate) use ahead::Expected;
+
+use crate::model::{HASH_ELSEWHERE_BYTES, Payload, Verified, read_groups};
+use crate::store::{Disposal, Reading, Record, Removed, Store, StoreError};
+use ahead::ReadAhead;
+use cache::PayloadCache;
 use metrics::{Counter, Gauge, counter, gauge};
 use std::sync::Arc;
 use waybill_ledger::findings::{Check, Finding, Findings, Subject};
+use waybill_tasks::Tasks;
 use waybill_types::{Commitment, NodeId, Salt};
 
 /// The most memory for reading ahead. A smaller cache lowers it.
@@ -73,36 +78,22 @@ impl Shelf {
     }
 
     /// Permanently removes those of the payloads that are here.
-    pub async fn remove(&self, commitments: Vec<Commitment>) -> Result<Removed, StoreError> {
-        let removed = self.store.remove(commitments.clone()).await?;
-        Ok(self.note_removed(&commitments, removed))
-    }
-
-    /// Removes those of the payloads that are here, and destroys their bytes.
-    pub async fn destroy(&self, commitments: Vec<Commitment>) -> Result<Removed, StoreError> {
-        let removed = self.store.destroy(commitments.clone()).await?;
-        Ok(self.note_removed(&commitments, removed))
-    }
-
-    fn note_removed(&self, commitments: &[Commitment], removed: Removed) -> Removed {
-        self.cache.forget(commitments);
+    pub async fn remove(&self, commitments: Vec<Commitment>, disposal: Disposal) -> Result<Removed, StoreError> {
+        let removed = disposal.apply(&*self.store, commitments.clone()).await?;
+        self.cache.forget(&commitments);
         commitments.iter().for_each(|key| drop(self.ahead.take(key)));
         self.removed.increment(removed.payloads);
         self.removed_bytes.increment(removed.bytes);
         self.stored_bytes.set(self.store.used_bytes() as f64);
-        removed
+        Ok(removed)
     }
 
     /// The payload, if it is in memory.
     pub fn cached(&self, commitment: &Commitment) -> Option<Verified> {
-        let payload = self.cache.read(commitment);
-        if payload.is_some() {
-            self.cache_hits.increment(1);
-        }
-        payload
+        self.cache.read(commitment).inspect(|_| self.cache_hits.increment(1))
     }
 
-    /// Reads and verifies payloads, in the order asked for. All are held in memory at once: see [`cut`].
+    /// Reads and verifies payloads, in the order asked for. All are held in memory at once: see [`read_groups`].
     pub async fn read(&self, commitments: Vec<Commitment>) -> Vec<Result<Option<Verified>, StoreError>> {
         self.read_under(commitments.into_iter().map(|commitment| (commitment, commitment)).collect()).await
     }
@@ -140,7 +131,7 @@ impl Shelf {
         for group in read_groups(self.ahead.reserve(expected), |(payload, _)| payload.size_bytes) {
             self.store_reads.increment(group.len() as u64);
             let store = self.store.clone();
-            tasks.spawn(async move {
+            tasks.job("read-ahead", async move {
                 let readings = store.read(group.iter().map(|(payload, _)| payload.key).collect()).await;
                 let verified = verify_all(group.iter().map(|(payload, _)| payload.commitment).zip(readings).collect());
                 for ((_, verified), (_, waiting)) in verified.await.into_iter().zip(group) {
@@ -229,42 +220,6 @@ fn verify((commitment, reading): (Commitment, Reading)) -> Read {
     (commitment, verified)
 }
 
-/// Payload bytes that are read at once.
-const READ_BYTES_LIMIT: usize = 1 << 20;
-
-/// Payloads that are read at once.
-const READ_COUNT_LIMIT: usize = 256;
-
-/// Splits a list into groups that are small enough to read at once.
-pub(crate) fn read_groups<T>(items: Vec<T>, size_bytes: impl Fn(&T) -> u32) -> Vec<Vec<T>> {
-    cut(items, size_bytes, READ_BYTES_LIMIT, READ_COUNT_LIMIT)
-}
-
-/// Splits a list into groups with limits on bytes and items. An oversized item gets a group of its own.
-pub(crate) fn cut<T>(
-    items: Vec<T>,
-    size_bytes: impl Fn(&T) -> u32,
-    bytes_limit: usize,
-    count_limit: usize,
-) -> Vec<Vec<T>> {
-    let mut pieces: Vec<Vec<T>> = Vec::new();
-    let mut bytes = 0;
-    for item in items {
-        let item_bytes = size_bytes(&item) as usize;
-        match pieces.last_mut() {
-            Some(piece) if bytes + item_bytes <= bytes_limit && piece.len() < count_limit => {
-                piece.push(item);
-                bytes += item_bytes;
-            }
-            _ => {
-                pieces.push(vec![item]);
-                bytes = item_bytes;
-            }
-        }
-    }
-    pieces
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -288,18 +243,11 @@ mod tests {
         // The runtime has one thread, so this lets the reads finish.
         tokio::task::yield_now().await;
         store.remove(vec![keys[0]]).await.unwrap();
-        shelf.destroy(vec![keys[1]]).await.unwrap();
+        shelf.remove(vec![keys[1]], Disposal::Destroy).await.unwrap();
         let read = shelf.read(keys).await;
         assert!(
             matches!(&read[..], [Ok(Some(kept)), Ok(None), Err(StoreError::Corrupt(_))] if kept.to_bytes() == "kept"),
             "{read:?}"
         );
-    }
-
-    #[test]
-    fn a_list_is_cut_by_bytes_and_by_count() {
-        assert_eq!(cut(vec![4, 5, 2, 11, 1], |size| *size, 10, 9), [vec![4, 5], vec![2], vec![11], vec![1]]);
-        assert_eq!(cut(vec![1, 1, 1], |size| *size, 10, 2), [vec![1, 1], vec![1]]);
-        assert!(cut(Vec::<u32>::new(), |size| *size, 10, 2).is_empty());
     }
 }

@@ -5,9 +5,7 @@
 //! against every implementation.
 
 use bytes::Bytes;
-use std::future::Future;
 use std::ops::Add;
-use std::pin::Pin;
 use waybill_types::{Commitment, Salt};
 
 pub mod choice;
@@ -16,11 +14,16 @@ pub mod memory;
 pub(crate) mod nowhere;
 pub mod object;
 pub mod postgres;
+mod progress;
 #[cfg(test)]
 mod suite;
 
+pub use crate::model::StoreError;
+pub(crate) use progress::Notes;
+pub use progress::Progress;
+
 /// A boxed future, for asynchronous methods of trait objects.
-pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+pub type Pending<'a, T> = waybill_tasks::BoxFuture<'a, T>;
 
 /// A payload to store.
 #[derive(Clone, Debug)]
@@ -52,23 +55,6 @@ pub struct Kept {
 /// The result of reading one payload.
 pub type Reading = Result<Option<Kept>, StoreError>;
 
-/// Why a store operation failed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum StoreError {
-    /// The stored bytes are damaged. Other payloads are not affected.
-    #[error("the payload is damaged on its medium: {0}")]
-    Corrupt(String),
-    /// The payload exceeds the store's size limit.
-    #[error("a payload of {size_bytes} bytes exceeds the store's limit")]
-    TooLarge {
-        /// The payload's size.
-        size_bytes: usize,
-    },
-    /// The medium is unavailable, or the store is closed.
-    #[error("the store is not available: {0}")]
-    Unavailable(String),
-}
-
 /// What a removal freed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Removed {
@@ -83,6 +69,24 @@ impl Add for Removed {
 
     fn add(self, more: Removed) -> Removed {
         Removed { payloads: self.payloads + more.payloads, bytes: self.bytes + more.bytes }
+    }
+}
+
+/// How thoroughly payloads go.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Disposal {
+    /// See [`Store::remove`].
+    Remove,
+    /// See [`Store::destroy`].
+    Destroy,
+}
+
+impl Disposal {
+    pub fn apply(self, store: &dyn Store, keys: Vec<Commitment>) -> Pending<'_, Result<Removed, StoreError>> {
+        match self {
+            Disposal::Remove => store.remove(keys),
+            Disposal::Destroy => store.destroy(keys),
+        }
     }
 }
 
@@ -113,4 +117,8 @@ pub trait Store: Send + Sync + std::fmt::Debug + 'static {
 
     /// Stops accepting payloads, and resolves when all accepted ones are durable.
     fn close(&self) -> Pending<'_, ()>;
+}
+
+fn closed() -> StoreError {
+    StoreError::Unavailable("closed".into())
 }

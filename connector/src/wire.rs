@@ -15,7 +15,7 @@
 //! The last three are only for gateways of the connector's own organisation. Those may also ask for batches that others
 //! sent, which the connector fetches for them.
 
-use crate::permissions::Refusal;
+use crate::model::Refusal;
 use hyper::StatusCode;
 use waybill_types::{Commitment, LedgerId, Offset, TopicId};
 

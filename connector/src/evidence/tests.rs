@@ -1,6 +1,8 @@
 //! Events become transactions: merged, in order and without duplicates.
 
 use super::*;
+use crate::model::{BatchCopy, Fate};
+use crate::store::Pending;
 use crate::store::memory::MemoryStore;
 use parking_lot::Mutex;
 use waybill_types::{NetworkId, NodeId, Signature, TopicId};
@@ -47,8 +49,7 @@ async fn report(events: Vec<Event>) -> (Vec<(LedgerId, Transaction)>, Arc<Memory
         linger: Duration::ZERO,
         batch_limit: 100,
     };
-    let closing = watch::Sender::new(true);
-    reporter.drive(queue, closing.subscribe()).await;
+    reporter.drive(queue, async {}).await;
     let transactions = std::mem::take(&mut *sink.0.lock());
     (transactions, requests)
 }

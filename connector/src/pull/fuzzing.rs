@@ -2,8 +2,7 @@
 
 use super::unpack::Unpacker;
 use super::{Setback, resumed, setback_of};
-use crate::consignment::Consignment;
-use crate::payload::{Incoming, Payload};
+use crate::model::{Consignment, Incoming, Payload};
 use crate::wire::{ERROR_HEADER, FRAME_HEAD_BYTES, SALT_BYTES};
 use bytes::Bytes;
 use hyper::header::CONTENT_RANGE;

@@ -3,8 +3,7 @@
 use super::pieces::Pieces;
 use super::pool::Connection;
 use super::{PeerPool, PullError, Puller, Setback, broken_off, own_fault, setback_of};
-use crate::payload::Verified;
-use crate::permissions::{Ordered, Submitted};
+use crate::model::{Ordered, Submitted, Verified};
 use crate::sealing::cipher::DataKey;
 use crate::sealing::messages::KEYS_MAX;
 use crate::wire::{HANDOVER_HEAD_BYTES, Route, SUBMITTED_HEADER};
@@ -127,15 +126,12 @@ impl Puller {
         mut request: Request<Pieces>,
     ) -> Result<(Connection, Response<Incoming>), NotOrdered> {
         let failed = |reason: &str| broken_off(pool.node, reason);
-        let mut idle = pool.reuse(&self.directory);
+        let mut idle = pool.reuse(&self.context.directory);
         loop {
             let reused = idle.is_some();
             let mut connection = match idle.take() {
                 Some(connection) => connection,
-                None => {
-                    let connected = pool.connect(&self.identity, &self.directory, &self.options).await;
-                    connected.map_err(NotOrdered::Unsent)?
-                }
+                None => pool.connect(&self.context, &self.options).await.map_err(NotOrdered::Unsent)?,
             };
             let answered = timeout(ORDER_TIMEOUT, connection.send_once(request)).await;
             match answered.map_err(|_| NotOrdered::Unanswered(failed("it stopped responding")))? {
@@ -171,7 +167,7 @@ fn body_of(batches: &[Verified]) -> Pieces {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::payload::Payload;
+    use crate::model::Payload;
     use waybill_types::Salt;
 
     #[tokio::test]

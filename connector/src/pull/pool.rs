@@ -3,6 +3,7 @@
 use super::PullError;
 use super::allowance::ByteBudget;
 use super::pieces::Pieces;
+use crate::model::NetworkContext;
 use crate::options::PullOptions;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
@@ -15,7 +16,7 @@ use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
-use waybill_ledger::identity::{Directory, Identity};
+use waybill_ledger::identity::Directory;
 use waybill_types::NodeId;
 
 /// A connection idle for longer is not reused, because the peer closes it at about that time.
@@ -53,7 +54,7 @@ impl Connection {
 }
 
 impl PeerPool {
-    pub fn new(node: NodeId, options: &PullOptions) -> Self {
+    fn new(node: NodeId, options: &PullOptions) -> Self {
         PeerPool {
             node,
             requests: Semaphore::new(options.requests_per_peer_limit.clamp(1, Semaphore::MAX_PERMITS)),
@@ -82,12 +83,8 @@ impl PeerPool {
     }
 
     /// Dials the connector and makes sure that it is the one that the ledger names.
-    pub async fn connect(
-        &self,
-        identity: &Identity,
-        directory: &Directory,
-        options: &PullOptions,
-    ) -> Result<Connection, PullError> {
+    pub async fn connect(&self, context: &NetworkContext, options: &PullOptions) -> Result<Connection, PullError> {
+        let NetworkContext { identity, directory, tasks, .. } = context;
         let node = self.node;
         let unavailable = |reason: String| PullError::PeerUnavailable { node, reason };
         let version = directory.version();
@@ -108,7 +105,7 @@ impl PeerPool {
         };
         let handshake = http1::Builder::new().handshake(TokioIo::new(tls)).await;
         let (sender, driver) = handshake.map_err(|error| unavailable(error.to_string()))?;
-        tokio::spawn(async move {
+        tasks.job("pull-connection", async move {
             // The caller that awaits the response gets the same error, and handles it.
             if let Err(error) = driver.await {
                 tracing::debug!(%node, %error, "a connection to a connector has ended");

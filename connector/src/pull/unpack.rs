@@ -1,8 +1,7 @@
 //! Incrementally parses payloads out of a response body. It does no I/O, so tests can split the stream in every
 //! possible way.
 
-use crate::consignment::Consignment;
-use crate::payload::{Incoming, Payload};
+use crate::model::{Consignment, Incoming, Payload};
 use crate::wire::{FRAME_HEAD_BYTES, SALT_BYTES};
 use bytes::Bytes;
 use waybill_types::Salt;

@@ -2,8 +2,7 @@
 //!
 //! GCM does not commit to its key. The hash does, so a sender cannot give two readers keys that open one payload differently.
 
-use crate::outbox::KeepError;
-use crate::payload::HASH_ELSEWHERE_BYTES;
+use crate::model::{HASH_ELSEWHERE_BYTES, KeepError};
 use crate::store::StoreError;
 use bytes::Bytes;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
@@ -70,7 +69,7 @@ pub(crate) async fn seal(parts: Vec<Bytes>) -> Result<(DataKey, Bytes), KeepErro
 }
 
 /// The batch in a sealed payload; none if it was not sealed under this key.
-pub(super) async fn open(key: DataKey, parts: Vec<Bytes>) -> Result<Option<Bytes>, JoinError> {
+pub(crate) async fn open(key: DataKey, parts: Vec<Bytes>) -> Result<Option<Bytes>, JoinError> {
     if key_hash(&parts) != Some(key.hash()) {
         return Ok(None);
     }
@@ -78,7 +77,7 @@ pub(super) async fn open(key: DataKey, parts: Vec<Bytes>) -> Result<Option<Bytes
 }
 
 /// None if the payload is too short.
-pub(super) fn key_hash(parts: &[Bytes]) -> Option<Digest> {
+pub(crate) fn key_hash(parts: &[Bytes]) -> Option<Digest> {
     let head: Vec<u8> = parts.iter().flatten().copied().take(HASH_BYTES).collect();
     head.try_into().ok().map(Digest)
 }

@@ -3,11 +3,12 @@
 use super::cipher::DataKey;
 use super::messages::Recipient;
 use super::secret::Secret;
-use crate::evidence::NodeLedgers;
-use crate::store::{Reading, Store, StoreError};
+use crate::cache::{Cache, bounded};
+use crate::model::NodeLedgers;
+use crate::store::{Disposal, Reading, Store, StoreError};
 use metrics::counter;
 use parking_lot::Mutex;
-use std::collections::HashMap;
+use quick_cache::UnitWeighter;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -16,8 +17,8 @@ use waybill_types::digest::Hasher;
 use waybill_types::transaction::SystemChange;
 use waybill_types::{Codec, Commitment, LedgerId, NodeId, OrgId, Transaction};
 
-/// Keys in each of the cache's two generations: about 1 MB.
-const CACHED_MAX: usize = 14_000;
+/// Keys in the cache: about 2 MB.
+const CACHED_MAX: usize = 28_000;
 const REPUBLISH_AFTER: Duration = Duration::from_secs(3);
 
 /// The lookup key for a payload's data key. It includes the sender, because a partner can put another sender's
@@ -41,8 +42,8 @@ pub(crate) struct Keyring {
     secret: Result<Secret, String>,
     store: Arc<dyn Store>,
     ledgers: Arc<dyn NodeLedgers>,
-    /// Recently stored keys, the younger generation first.
-    cache: Mutex<[HashMap<Slot, DataKey>; 2]>,
+    /// Recently stored keys.
+    cache: Cache<Slot, DataKey>,
     published_at: Mutex<Option<Instant>>,
     unreadable: Once,
 }
@@ -53,7 +54,7 @@ impl Keyring {
         if let Err(error) = &secret {
             tracing::warn!(%error, "this node cannot use sealed topics until it is restarted with a sealing secret");
         }
-        let (cache, published_at) = Default::default();
+        let (cache, published_at) = (bounded(CACHED_MAX, UnitWeighter), Mutex::default());
         Keyring { node: identity.node, secret, store, ledgers, cache, published_at, unreadable: Once::new() }
     }
 
@@ -63,19 +64,14 @@ impl Keyring {
         self.store
             .keep(record.ok_or_else(|| StoreError::Unavailable("the system's random number generator failed".into()))?)
             .await?;
-        let mut cache = self.cache.lock();
-        if cache[0].len() >= CACHED_MAX {
-            cache.swap(0, 1);
-            cache[0].clear();
-        }
-        cache[0].insert(slot, key);
+        self.cache.lock().insert(slot, key);
         counter!("waybill_connector_kept_keys_total").increment(1);
         Ok(())
     }
 
     /// A key that cannot be decrypted counts as missing, so that it is fetched again.
     pub async fn read(&self, slots: Vec<Slot>) -> Vec<Result<Option<DataKey>, StoreError>> {
-        let cached = |slot| self.cache.lock().iter().find_map(|generation| generation.get(slot).copied());
+        let cached = |slot: &Slot| self.cache.lock().get(slot).copied();
         let mut keys: Vec<_> = slots.iter().map(cached).map(Ok).collect();
         let missing: Vec<usize> = (0..keys.len()).filter(|at| keys[*at] == Ok(None)).collect();
         if !missing.is_empty() {
@@ -103,25 +99,11 @@ impl Keyring {
         Ok(key)
     }
 
-    /// See [`Store::remove`].
-    pub async fn remove(&self, slots: Vec<Slot>) -> Result<(), StoreError> {
-        let removed = self.store.remove(slots.iter().map(|slot| slot.0).collect()).await?;
-        self.forget(&slots, removed.payloads);
+    pub async fn remove(&self, slots: Vec<Slot>, disposal: Disposal) -> Result<(), StoreError> {
+        let removed = disposal.apply(&*self.store, slots.iter().map(|slot| slot.0).collect()).await?;
+        slots.iter().for_each(|slot| _ = self.cache.lock().remove(slot));
+        counter!("waybill_connector_removed_keys_total").increment(removed.payloads);
         Ok(())
-    }
-
-    /// See [`Store::destroy`].
-    pub async fn destroy(&self, slots: Vec<Slot>) -> Result<(), StoreError> {
-        let removed = self.store.destroy(slots.iter().map(|slot| slot.0).collect()).await?;
-        self.forget(&slots, removed.payloads);
-        Ok(())
-    }
-
-    fn forget(&self, slots: &[Slot], removed: u64) {
-        for generation in self.cache.lock().iter_mut() {
-            slots.iter().for_each(|slot| _ = generation.remove(slot));
-        }
-        counter!("waybill_connector_removed_keys_total").increment(removed);
     }
 
     /// Our key pair, once the system ledger has its public half. Until then, calls submit the public key.

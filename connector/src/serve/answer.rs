@@ -6,13 +6,8 @@ use super::limits::{Share, try_take};
 use super::outgoing::Outgoing;
 use super::range::{self, Wanted};
 use super::{Server, handover, keys};
-use crate::consignment::Consignment;
-use crate::deliver::DeliverError;
-use crate::evidence::{Event, Fate};
-use crate::outbox::OutboxError;
-use crate::payload::Verified;
-use crate::permissions::Refusal;
-use crate::pull::PullError;
+use crate::evidence::Event;
+use crate::model::{Consignment, DeliverError, Fate, OutboxError, PullError, Refusal, Verified};
 use crate::request::{HeaderEncoding, PULL_HEADER, RequestError, SignedPullRequest};
 use crate::wire::{ERROR_HEADER, ErrorCode, FRAME_HEAD_BYTES, REVISIONS_HEADER, Route, SALT_BYTES, etag};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -130,6 +125,14 @@ fn signed_request(server: &Server, peer: &Peer, headers: &HeaderMap) -> Result<S
     Ok(signed)
 }
 
+impl Server {
+    /// A request's whole body, if it comes in time and within the limit.
+    pub(super) async fn read(&self, body: Incoming, bytes_limit: usize) -> Result<Bytes, ErrorCode> {
+        let body = timeout(self.options.request_timeout, Limited::new(body, bytes_limit).collect()).await;
+        Ok(body.ok().and_then(Result::ok).ok_or(ErrorCode::BadRequest)?.to_bytes())
+    }
+}
+
 /// A pull request that has passed its checks.
 struct Pull {
     server: Arc<Server>,
@@ -192,7 +195,7 @@ impl Pull {
         if *org != self.server.identity.org {
             let read = fetched.iter().filter(|fetched| !self.was_sent_by_caller(&fetched.batch));
             let bytes = read.map(|fetched| fetched.payload.size_bytes() as u64).sum();
-            self.server.delivery.pull_observer.tell(org, self.ledger, bytes);
+            self.server.observer.tell(org, self.ledger, bytes);
         }
         Ok(fetched)
     }
@@ -201,7 +204,7 @@ impl Pull {
     fn unless_erased(&self, batch: &Consignment, payload: Verified) -> Result<Verified, ErrorCode> {
         let is_erased = payload.commitment() != batch.commitment
             && self.caller.peer.org != self.server.identity.org
-            && self.server.delivery.ledgers.fate(batch.copy(&payload)) == Fate::Erased;
+            && self.server.delivery.ledgers.fate(batch.copy(payload.commitment())) == Fate::Erased;
         if is_erased { Err(ErrorCode::Missing) } else { Ok(payload) }
     }
 
@@ -308,7 +311,7 @@ impl Pull {
         if status == StatusCode::PARTIAL_CONTENT {
             insert(&mut answer, CONTENT_RANGE, &format!("bytes {first}-{last}/{length}"));
         }
-        tokio::spawn(self.send_one(fetched, first, last, chunks));
+        self.server.clone().respond(self.send_one(fetched, first, last, chunks));
         Ok(answer)
     }
 
@@ -353,17 +356,11 @@ impl Pull {
 
     /// Reads the body's ascending first offsets, within the limits on count and time.
     async fn read_offsets(&self, body: Incoming) -> Result<Vec<Offset>, ErrorCode> {
-        let options = &self.server.options;
-        let body = Limited::new(body, 8 * options.batches_per_request_limit).collect();
-        let read = timeout(options.request_timeout, body).await.map_err(|_| ErrorCode::BadRequest)?;
-        let mut bytes = read.map_err(|_| ErrorCode::BadRequest)?.to_bytes();
+        let mut bytes = self.server.read(body, 8 * self.server.options.batches_per_request_limit).await?;
         if bytes.is_empty() || bytes.len() % 8 != 0 {
             return Err(ErrorCode::BadRequest);
         }
-        let mut offsets = Vec::with_capacity(bytes.len() / 8);
-        while bytes.has_remaining() {
-            offsets.push(bytes.get_i64());
-        }
+        let offsets: Vec<_> = (0..bytes.len() / 8).map(|_| bytes.get_i64()).collect();
         if offsets.is_sorted_by(|left, right| left < right) { Ok(offsets) } else { Err(ErrorCode::BadRequest) }
     }
 
@@ -371,7 +368,7 @@ impl Pull {
     async fn answer_many(self, offsets: Vec<Offset>) -> Result<Response<AnswerBody>, ErrorCode> {
         let fetched = self.fetch(&offsets).await?;
         let (chunks, body) = self.stream(None);
-        tokio::spawn(self.send_many(fetched, offsets, chunks));
+        self.server.clone().respond(self.send_many(fetched, offsets, chunks));
         Ok(payload_answer(StatusCode::OK, body))
     }
 

@@ -3,17 +3,17 @@
 use super::answer::{Caller, answer};
 use super::gate::{Gate, Gated};
 use super::range::{self, Wanted};
-use super::{HEAD_BYTES_MIN, Server};
-use crate::connector::NetworkContext;
+use super::{HEAD_BYTES_MIN, Port, Server};
 use crate::deliver::Delivery;
 use crate::evidence::Evidence;
 use crate::inbox::Inbox;
+use crate::model::{NetworkContext, Permissions, Refusal};
 use crate::options::{Options, ServeOptions};
 use crate::outbox::Outbox;
-use crate::permissions::{Permissions, Refusal};
 use crate::request::{HeaderEncoding, PULL_HEADER, SignedPullRequest};
 use crate::sealing::Keyring;
 use crate::sealing::messages::{self, KeyReply, KeyRequest};
+use crate::storage::Storage;
 use crate::store::memory::MemoryStore;
 use crate::store::nowhere::Nowhere;
 use crate::wire::Route;
@@ -131,18 +131,18 @@ impl World {
         };
         let (directory, network) = (Directory::from_genesis(&genesis), genesis.network_id());
         let peer = Arc::new(Peer { org: asker.org.clone(), node: asker.node });
-        let context = NetworkContext { identity: Arc::new(identity), directory, network };
+        let context = NetworkContext { identity: Arc::new(identity), directory, network, tasks: Default::default() };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.unwrap_or_else(|error| unreachable!("{error}"));
-        let outbox = Arc::new(Outbox::new(context.identity.node, Arc::new(MemoryStore::default()), 1 << 20, 1 << 20));
+        let outbox = Outbox::new(context.identity.node, Arc::new(MemoryStore::default()), 1 << 20, 1 << 20);
         let entries = runtime.block_on(keep(&outbox, &context.identity));
         // Nothing reads the events. Pulls must be served even though the queue is full or closed.
         let (evidence, _) = Evidence::queue(1);
-        let inbox = Arc::new(Inbox::new(Arc::new(MemoryStore::default()), 0));
+        let inbox = Inbox::new(Arc::new(MemoryStore::default()), 0);
         let keyring = Keyring::new(&context.identity, Arc::new(Nowhere), Arc::new(Nowhere));
-        let delivery =
-            Delivery::new(&context, outbox, inbox, keyring, evidence, Arc::new(Nowhere), &Options::default());
-        let server = Server::new(context.clone(), delivery, Arc::new(View(entries)), ServeOptions::default());
+        let storage = Storage { org: context.identity.org.clone(), outbox, inbox, keyring };
+        let delivery = Delivery::new(&context, storage, evidence, Arc::new(Nowhere), &Options::default());
+        let server = Port::new(&context, delivery, ServeOptions::default()).server(Arc::new(View(entries)));
         World { context, peer, asker, server, runtime }
     }
 

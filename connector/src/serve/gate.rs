@@ -3,7 +3,7 @@
 //! An authorised chunk can sit for a long time in HTTP or TLS buffers, or behind a slow reader. So permission is
 //! checked again at the last possible moment, before each write.
 
-use crate::permissions::Permissions;
+use crate::model::Permissions;
 use parking_lot::Mutex;
 use std::io::{self, IoSlice};
 use std::pin::Pin;

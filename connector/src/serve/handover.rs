@@ -4,20 +4,18 @@
 use super::Server;
 use super::answer::{Caller, insert};
 use super::body::AnswerBody;
-use crate::outbox::KeepError;
-use crate::payload::{Incoming as Arriving, Payload, Verified};
-use crate::permissions::Submitted;
+use crate::model::{Incoming as Arriving, KeepError, Payload, Submitted, Verified};
 use crate::pull::unpack::Fixed;
 use crate::store::StoreError;
 use crate::wire::{ErrorCode, HANDOVER_HEAD_BYTES, SALT_BYTES, SUBMITTED_HEADER};
 use bytes::{Buf, Bytes};
-use http_body_util::{BodyExt, Limited};
+use futures_util::{FutureExt, TryStreamExt, stream};
+use http_body_util::BodyExt;
 use hyper::Response;
 use hyper::body::{Body, Incoming};
 use hyper::header::HeaderName;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 use waybill_ledger::identity::Peer;
 use waybill_types::transaction::Send;
@@ -34,22 +32,21 @@ pub(super) async fn keep(
 ) -> Result<Response<AnswerBody>, ErrorCode> {
     let left_bytes = body.size_hint().exact().ok_or(ErrorCode::BadRequest)?;
     let _memory = server.limits.handed_over.take(left_bytes).await;
-    let mut batches = Batches { body, left_bytes, chunk: Bytes::new(), wait_limit: server.options.request_timeout };
-    let mut keeping = JoinSet::new();
-    while let Some(batch) = batches.next().await? {
-        let outbox = server.delivery.outbox.clone();
-        // Concurrently, so that they share syncs.
-        keeping.spawn(async move { outbox.keep_committed(batch).await });
-    }
-    while let Some(kept) = keeping.join_next().await {
-        kept.map_err(|_| ErrorCode::Unavailable)?.map_err(|error| {
-            tracing::error!(%error, node = %gateway.node, "failed to store a batch from a gateway");
-            match error {
-                KeepError::ClientSent { .. } | KeepError::Store(StoreError::TooLarge { .. }) => ErrorCode::BadRequest,
-                KeepError::NoRandomness | KeepError::Store(_) => ErrorCode::Unavailable,
-            }
-        })?;
-    }
+    let batches = Batches { body, left_bytes, chunk: Bytes::new(), wait_limit: server.options.request_timeout };
+    let batches = stream::try_unfold(batches, |mut batches| async move {
+        Ok::<_, ErrorCode>(batches.next().await?.map(|batch| (batch, batches)))
+    });
+    // Concurrently, so that they share syncs. The body is read to its end also after a failure, or the gateway might
+    // see a broken connection instead of the reason.
+    let keeping = batches.map_ok(|batch| server.delivery.storage.outbox.keep_committed(batch).map(Ok));
+    let kept: Vec<_> = keeping.try_buffer_unordered(usize::MAX).try_collect().await?;
+    kept.into_iter().collect::<Result<(), _>>().map_err(|error| {
+        tracing::error!(%error, node = %gateway.node, "failed to store a batch from a gateway");
+        match error {
+            KeepError::ClientSent { .. } | KeepError::Store(StoreError::TooLarge { .. }) => ErrorCode::BadRequest,
+            KeepError::NoRandomness | KeepError::Store(_) => ErrorCode::Unavailable,
+        }
+    })?;
     Ok(Response::new(AnswerBody::Whole(Bytes::new())))
 }
 
@@ -60,8 +57,7 @@ pub(super) async fn order(
     ledger: LedgerId,
     body: Incoming,
 ) -> Result<Response<AnswerBody>, ErrorCode> {
-    let body = timeout(server.options.request_timeout, Limited::new(body, SENDS_BYTES_MAX).collect()).await;
-    let body = body.map_err(|_| ErrorCode::BadRequest)?.map_err(|_| ErrorCode::BadRequest)?.to_bytes();
+    let body = server.read(body, SENDS_BYTES_MAX).await?;
     let sends = Vec::<Send>::from_bytes(&body).map_err(|_| ErrorCode::BadRequest)?;
     if sends.iter().any(|send| send.connector != server.identity.node) {
         return Err(ErrorCode::Elsewhere);
@@ -69,7 +65,10 @@ pub(super) async fn order(
     let Submitted { count, outcomes } = server.permissions.order(ledger, sends).map_err(ErrorCode::Refused)?;
     let (chunks, body) = AnswerBody::stream(None, server.options.chunk_timeout, caller.gate.clone());
     // The send fails if the gateway has disconnected, which is fine.
-    tokio::spawn(async move { chunks.send(outcomes.await.to_bytes(), None).await.is_ok() });
+    server
+        .delivery
+        .tasks
+        .job("order-response", async move { chunks.send(outcomes.await.to_bytes(), None).await.is_ok() });
     let mut answer = Response::new(body);
     insert(&mut answer, HeaderName::from_static(SUBMITTED_HEADER), &count.to_string());
     Ok(answer)

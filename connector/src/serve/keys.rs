@@ -4,22 +4,19 @@ use super::Server;
 use super::answer::Caller;
 use super::body::AnswerBody;
 use super::limits::try_take;
-use crate::consignment::Consignment;
-use crate::deliver::DeliverError;
-use crate::evidence::{BatchCopy, Event, Fate};
-use crate::permissions::Refusal;
+use crate::deliver::Seal;
+use crate::evidence::Event;
+use crate::model::{Consignment, DeliverError, Fate, Refusal, read_groups};
+use crate::sealing::Slot;
 use crate::sealing::cipher::DataKey;
 use crate::sealing::messages::{KEYS_MAX, KeyReply, KeyRequest, MESSAGE_BYTES_MAX, NoKey};
-use crate::sealing::{Seal, Slot};
-use crate::shelf::read_groups;
 use crate::wire::ErrorCode;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use http_body_util::{BodyExt, Limited};
 use hyper::Response;
 use hyper::body::Incoming;
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use waybill_ledger::contract::RefuseReason;
 use waybill_ledger::identity::Peer;
 use waybill_types::conditions::Sealing;
@@ -39,7 +36,7 @@ struct Allowed {
 /// Answers once all the keys are durable.
 pub(super) async fn keep(server: &Server, body: Incoming) -> Result<Response<AnswerBody>, ErrorCode> {
     let keys: Vec<(Commitment, DataKey)> = read(server, body).await?;
-    let keep = |(payload, key)| server.delivery.keyring.keep(Slot::new(&server.identity.org, payload), key);
+    let keep = |(payload, key)| server.delivery.storage.keyring.keep(Slot::new(&server.identity.org, payload), key);
     try_join_all(keys.into_iter().map(keep)).await.map_err(|error| {
         tracing::error!(%error, "keys that a gateway hands over cannot be stored");
         ErrorCode::Unavailable
@@ -71,8 +68,11 @@ pub(super) async fn release(
             Err(reason) => replies[place] = KeyReply::NoKey(reason),
         }
     }
-    let stored =
-        delivery.keyring.read(allowed.iter().map(|one| Slot::new(&one.batch.sender, one.commitment)).collect()).await;
+    let stored = delivery
+        .storage
+        .keyring
+        .read(allowed.iter().map(|one| Slot::new(&one.batch.sender, one.commitment)).collect())
+        .await;
     for (one, key) in allowed.into_iter().zip(stored) {
         match key.map_err(|_| ErrorCode::Unavailable)? {
             Some(key) => replies[one.place] = KeyReply::Key(key),
@@ -113,8 +113,7 @@ fn permitted(
         if !batch.former.iter().any(|version| version.commitment == commitment) {
             return Err(NoKey::NotYet);
         }
-        let copy = BatchCopy { ledger, first: batch.first, last: batch.last, revision: batch.revision(), commitment };
-        if peer.org != delivery.org && delivery.ledgers.fate(copy) == Fate::Erased {
+        if peer.org != delivery.org && delivery.ledgers.fate(batch.copy(commitment)) == Fate::Erased {
             return Err(NoKey::Replaced);
         }
     }
@@ -174,7 +173,5 @@ fn no_key(server: &Server, peer: &Peer, one: &Allowed, error: &DeliverError) -> 
 }
 
 async fn read<T: Codec>(server: &Server, body: Incoming) -> Result<T, ErrorCode> {
-    let body = timeout(server.options.request_timeout, Limited::new(body, MESSAGE_BYTES_MAX).collect()).await;
-    let body = body.ok().and_then(Result::ok).ok_or(ErrorCode::BadRequest)?;
-    T::from_bytes(&body.to_bytes()).map_err(|_| ErrorCode::BadRequest)
+    T::from_bytes(&server.read(body, MESSAGE_BYTES_MAX).await?).map_err(|_| ErrorCode::BadRequest)
 }

@@ -2,7 +2,7 @@
 
 use super::body::{ChunkSender, ReceiverGone};
 use super::gate::AccessCheck;
-use crate::consignment::Consignment;
+use crate::model::Consignment;
 use bytes::{Bytes, BytesMut};
 use metrics::counter;
 use waybill_types::Offset;

@@ -3,10 +3,11 @@
 use super::disk::{DiskOptions, DiskStore, OpenError};
 use super::object::{BucketAddress, ObjectOptions, ObjectStore};
 use super::postgres::{DatabaseAddress, PostgresStore};
-use super::{Store, disk};
+use super::{Store, closed};
 use std::path::Path;
 use std::sync::Arc;
 use waybill_ledger::table::Resources;
+use waybill_tasks::Tasks;
 use waybill_types::{NetworkId, NodeId};
 
 /// Where a connector keeps payloads.
@@ -59,19 +60,20 @@ impl Choice {
         dir: &Path,
         resources: &Resources,
         disk: &DiskOptions,
+        tasks: &Tasks,
     ) -> Result<Arc<dyn Store>, OpenError> {
         match self {
             Choice::Disk => {
                 let (name, dir, resources, disk) = (name.to_owned(), dir.to_owned(), resources.clone(), disk.clone());
                 let opening = tokio::task::spawn_blocking(move || DiskStore::open(&name, &dir, &resources, &disk));
-                let opened = opening.await.map_err(|_| OpenError::Refused(disk::closed().to_string()))?;
+                let opened = opening.await.map_err(|_| OpenError::Refused(closed().to_string()))?;
                 Ok(Arc::new(opened?))
             }
             Choice::Bucket(options) => {
-                Ok(Arc::new(ObjectStore::open(name, node, dir, resources, disk, options).await?))
+                Ok(Arc::new(ObjectStore::open(name, node, dir, resources, disk, options, tasks).await?))
             }
             Choice::Database(address) => {
-                let opened = PostgresStore::open(name, node, address).await;
+                let opened = PostgresStore::open(name, node, address, tasks).await;
                 let refused = |error| OpenError::Refused(format!("payloads cannot be kept in {address}: {error}"));
                 Ok(Arc::new(opened.map_err(refused)?))
             }

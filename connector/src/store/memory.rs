@@ -17,7 +17,7 @@ impl Store for MemoryStore {
     fn keep(&self, record: Record) -> Pending<'_, Result<(), StoreError>> {
         Box::pin(async move {
             if self.closed.load(Ordering::Acquire) {
-                return Err(StoreError::Unavailable("closed".into()));
+                return Err(super::closed());
             }
             let mut batch = BytesMut::with_capacity(record.size_bytes());
             record.parts.iter().for_each(|part| batch.extend_from_slice(part));

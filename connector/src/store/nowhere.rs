@@ -1,7 +1,7 @@
 //! A store that keeps nothing. It backs the cache of a gateway whose connector is a separate process.
 
 use super::{Pending, Reading, Record, Removed, Store, StoreError};
-use crate::evidence::{BatchCopy, Fate, NodeLedgers};
+use crate::model::{BatchCopy, Fate, NodeLedgers};
 use waybill_types::{Commitment, LedgerId, Offset, OrgId, Salt, Transaction};
 
 /// Accepts every write and discards it.

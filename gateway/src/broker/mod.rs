@@ -233,7 +233,12 @@ impl Broker {
         }
         let stop = watch::Sender::new(false);
         let mut tasks = Vec::new();
-        let context = NetworkContext { identity: identity.clone(), directory, network: genesis.network_id() };
+        let context = NetworkContext {
+            identity: identity.clone(),
+            directory,
+            network: genesis.network_id(),
+            tasks: Default::default(),
+        };
         let checker = contracts::payloads::Checker::new(consensus.clone());
         let detection = Detection::new(&dir, settings.detector);
         let connector = match (connector_listener, settings.connector) {

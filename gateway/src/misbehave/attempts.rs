@@ -107,7 +107,7 @@ impl Liar<'_> {
     }
 
     async fn pull(&self, grant: &Grant, from: NodeId, replayed: Option<SignedPullRequest>) -> Option<String> {
-        let pulled = misbehave::pull(self.connector, grant, from, replayed).await?;
+        let pulled = self.connector.pull_from(grant, from, replayed).await?;
         Some(pulled.map_or_else(|error| error.to_string(), |_| "served".into()))
     }
 }

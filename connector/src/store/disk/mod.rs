@@ -20,7 +20,7 @@ mod open;
 mod reclaim;
 mod room;
 
-use super::{Kept, Pending, Reading, Record, Removed, Store, StoreError};
+use super::{Kept, Pending, Reading, Record, Removed, Store, StoreError, closed};
 use bytes::{BufMut, Bytes, BytesMut};
 use elsewhere::Found;
 use index::Key;
@@ -365,8 +365,4 @@ fn gone_or<T>(error: ReadError) -> Result<Option<T>, StoreError> {
         ReadError::Corrupt { .. } => Err(StoreError::Corrupt(error.to_string())),
         ReadError::Io { .. } => Err(StoreError::Unavailable(error.to_string())),
     }
-}
-
-pub(super) fn closed() -> StoreError {
-    StoreError::Unavailable("closed".into())
 }

@@ -1,11 +1,10 @@
 //! A cache of recently read blocks of objects. Consecutive payloads are adjacent, so a reader of one soon wants the
 //! next, and the cost of a request outweighs that of its bytes.
 
+use crate::cache::{Cache, bounded};
 use crate::store::StoreError;
 use bytes::Bytes;
-use parking_lot::Mutex;
-use std::collections::{HashMap, VecDeque};
-use std::future::Future;
+use quick_cache::UnitWeighter;
 use std::sync::Arc;
 use tokio::sync::OnceCell;
 
@@ -15,22 +14,13 @@ pub(super) const BLOCK_BYTES: u64 = 1 << 20;
 /// A segment, and the block's number in its object.
 type Key = (u64, u64);
 
-/// A bounded cache of blocks. The oldest is evicted first.
+/// A bounded cache of blocks. A block has its entry while it is fetched, so that `forget` also reaches those under way.
 #[derive(Debug)]
-pub(super) struct Blocks {
-    limit: usize,
-    held: Mutex<Held>,
-}
-
-#[derive(Debug, Default)]
-struct Held {
-    blocks: HashMap<Key, Arc<OnceCell<Bytes>>>,
-    order: VecDeque<Key>,
-}
+pub(super) struct Blocks(Cache<Key, Arc<OnceCell<Bytes>>>);
 
 impl Blocks {
     pub fn new(bytes_limit: usize) -> Self {
-        Blocks { limit: (bytes_limit / BLOCK_BYTES as usize).max(1), held: Mutex::default() }
+        Blocks(bounded((bytes_limit / BLOCK_BYTES as usize).max(1), UnitWeighter))
     }
 
     /// Returns a block. The first caller fetches it, and concurrent callers wait for that.
@@ -39,28 +29,22 @@ impl Blocks {
         key: Key,
         fetch: impl Future<Output = Result<Bytes, StoreError>>,
     ) -> Result<Bytes, StoreError> {
-        let block = self.held.lock().block(key, self.limit);
-        block.get_or_try_init(|| fetch).await.cloned()
+        self.entry(key).get_or_try_init(|| fetch).await.cloned()
+    }
+
+    /// The cache's own `get_or_insert_with` makes room afterwards, and may evict the new entry for it.
+    fn entry(&self, key: Key) -> Arc<OnceCell<Bytes>> {
+        let mut blocks = self.0.lock();
+        blocks.get(&key).cloned().unwrap_or_else(|| {
+            let block = Arc::<OnceCell<Bytes>>::default();
+            blocks.insert(key, block.clone());
+            block
+        })
     }
 
     /// Evicts a segment whose object was deleted or replaced.
     pub fn forget(&self, segment: u64) {
-        let mut held = self.held.lock();
-        held.blocks.retain(|(of, _), _| *of != segment);
-        held.order.retain(|(of, _)| *of != segment);
-    }
-}
-
-impl Held {
-    fn block(&mut self, key: Key, limit: usize) -> Arc<OnceCell<Bytes>> {
-        if let Some(block) = self.blocks.get(&key) {
-            return block.clone();
-        }
-        while self.order.len() >= limit {
-            self.order.pop_front().and_then(|oldest| self.blocks.remove(&oldest));
-        }
-        self.order.push_back(key);
-        self.blocks.entry(key).or_default().clone()
+        self.0.lock().retain(|(of, _), _| *of != segment);
     }
 }
 
@@ -87,9 +71,25 @@ mod tests {
         for number in 1..3 {
             get((1, number), Ok(Bytes::new())).await.unwrap();
         }
-        assert_eq!(blocks.held.lock().blocks.len(), 2);
-        assert_eq!(get((1, 0), Ok(Bytes::from_static(b"b"))).await.unwrap(), "b", "it had to make room");
+        assert_eq!(blocks.0.lock().len(), 2);
+        assert_eq!(get((1, 1), Ok(Bytes::from_static(b"b"))).await.unwrap(), "b", "it had to make room");
         blocks.forget(1);
-        assert!(blocks.held.lock().blocks.is_empty() && blocks.held.lock().order.is_empty());
+        assert!(blocks.0.lock().is_empty());
+    }
+
+    #[tokio::test]
+    async fn the_smallest_cache_has_the_newest_block_but_none_that_was_forgotten_on_its_way() {
+        let blocks = Blocks::new(0);
+        let get = |key, block: &'static str| blocks.get(key, async move { Ok(Bytes::from(block)) });
+        for key in [(1, 0), (1, 1)] {
+            get(key, "first").await.unwrap();
+            assert_eq!(get(key, "second").await.unwrap(), "first");
+        }
+        let overtaken = async {
+            blocks.forget(2);
+            Ok(Bytes::from("erased"))
+        };
+        blocks.get((2, 0), overtaken).await.unwrap();
+        assert_eq!(get((2, 0), "replaced").await.unwrap(), "replaced");
     }
 }

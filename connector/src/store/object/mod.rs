@@ -41,21 +41,19 @@ mod recent;
 pub use address::BucketAddress;
 
 use super::disk::elsewhere::Found;
-use super::disk::{DiskOptions, DiskStore, Located, OpenError, Place, TRAILER_BYTES, closed, split};
-use super::{Kept, Pending, Reading, Record, Removed, Store, StoreError};
+use super::disk::{DiskOptions, DiskStore, Located, OpenError, Place, TRAILER_BYTES, split};
+use super::{Kept, Pending, Reading, Record, Removed, Store, StoreError, closed};
 use bucket::{Bucket, Contents, framed};
 use futures_util::StreamExt;
 use futures_util::stream;
 use moving::Moving;
-use parking_lot::Mutex;
 use recent::Recent;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
-use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use waybill_ledger::journal::payload_in;
 use waybill_ledger::table::Resources;
+use waybill_tasks::Tasks;
 use waybill_types::{Commitment, NetworkId, NodeId, Salt};
 
 /// Payloads that are fetched from the bucket at once for one reader.
@@ -96,20 +94,19 @@ impl ObjectOptions {
 pub struct ObjectStore {
     moving: Arc<Moving>,
     local_bytes_limit: u64,
-    /// Dropping this stops the task.
-    stop: watch::Sender<bool>,
-    task: Mutex<Option<JoinHandle<()>>>,
+    tasks: Tasks,
 }
 
 impl ObjectStore {
     /// Opens the store `name` of a node, whose part on the disk is in `dir`.
-    pub async fn open(
+    pub(crate) async fn open(
         name: &str,
         node: NodeId,
         dir: &Path,
         resources: &Resources,
         disk: &DiskOptions,
         options: &ObjectOptions,
+        tasks: &Tasks,
     ) -> Result<Self, OpenError> {
         let unusable = |source| OpenError::Elsewhere { dir: dir.to_owned(), source };
         let refused = |what| OpenError::Refused(format!("payloads cannot be kept in {}: {what}", options.address));
@@ -135,9 +132,11 @@ impl ObjectStore {
         let journal = &store.medium().journal;
         let (id, newest) = (journal.id(), *journal.segment_numbers().end());
         let (beside, foreign) = left.into_iter().partition::<Vec<_>, _>(|name| recent::belongs_to(name, id));
+        let tasks = tasks.group();
         let recent = match options.wait_for_bucket {
             true => {
-                let recent = Arc::new(Recent::start(bucket.clone(), id, beside, newest, disk.queue_bytes_limit));
+                let recent =
+                    Arc::new(Recent::start(bucket.clone(), id, beside, newest, disk.queue_bytes_limit, &tasks));
                 // Set once, here.
                 let _ = bucket.recent.set(Arc::downgrade(&recent));
                 Some(recent)
@@ -154,9 +153,9 @@ impl ObjectStore {
             }
         };
         let moving = Arc::new(Moving::new(name, store, bucket, recent, is_compared));
-        let stop = watch::Sender::new(false);
-        let task = Mutex::new(Some(tokio::spawn(moving.clone().drive(stop.subscribe()))));
-        let store = ObjectStore { moving, local_bytes_limit: options.local_bytes_limit, stop, task };
+        let mover = moving.clone();
+        tasks.restarting("segment-mover", move || mover.clone().drive());
+        let store = ObjectStore { moving, local_bytes_limit: options.local_bytes_limit, tasks };
         store.import_copies(foreign).await.map_err(unusable)?;
         Ok(store)
     }
@@ -184,6 +183,7 @@ impl ObjectStore {
     }
 
     /// How many stored payloads were found missing when the store was opened.
+    #[cfg(test)]
     pub fn lost_payloads(&self) -> u64 {
         self.moving.disk.lost_payloads()
     }
@@ -232,6 +232,12 @@ impl ObjectStore {
     }
 }
 
+impl Drop for ObjectStore {
+    fn drop(&mut self) {
+        self.tasks.stop();
+    }
+}
+
 /// What was read of a record.
 enum Part {
     /// A range of an object.
@@ -261,8 +267,11 @@ impl Store for ObjectStore {
                 return Err(StoreError::Unavailable(what));
             }
             match self.moving.recent {
-                // Spawned, so that dropping the future does not cancel the write.
-                Some(_) => tokio::spawn(keep(self.moving.clone(), record)).await.map_err(|_| closed())?,
+                // A job, so that dropping the future does not cancel the write. A stop ends its wait for the bucket.
+                Some(_) => {
+                    let writing = self.tasks.graceful_job("bucket-write", keep(self.moving.clone(), record));
+                    writing.await.map_err(|_| closed())?
+                }
                 None => keep(self.moving.clone(), record).await,
             }
         })
@@ -326,11 +335,7 @@ impl Store for ObjectStore {
 
     fn close(&self) -> Pending<'_, ()> {
         Box::pin(async move {
-            self.stop.send_replace(true);
-            let task = self.task.lock().take();
-            if let Some(task) = task {
-                let _ = task.await;
-            }
+            self.tasks.shutdown().await;
             self.moving.disk.close().await;
         })
     }

@@ -9,18 +9,18 @@
 
 use super::bucket::Bucket;
 use super::recent::Recent;
-use crate::store::StoreError;
-use crate::store::disk::{DiskStore, closed};
+use crate::store::disk::DiskStore;
+use crate::store::{StoreError, closed};
 use metrics::{Gauge, gauge};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
-use tokio::sync::watch;
 use waybill_ledger::journal::ReadError;
+use waybill_tasks::Backoff;
 
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
+const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// How long to wait for a segment to be moved, so that its recent copies can be deleted.
 const COPIES_GO_WITHIN: Duration = Duration::from_secs(30);
@@ -103,38 +103,24 @@ impl Moving {
         recent.forget_before(&self.bucket, segment + 1).await
     }
 
-    /// Moves segments until the store closes.
-    pub async fn drive(self: Arc<Self>, mut stop: watch::Receiver<bool>) {
-        let mut pause = FIRST_PAUSE;
+    /// Moves segments for ever. Safe to cancel: a partly uploaded object never becomes visible.
+    pub async fn drive(self: Arc<Self>) {
+        let (mut backoff, mut is_failing) = (Backoff::new(FIRST_PAUSE, LONGEST_PAUSE), false);
         loop {
-            let moved = tokio::select! {
-                // Safe to cancel: a partly uploaded object never becomes visible.
-                _ = stop.wait_for(|stop| *stop) => return,
-                moved = self.move_next() => moved,
-            };
-            let wait = match moved {
+            match self.move_next().await {
                 Ok(true) => {
-                    if pause > FIRST_PAUSE {
+                    if std::mem::take(&mut is_failing) {
                         tracing::info!(store = self.name, "the bucket answers again");
                     }
-                    pause = FIRST_PAUSE;
-                    continue;
+                    backoff.reset();
                 }
-                Ok(false) => None,
+                Ok(false) => self.disk.medium().index.filled.notified().await,
                 Err(error) => {
-                    if pause == FIRST_PAUSE {
+                    if !std::mem::replace(&mut is_failing, true) {
                         tracing::warn!(store = self.name, %error, "full segments cannot be moved now, and stay on the disk");
                     }
-                    pause = (pause * 2).min(LONGEST_PAUSE);
-                    Some(pause)
+                    tokio::time::sleep(backoff.pause()).await;
                 }
-            };
-            tokio::select! {
-                _ = stop.wait_for(|stop| *stop) => return,
-                () = async { match wait {
-                    Some(wait) => tokio::time::sleep(wait).await,
-                    None => self.disk.medium().index.filled.notified().await,
-                } } => {}
             }
         }
     }

@@ -10,15 +10,18 @@
 //! ```
 
 use super::bucket::Bucket;
+use crate::model::gather;
 use crate::store::disk::{TRAILER_BYTES, split, trailer};
-use crate::store::{Record, StoreError};
+use crate::store::{Record, StoreError, closed};
 use bytes::{Buf, Bytes};
 use parking_lot::Mutex;
+use std::iter::{from_fn, once};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use waybill_ledger::journal::JournalId;
+use waybill_tasks::Tasks;
 use waybill_types::{Commitment, Digest};
 
 /// Payload bytes per object. A single payload may exceed it.
@@ -61,13 +64,20 @@ impl Copy {
 }
 
 impl Recent {
-    /// Copies payloads until dropped. `left` names the copies from an earlier run, whose payloads are in segments up to
+    /// Copies payloads until `tasks` stop. `left` names the copies from an earlier run, whose payloads are in segments up to
     /// `newest`.
-    pub fn start(bucket: Arc<Bucket>, journal: JournalId, left: Vec<String>, newest: u64, room_bytes: usize) -> Self {
+    pub fn start(
+        bucket: Arc<Bucket>,
+        journal: JournalId,
+        left: Vec<String>,
+        newest: u64,
+        room_bytes: usize,
+        tasks: &Tasks,
+    ) -> Self {
         let copies = left.into_iter().map(|name| Arc::new(Copy { name, segment: AtomicU64::new(newest) })).collect();
         let written = Arc::new(Mutex::new(copies));
         let (queue, waiting) = mpsc::channel(QUEUE_LIMIT);
-        tokio::spawn(drive(bucket, journal, waiting, written.clone()));
+        tasks.essential("bucket-copies", drive(bucket, journal, waiting, written.clone()));
         let room_bytes = room_bytes.clamp(1, u32::MAX as usize);
         Recent {
             journal,
@@ -81,12 +91,11 @@ impl Recent {
 
     /// Resolves when the payload is in the bucket.
     pub async fn copy(&self, record: Record) -> Result<Arc<Copy>, StoreError> {
-        let closed = |_| crate::store::disk::closed();
         let bytes = record.size_bytes().clamp(1, self.room_bytes) as u32;
-        let room = self.room.clone().acquire_many_owned(bytes).await.map_err(|_| crate::store::disk::closed())?;
+        let room = self.room.clone().acquire_many_owned(bytes).await.map_err(|_| closed())?;
         let (kept, is_kept) = oneshot::channel();
-        self.queue.send(Waiting { record, kept, _room: room }).await.map_err(|_| crate::store::disk::closed())?;
-        is_kept.await.map_err(closed)?
+        self.queue.send(Waiting { record, kept, _room: room }).await.map_err(|_| closed())?;
+        is_kept.await.map_err(|_| closed())?
     }
 
     /// Copies records that reclaiming has moved from the bucket, or from a full segment, to newer segments on the disk.
@@ -124,14 +133,8 @@ async fn drive(
     let started = now_us();
     let mut number = 0_u64;
     while let Some(first) = waiting.recv().await {
-        let mut bytes = first.record.size_bytes();
-        let mut group = vec![first];
-        while bytes < COPY_BYTES
-            && let Ok(next) = waiting.try_recv()
-        {
-            bytes += next.record.size_bytes();
-            group.push(next);
-        }
+        let queued = once(first).chain(from_fn(|| waiting.try_recv().ok()));
+        let group = gather(queued, |waiting| waiting.record.size_bytes(), COPY_BYTES);
         number += 1;
         let name = format!("{journal}-{started:016x}-{number:08x}");
         let parts = group.iter().flat_map(|waiting| frame(&waiting.record)).collect();

@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Row};
+use waybill_tasks::Tasks;
 
 /// Timeout for a statement. A group of payloads is several megabytes.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -37,12 +38,13 @@ pub(super) struct Link {
     address: DatabaseAddress,
     client: Mutex<Option<Arc<Client>>>,
     failures: Counter,
+    tasks: Tasks,
 }
 
 impl Link {
-    pub fn new(store: &str, address: DatabaseAddress) -> Self {
+    pub fn new(store: &str, address: DatabaseAddress, tasks: Tasks) -> Self {
         let failures = counter!("waybill_connector_store_failures_total", "store" => store.to_owned());
-        Link { address, client: Mutex::default(), failures }
+        Link { address, client: Mutex::default(), failures, tasks }
     }
 
     /// Runs a statement and returns its rows. It must be idempotent: if the connection turns out to be dead, it is
@@ -90,7 +92,7 @@ impl Link {
         let (config, tls) = self.address.parts();
         let (client, connection) = config.connect(tls).await?;
         // The task ends with the client, and callers get any error from the client.
-        tokio::spawn(async move { drop(connection.await) });
+        self.tasks.job("database-connection", async move { drop(connection.await) });
         // Commits must be durable. Stricter settings, which also wait for replicas, are left alone.
         let setting = client.query_one("SELECT current_setting('synchronous_commit')", &[]).await?;
         if setting.get::<_, &str>(0) == "off" {

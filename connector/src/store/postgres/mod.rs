@@ -19,16 +19,18 @@ mod link;
 
 pub use address::DatabaseAddress;
 
-use super::{Kept, Pending, Reading, Record, Removed, Store, StoreError};
+use super::{Kept, Pending, Reading, Record, Removed, Store, StoreError, closed};
+use crate::model::gather;
 use bytes::{BufMut, Bytes, BytesMut};
 use link::{AskError, Link};
 use std::collections::HashMap;
 use std::error::Error;
+use std::iter::{from_fn, once};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
-use tokio::task::JoinHandle;
 use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
+use waybill_tasks::Tasks;
 use waybill_types::{Commitment, Digest, NodeId, Salt};
 
 /// Payload bytes in one transaction, unless a single payload has more.
@@ -85,9 +87,11 @@ const USED: &str =
 #[derive(Debug)]
 pub struct PostgresStore {
     shared: Arc<Shared>,
-    queue: parking_lot::Mutex<Option<mpsc::UnboundedSender<Waiting>>>,
+    queue: mpsc::UnboundedSender<Waiting>,
     room: Arc<Semaphore>,
-    committing: parking_lot::Mutex<Option<JoinHandle<()>>>,
+    committer: Tasks,
+    /// Stopped after the committer, which needs them to empty its queue.
+    connections: Tasks,
 }
 
 #[derive(Debug)]
@@ -113,8 +117,14 @@ struct Waiting {
 impl PostgresStore {
     /// Opens a node's store `name`, creating the table if needed. If the database is down, the store still opens and
     /// its operations wait. If it denies access, opening fails.
-    pub async fn open(name: &str, node: NodeId, address: &DatabaseAddress) -> Result<Self, StoreError> {
-        let link = || Link::new(name, address.clone());
+    pub(crate) async fn open(
+        name: &str,
+        node: NodeId,
+        address: &DatabaseAddress,
+        tasks: &Tasks,
+    ) -> Result<Self, StoreError> {
+        let (committer, connections) = (tasks.group(), tasks.group());
+        let link = || Link::new(name, address.clone(), connections.clone());
         let (committing, asking) = (link(), link());
         let node =
             i32::try_from(node.0).map_err(|_| StoreError::Unavailable("the node's number is too large".into()))?;
@@ -127,13 +137,8 @@ impl PostgresStore {
             ready => ready?,
         }
         let (queue, waiting) = mpsc::unbounded_channel();
-        let committing = tokio::spawn(commit_all(shared.clone(), waiting));
-        Ok(PostgresStore {
-            shared,
-            queue: parking_lot::Mutex::new(Some(queue)),
-            room: Arc::new(Semaphore::new(QUEUE_BYTES)),
-            committing: parking_lot::Mutex::new(Some(committing)),
-        })
+        committer.graceful("database-commits", commit_all(shared.clone(), waiting, committer.clone()));
+        Ok(PostgresStore { shared, queue, room: Arc::new(Semaphore::new(QUEUE_BYTES)), committer, connections })
     }
 
     async fn keep(&self, record: Record) -> Result<(), StoreError> {
@@ -146,26 +151,33 @@ impl PostgresStore {
         let room = self.room.clone().acquire_many_owned(room).await.map_err(|_| closed())?;
         let (kept, is_kept) = oneshot::channel();
         let waiting = Waiting { record, kept, _room: room };
-        self.queue.lock().as_ref().ok_or_else(closed)?.send(waiting).map_err(|_| closed())?;
+        self.queue.send(waiting).map_err(|_| closed())?;
         is_kept.await.map_err(|_| closed())?
     }
 }
 
-/// Commits queued payloads, group by group, until the queue is closed and empty.
-async fn commit_all(shared: Arc<Shared>, mut queue: mpsc::UnboundedReceiver<Waiting>) {
-    let mut group = Vec::new();
-    while let Some(first) = queue.recv().await {
-        let mut bytes = first.record.size_bytes();
-        group.push(first);
-        while bytes < GROUP_BYTES
-            && group.len() < GROUP_COUNT
-            && let Ok(next) = queue.try_recv()
-        {
-            bytes += next.record.size_bytes();
-            group.push(next);
-        }
+impl Drop for PostgresStore {
+    fn drop(&mut self) {
+        self.committer.stop();
+    }
+}
+
+/// Commits queued payloads, group by group, until `tasks` stop and the queue is empty.
+async fn commit_all(shared: Arc<Shared>, mut queue: mpsc::UnboundedReceiver<Waiting>, tasks: Tasks) {
+    loop {
+        let first = tokio::select! {
+            biased;
+            () = tasks.stopping(), if !queue.is_closed() => {
+                queue.close();
+                continue;
+            }
+            first = queue.recv() => first,
+        };
+        let Some(first) = first else { return };
+        let queued = once(first).chain(from_fn(|| queue.try_recv().ok())).take(GROUP_COUNT);
+        let group = gather(queued, |waiting| waiting.record.size_bytes(), GROUP_BYTES);
         let committed = shared.commit(&group).await;
-        for waiting in group.drain(..) {
+        for waiting in group {
             // The waiter may be gone. The payload is stored regardless.
             let _ = waiting.kept.send(committed.clone());
         }
@@ -298,15 +310,8 @@ impl Store for PostgresStore {
     fn close(&self) -> Pending<'_, ()> {
         Box::pin(async move {
             self.room.close();
-            self.queue.lock().take();
-            let committing = self.committing.lock().take();
-            if let Some(committing) = committing {
-                let _ = committing.await;
-            }
+            self.committer.shutdown().await;
+            self.connections.shutdown().await;
         })
     }
-}
-
-fn closed() -> StoreError {
-    StoreError::Unavailable("closed".into())
 }

@@ -98,7 +98,8 @@ fn installed() -> PathBuf {
         fs::copy(source.join(file), place.join(file)).unwrap();
     }
     let arguments = ["ci", "--omit=dev", "--ignore-scripts", "--no-audit", "--no-fund", "--loglevel=error"];
-    let installed = Command::new("npm").args(arguments).current_dir(&place).output();
+    let installed =
+        Command::new("npm").args(arguments).arg("--cache").arg(place.join("cache")).current_dir(&place).output();
     let installed = installed.expect("the tests need Node.js with npm");
     assert!(installed.status.success(), "npm: {}", String::from_utf8_lossy(&installed.stderr));
     fs::write(stamp, pinned).unwrap();

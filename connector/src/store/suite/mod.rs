@@ -1,5 +1,5 @@
 //! One suite for every implementation of [`Store`], plus tests specific to each: crashes, damage, an unavailable
-//! medium. The tests start real servers.
+//! medium. The tests start real servers. Those that need more than Rust are ignored, and run with `--ignored`.
 
 mod azurite;
 pub(crate) mod disk;
@@ -14,6 +14,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use waybill_tasks::Tasks;
 use waybill_types::{Commitment, Salt};
 
 /// A payload whose bytes are unlike every other's.

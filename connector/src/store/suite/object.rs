@@ -17,7 +17,7 @@ fn options(s3: &S3) -> ObjectOptions {
 
 async fn try_open(dir: &Path, options: &ObjectOptions) -> Result<ObjectStore, OpenError> {
     let resources = Resources::new(1 << 20);
-    ObjectStore::open("test", NodeId(1), &dir.join("store"), &resources, &small(), options).await
+    ObjectStore::open("test", NodeId(1), &dir.join("store"), &resources, &small(), options, &Tasks::default()).await
 }
 
 async fn open(dir: &Path, options: &ObjectOptions) -> ObjectStore {
@@ -64,6 +64,7 @@ async fn suite_object_that_waits_for_the_bucket() {
 }
 
 #[tokio::test]
+#[ignore = "needs Node.js, and npm with its registry to install Azurite below target (Debian: nodejs npm)"]
 async fn suite_object_on_azure() {
     let (azurite, dir) = (Azurite::start().await, tempfile::tempdir().unwrap());
     let address =
@@ -284,7 +285,9 @@ async fn object_two_nodes_share_a_bucket() {
     let store = open(ours.path(), &options(&s3)).await;
     let resources = Resources::new(1 << 20);
     let dir = theirs.path().join("store");
-    let other = ObjectStore::open("test", NodeId(2), &dir, &resources, &small(), &options(&s3)).await.unwrap();
+    let other = ObjectStore::open("test", NodeId(2), &dir, &resources, &small(), &options(&s3), &Tasks::default())
+        .await
+        .unwrap();
     let (ours_kept, theirs_kept) = (keep_all(&store, 0..200).await, keep_all(&other, 200..400).await);
     until_moved(ours.path()).await;
     until_moved(theirs.path()).await;
@@ -348,7 +351,10 @@ async fn object_another_node_takes_over_what_a_lost_one_had_in_the_bucket() {
     let node = moved(&s3)[0].ancestors().nth(2).unwrap().to_owned();
     fs::rename(&node, node.with_file_name("node-5")).unwrap();
     let (resources, empty) = (Resources::new(1 << 20), tempfile::tempdir().unwrap());
-    let heir = ObjectStore::open("test", NodeId(5), empty.path(), &resources, &small(), &options(&s3)).await.unwrap();
+    let heir =
+        ObjectStore::open("test", NodeId(5), empty.path(), &resources, &small(), &options(&s3), &Tasks::default())
+            .await
+            .unwrap();
     all_are_kept(&heir, &records).await;
 }
 

@@ -109,7 +109,7 @@ impl Postgres {
     }
 
     async fn open(&self, name: &str, node: u32) -> PostgresStore {
-        PostgresStore::open(name, NodeId(node), &self.address()).await.unwrap()
+        PostgresStore::open(name, NodeId(node), &self.address(), &Tasks::default()).await.unwrap()
     }
 
     /// The first column of the first row.
@@ -132,12 +132,14 @@ impl Drop for Postgres {
 }
 
 #[tokio::test]
+#[ignore = "needs a PostgreSQL server's programs (Debian: postgresql)"]
 async fn suite_postgres() {
     let postgres = Postgres::start().await;
     run_suite(Arc::new(postgres.open("outbox", 1).await)).await;
 }
 
 #[tokio::test]
+#[ignore = "needs a PostgreSQL server's programs (Debian: postgresql)"]
 async fn postgres_what_was_acknowledged_survives_a_crash_and_waits_for_nobody_else() {
     let postgres = Postgres::start().await;
     let store = postgres.open("outbox", 1).await;
@@ -158,6 +160,7 @@ async fn postgres_what_was_acknowledged_survives_a_crash_and_waits_for_nobody_el
 }
 
 #[tokio::test]
+#[ignore = "needs a PostgreSQL server's programs (Debian: postgresql)"]
 async fn postgres_small_payloads_are_committed_in_groups() {
     let postgres = Postgres::start().await;
     let store = Arc::new(postgres.open("outbox", 1).await);
@@ -168,6 +171,7 @@ async fn postgres_small_payloads_are_committed_in_groups() {
 }
 
 #[tokio::test]
+#[ignore = "needs a PostgreSQL server's programs (Debian: postgresql)"]
 async fn postgres_nodes_and_boxes_share_a_table_and_nothing_else() {
     let postgres = Postgres::start().await;
     // All at once: the table is made by one of them.
@@ -200,6 +204,7 @@ fn certificate(dir: &Path) -> PathBuf {
 }
 
 #[tokio::test]
+#[ignore = "needs a PostgreSQL server's programs (Debian: postgresql)"]
 async fn postgres_is_reached_by_tls_and_nobody_else_is_taken_for_it() {
     // The server cannot choose a port itself.
     let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
@@ -215,8 +220,13 @@ async fn postgres_is_reached_by_tls_and_nobody_else_is_taken_for_it() {
     for (roots, is_trusted) in [(postgres.dir.path().join("ca.pem"), true), (certificate(stranger.path()), false)] {
         let roots = roots.display();
         let address = format!("postgresql://waybill@127.0.0.1:{port}/postgres?sslmode=verify-full&sslrootcert={roots}");
-        let opened =
-            PostgresStore::open("outbox", NodeId(1), &DatabaseAddress::new(&address, &|_| None).unwrap()).await;
+        let opened = PostgresStore::open(
+            "outbox",
+            NodeId(1),
+            &DatabaseAddress::new(&address, &|_| None).unwrap(),
+            &Tasks::default(),
+        )
+        .await;
         match opened {
             Ok(store) => {
                 assert!(is_trusted);

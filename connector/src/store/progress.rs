@@ -1,24 +1,17 @@
-//! Removes payloads from outbox and inbox once their ledgers have deleted them.
-//!
-//! The node walks each ledger up to its log start and names the batches. Its progress is recorded here, so that it does
-//! not repeat the walk after a restart.
+//! Notes on how far the node has walked each ledger, so that it does not repeat the walk after a restart.
 
-use crate::connector::Connector;
-use crate::sealing::Slot;
-use crate::store::{Removed, StoreError};
+use super::StoreError;
 use bytes::Bytes;
 use std::path::Path;
 use waybill_ledger::derived;
-use waybill_ledger::partition::Entry;
-use waybill_ledger::versions::Version;
+use waybill_types::LedgerId;
 use waybill_types::codec::Codec;
-use waybill_types::{Commitment, LedgerId, Offset, OrgId};
 
 /// A few notes per ledger on how far its payloads are removed and rewritten. Its size does not grow with history.
 #[derive(Clone, Debug)]
 pub struct Progress {
     /// The first offset whose payload may still be here.
-    removed: Notes,
+    pub(crate) removed: Notes,
     /// The cleaner's progress.
     pub(crate) cleaned: Notes,
     /// The rewrite that is being submitted to the ledger.
@@ -89,59 +82,6 @@ impl Notes {
 
 fn unavailable(error: sled::Error) -> StoreError {
     StoreError::Unavailable(error.to_string())
-}
-
-/// A payload to remove.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Removal {
-    /// Who sent its batch.
-    pub sender: OrgId,
-    /// The ledger's commitment to it.
-    pub commitment: Commitment,
-}
-
-impl Removal {
-    /// Every payload that a batch has had.
-    pub fn all_of(entry: &Entry) -> impl Iterator<Item = Removal> {
-        Removal::former_of(entry).chain([Removal::of(entry, &entry.version())])
-    }
-
-    /// The batch's replaced payloads.
-    pub fn former_of(entry: &Entry) -> impl Iterator<Item = Removal> {
-        // A dishonest sender can name an earlier payload as the current one.
-        let replaced = entry.former().iter().filter(|version| version.commitment != entry.send.commitment);
-        replaced.map(|version| Removal::of(entry, version))
-    }
-
-    /// One particular payload of the batch.
-    pub fn of(entry: &Entry, version: &Version) -> Removal {
-        Removal { sender: entry.sender.clone(), commitment: version.commitment }
-    }
-}
-
-impl Connector {
-    /// The first offset of a ledger whose payload may still be here.
-    pub fn removed_before(&self, ledger: LedgerId) -> Result<Offset, StoreError> {
-        Ok(self.progress.removed.read(ledger)?.unwrap_or(0))
-    }
-
-    /// Removes these payloads from outbox and inbox. They must be all of the ledger's payloads up to offset `next`.
-    pub async fn remove(&self, ledger: LedgerId, payloads: Vec<Removal>, next: Offset) -> Result<Removed, StoreError> {
-        let removed = self.delivery.remove(payloads).await?;
-        self.progress.removed.write(ledger, &next)?;
-        Ok(removed)
-    }
-
-    /// Removes a payload that was stored in the outbox but never reached a ledger.
-    pub async fn discard(&self, batch: Commitment) -> Result<Removed, StoreError> {
-        self.delivery.keyring.remove(vec![Slot::new(&self.delivery.org, batch)]).await?;
-        self.outbox().remove(vec![batch]).await
-    }
-
-    /// Destroys payloads in outbox and inbox: when it resolves, their bytes are gone.
-    pub async fn erase(&self, payloads: Vec<Removal>) -> Result<Removed, StoreError> {
-        self.delivery.destroy(payloads).await
-    }
 }
 
 #[cfg(test)]

@@ -1,9 +1,7 @@
 //! Tests the connector's HTTPS port at the byte level.
 
-mod network;
-
-use network::raw::{RawClient, get, signed, signed_get, signed_post};
-use network::*;
+use crate::network::raw::{RawClient, get, signed, signed_get, signed_post};
+use crate::network::*;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

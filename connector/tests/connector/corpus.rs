@@ -1,6 +1,6 @@
 //! Replays the fuzzing corpus as a plain test.
 
-#[path = "../../consensus/fuzz/replay.rs"]
+#[path = "../../../consensus/fuzz/replay.rs"]
 mod replay;
 
 use std::path::Path;

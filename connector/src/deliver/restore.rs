@@ -2,11 +2,9 @@
 //!
 //! This happens on demand: when one of our consumers asks for a payload, or a receiver that has not pulled it yet does.
 
-use crate::consignment::Consignment;
-use crate::deliver::{DeliverError, Delivery};
-use crate::flights::{FlightGuard, Waiting};
-use crate::outbox::OutboxError;
-use crate::payload::Verified;
+use super::Delivery;
+use super::flights::{FlightGuard, Waiting};
+use crate::model::{Consignment, DeliverError, OutboxError, Verified};
 use crate::pull::Pulled;
 use metrics::counter;
 use std::collections::BTreeMap;
@@ -52,7 +50,7 @@ impl Delivery {
         }
         for (_, mut lost) in ledgers {
             lost.sort_by_key(|lost| lost.batch.first);
-            self.tasks.spawn(self.clone().restore_all(lost));
+            self.tasks.job("payload-restore", self.clone().restore_all(lost));
         }
         waiting
     }
@@ -61,7 +59,7 @@ impl Delivery {
     pub(crate) fn holders_of_copies(&self, batch: &Consignment) -> Vec<NodeId> {
         let receivers = self.ledgers.received_by(batch.ledger, batch.first);
         let others = receivers.iter().filter(|org| **org != self.org).chain([&self.org]);
-        let connectors = others.flat_map(|org| self.puller.directory.connectors_of(org));
+        let connectors = others.flat_map(|org| self.puller.context.directory.connectors_of(org));
         connectors.filter(|node| *node != self.node).collect()
     }
 
@@ -101,9 +99,9 @@ impl Delivery {
             tracing::info!(%node, ledger = %lost.batch.ledger, offset = lost.batch.first, "restored one of our payloads");
             // A receiver may not have replaced its copy of a rewritten batch. Earlier payloads are looked for in the inbox.
             let kept = if payload.commitment() == lost.batch.commitment {
-                self.outbox.keep_committed(payload.clone()).await
+                self.storage.outbox.keep_committed(payload.clone()).await
             } else {
-                self.inbox.keep(&lost.batch.sender, &payload).await.map_err(Into::into)
+                self.storage.inbox.keep(&lost.batch.sender, &payload).await.map_err(Into::into)
             };
             if let Err(error) = kept {
                 tracing::error!(%error, ledger = %lost.batch.ledger, offset = lost.batch.first, "failed to store a restored payload");
@@ -117,7 +115,11 @@ impl Delivery {
 
     /// Our copies of batches that their sender has lost. Looks only locally, and never pulls.
     pub(crate) async fn copies(&self, batches: &[Consignment]) -> Vec<Option<Verified>> {
-        let now = self.inbox.read_all(batches.iter().map(|batch| self.lookup(batch, batch.commitment)).collect()).await;
+        let now = self
+            .storage
+            .inbox
+            .read_all(batches.iter().map(|batch| self.lookup(batch, batch.commitment)).collect())
+            .await;
         let former = self.former_payloads(batches, |_| true).await;
         now.into_iter().zip(former).map(|(now, former)| now.ok().flatten().or(former.ok().flatten())).collect()
     }

@@ -1,7 +1,6 @@
 //! Deduplicates pulls: concurrent requests for a batch share one fetch, called a flight.
 
-use crate::deliver::DeliverError;
-use crate::payload::Verified;
+use crate::model::{DeliverError, Verified};
 use dashmap::DashMap;
 use dashmap::mapref::entry::Entry;
 use std::sync::Arc;
@@ -68,7 +67,7 @@ impl Waiting {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::payload::Payload;
+    use crate::model::Payload;
     use bytes::Bytes;
     use waybill_types::Salt;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use waybill_connector::pull::PullError;
-use waybill_connector::retention::Progress;
+use waybill_connector::store::Progress;
 use waybill_connector::store::{Store, memory::MemoryStore};
 use waybill_connector::{DeliverError, Removal, Stored, Stores};
 use waybill_ledger::contract::RefuseReason;
@@ -99,6 +99,22 @@ async fn a_key_is_wrapped_only_for_a_published_key_and_goes_with_its_payload() {
         site.connector.erase(Removal::all_of(&second).collect()).await.unwrap();
         assert_eq!(keys.used_bytes(), 0);
     }
+}
+
+#[tokio::test]
+async fn keys_are_fetched_again_after_a_panic() {
+    let pair @ Pair { receiver, .. } = &Pair::new();
+    pair.send(0, KeyOnPull).await;
+    pair.publish(receiver).await;
+    receipts(receiver, 1).await;
+    receiver.reports.panic_once_in("sealing_key");
+    let stored = pair.sender.connector.keep_sealed(vec![BATCH.into()]).await.unwrap();
+    let second = Send { attributes: KeyOnPull.attributes(), ..metadata(&stored, 1) };
+    pair.append(&Arc::new(entry(&pair.sender.org, 1, second)));
+    // Storing the payload asks for its key too, so the panic may be over before this reader waits.
+    assert!(read(receiver, 1, soon()).await.err().is_none_or(|error| error.is_retriable()));
+    assert!(receiver.reports.has_panicked());
+    assert_eq!(read(receiver, 1, soon()).await.unwrap(), BATCH);
 }
 
 #[tokio::test]

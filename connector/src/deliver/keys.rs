@@ -4,14 +4,13 @@
 //! One task runs per connector and ledger while there are keys to fetch. Keys queued during a request go into the next
 //! one.
 
+use super::Delivery;
 use super::Seal;
-use super::cipher::DataKey;
-use super::messages::{KEYS_MAX, KeyReply, KeyRequest, NoKey, Recipient};
-use crate::deliver::{DeliverError, Delivery};
-use crate::evidence::{BatchCopy, Event, Fate, receive_digest};
-use crate::pull::PullError;
-use crate::retention::Removal;
-use crate::store::StoreError;
+use crate::evidence::{Event, receive_digest};
+use crate::model::{DeliverError, Fate, PullError, Removal};
+use crate::sealing::cipher::DataKey;
+use crate::sealing::messages::{KEYS_MAX, KeyReply, KeyRequest, NoKey, Recipient};
+use crate::store::{Disposal, StoreError};
 use futures_util::future::join_all;
 use metrics::counter;
 use parking_lot::Mutex;
@@ -20,11 +19,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
-use waybill_tasks::Backoff;
+use waybill_tasks::{Backoff, contain};
 use waybill_types::conditions::Sealing;
 use waybill_types::transaction::Receive;
 use waybill_types::{Commitment, LedgerId, NodeId, Offset, Transaction};
 
+const TASK: &str = "key-fetch";
 /// Keys that wait in one queue. Further ones are fetched when a consumer asks again.
 const QUEUED_MAX: usize = 16 * KEYS_MAX;
 /// How often we poll our own ledgers for a receipt or our published key. Also the first pause before a retry.
@@ -113,7 +113,7 @@ impl Delivery {
         let (node, ledger) = (seal.batch.connector, seal.batch.ledger);
         let mut queues = self.key_queues.queues.lock();
         let queue = queues.entry((node, ledger)).or_insert_with(|| {
-            self.tasks.spawn(Fetcher { delivery: self.clone(), node, ledger, jobs: Vec::new() }.drive());
+            self.tasks.job(TASK, Fetcher { delivery: self.clone(), node, ledger, jobs: Vec::new() }.run());
             Queue::default()
         });
         let id = (seal.batch.first, seal.commitment);
@@ -141,7 +141,14 @@ struct Fetcher {
 }
 
 impl Fetcher {
-    async fn drive(mut self) {
+    /// After a panic the queue goes with its task, so that the next key that is wanted starts a new one.
+    async fn run(mut self) {
+        if contain(TASK, self.drive()).await.is_err() {
+            self.delivery.key_queues.queues.lock().remove(&(self.node, self.ledger));
+        }
+    }
+
+    async fn drive(&mut self) {
         let (mut backoff, mut receipts_at) = (Backoff::new(POLL, PAUSE_MAX), Instant::now());
         while let Some(new) = self.take_new() {
             self.admit(new).await;
@@ -179,7 +186,7 @@ impl Fetcher {
     }
 
     async fn admit(&mut self, new: Vec<Job>) {
-        let stored = self.delivery.keyring.read(new.iter().map(|job| job.seal.slot).collect()).await;
+        let stored = self.delivery.storage.keyring.read(new.iter().map(|job| job.seal.slot).collect()).await;
         for (mut job, key) in new.into_iter().zip(stored) {
             if let Some(outcome) = key.map_err(DeliverError::InboxUnavailable).transpose() {
                 (job.in_keyring, job.awaits_receipt) = (outcome.is_ok(), false);
@@ -202,13 +209,13 @@ impl Fetcher {
     }
 
     async fn repeat_receipts(&self) {
-        let Delivery { ledgers, org, inbox, .. } = &*self.delivery;
+        let Delivery { ledgers, org, storage, .. } = &*self.delivery;
         let mut overdue: Vec<&Seal> = Vec::new();
         for job in &self.jobs {
             if job.awaits_receipt
                 && job.since.elapsed() >= RECEIPT_TIMEOUT
                 && overdue.len() < KEYS_MAX
-                && inbox.has(&job.seal.batch.sender, job.seal.commitment).await == Ok(true)
+                && storage.inbox.has(&job.seal.batch.sender, job.seal.commitment).await == Ok(true)
             {
                 overdue.push(&job.seal);
             }
@@ -227,7 +234,7 @@ impl Fetcher {
         if self.jobs.iter().all(Job::is_done) {
             return false;
         }
-        let recipient = self.delivery.keyring.published().await;
+        let recipient = self.delivery.storage.keyring.published().await;
         let jobs: Vec<_> =
             self.jobs.iter().filter(|job| !job.is_done() && !job.awaits_receipt).take(KEYS_MAX).collect();
         let Some(recipient) = recipient.filter(|_| !jobs.is_empty()) else { return false };
@@ -308,7 +315,7 @@ impl Fetcher {
             && batch.sealing == Some(Sealing::KeyOnPull)
             && batch.sender != delivery.org
             && (flight.is_some_and(|flight| flight.in_inbox)
-                || delivery.inbox.has(&batch.sender, *commitment).await == Ok(true))
+                || delivery.storage.inbox.has(&batch.sender, *commitment).await == Ok(true))
         {
             let (ledger, sender, first, last) = (batch.ledger, batch.sender.clone(), batch.first, batch.last);
             delivery.evidence.note(Event::Received { ledger, sender, first, last, salt: *salt }).await;
@@ -317,28 +324,25 @@ impl Fetcher {
 
     /// Brings the stores in line with a job's outcome. True if the key was stored.
     async fn settle(&self, job: &Job) -> Result<bool, StoreError> {
-        let (delivery, batch) = (&self.delivery, &job.seal.batch);
+        let (delivery, storage, batch) = (&self.delivery, &self.delivery.storage, &job.seal.batch);
         let Seal { commitment, slot, .. } = job.seal;
         let outcome = job.outcome.borrow().clone();
         match outcome {
             Some(Ok(_)) if job.in_keyring => return Ok(true),
             Some(Ok(key)) => {
-                delivery.keyring.keep(slot, key).await?;
+                storage.keyring.keep(slot, key).await?;
                 // The payload may have been removed while its key was on the way.
-                let (ledger, first, last, revision) = (batch.ledger, batch.first, batch.last, batch.revision());
-                match delivery.ledgers.fate(BatchCopy { ledger, first, last, revision, commitment }) {
-                    Fate::Erased => delivery.keyring.destroy(vec![slot]).await?,
-                    Fate::Deleted => delivery.keyring.remove(vec![slot]).await?,
-                    Fate::Rewritten if !delivery.inbox.has(&batch.sender, commitment).await? => {
-                        delivery.keyring.remove(vec![slot]).await?
-                    }
-                    Fate::Rewritten | Fate::Kept => {}
-                }
-                return Ok(true);
+                let disposal = match delivery.ledgers.fate(batch.copy(commitment)) {
+                    Fate::Erased => Disposal::Destroy,
+                    Fate::Deleted => Disposal::Remove,
+                    Fate::Rewritten if !storage.inbox.has(&batch.sender, commitment).await? => Disposal::Remove,
+                    Fate::Rewritten | Fate::Kept => return Ok(true),
+                };
+                return storage.keyring.remove(vec![slot], disposal).await.map(|()| true);
             }
             // An earlier copy that can never be opened is no use for checking the rewrite, and would hide the current payload.
             Some(Err(DeliverError::Pull(PullError::Rewritten { .. }))) if commitment != batch.commitment => {
-                delivery.remove(vec![Removal { sender: batch.sender.clone(), commitment }]).await?;
+                storage.remove(vec![Removal { sender: batch.sender.clone(), commitment }], Disposal::Remove).await?;
             }
             Some(Err(error)) if error.is_key_lost() => {
                 counter!("waybill_connector_lost_keys_total", "node" => self.node.to_string()).increment(1);

@@ -1,14 +1,14 @@
 //! Tells the node how much other organisations pull.
 
 use std::fmt;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use waybill_types::{LedgerId, OrgId};
 
 type Observe = Box<dyn Fn(&OrgId, LedgerId, u64) + Send + Sync>;
 
-/// Does nothing until a function is set.
-#[derive(Default)]
-pub(crate) struct PullObserver(OnceLock<Observe>);
+/// Does nothing until a function is set. Clones share it.
+#[derive(Clone, Default)]
+pub(crate) struct PullObserver(Arc<OnceLock<Observe>>);
 
 impl PullObserver {
     pub fn set(&self, observe: Observe) {

@@ -1,8 +1,8 @@
 //! What the connector asks its own node: whether it may serve a batch, and to order batches that gateways handed over.
 //! No other node's answer is trusted.
 
-use crate::store::Pending;
 use waybill_ledger::contract::Grant;
+use waybill_tasks::BoxFuture;
 use waybill_types::transaction::Send as SendTransaction;
 use waybill_types::{Height, LedgerId, Offset, OrgId, Outcome};
 
@@ -37,7 +37,7 @@ pub struct Submitted {
     /// How many of the requested transactions were submitted, counting from the first.
     pub count: usize,
     /// The outcome of each.
-    pub outcomes: Pending<'static, Vec<Ordered>>,
+    pub outcomes: BoxFuture<'static, Vec<Ordered>>,
 }
 
 /// Why a batch is not served. The codes are part of the protocol between connectors: never change one.

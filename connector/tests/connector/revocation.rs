@@ -1,9 +1,7 @@
 //! Revokes a partner's permission in the middle of a pull. The server must write nothing more from then on.
 
-mod network;
-
-use network::raw::{RawClient, signed_get, signed_post};
-use network::*;
+use crate::network::raw::{RawClient, signed_get, signed_post};
+use crate::network::*;
 use std::io::{ErrorKind, Read};
 use std::net::SocketAddr;
 use tokio::io::AsyncReadExt;

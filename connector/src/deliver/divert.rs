@@ -1,9 +1,9 @@
 //! Pulls from another node of the sender, where the one that holds a batch is slow or away. Each of an organisation's nodes keeps a copy of
 //! what the organisation sends.
 
-use crate::consignment::Consignment;
-use crate::deliver::Delivery;
-use crate::pull::{PullError, Pulled};
+use super::Delivery;
+use crate::model::{Consignment, PullError};
+use crate::pull::Pulled;
 use metrics::counter;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

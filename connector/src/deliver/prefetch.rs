@@ -3,14 +3,14 @@
 //! Each remote connector has its own bounded queue and task, so an unavailable partner does not delay the others. If
 //! the queue is full, the batch is pulled when a consumer asks for it.
 
-use crate::consignment::Consignment;
-use crate::deliver::{Cause, Delivery};
+use super::{Cause, Delivery};
+use crate::model::Consignment;
 use crate::options::PrefetchOptions;
 use dashmap::DashMap;
 use metrics::counter;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Mutex, Semaphore, mpsc};
 use tokio::time::{Instant, timeout_at};
 use waybill_types::NodeId;
 
@@ -66,13 +66,15 @@ impl Prefetch {
 
     fn start_queue(&self) -> mpsc::Sender<Consignment> {
         let (sender, batches) = mpsc::channel(self.options.queue_per_peer_limit.max(1));
-        self.delivery.tasks.spawn(drive(self.delivery.clone(), batches, self.options.clone()));
+        let (delivery, batches, options) = (self.delivery.clone(), Arc::new(Mutex::new(batches)), self.options.clone());
+        self.delivery.tasks.restarting("prefetch", move || drive(delivery.clone(), batches.clone(), options.clone()));
         sender
     }
 }
 
-/// Fetches the batches from one connector's queue.
-async fn drive(delivery: Arc<Delivery>, mut batches: mpsc::Receiver<Consignment>, options: PrefetchOptions) {
+/// Fetches the batches from one connector's queue, which outlives a restart of this task.
+async fn drive(delivery: Arc<Delivery>, batches: Arc<Mutex<mpsc::Receiver<Consignment>>>, options: PrefetchOptions) {
+    let mut batches = batches.lock().await;
     let groups = Arc::new(Semaphore::new(GROUPS_AT_ONCE));
     let mut next_at = Instant::now();
     loop {
@@ -91,7 +93,7 @@ async fn drive(delivery: Arc<Delivery>, mut batches: mpsc::Receiver<Consignment>
         }
         next_at = Instant::now() + GROUP_INTERVAL;
         let waiting = delivery.fetch(group, Instant::now() + options.deadline, Cause::Ahead);
-        delivery.tasks.spawn(async move {
+        delivery.tasks.job("prefetch-group", async move {
             for waiting in waiting {
                 // Failures were logged and counted where they happened; a consumer's request tries again.
                 let _ = waiting.outcome().await;

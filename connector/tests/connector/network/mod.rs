@@ -1,6 +1,5 @@
 //! A network for tests. Organisations have real CAs, certificates and sockets. The ledger is just a list, of which each
 //! node has its own view. Connectors use in-memory stores unless a test says otherwise.
-#![allow(dead_code, reason = "each test file uses its part")]
 
 pub mod raw;
 
@@ -15,7 +14,7 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
-use waybill_connector::retention::Progress;
+use waybill_connector::store::Progress;
 use waybill_connector::store::{Pending, memory::MemoryStore};
 use waybill_connector::{
     BatchCopy, Connector, Fate, NetworkContext, NodeLedgers, Options, Ordered, Permissions, Refusal, Stored, Stores,
@@ -25,6 +24,7 @@ use waybill_ledger::contract::{Grant, authorise};
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::identity::{Directory, Identity, node_name};
 use waybill_ledger::partition::Entry;
+use waybill_tasks::Tasks;
 use waybill_types::network::{NodeEntry, OrgEntry};
 use waybill_types::sealing::SealingKey;
 use waybill_types::transaction::SystemChange;
@@ -102,7 +102,12 @@ pub fn network<const N: usize>(names: [&str; N]) -> [Member; N] {
     std::array::from_fn(|_| {
         let (identity, listener, address) = parts.next().unwrap();
         let network = genesis.network_id();
-        let context = NetworkContext { identity: Arc::new(identity), directory: directory.clone(), network };
+        let context = NetworkContext {
+            identity: Arc::new(identity),
+            directory: directory.clone(),
+            network,
+            tasks: Tasks::default(),
+        };
         Member { context, address, listener: Mutex::new(Some(listener)) }
     })
 }
@@ -261,6 +266,7 @@ pub struct Reports {
     reported: watch::Sender<Vec<Transaction>>,
     receivers: RwLock<Vec<OrgId>>,
     log_start: AtomicI64,
+    panics_in: Mutex<Option<&'static str>>,
     /// The key that the connector has submitted to the system ledger.
     pub submitted_key: watch::Sender<Option<SealingKey>>,
     /// Those that the system ledger shows here.
@@ -274,6 +280,7 @@ impl Reports {
             reported,
             receivers: RwLock::default(),
             log_start: AtomicI64::new(0),
+            panics_in: Mutex::default(),
             submitted_key: watch::Sender::new(None),
             sealing_keys: RwLock::default(),
         })
@@ -287,6 +294,19 @@ impl Reports {
     /// From now on the ledger begins at this offset.
     pub fn delete_before(&self, offset: Offset) {
         self.log_start.store(offset, Ordering::Relaxed);
+    }
+
+    /// The next call of this method of [`NodeLedgers`] panics.
+    pub fn panic_once_in(&self, method: &'static str) {
+        *self.panics_in.lock() = Some(method);
+    }
+
+    pub fn has_panicked(&self) -> bool {
+        self.panics_in.lock().is_none()
+    }
+
+    fn enter(&self, method: &str) {
+        assert!(self.panics_in.lock().take_if(|doomed| *doomed == method).is_none(), "the test wants this");
     }
 
     pub fn now(&self) -> Vec<Transaction> {
@@ -321,7 +341,13 @@ impl NodeLedgers for Reports {
         self.receivers.read().clone()
     }
 
+    fn better_source(&self, _: LedgerId, _: Offset, _: NodeId) -> Option<NodeId> {
+        self.enter("better_source");
+        None
+    }
+
     fn sealing_key(&self, node: NodeId) -> Option<SealingKey> {
+        self.enter("sealing_key");
         self.sealing_keys.read().get(&node).copied()
     }
 

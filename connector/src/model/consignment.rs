@@ -1,8 +1,9 @@
 //! The ledger's description of one batch: enough to find its payload, verify it and know which node to ask for it.
 
-use crate::evidence::BatchCopy;
-use crate::payload::{Mismatch, Payload, Verified};
+use super::node::BatchCopy;
+use super::payload::{Mismatch, Payload, Verified};
 use waybill_ledger::contract::Grant;
+use waybill_ledger::partition::Entry;
 use waybill_ledger::versions::Version;
 use waybill_types::conditions::Sealing;
 use waybill_types::{Commitment, LedgerId, NodeId, Offset, OrgId};
@@ -54,9 +55,8 @@ impl Consignment {
     }
 
     /// Describes a copy that was obtained for this batch.
-    pub fn copy(&self, payload: &Verified) -> BatchCopy {
-        let (ledger, first, last) = (self.ledger, self.first, self.last);
-        BatchCopy { ledger, first, last, revision: self.revision(), commitment: payload.commitment() }
+    pub fn copy(&self, commitment: Commitment) -> BatchCopy {
+        BatchCopy { ledger: self.ledger, first: self.first, last: self.last, revision: self.revision(), commitment }
     }
 }
 
@@ -74,5 +74,33 @@ impl From<&Grant> for Consignment {
             sealing: entry.send.sealing(),
             former: entry.former().to_vec(),
         }
+    }
+}
+
+/// A payload to remove.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Removal {
+    /// Who sent its batch.
+    pub sender: OrgId,
+    /// The ledger's commitment to it.
+    pub commitment: Commitment,
+}
+
+impl Removal {
+    /// Every payload that a batch has had.
+    pub fn all_of(entry: &Entry) -> impl Iterator<Item = Removal> {
+        Removal::former_of(entry).chain([Removal::of(entry, &entry.version())])
+    }
+
+    /// The batch's replaced payloads.
+    pub fn former_of(entry: &Entry) -> impl Iterator<Item = Removal> {
+        // A dishonest sender can name an earlier payload as the current one.
+        let replaced = entry.former().iter().filter(|version| version.commitment != entry.send.commitment);
+        replaced.map(|version| Removal::of(entry, version))
+    }
+
+    /// One particular payload of the batch.
+    pub fn of(entry: &Entry, version: &Version) -> Removal {
+        Removal { sender: entry.sender.clone(), commitment: version.commitment }
     }
 }

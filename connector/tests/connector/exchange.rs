@@ -1,11 +1,8 @@
 //! Two organisations' connectors over real sockets: payloads arrive, both sides get evidence, and every failure names
 //! the side at fault.
 
-mod network;
-mod sealing;
-
-use network::raw::{Scripted, relay};
-use network::*;
+use crate::network::raw::{Scripted, relay};
+use crate::network::*;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
@@ -39,9 +36,9 @@ async fn what_one_organisation_sends_another_receives_and_both_can_prove_it() {
     let received = receiver.reports.wait(|reports| !reports.is_empty()).await;
     let [Transaction::Receive(Receive { first: 0, last: 9, salts })] = received[..] else { panic!("{received:?}") };
     let (ours, theirs) = ([sender.grant(0)], org("globex"));
-    assert!(sender.connector.proves_receipt(&theirs, &ours, &salts).await.unwrap());
-    assert!(!sender.connector.proves_receipt(&org("initech"), &ours, &salts).await.unwrap());
-    assert!(!sender.connector.proves_receipt(&theirs, &ours, &Digest([1; 32])).await.unwrap());
+    assert_eq!(sender.connector.check_receive(&theirs, &ours, &salts, soon()).await, Some(true));
+    assert_eq!(sender.connector.check_receive(&org("initech"), &ours, &salts, soon()).await, Some(false));
+    assert_eq!(sender.connector.check_receive(&theirs, &ours, &Digest([1; 32]), soon()).await, Some(false));
     assert_ne!(salts, receive_digest(&theirs, []));
 
     let served = sender.reports.wait(|reports| !reports.is_empty()).await;
@@ -369,7 +366,7 @@ async fn a_payload_damaged_at_the_sender_is_never_served_and_its_neighbours_are(
     let mut options = quick();
     options.disk = DiskOptions { segment_bytes: 1 << 20, ..DiskOptions::default() };
     options.cache_bytes_limit = 0;
-    let stores = Stores::open(dir.path(), acme.node(), &options).await.unwrap();
+    let stores = Stores::open(dir.path(), acme.node(), &options, &acme.context.tasks).await.unwrap();
     let sender = Site::on(stores, &acme, &["globex"], options);
     sender.connector.serve(acme.listener(), sender.view.clone());
     let receiver = Site::start(&globex, &["globex"], quick());
@@ -401,7 +398,12 @@ async fn a_payload_lost_at_the_sender_comes_back_from_who_received_it() {
     options.disk = DiskOptions { segment_bytes: 1 << 20, ..DiskOptions::default() };
     options.cache_bytes_limit = 0;
     let readers = ["acme", "globex", "initech"];
-    let sender = Site::on(Stores::open(dir.path(), acme.node(), &options).await.unwrap(), &acme, &readers, options);
+    let sender = Site::on(
+        Stores::open(dir.path(), acme.node(), &options, &acme.context.tasks).await.unwrap(),
+        &acme,
+        &readers,
+        options,
+    );
     sender.connector.serve(acme.listener(), sender.view.clone());
     let (receiver, late) = (Site::serve(&globex, &readers, quick()), Site::start(&initech, &readers, quick()));
     for number in 0..4 {
@@ -467,7 +469,7 @@ async fn a_payload_damaged_at_the_receiver_is_pulled_again() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = quick();
     options.cache_bytes_limit = 0;
-    let stores = Stores::open(dir.path(), globex.node(), &options).await.unwrap();
+    let stores = Stores::open(dir.path(), globex.node(), &options, &globex.context.tasks).await.unwrap();
     let receiver = Site::on(stores, &globex, &["globex"], options);
     let sender = Site::serve(&acme, &["globex"], quick());
     sender.send(0, 1, bytes(1, 2000), &[&receiver]).await;

@@ -1,16 +1,14 @@
 //! A gateway whose connector is another process: handed-over batches are durable when acknowledged, reads find payloads
 //! wherever they are, and a connector restart loses and repeats nothing.
 
-mod network;
-
-use network::raw::{RawClient, relay};
-use network::*;
+use crate::network::raw::{RawClient, relay};
+use crate::network::*;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 use waybill_connector::pull::PullError;
-use waybill_connector::retention::Progress;
+use waybill_connector::store::Progress;
 use waybill_connector::store::Store;
 use waybill_connector::store::memory::MemoryStore;
 use waybill_connector::{DeliverError, KeepError, OrderError, SeparateConnector, Stored, Stores};
@@ -33,8 +31,8 @@ async fn payload(gateway: &SeparateConnector, grant: Grant) -> Result<Vec<u8>, D
 async fn a_gateway_keeps_and_reads_through_its_organisations_connector() {
     let [storage, first, second, globex] = network(["acme", "acme", "acme", "globex"]);
     let [ours, theirs] = [&storage, &globex].map(|member| Site::serve(member, &["acme", "globex"], quick()));
-    let gateways = [first, second]
-        .map(|member| SeparateConnector::new(&member.context, storage.node(), network::Reports::new(), quick()));
+    let gateways =
+        [first, second].map(|member| SeparateConnector::new(&member.context, storage.node(), Reports::new(), quick()));
 
     let sizes = [1, 100, 20_000, 3 << 20];
     let kept = sizes.map(|size| bytes(size as u64, size));
@@ -82,7 +80,7 @@ async fn unreliable(outbox: Arc<MemoryStore>) -> (Site, Arc<SeparateConnector>) 
     let ours = Site::on(stores, &storage, &["acme"], quick());
     ours.connector.serve(behind, ours.view.clone());
     relay(storage.listener(), hidden, (0..40).map(|cut| Some(500 + 50 * cut)).collect());
-    (ours, SeparateConnector::new(&gateway.context, storage.node(), network::Reports::new(), quick()))
+    (ours, SeparateConnector::new(&gateway.context, storage.node(), Reports::new(), quick()))
 }
 
 #[tokio::test]
@@ -135,7 +133,7 @@ async fn while_the_connector_is_away_a_gateway_says_so_in_the_end_and_goes_on_wh
     let listener = storage.listener();
     let mut options = quick();
     options.pull.handover_deadline = Duration::from_secs(1);
-    let gateway = SeparateConnector::new(&gateway.context, storage.node(), network::Reports::new(), options);
+    let gateway = SeparateConnector::new(&gateway.context, storage.node(), Reports::new(), options);
     // A server that accepts connections and never responds.
     let waits = tokio::spawn({
         let gateway = gateway.clone();
@@ -154,7 +152,7 @@ async fn while_the_connector_is_away_a_gateway_says_so_in_the_end_and_goes_on_wh
 async fn a_partner_that_is_away_does_not_keep_a_gateway_from_the_rest() {
     let [storage, gateway, globex] = network(["acme", "acme", "globex"]);
     let (ours, away) = (Site::serve(&storage, &["acme"], quick()), Site::start(&globex, &["acme"], quick()));
-    let gateway = SeparateConnector::new(&gateway.context, storage.node(), network::Reports::new(), quick());
+    let gateway = SeparateConnector::new(&gateway.context, storage.node(), Reports::new(), quick());
     away.send(0, 1, bytes(1, 100), &[&ours]).await;
     drop(globex.listener());
     let stored = keep(&gateway, b"our own").await;
@@ -209,7 +207,7 @@ async fn a_partner_cannot_hand_anything_over_nor_have_others_payloads_fetched() 
     let post = "POST /v1/outbox HTTP/1.1\r\nhost: x\r\ncontent-length: 0\r\n\r\n";
     let answer = client.ask(post, b"").await;
     assert_eq!((answer.status(), answer.header("waybill-error")), (403, Some("denied")));
-    let intruder = SeparateConnector::new(&globex.context, acme.node(), network::Reports::new(), quick());
+    let intruder = SeparateConnector::new(&globex.context, acme.node(), Reports::new(), quick());
     assert!(matches!(intruder.keep(vec![b"a batch"[..].into()]).await, Err(KeepError::Store(_))));
     theirs.send(0, 1, bytes(1, 100), &[&ours]).await;
     let grant = ours.view.grant("globex", 0);

@@ -3,9 +3,8 @@
 //! A consumer that is behind has one fetch in flight. Without this, reading and hashing would take turns with sending its answer.
 //! These payloads wait outside the cache, where readers would evict each other's before they are used.
 
-use crate::cache::cost;
-use crate::consignment::Consignment;
-use crate::payload::Verified;
+use super::cache::cost;
+use crate::model::{Consignment, Verified};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::time::Duration;

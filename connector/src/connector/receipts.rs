@@ -1,0 +1,65 @@
+//! Checks partners' receipts against our salts, and finds the signed requests behind our own evidence.
+
+use crate::deliver::Delivery;
+use crate::evidence::receive_digest;
+use crate::model::{OutboxError, read_groups};
+use crate::request::SignedPullRequest;
+use crate::store::{Store, StoreError};
+use std::sync::Arc;
+use tokio::time::Instant;
+use waybill_ledger::contract::Grant;
+use waybill_types::{Codec, Commitment, Digest, OrgId};
+
+/// What a sender needs to stand by its deliveries.
+#[derive(Debug)]
+pub(super) struct Receipts {
+    delivery: Arc<Delivery>,
+    requests: Arc<dyn Store>,
+}
+
+impl Receipts {
+    pub fn new(delivery: Arc<Delivery>, requests: Arc<dyn Store>) -> Self {
+        Receipts { delivery, requests }
+    }
+
+    /// Whether `salts` is the right digest for these batches of ours. `None` if we cannot be certain.
+    pub async fn check(&self, receiver: &OrgId, batches: &[Grant], salts: &Digest, deadline: Instant) -> Option<bool> {
+        if self.proves(receiver, batches, salts).await == Ok(true) {
+            return Some(true);
+        }
+        // A stored salt may be damaged, or be on another of our nodes. Accuse a partner only with salts that match the
+        // ledger's commitments.
+        let mut verified = Vec::with_capacity(batches.len());
+        let consignments = batches.iter().map(|grant| self.delivery.consignment(grant)).collect();
+        for group in read_groups(consignments, |batch| batch.size_bytes) {
+            for payload in self.delivery.current_payloads(group, deadline).await {
+                verified.push(payload.ok()?.salt());
+            }
+        }
+        let matches = receive_digest(receiver, &verified) == *salts;
+        // The receiver may have got an earlier payload of a rewritten batch, whose salt is gone.
+        (matches || batches.iter().all(|grant| grant.entry().former().is_empty())).then_some(matches)
+    }
+
+    /// The signed request behind a `Retrieve` that has only its digest.
+    pub async fn pull_request(&self, request: &Digest) -> Result<Option<SignedPullRequest>, StoreError> {
+        let reading = self.requests.read(vec![Commitment(*request)]).await.pop();
+        let Some(kept) = reading.transpose()?.flatten() else { return Ok(None) };
+        let signed = SignedPullRequest::from_bytes(&kept.batch).ok().filter(|signed| signed.digest() == *request);
+        signed.map(Some).ok_or_else(|| StoreError::Corrupt("the stored pull request does not match its digest".into()))
+    }
+
+    /// Whether a `Receive` from `receiver` proves that it was served these batches. They must all be our own, in offset
+    /// order.
+    async fn proves(&self, receiver: &OrgId, batches: &[Grant], salts: &Digest) -> Result<bool, OutboxError> {
+        let mut known = Vec::with_capacity(batches.len());
+        for grant in batches {
+            known.push(self.delivery.storage.outbox.salt(grant.entry().send.commitment).await?);
+        }
+        Ok(receive_digest(receiver, &known) == *salts)
+    }
+
+    pub async fn close(&self) {
+        self.requests.close().await;
+    }
+}

@@ -1,0 +1,71 @@
+//! Opens the stores of a connector.
+
+use crate::options::Options;
+use crate::store::choice::Choice;
+use crate::store::disk::{DiskOptions, OpenError};
+use crate::store::{Progress, Store};
+use std::path::Path;
+use std::sync::Arc;
+use waybill_ledger::table::Resources;
+use waybill_tasks::{BoxFuture, Tasks};
+use waybill_types::NodeId;
+
+/// Cache size for the stores' indexes. It can be small, because the newest positions are in memory anyway.
+const INDEX_CACHE_BYTES: u64 = 8 << 20;
+
+/// The stores of a connector.
+#[derive(Clone, Debug)]
+pub struct Stores {
+    /// What this organisation sent.
+    pub outbox: Arc<dyn Store>,
+    /// What it received.
+    pub inbox: Arc<dyn Store>,
+    /// The keys of sealed batches: always on the local disk, wherever payloads are.
+    pub keys: Arc<dyn Store>,
+    /// The signed pull requests that it served.
+    pub requests: Arc<dyn Store>,
+    /// How far removal, rewriting and checks have got on each ledger.
+    pub progress: Progress,
+}
+
+impl Stores {
+    /// Opens the stores of a node's connector, with their local files below `dir`. Needs a tokio runtime.
+    pub fn open<'a>(
+        dir: &'a Path,
+        node: NodeId,
+        options: &'a Options,
+        tasks: &'a Tasks,
+    ) -> BoxFuture<'a, Result<Self, OpenError>> {
+        Box::pin(async move {
+            let resources = Resources::new(INDEX_CACHE_BYTES);
+            // Keys and requests are small.
+            let small = DiskOptions { segment_bytes: options.disk.segment_bytes.min(4 << 20), ..options.disk.clone() };
+            let received = options.store.for_received();
+            let [sent_dir, received_dir, keys_dir, requests_dir] =
+                ["outbox", "inbox", "data-keys", "requests"].map(|name| dir.join(name));
+            let (outbox, inbox, keys, requests) = tokio::try_join!(
+                options.store.open("outbox", node, &sent_dir, &resources, &options.disk, tasks),
+                received.open("inbox", node, &received_dir, &resources, &options.disk, tasks),
+                Choice::Disk.open("data-keys", node, &keys_dir, &resources, &small, tasks),
+                Choice::Disk.open("requests", node, &requests_dir, &resources, &small, tasks),
+            )?;
+            let dir = dir.to_owned();
+            let noting = tokio::task::spawn_blocking(move || {
+                remove_common_index(&dir.join("index"));
+                Progress::open(&dir.join("removed"))
+            });
+            let progress = noting.await.map_err(|error| sled::Error::Io(std::io::Error::other(error)))??;
+            Ok(Stores { outbox, inbox, keys, requests, progress })
+        })
+    }
+}
+
+/// Deletes the index that all stores shared before release 0.2. Each store now has its own.
+fn remove_common_index(dir: &Path) {
+    match std::fs::remove_dir_all(dir) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            tracing::warn!(%error, dir = %dir.display(), "this index from an earlier release can be deleted");
+        }
+        _ => {}
+    }
+}

@@ -1,0 +1,93 @@
+//! Opens sealed payloads, with keys from the keyring or from other nodes.
+
+use super::Delivery;
+use crate::model::{Consignment, DeliverError, PullError, Verified};
+use crate::sealing::Slot;
+use crate::sealing::cipher::{self, DataKey};
+use metrics::counter;
+use std::sync::Arc;
+use tokio::time::Instant;
+use waybill_ledger::contract::Grant;
+use waybill_ledger::findings::{Check, Finding, Subject};
+use waybill_types::{Commitment, Digest, LedgerId, NodeId, OrgId, Salt};
+
+/// What is needed to find and check the key of one payload, without holding the payload in memory.
+#[derive(Clone, Debug)]
+pub(crate) struct Seal {
+    pub(super) batch: Consignment,
+    /// Which of the batch's payloads.
+    pub(super) commitment: Commitment,
+    pub(super) slot: Slot,
+    pub(super) key_hash: Option<Digest>,
+    pub(super) salt: Salt,
+}
+
+impl Seal {
+    /// `sender` is the ledger's. In a gateway with a separate connector, `batch` names that connector instead.
+    pub fn new(sender: &OrgId, batch: &Consignment, payload: &Verified) -> Self {
+        let (commitment, key_hash) = (payload.commitment(), cipher::key_hash(payload.parts()));
+        Seal { batch: batch.clone(), commitment, slot: Slot::new(sender, commitment), key_hash, salt: payload.salt() }
+    }
+}
+
+impl Delivery {
+    /// Decrypts the payloads that are sealed. `consign` says which node to ask for a missing key.
+    pub(crate) async fn unseal(
+        self: &Arc<Self>,
+        grants: &[Grant],
+        mut payloads: Vec<Result<Verified, DeliverError>>,
+        consign: impl Fn(&Grant) -> Consignment,
+        deadline: Instant,
+    ) -> Vec<Result<Verified, DeliverError>> {
+        let (mut sealed, mut seals) = (Vec::new(), Vec::new());
+        for (place, (grant, payload)) in grants.iter().zip(&payloads).enumerate() {
+            if let (Some(_), Ok(payload)) = (grant.entry().send.sealing(), payload) {
+                seals.push(Seal::new(&grant.entry().sender, &consign(grant), payload));
+                sealed.push((place, payload.clone()));
+            }
+        }
+        if seals.is_empty() {
+            return payloads;
+        }
+        let keys = self.keys(&seals, deadline).await;
+        for (((place, payload), key), seal) in sealed.into_iter().zip(keys).zip(seals) {
+            payloads[place] = async {
+                let plain =
+                    cipher::open(key?, payload.parts().to_vec()).await.map_err(|_| DeliverError::ShuttingDown)?;
+                Ok(payload
+                    .with_plaintext(plain.ok_or_else(|| self.wrong_key(seal.batch.connector, seal.batch.ledger))?))
+            }
+            .await;
+        }
+        payloads
+    }
+
+    /// The keys, from the keyring or from other nodes. Fetching continues after the deadline.
+    pub(crate) async fn keys(
+        self: &Arc<Self>,
+        seals: &[Seal],
+        deadline: Instant,
+    ) -> Vec<Result<DataKey, DeliverError>> {
+        let stored = self.storage.keyring.read(seals.iter().map(|seal| seal.slot).collect()).await;
+        // All are queued before the first is awaited, so that they share a request.
+        let queued: Vec<_> = (seals.iter().zip(stored))
+            .map(|(seal, key)| key.map(|key| key.ok_or_else(|| self.fetch_key(seal.clone(), false))))
+            .collect();
+        let mut keys = Vec::with_capacity(seals.len());
+        for key in queued {
+            keys.push(match key {
+                Ok(Ok(key)) => Ok(key),
+                Ok(Err(fetching)) => fetching.until(deadline).await,
+                Err(error) => Err(DeliverError::InboxUnavailable(error)),
+            });
+        }
+        keys
+    }
+
+    /// Reports a key from `node` that does not open its payload. Consumers see the same error as for a lost key.
+    pub(super) fn wrong_key(&self, node: NodeId, ledger: LedgerId) -> DeliverError {
+        self.puller.findings.raise(Finding::failed(Check::WrongKey, Subject::Node(node)).on(ledger));
+        counter!("waybill_connector_wrong_keys_total", "node" => node.to_string()).increment(1);
+        PullError::KeyLost { node }.into()
+    }
+}

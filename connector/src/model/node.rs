@@ -1,0 +1,97 @@
+//! What a connector gets from its node: its identity, its tasks, and access to the ledgers.
+
+use std::fmt;
+use std::sync::Arc;
+use waybill_ledger::findings::Findings;
+use waybill_ledger::identity::{Directory, Identity};
+use waybill_tasks::{BoxFuture, Tasks};
+use waybill_types::sealing::SealingKey;
+use waybill_types::{Commitment, LedgerId, NetworkId, NodeId, Offset, OrgId, Transaction};
+
+/// This connector's identity and its view of the network.
+#[derive(Clone, Debug)]
+pub struct NetworkContext {
+    /// Its node's keys.
+    pub identity: Arc<Identity>,
+    /// The network's nodes.
+    pub directory: Arc<Directory>,
+    /// The network.
+    pub network: NetworkId,
+    /// Where the connector's tasks run. Stop these only after its `shutdown`: an earlier stop loses nothing that was
+    /// acknowledged and no evidence, but writes to a bucket or a database that are under way fail.
+    pub tasks: Tasks,
+}
+
+/// A copy of a batch that a connector has obtained.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BatchCopy {
+    /// The partition.
+    pub ledger: LedgerId,
+    /// The batch's first offset.
+    pub first: Offset,
+    /// Its last offset.
+    pub last: Offset,
+    /// How often the batch had been rewritten when the copy was asked for.
+    pub revision: usize,
+    /// Which of the batch's payloads it is.
+    pub commitment: Commitment,
+}
+
+/// Whether a copy should still be stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fate {
+    /// The copy is still needed.
+    Kept,
+    /// The batch or its topic is deleted.
+    Deleted,
+    /// The batch was rewritten while the copy was in flight.
+    Rewritten,
+    /// The batch, or some records in this copy, were erased: its bytes must be destroyed everywhere.
+    Erased,
+}
+
+/// How the connector writes evidence to its node's ledgers and looks it up.
+pub trait NodeLedgers: Send + Sync + 'static {
+    /// Submits transactions in the name of this connector's node.
+    ///
+    /// Resolves once the transactions are handed on. Until then the next report waits, and eventually pulls do too. An
+    /// implementation must therefore not wait for a stuck ledger, which would block the reports for all others.
+    fn report(&self, transactions: Vec<(LedgerId, Transaction)>) -> BoxFuture<'_, ()>;
+
+    /// The organisations that state on the ledger that they verified and stored the batch at this offset.
+    fn received_by(&self, ledger: LedgerId, offset: Offset) -> Vec<OrgId>;
+
+    /// Another node of the sender from which the batch at this offset comes sooner than from `holder`.
+    fn better_source(&self, _ledger: LedgerId, _offset: Offset, _holder: NodeId) -> Option<NodeId> {
+        None
+    }
+
+    /// Whether the ledger records signed pull requests whole, so that the connector need not keep them.
+    fn records_requests(&self, _ledger: LedgerId) -> bool {
+        false
+    }
+
+    /// The key that a node has published for sealed topics.
+    fn sealing_key(&self, _node: NodeId) -> Option<SealingKey> {
+        None
+    }
+
+    /// The commitment that the batch at this offset was sent with, if that was under rules 0.1.
+    fn sent_under_first_rules(&self, _ledger: LedgerId, _offset: Offset) -> Option<Commitment> {
+        None
+    }
+
+    /// Where failed checks are reported.
+    fn findings(&self) -> Findings {
+        Findings::default()
+    }
+
+    /// What the ledger says of a copy now.
+    fn fate(&self, copy: BatchCopy) -> Fate;
+}
+
+impl fmt::Debug for dyn NodeLedgers {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("NodeLedgers")
+    }
+}

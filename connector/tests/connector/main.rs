@@ -1,0 +1,10 @@
+//! Connectors over real sockets. The allocator that `corpus` installs counts for each thread, so other tests do not disturb it.
+
+mod corpus;
+mod exchange;
+mod network;
+mod port;
+mod revocation;
+mod sealing;
+mod separate;
+mod tasks;
