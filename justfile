@@ -70,7 +70,7 @@ seed number n="4":
 bench *options:
     cargo run --release -p waybill-compat-tests --features programs --bin bench -- {{options}}
 
-# Throughput and latency of clusters of nodes, without gateways: `just cluster-bench --n 4 --block adaptive`.
+# Throughput and latency of clusters of nodes, without gateways: `just cluster-bench --n 4`.
 cluster-bench *options:
     cargo run --release -p waybill-consensus --example cluster_bench -- {{options}}
 

@@ -1,6 +1,7 @@
 //! The fuzz targets of this crate. Only built with the feature `fuzzing`, and not part of the API.
 
-use crate::{catch_up, peers, raft};
+use crate::replica::catch_up;
+use crate::{peers, raft};
 use waybill_types::fuzzing::Target;
 
 /// All of them.

@@ -27,17 +27,22 @@
 //!   outputs in order.
 //! - **Sending never blocks.** A peer that does not read loses its connection, and catches up from a status exchange
 //!   when it reconnects ([`peers`]). So a slow organisation cannot hold up the others.
+//! - **No task ends unnoticed.** A panic in a replica halts that replica, and one in a call fails that call. A Raft
+//!   group that stops ends the process. The node's other tasks start again.
 //! - **Payloads never use these links.** Connectors have their own.
 //!
 //! # Layout
+//! Each module uses only those below it.
+//!
 //! | module | holds |
 //! |---|---|
-//! | [`peers`] | one mutual-TLS link per direction and pair of nodes, shared by all partitions |
+//! | [`node`] | one node: recovery, start of new partitions, routing, the anchor into the global ledger |
 //! | [`replica`] | the task of one partition, and its roles: voting, journal, execution, submissions, fetching |
-//! | [`node`] | all replicas of one node: recovery from the journal, start of new partitions, routing |
-//! | [`load`] | what the node measures of itself and of the others, so that work avoids slow nodes |
 //! | [`raft`] | openraft on the journal, for the global and the organisation ledger |
-//! | [`anchor`] | copies certified blocks of local ledgers into the global ledger |
+//! | [`peers`] | one mutual-TLS link per direction and pair of nodes, shared by all partitions |
+//! | [`load`] | what the node measures of itself and of the others, so that work avoids slow nodes |
+//! | [`events`] | notices that topics or replicas have changed |
+//! | [`clock`], [`blocking`] | the node's time; work on threads that may block |
 //!
 //! # Deliberately absent
 //! Kafka's protocol (in the gateway), payloads (in the connector) and permissions (in the ledger's contracts).
@@ -46,9 +51,9 @@
 
 extern crate alloc;
 
-mod anchor;
-mod catch_up;
+mod blocking;
 mod clock;
+mod events;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;

@@ -7,7 +7,7 @@
 #[cfg(not(debug_assertions))]
 compile_error!("the feature `misbehave` is for tests, without `--release`");
 
-use crate::node::Shared;
+use crate::raft::Group;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -98,7 +98,7 @@ pub(crate) fn ignores(config: &pbft::Config, view: View, message: &Bytes) -> boo
 
 /// Submits a ledger's next blocks to the global ledger with their transactions removed, under the real blocks'
 /// signatures.
-pub(crate) async fn offer_forged(shared: &Shared, next: impl FnOnce() -> Option<Anchor>) {
+pub(crate) async fn offer_forged(global: &Group, next: impl FnOnce() -> Option<Anchor>) {
     if !FORGE.load(Ordering::Relaxed) {
         return;
     }
@@ -108,7 +108,7 @@ pub(crate) async fn offer_forged(shared: &Shared, next: impl FnOnce() -> Option<
     last.body = Body { envelopes: Vec::new(), ..body }.to_bytes();
     last.header.body = Body::digest(&last.body);
     checkpoint.head = last.header.hash();
-    let answer = shared.write_global(Command::Anchor(anchor).to_bytes(), FORGERY_TIMEOUT).await;
+    let answer = global.write(Command::Anchor(anchor).to_bytes(), FORGERY_TIMEOUT).await;
     if answer.is_ok() {
         did("forge");
     }

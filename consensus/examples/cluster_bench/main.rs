@@ -60,7 +60,7 @@ fn main() -> Result<(), Failure> {
 fn measure(program: &Path, options: &Options, scenario: &Setup) -> Result<Run, Failure> {
     let mut cluster = Cluster::start(program, scenario, options.dir.as_deref())?;
     let loaders = options.loaders.unwrap_or(scenario.nodes).clamp(1, scenario.nodes);
-    let in_flight = options.in_flight(scenario).div_ceil(loaders);
+    let in_flight = options.in_flight.div_ceil(loaders);
     let load = |in_flight, seconds: f64, warm_up: f64| Load {
         in_flight,
         pause_ms: 0,

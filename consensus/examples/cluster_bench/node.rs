@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::runtime::Builder;
-use waybill_consensus::node::{Experiment, METADATA_LOG_BYTES, Node, NodeParts};
+use waybill_consensus::node::{METADATA_LOG_BYTES, Node, NodeParts};
 use waybill_consensus::peers;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::identity::Directory;
@@ -84,16 +84,7 @@ async fn start(setup: &NodeSetup, addresses: &[String], listener: TcpListener) -
         timing: Default::default(),
         metadata_log_bytes: METADATA_LOG_BYTES,
     };
-    let fixed = setup.setup.block_transactions;
-    let usual = Experiment::default();
-    let experiment = Experiment {
-        envelope_transactions_max: fixed.unwrap_or(usual.envelope_transactions_max),
-        block_envelopes_max: fixed.map_or(usual.block_envelopes_max, |_| 1),
-        forgets_votes_at_power_failure: !setup.setup.sync,
-        leaves_topics_out_of_the_global_ledger: !setup.setup.anchor,
-        ..Experiment::default()
-    };
-    Ok(Node::start_experiment(parts, experiment).await?)
+    Ok(Node::start(parts).await?)
 }
 
 struct Bench {

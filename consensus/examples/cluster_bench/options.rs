@@ -9,14 +9,11 @@ const HELP: &str = "\
 Throughput and latency of a cluster of nodes on this machine.
 
   --n LIST            cluster sizes, of 4 and 7                            [4,7]
-  --block LIST        transactions per block: numbers, or 'adaptive'       [1,10,100,adaptive]
-  --sync LIST         votes are synced before they count: on, off          [on,off]
-  --anchor LIST       blocks are copied into the global ledger: on, off    [on]
   --seconds S         measured under load, after the warm-up               [5]
   --warm-up S         under load, not measured                             [2]
   --idle-seconds S    before that, one transaction at a time, at a backup and at the primary   [2]
   --idle-pause MS     between them: a machine that rests wakes slowly                       [0]
-  --in-flight N       transactions under way in the whole cluster          [by transactions per block]
+  --in-flight N       transactions under way in the whole cluster          [16384]
   --loaders N         nodes that submit                                    [all]
   --workers N         worker threads of each node                          [its share of the cores]
   --rounds N          runs of each scenario; the median is shown           [1, with --against 3]
@@ -28,11 +25,9 @@ Throughput and latency of a cluster of nodes on this machine.
 /// What to measure.
 pub struct Options {
     sizes: Vec<usize>,
-    blocks: Vec<Option<usize>>,
-    sync: Vec<bool>,
-    anchor: Vec<bool>,
     workers: Option<NonZeroUsize>,
-    in_flight: Option<usize>,
+    /// Transactions under way in the whole cluster. The default lets blocks reach their full size.
+    pub in_flight: usize,
     /// Measured under load.
     pub seconds: f64,
     /// Under load before.
@@ -58,11 +53,8 @@ impl Options {
     pub fn parse(arguments: &[String]) -> Result<Option<Self>, Failure> {
         let mut options = Options {
             sizes: vec![4, 7],
-            blocks: vec![Some(1), Some(10), Some(100), None],
-            sync: vec![true, false],
-            anchor: vec![true],
             workers: None,
-            in_flight: None,
+            in_flight: 16 << 10,
             seconds: 5.0,
             warm_up: 2.0,
             idle_seconds: 2.0,
@@ -92,15 +84,12 @@ impl Options {
         let number = || value.parse::<usize>();
         let seconds = || value.parse::<f64>();
         match name {
-            "--n" => self.sizes = list(value, |size| Ok(size.parse()?))?,
-            "--block" => self.blocks = list(value, block)?,
-            "--sync" => self.sync = list(value, switch)?,
-            "--anchor" => self.anchor = list(value, switch)?,
+            "--n" => self.sizes = value.split(',').map(str::parse).collect::<Result<_, _>>()?,
             "--seconds" => self.seconds = seconds()?,
             "--warm-up" => self.warm_up = seconds()?,
             "--idle-seconds" => self.idle_seconds = seconds()?,
             "--idle-pause" => self.idle_pause_ms = value.parse()?,
-            "--in-flight" => self.in_flight = Some(number()?),
+            "--in-flight" => self.in_flight = number()?,
             "--loaders" => self.loaders = Some(number()?),
             "--workers" => self.workers = Some(value.parse()?),
             "--rounds" => self.rounds = number()?,
@@ -112,23 +101,10 @@ impl Options {
         Ok(())
     }
 
-    /// Every combination.
+    /// One for each size.
     pub fn scenarios(&self) -> Vec<Setup> {
-        let mut scenarios = Vec::new();
-        for (nodes, anchor) in product(&self.sizes, &self.anchor) {
-            for (sync, block_transactions) in product(&self.sync, &self.blocks) {
-                let workers = self.workers.map_or_else(|| share_of_cores(nodes), NonZeroUsize::get);
-                scenarios.push(Setup { nodes, block_transactions, sync, anchor, workers });
-            }
-        }
-        scenarios
-    }
-
-    /// How many transactions are in flight in the whole cluster. Enough to keep fixed-size blocks queued, and to let
-    /// adaptive blocks reach their full size.
-    pub fn in_flight(&self, scenario: &Setup) -> usize {
-        let usual = scenario.block_transactions.map_or(16 << 10, |block| (block * 64).max(256));
-        self.in_flight.unwrap_or(usual)
+        let workers = |nodes| self.workers.map_or_else(|| share_of_cores(nodes), NonZeroUsize::get);
+        self.sizes.iter().map(|&nodes| Setup { nodes, workers: workers(nodes) }).collect()
     }
 }
 
@@ -136,24 +112,4 @@ impl Options {
 fn share_of_cores(nodes: usize) -> usize {
     let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
     (cores / nodes).max(1)
-}
-
-fn product<A: Copy, B: Copy>(left: &[A], right: &[B]) -> Vec<(A, B)> {
-    left.iter().flat_map(|one| right.iter().map(|other| (*one, *other))).collect()
-}
-
-fn list<T>(value: &str, parse: impl Fn(&str) -> Result<T, Failure>) -> Result<Vec<T>, Failure> {
-    value.split(',').map(parse).collect()
-}
-
-fn block(value: &str) -> Result<Option<usize>, Failure> {
-    if value == "adaptive" { Ok(None) } else { Ok(Some(value.parse::<NonZeroUsize>()?.get())) }
-}
-
-fn switch(value: &str) -> Result<bool, Failure> {
-    match value {
-        "on" => Ok(true),
-        "off" => Ok(false),
-        _ => Err("neither 'on' nor 'off'".into()),
-    }
 }

@@ -9,12 +9,6 @@ use std::path::PathBuf;
 pub struct Setup {
     /// How many nodes, each of an organisation of its own; all of them are replicas.
     pub nodes: usize,
-    /// How many transactions in a block; none where blocks grow with the load.
-    pub block_transactions: Option<usize>,
-    /// Whether votes are synced before they count.
-    pub sync: bool,
-    /// Whether blocks are copied into the global ledger.
-    pub anchor: bool,
     /// Worker threads of each node.
     pub workers: usize,
 }

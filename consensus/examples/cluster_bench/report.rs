@@ -68,11 +68,8 @@ impl Report {
             "a transaction has {transaction_bytes} bytes, and {ledger_bytes_per_transaction} as a leaf of the ledger"
         );
         println!(
-            "{:>2} {:>9} {:>4} {:>6} | {:>8} {:>9} {:>8} | {:>8} {:>8} | {:>7} {:>7} {:>9} | {:>6} {:>8} {:>7} {:>7} {:>6}",
+            "{:>2} | {:>8} {:>9} {:>8} | {:>8} {:>8} | {:>7} {:>7} {:>9} | {:>6} {:>8} {:>7} {:>7} {:>6}",
             "n",
-            "per block",
-            "sync",
-            "global",
             "blocks/s",
             "tx/s",
             "tx/block",
@@ -153,15 +150,10 @@ impl Figures {
 impl Scenario {
     fn print_row(&self, what: &str, runs: &[Figures]) {
         let setup = &self.setup;
-        let block = setup.block_transactions.map_or("adaptive".into(), |block| block.to_string());
-        let on = |on: bool| if on { "on" } else { "off" };
         let of = |value: fn(&Figures) -> f64| median(runs.iter().map(value).collect());
         println!(
-            "{:>2} {:>9} {:>4} {:>6} | {:>8.0} {:>9.0} {:>8.1} | {:>8.2} {:>8.2} | {:>7.2} {:>7.2} {:>9.2} | {:>6.2} {:>8.2} {:>7.0} {:>7.2} {:>6.0} {what}{}",
+            "{:>2} | {:>8.0} {:>9.0} {:>8.1} | {:>8.2} {:>8.2} | {:>7.2} {:>7.2} {:>9.2} | {:>6.2} {:>8.2} {:>7.0} {:>7.2} {:>6.0} {what}{}",
             setup.nodes,
-            block,
-            on(setup.sync),
-            on(setup.anchor),
             of(|run| run.blocks_per_second),
             of(|run| run.transactions_per_second),
             of(|run| run.transactions_per_block),

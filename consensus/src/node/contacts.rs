@@ -3,7 +3,6 @@
 //! A ping carries the sender's time. Any delay on the way makes that clock look slower than it is, never faster, so the best
 //! estimate is the highest offset seen. A busy link or a stall of this node therefore does not look like a wrong clock.
 
-use super::Node;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use waybill_types::NodeId;
@@ -58,18 +57,10 @@ impl Contacts {
         self.0.lock().remove(&peer);
     }
 
-    fn contact(&self, node: NodeId, now_ms: u64) -> Option<Contact> {
+    pub(super) fn contact(&self, node: NodeId, now_ms: u64) -> Option<Contact> {
         let pings = self.0.lock().get(&node).copied();
         let responds = pings.is_none_or(|pings| now_ms.saturating_sub(pings.last_ms) < SILENT_MS_MAX);
         responds.then(|| Contact { node, clock_offset_ms: pings.map(|pings| pings.offset_ms()) })
-    }
-}
-
-impl Node {
-    /// The peers whose link is up and that respond, in the order of their ids.
-    pub fn contacts(&self) -> Vec<Contact> {
-        let now_ms = self.clock().now_ms();
-        self.connected().into_iter().filter_map(|node| self.shared.contacts.contact(node, now_ms)).collect()
     }
 }
 

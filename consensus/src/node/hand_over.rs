@@ -3,13 +3,17 @@
 //! It asks the backups to wish for the next view, and the usual view change follows. So it chooses only the moment, not its successor,
 //! and gains nothing that it could not get by falling silent.
 
-use super::Shared;
-use crate::load::{is_clearly_worse, milliseconds};
+use super::replicas::Replicas;
+use super::services::Services;
+use crate::load::{Load, is_clearly_worse, milliseconds};
 use crate::peers::{Peers, Service};
 use bytes::Bytes;
 use std::collections::HashMap;
+use std::future::ready;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use waybill_pbft::{View, primary_of};
+use waybill_tasks::Tasks;
 use waybill_types::{Codec, Epoch, Height, LedgerId, NodeId};
 
 /// For how long the node must have been busier than the next primary.
@@ -24,20 +28,20 @@ pub(super) struct HandOver(HashMap<LedgerId, (Instant, Height)>);
 
 impl HandOver {
     /// Gives up the views of ledgers that have work. An idle one keeps its primary.
-    pub(super) fn look(&mut self, shared: &Shared, peers: &Peers) {
+    pub(super) fn look(&mut self, replicas: &Replicas, load: &Load, peers: &Peers, tasks: &Tasks) {
         let mut before = std::mem::take(&mut self.0);
-        if !shared.load.waits().is_some_and(|waits| is_clearly_worse(milliseconds(waits.total_us()), 0.0)) {
+        if !load.waits().is_some_and(|waits| is_clearly_worse(milliseconds(waits.total_us()), 0.0)) {
             return;
         }
         let mut given_up = 0;
-        for running in &shared.replicas {
-            let (replica, progress) = (&running.handle, *running.handle.progress.borrow());
+        for replica in replicas.all() {
+            let progress = *replica.progress.borrow();
             if !progress.primary || progress.halted {
                 continue;
             }
             let (ledger, members) = (replica.ledger, replica.membership());
             let next = members.members.get(usize::from(primary_of(ledger, members.size(), progress.view + 1)));
-            let Some(next) = next.map(|next| next.node).filter(|next| shared.load.is_busier_than(*next)) else {
+            let Some(next) = next.map(|next| next.node).filter(|next| load.is_busier_than(*next)) else {
                 continue;
             };
             let (since, height) = before.remove(&ledger).unwrap_or((Instant::now(), progress.executed));
@@ -48,23 +52,27 @@ impl HandOver {
             given_up += 1;
             tracing::info!(%ledger, view = progress.view, %next, "this node is overloaded and hands over its view");
             metrics::counter!("waybill_pbft_views_handed_over_total").increment(1);
-            replica.inbox.handed_over(shared.me(), members.epoch, progress.view);
+            replica.inbox.handed_over(peers.me(), members.epoch, progress.view);
             let request = (ledger, (members.epoch, progress.view)).to_bytes();
-            for backup in members.members.iter().map(|member| member.node).filter(|node| *node != shared.me()) {
+            for backup in members.members.iter().map(|member| member.node).filter(|node| *node != peers.me()) {
                 let (peers, request) = (peers.clone(), request.clone());
                 // If too few hear it, the view goes on and is given up again.
-                tokio::spawn(async move { peers.call(backup, Service::HandOver, request, TIMEOUT).await });
+                tasks.job("hand-over", async move { peers.call(backup, Service::HandOver, request, TIMEOUT).await });
             }
         }
     }
 }
 
-impl Shared {
-    /// A node says that it gives up a view. The core checks that the view is that node's.
-    pub(super) fn on_handed_over(&self, from: NodeId, request: &Bytes) -> Option<Bytes> {
-        let (ledger, (epoch, view)) = <(LedgerId, (Epoch, View))>::from_bytes(request).ok()?;
-        let replica = self.replica(ledger).filter(|replica| replica.primary() == Some(from))?;
-        replica.inbox.handed_over(from, epoch, view);
-        Some(true.to_bytes())
-    }
+/// Hears of the views that other nodes give up.
+pub(super) fn register(services: &Services, replicas: &Arc<Replicas>) {
+    let replicas = replicas.clone();
+    services.register(Service::HandOver, move |from, request| ready(on_handed_over(&replicas, from.node, &request)));
+}
+
+/// A node says that it gives up a view. The core checks that the view is that node's.
+fn on_handed_over(replicas: &Replicas, from: NodeId, request: &Bytes) -> Option<Bytes> {
+    let (ledger, (epoch, view)) = <(LedgerId, (Epoch, View))>::from_bytes(request).ok()?;
+    let replica = replicas.get(ledger).filter(|replica| replica.primary() == Some(from))?;
+    replica.inbox.handed_over(from, epoch, view);
+    Some(true.to_bytes())
 }

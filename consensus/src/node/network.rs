@@ -1,13 +1,19 @@
-//! Keeps links and Raft groups in step with the network's roster.
+//! What this node knows of the network and of its own place in it. Keeps links and Raft groups in step with the network's roster.
 
-use super::Shared;
+use super::replicas::Replicas;
+use crate::events::EventSender;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
+use waybill_ledger::contract::SystemState;
+use waybill_ledger::genesis::Genesis;
+use waybill_ledger::global::GlobalLedger;
+use waybill_ledger::identity::{Directory, Identity};
 use waybill_ledger::roster::Roster;
 use waybill_types::digest::Hasher;
-use waybill_types::{Member, NodeId, OrgId, OrganisationNodes, PublicKey};
+use waybill_types::{Member, NetworkId, NodeId, OrgId, OrganisationNodes, PublicKey};
 
 /// Organisations that joined after the genesis get a prefix in this upper range, derived from their name.
 const LATER_PREFIXES: u16 = 0x4000;
@@ -21,82 +27,103 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// A Raft group's initial members, followed by its members after each change.
 type GroupMembers = Arc<Vec<BTreeSet<u64>>>;
 
-/// The roster that links and groups currently follow.
-pub(super) struct Followed {
-    roster: Arc<Roster>,
-    /// Recently replaced keys, with the time of their replacement.
-    replaced: Vec<(Instant, (NodeId, PublicKey))>,
+pub(super) struct Network {
+    id: NetworkId,
+    identity: Arc<Identity>,
+    global: Arc<GlobalLedger>,
+    /// The roster from the operator's genesis file, as last loaded.
+    told: Mutex<Arc<Roster>>,
+    followed: Mutex<Followed>,
+    directory: Arc<Directory>,
+    generations: Generations,
+    replicas: Arc<Replicas>,
+    changed: watch::Sender<u64>,
 }
 
-impl Followed {
-    pub(super) fn new(roster: Arc<Roster>) -> Self {
-        Followed { roster, replaced: Vec::new() }
-    }
-}
-
-/// Publishes the membership of the node's Raft groups to those groups.
-pub(super) struct Generations {
-    pub(super) global: watch::Sender<GroupMembers>,
-    pub(super) organisation: watch::Sender<GroupMembers>,
-}
-
-impl Generations {
-    pub(super) fn new(roster: &Roster, org: &OrgId) -> Self {
-        let (global, organisation) = of_groups(roster, org);
-        Generations { global: watch::Sender::new(global), organisation: watch::Sender::new(organisation) }
-    }
-
-    fn follow(&self, roster: &Roster, org: &OrgId) {
-        let (global, organisation) = of_groups(roster, org);
-        self.global.send_if_modified(|known| std::mem::replace(known, global.clone()) != global);
-        self.organisation.send_if_modified(|known| std::mem::replace(known, organisation.clone()) != organisation);
-    }
-}
-
-/// The members of the global group and of our organisation's, after each change of them.
-fn of_groups(roster: &Roster, org: &OrgId) -> (GroupMembers, GroupMembers) {
-    let global = roster.generations().iter().map(|nodes| raft_ids(nodes.iter())).collect();
-    (Arc::new(global), Arc::new(own_group(roster, org).0))
-}
-
-/// The members of an organisation's group after each change, and how often the group has restarted from scratch. That
-/// happens when all its nodes are replaced at once, so that none is left to add the new ones.
-fn own_group(roster: &Roster, org: &OrgId) -> (Vec<BTreeSet<u64>>, u16) {
-    let (mut members, mut anew) = (Vec::<BTreeSet<u64>>::new(), 0_u16);
-    for nodes in roster.generations() {
-        let own = raft_ids(nodes.iter().filter(|node| roster.owner(**node) == Some(org)));
-        if own.is_empty() || members.last() == Some(&own) {
-            continue;
-        }
-        if members.last().is_some_and(|before| before.is_disjoint(&own)) {
-            members.clear();
-            anew = anew.saturating_add(1);
-        }
-        members.push(own);
-    }
-    (members, anew)
-}
-
-fn raft_ids<'a>(nodes: impl Iterator<Item = &'a NodeId>) -> BTreeSet<u64> {
-    nodes.map(|node| u64::from(node.0)).collect()
-}
-
-/// Applies roster changes to links and groups until the node stops.
-pub(super) async fn follow(shared: Arc<Shared>) {
-    let (mut changed, mut stop) = (shared.system_changed.subscribe(), shared.stopped());
-    loop {
-        changed.borrow_and_update();
-        let is_passing = shared.follow_roster();
-        tokio::select! {
-            Ok(()) = changed.changed() => {}
-            // Poll, because each replica reaches its next epoch in its own time.
-            () = tokio::time::sleep(LOOK_EVERY), if is_passing => {}
-            _ = stop.wait_for(|stop| *stop) => return,
+impl Network {
+    pub(super) fn new(
+        genesis: &Genesis,
+        identity: Arc<Identity>,
+        global: Arc<GlobalLedger>,
+        roster: Arc<Roster>,
+        directory: Arc<Directory>,
+        replicas: Arc<Replicas>,
+    ) -> Self {
+        Network {
+            id: genesis.network_id(),
+            generations: Generations::new(&roster, &identity.org),
+            identity,
+            global,
+            told: Mutex::new(roster.clone()),
+            followed: Mutex::new(Followed { roster, replaced: Vec::new() }),
+            directory,
+            replicas,
+            changed: watch::Sender::new(0),
         }
     }
-}
 
-impl Shared {
+    pub(super) fn id(&self) -> NetworkId {
+        self.id
+    }
+
+    pub(super) fn me(&self) -> NodeId {
+        self.identity.node
+    }
+
+    pub(super) fn org(&self) -> &OrgId {
+        &self.identity.org
+    }
+
+    pub(super) fn organisation_size(&self) -> usize {
+        self.roster().nodes_of(self.org()).len()
+    }
+
+    pub(super) fn global(&self) -> &Arc<GlobalLedger> {
+        &self.global
+    }
+
+    pub(super) fn system(&self) -> Arc<SystemState> {
+        self.global.system()
+    }
+
+    /// The members of the global Raft group, and of our organisation's.
+    pub(super) fn generations(&self) -> (watch::Receiver<GroupMembers>, watch::Receiver<GroupMembers>) {
+        (self.generations.global.subscribe(), self.generations.organisation.subscribe())
+    }
+
+    /// See [`Node::system_changed`](super::Node::system_changed).
+    pub(super) fn changes(&self) -> watch::Receiver<u64> {
+        self.changed.subscribe()
+    }
+
+    /// Wakes those who wait for [`changes`](Self::changes).
+    pub(super) fn note_change(&self) {
+        self.changed.send_modify(|version| *version += 1);
+    }
+
+    /// From now on, each change of the system ledger is an event and one of [`changes`](Self::changes).
+    pub(super) fn announce_changes(&self, events: EventSender) {
+        let changed = self.changed.clone();
+        self.global.subscribe(Box::new(move |_| {
+            // The order matters: a task woken by the second call may query a `Selection`.
+            events.system_changed();
+            changed.send_modify(|version| *version += 1);
+        }));
+    }
+
+    /// Applies roster changes to links and groups.
+    pub(super) async fn follow(self: Arc<Self>) {
+        let mut changed = self.changes();
+        loop {
+            let is_passing = self.follow_roster();
+            tokio::select! {
+                _ = changed.changed() => {}
+                // Poll, because each replica reaches its next epoch in its own time.
+                () = tokio::time::sleep(LOOK_EVERY), if is_passing => {}
+            }
+        }
+    }
+
     /// The current roster: from our copy of the system ledger, or from the operator's file if that is newer, as on a
     /// newly joined node.
     pub(super) fn roster(&self) -> Arc<Roster> {
@@ -140,8 +167,8 @@ impl Shared {
     /// The replaced keys that still vote on some ledger. If we refused them, a ledger might lack the votes to switch to
     /// the new keys.
     fn voting_keys(&self, roster: &Roster) -> BTreeSet<(NodeId, PublicKey)> {
-        let members = self.replicas.iter().map(|running| running.handle.membership());
-        let members: Vec<Member> = members.flat_map(|membership| membership.members.clone()).collect();
+        let mut members = Vec::new();
+        self.replicas.for_each(|replica| members.extend_from_slice(&replica.membership().members));
         replaced_keys(&members, roster).collect()
     }
 
@@ -160,6 +187,60 @@ impl Shared {
             None => tracing::error!(%node, revision, "this node is not in the network, or not any more"),
         }
     }
+}
+
+/// The roster that links and groups currently follow.
+struct Followed {
+    roster: Arc<Roster>,
+    /// Recently replaced keys, with the time of their replacement.
+    replaced: Vec<(Instant, (NodeId, PublicKey))>,
+}
+
+/// Publishes the membership of the node's Raft groups to those groups.
+struct Generations {
+    global: watch::Sender<GroupMembers>,
+    organisation: watch::Sender<GroupMembers>,
+}
+
+impl Generations {
+    fn new(roster: &Roster, org: &OrgId) -> Self {
+        let (global, organisation) = of_groups(roster, org);
+        Generations { global: watch::Sender::new(global), organisation: watch::Sender::new(organisation) }
+    }
+
+    fn follow(&self, roster: &Roster, org: &OrgId) {
+        let (global, organisation) = of_groups(roster, org);
+        self.global.send_if_modified(|known| std::mem::replace(known, global.clone()) != global);
+        self.organisation.send_if_modified(|known| std::mem::replace(known, organisation.clone()) != organisation);
+    }
+}
+
+/// The members of the global group and of our organisation's, after each change of them.
+fn of_groups(roster: &Roster, org: &OrgId) -> (GroupMembers, GroupMembers) {
+    let global = roster.generations().iter().map(|nodes| raft_ids(nodes.iter())).collect();
+    (Arc::new(global), Arc::new(own_group(roster, org).0))
+}
+
+/// The members of an organisation's group after each change, and how often the group has restarted from scratch. That
+/// happens when all its nodes are replaced at once, so that none is left to add the new ones.
+fn own_group(roster: &Roster, org: &OrgId) -> (Vec<BTreeSet<u64>>, u16) {
+    let (mut members, mut anew) = (Vec::<BTreeSet<u64>>::new(), 0_u16);
+    for nodes in roster.generations() {
+        let own = raft_ids(nodes.iter().filter(|node| roster.owner(**node) == Some(org)));
+        if own.is_empty() || members.last() == Some(&own) {
+            continue;
+        }
+        if members.last().is_some_and(|before| before.is_disjoint(&own)) {
+            members.clear();
+            anew = anew.saturating_add(1);
+        }
+        members.push(own);
+    }
+    (members, anew)
+}
+
+fn raft_ids<'a>(nodes: impl Iterator<Item = &'a NodeId>) -> BTreeSet<u64> {
+    nodes.map(|node| u64::from(node.0)).collect()
 }
 
 /// The keys of these members that the roster has since replaced.

@@ -1,11 +1,19 @@
-//! Keeps the node's [`Patience`](waybill_pbft::patience::Patience) up to date: pings its peers, and probes its own delay.
+//! Keeps the node's [`Patience`] up to date: pings its peers, and probes its own delay.
 
-use super::Shared;
+use super::contacts::{Contact, Contacts};
+use super::network::Network;
+use super::replicas::Replicas;
+use crate::clock::Clock;
+use crate::load::Load;
+use crate::peers::Peers;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
-use waybill_pbft::patience::PING_INTERVAL_MS;
+use waybill_ledger::journal::Journal;
+use waybill_pbft::patience::{PING_INTERVAL_MS, Patience};
+use waybill_tasks::Tasks;
 use waybill_types::{ClusterId, Digest, NodeId};
 
 /// A ping is a message for this cluster, which does not exist. It begins with the sender's time, in milliseconds since 1970.
@@ -13,17 +21,52 @@ use waybill_types::{ClusterId, Digest, NodeId};
 const PING: ClusterId = ClusterId(Digest::ZERO);
 const INTERVAL: Duration = Duration::from_millis(PING_INTERVAL_MS);
 
-/// Runs until the node stops.
-pub(super) async fn drive(shared: Arc<Shared>) {
-    let mut stop = shared.stopped();
-    tokio::select! {
-        () = shared.ping() => {}
-        () = shared.probe() => {}
-        _ = stop.wait_for(|stop| *stop) => {}
-    }
+/// Which peers respond, and how long replicas wait for them.
+pub(super) struct Liveness {
+    clock: Clock,
+    patience: Arc<Mutex<Patience>>,
+    contacts: Contacts,
 }
 
-impl Shared {
+impl Liveness {
+    pub(super) fn new(view_timeout_ms: u64) -> Self {
+        let patience = Arc::new(Mutex::new(Patience::new(view_timeout_ms)));
+        Liveness { clock: Clock::start(), patience, contacts: Contacts::default() }
+    }
+
+    pub(super) fn clock(&self) -> Clock {
+        self.clock
+    }
+
+    pub(super) fn patience(&self) -> Arc<Mutex<Patience>> {
+        self.patience.clone()
+    }
+
+    /// `None` if the peer has stopped pinging.
+    pub(super) fn contact(&self, peer: NodeId) -> Option<Contact> {
+        self.contacts.contact(peer, self.clock.now_ms())
+    }
+
+    pub(super) fn start(
+        self: &Arc<Self>,
+        tasks: &Tasks,
+        network: &Arc<Network>,
+        replicas: &Arc<Replicas>,
+        peers: &Peers,
+        journal: &Arc<Journal>,
+        load: &Arc<Load>,
+    ) {
+        let (this, network, replicas, peers) = (self.clone(), network.clone(), replicas.clone(), peers.clone());
+        tasks.restarting("pings", move || this.clone().ping(network.clone(), replicas.clone(), peers.clone()));
+        let (this, journal, load) = (self.clone(), journal.clone(), load.clone());
+        tasks.restarting("delay-probe", move || this.clone().probe(journal.clone(), load.clone()));
+    }
+
+    pub(super) fn on_connected(&self, peer: NodeId) {
+        self.patience.lock().exempt(peer);
+        self.contacts.forget(peer);
+    }
+
     /// Every message is a sign of life, so a ping may wait behind others.
     pub(super) fn on_heard(&self, peer: NodeId, cluster: ClusterId, message: &[u8]) {
         let (now, mut patience) = (self.clock.now_ms(), self.patience.lock());
@@ -36,39 +79,38 @@ impl Shared {
         patience.on_heard(peer, now);
     }
 
-    async fn ping(&self) {
-        let Some(peers) = self.peers.get() else { return };
+    async fn ping(self: Arc<Self>, network: Arc<Network>, replicas: Arc<Replicas>, peers: Peers) {
         let mut were_silent = Vec::new();
         loop {
             tokio::time::sleep(INTERVAL).await;
-            let (roster, now, mut patience) = (self.roster(), self.clock.now_ms(), self.patience.lock());
+            let (roster, now, mut patience) = (network.roster(), self.clock.now_ms(), self.patience.lock());
             // Hold the lock, so that a peer that was just exempted for its new link is not taken for a disconnected
             // one.
             let connected = peers.connected();
-            let others = roster.members().iter().map(|member| member.node).filter(|node| *node != self.me());
+            let others = roster.members().iter().map(|member| member.node).filter(|node| *node != network.me());
             others.clone().filter(|peer| !connected.contains(peer)).for_each(|peer| patience.expect(peer, now));
             let silent: Vec<_> = others.filter(|peer| patience.is_silent(*peer, now)).collect();
             drop(patience);
             let ping = Bytes::copy_from_slice(&now.to_be_bytes());
             connected.into_iter().for_each(|peer| peers.send(peer, PING, ping.clone()));
             if silent.iter().any(|peer| !were_silent.contains(peer)) {
-                self.replicas.iter().for_each(|running| running.handle.inbox.peer_fell_silent());
+                replicas.for_each(|replica| replica.inbox.peer_fell_silent());
             }
             were_silent = silent;
         }
     }
 
     /// A probe takes the same path as a vote: through the journal's sync, and back into the task queue.
-    async fn probe(&self) {
+    async fn probe(self: Arc<Self>, journal: Arc<Journal>, load: Arc<Load>) {
         loop {
             self.patience.lock().on_probe(self.clock.now_ms());
             let due = Instant::now() + INTERVAL;
             tokio::time::sleep(INTERVAL).await;
             let (woken, (done, is_done)) = (Instant::now(), oneshot::channel::<()>());
-            if self.journal.sync(move || drop(done)).is_ok() {
+            if journal.sync(move || drop(done)).is_ok() {
                 let _ = is_done.await;
             }
-            self.load.on_own_probe(woken.saturating_duration_since(due), woken.elapsed());
+            load.on_own_probe(woken.saturating_duration_since(due), woken.elapsed());
         }
     }
 }

@@ -5,16 +5,23 @@
 //! limited number wait for their first block at a time. Every node starts them in the same order, so the same ones are
 //! in progress everywhere.
 
-use super::{NodeError, Shared};
+use super::NodeError;
+use super::gateways::learners;
+use super::network::Network;
+use super::replicas::Replicas;
+use super::starter::Starter;
+use crate::blocking;
 use crate::replica::{Placement, Progress, ReplicaHandle};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use waybill_ledger::contract::SystemState;
-use waybill_types::{LedgerId, Membership, NodeId};
+use waybill_ledger::genesis::Genesis;
+use waybill_tasks::Tasks;
+use waybill_types::{Body, ClusterId, LedgerId, Membership, NodeId};
 
 /// How many replicas can be waiting for their first block at a time.
 const BEGINNING_MAX: usize = 64;
@@ -31,107 +38,115 @@ const LOOK_AT_ENDING_EVERY: Duration = Duration::from_millis(250);
 /// How often to check whether organisations that lost access to a topic have ended their transactions.
 const LOOK_AT_FORMER_WRITERS_EVERY: Duration = Duration::from_secs(5);
 
-/// Starts and stops replicas as topics come and go, until the node stops; then stops them all.
-pub(super) async fn follow_topics(shared: Arc<Shared>) {
-    let mut changed = shared.system_changed.subscribe();
-    let mut stop = shared.stopped();
-    loop {
-        if let Err(error) = start_placed(shared.clone()).await {
-            tracing::error!(%error, "a partition cannot be started");
-        }
-        let ends_some = shared.stop_deleted(&shared.global.system());
-        let has_former_writers = shared.has_former_writers.swap(false, Ordering::Relaxed);
-        tokio::select! {
-            changed = changed.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(LOOK_AT_ENDING_EVERY), if ends_some => {}
-            () = tokio::time::sleep(LOOK_AT_FORMER_WRITERS_EVERY), if has_former_writers => {}
-            _ = stop.wait_for(|stop| *stop) => break,
-        }
-    }
-    for running in &shared.replicas {
-        running.stop.send_replace(true);
-    }
+/// Keeps the running replicas in step with the system ledger.
+pub(super) struct Placer {
+    genesis: Arc<Genesis>,
+    network: Arc<Network>,
+    replicas: Arc<Replicas>,
+    starter: Starter,
+    /// Each replica gets a group of these.
+    tasks: Tasks,
+    /// Whether some nodes are learners only so that they can end their transactions.
+    has_former_writers: AtomicBool,
 }
 
-/// Starts every replica that is placed here and does not run yet.
-pub(super) async fn start_placed(shared: Arc<Shared>) -> Result<(), NodeError> {
-    tokio::task::spawn_blocking(move || {
-        let _runtime = Handle::current().enter();
-        let system = shared.global.system();
-        let membership = shared.genesis.system_membership();
-        let learners = shared.learners(&system, LedgerId::SYSTEM);
-        if let Some(running) = shared.replicas.get(&LedgerId::SYSTEM) {
-            shared.tell_placement(LedgerId::SYSTEM, &running.handle, learners);
-        } else {
-            let (cluster, body) = (shared.genesis.system_cluster(), shared.genesis.system_body());
-            let started = shared.start_replica(LedgerId::SYSTEM, cluster, membership, learners, &body)?;
-            let halted = started.filter(|replica| replica.progress().borrow().halted);
-            if let Some(newer) = halted.and_then(|replica| replica.reader.rules()).filter(|rules| !rules.are_known()) {
-                return Err(NodeError::Outdated(newer));
-            }
-        }
-        shared.start_topics(&system)
-    })
-    .await
-    .unwrap_or(Ok(()))
-}
-
-impl Shared {
-    /// See [`Node::has_unstarted`](super::Node::has_unstarted).
-    pub(super) fn has_unstarted(&self) -> bool {
-        let system = self.global.system();
-        let placed = self.placed_here();
-        let learners = |ledger| self.learners(&system, ledger);
-        let placed = |ledger| system.membership(ledger).is_some_and(|first| placed(ledger, &first, &learners(ledger)));
-        let mut ledgers = system.topics().flat_map(|topic| topic.ledgers().collect::<Vec<_>>());
-        ledgers.any(|ledger| placed(ledger) && !self.replicas.contains_key(&ledger))
+impl Placer {
+    pub(super) fn new(
+        genesis: Arc<Genesis>,
+        network: Arc<Network>,
+        replicas: Arc<Replicas>,
+        starter: Starter,
+        tasks: Tasks,
+    ) -> Self {
+        Placer { genesis, network, replicas, starter, tasks, has_former_writers: AtomicBool::new(false) }
     }
 
-    /// Stops the replicas of deleted topics once their last blocks are certified. Returns true if some are still
-    /// waiting for that.
-    fn stop_deleted(&self, system: &SystemState) -> bool {
-        let (mut ends_some, mut ended) = (false, Vec::new());
-        self.replicas.retain(|ledger, running| {
-            if *ledger == LedgerId::SYSTEM || system.topic(ledger.topic).is_some() {
-                return true;
+    /// Starts and stops replicas as topics come and go, until the node stops.
+    pub(super) async fn drive(self: Arc<Self>) {
+        let (mut changed, mut ending) = (self.network.changes(), HashMap::new());
+        while !self.tasks.is_stopping() {
+            if let Err(error) = self.clone().start_placed().await {
+                tracing::error!(%error, "a partition cannot be started");
             }
-            let since = running.deleted.get_or_init(Instant::now).elapsed();
-            let progress = *running.handle.progress().borrow();
-            let is_certified = progress.halted || progress.stable == progress.executed;
-            let goes_on = since < LAST_BLOCKS_WITHIN || !is_certified && since < LAST_CERTIFICATE_WITHIN;
-            if !goes_on {
-                running.stop.send_replace(true);
-                self.by_cluster.remove(&running.handle.cluster);
-                ended.push(*ledger);
+            self.stop_deleted(&mut ending);
+            let has_former_writers = self.has_former_writers.swap(false, Ordering::Relaxed);
+            tokio::select! {
+                Ok(()) = changed.changed() => {}
+                () = tokio::time::sleep(LOOK_AT_ENDING_EVERY), if !ending.is_empty() => {}
+                () = tokio::time::sleep(LOOK_AT_FORMER_WRITERS_EVERY), if has_former_writers => {}
+                () = self.tasks.stopping() => {}
             }
-            ends_some |= goes_on;
-            goes_on
+        }
+    }
+
+    /// Starts every replica that is placed here and does not run yet. After a panic, which is reported, those that are
+    /// left show in [`has_unstarted`].
+    pub(super) async fn start_placed(self: Arc<Self>) -> Result<(), NodeError> {
+        let started = blocking::run("placement", move || {
+            let system = self.network.system();
+            self.start_system(&system)?;
+            self.start_topics(&system)
         });
-        ended.into_iter().for_each(|ledger| self.events.replica_changed(ledger));
-        ends_some
+        started.await.unwrap_or(Ok(()))
     }
 
-    /// A predicate for the ledgers that this node keeps: those where it is an initial member or a learner, and those
-    /// that it joined later. It also keeps a ledger that it has left, because others may still need its blocks.
-    pub(super) fn placed_here(&self) -> impl Fn(LedgerId, &Membership, &BTreeSet<NodeId>) -> bool + use<> {
-        let me = self.me();
-        let joined: BTreeSet<LedgerId> = self.global.ledgers_joined_by(me).into_iter().collect();
-        move |ledger, first, learners| {
-            first.index_of(me).is_some() || joined.contains(&ledger) || learners.contains(&me)
+    fn start_system(&self, system: &SystemState) -> Result<(), NodeError> {
+        let learners = learners(&self.network, system, LedgerId::SYSTEM);
+        if let Some(replica) = self.replicas.get(LedgerId::SYSTEM) {
+            self.tell_placement(&replica, learners);
+            return Ok(());
         }
+        let origin = (self.genesis.system_cluster(), self.genesis.system_membership(), self.genesis.system_body());
+        let replica = self.start(LedgerId::SYSTEM, origin, learners)?;
+        let newer = replica.reader.rules().filter(|rules| replica.progress.borrow().halted && !rules.are_known());
+        newer.map_or(Ok(()), |newer| Err(NodeError::Outdated(newer)))
+    }
+
+    fn start(
+        &self,
+        ledger: LedgerId,
+        origin: (ClusterId, Membership, Body),
+        learners: BTreeSet<NodeId>,
+    ) -> Result<ReplicaHandle, NodeError> {
+        let tasks = self.tasks.group();
+        let replica = self.starter.start(ledger, origin, learners, tasks.clone())?;
+        self.replicas.add(replica.clone(), tasks);
+        // Blocks that were stable before the restart may not be in the global ledger yet.
+        let _ = self.starter.stable.send(ledger);
+        Ok(replica)
+    }
+
+    /// Stops the replicas of deleted topics once their last blocks are certified. `ending` keeps those that wait for
+    /// that, and since when.
+    fn stop_deleted(&self, ending: &mut HashMap<LedgerId, Instant>) {
+        let (system, mut ended) = (self.network.system(), Vec::new());
+        let before = std::mem::take(ending);
+        self.replicas.for_each(|&ReplicaHandle { ledger, ref progress, .. }| {
+            if ledger == LedgerId::SYSTEM || system.topic(ledger.topic).is_some() {
+                return;
+            }
+            let (since, progress) = (before.get(&ledger).copied().unwrap_or_else(Instant::now), *progress.borrow());
+            let is_certified = progress.halted || progress.stable == progress.executed;
+            if since.elapsed() < if is_certified { LAST_BLOCKS_WITHIN } else { LAST_CERTIFICATE_WITHIN } {
+                ending.insert(ledger, since);
+            } else {
+                ended.push(ledger);
+            }
+        });
+        ended.into_iter().for_each(|ledger| self.replicas.stop(ledger));
     }
 
     /// Passes on to a replica what only the global ledger knows: the members of a later epoch, which may include this
     /// node, and changed learners.
-    fn tell_placement(&self, ledger: LedgerId, replica: &ReplicaHandle, mut learners: BTreeSet<NodeId>) {
+    fn tell_placement(&self, replica: &ReplicaHandle, mut learners: BTreeSet<NodeId>) {
         // An organisation that has lost access stays a learner while it may have a transaction to end.
-        let (config, pending, roster) = (replica.reader.config(), replica.reader.pending_txns(), self.roster());
+        let (config, pending, roster) = (replica.reader.config(), replica.reader.pending_txns(), self.network.roster());
         let writers = config.iter().flat_map(|config| &config.writers).chain(pending.open().map(|(txn, _)| &txn.org));
         for node in writers.flat_map(|org| roster.nodes_of(org)) {
             self.has_former_writers.fetch_or(learners.insert(node.id), Ordering::Relaxed);
         }
         let known = replica.members.borrow().clone();
-        let newest = self.global.epochs_of(ledger).last().map(|known| known.term.membership.clone());
+        let newest = self.network.global().epochs_of(replica.ledger).last().map(|known| known.term.membership.clone());
         let newer = newest.filter(|members| members.epoch > known.current.epoch);
         if newer.is_some() || !known.has_learners(&learners) {
             let members = newer.unwrap_or(known.current);
@@ -140,46 +155,62 @@ impl Shared {
     }
 
     fn start_topics(&self, system: &SystemState) -> Result<(), NodeError> {
-        let mut beginning = Beginning::new(self.stopped());
-        let placed = self.placed_here();
+        let mut beginning = Beginning::new(self.tasks.clone());
+        let placed = placed_here(&self.network);
         for topic in system.topics() {
             for ledger in topic.ledgers() {
                 let Some(membership) = system.membership(ledger) else { continue };
-                let learners = self.learners(system, ledger);
-                if let Some(running) = self.replicas.get(&ledger) {
-                    self.tell_placement(ledger, &running.handle, learners);
+                let learners = learners(&self.network, system, ledger);
+                if let Some(replica) = self.replicas.get(ledger) {
+                    self.tell_placement(&replica, learners);
                     continue;
                 }
                 if !placed(ledger, &membership, &learners) {
                     continue;
                 }
-                let (Some(body), Some(cluster)) = (system.first_body(ledger), system.cluster(self.network, ledger))
+                let (Some(body), Some(cluster)) =
+                    (system.first_body(ledger), system.cluster(self.network.id(), ledger))
                 else {
                     continue;
                 };
                 if beginning.wait_for_room_or_stop() {
                     return Ok(());
                 }
-                let started = self.start_replica(ledger, cluster, membership, learners.clone(), &body)?;
-                if let Some(replica) = started {
-                    self.tell_placement(ledger, &replica, learners);
-                    beginning.add(replica.progress());
-                }
+                let replica = self.start(ledger, (cluster, membership, body), learners.clone())?;
+                self.tell_placement(&replica, learners);
+                beginning.add(replica.progress());
             }
         }
         Ok(())
     }
 }
 
+/// See [`Node::has_unstarted`](super::Node::has_unstarted).
+pub(super) fn has_unstarted(network: &Network, replicas: &Replicas) -> bool {
+    let (system, placed) = (network.system(), placed_here(network));
+    let learners = |ledger| learners(network, &system, ledger);
+    let placed = |ledger| system.membership(ledger).is_some_and(|first| placed(ledger, &first, &learners(ledger)));
+    let mut ledgers = system.topics().flat_map(|topic| topic.ledgers().collect::<Vec<_>>());
+    ledgers.any(|ledger| placed(ledger) && !replicas.contains(ledger))
+}
+
+/// A predicate for the ledgers that this node keeps: those where it is an initial member or a learner, and those that
+/// it joined later. It also keeps a ledger that it has left, because others may still need its blocks.
+fn placed_here(network: &Network) -> impl Fn(LedgerId, &Membership, &BTreeSet<NodeId>) -> bool + use<> {
+    let me = network.me();
+    let joined: BTreeSet<LedgerId> = network.global().ledgers_joined_by(me).into_iter().collect();
+    move |ledger, first, learners| first.index_of(me).is_some() || joined.contains(&ledger) || learners.contains(&me)
+}
+
 /// The replicas that have been started and have no block yet, the oldest first.
 struct Beginning {
     replicas: VecDeque<(Instant, watch::Receiver<Progress>)>,
-    stop: watch::Receiver<bool>,
+    tasks: Tasks,
 }
 
 impl Beginning {
-    fn new(stop: watch::Receiver<bool>) -> Self {
-        Self { replicas: VecDeque::new(), stop }
+    fn new(tasks: Tasks) -> Self {
+        Self { replicas: VecDeque::new(), tasks }
     }
 
     fn add(&mut self, progress: watch::Receiver<Progress>) {
@@ -191,17 +222,16 @@ impl Beginning {
         while self.replicas.len() >= BEGINNING_MAX
             && let Some((started, mut progress)) = self.replicas.pop_front()
         {
-            let stop = &mut self.stop;
-            Handle::current().block_on(async move {
+            Handle::current().block_on(async {
                 let begun = progress.wait_for(|progress| progress.executed > 0 || progress.halted);
                 let deadline = (started + BEGINNING_WAIT).into();
                 tokio::select! {
                     _ = tokio::time::timeout_at(deadline, begun) => {}
-                    _ = stop.wait_for(|stop| *stop) => {}
+                    () = self.tasks.stopping() => {}
                 }
             });
         }
-        *self.stop.borrow()
+        self.tasks.is_stopping()
     }
 }
 
@@ -209,10 +239,10 @@ impl Beginning {
 mod tests {
     use super::*;
 
-    /// A full queue, the senders of its replicas' progress, and the node's stop signal.
-    fn full() -> (Beginning, Vec<watch::Sender<Progress>>, watch::Sender<bool>) {
-        let stop = watch::Sender::new(false);
-        let mut beginning = Beginning::new(stop.subscribe());
+    /// A full queue, the senders of its replicas' progress, and the node's tasks.
+    fn full() -> (Beginning, Vec<watch::Sender<Progress>>, Tasks) {
+        let tasks = Tasks::default();
+        let mut beginning = Beginning::new(tasks.clone());
         let progress = || watch::Sender::new(Progress::default());
         let replicas: Vec<_> = std::iter::repeat_with(progress).take(BEGINNING_MAX).collect();
         for replica in &replicas {
@@ -220,7 +250,7 @@ mod tests {
             let started = Instant::now() + Duration::from_secs(3_600);
             beginning.replicas.push_back((started, replica.subscribe()));
         }
-        (beginning, replicas, stop)
+        (beginning, replicas, tasks)
     }
 
     fn runtime() -> tokio::runtime::Runtime {
@@ -229,7 +259,7 @@ mod tests {
 
     #[test]
     fn the_next_starts_once_the_oldest_has_a_block() {
-        let (mut beginning, replicas, _stop) = full();
+        let (mut beginning, replicas, _tasks) = full();
         let runtime = runtime();
         let waiting = runtime.spawn_blocking(move || (beginning.wait_for_room_or_stop(), beginning.replicas.len()));
         replicas[0].send_modify(|progress| progress.executed = 1);
@@ -238,7 +268,7 @@ mod tests {
 
     #[test]
     fn one_that_never_begins_holds_the_others_for_a_limited_time() {
-        let (mut beginning, _replicas, _stop) = full();
+        let (mut beginning, _replicas, _tasks) = full();
         beginning.replicas[0].0 = Instant::now() - BEGINNING_WAIT;
         let stopped =
             runtime().block_on(async { tokio::task::spawn_blocking(move || beginning.wait_for_room_or_stop()).await });
@@ -247,10 +277,10 @@ mod tests {
 
     #[test]
     fn a_stop_ends_the_wait() {
-        let (mut beginning, _replicas, stop) = full();
+        let (mut beginning, _replicas, tasks) = full();
         let runtime = runtime();
         let waiting = runtime.spawn_blocking(move || beginning.wait_for_room_or_stop());
-        stop.send_replace(true);
+        tasks.stop();
         assert_eq!(runtime.block_on(waiting).ok(), Some(true));
     }
 }

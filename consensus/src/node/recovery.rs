@@ -18,7 +18,12 @@
 //! instead. After that, one of the two notes must be valid. Without either, the node could vote twice, so it refuses to
 //! start. Blocks that the archive has lost are then fetched from other nodes.
 
-use super::{Experiment, NodeError, Shared};
+use super::NodeError;
+use super::groups::Groups;
+use super::network::Network;
+use super::replicas::Replicas;
+use super::storage::Storage;
+use crate::blocking;
 use crate::raft::{GroupId, LogRecovery};
 use crate::replica::{Recovered, stream_of};
 use bytes::Bytes;
@@ -31,6 +36,7 @@ use waybill_ledger::files::{self, Readers};
 use waybill_ledger::identity::Identity;
 use waybill_ledger::journal::{Journal, JournalId, OpenError, Options, Position, StreamId, Visited};
 use waybill_ledger::partition::applied_heights;
+use waybill_tasks::Tasks;
 use waybill_types::codec::{DecodeError, Reader};
 use waybill_types::digest::Hasher;
 use waybill_types::{Codec, Digest, Height, LedgerId, OrgId};
@@ -214,7 +220,7 @@ pub(super) fn open_journal(
     dir: &Path,
     identity: &Identity,
     applied: &Applied,
-    experiment: &Experiment,
+    segment_bytes: u64,
 ) -> Result<(Arc<Journal>, Recovery), NodeError> {
     let (id, first) = (Journal::id_in(dir)?, Journal::first_segment_in(dir)?.unwrap_or(FIRST_SEGMENT));
     identity.check_journal(dir, id)?;
@@ -223,8 +229,7 @@ pub(super) fn open_journal(
         // A generous limit: replicas and groups bound their own queues, and a refused record would stop its replica.
         let options = Options {
             queue_bytes_limit: 4 << 30,
-            sync: experiment.sync(),
-            segment_bytes: experiment.journal_segment_bytes,
+            segment_bytes,
             first_segment: FIRST_SEGMENT,
             scan_from: recovery.last,
             ..Options::new(identity.org.to_string())
@@ -247,58 +252,66 @@ pub(super) fn open_journal(
     Ok((Arc::new(journal), recovery))
 }
 
-/// Writes notes for full segments and removes unneeded ones, until the node stops.
-pub(super) async fn follow(shared: Arc<Shared>, dir: PathBuf) {
-    let mut stop = shared.stopped();
-    let mut noted = 0;
-    loop {
-        tokio::select! {
-            () = tokio::time::sleep(LOOK_EVERY) => {}
-            _ = stop.wait_for(|stop| *stop) => return,
-        }
-        let newest = *shared.journal.segment_numbers().end();
-        if noted == newest {
-            continue;
-        }
-        let (noting, notes) = (shared.clone(), Notes::of(&dir));
-        let outcome = tokio::task::spawn_blocking(move || noting.shorten_journal(&notes, newest)).await;
-        match outcome.unwrap_or_else(|panicked| Err(panicked.into())) {
-            Ok(()) => noted = newest,
-            Err(error) => {
-                tracing::warn!(%error, "cannot write the journal's recovery note; the journal keeps growing, and the next start will \
-                     read more of it")
+/// Writes notes for full segments, and removes unneeded ones.
+#[derive(Clone)]
+pub(super) struct Shortener {
+    pub(super) notes: Notes,
+    pub(super) segment_bytes: u64,
+    pub(super) storage: Storage,
+    pub(super) network: Arc<Network>,
+    pub(super) replicas: Arc<Replicas>,
+    pub(super) groups: Groups,
+}
+
+impl Shortener {
+    /// Runs until `tasks` stop, and finishes the note that it is writing then.
+    pub(super) async fn drive(self, tasks: Tasks) {
+        let mut noted = 0;
+        while tokio::time::timeout(LOOK_EVERY, tasks.stopping()).await.is_err() {
+            let newest = *self.storage.journal.segment_numbers().end();
+            if noted == newest {
+                continue;
+            }
+            let this = self.clone();
+            let outcome = blocking::run("journal-notes", move || this.shorten_journal(newest)).await;
+            match outcome.unwrap_or_else(|failed| Err(failed.into())) {
+                Ok(()) => noted = newest,
+                Err(error) => tracing::warn!(
+                    %error,
+                    "cannot write the journal's recovery note; the journal keeps growing, and the next start will \
+                     read more of it"
+                ),
             }
         }
     }
-}
 
-impl Shared {
     /// Writes a note for everything before the newest segment, and removes the segments that are no longer needed.
-    fn shorten_journal(&self, notes: &Notes, newest: u64) -> Result<(), VisitError> {
+    fn shorten_journal(&self, newest: u64) -> Result<(), VisitError> {
+        let (notes, Storage { journal, archive }) = (&self.notes, &self.storage);
         // Flush first. Otherwise a crash could leave the archive behind the note, making it unusable.
-        self.archive.flush()?;
-        let applied = applied_by_stream(applied_heights(&self.archive)?);
-        let (org, id) = (&self.identity.org, self.journal.id());
-        let first = *self.journal.segment_numbers().start();
+        archive.flush()?;
+        let applied = applied_by_stream(applied_heights(archive)?);
+        let (org, id) = (self.network.org(), journal.id());
+        let first = *journal.segment_numbers().start();
         let resumed = notes.resume(org, Some(id), first, &applied);
         let mut recovery = resumed.ok_or("the recovery note for the removed segments is missing")?;
         let noted_before = recovery.last.map_or(first, |last| last.segment);
         for segment in noted_before..newest {
-            self.journal.visit(segment, &mut |mut visited| recovery.visit(&applied, &mut visited))?;
+            journal.visit(segment, &mut |mut visited| recovery.visit(&applied, &mut visited))?;
         }
         recovery.forget_before(first);
-        for deleted in self.global.deleted_topics() {
+        for deleted in self.network.global().deleted_topics() {
             for ledger in deleted.topic.ledgers() {
                 recovery.ledgers.remove(&stream_of(ledger));
             }
         }
         let Some(note) = recovery.note(id) else { return Ok(()) };
         notes.replace(&note, org, id)?;
-        if !self.global.system().rules().journals_can_be_cut() {
+        if !self.network.system().rules().journals_can_be_cut() {
             return Ok(());
         }
         let needed = recovery.oldest_segment().unwrap_or(newest).min(noted_before);
-        let removed = self.journal.remove_segments_before(Position { segment: needed, offset: 0 })?;
+        let removed = journal.remove_segments_before(Position { segment: needed, offset: 0 })?;
         tracing::debug!(removed, needed, newest, "the journal is shortened");
         self.leave_segments_before(newest.saturating_sub(RECENT_SEGMENTS), &recovery)
     }
@@ -306,16 +319,15 @@ impl Shared {
     /// Makes replicas and logs rewrite what they need from old segments, so that those can be removed after the next
     /// note.
     fn leave_segments_before(&self, segment: u64, recovery: &Recovery) -> Result<(), VisitError> {
-        for running in &self.replicas {
-            let recovered = recovery.ledgers.get(&stream_of(*running.key()));
+        self.replicas.for_each(|replica| {
+            let recovered = recovery.ledgers.get(&stream_of(replica.ledger));
             if recovered.and_then(Recovered::oldest_segment).is_some_and(|oldest| oldest < segment) {
-                running.handle.inbox.leave_segments_before(segment);
+                replica.inbox.leave_segments_before(segment);
             }
-        }
-        let Some(groups) = self.groups.get() else { return Ok(()) };
-        for group in [&groups.global, &groups.organisation] {
+        });
+        for group in [&self.groups.global, &self.groups.organisation] {
             let log = group.log();
-            if log.bytes_before(segment) <= self.experiment.journal_segment_bytes / WRITTEN_AGAIN_FRACTION {
+            if log.bytes_before(segment) <= self.segment_bytes / WRITTEN_AGAIN_FRACTION {
                 log.move_out_of(segment)?;
             }
         }

@@ -10,9 +10,12 @@
 //! An operator can make a node vote without waiting for one that is away. A quorum must vote that way, and the node
 //! that was left out cannot take part again until it is upgraded.
 
-use super::Shared;
+use super::network::Network;
+use super::replicas::Replicas;
 use crate::peers::{About, Peers};
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use waybill_ledger::contract::SystemState;
 use waybill_types::membership::quorum;
 use waybill_types::{LedgerId, Member, NodeId, OrgId, Rules};
@@ -89,43 +92,62 @@ impl RulesStatus {
     }
 }
 
-impl Shared {
-    pub(super) fn rules_status(&self) -> RulesStatus {
-        let connected: BTreeSet<NodeId> =
-            self.peers.get().map(Peers::connected).unwrap_or_default().into_iter().collect();
+/// Compares the nodes' releases with the rules in force.
+pub(super) struct Upgrades {
+    network: Arc<Network>,
+    replicas: Arc<Replicas>,
+    /// The nodes for which newer rules do not wait.
+    left_out: Mutex<BTreeSet<NodeId>>,
+}
+
+impl Upgrades {
+    pub(super) fn new(network: Arc<Network>, replicas: Arc<Replicas>) -> Self {
+        Upgrades { network, replicas, left_out: Mutex::default() }
+    }
+
+    /// The error message if this build is too old for the network.
+    pub(super) fn outdated(&self) -> Option<String> {
+        // Check our replica too: it finds out first, and the global ledger learns nothing while it has no quorum.
+        let halted = self.replicas.get(LedgerId::SYSTEM).filter(|replica| replica.progress.borrow().halted);
+        let rules = halted.and_then(|replica| replica.reader.rules()).max(Some(self.network.system().rules()))?;
+        (!rules.are_known()).then(|| rules.needed_by("the network"))
+    }
+
+    pub(super) fn status(&self, peers: &Peers) -> RulesStatus {
+        let connected = peers.connected();
         let left_out = self.left_out.lock();
         let status = |node: &Member| NodeStatus {
             node: node.node,
             org: node.org.clone(),
-            about: self.peers.get().and_then(|peers| peers.about(node.node)),
-            is_there: node.node == self.me() || connected.contains(&node.node),
+            about: peers.about(node.node),
+            is_there: node.node == self.network.me() || connected.contains(&node.node),
             is_left_out: left_out.contains(&node.node),
         };
         RulesStatus {
-            in_force: self.global.system().rules(),
+            in_force: self.network.system().rules(),
             newest: Rules::NEWEST,
-            nodes: self.roster().members().iter().map(status).collect(),
+            nodes: self.network.roster().members().iter().map(status).collect(),
         }
     }
 
     /// The rules that a ledger should now follow.
-    pub(super) fn wanted_rules(&self, system: &SystemState, ledger: LedgerId) -> Rules {
+    pub(super) fn wanted_rules(&self, peers: &Peers, system: &SystemState, ledger: LedgerId) -> Rules {
         #[cfg(feature = "misbehave")]
         if let Some(foreseen) = crate::misbehave::foreseen_rules() {
             return foreseen;
         }
-        if ledger == LedgerId::SYSTEM { self.rules_status().known_to_all() } else { system.rules() }
+        if ledger == LedgerId::SYSTEM { self.status(peers).known_to_all() } else { system.rules() }
     }
 
     /// A peer has connected. If it was left out for being away, it counts again.
     pub(super) fn count_again(&self, peer: NodeId) {
         if self.left_out.lock().remove(&peer) {
-            self.system_changed.send_modify(|version| *version += 1);
+            self.network.note_change();
         }
     }
 
-    pub(super) fn leave_out(&self, nodes: BTreeSet<NodeId>) -> Result<(), LeaveOutError> {
-        let status = self.rules_status();
+    pub(super) fn leave_out(&self, peers: &Peers, nodes: BTreeSet<NodeId>) -> Result<(), LeaveOutError> {
+        let status = self.status(peers);
         let knows = |node: &NodeStatus| node.about.as_ref().is_some_and(|about| about.rules >= status.newest);
         for node in &nodes {
             let known = status.nodes.iter().find(|known| known.node == *node).ok_or(LeaveOutError::Unknown(*node))?;
@@ -139,7 +161,7 @@ impl Shared {
                 return Err(LeaveOutError::IsThere(*node));
             }
         }
-        let ordering = self.replica(LedgerId::SYSTEM).map(|replica| replica.membership());
+        let ordering = self.replicas.get(LedgerId::SYSTEM).map(|replica| replica.membership());
         let ordering: Vec<NodeId> = ordering.iter().flat_map(|all| &all.members).map(|member| member.node).collect();
         let known = status.nodes.iter().filter(|node| knows(node) && ordering.contains(&node.node)).count();
         let needed = quorum(ordering.len());
@@ -148,13 +170,13 @@ impl Shared {
         }
         tracing::info!(?nodes, rules = %status.newest, "newer rules do not wait for these nodes here, as long as they are away");
         *self.left_out.lock() = nodes;
-        self.system_changed.send_modify(|version| *version += 1);
+        self.network.note_change();
         Ok(())
     }
 
     /// Logs changes in the rules in force, and in the nodes that hold back newer ones.
-    pub(super) fn report_rules(&self, (in_force, told): &mut (Rules, Vec<String>)) {
-        let status = self.rules_status();
+    pub(super) fn report_rules(&self, peers: &Peers, (in_force, told): &mut (Rules, Vec<String>)) {
+        let status = self.status(peers);
         if status.in_force > *in_force {
             tracing::info!("rules {} are in force: nodes cannot go back to earlier releases", status.in_force);
             *in_force = status.in_force;

@@ -7,11 +7,15 @@
 //! ```
 //! So a ledger never moves to nodes that are down, and keeps running while they copy it.
 
-use super::{Running, Shared};
-use crate::peers::Service;
+use super::network::Network;
+use super::placement::has_unstarted;
+use super::replicas::Replicas;
+use super::rules::Upgrades;
+use crate::peers::{Peers, Service};
 use crate::replica::ReplicaHandle;
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,41 +32,61 @@ const LOOKS_AT_A_TIME: usize = 32;
 /// A node that lacks at most this many blocks counts as caught up, since more arrive while we ask.
 const LAG_MAX: Height = 1024;
 
-/// Votes until the node stops.
-pub(super) async fn follow(shared: Arc<Shared>) {
-    let Some(peers) = shared.peers.get() else { return };
-    let (mut changed, mut stop) = (shared.system_changed.subscribe(), shared.stopped());
-    let (mut releases, mut told) = (peers.about_changed(), (shared.global.system().rules(), Vec::new()));
-    loop {
-        changed.borrow_and_update();
-        releases.borrow_and_update();
-        shared.report_rules(&mut told);
-        let system = shared.global.system();
-        // Run these concurrently: each check is slow if a node is away.
-        let looks = shared.unsettled(&system).into_iter().map(|replica| shared.vote(&system, replica));
-        let looks = stream::iter(looks).buffer_unordered(LOOKS_AT_A_TIME);
-        let under_way = looks.fold(false, |some, one| async move { some || one }).await || shared.has_unstarted();
-        tokio::select! {
-            Ok(()) = changed.changed() => {}
-            Ok(()) = releases.changed() => {}
-            () = tokio::time::sleep(LOOK_EVERY), if under_way => {}
-            _ = stop.wait_for(|stop| *stop) => return,
-        }
-    }
+pub(super) struct Succession {
+    network: Arc<Network>,
+    replicas: Arc<Replicas>,
+    upgrades: Arc<Upgrades>,
+    peers: Peers,
+    /// Our last vote for each ledger's next epoch since this node started.
+    voted: Mutex<BTreeMap<LedgerId, Reconfiguration>>,
 }
 
-impl Shared {
+impl Succession {
+    pub(super) fn new(
+        network: Arc<Network>,
+        replicas: Arc<Replicas>,
+        upgrades: Arc<Upgrades>,
+        peers: Peers,
+    ) -> Arc<Self> {
+        Arc::new(Succession { network, replicas, upgrades, peers, voted: Mutex::default() })
+    }
+
+    pub(super) async fn drive(self: Arc<Self>) {
+        let (mut changed, mut releases) = (self.network.changes(), self.peers.about_changed());
+        let mut told = (self.network.system().rules(), Vec::new());
+        loop {
+            changed.borrow_and_update();
+            releases.borrow_and_update();
+            self.upgrades.report_rules(&self.peers, &mut told);
+            self.voted.lock().retain(|ledger, _| self.replicas.contains(*ledger));
+            let system = self.network.system();
+            // Run these concurrently: each check is slow if a node is away.
+            let looks = self.unsettled(&system).into_iter().map(|replica| self.vote(&system, replica));
+            let looks = stream::iter(looks).buffer_unordered(LOOKS_AT_A_TIME);
+            let under_way = looks.fold(false, |some, one| async move { some || one }).await
+                || has_unstarted(&self.network, &self.replicas);
+            tokio::select! {
+                _ = changed.changed() => {}
+                _ = releases.changed() => {}
+                () = tokio::time::sleep(LOOK_EVERY), if under_way => {}
+            }
+        }
+    }
+
     /// The replicas of ledgers that may need a new epoch. If the roster has never changed, these are only the moved
     /// ledgers and those on older rules.
     fn unsettled(&self, system: &SystemState) -> Vec<ReplicaHandle> {
-        let all = self.replicas.iter().map(|running| running.handle.clone());
+        let all = self.replicas.all().into_iter();
         if system.roster().revision() > 0 {
             return all.collect();
         }
         let moved: BTreeSet<LedgerId> = system.moves().map(|(ledger, _)| ledger).collect();
         // A ledger's rules are unknown before its first block.
         let newest = |replica: &ReplicaHandle| {
-            replica.reader.rules().is_some_and(|rules| rules >= self.wanted_rules(system, replica.ledger))
+            replica
+                .reader
+                .rules()
+                .is_some_and(|rules| rules >= self.upgrades.wanted_rules(&self.peers, system, replica.ledger))
         };
         all.filter(|replica| moved.contains(&replica.ledger) || !newest(replica)).collect()
     }
@@ -78,7 +102,7 @@ impl Shared {
             return !there;
         }
         let Some(rules) = replica.reader.rules() else { return true };
-        let wanted = self.wanted_rules(system, replica.ledger);
+        let wanted = self.upgrades.wanted_rules(&self.peers, system, replica.ledger);
         // New rules get their own epoch. Replicas may not yet agree on who supports them, and that must not block a
         // change of members.
         if there && rules < wanted {
@@ -92,8 +116,7 @@ impl Shared {
         }
         let next = Reconfiguration { membership, origins, left };
         let this_epochs = |vote: &Reconfiguration| vote.membership.epoch == next.membership.epoch;
-        let voted = |running: &Running| running.voted.lock().clone().filter(this_epochs);
-        let voted = self.replicas.get(&replica.ledger).and_then(|running| voted(&running));
+        let voted = self.voted.lock().get(&replica.ledger).cloned().filter(this_epochs);
         if there && voted.is_none_or(|voted| voted == next) {
             return false;
         }
@@ -107,23 +130,21 @@ impl Shared {
 
     /// Submits a vote, unless we have already submitted the same one since this node started.
     fn submit_vote(&self, replica: &ReplicaHandle, next: Reconfiguration) {
-        let Some(running) = self.replicas.get(&replica.ledger) else { return };
-        let mut voted = running.voted.lock();
+        let mut voted = self.voted.lock();
         // We do not wait for the outcome: it shows when the next epoch starts.
-        if voted.as_ref() != Some(&next) && replica.submit(Transaction::Reconfigure(next.clone())).is_ok() {
+        if voted.get(&replica.ledger) != Some(&next) && replica.submit(Transaction::Reconfigure(next.clone())).is_ok() {
             tracing::info!(ledger = %replica.ledger, epoch = next.membership.epoch, "voting for the next epoch");
-            *voted = Some(next);
+            voted.insert(replica.ledger, next);
         }
     }
 
     /// Whether a quorum of these nodes has caught up with our copy of the ledger.
     async fn are_ready(&self, replica: &ReplicaHandle, members: &[Member]) -> bool {
-        let Some(peers) = self.peers.get() else { return false };
         let least = replica.progress().borrow().executed.saturating_sub(LAG_MAX).max(1);
-        let others = members.iter().map(|member| member.node).filter(|node| *node != self.me());
-        let asked = others.map(|node| peers.call(node, Service::Height, replica.ledger.to_bytes(), PATIENCE));
+        let others = members.iter().map(|member| member.node).filter(|node| *node != self.network.me());
+        let asked = others.map(|node| self.peers.call(node, Service::Height, replica.ledger.to_bytes(), PATIENCE));
         let heights = join_all(asked).await.into_iter().filter_map(|answer| Height::from_bytes(&answer.ok()?).ok());
-        let me = members.iter().any(|member| member.node == self.me());
+        let me = members.iter().any(|member| member.node == self.network.me());
         let ready = heights.filter(|height| *height >= least).count() + usize::from(me);
         ready >= quorum(members.len())
     }

@@ -4,6 +4,7 @@ use super::protocol::{Protocol, Service};
 use super::{CallError, Peers};
 use bytes::Bytes;
 use std::time::Duration;
+use waybill_tasks::Backoff;
 use waybill_types::codec::Reader;
 use waybill_types::{Codec, DecodeError, NodeId, Rules};
 
@@ -17,7 +18,8 @@ pub struct About {
 }
 
 const PROGRAM_BYTES_MAX: usize = 64;
-/// The longest timeout for one request.
+/// The first and the longest timeout for one request.
+const PATIENCE_FIRST: Duration = Duration::from_secs(5);
 const PATIENCE_MAX: Duration = Duration::from_secs(60);
 
 impl About {
@@ -66,16 +68,16 @@ pub(super) async fn learn(peers: &Peers, node: NodeId, protocol: Protocol) {
 /// Retries until there is an answer, since one in flight is lost if the peer's link to us breaks. While that link is
 /// down, each request occupies one of the peer's [`calls_per_peer`](super::Limits::calls_per_peer), so we back off.
 async fn ask(peers: &Peers, node: NodeId) -> Option<About> {
-    let mut patience = Duration::from_secs(5);
+    let mut patience = Backoff::new(PATIENCE_FIRST, PATIENCE_MAX);
     loop {
-        match peers.call(node, Service::About, Bytes::new(), patience).await {
+        match peers.call(node, Service::About, Bytes::new(), patience.pause()).await {
             Ok(answer) => {
                 let about = About::from_answer(answer);
                 return about
                     .inspect_err(|error| tracing::info!(peer = %node, %error, "the peer's release cannot be read"))
                     .ok();
             }
-            Err(CallError::NoAnswer) => patience = (patience * 2).min(PATIENCE_MAX),
+            Err(CallError::NoAnswer) => {}
             Err(CallError::NoLink | CallError::Refused) => return None,
         }
     }

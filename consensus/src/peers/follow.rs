@@ -1,10 +1,10 @@
 //! Keeps one outgoing link to each node in the directory, and restarts it when the node's entry changes.
 
 use super::outbound::{Dialler, Outbound};
-use super::{Handler, Limits, Peers, Shared, stopped};
+use super::{Handler, Limits, LinkTasks, Peers, Shared};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use waybill_ledger::identity::{Directory, Identity, LinkTarget};
 use waybill_types::NodeId;
 
@@ -16,7 +16,7 @@ pub(super) struct Follower {
     limits: Limits,
     handler: Arc<dyn Handler>,
     /// Removing an entry closes its link.
-    link_targets: BTreeMap<NodeId, watch::Sender<LinkTarget>>,
+    link_targets: BTreeMap<NodeId, (LinkTasks, watch::Sender<LinkTarget>)>,
 }
 
 impl Follower {
@@ -30,13 +30,10 @@ impl Follower {
         Follower { shared, identity, directory, limits, handler, link_targets: BTreeMap::new() }
     }
 
-    pub(super) async fn drive(mut self, mut changed: watch::Receiver<()>, mut stop: watch::Receiver<bool>) {
-        loop {
-            tokio::select! {
-                () = stopped(&mut stop) => break,
-                // Its sender lives as long as the directory.
-                Ok(()) = changed.changed() => self.follow(),
-            }
+    /// The sender of `changed` lives as long as the directory.
+    pub(super) async fn drive(mut self, mut changed: watch::Receiver<()>) {
+        while changed.changed().await.is_ok() {
+            self.follow();
         }
     }
 
@@ -55,7 +52,7 @@ impl Follower {
         self.shared.dialled.retain(|node, _| listed.contains_key(node));
         for (node, target) in listed {
             match self.link_targets.get(&node) {
-                Some(known) => drop(known.send_if_modified(|known| {
+                Some((_, known)) => drop(known.send_if_modified(|known| {
                     let changed = *known != target;
                     *known = target;
                     changed
@@ -68,11 +65,16 @@ impl Follower {
     fn open(&mut self, node: NodeId, target: LinkTarget) {
         let (link, queue) = Outbound::new(node, self.limits.queue_bytes);
         let (sender, target) = watch::channel(target);
-        self.link_targets.insert(node, sender);
         // Insert it before spawning the dialler, which looks it up.
         self.shared.outbound.write().insert(node, Arc::new(link));
         let (identity, directory, handler) = (self.identity.clone(), self.directory.clone(), self.handler.clone());
         let peers = Peers { shared: self.shared.clone() };
-        tokio::spawn(Dialler { node, identity, directory, handler, peers }.drive(queue, target));
+        let (dialler, queue) = (Dialler { node, identity, directory, handler, peers }, Arc::new(Mutex::new(queue)));
+        let tasks = self.shared.tasks.group();
+        tasks.restarting("link-dialler", move || {
+            let (dialler, queue, target) = (dialler.clone(), queue.clone(), target.clone());
+            async move { dialler.drive(&mut *queue.lock().await, target).await }
+        });
+        self.link_targets.insert(node, (LinkTasks(tasks), sender));
     }
 }

@@ -7,8 +7,9 @@
 use super::frame::Frame;
 use super::protocol::Protocol;
 use super::room::{PeerBudget, QueuePermit};
-use super::{About, Handler, Limits, REFUSAL_INTERVAL, Service, Shared, Tasks, WELCOME, linger, stopped};
+use super::{About, Handler, Limits, LinkTasks, REFUSAL_INTERVAL, Service, Shared, WELCOME, linger};
 use bytes::{Bytes, BytesMut};
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::VecDeque;
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::io;
@@ -19,11 +20,12 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, Semaphore, watch};
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::task::AbortHandle;
 use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use waybill_ledger::identity::{Admitted, Directory, HandshakeError, Identity, Peer, Refusal};
+use waybill_tasks::{Failed, Job};
 use waybill_types::NodeId;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -93,36 +95,39 @@ impl Drop for Open<'_> {
 type Ended = (SocketAddr, HandshakeError);
 
 impl Acceptor {
-    pub(super) async fn drive(self, listener: TcpListener, mut stop: watch::Receiver<bool>) {
-        let this = Arc::new(self);
-        let (mut handshakes, mut pending) = (JoinSet::<Result<Authenticated, Ended>>::new(), VecDeque::new());
-        let mut links = JoinSet::<Result<(), Ended>>::new();
+    /// Handshakes and links are jobs, so a panic in one closes only that connection.
+    pub(super) async fn drive(self, listener: TcpListener) {
+        let (tasks, this) = (self.shared.tasks.clone(), Arc::new(self));
+        let (mut handshakes, mut pending) =
+            (FuturesUnordered::<Job<Result<Authenticated, Ended>>>::new(), VecDeque::new());
+        let mut links = FuturesUnordered::<Job<Result<(), Ended>>>::new();
         let mut reports = Reports::default();
         loop {
             tokio::select! {
-                () = stopped(&mut stop) => break,
                 accepted = listener.accept() => match accepted {
                     Ok((stream, address)) => {
                         make_room(&mut pending);
                         let this = this.clone();
                         let greeted = async move { this.greet(stream, address).await.map_err(|error| (address, error)) };
-                        pending.push_back(handshakes.spawn(greeted));
+                        let handshake = tasks.job("link-handshake", greeted);
+                        pending.push_back(handshake.abort_handle());
+                        handshakes.push(handshake);
                     }
                     // Out of file descriptors, most likely: give others time to close.
                     Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
                 },
-                Some(greeted) = handshakes.join_next() => match greeted {
-                    Ok(Ok(guest)) => drop(links.spawn(this.clone().serve(guest))),
+                Some(greeted) = handshakes.next() => match greeted {
+                    Ok(Ok(guest)) => links.push(tasks.job("link-reader", this.clone().serve(guest))),
                     Ok(Err((address, error))) => reports.refused(Some(address), &error),
                     // It was aborted to make room for a newer one.
-                    Err(_) => reports.refused(None, &io::Error::from(io::ErrorKind::ResourceBusy).into()),
+                    Err(Failed::Cancelled) => reports.refused(None, &io::Error::from(io::ErrorKind::ResourceBusy).into()),
+                    Err(Failed::Panicked) => {}
                 },
-                Some(ended) = links.join_next() => if let Ok(Err((address, error))) = ended {
+                Some(ended) = links.next() => if let Ok(Err((address, error))) = ended {
                     reports.refused(Some(address), &error);
                 },
             }
         }
-        // Dropping the join sets aborts all handshakes and links.
     }
 
     /// Performs the handshake, with a time limit, and identifies the peer.
@@ -190,7 +195,7 @@ impl Acceptor {
         stream.write_all(&[WELCOME]).await?;
         stream.flush().await?;
         let mut buffer = BytesMut::with_capacity(READ_BYTES);
-        let mut calls = Tasks::new();
+        let calls = LinkTasks(self.shared.tasks.group());
         loop {
             while let Some(frame) = Frame::cut(&mut buffer, self.limits.frame_bytes).map_err(io::Error::other)? {
                 match frame {
@@ -200,11 +205,10 @@ impl Acceptor {
                     }
                     Frame::Answer { id, answer } => self.on_answer(peer.node, id, answer),
                     Frame::Call { id, service, request } => {
-                        while calls.try_join_next().is_some() {}
                         let room = dialled.rooms.take(request.len()).await;
                         let Ok(slot) = dialled.calls.clone().acquire_owned().await else { return Ok(()) };
                         let (this, peer) = (self.clone(), peer.clone());
-                        calls.spawn(async move {
+                        calls.0.job("peer-call", async move {
                             this.answer(peer, id, service, request, room).await;
                             drop(slot);
                         });

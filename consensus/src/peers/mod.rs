@@ -42,6 +42,7 @@ pub use inbound::Received;
 pub use outbound::Traffic;
 pub use protocol::Service;
 pub use room::QueuePermit;
+pub use waybill_tasks::BoxFuture;
 
 use bytes::Bytes;
 use dashmap::DashMap;
@@ -50,16 +51,14 @@ use frame::Frame;
 use outbound::Outbound;
 use parking_lot::RwLock;
 use std::collections::BTreeMap;
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{oneshot, watch};
-use tokio::task::JoinSet;
 use waybill_ledger::identity::{Directory, Identity, IdentityError, Peer};
+use waybill_tasks::Tasks;
 use waybill_types::{ClusterId, NodeId};
 
 /// Receives messages and calls from other nodes.
@@ -72,9 +71,6 @@ pub trait Handler: Send + Sync + 'static {
     /// The link to `peer` has been established. Anything sent earlier may have been lost.
     fn on_connected(&self, peer: NodeId);
 }
-
-/// A boxed future, for traits that are used as objects.
-pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// The limits of links.
 #[derive(Clone, Copy, Debug)]
@@ -126,28 +122,30 @@ pub(crate) struct Shared {
     /// The peers that have dialled us since they were added to the directory.
     dialled: DashMap<NodeId, Arc<inbound::Dialled>>,
     about_changed: watch::Sender<()>,
-    stop: watch::Sender<bool>,
+    tasks: Tasks,
 }
 
 impl Peers {
     /// Starts the links: keeps dialling every other node in the directory, and accepts connections on `listener`.
+    /// Their tasks become a group of `tasks`.
     pub fn start(
         identity: Arc<Identity>,
         directory: Arc<Directory>,
         listener: TcpListener,
         limits: Limits,
         handler: Arc<dyn Handler>,
+        tasks: &Tasks,
     ) -> Result<Self, IdentityError> {
         // Fail early if our own certificate could never work.
         directory.server_config(&identity)?;
-        let shared = Arc::new(Shared::new(identity.node));
+        let shared = Arc::new(Shared::new(identity.node, tasks.group()));
         let (changes, changed) = watch::channel(());
         directory.subscribe(Box::new(move || changes.send_replace(())));
         let mut follower = Follower::new(shared.clone(), identity.clone(), directory.clone(), limits, handler.clone());
         follower.follow();
-        tokio::spawn(follower.drive(changed.clone(), shared.stop.subscribe()));
+        shared.tasks.essential("link-directory", follower.drive(changed.clone()));
         let acceptor = inbound::Acceptor { shared: shared.clone(), identity, directory, changed, limits, handler };
-        tokio::spawn(acceptor.drive(listener, shared.stop.subscribe()));
+        shared.tasks.essential("link-acceptor", acceptor.drive(listener));
         Ok(Peers { shared })
     }
 
@@ -225,14 +223,14 @@ impl Peers {
         self.shared.dialled.get(&from).map(|dialled| dialled.received())
     }
 
-    /// Closes every link.
-    pub fn stop(&self) {
-        self.shared.stop.send_replace(true);
+    /// Closes every link and the listener.
+    pub async fn shutdown(&self) {
+        self.shared.tasks.shutdown().await;
     }
 }
 
 impl Shared {
-    fn new(me: NodeId) -> Self {
+    fn new(me: NodeId, tasks: Tasks) -> Self {
         Shared {
             me,
             outbound: RwLock::default(),
@@ -240,7 +238,7 @@ impl Shared {
             next_call: AtomicU64::new(0),
             dialled: DashMap::new(),
             about_changed: watch::Sender::new(()),
-            stop: watch::Sender::new(false),
+            tasks,
         }
     }
 
@@ -261,13 +259,14 @@ impl Drop for Registered<'_> {
     }
 }
 
-/// Resolves when `stop` is set.
-async fn stopped(stop: &mut watch::Receiver<bool>) {
-    // An error means that the sender is gone, which is as good as a stop.
-    let _ = stop.wait_for(|stop| *stop).await;
-}
+/// The tasks of one link, which stop when this is dropped.
+struct LinkTasks(Tasks);
 
-type Tasks = JoinSet<()>;
+impl Drop for LinkTasks {
+    fn drop(&mut self) {
+        self.0.stop();
+    }
+}
 
 /// The only byte that the accepting side sends: it confirms that the link was accepted. In TLS 1.3 the dialler finishes
 /// its handshake before the peer has checked its certificate.

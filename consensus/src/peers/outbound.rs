@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use waybill_ledger::identity::{Directory, HandshakeError, Identity, LinkTarget};
+use waybill_tasks::Backoff;
 use waybill_types::NodeId;
 
 /// The approximate size limit of one write.
@@ -242,6 +243,7 @@ impl Drop for Queue {
 }
 
 /// Keeps the link towards one peer up.
+#[derive(Clone)]
 pub(super) struct Dialler {
     pub(super) node: NodeId,
     pub(super) identity: Arc<Identity>,
@@ -252,20 +254,21 @@ pub(super) struct Dialler {
 
 impl Dialler {
     /// Keeps the link up until the sender of `target` is dropped.
-    pub(super) async fn drive(self, mut queue: Queue, mut target: watch::Receiver<LinkTarget>) {
+    pub(super) async fn drive(self, queue: &mut Queue, mut target: watch::Receiver<LinkTarget>) {
         loop {
+            // Also after a panic, which leaves the link marked as up.
+            queue.disconnect();
             let now = target.borrow_and_update().clone();
             tokio::select! {
                 changed = target.changed() => if changed.is_err() { return },
-                () = self.keep_up(&now, &mut queue) => {}
+                () = self.keep_up(&now, queue) => {}
             }
             tracing::info!(peer = %self.node, "the network lists a new key or address for the peer: resetting its link");
-            queue.disconnect();
         }
     }
 
     async fn keep_up(&self, target: &LinkTarget, queue: &mut Queue) {
-        let mut pause = REDIAL_FIRST;
+        let mut backoff = Backoff::new(REDIAL_FIRST, REDIAL_MAX);
         let mut reports = Reports::default();
         let address = &target.address;
         loop {
@@ -294,13 +297,12 @@ impl Dialler {
                     // Each new link costs every replica a status exchange, so keep backing off from a peer that hangs
                     // up at once.
                     if since.elapsed() > REDIAL_MAX {
-                        pause = REDIAL_FIRST;
+                        backoff.reset();
                     }
                 }
                 Err(error) => reports.failed(self.node, target, &error),
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(REDIAL_MAX);
+            tokio::time::sleep(backoff.pause()).await;
         }
     }
 

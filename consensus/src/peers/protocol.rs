@@ -39,7 +39,7 @@ impl Protocol {
 }
 
 /// The kind of a call.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Service {
     /// A Raft request for the global ledger.
     GlobalRaft,
@@ -82,6 +82,21 @@ impl Service {
         Service::Load,
         Service::HandOver,
     ];
+
+    /// Whether only nodes of the same organisation may call each other for it.
+    pub(crate) fn is_internal(self) -> bool {
+        match self {
+            Service::OrganisationRaft | Service::Presence | Service::Erased | Service::Detector => true,
+            Service::GlobalRaft
+            | Service::Blocks
+            | Service::Snapshot
+            | Service::Height
+            | Service::About
+            | Service::Cut
+            | Service::Load
+            | Service::HandOver => false,
+        }
+    }
 
     /// The oldest protocol that supports the service. It is never called on older links.
     pub(super) fn since(self) -> Protocol {

@@ -20,6 +20,7 @@ use super::types::{Generation, LogId, Metrics, Raft};
 const MISSING_APPENDS_MAX: u64 = 4;
 
 /// Decides when the leader changes the membership.
+#[derive(Clone)]
 pub(super) struct Changes {
     pub raft: Raft,
     pub log: LogStore,

@@ -12,11 +12,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use openraft::ServerState;
 use parking_lot::Mutex;
 use ring::rand::{SecureRandom, SystemRandom};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::log::LogStore;
@@ -65,6 +65,7 @@ impl Contact {
 }
 
 /// Decides when this member campaigns.
+#[derive(Clone)]
 pub(super) struct Election {
     pub id: u64,
     pub raft: Raft,
@@ -178,20 +179,15 @@ impl View {
 
     /// Whether a quorum answers `question` with yes. This member counts as a yes.
     pub async fn agrees(&self, members: &Members, question: Request, wait: Duration) -> bool {
-        let question = Arc::new(question);
+        let question = &question;
         let mut granted = vec![self.id];
-        let mut asked = JoinSet::new();
-        for member in self.others() {
-            let (members, question) = (members.clone(), Arc::clone(&question));
-            asked.spawn(async move {
-                let answer = members.ask(member, &question, wait).await;
-                matches!(answer, Ok(Response::Poll(true))).then_some(member)
-            });
-        }
+        let ask = |member| async move {
+            matches!(members.ask(member, question, wait).await, Ok(Response::Poll(true))).then_some(member)
+        };
+        let mut asked: FuturesUnordered<_> = self.others().into_iter().map(ask).collect();
         while !self.is_quorum(&granted) {
-            match asked.join_next().await {
-                Some(Ok(Some(member))) => granted.push(member),
-                Some(_) => {}
+            match asked.next().await {
+                Some(member) => granted.extend(member),
                 None => return false,
             }
         }

@@ -105,6 +105,7 @@ fn requests() -> Vec<Request> {
         Request::ReadIndex,
         Request::Poll(Some(log_id(9))),
         Request::Heard(Generation(3)),
+        Request::IndexedWrite(Commands(Arc::from([Bytes::from_static(b"c")]))),
     ]
 }
 
@@ -122,5 +123,6 @@ fn responses() -> Vec<Response> {
         Response::Poll(true),
         Response::NotLeader(Some(2)),
         Response::Refused("why".to_owned()),
+        Response::IndexedWrite(5, vec![Bytes::from_static(b"a"), Bytes::new()]),
     ]
 }

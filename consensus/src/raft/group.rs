@@ -8,11 +8,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::EntryPayload;
-use openraft::error::{CheckIsLeaderError, RaftError};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, VoteRequest};
 use tokio::sync::{Mutex, Semaphore, mpsc, oneshot, watch};
-use tokio::task::AbortHandle;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{sleep, timeout};
+use waybill_tasks::Tasks;
 
 use super::changes::Changes;
 use super::election::{Contact, Election, View, changed_within, leader_of, stopped, would_vote};
@@ -22,18 +21,19 @@ use super::incoming::Incoming;
 use super::log::LogStore;
 use super::machine::Machine;
 use super::membership::{Generations, first_membership, last_generation};
-use super::message::{ChunkAnswer, Request, Response};
+use super::message::{ChunkAnswer, MALFORMED, Request, Response};
 use super::network::{Links, Members, Transport};
 use super::options::Options;
 use super::proposer::{COMMAND_BYTES_MAX, Proposer, Tried, Waiting, propose};
+use super::read_index::ReadIndex;
 use super::state_machine::StateMachine;
 use super::types::{Commands, Entry, GroupId, LogId, Metrics, Raft, TypeConfig};
 use super::wire::Wire;
 
 /// How many entries forwarded by other members can be in flight at a time.
 const FORWARDED_IN_FLIGHT: usize = 64;
-/// The delay before retrying a read index request.
-const BARRIER_PAUSE: Duration = Duration::from_millis(50);
+/// How long openraft's core may take to say why its state machine has ended.
+const REASON_WITHIN: Duration = Duration::from_secs(1);
 
 /// Everything needed to start a member of a group.
 pub struct Setup<T> {
@@ -58,6 +58,8 @@ pub struct Setup<T> {
     pub transport: T,
     /// Timeouts and limits.
     pub options: Options,
+    /// The member's tasks become a group of these.
+    pub tasks: Tasks,
 }
 
 /// Why a group does not start.
@@ -102,7 +104,8 @@ pub enum WriteError {
         /// Its length.
         bytes: usize,
     },
-    /// There was no answer in time. The command may have been applied, and may still be.
+    /// There was no answer in time, or this member did not apply the command in time. It may have been committed, and
+    /// may still be.
     #[error("the Raft group gave no answer in time")]
     NoAnswer,
     /// This member has stopped.
@@ -204,11 +207,10 @@ pub struct Group {
 }
 
 struct Inner {
-    id: u64,
     generations: Generations,
     raft: Raft,
     log: LogStore,
-    members: Members,
+    read_index: ReadIndex,
     guard: Guard,
     /// Held while an append is checked and applied, so that the log cannot change in between.
     appending: Mutex<()>,
@@ -220,13 +222,14 @@ struct Inner {
     /// The remaining byte budget of `queue`.
     room: Arc<Semaphore>,
     forwarded: Semaphore,
-    tasks: [AbortHandle; 4],
+    tasks: Tasks,
 }
 
 impl Group {
     /// Starts this member. A new log starts with the first generation; otherwise the log determines the members.
     pub async fn start<T: Transport>(setup: Setup<T>) -> Result<Group, StartError> {
-        let Setup { id, group, members: generations, log, machine, snapshots: dir, transport, options } = setup;
+        let Setup { id, group, members: generations, log, machine, snapshots: dir, transport, options, tasks } = setup;
+        let tasks = tasks.group();
         let config = options.to_openraft().map_err(StartError::Options)?;
         let state = open_state(Arc::clone(&machine), dir).await?;
         check_together(&log, &state)?;
@@ -236,13 +239,14 @@ impl Group {
 
         let (snapshots, progress) = (state.snapshots(), state.progress());
         let members = Members::new(transport, group);
-        let links = Links::new(members.clone(), &options);
+        let links = Links::new(members.clone(), &options, tasks.clone());
         let raft = Raft::new(id, config, links, log.clone(), state).await;
         let raft = raft.map_err(|fatal| StartError::Failed(fatal.to_string()))?;
 
         let contact = Arc::new(Contact::new());
         let (queue, waiting) = mpsc::channel(options.waiting_commands_limit.max(1));
-        let proposer = Proposer { id, raft: raft.clone(), members: members.clone() };
+        let read_index = ReadIndex { raft: raft.clone(), members: members.clone(), timeout: options.election_min };
+        let proposer = Proposer::new(id, raft.clone(), members.clone(), read_index.clone());
         let election = Election {
             id,
             raft: raft.clone(),
@@ -260,16 +264,15 @@ impl Group {
         let changes = Changes {
             raft: raft.clone(),
             log: log.clone(),
-            members: members.clone(),
+            members,
             generations: generations.clone(),
             options: options.clone(),
         };
-        let tasks = [
-            tokio::spawn(proposer.drive(waiting)),
-            tokio::spawn(election.drive()),
-            tokio::spawn(housekeeping.drive()),
-            tokio::spawn(changes.drive()),
-        ];
+        tasks.essential("raft-proposer", then_idle(proposer.drive(waiting, tasks.clone())));
+        tasks.restarting("raft-election", move || then_idle(election.clone().drive()));
+        tasks.restarting("raft-housekeeping", move || then_idle(housekeeping.clone().drive()));
+        tasks.restarting("raft-membership", move || then_idle(changes.clone().drive()));
+        tasks.graceful_job("raft-shutdown", stop_core(raft.clone(), tasks.clone(), options.name.clone()));
         let guard = Guard {
             raft: raft.clone(),
             log: log.clone(),
@@ -278,26 +281,26 @@ impl Group {
             lease: options.election_min,
         };
         let inner = Inner {
-            id,
             guard,
             appending: Mutex::new(()),
-            incoming: Arc::new(Incoming::new(raft.clone(), machine, snapshots, generations.clone())),
+            incoming: Arc::new(Incoming::new(raft.clone(), machine, snapshots, generations.clone(), tasks.clone())),
             generations,
             raft,
             log,
-            members,
+            read_index,
             contact,
             progress,
             queue,
             room: Arc::new(Semaphore::new(options.waiting_bytes_limit.max(COMMAND_BYTES_MAX))),
             forwarded: Semaphore::new(FORWARDED_IN_FLIGHT),
             options,
-            tasks: tasks.map(|task| task.abort_handle()),
+            tasks,
         };
         Ok(Group { inner: Arc::new(inner) })
     }
 
-    /// Replicates and applies a command, and returns the machine's answer. Can be called on any member.
+    /// Replicates a command, and returns the machine's answer once **this member** has applied it, so that a following
+    /// read sees it. Can be called on any member.
     ///
     /// If the leader is lost and the command's fate is unknown, it is retried until `patience` runs out. So it is
     /// applied **at least once**, and machines must tolerate duplicates. If a caller waits for each answer, its
@@ -314,7 +317,9 @@ impl Group {
             let (answer, answered) = oneshot::channel();
             let waiting = Waiting { command, answer, _room: room };
             self.inner.queue.send(waiting).await.map_err(|_| WriteError::Stopped)?;
-            answered.await.map_err(|_| WriteError::Stopped)
+            let (index, answer) = answered.await.map_err(|_| WriteError::Stopped)?;
+            self.inner.applied(Some(index)).await.map_err(|_| WriteError::Stopped)?;
+            Ok(answer)
         });
         written.await.unwrap_or(Err(WriteError::NoAnswer))
     }
@@ -322,19 +327,13 @@ impl Group {
     /// Waits until this member has applied everything that was committed before this call, so that a following read
     /// sees it. This is Raft's read index protocol.
     pub async fn barrier(&self, patience: Duration) -> Result<(), BarrierError> {
-        let deadline = Instant::now() + patience;
-        let seen = timeout_at(deadline, async {
-            let Some(index) = self.inner.read_index().await? else { return Ok(()) };
-            let mut progress = self.inner.progress.clone();
-            let reached = progress.wait_for(|applied| *applied >= Some(index)).await;
-            reached.map(|_| ()).map_err(|_| BarrierError::Stopped)
-        });
+        let seen = timeout(patience, async { self.inner.applied(self.inner.read_index.ask().await?).await });
         seen.await.unwrap_or(Err(BarrierError::NoAnswer))
     }
 
     /// The index that a [`barrier`](Self::barrier) would wait for. `None` if no leader tells it in time.
     pub async fn committed_index(&self, patience: Duration) -> Option<u64> {
-        timeout_at(Instant::now() + patience, self.inner.read_index()).await.ok()?.ok().map(Option::unwrap_or_default)
+        timeout(patience, self.inner.read_index.ask()).await.ok()?.ok().map(Option::unwrap_or_default)
     }
 
     /// Answers a request. The caller must have authenticated `from` as a node of the network.
@@ -342,7 +341,7 @@ impl Group {
         let response = match Request::from_wire(&request) {
             Ok(request) if self.inner.guard.hears(from, &request) => self.inner.answer(from, request).await,
             Ok(_) => Response::Refused(format!("node {from} is not a member")),
-            Err(error) => Response::Refused(format!("the request is malformed: {error}")),
+            Err(error) => Response::Refused(format!("{MALFORMED}: {error}")),
         };
         if let Response::Refused(why) = &response {
             tracing::debug!(group = %self.inner.options.name, from, why, "refused a request");
@@ -375,19 +374,33 @@ impl Group {
         &self.inner.log
     }
 
+    /// Waits until openraft's core or its state machine has ended, by a failure, a panic or a shutdown. Returns why.
+    pub async fn stopped(&self) -> String {
+        let (mut status, mut progress) = (self.watch(), self.inner.progress.clone());
+        // The core only notices a panic of the state machine's task when it has the next entry to apply.
+        let machine_ended = async {
+            while progress.changed().await.is_ok() {}
+            sleep(REASON_WITHIN).await;
+        };
+        tokio::select! {
+            _ = status.wait_for(|status| status.stopped.is_some()) => {}
+            () = machine_ended => {}
+        }
+        self.status().stopped.unwrap_or_else(|| "its state machine has ended".to_owned())
+    }
+
     /// Stops this member. Acknowledged writes are on disk, and pending ones fail with [`WriteError::Stopped`].
     pub async fn shutdown(&self) {
-        self.inner.stop_tasks();
-        if let Err(error) = self.inner.raft.shutdown().await {
-            tracing::error!(group = %self.inner.options.name, %error, "the Raft task did not shut down cleanly");
-        }
+        self.inner.room.close();
+        self.inner.tasks.shutdown().await;
     }
 }
 
 impl Inner {
-    fn stop_tasks(&self) {
-        self.tasks.iter().for_each(AbortHandle::abort);
-        self.room.close();
+    /// Waits until this member has applied the entry at `index`.
+    async fn applied(&self, index: Option<u64>) -> Result<(), BarrierError> {
+        let mut progress = self.progress.clone();
+        progress.wait_for(|applied| *applied >= index).await.map(drop).map_err(|_| BarrierError::Stopped)
     }
 
     async fn answer(&self, from: u64, request: Request) -> Response {
@@ -395,7 +408,8 @@ impl Inner {
             Request::Append(append) => self.answer_append(from, append).await,
             Request::Vote(vote) => self.answer_vote(from, vote).await,
             Request::SnapshotChunk(chunk) => self.answer_chunk(from, chunk).await,
-            Request::Write(commands) => self.answer_write(commands).await,
+            Request::Write(commands) => self.answer_write(commands, |_, answers| Response::Write(answers)).await,
+            Request::IndexedWrite(commands) => self.answer_write(commands, Response::IndexedWrite).await,
             Request::ReadIndex => match self.raft.get_read_log_id().await {
                 Ok((read, _)) => Response::ReadIndex(read.map(|log_id| log_id.index)),
                 Err(_) => Response::NotLeader(leader_of(&self.raft.metrics().borrow())),
@@ -492,7 +506,7 @@ impl Inner {
         }
     }
 
-    async fn answer_write(&self, commands: Commands) -> Response {
+    async fn answer_write(&self, commands: Commands, respond: fn(u64, Vec<Bytes>) -> Response) -> Response {
         if commands.0.iter().any(|command| command.len() > COMMAND_BYTES_MAX) {
             return Response::Refused("a command is too long".to_owned());
         }
@@ -502,7 +516,7 @@ impl Inner {
             return Response::Refused("too many writes are waiting".to_owned());
         };
         match propose(&self.raft, commands).await {
-            Tried::Answered(answers) => Response::Write(answers),
+            Tried::Answered(index, answers) => respond(index, answers),
             Tried::NotLeader => Response::NotLeader(leader_of(&self.raft.metrics().borrow())),
             Tried::Stopped => Response::Refused("this member has stopped".to_owned()),
         }
@@ -524,44 +538,25 @@ impl Inner {
         });
         waited.await.unwrap_or(false)
     }
-
-    /// The index up to which a read must have been applied: the leader's commit index, confirmed by a majority.
-    async fn read_index(&self) -> Result<Option<u64>, BarrierError> {
-        let mut metrics = self.raft.metrics();
-        loop {
-            let leader = leader_of(&metrics.borrow_and_update());
-            match leader {
-                Some(leader) if leader == self.id => match self.raft.get_read_log_id().await {
-                    Ok((read, _)) => return Ok(read.map(|log_id| log_id.index)),
-                    Err(RaftError::Fatal(_)) => return Err(BarrierError::Stopped),
-                    Err(RaftError::APIError(
-                        CheckIsLeaderError::ForwardToLeader(_) | CheckIsLeaderError::QuorumNotEnough(_),
-                    )) => {}
-                },
-                Some(leader) => {
-                    let asked = self.members.ask(leader, &Request::ReadIndex, self.options.election_min).await;
-                    if let Ok(Response::ReadIndex(index)) = asked {
-                        return Ok(index);
-                    }
-                }
-                None => {}
-            }
-            if stopped(&metrics).is_some() {
-                return Err(BarrierError::Stopped);
-            }
-            changed_within(&mut metrics, BARRIER_PAUSE).await;
-        }
-    }
 }
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        self.stop_tasks();
-        // openraft's task keeps itself alive until it is told to stop.
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            let raft = self.raft.clone();
-            drop(runtime.spawn(async move { raft.shutdown().await }));
-        }
+        self.tasks.stop();
+    }
+}
+
+/// A role ends when openraft's core does. That is no failure of the role: [`Group::stopped`] reports it.
+async fn then_idle(role: impl Future<Output = ()>) {
+    role.await;
+    std::future::pending().await
+}
+
+/// openraft's core keeps itself alive until it is told to stop.
+async fn stop_core(raft: Raft, tasks: Tasks, group: String) {
+    tasks.stopping().await;
+    if let Err(error) = raft.shutdown().await {
+        tracing::error!(%group, %error, "the Raft task did not shut down cleanly");
     }
 }
 

@@ -19,6 +19,7 @@ use super::types::{Metrics, Raft};
 const SNAPSHOT_FRACTION: u64 = 4;
 
 /// Decides when to make snapshots and to purge the log.
+#[derive(Clone)]
 pub(super) struct Housekeeping {
     pub raft: Raft,
     pub log: LogStore,

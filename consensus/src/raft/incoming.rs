@@ -12,6 +12,7 @@ use std::sync::Arc;
 use openraft::Snapshot;
 use openraft::raft::InstallSnapshotRequest;
 use tokio::sync::Mutex;
+use waybill_tasks::Tasks;
 
 use super::machine::Machine;
 use super::membership::{Generations, Verdict, judge_leap, settled_membership};
@@ -26,6 +27,7 @@ pub(super) struct Incoming {
     snapshots: Arc<Snapshots>,
     generations: Generations,
     partial: Arc<Mutex<Option<Partial>>>,
+    tasks: Tasks,
 }
 
 struct Partial {
@@ -52,8 +54,14 @@ pub(super) enum ChunkError {
 }
 
 impl Incoming {
-    pub fn new(raft: Raft, machine: Arc<dyn Machine>, snapshots: Arc<Snapshots>, generations: Generations) -> Self {
-        Self { raft, machine, snapshots, generations, partial: Arc::default() }
+    pub fn new(
+        raft: Raft,
+        machine: Arc<dyn Machine>,
+        snapshots: Arc<Snapshots>,
+        generations: Generations,
+        tasks: Tasks,
+    ) -> Self {
+        Self { raft, machine, snapshots, generations, partial: Arc::default(), tasks }
     }
 
     pub async fn handle_chunk(
@@ -83,7 +91,7 @@ impl Incoming {
             return Ok(ChunkAnswer::Taken(my_vote));
         }
         // This may outlast the leader's timeout, and must not be restarted if it does. Further chunks wait for it.
-        let installed = tokio::spawn(async move {
+        let installed = self.tasks.clone().job("raft-snapshot", async move {
             let _one_at_a_time = partial;
             self.install(vote, received, membership).await
         });

@@ -9,12 +9,17 @@ use waybill_types::codec::{DecodeError, Reader};
 use super::types::{Commands, Generation, LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote};
 use super::wire::Wire;
 
+/// How the refusal of a request that cannot be decoded begins, in every release.
+pub(super) const MALFORMED: &str = "the request is malformed";
+
 pub(super) enum Request {
     Append(AppendEntriesRequest<TypeConfig>),
     Vote(VoteRequest<u64>),
     SnapshotChunk(InstallSnapshotRequest<TypeConfig>),
     /// Propose these commands. The sender believes that the receiver is the leader.
     Write(Commands),
+    /// The same, and tell the index of their entry. Releases 0.1 and 0.2 refuse it as [`MALFORMED`].
+    IndexedWrite(Commands),
     /// Which index must be applied in order to read everything that is committed now?
     ReadIndex,
     /// Pre-vote: would you vote for a candidate whose log ends here?
@@ -28,6 +33,8 @@ pub(super) enum Response {
     Vote(VoteResponse<u64>),
     SnapshotChunk(ChunkAnswer),
     Write(Vec<Bytes>),
+    /// The entry's index, and the answers.
+    IndexedWrite(u64, Vec<Bytes>),
     ReadIndex(Option<u64>),
     /// Yes or no: the answer to a poll, and to whether a generation is known.
     Poll(bool),
@@ -80,6 +87,10 @@ impl Wire for Request {
                 out.push(7);
                 generation.0.put(out);
             }
+            Request::IndexedWrite(commands) => {
+                out.push(8);
+                commands.put(out);
+            }
         }
     }
 
@@ -101,6 +112,7 @@ impl Wire for Request {
             5 => Request::ReadIndex,
             6 => Request::Poll(Option::read(input)?),
             7 => Request::Heard(Generation(u32::read(input)?)),
+            8 => Request::IndexedWrite(Commands::read(input)?),
             tag => return Err(DecodeError::UnknownTag(tag)),
         })
     }
@@ -150,6 +162,11 @@ impl Wire for Response {
                 out.push(8);
                 why.put(out);
             }
+            Response::IndexedWrite(index, answers) => {
+                out.push(9);
+                index.put(out);
+                Commands(Arc::from(answers.as_slice())).put(out);
+            }
         }
     }
 
@@ -176,6 +193,7 @@ impl Wire for Response {
             6 => Response::Poll(bool::read(input)?),
             7 => Response::NotLeader(Option::read(input)?),
             8 => Response::Refused(String::read(input)?),
+            9 => Response::IndexedWrite(u64::read(input)?, Commands::read(input)?.0.to_vec()),
             tag => return Err(DecodeError::UnknownTag(tag)),
         })
     }
@@ -225,6 +243,7 @@ mod tests {
             Request::ReadIndex,
             Request::Poll(Some(log_id(9))),
             Request::Heard(Generation(3)),
+            Request::IndexedWrite(Commands(Arc::from([Bytes::from_static(b"c")]))),
         ]
     }
 
@@ -242,6 +261,7 @@ mod tests {
             Response::Poll(true),
             Response::NotLeader(Some(2)),
             Response::Refused("why".to_owned()),
+            Response::IndexedWrite(5, vec![Bytes::from_static(b"a"), Bytes::new()]),
         ]
     }
 

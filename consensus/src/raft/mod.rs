@@ -6,12 +6,13 @@
 //! # How a command travels
 //! `Group::write` -> [`proposer`] (batches what waits into one log entry, forwards it where this node does not lead) -> openraft
 //! -> [`log`] (a stream of the node's journal, synced) and [`network`] (to the other members) -> [`state_machine`] -> the
-//! [`Machine`] -> its answer, back to the caller.
+//! [`Machine`] -> its answer, back to the caller, who gets it once its own member has applied the entry.
 //!
 //! # Layout
 //! | module | holds |
 //! |---|---|
 //! | [`group`] | [`Group`]: start, write, read barrier, requests from peers, shutdown |
+//! | [`proposer`], [`read_index`] | how commands reach the leader; how a member learns what is committed |
 //! | [`guard`] | validation of what peers send |
 //! | [`membership`], [`changes`] | the allowed membership changes; the leader's task that makes them |
 //! | [`options`] | timeouts and limits |
@@ -64,6 +65,7 @@ mod message;
 mod network;
 mod options;
 mod proposer;
+mod read_index;
 mod record;
 mod recovery;
 mod snapshot;

@@ -1,7 +1,6 @@
 //! Sends this member's requests to the others.
 
 use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +12,7 @@ use openraft::raft::{
     VoteResponse,
 };
 use openraft::{EntryPayload, SnapshotSegmentId};
-use tokio::task::JoinHandle;
+use waybill_tasks::{BoxFuture, Job, Tasks};
 use waybill_types::codec::DecodeError;
 
 use super::message::{ChunkAnswer, Request, Response};
@@ -47,7 +46,7 @@ pub struct Unreachable {
     pub why: String,
 }
 
-type Called<'a> = Pin<Box<dyn Future<Output = Result<Bytes, Unreachable>> + Send + 'a>>;
+type Called<'a> = BoxFuture<'a, Result<Bytes, Unreachable>>;
 
 /// [`Transport`] as an object, so that a group has no type parameter.
 trait AnyTransport: Send + Sync {
@@ -101,11 +100,12 @@ impl Members {
 pub(super) struct Links {
     members: Members,
     append_timeout: Duration,
+    tasks: Tasks,
 }
 
 impl Links {
-    pub fn new(members: Members, options: &Options) -> Self {
-        Self { members, append_timeout: options.append_timeout }
+    pub fn new(members: Members, options: &Options, tasks: Tasks) -> Self {
+        Self { members, append_timeout: options.append_timeout, tasks }
     }
 }
 
@@ -114,7 +114,7 @@ impl RaftNetworkFactory<TypeConfig> for Links {
 
     async fn new_client(&mut self, target: u64, _node: &Generation) -> Link {
         let (members, append_timeout) = (self.members.clone(), self.append_timeout);
-        Link { members, to: target, append_timeout, sending: None, is_held_up: false }
+        Link { members, to: target, append_timeout, tasks: self.tasks.clone(), sending: None, is_held_up: false }
     }
 }
 
@@ -123,6 +123,7 @@ pub(super) struct Link {
     members: Members,
     to: u64,
     append_timeout: Duration,
+    tasks: Tasks,
     sending: Option<Sending>,
     /// Set if the member does not know a generation yet, and accepts no entries from that point on.
     is_held_up: bool,
@@ -137,7 +138,7 @@ struct Sending {
     vote: Vote,
     prev_log_id: Option<LogId>,
     last_log_id: LogId,
-    answer: JoinHandle<Result<Response, AskError>>,
+    answer: Job<Result<Response, AskError>>,
 }
 
 impl Sending {
@@ -162,7 +163,8 @@ impl Link {
     fn send(&self, rpc: AppendEntriesRequest<TypeConfig>, last_log_id: LogId) -> Sending {
         let (vote, prev_log_id) = (rpc.vote, rpc.prev_log_id);
         let (members, to, timeout) = (self.members.clone(), self.to, self.append_timeout);
-        let answer = tokio::spawn(async move { members.ask(to, &Request::Append(rpc), timeout).await });
+        let answer =
+            self.tasks.job("raft-append", async move { members.ask(to, &Request::Append(rpc), timeout).await });
         Sending { vote, prev_log_id, last_log_id, answer }
     }
 

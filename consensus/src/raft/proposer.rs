@@ -3,6 +3,9 @@
 //! openraft appends one entry at a time and waits for the disk. So commands that arrive while entries are in flight are
 //! collected here and proposed as one entry: the higher the load, the more each sync achieves. A member that is not the
 //! leader forwards the entry to the leader in one request.
+//!
+//! Each caller learns the entry's index, and waits until its own member has applied it. A leader of release 0.1 or 0.2
+//! does not tell the index. Its read index stands in, which costs one more request per entry, not per command.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,12 +13,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use openraft::ServerState;
 use openraft::error::{ClientWriteError, RaftError};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
-use tokio::task::JoinSet;
+use waybill_tasks::Tasks;
 
 use super::election::{changed_within, leader_of, stopped};
-use super::message::{Request, Response};
-use super::network::Members;
+use super::message::{MALFORMED, Request, Response};
+use super::network::{AskError, Members};
+use super::read_index::ReadIndex;
 use super::types::{Commands, Metrics, Raft};
 
 /// The longest command.
@@ -35,36 +40,40 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// A command that waits for its answer.
 pub(super) struct Waiting {
     pub command: Bytes,
-    pub answer: oneshot::Sender<Bytes>,
+    /// Gets an index at or after the command's entry, and the machine's answer.
+    pub answer: oneshot::Sender<(u64, Bytes)>,
     /// Its share of the queue's byte budget.
     pub _room: OwnedSemaphorePermit,
 }
 
 /// Turns queued commands into entries.
 pub(super) struct Proposer {
-    pub id: u64,
-    pub raft: Raft,
-    pub members: Members,
+    id: u64,
+    raft: Raft,
+    members: Members,
+    read_index: ReadIndex,
+    /// The leader that tells no index, and its term. In a later term it may have been upgraded.
+    old_leader: Mutex<Option<(u64, u64)>>,
 }
 
 impl Proposer {
-    /// Runs until all senders of `waiting` are gone.
-    pub async fn drive(self, mut waiting: mpsc::Receiver<Waiting>) {
+    pub fn new(id: u64, raft: Raft, members: Members, read_index: ReadIndex) -> Self {
+        Proposer { id, raft, members, read_index, old_leader: Mutex::default() }
+    }
+
+    /// Runs until all senders of `waiting` are gone. Deliveries are jobs of `tasks`.
+    pub async fn drive(self, mut waiting: mpsc::Receiver<Waiting>, tasks: Tasks) {
         let this = Arc::new(self);
         let slots = Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT));
-        // Dropped with this future, so that stopping the proposer also cancels its deliveries.
-        let mut deliveries = JoinSet::new();
         while let Some(first) = waiting.recv().await {
             let Ok(slot) = Arc::clone(&slots).acquire_owned().await else { return };
             let batch = gather(first, &mut waiting);
             let this = Arc::clone(&this);
-            deliveries.spawn(async move {
+            tasks.job("raft-write", async move {
                 this.deliver(batch).await;
                 drop(slot);
             });
-            while deliveries.try_join_next().is_some() {}
         }
-        while deliveries.join_next().await.is_some() {}
     }
 
     /// Retries until the commands are answered, or no caller is waiting any more.
@@ -80,38 +89,39 @@ impl Proposer {
                 () = all_closed(&mut batch) => return,
             };
             match attempt {
-                Attempt::Answered(answers) => return send_answers(batch, answers),
-                Attempt::Stopped => return,
-                Attempt::Again => {}
+                Tried::Answered(index, answers) => return send_answers(batch, index, answers),
+                Tried::Stopped => return,
+                Tried::NotLeader => {}
             }
         }
     }
 
-    async fn attempt(&self, commands: Commands) -> Attempt {
+    async fn attempt(&self, commands: Commands) -> Tried {
         let mut metrics = self.raft.metrics();
         let leader = leader_of(&metrics.borrow_and_update());
         if stopped(&metrics).is_some() {
-            return Attempt::Stopped;
+            return Tried::Stopped;
         }
         let tried = match leader {
             Some(leader) if leader == self.id => propose(&self.raft, commands).await,
             Some(leader) => self.forward(leader, commands).await,
             None => Tried::NotLeader,
         };
-        match tried {
-            Tried::Answered(answers) => Attempt::Answered(answers),
-            Tried::Stopped => Attempt::Stopped,
-            Tried::NotLeader => {
-                changed_within(&mut metrics, RETRY_PAUSE).await;
-                Attempt::Again
-            }
+        if matches!(tried, Tried::NotLeader) {
+            changed_within(&mut metrics, RETRY_PAUSE).await;
         }
+        tried
     }
 
     async fn forward(&self, leader: u64, commands: Commands) -> Tried {
         let count = commands.0.len();
-        match self.members.ask(leader, &Request::Write(commands), FORWARD_TIMEOUT).await {
-            Ok(Response::Write(answers)) if answers.len() == count => Tried::Answered(answers),
+        match self.ask_to_write(leader, commands).await {
+            Ok(Response::IndexedWrite(index, answers)) if answers.len() == count => Tried::Answered(index, answers),
+            // The entry is committed, so it is not proposed again if this leader is lost now: the next one is asked.
+            Ok(Response::Write(answers)) if answers.len() == count => match self.read_index.ask().await {
+                Ok(index) => Tried::Answered(index.unwrap_or_default(), answers),
+                Err(_) => Tried::Stopped,
+            },
             Ok(_) => Tried::NotLeader,
             Err(error) => {
                 tracing::debug!(leader, %error, "the leader did not accept a write");
@@ -119,17 +129,24 @@ impl Proposer {
             }
         }
     }
-}
 
-enum Attempt {
-    Answered(Vec<Bytes>),
-    Again,
-    Stopped,
+    /// Sends the newest kind of request that the leader understands.
+    async fn ask_to_write(&self, leader: u64, commands: Commands) -> Result<Response, AskError> {
+        let leading = Some((leader, self.raft.metrics().borrow().current_term));
+        if *self.old_leader.lock() != leading {
+            match self.members.ask(leader, &Request::IndexedWrite(commands.clone()), FORWARD_TIMEOUT).await {
+                Err(AskError::Refused(_, why)) if why.starts_with(MALFORMED) => *self.old_leader.lock() = leading,
+                answered => return answered,
+            }
+        }
+        self.members.ask(leader, &Request::Write(commands), FORWARD_TIMEOUT).await
+    }
 }
 
 /// The result of proposing an entry.
 pub(super) enum Tried {
-    Answered(Vec<Bytes>),
+    /// An index at or after the entry, and the answers.
+    Answered(u64, Vec<Bytes>),
     NotLeader,
     Stopped,
 }
@@ -142,7 +159,7 @@ pub(super) async fn propose(raft: &Raft, commands: Commands) -> Tried {
         () = has_left(raft.metrics()) => return Tried::NotLeader,
     };
     match written {
-        Ok(written) => Tried::Answered(written.data.0),
+        Ok(written) => Tried::Answered(written.log_id.index, written.data.0),
         Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => Tried::NotLeader,
         // Only a change of membership gets this answer.
         Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(_))) => Tried::NotLeader,
@@ -180,7 +197,7 @@ async fn all_closed(batch: &mut [Waiting]) {
     }
 }
 
-fn send_answers(batch: Vec<Waiting>, answers: Vec<Bytes>) {
+fn send_answers(batch: Vec<Waiting>, index: u64, answers: Vec<Bytes>) {
     if batch.len() != answers.len() {
         tracing::error!(
             commands = batch.len(),
@@ -190,6 +207,6 @@ fn send_answers(batch: Vec<Waiting>, answers: Vec<Bytes>) {
         return;
     }
     for (waiting, answer) in batch.into_iter().zip(answers) {
-        let _caller_may_be_gone = waiting.answer.send(answer);
+        let _caller_may_be_gone = waiting.answer.send((index, answer));
     }
 }

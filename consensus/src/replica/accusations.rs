@@ -4,6 +4,7 @@ use super::Submission;
 use std::collections::BTreeSet;
 use tokio::sync::{mpsc, oneshot};
 use waybill_pbft::{Evidence, ReplicaIndex};
+use waybill_tasks::Tasks;
 use waybill_types::{Epoch, Equivocation, LedgerId, Outcome, Rejection, Transaction};
 
 /// Submits proofs as our node's own transactions, once per epoch and replica, since the ledger records no more than
@@ -13,11 +14,12 @@ pub(super) struct Accusations {
     ledger: LedgerId,
     submissions: mpsc::Sender<Submission>,
     submitted: BTreeSet<(Epoch, ReplicaIndex)>,
+    tasks: Tasks,
 }
 
 impl Accusations {
-    pub(super) fn new(ledger: LedgerId, submissions: mpsc::Sender<Submission>) -> Self {
-        Accusations { ledger, submissions, submitted: BTreeSet::new() }
+    pub(super) fn new(ledger: LedgerId, submissions: mpsc::Sender<Submission>, tasks: Tasks) -> Self {
+        Accusations { ledger, submissions, submitted: BTreeSet::new(), tasks }
     }
 
     /// Submits a proof. Other replicas may submit the same one; the first is recorded.
@@ -33,7 +35,7 @@ impl Accusations {
         let submission = Submission { transaction: Transaction::Equivocation(Box::new(proof)), outcome };
         let (ledger, submissions) = (self.ledger, self.submissions.clone());
         // The queue may be full, so wait in a separate task: the replica's own task is what drains it.
-        tokio::spawn(async move {
+        self.tasks.job("accusation", async move {
             if submissions.send(submission).await.is_err() {
                 return;
             }
@@ -65,7 +67,7 @@ mod tests {
     #[tokio::test]
     async fn each_replica_is_accused_once_in_an_epoch_also_through_a_full_queue() {
         let (submissions, mut queue) = mpsc::channel(1);
-        let mut accusations = Accusations::new(LedgerId::SYSTEM, submissions);
+        let mut accusations = Accusations::new(LedgerId::SYSTEM, submissions, Tasks::default());
         for (epoch, replica, sequence) in [(1, 2, 5), (1, 2, 5), (1, 2, 6), (1, 3, 5), (2, 2, 5)] {
             accusations.bring(epoch, evidence(replica, sequence));
         }

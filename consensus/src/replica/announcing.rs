@@ -1,7 +1,7 @@
 //! Announces certificates: to the anchor, to learners, and to nodes that have missed the end of an epoch. Announces other changes to our own node.
 
 use super::Progress;
-use crate::node::EventSender;
+use crate::events::EventSender;
 use crate::peers::Peers;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -62,6 +62,11 @@ impl Announcing {
         if std::mem::replace(&mut *self.announced.lock(), outline) != outline {
             self.events.replica_changed(self.reader.ledger());
         }
+    }
+
+    /// Tells our node without looking at the ledger.
+    pub(super) fn tell_node_of_halt(&self) {
+        self.events.replica_changed(self.reader.ledger());
     }
 
     /// Tells the anchor that there are more certified blocks for the global ledger.

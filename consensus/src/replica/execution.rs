@@ -6,6 +6,7 @@
 
 use super::Halt;
 use super::wake::{Wake, Waker};
+use crate::blocking::contained;
 use bytes::Bytes;
 use std::sync::Arc;
 use waybill_ledger::partition::{Applied, Flushed, Partition, Reader, VerifiedCut};
@@ -115,7 +116,8 @@ impl Execution {
         };
         let waker = self.waker.clone();
         tokio::task::spawn_blocking(move || {
-            waker.wake(Wake::Flushed(flush.write().map_err(|error| error.to_string())));
+            let written = contained("flush", || flush.write().map_err(|error| error.to_string()));
+            waker.wake(Wake::Flushed(written.unwrap_or_else(|failed| Err(failed.to_string()))));
         });
     }
 

@@ -3,14 +3,15 @@
 //! A learner asks when a replica announces new blocks. It does not poll, so that an idle ledger costs nothing.
 
 use super::wake::{Wake, Waker};
-use crate::catch_up::{self, Fetched, Wanted};
 use crate::peers::Peers;
+use crate::replica::catch_up::{self, Fetched, Wanted};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_ledger::journal::Journal;
 use waybill_ledger::partition::{Head, Reader};
+use waybill_tasks::{BoxFuture, Tasks, contain};
 use waybill_types::{Certificate, Height, Membership, NodeId};
 
 /// How long a node without a vote waits after nobody had any blocks.
@@ -22,6 +23,7 @@ pub(super) struct Fetching {
     journal: Arc<Journal>,
     reader: Reader,
     waker: Waker,
+    tasks: Tasks,
     is_underway: bool,
     retry_at: Option<Instant>,
     /// The highest block that a replica has announced to this learner.
@@ -40,12 +42,13 @@ pub(super) struct FetchedSnapshot {
 }
 
 impl Fetching {
-    pub(super) fn new(peers: Peers, journal: Arc<Journal>, reader: Reader, waker: Waker) -> Self {
+    pub(super) fn new(peers: Peers, journal: Arc<Journal>, reader: Reader, waker: Waker, tasks: Tasks) -> Self {
         Fetching {
             peers,
             journal,
             reader,
             waker,
+            tasks,
             is_underway: false,
             retry_at: None,
             announced: 0,
@@ -69,18 +72,15 @@ impl Fetching {
 
     /// Fetches certified blocks, and wakes the task with them.
     pub(super) fn fetch_blocks(&self, wanted: Wanted, wake_with: fn(Option<Fetched>) -> Wake) {
-        let (peers, journal, waker) = (self.peers.clone(), self.journal.clone(), self.waker.clone());
-        let reader = self.reader.clone();
-        tokio::spawn(async move { waker.wake(wake_with(catch_up::fetch(&peers, &journal, &reader, wanted).await)) });
+        let (peers, journal, reader) = (self.peers.clone(), self.journal.clone(), self.reader.clone());
+        self.start(Box::pin(async move { catch_up::fetch(&peers, &journal, &reader, wanted).await }), wake_with);
     }
 
     /// Fetches the certificate of an epoch's last block, given the epoch's replicas and the block's height.
     pub(super) fn fetch_end(&self, end: (Arc<Membership>, Height), candidates: Vec<NodeId>) {
-        let (peers, journal, waker) = (self.peers.clone(), self.journal.clone(), self.waker.clone());
-        let reader = self.reader.clone();
-        tokio::spawn(async move {
-            waker.wake(Wake::Fetched(catch_up::fetch_end(&peers, &journal, &reader, end, candidates).await))
-        });
+        let (peers, journal, reader) = (self.peers.clone(), self.journal.clone(), self.reader.clone());
+        let fetch = async move { catch_up::fetch_end(&peers, &journal, &reader, end, candidates).await };
+        self.start(Box::pin(fetch), Wake::Fetched);
     }
 
     /// Fetches a snapshot of more than `least` blocks, certified by these replicas at their checkpoint interval.
@@ -91,11 +91,20 @@ impl Fetching {
         target: Height,
         candidates: Vec<NodeId>,
     ) {
-        let (peers, reader, waker) = (self.peers.clone(), self.reader.clone(), self.waker.clone());
-        tokio::spawn(async move {
-            let found = catch_up::fetch_snapshot(&peers, &reader, certified_by, candidates.clone(), least).await;
-            waker.wake(Wake::FetchedSnapshot(Box::new(FetchedSnapshot { found, target, candidates })));
-        });
+        let (peers, reader, asked) = (self.peers.clone(), self.reader.clone(), candidates.clone());
+        let fetch = async move { catch_up::fetch_snapshot(&peers, &reader, certified_by, asked, least).await };
+        let wake_with = move |found| Wake::FetchedSnapshot(Box::new(FetchedSnapshot { found, target, candidates }));
+        self.start(Box::pin(fetch), wake_with);
+    }
+
+    /// A fetch that panics has found nothing, and is repeated: a peer's answer must not be able to halt the replica.
+    fn start<T: Send + 'static>(
+        &self,
+        fetch: BoxFuture<'static, Option<T>>,
+        wake_with: impl FnOnce(Option<T>) -> Wake + Send + 'static,
+    ) {
+        let waker = self.waker.clone();
+        self.tasks.job("fetch", async move { waker.wake(wake_with(contain("fetch", fetch).await.ok().flatten())) });
     }
 
     /// Wakes the task as if no peer had any blocks, because the next ones are in our own journal. Wakes that are

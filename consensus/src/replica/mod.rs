@@ -7,6 +7,9 @@
 //! ```
 //! The task never blocks on the disk or the network: results arrive through its channels.
 //!
+//! A panic in the task, or in the replay before it, halts this replica like any other fault. Every replica executes the
+//! same blocks, so one that ended the process would end the nodes of all organisations, again at each start.
+//!
 //! # Layout
 //! The task owns one struct per role and routes events between them. The fields of a role are private to its module.
 //!
@@ -27,6 +30,7 @@
 //! |---|---|
 //! | `task` | the loop, and the routes between roles |
 //! | `start` | recovers a replica from the journal and the archive |
+//! | `catch_up` | the calls for blocks, cuts and snapshots: asking, verifying and answering |
 //! | `inbox`, `wake` | how other nodes and background work reach the task |
 //! | `turns` | how the partitions of a node take turns to submit |
 //! | `records` | the format of the journal's records, and how they are read back |
@@ -35,6 +39,7 @@
 mod accusations;
 mod ahead;
 mod announcing;
+pub(crate) mod catch_up;
 mod checks;
 mod decided;
 mod events;
@@ -56,8 +61,9 @@ mod wake;
 
 pub use participants::Members;
 pub(crate) use participants::Placement;
+#[cfg(test)]
+pub(crate) use records::fetched_record;
 pub use records::{Recovered, stream_of};
-pub(crate) use records::{fetched_record, stable_record};
 pub use start::StartError;
 pub(crate) use start::{ReplicaParts, start};
 pub(crate) use turns::Turns;
@@ -122,8 +128,8 @@ pub struct Progress {
     pub primary: bool,
     /// Whether other nodes are known to be ahead of us.
     pub behind: bool,
-    /// Whether the replica has stopped permanently, because a block cannot be executed or its result differs from the
-    /// certified one.
+    /// Whether the replica has stopped permanently, because a block cannot be executed, its result differs from the
+    /// certified one, or the task has panicked.
     pub halted: bool,
 }
 

@@ -18,9 +18,10 @@ use super::voting::Voting;
 use super::waiters::Waiters;
 use super::wake::Waker;
 use super::{Members, Progress, ReplicaHandle};
+use crate::blocking::contained;
 use crate::clock::Clock;
+use crate::events::EventSender;
 use crate::load::Load;
-use crate::node::EventSender;
 use crate::peers::Peers;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -34,6 +35,7 @@ use waybill_ledger::journal::Journal;
 use waybill_ledger::partition::{self, OpenError, Partition, Reader};
 use waybill_pbft::patience::Patience;
 use waybill_pbft::{self as pbft, ConfigError, Output, Restored};
+use waybill_tasks::Tasks;
 use waybill_types::{Body, Codec, LedgerId, NodeId, PublicKey};
 
 /// How many transactions can wait for an envelope. Further submissions are refused.
@@ -46,7 +48,6 @@ pub(crate) struct ReplicaParts {
     pub(crate) config: pbft::Config,
     /// The nodes that keep the ledger, whether or not they vote.
     pub(crate) learners: Arc<BTreeSet<NodeId>>,
-    pub(crate) envelope_transactions_max: usize,
     pub(crate) recovered: Recovered,
     pub(crate) identity: Arc<Identity>,
     pub(crate) journal: Arc<Journal>,
@@ -62,7 +63,8 @@ pub(crate) struct ReplicaParts {
     pub(crate) boot: [u8; 16],
     /// Notified after each stable checkpoint.
     pub(crate) stable: mpsc::UnboundedSender<LedgerId>,
-    pub(crate) stop: watch::Receiver<bool>,
+    /// A set for this replica alone. Stopping it stops the replica.
+    pub(crate) tasks: Tasks,
 }
 
 /// Why a replica cannot start.
@@ -89,27 +91,31 @@ pub enum StartError {
 /// Replays the ledger, starts the core if we are a member, and spawns the task. Blocks while it replays.
 pub(crate) fn start(parts: ReplicaParts) -> Result<ReplicaHandle, StartError> {
     let (task, channels, handle) = prepare(parts)?;
-    tokio::spawn(task.drive(channels));
+    // Graceful, because its last records tell the next start that no vote was lost.
+    channels.tasks.clone().graceful_job("partition", task.drive(channels));
     Ok(handle)
 }
 
 /// Like [`start`], without spawning the task. The task must still perform the core's first outputs.
 pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHandle), StartError> {
-    let (partition, reader) = open(&parts)?;
+    let replayed = contained("replica", || open_and_replay(&parts));
+    let has_panicked = replayed.is_err();
+    // What the archive holds can still be read.
+    let (partition, reader) = replayed.unwrap_or_else(|_| open(&parts))?;
     let ReplicaParts { config, learners, recovered, identity, journal, peers, clock, .. } = parts;
     let (ledger, cluster, me) = (config.ledger, config.cluster, identity.node);
     let (now_ms, executed) = (clock.now_ms(), partition.executed_height());
     let incarnation = now_ms.max(partition.tip().origins.next_of(me).0 + 1);
     let waiters = Waiters::new(cluster, me, incarnation);
     let known_as = key_in(&partition, &config.first_body, &identity);
-    let submitting = Submitting::new(identity.clone(), known_as, parts.envelope_transactions_max, waiters);
+    let submitting = Submitting::new(identity.clone(), known_as, waiters);
 
     let (waker, wake) = Waker::new();
     let recorder = Recorder::new(journal.clone(), ledger, waker.clone(), executed, &recovered);
     let term = Term::of(&partition);
     let config = pbft::Config { membership: term.membership.as_ref().clone(), ..config };
     let mut voting = Voting::new(config, identity, peers.clone(), parts.patience, parts.boot, recovered.into());
-    let resumed = resume_voting(&mut voting, &term, &partition, now_ms);
+    let resumed = if has_panicked { Ok(Vec::new()) } else { resume_voting(&mut voting, &term, &partition, now_ms) };
     // Halt this replica as it would at run time. The node's other ledgers are unaffected.
     let is_outdated = matches!(resumed, Err(pbft::StartError::Config(ConfigError::NewerRules(_))));
     let outputs = match resumed {
@@ -135,46 +141,52 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
         ahead: None,
         submitting,
         relaying: Relaying::new(me, cluster, peers.clone(), parts.load),
-        fetching: Fetching::new(peers.clone(), journal, reader.clone(), waker),
+        fetching: Fetching::new(peers.clone(), journal, reader.clone(), waker, parts.tasks.clone()),
         announcing: Announcing::new(parts.stable, parts.events, peers, reader.clone()),
-        accusations: Accusations::new(ledger, submissions.clone()),
+        accusations: Accusations::new(ledger, submissions.clone(), parts.tasks.clone()),
         checks: Checks::new(ledger, me, parts.findings),
         clock,
         progress,
         outputs,
     };
+    if has_panicked {
+        task.report_halt("the replay of its blocks has panicked");
+    }
     let channels = Channels {
         inbox: inbox_in,
         submissions: submissions_in,
         wake,
         turns: TurnQueue::new(parts.turns),
-        stop: parts.stop,
+        tasks: parts.tasks,
     };
     let handle = ReplicaHandle { ledger, cluster, members, reader, inbox, submissions, progress: progress_out };
     Ok((task, channels, handle))
 }
 
 /// Opens the ledger, and executes what the journal holds after the last flush.
+fn open_and_replay(parts: &ReplicaParts) -> Result<(Partition, Reader), StartError> {
+    let (mut partition, reader) = open(parts)?;
+    let replayed = replay(&mut partition, &parts.recovered, &JournalBodies(parts.journal.clone()));
+    replayed.map_err(|reason| StartError::Ledger { ledger: parts.config.ledger, reason })?;
+    Ok((partition, reader))
+}
+
 fn open(parts: &ReplicaParts) -> Result<(Partition, Reader), StartError> {
     let pbft::Config { network, ledger, cluster, checkpoint_interval, .. } = parts.config;
     let first = parts.config.membership.clone();
-    let bodies = JournalBodies(parts.journal.clone());
     let failed = |reason: String| StartError::Ledger { ledger, reason };
     let archive = parts.archive.clone();
-    let opened = Partition::open(archive, network, ledger, cluster, first, checkpoint_interval);
-    let (mut partition, reader) = match opened {
-        Ok(opened) => opened,
+    match Partition::open(archive, network, ledger, cluster, first, checkpoint_interval) {
+        Ok(opened) => Ok(opened),
         Err(OpenError::Corrupt(what)) => {
             // The journal scan skipped what the archive held. With the state cleared, the next start replays
             // everything.
             partition::forget(&parts.archive, ledger).map_err(|error| failed(error.to_string()))?;
             let advice = "it has been cleared, start the node again to rebuild it from the journal";
-            return Err(failed(format!("the derived state was damaged ({what}): {advice}")));
+            Err(failed(format!("the derived state was damaged ({what}): {advice}")))
         }
-        Err(error) => return Err(failed(error.to_string())),
-    };
-    replay(&mut partition, &parts.recovered, &bodies).map_err(failed)?;
-    Ok((partition, reader))
+        Err(error) => Err(failed(error.to_string())),
+    }
 }
 
 /// If we have a vote, starts a core from its records and returns its first outputs. Otherwise the task starts fetching

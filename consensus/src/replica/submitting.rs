@@ -28,6 +28,8 @@ const REFILL_WITHIN: Duration = Duration::from_millis(3);
 const REFILL_BATCH_BYTES: RangeInclusive<u32> = 8 << 10..=128 << 10;
 /// An envelope with this many transactions does not wait for more.
 const REFILL_MAX: usize = 16;
+/// The most transactions in one envelope.
+const TRANSACTIONS_MAX: usize = 1024;
 /// An envelope is full once its large transactions reach this size. It then still fits in a block with one more
 /// transaction of the maximum size and the maximum number of small ones.
 const LARGE_BYTES_MAX: usize = 64 << 10;
@@ -39,7 +41,6 @@ pub(super) struct Submitting {
     identity: Arc<Identity>,
     /// The key with which the ledger verifies our envelopes.
     known_as: PublicKey,
-    envelope_transactions_max: usize,
     /// The transactions for the next envelope.
     gathered: Vec<Submission>,
     large_bytes: usize,
@@ -51,16 +52,10 @@ pub(super) struct Submitting {
 }
 
 impl Submitting {
-    pub(super) fn new(
-        identity: Arc<Identity>,
-        known_as: PublicKey,
-        envelope_transactions_max: usize,
-        waiters: Waiters,
-    ) -> Self {
+    pub(super) fn new(identity: Arc<Identity>, known_as: PublicKey, waiters: Waiters) -> Self {
         Submitting {
             identity,
             known_as,
-            envelope_transactions_max,
             gathered: Vec::new(),
             large_bytes: 0,
             turn: None,
@@ -71,7 +66,7 @@ impl Submitting {
 
     /// Whether the next envelope is full.
     pub(super) fn is_full(&self) -> bool {
-        self.gathered.len() >= self.envelope_transactions_max || self.large_bytes >= LARGE_BYTES_MAX
+        self.gathered.len() >= TRANSACTIONS_MAX || self.large_bytes >= LARGE_BYTES_MAX
     }
 
     /// Adds the transactions that wait to the next envelope, up to its limit.

@@ -38,6 +38,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use waybill_pbft::{Input, Output};
+use waybill_tasks::{Tasks, contain};
 use waybill_types::{LedgerId, Rules};
 
 /// How many messages, or results of background work, are taken before the core handles them.
@@ -49,7 +50,8 @@ pub(super) struct Channels {
     pub(super) submissions: mpsc::Receiver<Submission>,
     pub(super) wake: mpsc::UnboundedReceiver<Wake>,
     pub(super) turns: TurnQueue,
-    pub(super) stop: watch::Receiver<bool>,
+    /// The replica's own set: this task and its jobs.
+    pub(super) tasks: Tasks,
 }
 
 /// The roles of one replica.
@@ -73,9 +75,20 @@ pub(super) struct Task {
 }
 
 impl Task {
+    /// Runs until the replica halts or is told to stop. Dropping the roles and channels then answers all who wait, and
+    /// gives back the turn and the peers' budgets.
     pub(super) async fn drive(mut self, mut channels: Channels) {
+        if contain("replica", self.run(&mut channels)).await.is_err() {
+            // The roles may be half changed, so nothing of theirs is published or written to the journal any more.
+            self.report_halt("its task has panicked");
+            self.announcing.tell_node_of_halt();
+        }
+        channels.tasks.stop();
+    }
+
+    async fn run(&mut self, channels: &mut Channels) {
         self.begin();
-        let mut stopped = pin!(async move { drop(channels.stop.wait_for(|stop| *stop).await) });
+        let mut stopped = pin!(channels.tasks.stopping());
         let (mut alarm, mut is_set) = (pin!(tokio::time::sleep(Duration::ZERO)), false);
         while !self.has_halted() {
             let now = Instant::now();
@@ -230,11 +243,15 @@ impl Task {
 
     /// Stops the replica permanently. The task ends after this turn.
     fn halt(&self, reason: &str) {
+        self.report_halt(reason);
+        self.note_progress();
+    }
+
+    pub(super) fn report_halt(&self, reason: &str) {
         tracing::error!(ledger = %self.voting.config().ledger, reason, "the replica stops");
         metrics::counter!("waybill_replicas_halted_total").increment(1);
         self.checks.on_halt(reason);
         self.progress.send_modify(|progress| progress.halted = true);
-        self.note_progress();
     }
 
     /// Unwraps a role's answer, or stops the replica and returns none.

@@ -1,7 +1,7 @@
 //! How background work reports its results to the replica's task: the journal's writer, flushes, and fetches from peers.
 
 use super::fetching::FetchedSnapshot;
-use crate::catch_up::Fetched;
+use crate::replica::catch_up::Fetched;
 use tokio::sync::mpsc;
 use waybill_ledger::journal::Position;
 use waybill_ledger::partition::Flushed;

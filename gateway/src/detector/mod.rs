@@ -121,9 +121,7 @@ pub async fn follow(topics: Arc<Topics>, mut stop: watch::Receiver<bool>) {
         return;
     }
     metrics::counter!("waybill_detector_failures_total").increment(0);
-    // Weak, since the running detector holds the node.
-    let detection = Arc::downgrade(&detection);
-    topics.ledgers.consensus.answer_detector(move |request| siblings::answer(&*detection.upgrade()?, request));
+    siblings::register(&topics.ledgers.consensus, detection);
     let mut rounds = Rounds::new(topics);
     let run = async {
         loop {

@@ -5,8 +5,10 @@ use super::{Detection, Series, Tally, failed};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 use waybill_consensus::node::Node;
+use waybill_consensus::peers::Service;
 use waybill_types::{Codec, NodeId, codec_tags};
 
 /// A node that takes longer loses its amounts of one round.
@@ -28,8 +30,13 @@ codec_tags!(Call { 1 => Report, 2 => Fetch, 3 => Keep });
 /// The stamp of a node's stored state, and its amounts since the last report.
 type Report = (Stamp, Vec<(Series, Tally)>);
 
+/// Answers the calls of the other nodes from now on.
+pub(super) fn register(node: &Node, detection: Arc<Detection>) {
+    node.services().register_blocking(Service::Detector, move |_, request| answer(&detection, &request));
+}
+
 /// Blocks. None refuses the call.
-pub(super) fn answer(detection: &Detection, request: &Bytes) -> Option<Bytes> {
+fn answer(detection: &Detection, request: &Bytes) -> Option<Bytes> {
     match <(Call, Bytes)>::from_bytes(request).ok()? {
         (Call::Report, _) => Some((detection.store.stamp(), detection.take()).to_bytes()),
         (Call::Fetch, _) => {
@@ -67,6 +74,6 @@ pub(super) async fn hand_over(node: &Node, to: NodeId, state: Bytes) -> io::Resu
 }
 
 async fn call(node: &Node, to: NodeId, call: Call, body: Bytes, timeout: Duration) -> io::Result<Bytes> {
-    let answer = node.call_detector(to, (call, body).to_bytes(), timeout).await;
+    let answer = node.call(to, Service::Detector, (call, body).to_bytes(), timeout).await;
     answer.map_err(|error| io::Error::other(format!("node {to}: {error}")))
 }

@@ -8,7 +8,10 @@ use super::deliver::canonical;
 use super::records::with_records;
 use crate::batch::{Canonical, WholeRecords};
 use crate::server::stopped;
+use futures_util::future::join_all;
+use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet};
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -16,19 +19,22 @@ use tokio::time::{Instant, timeout};
 use waybill_connector::store::StoreError;
 use waybill_connector::{Connector, Removal};
 use waybill_consensus::node::{Node, Selection};
+use waybill_consensus::peers::Service;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::audit::{self, Copies};
 use waybill_ledger::contract::{Erasure, authorise_sender};
 use waybill_ledger::partition::{Entry, ReadError, Reader};
 use waybill_ledger::receipt::SourceError;
 use waybill_types::transaction::Destroy;
-use waybill_types::{LedgerId, Offset, Outcome, Transaction};
+use waybill_types::{Codec, LedgerId, Offset, Outcome, Transaction};
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Batches that are destroyed together.
 const AT_ONCE: Offset = 1024;
 /// How long a store or the ledger may take to answer.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
+/// How long another node of our organisation may take to answer.
+const SIBLING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why an erasure is not carried out or answered now.
 #[derive(Debug, thiserror::Error)]
@@ -44,7 +50,8 @@ enum EraseError {
 /// Carries out erasures until the node stops. `keeps` is the organisation's reason for keeping erased records, if it
 /// does.
 pub async fn follow(node: Node, connector: Arc<Connector>, keeps: Option<String>, mut stop: watch::Receiver<bool>) {
-    let erasing = Erasing { node, connector, keeps };
+    let erasing = Erasing { node, connector, keeps, erased: Arc::default() };
+    erasing.answer_siblings();
     let erase = async {
         // After a start every erasure is checked again. That is cheap, and needs no saved progress.
         let mut stages: HashMap<LedgerId, Stages> = HashMap::new();
@@ -68,6 +75,8 @@ struct Erasing {
     node: Node,
     connector: Arc<Connector>,
     keeps: Option<String>,
+    /// The erasures that this node has carried out in its stores.
+    erased: Arc<Mutex<HashMap<LedgerId, Vec<Erasure>>>>,
 }
 
 /// The state of an erasure that needs no more local work.
@@ -100,7 +109,7 @@ impl Erasing {
         let here: HashSet<_> =
             stages.iter().filter(|(_, stage)| **stage != Stage::Void).map(|(it, _)| it.clone()).collect();
         if self.keeps.is_none() {
-            self.node.note_erased(*ledger, here.clone());
+            self.erased.lock().insert(*ledger, here.iter().cloned().collect());
         }
         // Every node destroys its own copies, but only one submits the answer.
         if !self.node.looks_after(*ledger) {
@@ -108,7 +117,7 @@ impl Erasing {
         }
         // An organisation that keeps its copies has nothing to wait for on its other nodes.
         let everywhere =
-            if self.keeps.is_some() { here } else { self.node.erased_everywhere(*ledger).await.unwrap_or_default() };
+            if self.keeps.is_some() { here } else { self.erased_everywhere(*ledger, here).await.unwrap_or_default() };
         for (erasure, stage) in stages.iter_mut() {
             if *stage == Stage::CarriedOut && everywhere.contains(erasure) {
                 if !self.has_answered(*ledger, erasure)? && !self.submit_answer(replica, erasure).await {
@@ -118,6 +127,28 @@ impl Erasing {
             }
         }
         Ok(())
+    }
+
+    /// Tells the organisation's other nodes, when they ask, which of a ledger's erasures this one has carried out.
+    fn answer_siblings(&self) {
+        let erased = self.erased.clone();
+        self.node.services().register(Service::Erased, move |_, ledger| {
+            ready(LedgerId::from_bytes(&ledger).ok().and_then(|ledger| Some(erased.lock().get(&ledger)?.to_bytes())))
+        });
+    }
+
+    /// Those of our `erasures` that all other nodes of the organisation with stores have carried out too. `None` if one
+    /// of them does not answer.
+    async fn erased_everywhere(&self, ledger: LedgerId, mut erasures: HashSet<Erasure>) -> Option<HashSet<Erasure>> {
+        let roster = self.node.roster();
+        let others = roster.nodes_of(self.node.org()).iter();
+        let others = others.filter(|node| node.id != self.node.id() && node.connector_address.is_some());
+        let asked = others.map(|node| self.node.call(node.id, Service::Erased, ledger.to_bytes(), SIBLING_TIMEOUT));
+        for answer in join_all(asked).await {
+            let there = Vec::<Erasure>::from_bytes(&answer.ok()?).ok()?;
+            erasures = there.into_iter().filter(|erasure| erasures.contains(erasure)).collect();
+        }
+        Some(erasures)
     }
 
     /// `None` while the cleaner still has work to do.

@@ -301,6 +301,15 @@ async fn a_member_whose_machine_fails_stops_and_says_so() {
 }
 
 #[tokio::test]
+async fn a_member_whose_machine_panics_stops_and_says_so() {
+    let cluster = Cluster::start(1).await;
+    let failed = cluster.group(1).write(Bytes::from_static(b"panic"), PATIENCE).await;
+    assert_eq!(failed, Err(WriteError::Stopped));
+    let why = soon(cluster.group(1).stopped()).await;
+    assert!(why.contains("panic"), "{why}");
+}
+
+#[tokio::test]
 async fn a_stopped_member_says_so() {
     let mut cluster = Cluster::start(1).await;
     cluster.write(1, "c").await;

@@ -4,14 +4,15 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 use tokio::sync::watch;
 use waybill_ledger::journal::{self, Journal, OpenError, StreamId};
 
+use super::super::message::{Request, Response};
 use super::super::network::{Transport, Unreachable};
 use super::super::snapshot::Applied;
 use super::super::wire::Wire;
@@ -40,6 +41,8 @@ pub struct Tally {
     fails_to_install: bool,
     /// Apply fails at this command once.
     pub fails_at: Mutex<Option<usize>>,
+    /// While this is set, nothing is applied.
+    held: (Mutex<bool>, Condvar),
 }
 
 impl Default for Tally {
@@ -52,6 +55,7 @@ impl Default for Tally {
             refuses_snapshots: false,
             fails_to_install: false,
             fails_at: Mutex::new(None),
+            held: Default::default(),
         }
     }
 }
@@ -65,6 +69,12 @@ impl Tally {
     /// One whose storage fails when a snapshot is installed.
     pub fn that_fails_to_install() -> Self {
         Self { fails_to_install: true, ..Self::default() }
+    }
+
+    /// Holds applying back, or lets it go on.
+    pub fn hold(&self, is_held: bool) {
+        *self.held.0.lock() = is_held;
+        self.held.1.notify_all();
     }
 
     pub fn commands(&self) -> Vec<Bytes> {
@@ -93,6 +103,9 @@ impl Machine for Tally {
     }
 
     fn apply(&self, meta: Bytes, command: Option<&Bytes>) -> io::Result<Bytes> {
+        // With a limit, or the runtime of a failed test would wait for this thread forever.
+        self.held.1.wait_while_for(&mut self.held.0.lock(), |is_held| *is_held, PATIENCE);
+        assert!(command.is_none_or(|command| command != "panic"), "the test has asked for this panic");
         let mut state = self.state.lock();
         let before = state.1.len();
         if command.is_some() && self.fails_at.lock().take_if(|at| *at == before).is_some() {
@@ -206,6 +219,10 @@ pub struct Net {
     pub large_delay_ms: AtomicU64,
     /// ... and are counted.
     pub large_requests: AtomicU64,
+    /// Whether members answer as those of releases 0.1 and 0.2, which do not know an indexed write.
+    pub is_old: AtomicBool,
+    pub indexed_writes: AtomicU64,
+    pub read_indexes: AtomicU64,
     messages: AtomicU64,
 }
 
@@ -252,6 +269,16 @@ impl Transport for End {
             tokio::time::sleep(Duration::from_millis(delay)).await;
         }
         let group = self.net.groups.lock().get(&to).cloned().ok_or_else(|| lost("it is off"))?;
+        match Request::from_wire(&request) {
+            Ok(Request::ReadIndex) => _ = self.net.read_indexes.fetch_add(1, Ordering::Relaxed),
+            Ok(Request::IndexedWrite(_)) => {
+                self.net.indexed_writes.fetch_add(1, Ordering::Relaxed);
+                if self.net.is_old.load(Ordering::Relaxed) {
+                    return Ok(Response::Refused("the request is malformed: unknown tag 8".to_owned()).to_wire());
+                }
+            }
+            _ => {}
+        }
         let answer = group.handle(self.from, request).await;
         if self.net.passes(to, self.from) { Ok(answer) } else { Err(lost("the answer is lost")) }
     }
@@ -317,6 +344,7 @@ impl Cluster {
             snapshots: self.snapshot_dir(id),
             transport: End { net: Arc::clone(&self.net), from: id },
             options: self.options.clone(),
+            tasks: Default::default(),
         };
         let group = Group::start(setup).await.unwrap();
         self.net.groups.lock().insert(id, group.clone());

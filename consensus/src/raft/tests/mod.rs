@@ -6,6 +6,7 @@
 //! | `suite` | openraft's own suite over our log and state machine |
 //! | `storage` | what survives a crash: votes, torn tails, half-applied entries, lost files |
 //! | `cluster` | leaders that go, members that come back, partitions, losses, snapshots |
+//! | `writes` | a write returns once the member that asked has applied it |
 //! | `members` | members that come and go |
 //! | `hostile` | a member that lies |
 
@@ -15,3 +16,4 @@ mod hostile;
 mod members;
 mod storage;
 mod suite;
+mod writes;

@@ -183,7 +183,18 @@ async fn a_member_that_lost_its_log_or_its_state_does_not_start() {
         let transport = End { net: Arc::clone(&cluster.net), from: 1 };
         let (snapshots, machine) = (snapshots.to_owned(), Arc::new(Tally::default()));
         let (members, options) = (watch::channel(Arc::new(vec![cluster.ids.clone()])).1, cluster.options.clone());
-        Group::start(Setup { id: 1, group: GROUP, members, log, machine, snapshots, transport, options }).await
+        Group::start(Setup {
+            id: 1,
+            group: GROUP,
+            members,
+            log,
+            machine,
+            snapshots,
+            transport,
+            options,
+            tasks: Default::default(),
+        })
+        .await
     };
     let elsewhere = tempfile::tempdir().unwrap();
     let (journal, snapshots) = (cluster.journal_dir(1), cluster.snapshot_dir(1));

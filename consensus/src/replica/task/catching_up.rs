@@ -1,8 +1,8 @@
 //! Catches up with blocks and snapshots from other nodes when voting alone is not enough.
 
 use super::Task;
-use crate::catch_up::{Certified, Fetched, Wanted};
 use crate::replica::ahead::Ahead;
+use crate::replica::catch_up::{Certified, Fetched, Wanted};
 use crate::replica::fetching::FetchedSnapshot;
 use crate::replica::term::Term;
 use crate::replica::wake::Wake;

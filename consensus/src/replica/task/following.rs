@@ -1,7 +1,7 @@
 //! A ledger that catches up while we vote ahead of it: from our own journal where that has the blocks, else from other replicas.
 
 use super::Task;
-use crate::catch_up::{Fetched, Wanted};
+use crate::replica::catch_up::{Fetched, Wanted};
 use crate::replica::wake::Wake;
 use waybill_pbft::Input;
 use waybill_types::Height;

@@ -3,9 +3,9 @@
 
 use super::super::*;
 use super::moments::{BEFORE_APPEND, BEFORE_APPLY, BEFORE_SEND, Crash, Moment, Moments, SENT, directory, wait_for};
-use crate::catch_up;
 use crate::peers::Service;
 use crate::peers::unlinked::{Sent, Unlinked};
+use crate::replica::catch_up;
 use crate::replica::records::stream_of;
 use crate::replica::start::{ReplicaParts, prepare};
 use crate::replica::{Executed, Recovered, ReplicaHandle};
@@ -225,7 +225,6 @@ impl<'a> Cluster<'a> {
             learners: Arc::default(),
             findings: Default::default(),
             load: Arc::default(),
-            envelope_transactions_max: 1024,
             recovered,
             identity: me,
             journal: journal.clone(),
@@ -237,7 +236,7 @@ impl<'a> Cluster<'a> {
             events: Default::default(),
             turns: Default::default(),
             stable: mpsc::unbounded_channel().0,
-            stop: watch::Sender::new(false).subscribe(),
+            tasks: Default::default(),
         };
         let (mut task, channels, handle) = prepare(parts).unwrap();
         let begun = std::mem::take(&mut task.outputs);

@@ -61,7 +61,6 @@ impl Partition {
             learners: Arc::default(),
             findings: Default::default(),
             load: Arc::default(),
-            envelope_transactions_max: 1024,
             recovered: Recovered::new(0),
             identity,
             journal: journal.clone(),
@@ -73,7 +72,7 @@ impl Partition {
             events: Default::default(),
             turns: Default::default(),
             stable: mpsc::unbounded_channel().0,
-            stop: watch::Sender::new(false).subscribe(),
+            tasks: Default::default(),
         };
         let (mut task, channels, handle) = prepare(parts).unwrap();
         for output in std::mem::take(&mut task.outputs) {

@@ -1,15 +1,14 @@
 //! Nodes over real links, and a topic whose replicas change.
-#![allow(dead_code, reason = "each test file uses its part")]
 
-use super::network;
-use super::story::{batch, eventually, in_time};
+use crate::network;
+use crate::story::{batch, eventually, in_time};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
-use waybill_consensus::node::{Experiment, METADATA_LOG_BYTES, Node, NodeError, NodeParts};
+use waybill_consensus::node::{METADATA_LOG_BYTES, Node, NodeError, NodeParts};
 use waybill_consensus::peers::Limits;
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::identity::{Directory, Identity};
@@ -29,27 +28,27 @@ pub struct World {
     directory: Arc<Directory>,
     dirs: Vec<TempDir>,
     metadata_log_bytes: u64,
-    experiment: Experiment,
+    segment_bytes: Option<u64>,
 }
 
 impl World {
     /// The first so many nodes order the system ledger.
     pub async fn start(names: &[&str], system_replicas: usize) -> Self {
-        Self::start_experiment(names, system_replicas, METADATA_LOG_BYTES, Experiment::default()).await
+        Self::start_with(names, system_replicas, METADATA_LOG_BYTES, None).await
     }
 
-    pub async fn start_experiment(
+    pub async fn start_with(
         names: &[&str],
         system_replicas: usize,
         metadata_log_bytes: u64,
-        experiment: Experiment,
+        segment_bytes: Option<u64>,
     ) -> Self {
         let (mut genesis, identities) = network::organisations(names);
         genesis.system_replicas.truncate(system_replicas);
         let directory = Directory::from_genesis(&genesis);
         let dirs = identities.iter().map(|_| tempfile::tempdir().unwrap()).collect();
         let (genesis, nodes) = (Arc::new(genesis), Vec::new());
-        let mut world = World { genesis, nodes, identities, directory, dirs, metadata_log_bytes, experiment };
+        let mut world = World { genesis, nodes, identities, directory, dirs, metadata_log_bytes, segment_bytes };
         let mut listeners = Vec::new();
         for number in 1..=names.len() as u32 {
             listeners.push(world.listen(number).await);
@@ -79,7 +78,7 @@ impl World {
             timing: Timing::default(),
             metadata_log_bytes: self.metadata_log_bytes,
         };
-        Node::start_experiment(parts, self.experiment).await
+        Node::start_with_segments(parts, self.segment_bytes).await
     }
 
     /// Where a node keeps everything.

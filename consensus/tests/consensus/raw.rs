@@ -1,5 +1,4 @@
 //! Hand-made links, for doing what no correct node does.
-#![allow(dead_code, reason = "each test file uses its part")]
 
 use rustls::{ClientConfig, ServerConfig};
 use std::io;

@@ -1,19 +1,12 @@
 //! Nodes continue from a cut when no peer has the blocks that they lack: after being away, after losing their archive,
 //! and as new replicas.
 
-mod network;
-#[path = "network/story.rs"]
-mod story;
-#[path = "network/world.rs"]
-mod world;
-
+use crate::story::{batch, eventually, in_time};
+use crate::world::{ORDERS, World};
 use std::fs;
-use story::{batch, eventually, in_time};
-use waybill_consensus::node::Experiment;
 use waybill_ledger::global::CutLimits;
 use waybill_types::transaction::{Advance, Send};
 use waybill_types::{NodeId, Offset, Outcome, Transaction};
-use world::{ORDERS, World};
 
 const SEGMENT_BYTES: u64 = 32 << 10;
 
@@ -57,9 +50,9 @@ async fn has_skipped_and_votes(world: &mut World, number: u32) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_go_on_from_a_cut() {
-    let experiment = Experiment { journal_segment_bytes: SEGMENT_BYTES, ..Experiment::default() };
     let mut world =
-        World::start_experiment(&["acme", "bolt", "cogs", "dyne", "edge", "flux"], 4, SEGMENT_BYTES, experiment).await;
+        World::start_with(&["acme", "bolt", "cogs", "dyne", "edge", "flux"], 4, SEGMENT_BYTES, Some(SEGMENT_BYTES))
+            .await;
     world.create_orders(&[1, 2, 3, 4], &["flux"]).await;
     order(&world, 1, Transaction::Send(batch())).await;
 

@@ -1,10 +1,8 @@
 //! Notifies subscribers of changes to topics and partitions, so that they need not poll.
 //!
-//! For new entries, watch [`ReplicaHandle::progress`].
+//! For new entries, watch [`ReplicaHandle::progress`](crate::replica::ReplicaHandle::progress).
 
-use super::Node;
-use crate::replica::ReplicaHandle;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use tokio::sync::broadcast::{self, error::TryRecvError};
 use waybill_types::LedgerId;
 
@@ -37,11 +35,11 @@ impl EventSender {
         let _ = self.0.send(Some(ledger));
     }
 
-    pub(super) fn system_changed(&self) {
+    pub(crate) fn system_changed(&self) {
         let _ = self.0.send(None);
     }
 
-    pub(super) fn subscribe(&self) -> TopicEvents {
+    pub(crate) fn subscribe(&self) -> TopicEvents {
         TopicEvents { events: self.0.subscribe(), changed: Some(Changed::Anything), _open: self.clone() }
     }
 }
@@ -82,42 +80,6 @@ impl TopicEvents {
             (Changed::Replicas(ledgers), Some(ledger)) => ledgers.extend([ledger]),
             (changed, _) => *changed = Changed::Anything,
         }
-    }
-}
-
-impl Changed {
-    /// The running replicas that may have changed.
-    pub fn replicas(&self, node: &Node) -> Vec<ReplicaHandle> {
-        match self {
-            Changed::Replicas(ledgers) => ledgers.iter().filter_map(|ledger| node.replica(*ledger)).collect(),
-            Changed::Anything => node.replicas(),
-        }
-    }
-}
-
-/// The replicas of a node that satisfy a condition, cached for periodic work.
-pub struct Selection {
-    node: Node,
-    events: TopicEvents,
-    condition: fn(&Node, &ReplicaHandle) -> bool,
-    selected: BTreeMap<LedgerId, ReplicaHandle>,
-}
-
-impl Selection {
-    /// The condition is only evaluated again for replicas that have [`Changed`].
-    pub fn new(node: &Node, condition: fn(&Node, &ReplicaHandle) -> bool) -> Self {
-        Selection { node: node.clone(), events: node.topic_events(), condition, selected: BTreeMap::new() }
-    }
-
-    /// The replicas that currently satisfy the condition.
-    pub fn replicas(&mut self) -> Vec<ReplicaHandle> {
-        if let Some(changed) = self.events.take() {
-            self.selected.retain(|ledger, _| matches!(&changed, Changed::Replicas(some) if !some.contains(ledger)));
-            let selected =
-                changed.replicas(&self.node).into_iter().filter(|replica| (self.condition)(&self.node, replica));
-            self.selected.extend(selected.map(|replica| (replica.ledger, replica)));
-        }
-        self.selected.values().cloned().collect()
     }
 }
 

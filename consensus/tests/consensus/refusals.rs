@@ -1,10 +1,8 @@
 //! Links follow changes in a running network, over real TLS on loopback: nodes join, leave and move. When a certificate
 //! is refused, both ends log the reason until it is renewed.
 
-mod network;
-
+use crate::network::authority;
 use bytes::Bytes;
-use network::authority;
 use parking_lot::Mutex;
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, Issuer, KeyPair, date_time_ymd};
 use ring::rand::SystemRandom;
@@ -18,6 +16,7 @@ use tracing::subscriber::DefaultGuard;
 use waybill_consensus::peers::{BoxFuture, Handler, Limits, Peers, QueuePermit, Service};
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::identity::{Directory, Identity, IdentityError, Peer, node_name};
+use waybill_tasks::Tasks;
 use waybill_types::network::{NodeEntry, OrgEntry, OrganisationNodes};
 use waybill_types::{ClusterId, NodeId, OrgId, PublicKey, Rules};
 
@@ -129,7 +128,14 @@ impl Member {
     fn start(&mut self, directory: &Arc<Directory>) {
         let identity = Arc::new(Identity::load(self.keys.path(), self.org.clone(), self.node).unwrap());
         let listener = self.listener.take().unwrap();
-        let peers = Peers::start(identity.clone(), directory.clone(), listener, Limits::default(), Arc::new(Deaf));
+        let peers = Peers::start(
+            identity.clone(),
+            directory.clone(),
+            listener,
+            Limits::default(),
+            Arc::new(Deaf),
+            &Tasks::default(),
+        );
         (self.peers, self.identity) = (Some(peers.unwrap()), Some(identity));
     }
 

@@ -1,17 +1,11 @@
 //! A topic's replicas change three times under load: one is replaced, four become seven, and seven become four. The
 //! sender keeps sending and loses nothing, and a receipt leads from the first replicas to the last.
 
-mod network;
-#[path = "network/story.rs"]
-mod story;
-#[path = "network/world.rs"]
-mod world;
-
-use story::eventually;
+use crate::story::eventually;
+use crate::world::{ORDERS, World, send_all_the_while};
 use tokio::sync::watch;
 use waybill_ledger::receipt;
 use waybill_types::LedgerId;
-use world::{ORDERS, World, send_all_the_while};
 
 const NAMES: [&str; 7] = ["acme", "bolt", "cogs", "dyne", "ecma", "flux", "globex"];
 

@@ -1,11 +1,7 @@
 //! Four nodes, one of which misbehaves on its links in every way that we can think of. The other three are real. They
 //! keep executing and certifying transactions, and their queues to and from the fourth stay within their limits.
 
-#[path = "network/mod.rs"]
-mod network;
-#[path = "network/raw.rs"]
-mod raw;
-
+use crate::{network, raw};
 use bytes::Bytes;
 use std::io;
 use std::sync::Arc;

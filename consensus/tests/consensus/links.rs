@@ -1,9 +1,7 @@
 //! Links between nodes over real TLS on loopback: who gets through, what arrives, what a restart of a peer looks like.
 
-mod network;
-
+use crate::network::{authority, issue, organisations};
 use bytes::Bytes;
-use network::{authority, issue, organisations};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +10,7 @@ use tokio::sync::mpsc;
 use waybill_consensus::peers::{BoxFuture, CallError, Handler, Limits, Peers, QueuePermit, Service};
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::identity::{Directory, Identity, Peer};
+use waybill_tasks::Tasks;
 use waybill_types::{ClusterId, Digest, NodeId, OrgId};
 
 const CLUSTER: ClusterId = ClusterId(Digest([7; 32]));
@@ -59,7 +58,14 @@ impl Running {
     fn start(identity: &Arc<Identity>, directory: &Arc<Directory>, listener: TcpListener) -> Self {
         let (sender, seen) = mpsc::unbounded_channel();
         let handler = Arc::new(Recorder { seen: sender, callers: Mutex::default() });
-        let peers = Peers::start(identity.clone(), directory.clone(), listener, Limits::default(), handler.clone());
+        let peers = Peers::start(
+            identity.clone(),
+            directory.clone(),
+            listener,
+            Limits::default(),
+            handler.clone(),
+            &Tasks::default(),
+        );
         Running { peers: peers.unwrap(), seen, handler }
     }
 
@@ -111,7 +117,7 @@ async fn a_peer_that_comes_back_is_told_of_as_a_new_link() {
     let address = second.local_addr().unwrap();
     let globex = Running::start(&identities[1], &directory, second);
     assert_eq!(acme.next().await, Seen::Connected(NodeId(2)));
-    globex.peers.stop();
+    globex.peers.shutdown().await;
     let listener = loop {
         match TcpListener::bind(address).await {
             Ok(listener) => break listener,
@@ -143,7 +149,7 @@ async fn a_call_ends_with_its_link() {
     while globex.handler.callers.lock().is_empty() {
         tokio::task::yield_now().await;
     }
-    globex.peers.stop();
+    globex.peers.shutdown().await;
     assert_eq!(asked.await.unwrap(), Err(CallError::NoAnswer));
 }
 

@@ -1,5 +1,4 @@
 //! Organisations with a throw-away CA and a node each, for tests over real links.
-#![allow(dead_code, reason = "each test file uses its part")]
 
 use bytes::Bytes;
 use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose};

@@ -1,18 +1,12 @@
 //! A journal drops its old segments without its node losing any vote or block.
 
-mod network;
-#[path = "network/story.rs"]
-mod story;
-#[path = "network/world.rs"]
-mod world;
-
+use crate::story::{batch, eventually, in_time};
+use crate::world::{ORDERS, World, send_all_the_while};
 use std::fs;
-use story::{batch, eventually, in_time};
 use tokio::sync::watch;
-use waybill_consensus::node::{Experiment, NodeError};
+use waybill_consensus::node::NodeError;
 use waybill_types::transaction::{CreateTopic, Send, SystemChange};
 use waybill_types::{LedgerId, NodeId, Outcome, TopicId, Transaction};
-use world::{ORDERS, World, send_all_the_while};
 
 const NAMES: [&str; 4] = ["acme", "bolt", "cogs", "dyne"];
 const SEGMENT_BYTES: u64 = 32 << 10;
@@ -56,8 +50,7 @@ async fn votes(world: &mut World) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_votes_on_with_what_is_left_of_its_journal() {
-    let experiment = Experiment { journal_segment_bytes: SEGMENT_BYTES, ..Experiment::default() };
-    let mut world = World::start_experiment(&NAMES, 4, 2 * SEGMENT_BYTES, experiment).await;
+    let mut world = World::start_with(&NAMES, 4, 2 * SEGMENT_BYTES, Some(SEGMENT_BYTES)).await;
     world.create_orders(&[1, 2, 3, 4], &[]).await;
     let create = CreateTopic {
         name: "idle".into(),

@@ -1,18 +1,12 @@
 //! A node without a replica can still read and write: it follows what the replicas certify, and submits through them.
 
-mod network;
-#[path = "network/story.rs"]
-mod story;
-#[path = "network/world.rs"]
-mod world;
-
-use story::{PATIENCE, batch, eventually, in_time};
+use crate::story::{PATIENCE, batch, eventually, in_time};
+use crate::world::{ORDERS, World, send_all_the_while};
 use tokio::sync::watch;
 use waybill_consensus::node::{Activity, Node};
 use waybill_consensus::peers::{CallError, Service};
 use waybill_types::transaction::{CreateTopic, SystemChange};
 use waybill_types::{Codec, LedgerId, NodeId, Outcome, TopicId, Transaction};
-use world::{ORDERS, World, send_all_the_while};
 
 const NAMES: [&str; 5] = ["acme", "bolt", "cogs", "dyne", "ecma"];
 

@@ -6,8 +6,9 @@
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
 
+use super::records::{fetched_record, stable_record, stream_of};
+use crate::blocking;
 use crate::peers::{CallError, Peers, Service};
-use crate::replica::{fetched_record, stable_record, stream_of};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -169,7 +170,7 @@ async fn fetch_cut(
     for candidate in candidates {
         let Ok(cut) = peers.call(candidate, Service::Cut, ledger.to_bytes(), ANSWER_TIMEOUT).await else { continue };
         let reader = reader.clone();
-        match tokio::task::spawn_blocking(move || reader.verify_cut(&cut)).await.ok()? {
+        match blocking::run("fetch", move || reader.verify_cut(&cut)).await.ok()? {
             Ok(cut) => cuts.push(cut),
             Err(error) => tracing::warn!(%ledger, peer = %candidate, %error, "a peer sent an invalid cut"),
         }
@@ -219,7 +220,7 @@ pub(crate) async fn fetch_snapshot(
         let (reader, membership) = (reader.clone(), membership.clone());
         // This can be slow: the system ledger's snapshot may have thousands of topics.
         let follow = move || reader.follow(&snapshot, &membership, checkpoint_interval);
-        match tokio::task::spawn_blocking(follow).await.ok()? {
+        match blocking::run("fetch", follow).await.ok()? {
             Ok((head, certificate)) if head.tip().height > least => {
                 tracing::info!(%ledger, peer = %candidate, height = head.tip().height, "continuing from a snapshot");
                 return Some((head, certificate));

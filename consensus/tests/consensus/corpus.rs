@@ -1,8 +1,6 @@
 //! Replays the fuzzing corpus as an ordinary test.
 
-#[path = "../fuzz/replay.rs"]
-mod replay;
-
+use crate::replay;
 use std::path::Path;
 use waybill_consensus::fuzzing;
 

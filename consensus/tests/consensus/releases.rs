@@ -1,11 +1,7 @@
 //! Nodes of different releases, over real TLS: each learns what the others run, and never sends a call that the peer
 //! would not understand.
 
-#[path = "network/mod.rs"]
-mod network;
-#[path = "network/raw.rs"]
-mod raw;
-
+use crate::{network, raw};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +11,7 @@ use tokio::sync::mpsc;
 use tokio_rustls::server::TlsStream;
 use waybill_consensus::peers::{About, BoxFuture, CallError, Handler, Limits, Peers, QueuePermit, Service};
 use waybill_ledger::identity::{Directory, Identity, Peer};
+use waybill_tasks::Tasks;
 use waybill_types::{ClusterId, Digest, NodeId, Rules};
 
 const CLUSTER: ClusterId = ClusterId(Digest([7; 32]));
@@ -61,7 +58,9 @@ impl World {
         }
         let [us, other] = <[_; 2]>::try_from(identities).unwrap();
         let (sender, heard) = mpsc::unbounded_channel();
-        let peers = Peers::start(us, directory.clone(), ours, Limits::default(), Arc::new(Heard(sender))).unwrap();
+        let peers =
+            Peers::start(us, directory.clone(), ours, Limits::default(), Arc::new(Heard(sender)), &Tasks::default())
+                .unwrap();
         World { directory, peers, heard, other, listener }
     }
 
@@ -98,7 +97,9 @@ async fn two_nodes_learn_each_others_release() {
     assert_eq!([US, OTHER].map(|node| world.peers.about(node)), [Some(this.clone()), None]);
     let (sender, _heard) = mpsc::unbounded_channel();
     let handler = Arc::new(Heard(sender));
-    let others = Peers::start(world.other, world.directory, world.listener, Limits::default(), handler).unwrap();
+    let others =
+        Peers::start(world.other, world.directory, world.listener, Limits::default(), handler, &Tasks::default())
+            .unwrap();
     learned(&world.peers, OTHER, &this).await;
     learned(&others, US, &this).await;
 }

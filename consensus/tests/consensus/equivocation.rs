@@ -1,13 +1,10 @@
 //! One organisation's node signs conflicting votes, either as a topic's first primary or as a backup. The other three
 //! nodes are real. They continue without it, and the proof ends up on every ledger, where an audit shows it.
 
-mod network;
-#[path = "network/story.rs"]
-mod story;
-
+use crate::network;
+use crate::story::{batch, eventually, in_time};
 use bytes::Bytes;
 use std::sync::Arc;
-use story::{batch, eventually, in_time};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
@@ -19,6 +16,7 @@ use waybill_ledger::identity::{Directory, Identity, Peer};
 use waybill_pbft::Timing;
 use waybill_pbft::message::{Message, PrePrepare, Prepare, Status};
 use waybill_pbft::vote::{Kind, preimage};
+use waybill_tasks::Tasks;
 use waybill_types::transaction::{CreateTopic, SystemChange};
 use waybill_types::{
     Body, ClusterId, Codec, Digest, LedgerId, NetworkId, NodeId, Outcome, Rejection, Signature, TopicId, Transaction,
@@ -70,7 +68,14 @@ impl World {
         let (liar, listener) = parties.remove(2);
         assert_eq!(liar.node, LIAR);
         let (ears, heard) = mpsc::unbounded_channel();
-        let links = Peers::start(liar.clone(), directory.clone(), listener, Limits::default(), Arc::new(Ears(ears)));
+        let links = Peers::start(
+            liar.clone(),
+            directory.clone(),
+            listener,
+            Limits::default(),
+            Arc::new(Ears(ears)),
+            &Tasks::default(),
+        );
         let (mut nodes, mut dirs) = (Vec::new(), Vec::new());
         for (identity, listener) in parties {
             let dir = tempfile::tempdir().unwrap();
@@ -156,7 +161,7 @@ impl World {
     }
 
     async fn stop(self) {
-        self.links.stop();
+        self.links.shutdown().await;
         for node in &self.nodes {
             node.shutdown().await;
         }

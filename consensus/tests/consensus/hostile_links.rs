@@ -1,11 +1,7 @@
 //! A hostile peer or stranger on a node's links, over real TLS: the queues stay within their limits, and other peers'
 //! messages still arrive.
 
-#[path = "network/mod.rs"]
-mod network;
-#[path = "network/raw.rs"]
-mod raw;
-
+use crate::{network, raw};
 use bytes::Bytes;
 use std::io;
 use std::sync::Arc;
@@ -16,6 +12,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use waybill_consensus::peers::{BoxFuture, Handler, Limits, Peers, QueuePermit, Received, Service, Traffic};
 use waybill_ledger::identity::{Directory, Identity, Peer};
+use waybill_tasks::Tasks;
 use waybill_types::{ClusterId, Digest, NodeId};
 
 const CLUSTER: ClusterId = ClusterId(Digest([7; 32]));
@@ -64,7 +61,7 @@ impl World {
         let [ours, theirs, listener] = <[_; 3]>::try_from(listeners).unwrap();
         let (sender, heard) = mpsc::unbounded_channel();
         let handler = Arc::new(Heard(sender));
-        let peers = Peers::start(us, directory.clone(), ours, LIMITS, handler).unwrap();
+        let peers = Peers::start(us, directory.clone(), ours, LIMITS, handler, &Tasks::default()).unwrap();
         World { directory, peers, heard, good: Some((good, theirs)), rogue, listener }
     }
 
@@ -73,7 +70,8 @@ impl World {
         let (identity, listener) = self.good.take().unwrap();
         let (sender, heard) = mpsc::unbounded_channel();
         let handler = Arc::new(Heard(sender));
-        let peers = Peers::start(identity, self.directory.clone(), listener, LIMITS, handler).unwrap();
+        let peers =
+            Peers::start(identity, self.directory.clone(), listener, LIMITS, handler, &Tasks::default()).unwrap();
         // What the two ask each other once is over, too: tests count frames.
         let knows = |peers: &Peers, node| peers.about(node).is_some();
         eventually("the good link", || knows(&self.peers, GOOD) && knows(&peers, US)).await;

@@ -1,0 +1,83 @@
+//! The node's members of the two Raft groups, on its journal and links.
+
+use super::NodeError;
+use super::network::Network;
+use super::services::Services;
+use crate::peers::{Peers, Service};
+use crate::raft::machines::{GlobalMachine, OrganisationMachine};
+use crate::raft::{Group, GroupId, LogRecovery, Machine, Options, Setup, Transport, Unreachable};
+use bytes::Bytes;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use waybill_ledger::journal::{Journal, StreamId};
+use waybill_ledger::organisation::Organisation;
+use waybill_tasks::Tasks;
+use waybill_types::NodeId;
+
+#[derive(Clone)]
+pub(super) struct Groups {
+    pub(super) global: Group,
+    pub(super) organisation: Group,
+}
+
+impl Groups {
+    pub(super) async fn start(
+        network: &Network,
+        organisation: &Arc<Organisation>,
+        dir: &Path,
+        (journal, global_log, organisation_log): (Arc<Journal>, LogRecovery, LogRecovery),
+        metadata_log_bytes: u64,
+        peers: &Peers,
+        tasks: &Tasks,
+    ) -> Result<Self, NodeError> {
+        let (id, org, snapshots) = (u64::from(network.me().0), network.org(), dir.join("snapshots"));
+        let start = |name, group: GroupId, log: LogRecovery, members, machine, options| {
+            let failed = move |reason| NodeError::Raft { group: name, reason };
+            let log = log.finish(journal.clone(), StreamId(group.0), &options);
+            let (snapshots, transport, tasks) = (snapshots.join(name), Links(peers.clone()), tasks.clone());
+            async move {
+                let log = log.map_err(|error| failed(error.to_string()))?;
+                let setup = Setup { id, group, members, log, machine, snapshots, transport, options, tasks };
+                Group::start(setup).await.map_err(|error| failed(error.to_string()))
+            }
+        };
+        let (everyone, ours) = network.generations();
+        let options = Options {
+            snapshot_after_bytes: metadata_log_bytes,
+            kept_bytes: metadata_log_bytes / 4,
+            ..Options::new(format!("global/{org}"))
+        };
+        let machine = Arc::new(GlobalMachine::new(network.global().clone(), snapshots.join("checked")));
+        let global =
+            start("global", GroupId::GLOBAL, global_log, everyone, machine as Arc<dyn Machine>, options).await?;
+        let machine = Arc::new(OrganisationMachine::new(organisation.clone()));
+        let (group, options) = (GroupId::organisation(org), Options::new(format!("organisation/{org}")));
+        let organisation = start("organisation", group, organisation_log, ours, machine, options).await?;
+        Ok(Groups { global, organisation })
+    }
+
+    /// Has the groups answer the other members.
+    pub(super) fn register(&self, services: &Services) {
+        let Groups { global, organisation } = self.clone();
+        for (service, group) in [(Service::GlobalRaft, global), (Service::OrganisationRaft, organisation)] {
+            services.register(service, move |from, request| {
+                let group = group.clone();
+                async move { Some(group.handle(u64::from(from.node.0), request).await) }
+            });
+        }
+    }
+}
+
+/// Raft's requests over the node's links.
+#[derive(Clone)]
+struct Links(Peers);
+
+impl Transport for Links {
+    async fn call(&self, to: u64, group: GroupId, request: Bytes, timeout: Duration) -> Result<Bytes, Unreachable> {
+        let service = if group == GroupId::GLOBAL { Service::GlobalRaft } else { Service::OrganisationRaft };
+        let node = NodeId(u32::try_from(to).unwrap_or(u32::MAX));
+        let answer = self.0.call(node, service, request, timeout).await;
+        answer.map_err(|error| Unreachable { to, why: error.to_string() })
+    }
+}

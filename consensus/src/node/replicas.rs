@@ -1,0 +1,84 @@
+//! The replicas that run on this node.
+
+use crate::events::EventSender;
+use crate::peers::QueuePermit;
+use crate::replica::ReplicaHandle;
+use bytes::Bytes;
+use dashmap::DashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use waybill_tasks::Tasks;
+use waybill_types::{ClusterId, LedgerId, NodeId};
+
+pub(super) struct Replicas {
+    by_ledger: DashMap<LedgerId, Running>,
+    by_cluster: DashMap<ClusterId, ReplicaHandle>,
+    events: EventSender,
+}
+
+struct Running {
+    handle: ReplicaHandle,
+    tasks: Tasks,
+    /// Whether it has caught up with the others at some point since this node started.
+    has_been_level: AtomicBool,
+}
+
+impl Replicas {
+    pub(super) fn new(events: EventSender) -> Self {
+        Replicas { by_ledger: DashMap::new(), by_cluster: DashMap::new(), events }
+    }
+
+    pub(super) fn get(&self, ledger: LedgerId) -> Option<ReplicaHandle> {
+        self.by_ledger.get(&ledger).map(|running| running.handle.clone())
+    }
+
+    pub(super) fn contains(&self, ledger: LedgerId) -> bool {
+        self.by_ledger.contains_key(&ledger)
+    }
+
+    pub(super) fn all(&self) -> Vec<ReplicaHandle> {
+        self.by_ledger.iter().map(|running| running.handle.clone()).collect()
+    }
+
+    /// Cheaper than [`all`](Self::all). `visit` runs under a lock, so it must not block or use this set.
+    pub(super) fn for_each(&self, mut visit: impl FnMut(&ReplicaHandle)) {
+        self.by_ledger.iter().for_each(|running| visit(&running.handle));
+    }
+
+    /// Adds a replica that has been started in `tasks`.
+    pub(super) fn add(&self, handle: ReplicaHandle, tasks: Tasks) {
+        let ledger = handle.ledger;
+        self.by_cluster.insert(handle.cluster, handle.clone());
+        self.by_ledger.insert(ledger, Running { handle, tasks, has_been_level: AtomicBool::new(false) });
+        self.events.replica_changed(ledger);
+    }
+
+    /// Stops a replica, and forgets it.
+    pub(super) fn stop(&self, ledger: LedgerId) {
+        if let Some((_, running)) = self.by_ledger.remove(&ledger) {
+            running.tasks.stop();
+            self.by_cluster.remove(&running.handle.cluster);
+            self.events.replica_changed(ledger);
+        }
+    }
+
+    /// Queues a peer's message. It is dropped if the cluster has not started here yet, or has stopped. Once it runs,
+    /// the status exchange recovers what matters.
+    pub(super) fn deliver(&self, from: NodeId, cluster: ClusterId, message: Bytes, room: QueuePermit) {
+        if let Some(replica) = self.by_cluster.get(&cluster).filter(|replica| replica.concerns(from)) {
+            replica.inbox.put(from, message, room);
+        }
+    }
+
+    /// Whether none has halted, and each has caught up since it started.
+    pub(super) fn are_ready(&self) -> bool {
+        let is_ready = |running: &Running| {
+            let progress = *running.handle.progress.borrow();
+            // Only the first catch-up counts, since a learner is always slightly behind.
+            let has_been_level =
+                running.has_been_level.fetch_or(!progress.behind, Ordering::Relaxed) || !progress.behind;
+            has_been_level && !progress.halted
+        };
+        // Do not short-circuit: each replica must be checked, because each catches up at a different moment.
+        self.by_ledger.iter().filter(|running| !is_ready(running)).count() == 0
+    }
+}

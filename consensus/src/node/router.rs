@@ -1,0 +1,39 @@
+//! Passes on what the links receive.
+
+use super::pings::Liveness;
+use super::replicas::Replicas;
+use super::rules::Upgrades;
+use super::services::Services;
+use crate::peers::{BoxFuture, Handler, QueuePermit, Service};
+use bytes::Bytes;
+use std::sync::Arc;
+use waybill_ledger::identity::Peer;
+use waybill_types::{ClusterId, NodeId};
+
+pub(super) struct Router {
+    pub(super) replicas: Arc<Replicas>,
+    pub(super) services: Arc<Services>,
+    pub(super) liveness: Arc<Liveness>,
+    pub(super) upgrades: Arc<Upgrades>,
+}
+
+impl Handler for Router {
+    fn on_message(&self, from: NodeId, cluster: ClusterId, message: Bytes, room: QueuePermit) {
+        self.liveness.on_heard(from, cluster, &message);
+        self.replicas.deliver(from, cluster, message, room);
+    }
+
+    fn on_call(&self, from: Peer, service: Service, request: Bytes) -> BoxFuture<'_, Option<Bytes>> {
+        Box::pin(self.services.answer(from, service, request))
+    }
+
+    fn on_connected(&self, peer: NodeId) {
+        self.liveness.on_connected(peer);
+        self.upgrades.count_again(peer);
+        self.replicas.for_each(|replica| {
+            if replica.concerns(peer) {
+                replica.inbox.connected(peer);
+            }
+        });
+    }
+}

@@ -1,0 +1,54 @@
+//! Answers other nodes' calls about the ledgers that this node keeps.
+
+use super::replicas::Replicas;
+use super::services::Services;
+use crate::peers::Service;
+use crate::replica::catch_up;
+use bytes::Bytes;
+use std::future::ready;
+use std::sync::Arc;
+use waybill_ledger::contract::Visibility;
+use waybill_ledger::global::GlobalLedger;
+use waybill_types::{Codec, LedgerId, NodeId};
+
+pub(super) fn register(services: &Services, replicas: &Arc<Replicas>, global: &Arc<GlobalLedger>) {
+    let serving = Serving { replicas: replicas.clone(), global: global.clone() };
+    let [blocks, cut, snapshot, height] = std::array::from_fn(|_| serving.clone());
+    services.register_blocking(Service::Blocks, move |from, request| blocks.blocks(from.node, &request));
+    services.register_blocking(Service::Cut, move |from, request| cut.cut(from.node, &request));
+    services.register_blocking(Service::Snapshot, move |from, request| snapshot.snapshot(from.node, &request));
+    services.register(Service::Height, move |_, request| ready(height.height(&request)));
+}
+
+#[derive(Clone)]
+struct Serving {
+    replicas: Arc<Replicas>,
+    global: Arc<GlobalLedger>,
+}
+
+impl Serving {
+    fn blocks(&self, from: NodeId, request: &Bytes) -> Option<Bytes> {
+        let request = catch_up::Request::from_bytes(request).ok()?;
+        let replica = self.replicas.get(request.ledger).filter(|replica| replica.may_copy(from, request.from))?;
+        let cut_height = replica.reader.skipped_height().max(self.global.cut_at(request.ledger).height);
+        let is_cut_off = (1..=cut_height).contains(&request.from);
+        catch_up::serve(&request, &replica.reader).or_else(|| is_cut_off.then(catch_up::cut_off))
+    }
+
+    fn cut(&self, from: NodeId, request: &Bytes) -> Option<Bytes> {
+        let ledger = LedgerId::from_bytes(request).ok()?;
+        let is_public = self.global.visibility(ledger) == Visibility::Network;
+        let replica = self.replicas.get(ledger).filter(|replica| is_public || replica.keeps_it(from))?;
+        catch_up::serve_cut(&self.global, &replica.reader)
+    }
+
+    fn snapshot(&self, from: NodeId, request: &Bytes) -> Option<Bytes> {
+        let replica = self.replicas.get(LedgerId::from_bytes(request).ok()?)?;
+        replica.keeps_it(from).then(|| replica.reader.snapshot())?
+    }
+
+    fn height(&self, request: &Bytes) -> Option<Bytes> {
+        let progress = *self.replicas.get(LedgerId::from_bytes(request).ok()?)?.progress.borrow();
+        (!progress.halted).then(|| progress.executed.to_bytes())
+    }
+}

@@ -1,0 +1,228 @@
+//! Puts a node together, and starts its tasks.
+
+use super::anchor::Anchoring;
+use super::groups::Groups;
+use super::network::{self, Network};
+use super::pings::Liveness;
+use super::placement::Placer;
+use super::presence::Presence;
+use super::recovery::{Notes, Shortener};
+use super::replicas::Replicas;
+use super::router::Router;
+use super::rules::Upgrades;
+use super::services::Services;
+use super::starter::Starter;
+use super::storage::Storage;
+use super::succession::Succession;
+use super::{Node, Parts, hand_over, probes, serving};
+use crate::events::EventSender;
+use crate::load::Load;
+use crate::peers::{Limits, Peers};
+use crate::raft::Group;
+use crate::replica::{self, Turns};
+use std::path::PathBuf;
+use std::sync::Arc;
+use tokio::net::TcpListener;
+use tokio::sync::mpsc;
+use waybill_ledger::findings::Findings;
+use waybill_ledger::genesis::Genesis;
+use waybill_ledger::identity::{Directory, Identity};
+use waybill_ledger::journal;
+use waybill_ledger::organisation::Organisation;
+use waybill_ledger::roster::Roster;
+use waybill_pbft as pbft;
+use waybill_tasks::Tasks;
+use waybill_types::{OrgId, Rules};
+
+/// Everything needed to start a node's consensus.
+pub struct NodeParts {
+    /// The node's keys.
+    pub identity: Arc<Identity>,
+    /// The network's genesis.
+    pub genesis: Arc<Genesis>,
+    /// The organisations and nodes, as far as they are known before contacting any peer.
+    pub roster: Arc<Roster>,
+    /// The peers' certificates and addresses.
+    pub directory: Arc<Directory>,
+    /// The directory for the journal, derived state and snapshots.
+    pub dir: PathBuf,
+    /// The listener for connections from other nodes.
+    pub listener: TcpListener,
+    /// The limits of links.
+    pub limits: Limits,
+    /// PBFT's timeouts.
+    pub timing: pbft::Timing,
+    /// How many bytes of the global ledger's Raft log accumulate before a snapshot replaces them. A quarter of this is
+    /// kept after the snapshot.
+    pub metadata_log_bytes: u64,
+}
+
+/// The default for [`NodeParts::metadata_log_bytes`].
+pub const METADATA_LOG_BYTES: u64 = 256 << 20;
+
+/// Why a node cannot start.
+#[derive(Debug, thiserror::Error)]
+pub enum NodeError {
+    /// The journal does not open.
+    #[error("{0}")]
+    Journal(#[from] waybill_ledger::journal::OpenError),
+    /// The node's votes from before the journal's oldest segment are no longer known.
+    #[error(
+        "the journal in {} begins with segment {first}. This node's earlier votes are recorded in {}, which is gone \
+         or damaged, so it does not start. Put that file back; if it is lost, let the node join as another one, with \
+         a new key in another directory",
+        dir.display(), note.display()
+    )]
+    PromisesLost {
+        /// The journal's directory.
+        dir: PathBuf,
+        /// The oldest segment.
+        first: u64,
+        /// The file that should hold them.
+        note: PathBuf,
+    },
+    /// The derived state does not open, and cannot be put aside.
+    #[error("the derived state in {dir} cannot be opened: {reason}")]
+    State {
+        /// Its directory.
+        dir: PathBuf,
+        /// The reason.
+        reason: String,
+    },
+    /// The network follows rules that this build does not support.
+    #[error("{}", .0.needed_by("the network"))]
+    Outdated(Rules),
+    /// A Raft group does not start.
+    #[error("the Raft group {group}: {reason}")]
+    Raft {
+        /// The group's name.
+        group: &'static str,
+        /// The reason.
+        reason: String,
+    },
+    /// The key is bound to a different journal.
+    #[error(transparent)]
+    Binding(#[from] waybill_ledger::identity::BindingError),
+    /// Keys or certificates cannot be used.
+    #[error(transparent)]
+    Identity(#[from] waybill_ledger::identity::IdentityError),
+    /// A replica does not start.
+    #[error(transparent)]
+    Replica(#[from] replica::StartError),
+}
+
+/// A start that fails leaves no task behind. `segment_bytes` replaces the journal's default.
+pub(super) async fn start(parts: NodeParts, segment_bytes: Option<u64>) -> Result<Node, NodeError> {
+    let tasks = Tasks::default();
+    let segment_bytes = segment_bytes.unwrap_or(journal::Options::new("").segment_bytes);
+    let started = assemble(parts, segment_bytes, tasks.clone()).await;
+    if started.is_err() {
+        tasks.shutdown().await;
+    }
+    started
+}
+
+async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<Node, NodeError> {
+    let NodeParts { identity, genesis, roster, directory, dir, listener, limits, timing, metadata_log_bytes } = parts;
+    let (storage, global, recovery) = Storage::open(&dir, &genesis, &identity, segment_bytes)?;
+    let organisation = Arc::new(open_organisation(&genesis, &roster, &identity.org)?);
+    let (findings, events, load) = (Findings::default(), EventSender::default(), Arc::<Load>::default());
+    let (replicas, work) = (Arc::new(Replicas::new(events.clone())), tasks.group());
+    let global = Arc::new(global.reporting_to(findings.clone()));
+    let network = Network::new(&genesis, identity.clone(), global, roster, directory.clone(), replicas.clone());
+    let network = Arc::new(network);
+    let liveness = Arc::new(Liveness::new(timing.view_timeout_ms));
+    let presence = Arc::new(Presence::new(network.clone(), replicas.clone(), organisation.clone()));
+    let upgrades = Arc::new(Upgrades::new(network.clone(), replicas.clone()));
+
+    // Peers may call as soon as the links are up, and the Raft groups may take long to start.
+    let services = Arc::new(Services::new(identity.org.clone()));
+    presence.register(&services);
+    serving::register(&services, &replicas, network.global());
+    probes::register(&services, &network, &load);
+    hand_over::register(&services, &replicas);
+    let router = Router {
+        replicas: replicas.clone(),
+        services: services.clone(),
+        liveness: liveness.clone(),
+        upgrades: upgrades.clone(),
+    };
+    let peers = Peers::start(identity.clone(), directory, listener, limits, Arc::new(router), &tasks)?;
+    let logs = (storage.journal.clone(), recovery.global, recovery.organisation);
+    let groups = Groups::start(&network, &organisation, &dir, logs, metadata_log_bytes, &peers, &tasks).await?;
+    groups.register(&services);
+    network.announce_changes(events.clone());
+    liveness.start(&work, &network, &replicas, &peers, &storage.journal, &load);
+
+    let (stable, stable_out) = mpsc::unbounded_channel();
+    let starter = Starter {
+        network: network.clone(),
+        identity,
+        storage: storage.clone(),
+        recovered: recovery.ledgers.into(),
+        peers: peers.clone(),
+        liveness: liveness.clone(),
+        timing,
+        load: load.clone(),
+        events: events.clone(),
+        findings: findings.clone(),
+        turns: Turns::default(),
+        stable,
+    };
+    let placer = Arc::new(Placer::new(genesis, network.clone(), replicas.clone(), starter, work.clone()));
+    placer.clone().start_placed().await?;
+    // Graceful, so that no replica starts after the journal has closed.
+    work.graceful("placement", placer.drive());
+    let (following, polled, links) = (network.clone(), presence.clone(), peers.clone());
+    work.restarting("roster", move || following.clone().follow());
+    work.restarting("presence", move || polled.clone().poll(links.clone()));
+    let succession = Succession::new(network.clone(), replicas.clone(), upgrades.clone(), peers.clone());
+    work.restarting("succession", move || succession.clone().drive());
+    let shortener = Shortener {
+        notes: Notes::of(&dir.join("journal")),
+        segment_bytes,
+        storage: storage.clone(),
+        network: network.clone(),
+        replicas: replicas.clone(),
+        groups: groups.clone(),
+    };
+    work.graceful("journal-notes", shortener.drive(work.clone()));
+    let anchoring = Anchoring::new(network.global().clone(), groups.global.clone(), replicas.clone(), stable_out);
+    work.restarting("anchor", move || anchoring.clone().drive());
+    work.essential("global-raft", watch_group(groups.global.clone(), upgrades.clone()));
+    work.essential("organisation-raft", watch_group(groups.organisation.clone(), upgrades.clone()));
+    Ok(Node(Arc::new(Parts {
+        storage,
+        network,
+        replicas,
+        groups,
+        organisation,
+        peers,
+        services,
+        liveness,
+        presence,
+        upgrades,
+        load,
+        events,
+        findings,
+        tasks,
+        work,
+    })))
+}
+
+fn open_organisation(genesis: &Genesis, roster: &Roster, org: &OrgId) -> Result<Organisation, NodeError> {
+    let founders: Vec<OrgId> = genesis.organisations.iter().map(|org| org.id.clone()).collect();
+    Organisation::after_total_loss(network::prefix(&founders, org), network::beginnings(roster, org))
+        .map_err(|error| NodeError::Raft { group: "organisation", reason: error.to_string() })
+}
+
+/// Ends, and the process with it, if a Raft group stops by itself. The group has lost its core, storage or state
+/// machine, and the node must not appear healthy without it.
+async fn watch_group(group: Group, upgrades: Arc<Upgrades>) {
+    let reason = group.stopped().await;
+    // A build that is too old for the network shuts down normally.
+    if upgrades.outdated().is_some() {
+        std::future::pending::<()>().await;
+    }
+    tracing::error!(%reason, "a Raft group of this node has stopped: so does the node");
+}

@@ -1,0 +1,94 @@
+//! Starts one replica with what all replicas of the node share.
+
+use super::network::Network;
+use super::pings::Liveness;
+use super::storage::Storage;
+use crate::events::EventSender;
+use crate::load::Load;
+use crate::peers::Peers;
+use crate::replica::{self, Recovered, ReplicaHandle, ReplicaParts, StartError, Turns, stream_of};
+use parking_lot::Mutex;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use tokio::sync::mpsc;
+use waybill_ledger::findings::Findings;
+use waybill_ledger::identity::Identity;
+use waybill_ledger::journal::StreamId;
+use waybill_pbft as pbft;
+use waybill_tasks::Tasks;
+use waybill_types::{Body, ClusterId, Codec, LedgerId, Membership, NodeId, Rules};
+
+/// The maximum number of blocks between checkpoints. The ledgers' certificates depend on it, so changing it needs new
+/// [`Rules`].
+pub const CHECKPOINT_INTERVAL: u64 = 128;
+/// How many proposals can be in flight. Fewer proposals are larger, and each costs every replica signatures and syncs.
+const WINDOW: u64 = 8;
+/// Short, because clients wait for each change of the system ledger, which only becomes visible once it is certified.
+const SYSTEM_CHECKPOINT_IDLE_MS: u64 = 5;
+
+pub(super) struct Starter {
+    pub(super) network: Arc<Network>,
+    pub(super) identity: Arc<Identity>,
+    pub(super) storage: Storage,
+    /// What the journal holds of the replicas that have not started yet.
+    pub(super) recovered: Mutex<HashMap<StreamId, Recovered>>,
+    pub(super) peers: Peers,
+    pub(super) liveness: Arc<Liveness>,
+    pub(super) timing: pbft::Timing,
+    pub(super) load: Arc<Load>,
+    pub(super) events: EventSender,
+    pub(super) findings: Findings,
+    pub(super) turns: Turns,
+    /// To the anchor.
+    pub(super) stable: mpsc::UnboundedSender<LedgerId>,
+}
+
+impl Starter {
+    /// Blocks while the ledger is replayed.
+    pub(super) fn start(
+        &self,
+        ledger: LedgerId,
+        (cluster, membership, first_body): (ClusterId, Membership, Body),
+        learners: BTreeSet<NodeId>,
+        tasks: Tasks,
+    ) -> Result<ReplicaHandle, StartError> {
+        let config = pbft::Config {
+            network: self.network.id(),
+            ledger,
+            cluster,
+            membership,
+            me: 0,
+            base: 0,
+            // Used until the first block names the origins.
+            origins: self.network.roster().members().iter().map(|member| (member.node, member.key)).collect(),
+            rules: first_body.config.as_ref().map_or(Rules::FIRST, |config| config.rules),
+            first_body: first_body.to_bytes(),
+            checkpoint_interval: CHECKPOINT_INTERVAL,
+            limits: pbft::Limits { window: WINDOW, ..pbft::Limits::default() },
+            timing: match ledger {
+                LedgerId::SYSTEM => pbft::Timing { checkpoint_idle_ms: SYSTEM_CHECKPOINT_IDLE_MS, ..self.timing },
+                _ => self.timing,
+            },
+        };
+        let recovered = self.recovered.lock().remove(&stream_of(ledger)).unwrap_or_default();
+        replica::start(ReplicaParts {
+            config,
+            learners: Arc::new(learners),
+            recovered,
+            identity: self.identity.clone(),
+            journal: self.storage.journal.clone(),
+            archive: self.storage.archive.clone(),
+            peers: self.peers.clone(),
+            clock: self.liveness.clock(),
+            patience: self.liveness.patience(),
+            load: self.load.clone(),
+            events: self.events.clone(),
+            findings: self.findings.clone(),
+            // The system ledger does not queue behind partitions.
+            turns: if ledger == LedgerId::SYSTEM { Turns::default() } else { self.turns.clone() },
+            boot: self.storage.journal.memory(),
+            stable: self.stable.clone(),
+            tasks,
+        })
+    }
+}

@@ -1,0 +1,52 @@
+//! Raft's read index: the leader's commit index, confirmed by a majority.
+
+use std::time::Duration;
+
+use openraft::error::RaftError;
+
+use super::election::{changed_within, leader_of, stopped};
+use super::group::BarrierError;
+use super::message::{Request, Response};
+use super::network::Members;
+use super::types::Raft;
+
+/// The delay before a retry.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// Asks whichever member leads.
+#[derive(Clone)]
+pub(super) struct ReadIndex {
+    pub raft: Raft,
+    pub members: Members,
+    /// For one request.
+    pub timeout: Duration,
+}
+
+impl ReadIndex {
+    /// An index at or after everything that was committed before this call. Retries until a leader answers.
+    pub async fn ask(&self) -> Result<Option<u64>, BarrierError> {
+        let mut metrics = self.raft.metrics();
+        let me = metrics.borrow().id;
+        loop {
+            let leader = leader_of(&metrics.borrow_and_update());
+            match leader {
+                Some(leader) if leader == me => match self.raft.get_read_log_id().await {
+                    Ok((read, _)) => return Ok(read.map(|log_id| log_id.index)),
+                    Err(RaftError::Fatal(_)) => return Err(BarrierError::Stopped),
+                    Err(RaftError::APIError(_)) => {}
+                },
+                Some(leader) => {
+                    let asked = self.members.ask(leader, &Request::ReadIndex, self.timeout).await;
+                    if let Ok(Response::ReadIndex(index)) = asked {
+                        return Ok(index);
+                    }
+                }
+                None => {}
+            }
+            if stopped(&metrics).is_some() {
+                return Err(BarrierError::Stopped);
+            }
+            changed_within(&mut metrics, RETRY_PAUSE).await;
+        }
+    }
+}
