@@ -50,6 +50,7 @@
 //! | [`error`] | one table from our refusals to Kafka's codes |
 //! | [`http`], [`telemetry`] | health, metrics, receipts and audits over HTTP; logs |
 //! | [`web`] | the web page, read-only on the HTTP port and with a sign-in on `web.listener` |
+//! | [`orders`] | the operator's orders that both of these take |
 //! | [`credentials`] | keys and certificates: an organisation's offline root, its nodes' keys, and reloading them |
 //! | [`config`], [`node`] | `waybill node` and `waybill connector`: one process of an organisation from its configuration file |
 //! | [`data_dir`] | whether a data directory is free, writable, and of this network |
@@ -91,6 +92,7 @@ pub mod leaders;
 #[doc(hidden)]
 pub mod misbehave;
 pub mod node;
+pub mod orders;
 pub mod security;
 pub mod server;
 pub mod telemetry;

@@ -22,6 +22,7 @@ use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use waybill_tasks::Tasks;
 
 /// Why a node does not start.
 #[derive(Debug, thiserror::Error)]
@@ -56,6 +57,7 @@ pub struct Node {
     doors: Vec<BoundListener>,
     certificates: Arc<Certificates>,
     serving: JoinSet<()>,
+    tasks: Tasks,
     stop: watch::Sender<bool>,
 }
 
@@ -77,10 +79,10 @@ impl Node {
             let socket = bind("web.listener", address).await?;
             page = Some((address, WebListener { socket, keystore, hosts: config.web.hosts.clone() }));
         }
-        let mut node = Self::start_process(&config.process, prepared, settings, doors, metrics).await?;
+        let node = Self::start_process(&config.process, prepared, settings, doors, metrics).await?;
         if let Some((address, listener)) = page {
             tracing::info!(%address, "the web page is served over HTTPS");
-            node.serving.spawn(web::serve(node.broker.clone(), listener, node.stop.subscribe()));
+            web::serve(node.broker.clone(), listener, &node.tasks);
         }
         Ok(node)
     }
@@ -123,11 +125,11 @@ impl Node {
         let (file, consensus) = (config.genesis.clone(), broker.ledgers.consensus.clone());
         let certificates = Arc::new(Certificates::new(file, consensus, identity, directory, tls));
         let stop = watch::Sender::new(false);
-        let mut serving = JoinSet::new();
+        let (mut serving, tasks) = (JoinSet::new(), Tasks::default());
         // Serve health checks before the node has joined. `/readyz` reports that it has not.
-        serving.spawn(http::serve(broker.clone(), metrics, http_listener, stop.subscribe()));
+        http::serve(broker.clone(), metrics, http_listener, &tasks);
         serving.spawn(certificates.clone().watch(stop.subscribe()));
-        Ok(Node { broker, doors, certificates, serving, stop })
+        Ok(Node { broker, doors, certificates, serving, tasks, stop })
     }
 
     /// The node's broker.
@@ -156,6 +158,7 @@ impl Node {
     /// Stops serving, answers what is in flight, flushes.
     pub async fn shutdown(mut self) {
         self.stop.send_replace(true);
+        self.tasks.shutdown().await;
         while self.serving.join_next().await.is_some() {}
         self.broker.shutdown().await;
     }

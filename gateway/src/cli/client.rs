@@ -2,15 +2,18 @@
 
 use super::{NodeArguments, Reason};
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full};
-use hyper::body::Incoming;
-use hyper::{Request, Response, StatusCode};
-use hyper_util::rt::TokioIo;
+use hyper::http::uri::PathAndQuery;
+use reqwest::header::HOST;
+use reqwest::{Client, Method, Response, StatusCode, redirect};
+use std::error::Error;
+use std::net::SocketAddr;
 use std::time::Duration;
-use tokio::net::TcpStream;
 use waybill_gateway::dev::{Endpoint, Endpoints};
 
+/// Until the response's headers have come. Its body may take any time.
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// Stands for the node in URLs. `--node` is a socket address, which a URL would read differently: without a port, as port 80.
+const NODE: &str = "node.invalid";
 
 /// Which node of a `waybill dev` network is asked when none is named.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,18 +46,13 @@ pub(super) async fn get(
     path: &str,
     mut take: impl FnMut(&Bytes) -> Result<(), Reason>,
 ) -> Result<Result<(), (StatusCode, String)>, Reason> {
-    let request = Request::get(path).header("host", address).body(Full::default());
-    let response = ask(address, request.map_err(|error| format!("{path}: {error}"))?).await?;
-    let status = response.status();
-    let mut body = response.into_body();
-    let mut refusal = Vec::new();
-    while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| format!("the response from {address} was interrupted: {error}"))?;
-        let Some(bytes) = frame.data_ref() else { continue };
+    let mut response = ask(address, Method::GET, path, String::new()).await?;
+    let (status, mut refusal) = (response.status(), Vec::new());
+    while let Some(bytes) = response.chunk().await.map_err(|error| interrupted(address, &error))? {
         if status.is_success() {
-            take(bytes)?;
+            take(&bytes)?;
         } else {
-            refusal.extend_from_slice(bytes);
+            refusal.extend_from_slice(&bytes);
         }
     }
     if status.is_success() { Ok(Ok(())) } else { Ok(Err((status, String::from_utf8_lossy(&refusal).into_owned()))) }
@@ -72,27 +70,39 @@ pub(super) async fn get_text(address: &str, path: &str) -> Result<Result<String,
 
 /// Sends a POST and returns the response body. An error status is an error.
 pub(super) async fn post(address: &str, path: &str, text: String) -> Result<String, Reason> {
-    let request = Request::post(path).header("host", address).body(Full::from(text));
-    let response = ask(address, request.map_err(|error| format!("{path}: {error}"))?).await?;
+    let response = ask(address, Method::POST, path, text).await?;
     let status = response.status();
-    let body = response.into_body().collect().await;
-    let body = body.map_err(|error| format!("the response from {address} was interrupted: {error}"))?.to_bytes();
+    let body = response.bytes().await.map_err(|error| interrupted(address, &error))?;
     let answer = String::from_utf8_lossy(&body).into_owned();
     if status.is_success() { Ok(answer) } else { Err(answer) }
 }
 
-async fn ask(address: &str, request: Request<Full<Bytes>>) -> Result<Response<Incoming>, Reason> {
-    let unreachable = |error: &dyn ToString| {
-        let remedy = "Check that the node runs, and that --node is the host:port of its http.listener";
-        format!("{address} does not answer: {}. {remedy}", error.to_string())
-    };
+async fn ask(address: &str, method: Method, path: &str, body: String) -> Result<Response, Reason> {
+    let path = PathAndQuery::try_from(path).map_err(|error| format!("{path}: {error}"))?;
     let asked = async {
-        let stream = TcpStream::connect(address).await.map_err(|error| unreachable(&error))?;
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(|error| unreachable(&error))?;
-        // The task ends with the response, which also reports any failure.
-        tokio::spawn(connection);
-        sender.send_request(request).await.map_err(|error| unreachable(&error))
+        let sockets: Vec<_> = tokio::net::lookup_host(address).await.map_err(|error| error.to_string())?.collect();
+        let url = format!("http://{NODE}:{}{path}", sockets.first().map_or(0, SocketAddr::port));
+        // reqwest sets up TLS even for plain HTTP, with the process-wide provider. One that is already installed is fine.
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        // Orders may carry a password, and are obeyed because they come from this machine: they go to the node and nowhere else.
+        let client = Client::builder().no_proxy().redirect(redirect::Policy::none()).resolve_to_addrs(NODE, &sockets);
+        // Plain HTTP must work on a system that has no certificate authorities.
+        let client = client.tls_certs_only([]).build().map_err(|error| cause(&error))?;
+        client.request(method, url).header(HOST, address).body(body).send().await.map_err(|error| cause(&error))
     };
-    tokio::time::timeout(TIMEOUT, asked).await.map_err(|_| unreachable(&"no answer in time"))?
+    let answered = tokio::time::timeout(TIMEOUT, asked).await.unwrap_or_else(|_| Err("no answer in time".into()));
+    let remedy = "Check that the node runs, and that --node is the host:port of its http.listener";
+    answered.map_err(|reason| format!("{address} does not answer: {reason}. {remedy}"))
+}
+
+fn interrupted(address: &str, error: &reqwest::Error) -> Reason {
+    format!("the response from {address} was interrupted: {}", cause(error))
+}
+
+/// What HTTP or the socket reported. reqwest's own message says only that the request failed.
+fn cause(error: &(dyn Error + 'static)) -> String {
+    match error.source() {
+        Some(source) if !error.is::<hyper::Error>() => cause(source),
+        _ => error.to_string(),
+    }
 }

@@ -36,6 +36,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use waybill_ledger::identity::Directory;
+use waybill_tasks::Tasks;
 use waybill_types::OrgId;
 
 pub use users::{NotAUser, User};
@@ -229,6 +230,7 @@ pub struct Dev {
     endpoints: Endpoints,
     brokers: Vec<Arc<Broker>>,
     serving: JoinSet<()>,
+    tasks: Tasks,
     stop: watch::Sender<bool>,
     _claims: Vec<fs::File>,
 }
@@ -303,11 +305,11 @@ impl Dev {
         }
         nodes.sort_by_key(|node| node.broker.ledgers.node);
         let stop = watch::Sender::new(false);
-        let mut serving = JoinSet::new();
+        let (mut serving, tasks) = (JoinSet::new(), Tasks::default());
         // Serve health checks before the network has formed. `/readyz` reports that it has not.
         for node in &mut nodes {
             for listener in node.http.take().into_iter().flat_map(ports::with_ipv6) {
-                serving.spawn(http::serve(node.broker.clone(), metrics.clone(), listener, stop.subscribe()));
+                http::serve(node.broker.clone(), metrics.clone(), listener, &tasks);
             }
         }
         wait_until_ready(&nodes).await?;
@@ -321,12 +323,12 @@ impl Dev {
             organisations.push(node.endpoint);
             brokers.push(node.broker.clone());
             if let Some(listener) = node.web {
-                serving.spawn(web::serve(node.broker.clone(), listener, stop.subscribe()));
+                web::serve(node.broker.clone(), listener, &tasks);
             }
             serving.spawn(server::serve(node.broker, node.doors, stop.subscribe()));
         }
         let endpoints = Endpoints::announce(organisations, &data_dir, &hosts)?;
-        Ok(Dev { data_dir, hosts, endpoints, brokers, serving, stop, _claims: claims })
+        Ok(Dev { data_dir, hosts, endpoints, brokers, serving, tasks, stop, _claims: claims })
     }
 
     /// The addresses of all nodes.
@@ -400,6 +402,7 @@ impl Dev {
             tracing::warn!(%error, "dev.json still names the nodes that stop now");
         }
         self.stop.send_replace(true);
+        self.tasks.shutdown().await;
         while self.serving.join_next().await.is_some() {}
         let mut stopping = JoinSet::new();
         for broker in self.brokers.drain(..) {

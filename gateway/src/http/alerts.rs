@@ -1,10 +1,11 @@
 //! Alerts, for `waybill alerts`: `GET /v1/alerts?format=json` lists them, `POST /v1/alerts` marks one as expected.
 
-use super::{Answer, text, typed};
+use super::call::Call;
+use super::reply::{Refused, Reply, text, typed};
 use crate::alerts::AlertView;
 use crate::broker::Broker;
-use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 /// Marks an alert as expected.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -20,24 +21,25 @@ impl Expecting {
 }
 
 /// Lists the alerts, oldest first, so that a terminal ends with the newest.
-pub(super) fn list(broker: &Broker, query: &str) -> Answer {
+pub(super) async fn list(call: Call) -> Reply {
+    let broker = &call.port.broker;
     let (alerts, names) = (broker.alerts.list(), broker.topics.names());
     let views = alerts.iter().rev().map(|alert| AlertView::of(alert, &broker.ledgers.consensus, &names));
-    match query {
+    match call.query() {
         "format=json" => {
             let lines: String = views.map(|view| format!("{}\n", view.to_json())).collect();
-            typed(StatusCode::OK, "application/x-ndjson", lines)
+            typed("application/x-ndjson", lines)
         }
         "" if !broker.ledgers.system().rules().know_alerts() => {
-            text(StatusCode::OK, "alerts need rules 0.2: see `waybill network rules`\n")
+            text("alerts need rules 0.2: see `waybill network rules`\n")
         }
-        "" if alerts.is_empty() => text(StatusCode::OK, "no alerts\n"),
-        "" => text(StatusCode::OK, views.map(|view| view.to_string()).collect::<Vec<_>>().join("\n")),
-        _ => text(StatusCode::BAD_REQUEST, "the only parameter is format=json"),
+        "" if alerts.is_empty() => text("no alerts\n"),
+        "" => text(views.map(|view| view.to_string()).collect::<Vec<_>>().join("\n")),
+        _ => Err(Refused::bad_request("the only parameter is format=json")),
     }
 }
 
-pub(super) async fn expect(broker: &Broker, Expecting { expect: id }: Expecting) -> Result<String, String> {
+pub(super) async fn expect(broker: Arc<Broker>, Expecting { expect: id }: Expecting) -> Result<String, String> {
     let marked = broker.alerts.mark_expected(id, "an operator").await;
     marked.map(|()| format!("alert {id} is marked as expected")).map_err(|failure| failure.reason.unwrap_or_default())
 }

@@ -4,22 +4,18 @@
 //! - `/v1/audit?since=T&until=T&organisation=O&group=G&format=json` lists those of all topics on this node;
 //! - `/v1/evidence` and `/v1/evidence/TOPIC?partition=P&format=json` list replicas caught signing conflicting messages.
 
-use super::{Answer, text, withheld};
+use super::call::Call;
+use super::query::{is_json, number, pairs, time};
+use super::reply::{JSON, Refused, Reply, TEXT, check_not_withheld, typed};
 use crate::broker::Ledgers;
+use axum::body::Body;
 use bytes::Bytes;
 use futures_util::stream;
-use http_body_util::{BodyExt, StreamBody};
-use hyper::body::Frame;
-use hyper::header::{CONTENT_TYPE, HeaderValue};
-use hyper::{Response, StatusCode};
-use percent_encoding::percent_decode_str;
-use std::borrow::Cow;
 use std::io::{self, Write};
 use tokio::sync::mpsc;
 use waybill_ledger::audit::{self, AuditError, EvidenceQuery, Query};
 use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::organisation::CommittedOffset;
-use waybill_ledger::receipt::parse_utc;
 use waybill_types::LedgerId;
 
 const CHUNK_BYTES: usize = 32 << 10;
@@ -28,7 +24,7 @@ const CHUNKS_WAITING: usize = 8;
 
 /// A parsed query, and the format of its response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Asked {
+struct Asked {
     what: What,
     /// Only batches that this consumer group of ours has committed past. Its name is on no shared ledger.
     group: Option<String>,
@@ -43,7 +39,7 @@ enum What {
 
 impl Asked {
     /// Parses a query for deliveries, of all topics if none is named.
-    pub(super) fn deliveries(topic: Option<&str>, query: &str) -> Result<Self, String> {
+    fn deliveries(topic: Option<&str>, query: &str) -> Result<Self, String> {
         let (mut json, mut partition, mut group, mut organisation) = (false, None, None, None);
         let ((mut from, mut to), (mut since, mut until)) = ((0, i64::MAX), (0, u64::MAX));
         for (name, value) in pairs(query) {
@@ -71,7 +67,7 @@ impl Asked {
     }
 
     /// Parses a query for evidence, of all ledgers if no topic is named.
-    pub(super) fn evidence(topic: Option<&str>, query: &str) -> Result<Self, String> {
+    fn evidence(topic: Option<&str>, query: &str) -> Result<Self, String> {
         let (mut json, mut partition) = (false, None);
         for (name, value) in pairs(query) {
             match name {
@@ -131,33 +127,31 @@ impl Asked {
     }
 }
 
+pub(super) async fn deliveries(call: Call) -> Reply {
+    let asked = Asked::deliveries(call.topic().as_deref(), call.query());
+    rows(call.ledgers(), asked.map_err(Refused::bad_request)?).await
+}
+
+pub(super) async fn evidence(call: Call) -> Reply {
+    let asked = Asked::evidence(call.topic().as_deref(), call.query());
+    rows(call.ledgers(), asked.map_err(Refused::bad_request)?).await
+}
+
 /// Streams the rows as they are read, in bounded memory.
-pub(super) async fn answer(ledgers: &Ledgers, asked: Result<Asked, String>) -> Answer {
-    let mut asked = match asked {
-        Ok(asked) => asked,
-        Err(reason) => return text(StatusCode::BAD_REQUEST, reason),
-    };
-    if let Err(reason) = asked.look_up_group(ledgers) {
-        return text(StatusCode::NOT_FOUND, reason);
-    }
-    if let (Some(topic), partition) = asked.place()
-        && let Some(answer) = withheld(ledgers, topic, partition)
-    {
-        return answer;
+async fn rows(ledgers: &Ledgers, mut asked: Asked) -> Reply {
+    asked.look_up_group(ledgers).map_err(Refused::not_found)?;
+    if let (Some(topic), partition) = asked.place() {
+        check_not_withheld(ledgers, topic, partition)?;
     }
     let global = ledgers.consensus.global().clone();
     let (chunks, mut sent) = mpsc::channel(CHUNKS_WAITING);
     // Validate the query before sending the first row.
     let checked = {
         let (global, asked) = (global.clone(), asked.clone());
-        tokio::task::spawn_blocking(move || asked.check(&global).map_err(|error| error.to_string()))
+        tokio::task::spawn_blocking(move || asked.check(&global).map_err(Refused::not_found))
     };
-    match checked.await {
-        Ok(Ok(())) => {}
-        Ok(Err(reason)) => return text(StatusCode::NOT_FOUND, reason),
-        Err(error) => return text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
-    }
-    let content_type = if asked.json { "application/json" } else { "text/plain; charset=utf-8" };
+    checked.await??;
+    let content_type = if asked.json { JSON } else { TEXT };
     tokio::task::spawn_blocking(move || {
         let mut out = io::BufWriter::with_capacity(CHUNK_BYTES, Chunks(chunks.clone()));
         let written = asked.write(&global, &mut out);
@@ -166,40 +160,7 @@ pub(super) async fn answer(ledgers: &Ledgers, asked: Result<Asked, String>) -> A
             let _ = chunks.blocking_send(Err(error));
         }
     });
-    let frames =
-        stream::poll_fn(move |context| sent.poll_recv(context).map(|chunk| chunk.map(|bytes| bytes.map(Frame::data))));
-    let mut response = Response::new(StreamBody::new(frames).boxed());
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-    response
-}
-
-pub(super) fn pairs(query: &str) -> impl Iterator<Item = (&str, Cow<'_, str>)> {
-    let pairs = query.split('&').filter(|pair| !pair.is_empty()).map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-    pairs.map(|(name, value)| (name, percent_decode_str(value).decode_utf8_lossy()))
-}
-
-pub(super) fn number<N: std::str::FromStr>(name: &str, value: &str) -> Result<N, String> {
-    value.parse().map_err(|_| format!("{name}={value}: not a number, or out of range"))
-}
-
-pub(super) fn time(name: &str, value: &str) -> Result<u64, String> {
-    parse_utc(value).ok_or_else(|| format!("{name}={value}: not a time like 2023-11-14T22:13:20Z"))
-}
-
-/// Whether a query that can only choose the format asks for JSON.
-pub(super) fn only_format(query: &str) -> Result<bool, String> {
-    pairs(query).try_fold(false, |_, (name, value)| match name {
-        "format" => is_json(&value),
-        _ => Err(format!("{name}: unknown parameter; use format")),
-    })
-}
-
-pub(super) fn is_json(value: &str) -> Result<bool, String> {
-    match value {
-        "json" => Ok(true),
-        "table" => Ok(false),
-        _ => Err(format!("format={value}: use json or table")),
-    }
+    typed(content_type, Body::from_stream(stream::poll_fn(move |context| sent.poll_recv(context))))
 }
 
 struct Chunks(mpsc::Sender<io::Result<Bytes>>);

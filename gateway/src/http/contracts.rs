@@ -1,20 +1,20 @@
 //! The routes for `waybill contract`: `/v1/contracts` installs one, `/v1/holds/TOPIC?format=json` lists held batches,
 //! and `/v1/holds` releases or rejects them.
 
-use super::audit::only_format;
-use super::{Answer, text, typed, withheld};
+use super::call::Call;
+use super::query::only_format;
+use super::reply::{Refused, Reply, check_not_withheld, json, text};
 use crate::access::Acls;
-use crate::broker::{Broker, Ledgers};
+use crate::broker::Broker;
 use crate::contracts::{holds, install};
 use crate::security::Principal;
 use crate::text::plain;
-use crate::topics::Topics;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use std::fmt::Write;
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_ledger::organisation::AclOperation;
@@ -81,16 +81,16 @@ struct Held {
 }
 
 /// Answers with the topic setting that names the contract.
-pub(super) async fn install(topics: &Topics, wanted: Installing) -> Result<String, String> {
+pub(super) async fn install(broker: Arc<Broker>, wanted: Installing) -> Result<String, String> {
     let module = STANDARD.decode(&wanted.module).map_err(|error| format!("the module is not Base64: {error}"))?;
     let installed =
-        install::install(topics, wanted.name, module.into(), &wanted.topics, Instant::now() + TIMEOUT).await;
+        install::install(&broker.topics, wanted.name, module.into(), &wanted.topics, Instant::now() + TIMEOUT).await;
     let unanswered = || "the system ledger does not answer: try again".into();
     Ok(format!("waybill.contract={}", installed.map_err(|failure| failure.reason.unwrap_or_else(unanswered))?))
 }
 
 /// Answers with a line for each batch. It is an error if one of them stays held.
-pub(super) async fn decide(broker: &Broker, wanted: Deciding) -> Result<String, String> {
+pub(super) async fn decide(broker: Arc<Broker>, wanted: Deciding) -> Result<String, String> {
     let Deciding { topic: name, partition: index, first, last, release, reason, user, password } = wanted;
     let unknown = || format!("there is no partition {index} of a topic {name}");
     let topic = broker.topics.names().find(&name).ok().filter(|found| found.has_ledgers()).ok_or_else(unknown)?;
@@ -115,13 +115,11 @@ pub(super) async fn decide(broker: &Broker, wanted: Deciding) -> Result<String, 
 }
 
 /// The held batches of a topic.
-pub(super) fn holds(ledgers: &Ledgers, topic: &str, query: &str) -> Answer {
-    let Some(known) = ledgers.consensus.global().topic(topic) else {
-        return text(StatusCode::NOT_FOUND, format!("there is no topic {topic}"));
-    };
-    if let Some(answer) = withheld(ledgers, topic, None) {
-        return answer;
-    }
+pub(super) async fn holds(call: Call) -> Reply {
+    let (ledgers, topic) = (call.ledgers(), call.topic().unwrap_or_default());
+    let known = ledgers.consensus.global().topic(&topic);
+    let known = known.ok_or_else(|| Refused::not_found(format!("there is no topic {topic}")))?;
+    check_not_withheld(ledgers, &topic, None)?;
     let mut held = Vec::new();
     for replica in known.topic.ledgers().filter_map(|ledger| ledgers.consensus.replica(ledger)) {
         held.extend(replica.reader.holds().iter().map(|(first, hold)| Held {
@@ -133,13 +131,7 @@ pub(super) fn holds(ledgers: &Ledgers, topic: &str, query: &str) -> Answer {
             reason: hold.reason.clone(),
         }));
     }
-    match only_format(query) {
-        Ok(true) => {
-            typed(StatusCode::OK, "application/json", serde_json::to_string_pretty(&held).unwrap_or_default() + "\n")
-        }
-        Ok(false) => text(StatusCode::OK, table(&held)),
-        Err(reason) => text(StatusCode::BAD_REQUEST, reason),
-    }
+    if only_format(call.query()).map_err(Refused::bad_request)? { json(&held) } else { text(table(&held)) }
 }
 
 fn table(held: &[Held]) -> String {

@@ -1,18 +1,16 @@
 //! Non-delivery, for `waybill delivery`: `POST /v1/delivery` answers a claim or chooses to skip, `GET /v1/delivery/TOPIC` shows both sides.
 
-use super::{Answer as Response, text};
+use super::call::Call;
+use super::reply::{Refused, Reply, text};
+use crate::broker::Broker;
 use crate::exchange::claims::{answer::answer, skip};
 use crate::topics::Topics;
-use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use std::fmt::Write;
 use std::sync::Arc;
 use waybill_ledger::contract::{Topic, conditions};
 use waybill_types::OrgId;
 use waybill_types::claims::Answer;
-
-/// The route that accepts decisions.
-pub(super) const PATH: &str = "/v1/delivery";
 
 /// What an operator decides about batches that were not served.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -46,8 +44,8 @@ pub enum DeliveryOrder {
 }
 
 /// Carries out a decision, and describes the result.
-pub(super) async fn order(topics: &Topics, order: DeliveryOrder) -> Result<String, String> {
-    let ledgers = &topics.ledgers;
+pub(super) async fn order(broker: Arc<Broker>, order: DeliveryOrder) -> Result<String, String> {
+    let (topics, ledgers) = (&*broker.topics, &broker.ledgers);
     if !ledgers.system().rules().know_conditions() {
         return Err("the network does not yet follow the rules that this needs: see `waybill network rules`".into());
     }
@@ -71,11 +69,10 @@ pub(super) async fn order(topics: &Topics, order: DeliveryOrder) -> Result<Strin
 }
 
 /// A topic's deadline, our choice, and where readers have made claims.
-pub(super) fn tell(topics: &Topics, name: &str) -> Response {
-    match find(topics, name) {
-        Ok(topic) => text(StatusCode::OK, status(topics, &topic)),
-        Err(reason) => text(StatusCode::NOT_FOUND, reason),
-    }
+pub(super) async fn tell(call: Call) -> Reply {
+    let topics = &call.port.broker.topics;
+    let topic = find(topics, call.parameter(0).unwrap_or_default()).map_err(Refused::not_found)?;
+    text(status(topics, &topic))
 }
 
 pub(super) fn find(topics: &Topics, name: &str) -> Result<Arc<Topic>, String> {

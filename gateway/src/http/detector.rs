@@ -1,21 +1,18 @@
 //! `/v1/detector`: what the detector follows, and what it finds usual in this hour.
 
-use super::{Answer, text, typed};
+use super::call::Call;
+use super::reply::{JSON, Refused, Reply, typed};
 use crate::topics::Topics;
-use hyper::StatusCode;
 use serde_json::{Value, json};
-use std::sync::Arc;
 use waybill_detector::Standing;
 
-pub(super) async fn tell(topics: Arc<Topics>, is_local: bool) -> Answer {
+pub(super) async fn tell(call: Call) -> Reply {
     // Whoever knows the usual ranges can stay within them.
-    if !is_local {
-        return text(StatusCode::FORBIDDEN, "the detector is shown only on the node's own machine: ask there");
+    if !call.is_local() {
+        return Err(Refused::forbidden("the detector is shown only on the node's own machine: ask there"));
     }
-    match tokio::task::spawn_blocking(move || describe(&topics).to_string()).await {
-        Ok(body) => typed(StatusCode::OK, "application/json", body + "\n"),
-        Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
-    }
+    let topics = call.port.broker.topics.clone();
+    typed(JSON, tokio::task::spawn_blocking(move || describe(&topics).to_string() + "\n").await?)
 }
 
 fn describe(topics: &Topics) -> Value {

@@ -1,20 +1,19 @@
 //! Erasures: `/v1/erasures` for `waybill payload erase`, and `/v1/erasures/TOPIC?format=json` for its `--status`.
 
-use super::audit::only_format;
-use super::{Answer as Response, text, typed, withheld};
-use crate::broker::Ledgers;
+use super::call::Call;
+use super::query::only_format;
+use super::reply::{Refused, Reply, check_not_withheld, json, text};
+use crate::broker::{Broker, Ledgers};
 use crate::text::plain;
-use crate::topics::{Topics, erase};
-use hyper::StatusCode;
+use crate::topics::erase;
 use serde::{Deserialize, Serialize};
 use std::fmt::Write;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_ledger::audit::{Answer, Copies, answers};
 use waybill_ledger::receipt::utc;
 
-/// The route that accepts erasures.
-pub(super) const PATH: &str = "/v1/erasures";
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// An operator's request to erase records.
@@ -45,10 +44,10 @@ struct Erased {
 }
 
 /// Orders an erasure, and describes the result.
-pub(super) async fn order(topics: &Topics, wanted: Erasing) -> Result<String, String> {
+pub(super) async fn order(broker: Arc<Broker>, wanted: Erasing) -> Result<String, String> {
     let Erasing { topic: name, partition: index, first, last, reason } = &wanted;
-    let (ledgers, unknown) = (&topics.ledgers, || format!("there is no partition {index} of a topic {name}"));
-    let found = topics.names().find(name).ok().filter(|found| found.has_ledgers()).ok_or_else(unknown)?;
+    let (ledgers, unknown) = (&broker.ledgers, || format!("there is no partition {index} of a topic {name}"));
+    let found = broker.topics.names().find(name).ok().filter(|found| found.has_ledgers()).ok_or_else(unknown)?;
     let partition = ledgers.partition(&found.topic, *index).map_err(|_| unknown())?;
     let erased = erase::erase(&partition, &ledgers.org, *first..=*last, reason, Instant::now() + TIMEOUT).await?;
     let (first, last) = erased.into_inner();
@@ -56,22 +55,12 @@ pub(super) async fn order(topics: &Topics, wanted: Erasing) -> Result<String, St
 }
 
 /// Lists a topic's erasures.
-pub(super) fn tell(ledgers: &Ledgers, topic: &str, query: &str) -> Response {
-    let json = match only_format(query) {
-        Ok(json) => json,
-        Err(reason) => return text(StatusCode::BAD_REQUEST, reason),
-    };
-    if let Some(answer) = withheld(ledgers, topic, None) {
-        return answer;
-    }
-    match erased(ledgers, topic) {
-        Ok(erased) if json => {
-            let json = serde_json::to_string_pretty(&erased).unwrap_or_default() + "\n";
-            typed(StatusCode::OK, "application/json", json)
-        }
-        Ok(erased) => text(StatusCode::OK, table(&erased)),
-        Err(reason) => text(StatusCode::NOT_FOUND, reason),
-    }
+pub(super) async fn tell(call: Call) -> Reply {
+    let (ledgers, topic) = (call.ledgers(), call.topic().unwrap_or_default());
+    let is_json = only_format(call.query()).map_err(Refused::bad_request)?;
+    check_not_withheld(ledgers, &topic, None)?;
+    let erased = erased(ledgers, &topic).map_err(Refused::not_found)?;
+    if is_json { json(&erased) } else { text(table(&erased)) }
 }
 
 fn erased(ledgers: &Ledgers, topic: &str) -> Result<Vec<Erased>, String> {

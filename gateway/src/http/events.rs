@@ -2,21 +2,21 @@
 //!
 //! A stream has only a position in the log and no queue, so a slow reader costs no memory and delays no one.
 
-use super::audit::pairs;
-use super::{Answer, CONNECTIONS_MAX, text, typed};
+use super::CONNECTIONS_MAX;
+use super::call::Call;
+use super::query::pairs;
+use super::reply::{Refused, Reply, typed};
 use crate::error::Refusal;
 use crate::events::{self, EventId, Filter, GAP, to_json};
 use crate::topics::Topics;
-use bytes::Bytes;
+use axum::body::Body;
+use axum::http::header::CACHE_CONTROL;
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use futures_util::{StreamExt, stream};
-use http_body_util::{BodyExt, StreamBody};
-use hyper::body::Frame;
-use hyper::header::{CACHE_CONTROL, HeaderValue};
-use hyper::{HeaderMap, StatusCode};
 use serde_json::json;
-use std::sync::Arc;
+use std::convert::Infallible;
 use std::time::Duration;
-use tokio::sync::{Notify, Semaphore, mpsc};
+use tokio::sync::mpsc;
 use waybill_ledger::organisation::events::{Event, EventLog};
 
 /// Half of the port's connections stay free for health checks and operators.
@@ -25,14 +25,6 @@ const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(10);
 /// A reader that stalls for this long is disconnected.
 const STALLED_AFTER: Duration = Duration::from_secs(60);
 const EVENTS_PER_CHUNK: usize = 256;
-
-/// What a stream needs of its connection.
-pub(super) struct Connection {
-    /// Shared by all connections of the port.
-    pub streams: Arc<Semaphore>,
-    /// Closes the connection. Ending the body is not enough while the socket is blocked.
-    pub close: Notify,
-}
 
 #[derive(Default)]
 struct Asked {
@@ -60,22 +52,16 @@ impl Asked {
     }
 }
 
-pub(super) async fn answer(
-    topics: Arc<Topics>,
-    connection: Arc<Connection>,
-    query: &str,
-    headers: &HeaderMap,
-) -> Answer {
-    let Asked { filter, from_start, after } = match Asked::parse(query, headers) {
-        Ok(asked) => asked,
-        Err(reason) => return text(StatusCode::BAD_REQUEST, reason),
-    };
-    let Ok(slot) = connection.streams.clone().try_acquire_owned() else {
+pub(super) async fn stream(call: Call) -> Reply {
+    let asked = Asked::parse(call.query(), &call.head.headers);
+    let Asked { filter, from_start, after } = asked.map_err(Refused::bad_request)?;
+    let (topics, connection) = (call.port.broker.topics.clone(), call.connection);
+    let Ok(slot) = call.port.streams.clone().try_acquire_owned() else {
         let reason = format!(
             "this node serves {STREAMS_MAX} streams already: try later, or read the topic {}",
             events::topic::NAME
         );
-        return text(StatusCode::TOO_MANY_REQUESTS, reason);
+        return Err(Refused(StatusCode::TOO_MANY_REQUESTS, reason));
     };
     if let Err(failure) = events::open(&topics).await {
         let status = if failure.refusal == Refusal::TopicDenied {
@@ -83,26 +69,27 @@ pub(super) async fn answer(
         } else {
             StatusCode::SERVICE_UNAVAILABLE
         };
-        return text(status, failure.reason.unwrap_or_default());
+        return Err(Refused(status, failure.reason.unwrap_or_default()));
     }
     let first = |log: &EventLog| EventId::new(log, if from_start { log.start() } else { log.end() } - 1);
     let mut last = after.unwrap_or_else(|| topics.ledgers.organisation().events(first));
     let (chunks, mut body) = mpsc::channel(1);
-    tokio::spawn(async move {
+    call.port.tasks.job("event-stream", async move {
         let (_slot, mut chunk) = (slot, keep_alive(last));
-        while chunks.send_timeout(Bytes::from(chunk), STALLED_AFTER).await.is_ok() {
+        while chunks.send_timeout(chunk, STALLED_AFTER).await.is_ok() {
             let next = tokio::select! {
                 next = tokio::time::timeout(KEEP_ALIVE_EVERY, next_chunk(&topics, &filter, &mut last)) => next,
                 () = chunks.closed() => return,
             };
             chunk = next.unwrap_or_else(|_| keep_alive(last));
         }
-        connection.close.notify_one();
+        // Ending the body is not enough while the socket is blocked.
+        connection.close();
     });
-    let frames = stream::poll_fn(move |context| body.poll_recv(context)).map(|chunk| Ok(Frame::data(chunk)));
-    let mut response = typed(StatusCode::OK, "text/event-stream", "").map(|_| BodyExt::boxed(StreamBody::new(frames)));
+    let body = stream::poll_fn(move |context| body.poll_recv(context)).map(Ok::<_, Infallible>);
+    let mut response = typed("text/event-stream", Body::from_stream(body))?;
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    response
+    Ok(response)
 }
 
 /// An id without data is not an event, but advances the position from which the reader resumes.

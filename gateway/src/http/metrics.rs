@@ -1,16 +1,34 @@
 //! `/metrics`: what the process has counted, and the state of this node at the time of the request.
 
+use super::call::Call;
+use super::reply::{Reply, text};
 use crate::broker::{Broker, Ledgers};
 use crate::health::{self, Kind};
 use crate::lag::{Backlog, Reader};
 use crate::telemetry::Page;
 use metrics_exporter_prometheus::PrometheusHandle;
 use std::collections::BTreeSet;
+use std::time::Duration;
 use waybill_consensus::peers::About;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_types::LedgerId;
 
-pub(super) fn page(broker: &Broker, recorded: &PrometheusHandle) -> String {
+/// Histogram samples stay in memory until they are aggregated. This interval bounds them when metrics are not scraped.
+const AGGREGATE_EVERY: Duration = Duration::from_secs(5);
+
+pub(super) async fn tell(Call { port, .. }: Call) -> Reply {
+    text(tokio::task::spawn_blocking(move || page(&port.broker, &port.metrics)).await.unwrap_or_default())
+}
+
+pub(super) async fn aggregate(recorded: PrometheusHandle) {
+    loop {
+        tokio::time::sleep(AGGREGATE_EVERY).await;
+        let recorded = recorded.clone();
+        drop(tokio::task::spawn_blocking(move || recorded.run_upkeep()));
+    }
+}
+
+fn page(broker: &Broker, recorded: &PrometheusHandle) -> String {
     let mut page = Page::new(&recorded.render());
     readiness(&mut page, broker);
     peers(&mut page, &broker.ledgers);

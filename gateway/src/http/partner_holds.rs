@@ -1,14 +1,14 @@
 //! Holds on partners, for `waybill hold`: `GET /v1/partner-holds?format=json` lists them, and `POST` places or ends one.
 
-use super::audit::{is_json, pairs};
-use super::{Answer, text, typed};
-use crate::broker::Ledgers;
+use super::call::Call;
+use super::query::{is_json, pairs};
+use super::reply::{Refused, Reply, json, text};
+use crate::broker::{Broker, Ledgers};
 use crate::holds::{self, Held, Reach};
 use crate::text::plain;
-use crate::topics::Topics;
-use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use std::fmt::Write;
+use std::sync::Arc;
 use waybill_ledger::receipt::utc;
 use waybill_types::OrgId;
 
@@ -67,11 +67,11 @@ struct Row {
 }
 
 /// Carries out an order, and says what came of it.
-pub(super) async fn order(topics: &Topics, order: HoldOrder) -> Result<String, String> {
+pub(super) async fn order(broker: Arc<Broker>, order: HoldOrder) -> Result<String, String> {
     let (HoldOrder::Place { topic, partner, reason, .. }
     | HoldOrder::Release { topic, partner, reason }
     | HoldOrder::Revoke { topic, partner, reason }) = &order;
-    let (ledgers, topic) = (&topics.ledgers, super::delivery::find(topics, topic)?.id);
+    let (ledgers, topic) = (&broker.ledgers, super::delivery::find(&broker.topics, topic)?.id);
     let partner = OrgId::new(partner).map_err(|_| format!("{partner:?} is not the name of an organisation"))?;
     match &order {
         HoldOrder::Place { pause, .. } => holds::place(ledgers, topic, &partner, pause.parse()?, reason, BY).await,
@@ -81,24 +81,14 @@ pub(super) async fn order(topics: &Topics, order: HoldOrder) -> Result<String, S
 }
 
 /// The holds in force, with how far each partner has the data.
-pub(super) async fn tell(ledgers: &Ledgers, query: &str) -> Answer {
-    let format = pairs(query).try_fold(false, |_, (name, value)| match name {
+pub(super) async fn tell(call: Call) -> Reply {
+    let format = pairs(call.query()).try_fold(false, |_, (name, value)| match name {
         "format" => is_json(&value),
         _ => Err(format!("{name}: only format is known")),
     });
-    let json = match format {
-        Ok(json) => json,
-        Err(reason) => return text(StatusCode::BAD_REQUEST, reason),
-    };
-    let ledgers = ledgers.clone();
-    let rows = tokio::task::spawn_blocking(move || rows(&ledgers)).await;
-    match rows.unwrap_or_else(|error| Err(error.to_string())) {
-        Ok(rows) if json => {
-            typed(StatusCode::OK, "application/json", serde_json::to_string_pretty(&rows).unwrap_or_default() + "\n")
-        }
-        Ok(rows) => text(StatusCode::OK, table(&rows)),
-        Err(reason) => text(StatusCode::INTERNAL_SERVER_ERROR, reason),
-    }
+    let (is_json, ledgers) = (format.map_err(Refused::bad_request)?, call.ledgers().clone());
+    let rows = tokio::task::spawn_blocking(move || rows(&ledgers)).await?.map_err(Refused::internal)?;
+    if is_json { json(&rows) } else { text(table(&rows)) }
 }
 
 fn rows(ledgers: &Ledgers) -> Result<Vec<Row>, String> {

@@ -1,18 +1,13 @@
 //! Which rules the network follows, and which nodes hold newer ones back.
 
-use super::{Answer, text, typed};
-use http_body_util::{BodyExt, Limited};
-use hyper::StatusCode;
-use hyper::body::Incoming;
+use super::call::Call;
+use super::reply::{Refused, Reply, json, text};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::fmt::Write;
-use waybill_consensus::node::Node;
 use waybill_consensus::node::{NodeStatus, RulesStatus};
 use waybill_types::NodeId;
 
-/// The route for the rules.
-pub(super) const PATH: &str = "/v1/rules";
 const BODY_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Serialize)]
@@ -35,32 +30,21 @@ struct NodeRules {
 }
 
 /// The state of the rules, as a table or as JSON.
-pub(super) fn tell(node: &Node, query: &str) -> Answer {
-    let status = node.rules();
-    if query.split('&').any(|part| part == "format=json") {
-        let json = serde_json::to_string_pretty(&told(&status)).unwrap_or_default() + "\n";
-        return typed(StatusCode::OK, "application/json", json);
-    }
-    text(StatusCode::OK, table(&status))
+pub(super) async fn tell(call: Call) -> Reply {
+    let status = call.ledgers().consensus.rules();
+    if call.query().split('&').any(|part| part == "format=json") { json(&told(&status)) } else { text(table(&status)) }
 }
 
 /// Takes a comma-separated list of nodes that are down. This node then votes for newer rules without waiting for them.
-pub(super) async fn leave_out(node: &Node, body: Incoming) -> Answer {
-    let Ok(body) = Limited::new(body, BODY_BYTES_MAX).collect().await else {
-        return text(StatusCode::PAYLOAD_TOO_LARGE, "too many nodes in one request");
-    };
-    let listed = String::from_utf8_lossy(&body.to_bytes()).into_owned();
+pub(super) async fn leave_out(mut call: Call) -> Reply {
+    let body = call.read(BODY_BYTES_MAX, "too many nodes in one request").await?;
+    let listed = String::from_utf8_lossy(&body);
     let numbers = listed.split(',').map(str::trim).filter(|number| !number.is_empty());
-    let nodes =
-        numbers.map(|number| number.parse().map(NodeId).map_err(|_| number)).collect::<Result<BTreeSet<_>, _>>();
-    let nodes = match nodes {
-        Ok(nodes) => nodes,
-        Err(word) => return text(StatusCode::BAD_REQUEST, format!("{word:?} is not the number of a node")),
-    };
-    match node.leave_out(nodes) {
-        Ok(()) => text(StatusCode::OK, table(&node.rules())),
-        Err(reason) => text(StatusCode::CONFLICT, reason.to_string()),
-    }
+    let nodes: Result<_, _> = numbers.map(|number| number.parse().map(NodeId).map_err(|_| number)).collect();
+    let nodes = nodes.map_err(|word| Refused::bad_request(format!("{word:?} is not the number of a node")))?;
+    let node = &call.ledgers().consensus;
+    node.leave_out(nodes).map_err(Refused::conflict)?;
+    text(table(&node.rules()))
 }
 
 fn told(status: &RulesStatus) -> RulesReport {

@@ -3,8 +3,9 @@
 use super::request::Fields;
 use super::viewer::Viewer;
 use crate::broker::Broker;
-use crate::http::{AccessChange, change_access};
+use crate::orders::{AccessChange, change_access};
 use crate::{contracts, holds};
+use futures_util::TryFutureExt;
 use waybill_ledger::contract::EXPLANATION_BYTES_MAX;
 use waybill_types::OrgId;
 use waybill_types::conditions::Ruling;
@@ -42,17 +43,18 @@ async fn answer_request(broker: &Broker, viewer: &Viewer, form: &Fields, approve
     // `change_access` removes our organisation's name from the front, as people write it on the command line.
     let prefix = format!("{}.", broker.ledgers.org);
     let topics = if asked.starts_with(&prefix) { prefix + asked } else { asked.to_owned() };
+    let change = |change| change_access(&broker.topics, change).map_err(|error| error.to_string());
     if approves {
         let until = Some(form.text("until").trim().to_owned()).filter(|until| !until.is_empty());
         let end = until.as_ref().map_or("with no end".into(), |until| format!("until {until}"));
-        let note = change_access(&broker.topics, AccessChange::Approve { partner, topics, write, until }).await?;
+        let note = change(AccessChange::Approve { partner, topics, write, until }).await?;
         return Ok(format!("Approved the request of {what}, {end}. {note}."));
     }
     let reason = form.text("reason").to_owned();
     if reason.len() > EXPLANATION_BYTES_MAX {
         return Err(format!("The reason has {} bytes. Shorten it to {EXPLANATION_BYTES_MAX}.", reason.len()));
     }
-    change_access(&broker.topics, AccessChange::Decline { partner, topics, write, reason }).await?;
+    change(AccessChange::Decline { partner, topics, write, reason }).await?;
     Ok(format!("Declined the request of {what}."))
 }
 

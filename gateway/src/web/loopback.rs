@@ -1,9 +1,9 @@
 //! The read-only door: the page on the node's HTTP port, for browsers on the same machine.
 
-use super::response::{self, Reply};
 use super::viewer::Viewer;
-use super::{Site, request};
-use hyper::http::request::Parts;
+use super::{Site, request, response};
+use axum::http::request::Parts;
+use axum::response::Response;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ pub(crate) fn serves(path: &str) -> bool {
 }
 
 /// Answers a GET that came from a loopback address.
-pub(crate) async fn answer(site: &Arc<Site>, head: Parts) -> Reply {
+pub(crate) async fn answer(site: &Arc<Site>, head: Parts) -> Response {
     // Any site can point its own name at 127.0.0.1 (DNS rebinding), and would then share an origin with the page.
     if !request::host(&head.headers).is_some_and(|host| is_loopback(&host.name)) {
         return response::unknown_host("Open this page as localhost or 127.0.0.1. For other names, set web.listener.");

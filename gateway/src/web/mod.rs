@@ -14,43 +14,75 @@
 //! # Layout
 //! | module | holds |
 //! |---|---|
-//! | [`loopback`], [`secure`], [`listener`] | the two doors, and the socket of the second |
+//! | [`server`] | the accept loop and the limits of connections, for the HTTP port too |
+//! | [`loopback`], [`secure`] | the two doors |
 //! | [`sessions`] | who is signed in |
 //! | [`viewer`] | what they may see and change |
 //! | [`pages`], [`actions`] | what is shown, and what buttons do |
 //! | [`layout`], [`widgets`], [`lists`] | markup that pages share |
 //! | [`decisions`] | who signed each rule for partners |
-//! | [`request`], [`response`] | HTTP in and out |
+//! | [`request`], [`response`] | host, cookies and forms; security headers and static files |
 
 mod actions;
 mod decisions;
 mod layout;
-mod listener;
 mod lists;
 pub(crate) mod loopback;
 mod pages;
 mod request;
 mod response;
 mod secure;
+mod server;
 mod sessions;
 mod viewer;
 mod widgets;
 
-pub use listener::{WebListener, serve};
+pub(crate) use server::{Connection, Server};
 
 use crate::broker::Broker;
+use crate::security::tls::Keystore;
+use axum::http::{StatusCode, Uri};
+use axum::response::Response;
 use decisions::Decisions;
-use hyper::{StatusCode, Uri};
 use pages::Visit;
 use parking_lot::Mutex;
-use response::Reply;
 use sessions::Notice;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use viewer::Viewer;
+use waybill_tasks::Tasks;
 
 /// Further requests wait, so that browsers cannot take many cores from the exchange.
 const RENDERING_MAX: usize = 2;
+
+/// A bound `web.listener`.
+#[derive(Debug)]
+pub struct WebListener {
+    /// Its socket.
+    pub socket: TcpListener,
+    /// The key store of the Kafka listeners. The page answers to the names in its certificate.
+    pub keystore: Keystore,
+    /// Further names that it answers to, in lower case.
+    pub hosts: Vec<String>,
+}
+
+/// Starts serving the page over HTTPS. When `tasks` stops, the socket and all its connections are closed at once.
+pub fn serve(broker: Arc<Broker>, listener: WebListener, tasks: &Tasks) {
+    let WebListener { socket, keystore, hosts } = listener;
+    let server = Server {
+        name: "web",
+        connection_name: "web-connection",
+        tls: Some(keystore.config.clone().into()),
+        router: secure::router(broker, keystore, hosts),
+        connections_max: 256,
+        // A browser opens up to six. One host must not take them all.
+        connections_per_host_max: 64,
+        connection_lifetime: Some(Duration::from_secs(300)),
+    };
+    server.start(socket, tasks);
+}
 
 /// The pages behind one door.
 pub(crate) struct Site {
@@ -65,7 +97,7 @@ impl Site {
     }
 
     /// Renders on a blocking thread: pages read ledgers from disk, and verify receipts.
-    async fn render(self: &Arc<Self>, viewer: Viewer, uri: Uri, notice: Option<Notice>) -> Reply {
+    async fn render(self: &Arc<Self>, viewer: Viewer, uri: Uri, notice: Option<Notice>) -> Response {
         let (site, permit) = (self.clone(), self.rendering.clone().acquire_owned().await);
         let rendered = tokio::task::spawn_blocking(move || {
             let _permit = permit;

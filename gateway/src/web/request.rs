@@ -1,8 +1,8 @@
 //! What a browser sends: host, cookies, queries and forms.
 
-use hyper::HeaderMap;
-use hyper::header::{COOKIE, HOST, ORIGIN};
-use hyper::http::uri::Authority;
+use axum::http::HeaderMap;
+use axum::http::header::{COOKIE, HOST, ORIGIN};
+use axum::http::uri::Authority;
 use std::str::FromStr;
 
 /// The `Host` header.
@@ -73,7 +73,7 @@ pub(super) fn link(path: &str, query: &[(&str, &str)]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use hyper::header::{HeaderName, HeaderValue};
+    use axum::http::header::{HeaderName, HeaderValue};
 
     fn headers(all: &[(HeaderName, &str)]) -> HeaderMap {
         all.iter().map(|(name, value)| (name.clone(), HeaderValue::from_bytes(value.as_bytes()).unwrap())).collect()

@@ -1,20 +1,22 @@
 //! The door with a sign-in: the requests that come to `web.listener`.
 
 use super::request::{self, Fields, Host};
-use super::response::{self, Reply};
-use super::sessions::{Credentials, Notice, Sessions};
+use super::sessions::{Credentials, Notice, Sessions, SignedIn};
 use super::viewer::Viewer;
-use super::{Site, actions, layout};
+use super::{Connection, Site, actions, layout, response};
 use crate::broker::Broker;
 use crate::security::authenticate::FAILURE_DELAY;
 use crate::security::host_of;
 use crate::security::tls::Keystore;
-use http_body_util::{BodyExt, Limited};
-use hyper::body::Incoming;
-use hyper::header::{ALLOW, SET_COOKIE};
-use hyper::http::request::Parts;
-use hyper::{Method, Request, StatusCode};
-use std::net::SocketAddr;
+use axum::body::to_bytes;
+use axum::extract::{FromRequest, Request, State};
+use axum::http::header::{ALLOW, SET_COOKIE};
+use axum::http::request::Parts;
+use axum::http::{Method, StatusCode};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::Response;
+use axum::routing::any;
+use axum::{Extension, Router};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::OnceCell;
@@ -29,7 +31,7 @@ const FORM_BYTES_MAX: usize = 64 << 10;
 const FORM_TIMEOUT: Duration = Duration::from_secs(10);
 const COOKIE_ATTRIBUTES: &str = "Path=/; Secure; HttpOnly; SameSite=Strict";
 
-pub(super) struct SecureDoor {
+struct SecureDoor {
     site: Arc<Site>,
     keystore: Keystore,
     hosts: Vec<String>,
@@ -40,108 +42,135 @@ pub(super) struct SecureDoor {
     loaded: OnceCell<()>,
 }
 
+type Door = State<Arc<SecureDoor>>;
+
+/// Any other path is a page or an action, so only those who are signed in learn whether it exists.
+pub(super) fn router(broker: Arc<Broker>, keystore: Keystore, hosts: Vec<String>) -> Router {
+    let cookie = format!("__Host-waybill-{}", broker.ledgers.node.0);
+    let sessions = Sessions::new(broker.ledgers.consensus.organisation().clone());
+    let (site, loaded) = (Site::new(broker), OnceCell::new());
+    let door = Arc::new(SecureDoor { site, keystore, hosts, sessions, cookie, loaded });
+    Router::new()
+        .route(SIGN_IN, any(wrong_method).get(sign_in_form).post(sign_in))
+        .route(SIGN_OUT, any(wrong_method).get(show).post(sign_out))
+        .fallback(any(wrong_method).get(show).post(change))
+        .layer(from_fn_with_state(door.clone(), admit))
+        .with_state(door)
+}
+
+/// Every request passes here first.
+async fn admit(State(door): Door, request: Request, next: Next) -> Response {
+    let is_known = |host: &Host| door.hosts.contains(&host.name) || door.keystore.is_valid_for(&host.name);
+    let Some(host) = request::host(request.headers()).filter(is_known) else {
+        return response::unknown_host("Use a name from the node's certificate, or add this one to web.hosts.");
+    };
+    if request.method() == Method::POST && !host.is_origin_of(request.headers()) {
+        return response::text(StatusCode::FORBIDDEN, "Changes are accepted only from this page's own origin.");
+    }
+    next.run(request).await
+}
+
+async fn wrong_method() -> Response {
+    response::with(response::text(StatusCode::METHOD_NOT_ALLOWED, "Use GET or POST."), ALLOW, "GET, HEAD, POST")
+}
+
+async fn show(
+    State(door): Door,
+    Extension(Connection { address, .. }): Extension<Connection>,
+    head: Parts,
+) -> Response {
+    if let Some(asset) = response::asset(head.uri.path()) {
+        return asset;
+    }
+    let Some(session) = door.session(&head) else {
+        return to_sign_in(head.uri.path_and_query().map_or("/", |here| here.as_str()));
+    };
+    let notice = if head.headers.contains_key(REFRESH) { None } else { session.notice.lock().take() };
+    let viewer = Viewer::user(door.site.broker.topics.clone(), &session, address);
+    door.site.render(viewer, head.uri, notice).await
+}
+
+async fn change(
+    State(door): Door,
+    Extension(Connection { address, .. }): Extension<Connection>,
+    Posted { head, form }: Posted,
+) -> Response {
+    let session = match door.author(&head, &form) {
+        Ok(session) => session,
+        Err(refusal) => return *refusal,
+    };
+    let viewer = Viewer::user(door.site.broker.topics.clone(), &session, address);
+    let (user, path) = (session.user.user(), head.uri.path());
+    let notice = match actions::perform(&door.site.broker, &viewer, path, &form).await {
+        Ok(done) => {
+            tracing::info!(?user, %address, action = path, result = ?done, "a change on the web page");
+            Notice::Done(done)
+        }
+        Err(reason) => Notice::Refused(reason),
+    };
+    *session.notice.lock() = Some(notice);
+    response::redirect(form.next())
+}
+
+async fn sign_in_form(State(door): Door, head: Parts) -> Response {
+    let query = Fields::parse(head.uri.query().unwrap_or_default().as_bytes());
+    match door.session(&head) {
+        Some(_) => response::redirect(query.next()),
+        None => response::html(StatusCode::OK, layout::sign_in(&query, None)),
+    }
+}
+
+async fn sign_in(
+    State(door): Door,
+    Extension(Connection { address, .. }): Extension<Connection>,
+    Posted { head, form }: Posted,
+) -> Response {
+    let (broker, name) = (&door.site.broker, form.text("user"));
+    let refuse = |status, reason: &str| response::html(status, layout::sign_in(&form, Some(reason)));
+    if door.loaded.get_or_try_init(|| broker.ledgers.organisation_loaded()).await.is_err() {
+        return refuse(StatusCode::SERVICE_UNAVAILABLE, "The node is still loading its users. Try again.");
+    }
+    // Read first: a password that changes during the check must end the session too.
+    let credentials = Credentials::of(broker.ledgers.organisation(), name);
+    let check = broker.users.sign_in(host_of(address.ip()), name, form.text("password"));
+    let Ok(checked) = timeout(broker.settings.authentication_timeout, check).await else {
+        return refuse(StatusCode::TOO_MANY_REQUESTS, "Too many sign-ins are waiting. Try again.");
+    };
+    let Some(user) = checked else {
+        tracing::warn!(%address, "a sign-in to the web page failed: wrong user or password");
+        tokio::time::sleep(FAILURE_DELAY).await;
+        return refuse(StatusCode::FORBIDDEN, "Wrong user or password.");
+    };
+    door.sessions.end(door.session_id(&head));
+    match door.sessions.begin(user, credentials, Instant::now()) {
+        Ok(id) => {
+            tracing::info!(user = ?name, %address, "signed in to the web page");
+            let cookie = format!("{}={id}; {COOKIE_ATTRIBUTES}", door.cookie);
+            response::with(response::redirect(form.next()), SET_COOKIE, &cookie)
+        }
+        Err(error) => refuse(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
+    }
+}
+
+async fn sign_out(State(door): Door, Posted { head, form }: Posted) -> Response {
+    if let Err(refusal) = door.author(&head, &form) {
+        return *refusal;
+    }
+    door.sessions.end(door.session_id(&head));
+    let expired = format!("{}=; Max-Age=0; {COOKIE_ATTRIBUTES}", door.cookie);
+    response::with(response::redirect(SIGN_IN), SET_COOKIE, &expired)
+}
+
 impl SecureDoor {
-    pub fn new(broker: Arc<Broker>, keystore: Keystore, hosts: Vec<String>) -> Self {
-        let cookie = format!("__Host-waybill-{}", broker.ledgers.node.0);
-        let sessions = Sessions::new(broker.ledgers.consensus.organisation().clone());
-        SecureDoor { site: Site::new(broker), keystore, hosts, sessions, cookie, loaded: OnceCell::new() }
+    /// The session whose token the form has, or the response that refuses it.
+    fn author(&self, head: &Parts, form: &Fields) -> Result<Arc<SignedIn>, Box<Response>> {
+        let session = self.session(head).ok_or_else(|| to_sign_in(form.next()))?;
+        let refusal = || response::text(StatusCode::FORBIDDEN, "The form lacks this session's token. Reload the page.");
+        if session.has_token(form.text("token")) { Ok(session) } else { Err(refusal().into()) }
     }
 
-    pub async fn answer(&self, address: SocketAddr, request: Request<Incoming>) -> Reply {
-        let (head, body) = request.into_parts();
-        let is_known = |host: &Host| self.hosts.contains(&host.name) || self.keystore.is_valid_for(&host.name);
-        let Some(host) = request::host(&head.headers).filter(is_known) else {
-            return response::unknown_host("Use a name from the node's certificate, or add this one to web.hosts.");
-        };
-        match head.method {
-            Method::GET | Method::HEAD => self.show(address, head).await,
-            Method::POST if !host.is_origin_of(&head.headers) => {
-                response::text(StatusCode::FORBIDDEN, "Changes are accepted only from this page's own origin.")
-            }
-            Method::POST => match timeout(FORM_TIMEOUT, Limited::new(body, FORM_BYTES_MAX).collect()).await {
-                Ok(Ok(form)) => self.change(address, &head, Fields::parse(&form.to_bytes())).await,
-                Ok(Err(_)) => response::text(StatusCode::PAYLOAD_TOO_LARGE, "The form is too large, or was cut off."),
-                Err(_) => response::text(StatusCode::REQUEST_TIMEOUT, "The form did not arrive in time."),
-            },
-            _ => {
-                let refusal = response::text(StatusCode::METHOD_NOT_ALLOWED, "Use GET or POST.");
-                response::with(refusal, ALLOW, "GET, HEAD, POST")
-            }
-        }
-    }
-
-    async fn show(&self, address: SocketAddr, head: Parts) -> Reply {
-        if let Some(asset) = response::asset(head.uri.path()) {
-            return asset;
-        }
-        let session = self.sessions.find(self.session_id(&head), Instant::now());
-        let query = Fields::parse(head.uri.query().unwrap_or_default().as_bytes());
-        match (session, head.uri.path()) {
-            (None, SIGN_IN) => response::html(StatusCode::OK, layout::sign_in(&query, None)),
-            (None, _) => to_sign_in(head.uri.path_and_query().map_or("/", |here| here.as_str())),
-            (Some(_), SIGN_IN) => response::redirect(query.next()),
-            (Some(session), _) => {
-                let notice = if head.headers.contains_key(REFRESH) { None } else { session.notice.lock().take() };
-                let viewer = Viewer::user(self.site.broker.topics.clone(), &session, address);
-                self.site.render(viewer, head.uri, notice).await
-            }
-        }
-    }
-
-    /// The caller has checked the origin.
-    async fn change(&self, address: SocketAddr, head: &Parts, form: Fields) -> Reply {
-        let (path, id) = (head.uri.path(), self.session_id(head));
-        if path == SIGN_IN {
-            return self.sign_in(address, id, &form).await;
-        }
-        let Some(session) = self.sessions.find(id, Instant::now()) else { return to_sign_in(form.next()) };
-        if !session.has_token(form.text("token")) {
-            return response::text(StatusCode::FORBIDDEN, "The form lacks this session's token. Reload the page.");
-        }
-        if path == SIGN_OUT {
-            self.sessions.end(id);
-            let expired = format!("{}=; Max-Age=0; {COOKIE_ATTRIBUTES}", self.cookie);
-            return response::with(response::redirect(SIGN_IN), SET_COOKIE, &expired);
-        }
-        let viewer = Viewer::user(self.site.broker.topics.clone(), &session, address);
-        let user = session.user.user();
-        let notice = match actions::perform(&self.site.broker, &viewer, path, &form).await {
-            Ok(done) => {
-                tracing::info!(?user, %address, action = path, result = ?done, "a change on the web page");
-                Notice::Done(done)
-            }
-            Err(reason) => Notice::Refused(reason),
-        };
-        *session.notice.lock() = Some(notice);
-        response::redirect(form.next())
-    }
-
-    async fn sign_in(&self, address: SocketAddr, old_id: &str, form: &Fields) -> Reply {
-        let (broker, name) = (&self.site.broker, form.text("user"));
-        let refuse = |status, reason: &str| response::html(status, layout::sign_in(form, Some(reason)));
-        if self.loaded.get_or_try_init(|| broker.ledgers.organisation_loaded()).await.is_err() {
-            return refuse(StatusCode::SERVICE_UNAVAILABLE, "The node is still loading its users. Try again.");
-        }
-        // Read first: a password that changes during the check must end the session too.
-        let credentials = Credentials::of(broker.ledgers.organisation(), name);
-        let check = broker.users.sign_in(host_of(address.ip()), name, form.text("password"));
-        let Ok(checked) = timeout(broker.settings.authentication_timeout, check).await else {
-            return refuse(StatusCode::TOO_MANY_REQUESTS, "Too many sign-ins are waiting. Try again.");
-        };
-        let Some(user) = checked else {
-            tracing::warn!(%address, "a sign-in to the web page failed: wrong user or password");
-            tokio::time::sleep(FAILURE_DELAY).await;
-            return refuse(StatusCode::FORBIDDEN, "Wrong user or password.");
-        };
-        self.sessions.end(old_id);
-        match self.sessions.begin(user, credentials, Instant::now()) {
-            Ok(id) => {
-                tracing::info!(user = ?name, %address, "signed in to the web page");
-                let cookie = format!("{}={id}; {COOKIE_ATTRIBUTES}", self.cookie);
-                response::with(response::redirect(form.next()), SET_COOKIE, &cookie)
-            }
-            Err(error) => refuse(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
-        }
+    fn session(&self, head: &Parts) -> Option<Arc<SignedIn>> {
+        self.sessions.find(self.session_id(head), Instant::now())
     }
 
     /// Empty without a cookie.
@@ -150,6 +179,25 @@ impl SecureDoor {
     }
 }
 
-fn to_sign_in(next: &str) -> Reply {
+/// A POST whose form has arrived.
+struct Posted {
+    head: Parts,
+    form: Fields,
+}
+
+impl FromRequest<Arc<SecureDoor>> for Posted {
+    type Rejection = Response;
+
+    async fn from_request(request: Request, _: &Arc<SecureDoor>) -> Result<Self, Response> {
+        let (head, body) = request.into_parts();
+        match timeout(FORM_TIMEOUT, to_bytes(body, FORM_BYTES_MAX)).await {
+            Ok(Ok(form)) => Ok(Posted { head, form: Fields::parse(&form) }),
+            Ok(Err(_)) => Err(response::text(StatusCode::PAYLOAD_TOO_LARGE, "The form is too large, or was cut off.")),
+            Err(_) => Err(response::text(StatusCode::REQUEST_TIMEOUT, "The form did not arrive in time.")),
+        }
+    }
+}
+
+fn to_sign_in(next: &str) -> Response {
     response::redirect(&request::link(SIGN_IN, &[("next", next)]))
 }

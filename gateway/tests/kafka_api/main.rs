@@ -3,7 +3,7 @@
 //!
 //! [`table`] sends every advertised version of every API and checks the responses. It does not compile until a new API
 //! has its case. The other modules test what does not depend on the version: ordering, limits, waiting, groups and
-//! permissions.
+//! permissions. [`http`] tests the HTTP port, the web page and the command line's client.
 //!
 //! # Where each trap is tested
 //! These are pitfalls for any Kafka-compatible broker. `unit` is `gateway/src`, `ledger` is `ledger/src`, `clients` is
@@ -53,6 +53,7 @@ mod events;
 mod fetch;
 mod fetch_sessions;
 mod groups;
+mod http;
 mod idempotence;
 mod idle;
 mod list_offsets;

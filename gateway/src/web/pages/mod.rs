@@ -14,13 +14,13 @@ mod topic;
 mod topics;
 
 use super::request::Fields;
-use super::response::{self, Reply};
 use super::sessions::Notice;
 use super::viewer::Viewer;
 use super::widgets::text;
-use super::{Site, layout};
+use super::{Site, layout, response};
 use crate::broker::Ledgers;
-use hyper::{StatusCode, Uri};
+use axum::http::{StatusCode, Uri};
+use axum::response::Response;
 use maud::{Markup, html};
 use std::cell::OnceCell;
 use std::sync::Arc;
@@ -86,7 +86,7 @@ enum Unavailable {
     NotFound(String),
 }
 
-pub(super) fn answer(visit: &Visit, notice: Option<Notice>) -> Reply {
+pub(super) fn answer(visit: &Visit, notice: Option<Notice>) -> Response {
     let page = match visit.uri.path() {
         "/" => Ok(overview::page(visit)),
         "/ui/topics" => Ok(topics::page(visit)),

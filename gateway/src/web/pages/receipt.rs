@@ -1,10 +1,11 @@
 //! The receipt of one offset: exported, verified against the genesis, and explained.
 
 use super::{Page, Visit};
-use crate::web::response::{self, Reply};
+use crate::web::response;
 use crate::web::widgets::{Tone, badge, text};
-use hyper::StatusCode;
-use hyper::header::CONTENT_DISPOSITION;
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_DISPOSITION;
+use axum::response::Response;
 use maud::{Markup, html};
 use waybill_ledger::receipt::{self, Selection, Story};
 use waybill_types::{LedgerId, Offset, Rules};
@@ -34,9 +35,9 @@ pub(super) fn page(visit: &Visit) -> Page {
 }
 
 /// The receipt as a download.
-pub(super) fn file(visit: &Visit) -> Result<Reply, String> {
+pub(super) fn file(visit: &Visit) -> Result<Response, String> {
     let (name, bytes) = export(visit)?;
-    let reply = response::new(StatusCode::OK, "application/octet-stream", bytes);
+    let reply = response::new(StatusCode::OK, "application/octet-stream", bytes.into());
     Ok(response::with(reply, CONTENT_DISPOSITION, &format!("attachment; filename=\"{name}\"")))
 }
 

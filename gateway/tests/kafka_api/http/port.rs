@@ -1,0 +1,173 @@
+//! The HTTP port: its routes, its refusals, its limits and its stop.
+
+use super::{ask, connect, exchange, is_closed, read_until};
+use crate::client::Client;
+use crate::network::{acme, network};
+use crate::requests::{append, batch, creatable, create, eventually};
+use serde_json::{Value, json};
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::time::{Duration, Instant};
+use waybill_gateway::dev::{Dev, Options};
+use waybill_gateway::http::routes;
+use waybill_gateway::telemetry;
+
+const TEXT: &str = "text/plain; charset=utf-8";
+const JSON: &str = "application/json";
+
+#[test]
+fn queries_are_answered() {
+    let (port, mut client) = (network().acme.http, Client::connect(acme()));
+    assert_eq!(create(&mut client, creatable("http-queries")).error_code, 0);
+    append(&mut client, "http-queries", batch(&["one"]));
+    eventually("a receipt", || ask(port, "GET /v1/receipts/http-queries/0/0", "").status == 200);
+    for (path, status, content_type, part) in [
+        ("/livez", 200, TEXT, "ok"),
+        ("/metrics", 200, TEXT, "waybill_build_info"),
+        ("/v1/receipts/http-queries/0/0?format=2", 200, "application/octet-stream", ""),
+        ("/v1/receipts/http-queries?from=0&to=0", 200, "application/octet-stream", ""),
+        ("/v1/receipts/http-queries/0/9", 425, TEXT, ""),
+        ("/v1/receipts/http-queries/0/x", 400, TEXT, "partition and offset must be numbers"),
+        ("/v1/receipts/http-queries/0/", 400, TEXT, "partition and offset must be numbers"),
+        ("/v1/receipts/http-none", 404, TEXT, "http-none"),
+        ("/v1/audit?since=2200-01-01", 200, TEXT, ""),
+        ("/v1/audit?from=1", 400, TEXT, "from: this parameter needs a topic"),
+        ("/v1/audit/http-queries?format=json&from=0", 200, JSON, "acme"),
+        ("/v1/evidence?format=json", 200, JSON, ""),
+        ("/v1/evidence/http-queries?partition=0", 200, TEXT, ""),
+        ("/v1/permissions?at=never", 400, TEXT, "at=never: not a time"),
+        ("/v1/permissions/http-queries?format=json", 200, JSON, "globex"),
+        ("/v1/access?format=json", 200, JSON, r#""organisation": "acme""#),
+        ("/v1/alerts?format=json", 200, "application/x-ndjson", ""),
+        ("/v1/alerts?x", 400, TEXT, "the only parameter is format=json"),
+        ("/v1/holds/http-queries", 200, TEXT, "nothing is held"),
+        ("/v1/holds/", 404, TEXT, "there is no topic "),
+        ("/v1/holds/http%2Dqueries", 404, TEXT, "there is no topic http%2Dqueries"),
+        ("/v1/partner-holds?format=json", 200, JSON, "["),
+        ("/v1/delivery/http-queries", 200, TEXT, "consumers of acme wait for"),
+        ("/v1/erasures/http-queries", 200, TEXT, "nothing is erased"),
+        ("/v1/detector", 200, JSON, "series"),
+        ("/v1/rules", 200, TEXT, "are in force"),
+        ("/v1/network", 200, JSON, ""),
+        ("/events?x=1", 400, TEXT, "x=1: unknown parameter"),
+        ("/", 200, "text/html; charset=utf-8", "read-only"),
+        ("/ui/", 404, "text/html; charset=utf-8", "There is no page at this address."),
+        ("/ui/page.css", 200, "text/css; charset=utf-8", ""),
+    ] {
+        let response = ask(port, &format!("GET {path}"), "");
+        assert_eq!((response.status, response.header("content-type")), (status, Some(content_type)), "{path}");
+        assert!(response.body.contains(part), "{path}: {response:?}");
+    }
+    eventually("the node is ready", || ask(port, "GET /readyz", "").status == 200);
+    assert_eq!(exchange(connect(port), "GET /", "Host: other.example\r\n", "").status, 421);
+    assert_eq!(exchange(connect(port), "GET /livez", "Host: other.example\r\n", "").said(), (200, "ok"));
+}
+
+#[test]
+fn what_has_no_route_is_told_so() {
+    let port = network().acme.http;
+    for path in ["/nothing", "/ui", "/livez/", "/v1/holds", "/v1/contracts", "/v1/receipts/a/0", "/v1/audit/a/"] {
+        let response = ask(port, &format!("GET {path}"), "");
+        assert!(response.status == 404 && response.body.starts_with("try /livez, /readyz"), "{path}: {response:?}");
+        assert_eq!(response.header("allow"), None);
+    }
+    for request in ["POST /livez", "POST /nothing", "POST /ui/access/approve", "PUT /v1/access", "OPTIONS *"] {
+        let response = ask(port, request, "");
+        assert_eq!((response.said(), response.header("allow")), ((405, "only GET is answered here"), None));
+    }
+    for path in ["/livez", "/", "/nothing"] {
+        let response = ask(port, &format!("HEAD {path}"), "");
+        assert_eq!((response.said(), response.header("content-length")), ((405, ""), Some("25")), "{path}");
+    }
+}
+
+#[test]
+fn orders_are_refused_if_malformed_too_long_or_from_a_web_page() {
+    let port = network().acme.http;
+    for route in routes().iter().filter(|route| route.method == "POST") {
+        assert_eq!(route.trusts_loopback, route.path != "/v1/network", "{}", route.path);
+        let request = format!("POST {}", route.path);
+        assert_eq!(ask(port, &request, "?").status, 400, "{request}");
+        let from_page = exchange(connect(port), &request, "Host: localhost\r\nOrigin: http://localhost\r\n", "");
+        assert_eq!(from_page.said(), (403, "this is not for web pages: use the command line"));
+    }
+    for (request, bytes_max, refusal) in [
+        ("POST /v1/access", 512 << 10, "the request body is too long"),
+        ("POST /v1/rules", 64 << 10, "too many nodes in one request"),
+        ("POST /v1/network", 16 << 20, "too many changes in one request"),
+    ] {
+        assert_eq!(ask(port, request, &"?".repeat(bytes_max)).status, 400, "{request}");
+        assert_eq!(ask(port, request, &"?".repeat(bytes_max + 1)).said(), (413, refusal));
+    }
+}
+
+#[test]
+fn a_connection_without_a_request_is_closed_after_ten_seconds() {
+    let began = Instant::now();
+    assert!(is_closed(&mut connect(network().acme.http)));
+    assert!(began.elapsed() >= Duration::from_secs(10));
+}
+
+/// On a network of its own: the other tests run without offers and events.
+#[test]
+fn orders_events_limits_and_the_stop() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime");
+    let dev = runtime.block_on(Dev::start(Options::new(dir.path().into()), telemetry::metrics())).expect("a network");
+    let [acme, globex, notary, observer] = [0, 1, 2, 3].map(|index| dev.endpoints().organisations[index].http);
+
+    let mut events = connect(acme);
+    events.write_all(b"GET /events?type=access_asked HTTP/1.1\r\nHost: localhost\r\n\r\n").expect("a request");
+    let head = read_until(&mut events, ": keep-alive\nid: ");
+    assert!(head.contains("content-type: text/event-stream\r\n") && head.contains("cache-control: no-store\r\n"));
+    access_is_offered_asked_and_approved(acme, globex, notary);
+    read_until(&mut events, "study 17");
+
+    a_port_takes_64_connections(observer);
+    runtime.block_on(dev.shutdown());
+    events.read_to_end(&mut Vec::new()).expect("the stream ends with the node");
+}
+
+fn access_is_offered_asked_and_approved(acme: SocketAddr, globex: SocketAddr, notary: SocketAddr) {
+    let order = |port, change: Value, status, said: &str| {
+        assert_eq!(ask(port, "POST /v1/access", &change.to_string()).said(), (status, said), "{change}");
+    };
+    let shows = |port, text| eventually(text, || ask(port, "GET /v1/access", "").body.contains(text));
+    let offer = json!({ "offer": { "topics": "acme.lab-*", "description": "blood counts" } });
+    let request =
+        |topics| json!({ "ask": { "owner": "acme", "topics": topics, "write": true, "purpose": "study 17" } });
+    let approve =
+        |until| json!({ "approve": { "partner": "globex", "topics": "lab-*", "write": true, "until": until } });
+    let decline = json!({ "decline": { "partner": "globex", "topics": "lab-*", "write": false, "reason": "no" } });
+    let withdraw = json!({ "withdraw": { "topics": "lab-*" } });
+    let name = |owner, name| json!({ "name": { "owner": owner, "topic": "none", "name": name } });
+
+    order(notary, offer.clone(), 409, "notary has no connector: it only witnesses, and owns no topics");
+    order(acme, offer, 200, "acme.lab-* is offered");
+    let unasked = "globex has not asked to write lab-*: use `kafka-acls` to grant access without a request";
+    order(acme, approve("2200-01-01"), 409, unasked);
+    shows(globex, "blood counts");
+    order(globex, request("other"), 409, "acme offers no such topics: `waybill access` lists what is offered");
+    order(globex, request("lab-*"), 200, "acme has been asked: `waybill access` shows what comes of it");
+    shows(acme, "study 17");
+    order(acme, decline, 409, "globex has not asked to read lab-*");
+    order(acme, approve("soon"), 409, "soon is not a time: write it like 2027-01-31");
+    order(acme, approve("2001-01-01"), 409, "that time has passed: the request stays open");
+    order(acme, approve("2200-01-01"), 200, "globex has access; `kafka-acls --list` shows it, and `--remove` ends it");
+    order(acme, withdraw.clone(), 200, "acme.lab-* is offered no longer; who has access keeps it");
+    order(acme, withdraw, 409, "lab-* is not offered");
+    order(acme, name("acme", "ours"), 409, "none is a topic of acme's own, and has a name");
+    order(acme, name("globex", "ours"), 409, "globex shares no topic none with acme");
+    order(acme, json!({ "free": { "name": "ours" } }), 409, "ours is not bound to a partner's topic");
+}
+
+fn a_port_takes_64_connections(port: SocketAddr) {
+    let is_served = |socket: &mut TcpStream| {
+        socket.write_all(b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").is_ok() && !is_closed(socket)
+    };
+    let mut open: Vec<_> = (0..64).map(|_| connect(port)).collect();
+    assert!(!is_served(&mut connect(port)));
+    assert!(open.iter_mut().all(is_served));
+    open.pop();
+    eventually("a place is free again", || is_served(&mut connect(port)));
+}
