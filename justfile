@@ -41,6 +41,10 @@ one crate *words:
 story *words:
     cargo test -p waybill-compat-tests -- --include-ignored --nocapture {{words}}
 
+# Builds a copy of the checkout with the newest dependencies, as `cargo install` without `--locked` does, and runs the main job on it.
+latest:
+    .ci/latest
+
 # What other machines install, in target/package: `just package --no-image`.
 package *options:
     docker/package {{options}}
@@ -52,7 +56,7 @@ fixture name:
 # Formatting and lints.
 lint:
     cargo fmt --all --check
-    cargo clippy --workspace --all-targets --features waybill-compat-tests/programs -- -D warnings
+    cargo clippy --workspace --all-targets --features waybill-compat-tests/programs,waybill-pbft/guards -- -D warnings
 
 # The documentation of all crates, as it is checked.
 doc:

@@ -15,7 +15,7 @@ import tomllib
 ROOT = Path(__file__).resolve().parent.parent
 NOT_PRODUCT = {"compat-tests"}
 NOISE = re.compile(r"""//[^\n]*|\br(\#*)".*?"\1|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])'""", re.DOTALL)
-TEST_ONLY = re.compile(r"#\[cfg\(test\)\]")
+TEST_ONLY = re.compile(r"#\[cfg\((test|all\(test, [^)]*\))\)\]")
 MODULE = re.compile(r"\bmod (\w+);")
 SPAWN = re.compile(r"\btokio::(?:task::)?spawn\(|\bJoinSet\b")
 

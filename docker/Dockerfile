@@ -15,8 +15,8 @@ COPY . .
 # The caches stay with the builder: a second build compiles what has changed.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/source/target \
-    CARGO_PROFILE_RELEASE_STRIP=debuginfo cargo build --release --locked --package waybill --bin waybill \
-    && cp target/release/waybill /waybill
+    CARGO_PROFILE_DIST_STRIP=debuginfo cargo build --profile dist --locked --package waybill --bin waybill \
+    && cp target/dist/waybill /waybill
 
 FROM scratch AS prebuilt
 COPY waybill /waybill

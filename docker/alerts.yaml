@@ -87,6 +87,11 @@ groups:
         for: 1m
         annotations:
           summary: "{{ $labels.instance }} reaches too few nodes to order anything"
+      - alert: WaybillTaskFails
+        expr: waybill_problem{kind="tasks-restarted"} == 1
+        for: 2m
+        annotations:
+          summary: "a background task of {{ $labels.instance }} keeps failing"
       - alert: WaybillUnderReplicated
         expr: waybill_under_replicated_partitions > 0
         for: 10m

@@ -411,7 +411,7 @@ impl Organisations {
         self.run(organisation, binary::built(), &[("WAYBILL_MISBEHAVE", misdeeds)])
     }
 
-    /// Has a corruptible node do these misdeeds from now on (`gateway/src/misbehave.rs` lists them), and no others.
+    /// Has a corruptible node do these misdeeds from now on (`gateway/node/src/misbehave.rs` lists them), and no others.
     pub fn misbehave(&self, organisation: &str, misdeeds: &str) {
         fs::write(self.misdeeds(organisation), misdeeds).expect("a file of ours");
     }

@@ -1,5 +1,5 @@
 //! The checks for every run of a fuzz target, and the replay of a corpus. Included by the fuzzer and by each crate's
-//! `tests/corpus.rs`.
+//! tests.
 //!
 //! It counts what the allocator hands out to the thread that runs the target.
 
@@ -41,15 +41,20 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
+/// The most memory that `work` holds at a time, and its result.
+pub fn peak_bytes<T>(work: impl FnOnce() -> T) -> (usize, T) {
+    let before = HELD.with(Cell::get);
+    PEAK.with(|peak| peak.set(before));
+    let result = work();
+    ((PEAK.with(Cell::get) - before).max(0) as usize, result)
+}
+
 /// Runs one input, and returns whether it was valid.
 ///
 /// # Panics
 /// If a property of the target does not hold, or if it took more memory than it may.
 pub fn run(target: &Target, input: &[u8]) -> bool {
-    let before = HELD.with(Cell::get);
-    PEAK.with(|peak| peak.set(before));
-    let understood = (target.run)(input);
-    let held = (PEAK.with(Cell::get) - before).max(0) as usize;
+    let (held, understood) = peak_bytes(|| (target.run)(input));
     let (base, per_byte) = target.memory_bytes;
     let limit = base + per_byte * input.len();
     assert!(

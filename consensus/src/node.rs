@@ -229,13 +229,13 @@ impl Node {
     }
 
     /// Watches the leader and term of the organisation ledger's Raft group.
-    pub fn organisation_status(&self) -> Option<raft::StatusWatch> {
-        Some(self.0.groups.organisation.watch())
+    pub fn organisation_status(&self) -> raft::StatusWatch {
+        self.0.groups.organisation.watch()
     }
 
     /// The same for the global ledger's group.
-    pub fn global_status(&self) -> Option<raft::StatusWatch> {
-        Some(self.0.groups.global.watch())
+    pub fn global_status(&self) -> raft::StatusWatch {
+        self.0.groups.global.watch()
     }
 
     /// The global ledger, as far as this node has it.
@@ -325,8 +325,8 @@ impl Node {
     }
 
     /// The links, for their traffic and queue statistics.
-    pub fn links(&self) -> Option<&Peers> {
-        Some(&self.0.peers)
+    pub fn links(&self) -> &Peers {
+        &self.0.peers
     }
 
     /// This node's organisation.

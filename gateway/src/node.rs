@@ -9,19 +9,18 @@
 //! A new node waits for the others without a time limit, so nodes may start in any order. One that has its ledgers
 //! serves reads alone.
 
-use crate::broker::{Broker, BrokerError, BrokerParts, Settings};
 use crate::config::{ConnectorConfig, Mistakes, NodeConfig, Prepared, ProcessConfig};
 use crate::credentials::certificates::Certificates;
-use crate::security::{Address, Listener};
-use crate::server::{BoundListener, NoCertificate};
-use crate::web::WebListener;
-use crate::{http, server, web};
 use metrics_exporter_prometheus::PrometheusHandle;
 use std::io;
 use std::sync::Arc;
 use tokio::net::TcpListener;
-use tokio::sync::watch;
-use tokio::task::JoinSet;
+use waybill_admin::web::WebListener;
+use waybill_admin::{http, web};
+use waybill_broker::broker::{Broker, BrokerError, BrokerParts};
+use waybill_broker::server::{self, BoundListener, NoCertificate};
+use waybill_broker::settings::Settings;
+use waybill_node::listener::{Address, Listener};
 use waybill_tasks::Tasks;
 
 /// Why a node does not start.
@@ -56,9 +55,7 @@ pub struct Node {
     broker: Arc<Broker>,
     doors: Vec<BoundListener>,
     certificates: Arc<Certificates>,
-    serving: JoinSet<()>,
-    tasks: Tasks,
-    stop: watch::Sender<bool>,
+    serving: Tasks,
 }
 
 impl Node {
@@ -82,7 +79,7 @@ impl Node {
         let node = Self::start_process(&config.process, prepared, settings, doors, metrics).await?;
         if let Some((address, listener)) = page {
             tracing::info!(%address, "the web page is served over HTTPS");
-            web::serve(node.broker.clone(), listener, &node.tasks);
+            web::serve(node.broker.clone(), listener, &node.serving);
         }
         Ok(node)
     }
@@ -124,12 +121,11 @@ impl Node {
         .await?;
         let (file, consensus) = (config.genesis.clone(), broker.ledgers.consensus.clone());
         let certificates = Arc::new(Certificates::new(file, consensus, identity, directory, tls));
-        let stop = watch::Sender::new(false);
-        let (mut serving, tasks) = (JoinSet::new(), Tasks::default());
+        let (serving, watched) = (broker.tasks(), certificates.clone());
         // Serve health checks before the node has joined. `/readyz` reports that it has not.
-        http::serve(broker.clone(), metrics, http_listener, &tasks);
-        serving.spawn(certificates.clone().watch(stop.subscribe()));
-        Ok(Node { broker, doors, certificates, serving, tasks, stop })
+        http::serve(broker.clone(), metrics, http_listener, &serving);
+        serving.restarting("certificates", move || watched.clone().watch());
+        Ok(Node { broker, doors, certificates, serving })
     }
 
     /// The node's broker.
@@ -151,15 +147,13 @@ impl Node {
             tracing::info!(listener = %listener.protocol, address = %listener.address, "Kafka clients are let in");
         }
         if !doors.is_empty() {
-            self.serving.spawn(server::serve(self.broker.clone(), doors, self.stop.subscribe()));
+            server::serve(&self.broker, doors, &self.serving);
         }
     }
 
     /// Stops serving, answers what is in flight, flushes.
-    pub async fn shutdown(mut self) {
-        self.stop.send_replace(true);
-        self.tasks.shutdown().await;
-        while self.serving.join_next().await.is_some() {}
+    pub async fn shutdown(self) {
+        self.serving.shutdown().await;
         self.broker.shutdown().await;
     }
 }
@@ -176,7 +170,7 @@ impl Renewal {
         self.certificates.reload();
         let broker = self.broker.clone();
         // In the background, since the organisation's other nodes may be down.
-        tokio::spawn(async move { broker.renew_group_key().await });
+        self.broker.tasks().job("group-key", async move { broker.renew_group_key().await });
     }
 }
 

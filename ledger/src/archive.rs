@@ -7,6 +7,7 @@
 use crate::table::{Change, Resources, Row, Table, TableError};
 use lsm_tree::Slice;
 use parking_lot::{Condvar, Mutex};
+use std::cell::LazyCell;
 use std::ops::{Range, RangeBounds};
 use std::path::Path;
 use std::sync::Arc;
@@ -39,7 +40,12 @@ pub enum ReadError {
 
 /// A node's rows. Clones share them.
 #[derive(Clone, Debug)]
-pub struct Archive(Arc<Shared>);
+pub struct Archive(Arc<Shared>, Blocking);
+
+/// Calls a function that may wait for the disk, once. A caller with an async runtime uses this to keep its workers free.
+pub type Blocking = fn(&mut dyn FnMut());
+
+const INLINE: Blocking = |work| work();
 
 #[derive(Debug)]
 struct Shared {
@@ -77,13 +83,21 @@ impl Archive {
         let (flushed, shared) = (table.clone(), flushing.clone());
         let flusher = crate::vital::spawn("archive".into(), move || shared.drive(&flushed, gather));
         let flusher = flusher.map_err(|source| TableError::Io { dir: dir.to_owned(), source })?;
-        Ok(Archive(Arc::new(Shared {
-            table,
-            flushing,
-            flusher: Some(flusher),
-            #[cfg(feature = "fuzzing")]
-            _dir: None,
-        })))
+        Ok(Archive(
+            Arc::new(Shared {
+                table,
+                flushing,
+                flusher: Some(flusher),
+                #[cfg(feature = "fuzzing")]
+                _dir: None,
+            }),
+            INLINE,
+        ))
+    }
+
+    /// The same rows, read through `blocking`.
+    pub fn reading_through(self, blocking: Blocking) -> Self {
+        Archive(self.0, blocking)
     }
 
     /// An archive for tests, deleted with its last clone. Its rows stay in memory. Its few files go to `/dev/shm` if
@@ -93,7 +107,10 @@ impl Archive {
         let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
         let dir = dir.unwrap_or_else(|error| unreachable!("{error}"));
         let table = Table::open(dir.path(), &Resources::new(1 << 20)).unwrap_or_else(|error| unreachable!("{error}"));
-        Archive(Arc::new(Shared { table: Arc::new(table), flushing: Arc::default(), flusher: None, _dir: Some(dir) }))
+        Archive(
+            Arc::new(Shared { table: Arc::new(table), flushing: Arc::default(), flusher: None, _dir: Some(dir) }),
+            INLINE,
+        )
     }
 
     /// Empties a [temporary](Self::temporary) archive.
@@ -104,17 +121,19 @@ impl Archive {
 
     /// The value of a key.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Slice>, TableError> {
-        self.0.table.get(key.as_ref())
+        wait(self.1, || self.0.table.get(key.as_ref()))
     }
 
     /// The rows in a range of keys, in key order.
     pub fn range(&self, range: impl RangeBounds<Vec<u8>>) -> impl DoubleEndedIterator<Item = Row> + '_ {
-        self.0.table.range(range)
+        let range = (range.start_bound().cloned(), range.end_bound().cloned());
+        Rows(LazyCell::new(|| self.0.table.range(range)), self.1)
     }
 
     /// The rows whose keys start with `prefix`, in key order.
     pub fn scan<'a>(&'a self, prefix: &[u8]) -> impl DoubleEndedIterator<Item = Row> + use<'a> {
-        self.0.table.scan(prefix)
+        let prefix = prefix.to_vec();
+        Rows(LazyCell::new(move || self.0.table.scan(&prefix)), self.1)
     }
 
     /// Applies changes atomically: after a crash, all or none of them are present. Blocks only if the disk is far
@@ -164,6 +183,29 @@ impl Archive {
     }
 }
 
+/// Rows that are looked for and read through a [`Blocking`].
+struct Rows<I, Open>(LazyCell<I, Open>, Blocking);
+
+impl<I: Iterator<Item = Row>, Open: FnOnce() -> I> Iterator for Rows<I, Open> {
+    type Item = Row;
+
+    fn next(&mut self) -> Option<Row> {
+        wait(self.1, || self.0.next())
+    }
+}
+
+impl<I: DoubleEndedIterator<Item = Row>, Open: FnOnce() -> I> DoubleEndedIterator for Rows<I, Open> {
+    fn next_back(&mut self) -> Option<Row> {
+        wait(self.1, || self.0.next_back())
+    }
+}
+
+fn wait<T>(blocking: Blocking, mut read: impl FnMut() -> T) -> T {
+    let mut result = None;
+    blocking(&mut || result = Some(read()));
+    result.unwrap_or_else(read)
+}
+
 impl Flushing {
     /// Flushes rows to disk until the archive is closed.
     fn drive(&self, table: &Table, gather: Duration) {
@@ -210,6 +252,19 @@ mod tests {
 
     fn row(number: u64) -> Change {
         (number.to_be_bytes().to_vec(), Some(vec![number as u8; 100]))
+    }
+
+    #[test]
+    fn every_read_goes_through_the_callers_function() {
+        thread_local!(static READS: std::cell::Cell<u32> = const { std::cell::Cell::new(0) });
+        let archive = Archive::temporary().reading_through(|read| {
+            READS.set(READS.get() + 1);
+            read();
+        });
+        archive.write((0..3).map(row));
+        let (mut range, mut scan) = (archive.range(..), archive.scan(&[]));
+        assert!(archive.get(row(1).0).unwrap().is_some() && range.next_back().is_some() && scan.next().is_some());
+        assert_eq!(READS.get(), 3);
     }
 
     #[test]

@@ -23,10 +23,16 @@ impl Backoff {
         self.next = self.first;
     }
 
-    /// The next pause.
-    pub fn pause(&mut self) -> Duration {
+    /// The next pause, without jitter.
+    pub fn whole_pause(&mut self) -> Duration {
         let whole = self.next.min(self.max);
         self.next = (whole * 2).min(self.max);
+        whole
+    }
+
+    /// The next pause.
+    pub fn pause(&mut self) -> Duration {
+        let whole = self.whole_pause();
         let mut random = [0; 2];
         // No jitter if the random number generator fails.
         let cut = SystemRandom::new().fill(&mut random).map_or(0, |()| u32::from(u16::from_be_bytes(random)));

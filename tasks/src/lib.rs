@@ -5,6 +5,7 @@
 //! | [`Tasks::essential`] | no | the process exits with [`EXIT_CODE`] | cancelled |
 //! | [`Tasks::graceful`] | no | the same | awaited |
 //! | [`Tasks::restarting`] | no | it starts again, and shows in [`Tasks::restarted`] | cancelled |
+//! | [`Tasks::restarting_job`] | yes | the same | cancelled |
 //! | [`Tasks::job`] | yes | whoever waits for it gets an error | cancelled |
 //! | [`Tasks::graceful_job`] | yes | the same | awaited |
 //!
@@ -21,6 +22,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 
 mod backoff;
+mod blocking;
 mod failure;
 #[cfg(feature = "misbehave")]
 #[doc(hidden)]
@@ -30,6 +32,7 @@ mod set;
 mod tests;
 
 pub use backoff::Backoff;
+pub use blocking::{blocking, off_worker};
 pub use failure::{EXIT_CODE, Failed, contain};
 pub use futures_util::future::BoxFuture;
 pub use set::{Job, Tasks};

@@ -63,7 +63,15 @@ impl Tasks {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        self.start_restarting(name, Box::new(move || Box::pin(start())));
+        self.start_restarting(name, false, Box::new(move || Box::pin(start())));
+    }
+
+    /// Like [`restarting`](Self::restarting), for a task that may end, such as one that follows a partition.
+    pub fn restarting_job<F>(&self, name: &'static str, mut start: impl FnMut() -> F + Send + 'static) -> Job<()>
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.start_restarting(name, true, Box::new(move || Box::pin(start())))
     }
 
     /// Starts a piece of work that ends: one connection, pull or request. It is cancelled when the set stops.
@@ -101,7 +109,17 @@ impl Tasks {
     /// Stops the tasks, and resolves when all have ended and dropped what they held. No task of the set may await this.
     pub async fn shutdown(&self) {
         self.stop();
+        self.idle().await;
+    }
+
+    /// Resolves when no task of the set runs.
+    pub async fn idle(&self) {
         self.0.trackers[0].wait().await;
+    }
+
+    /// How many tasks of the set run.
+    pub fn running(&self) -> usize {
+        self.0.trackers[0].len()
     }
 
     /// The names of restarting tasks that have failed within the last minute, in the outermost set or any of its groups.
@@ -120,14 +138,21 @@ impl Tasks {
         }));
     }
 
-    fn start_restarting(&self, name: &'static str, mut start: Box<dyn FnMut() -> BoxFuture<'static, ()> + Send>) {
-        let set = self.clone();
+    fn start_restarting(
+        &self,
+        name: &'static str,
+        may_end: bool,
+        mut start: Box<dyn FnMut() -> BoxFuture<'static, ()> + Send>,
+    ) -> Job<()> {
+        let (set, (done, result)) = (self.clone(), oneshot::channel());
         let restarting = Box::pin(async move {
             let mut backoff = Backoff::new(RESTART_FIRST, RESTART_MAX);
             loop {
                 let began = Instant::now();
-                if !set.fails(name, Box::pin(async { start().await })).await {
-                    return;
+                let task = Box::pin(async { start().await });
+                let has_failed = if may_end { contain(name, task).await.is_err() } else { set.fails(name, task).await };
+                if !has_failed {
+                    return done.send(()).unwrap_or_default();
                 }
                 set.0.failures.lock().insert(name, Instant::now());
                 if began.elapsed() >= RECOVERED_AFTER {
@@ -138,10 +163,11 @@ impl Tasks {
             }
         });
         let restarting = self.cancellable(restarting);
-        self.spawn(Box::pin(async move {
+        let task = self.spawn(Box::pin(async move {
             restarting.await;
             Failed::Cancelled
         }));
+        Job { task, result }
     }
 
     fn start_job(&self, name: &'static str, work: BoxFuture<'static, ()>) -> JoinHandle<Failed> {
@@ -179,7 +205,7 @@ impl Tasks {
 
 impl fmt::Debug for Tasks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Tasks").field("running", &self.0.trackers[0].len()).finish_non_exhaustive()
+        f.debug_struct("Tasks").field("running", &self.running()).finish_non_exhaustive()
     }
 }
 

@@ -38,6 +38,7 @@ async fn a_group_stops_alone() {
 async fn a_panic_in_a_job_reaches_only_who_waits_for_it() {
     let tasks = Tasks::default();
     assert_eq!(tasks.job("bad", async { panic!("on purpose") }).await, Err::<(), _>(Failed::Panicked));
+    assert_eq!(tasks.job("blocking", crate::blocking(|| panic!("on purpose"))).await, Err::<(), _>(Failed::Panicked));
     assert_eq!(tasks.job("good", async { 7 }).await, Ok(7));
     assert!(tasks.restarted().is_empty());
 }
@@ -60,6 +61,27 @@ async fn a_restarting_task_starts_again_after_a_panic_or_an_end_and_shows_for_a_
     assert_eq!((starts.load(Ordering::Relaxed), tasks.restarted()), (3, vec!["flaky"]));
     sleep(Duration::from_secs(60)).await;
     assert_eq!((starts.load(Ordering::Relaxed), tasks.restarted()), (3, vec![]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restarting_job_starts_again_after_a_panic_and_may_end() {
+    let (tasks, mut starts) = (Tasks::default(), 0..);
+    let job = tasks.restarting_job("flaky", move || {
+        let start = starts.next();
+        async move { assert_eq!(start, Some(2)) }
+    });
+    assert_eq!((job.await, tasks.restarted()), (Ok(()), vec!["flaky"]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_only_worker_runs_other_tasks_while_one_blocks() {
+    let (tasks, (release, released)) = (Tasks::default(), std::sync::mpsc::channel());
+    let inner = tasks.clone();
+    let blocked = tasks.job("blocked", async move {
+        inner.job("other", async move { release.send(()) });
+        crate::off_worker(&mut || released.recv_timeout(Duration::from_secs(60)).unwrap());
+    });
+    assert_eq!(blocked.await, Ok(()));
 }
 
 /// Runs itself as a child process, which the variable tells how to fail.

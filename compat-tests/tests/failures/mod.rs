@@ -24,6 +24,7 @@ mod network;
 mod one_stopped;
 mod operators;
 mod organisations;
+mod panics;
 mod policies;
 mod restored;
 mod sealing;

@@ -133,6 +133,10 @@ fn an_organisations_clients_go_on_when_any_one_of_its_three_nodes_is_gone() {
     let own = |id| metadata.brokers().iter().any(|broker| broker.id() == id);
     assert!(metadata.topics()[0].partitions().iter().all(|partition| own(partition.leader())));
 
+    // Erasing a single record needs the node that has stored its batch. On a busy machine that may be any of the three.
+    let first_leader = metadata.topics()[0].partitions().iter().find(|partition| partition.id() == 0);
+    let away = if first_leader.is_some_and(|partition| partition.leader() == 6) { "acme-2" } else { "acme-3" };
+
     let (stop, goal, read) = (&AtomicBool::new(false), &AtomicUsize::new(usize::MAX), &AtomicUsize::new(0));
     let sent = thread::scope(|scope| {
         let stopping = StopOnDrop(stop);
@@ -165,16 +169,16 @@ fn an_organisations_clients_go_on_when_any_one_of_its_three_nodes_is_gone() {
     for name in ["acme-3", "globex", "initech"] {
         assert_all_there(&organisations.kafka(name), sent, name);
     }
-    answers_for_all_nodes(&organisations, &mut nodes);
+    answers_for_all_nodes(&organisations, &mut nodes, away);
     nodes.into_iter().for_each(Process::terminate);
 }
 
 /// An organisation has destroyed what is erased when all its nodes have; another one keeps its copies, and says why.
-fn answers_for_all_nodes<'o>(organisations: &'o Organisations, nodes: &mut Vec<Process<'o>>) {
+fn answers_for_all_nodes<'o>(organisations: &'o Organisations, nodes: &mut Vec<Process<'o>>, away: &'static str) {
     take(nodes, "initech").terminate();
     nodes.push(organisations.spawn_with("initech", &[("WAYBILL_PAYLOAD_KEEP_ERASED", "a court wants them")]));
     nodes[NODES.len() - 1].wait_until_open();
-    take(nodes, "acme-3").terminate();
+    take(nodes, away).terminate();
     let (acme, globex) = (organisations.http("acme"), organisations.http("globex"));
     let offset = ["--topic", "orders", "--partition", "0", "--offsets", "0", "--reason", "by mistake"];
     organisations.waybill(&[&["payload", "erase", "--node", &acme], &offset[..]].concat());
@@ -187,7 +191,7 @@ fn answers_for_all_nodes<'o>(organisations: &'o Organisations, nodes: &mut Vec<P
     status("globex has destroyed its copies");
     let told = status("initech keeps its copies: a court wants them");
     assert!(told.contains("acme has said nothing about its copies"), "one of its nodes is away:\n{told}");
-    nodes.push(organisations.spawn("acme-3"));
+    nodes.push(organisations.spawn(away));
     status("acme has destroyed its copies");
 }
 

@@ -204,9 +204,9 @@ impl Story<'_> {
         wire::fetched(&Wire::ask(&self.organisations.kafka("globex"), &request))
     }
 
-    /// The event comes when the hold is ordered. A node obeys and lists it a moment later, once it is certified.
+    /// For after the event, which comes only when the hold is in force.
     fn globex_is_held(&self, topic: &str) {
-        eventually("acme lists the hold", LIMIT, || (self.holds()[0]["topic"] == topic).then_some(()));
+        assert_eq!(self.holds()[0]["topic"], topic);
         self.globex_gets(topic, &[NOT_LEADER_OR_FOLLOWER]);
     }
 

@@ -1,6 +1,7 @@
 //! Consumers pass what compaction and erasure have taken out of a partition.
 
-use std::sync::OnceLock;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use waybill_compat_tests::client::Client;
 use waybill_compat_tests::kcat::{kcat, read_all};
@@ -25,11 +26,14 @@ pub fn kcat_passes_gaps(network: &Network<'_>) {
 
 /// `read` is told how many records there are.
 fn what_is_left_is_read(network: &Network<'_>, read: impl FnOnce(usize) -> Vec<Read>) {
-    static LEFT: OnceLock<Vec<Read>> = OnceLock::new();
-    let left = LEFT.get_or_init(|| make_gaps(network));
+    /// By the network's process: the shared network is a new one whenever no story has used it for a moment.
+    static LEFT: Mutex<BTreeMap<u32, Arc<Vec<Read>>>> = Mutex::new(BTreeMap::new());
+    let mut made = LEFT.lock().unwrap_or_else(PoisonError::into_inner);
+    let left = made.entry(network.pid()).or_insert_with(|| Arc::new(make_gaps(network))).clone();
+    drop(made);
     let mut read = read(left.len());
     read.sort_by_key(|read| read.record.partition);
-    assert_eq!(places(&read), places(left));
+    assert_eq!(places(&read), places(&left));
     assert!(read == *left, "the records are not as they were sent");
 }
 
@@ -41,7 +45,6 @@ fn places(read: &[Read]) -> Vec<(i32, i64)> {
 fn make_gaps(network: &Network<'_>) -> Vec<Read> {
     let acme = network.kafka("acme");
     create_topic(acme, TOPIC, 3, &[]).expect("a new topic");
-    // The librdkafka that these tests link has no zstd.
     let send = |partition: i32, codec, keys: &[&str]| {
         let lines: String = keys.iter().map(|key| format!("{key}:{}\n", key.repeat(200))).collect();
         let call = format!("-b {acme} -P -t {TOPIC} -p {partition} -K: -z {codec} -X linger.ms=100");

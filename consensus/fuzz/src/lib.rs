@@ -23,7 +23,7 @@ pub fn targets() -> Vec<waybill_types::fuzzing::Target> {
         &waybill_consensus::fuzzing::TARGETS[..],
         &waybill_ledger::fuzzing::TARGETS[..],
         &waybill_connector::fuzzing::TARGETS[..],
-        &waybill_gateway::fuzzing::TARGETS[..],
+        &waybill_protocol::fuzzing::TARGETS[..],
     ]
     .concat()
 }

@@ -61,6 +61,15 @@ impl Services {
     }
 }
 
+/// Drops the handlers with itself. They may hold the node, which would otherwise outlive a runtime that ends without a shutdown.
+pub(super) struct Clearing(pub Arc<Services>);
+
+impl Drop for Clearing {
+    fn drop(&mut self) {
+        self.0.clear();
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -10,7 +10,7 @@ use super::recovery::{Notes, Shortener};
 use super::replicas::Replicas;
 use super::router::Router;
 use super::rules::Upgrades;
-use super::services::Services;
+use super::services::{Clearing, Services};
 use super::starter::Starter;
 use super::storage::Storage;
 use super::succession::Succession;
@@ -137,6 +137,11 @@ async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<
 
     // Peers may call as soon as the links are up, and the Raft groups may take long to start.
     let services = Arc::new(Services::new(identity.org.clone()));
+    let clearing = Clearing(services.clone());
+    tasks.essential("services", async move {
+        let _clearing = clearing;
+        std::future::pending().await
+    });
     presence.register(&services);
     serving::register(&services, &replicas, network.global());
     probes::register(&services, &network, &load);

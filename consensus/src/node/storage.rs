@@ -54,7 +54,7 @@ impl Storage {
 /// snapshot and log, and other nodes.
 fn open_archive(dir: &Path, genesis: &Arc<Genesis>) -> Result<(Archive, GlobalLedger), NodeError> {
     let open = || {
-        let archive = Archive::open(dir)?;
+        let archive = Archive::open(dir)?.reading_through(waybill_tasks::off_worker);
         let global = GlobalLedger::open(archive.clone(), genesis.clone())?;
         Ok::<_, StoreError>((archive, global))
     };

@@ -70,7 +70,7 @@ pub(super) async fn learn(peers: &Peers, node: NodeId, protocol: Protocol) {
 async fn ask(peers: &Peers, node: NodeId) -> Option<About> {
     let mut patience = Backoff::new(PATIENCE_FIRST, PATIENCE_MAX);
     loop {
-        match peers.call(node, Service::About, Bytes::new(), patience.pause()).await {
+        match peers.call(node, Service::About, Bytes::new(), patience.whole_pause()).await {
             Ok(answer) => {
                 let about = About::from_answer(answer);
                 return about

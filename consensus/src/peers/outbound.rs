@@ -302,7 +302,7 @@ impl Dialler {
                 }
                 Err(error) => reports.failed(self.node, target, &error),
             }
-            tokio::time::sleep(backoff.pause()).await;
+            tokio::time::sleep(backoff.whole_pause()).await;
         }
     }
 

@@ -77,7 +77,7 @@ async fn what_is_for_the_parties_of_a_topic_stays_among_their_nodes() {
     let end = sender.replica(ORDERS).unwrap().reader.terms().end_of(1).unwrap();
     let asks = async |number: u32, from: u64| {
         let request = ((ORDERS, from), None::<u64>).to_bytes();
-        let answer = world.node(number).links().unwrap().call(NodeId(1), Service::Blocks, request, PATIENCE).await;
+        let answer = world.node(number).links().call(NodeId(1), Service::Blocks, request, PATIENCE).await;
         answer.map(drop)
     };
     // The next epoch's first certificate can be known elsewhere before it is where they ask.

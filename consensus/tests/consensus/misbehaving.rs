@@ -153,7 +153,7 @@ impl World {
 
     fn check_limits(&self) {
         for node in &self.nodes {
-            let links = node.links().unwrap();
+            let links = node.links();
             let traffic = links.traffic(ROGUE).unwrap();
             assert!(traffic.queued_bytes_max <= LIMITS.queue_bytes, "{traffic:?}");
             let received = links.received(ROGUE).unwrap_or_default();

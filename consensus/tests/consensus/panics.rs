@@ -28,7 +28,7 @@ async fn a_replica_that_panics_halts_and_the_other_ledgers_go_on() {
     let mut events = node.topic_events();
     events.take();
     eventually("the halt", || {
-        world.node(2).links().unwrap().send(NodeId(1), orders.cluster, Bytes::from_static(b"noise"));
+        world.node(2).links().send(NodeId(1), orders.cluster, Bytes::from_static(b"noise"));
         orders.progress().borrow().halted.then_some(())
     })
     .await;

@@ -170,7 +170,7 @@ impl World {
 /// Sends batch after batch until it is told to stop; each gets the next offset. Returns the one after the last.
 pub async fn send_all_the_while(node: Node, stop: watch::Receiver<bool>) -> i64 {
     let replica = node.replica(ORDERS).unwrap();
-    let connector = node.links().unwrap().me();
+    let connector = node.links().me();
     let mut next = replica.reader.high_watermark();
     while !*stop.borrow() {
         let sent = replica.submit(Transaction::Send(Send { connector, ..batch() })).unwrap();

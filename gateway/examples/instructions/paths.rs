@@ -7,14 +7,12 @@ use kafka_protocol::messages::{self, ProduceRequest, TopicName};
 use kafka_protocol::protocol::Encodable;
 use std::hint::black_box;
 use std::time::Duration;
-use waybill_gateway::api::Context;
-use waybill_gateway::api::fetch::encode::{self, FetchedPartition, FetchedTopic};
-use waybill_gateway::batch::{self, Canonical, RecordRules, build::Builder};
-use waybill_gateway::security::{Address, Listener, Principal, SecurityProtocol};
-use waybill_gateway::server::connection::Caller;
-use waybill_gateway::wire::frame::{Cutter, FRAME_BYTES_LIMIT, RequestHeader};
-use waybill_gateway::wire::request::Request;
 use waybill_ledger::contract::authorise;
+use waybill_protocol::batch::build::Builder;
+use waybill_protocol::batch::{self, Canonical, RecordRules};
+use waybill_protocol::fetch::encode::{self, FetchedPartition, FetchedTopic};
+use waybill_protocol::wire::frame::{Cutter, FRAME_BYTES_LIMIT, RequestHeader};
+use waybill_protocol::wire::request::Request;
 use waybill_types::{Commitment, Salt};
 
 /// One run of a path.
@@ -64,15 +62,8 @@ fn block() -> Path {
 fn fetch() -> Path {
     let (mut cluster, stored) = (Cluster::new(), batch::produced(records()).unwrap().to_bytes());
     cluster.order(BATCHES);
-    let listener = Listener::new(SecurityProtocol::Plaintext, Address { host: String::new(), port: 0 }).into();
-    let caller = Caller {
-        address: ([127, 0, 0, 1], 0).into(),
-        listener,
-        principal: Principal::Anonymous,
-        fetch_session: Default::default(),
-        software: Default::default(),
-    };
-    let context = Context::new(&RequestHeader::read(&request()).unwrap().0, &caller);
+    let header = RequestHeader::read(&request()).unwrap().0;
+    let asked = encode::Asked { version: header.api_version, correlation_id: header.correlation_id };
     Box::new(move || {
         let (config, high_watermark) = (cluster.reader().config().unwrap(), cluster.reader().high_watermark());
         let batches = cluster.reader().entries(0, BATCHES).unwrap().into_iter().map(|entry| {
@@ -87,7 +78,7 @@ fn fetch() -> Path {
         };
         let topic =
             FetchedTopic { name: TopicName("orders".into()), id: uuid::Uuid::nil(), partitions: vec![partition] };
-        assert!(encode::response(&context, 0, vec![topic], Duration::ZERO).size_bytes() > BATCHES * stored.len());
+        assert!(encode::response(asked, 0, vec![topic], Duration::ZERO).size_bytes() > BATCHES * stored.len());
     })
 }
 

@@ -3,7 +3,7 @@
 use super::client::{Preferred, get_text, post};
 use super::{NodeArguments, Reason, runtime, say};
 use clap::Subcommand;
-use waybill_gateway::http::AccessChange;
+use waybill_admin::http::AccessChange;
 
 /// The node's route for reading and changing access.
 const PATH: &str = "/v1/access";

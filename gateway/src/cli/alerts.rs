@@ -3,7 +3,7 @@
 use super::client::{Preferred, get_text, post};
 use super::{NodeArguments, Reason, runtime, say};
 use clap::Subcommand;
-use waybill_gateway::http::Expecting;
+use waybill_admin::http::Expecting;
 
 #[derive(Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true)]

@@ -4,7 +4,7 @@ use super::client::{Preferred, get_text, post};
 use super::payload::offsets;
 use super::{NodeArguments, Reason, runtime, say};
 use clap::Subcommand;
-use waybill_gateway::http::DeliveryOrder;
+use waybill_admin::http::DeliveryOrder;
 
 const PATH: &str = "/v1/delivery";
 

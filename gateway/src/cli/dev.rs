@@ -2,12 +2,13 @@
 
 use super::{DevArguments, Reason};
 use tokio::signal::unix::{SignalKind, signal};
+use waybill_admin::telemetry;
 use waybill_gateway::dev::{Dev, Options, User};
-use waybill_gateway::telemetry;
+use waybill_gateway::logging;
 
 /// Runs until Ctrl-C or SIGTERM.
 pub(super) fn run(arguments: DevArguments) -> Result<(), Reason> {
-    telemetry::log(arguments.log_format);
+    logging::log(arguments.log_format);
     let metrics = telemetry::metrics();
     // Kept until the end, because dropping it deletes the directory.
     let temporary = if arguments.ephemeral {

@@ -3,8 +3,8 @@
 use super::client::{Preferred, get_text, post};
 use super::{NodeArguments, Reason, runtime, say};
 use clap::Subcommand;
-use waybill_gateway::holds::HoldScope;
-use waybill_gateway::http::HoldOrder;
+use waybill_admin::http::HoldOrder;
+use waybill_node::holds::HoldScope;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct HoldArguments {

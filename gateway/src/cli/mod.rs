@@ -27,7 +27,7 @@ use output::{say, unwritten};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use waybill_gateway::config::Example;
-use waybill_gateway::telemetry::LogFormat;
+use waybill_gateway::logging::LogFormat;
 use waybill_ledger::genesis::split_address;
 use waybill_types::Rules;
 

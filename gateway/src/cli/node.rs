@@ -4,13 +4,15 @@ use super::{Failure, Reason};
 use std::path::Path;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
+use waybill_admin::telemetry;
+use waybill_broker::broker::BrokerError;
 use waybill_consensus::node as consensus;
-use waybill_gateway::broker::BrokerError;
 use waybill_gateway::config::{ConnectorConfig, NodeConfig};
 use waybill_gateway::credentials::{NodeKeys, Request, Root};
+use waybill_gateway::logging;
 use waybill_gateway::node::{Node, NodeError};
-use waybill_gateway::telemetry;
 use waybill_ledger::files::{self, Readers};
+use waybill_tasks::Tasks;
 use waybill_types::{NodeEntry, NodeId, OrgId};
 
 /// What a configuration is for.
@@ -25,7 +27,7 @@ const SHUTDOWN_MAX: Duration = Duration::from_secs(8);
 
 /// Runs a node or a connector until Ctrl-C or SIGTERM. SIGHUP reloads renewed keys and certificates.
 pub(super) fn run(kind: Kind, arguments: &super::RunArguments) -> Result<(), Failure> {
-    telemetry::log(arguments.log_format);
+    logging::log(arguments.log_format);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(|error| format!("the runtime does not start: {error}"))?;
     let ended = runtime.block_on(async {
@@ -34,7 +36,7 @@ pub(super) fn run(kind: Kind, arguments: &super::RunArguments) -> Result<(), Fai
         let mut hangup = signal(SignalKind::hangup()).map_err(|error| error.to_string())?;
         // Reading a long journal blocks a thread, and a stop signal must not wait for that.
         let config = arguments.config.clone();
-        let starting = tokio::spawn(async move { start(kind, &config).await });
+        let starting = Tasks::default().job("start", async move { start(kind, &config).await });
         let started = tokio::select! {
             started = starting => started.map_err(|error| format!("the start failed: {error}"))?,
             _ = interrupt.recv() => return Ok(()),

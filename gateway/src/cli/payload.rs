@@ -3,7 +3,7 @@
 use super::client::{Preferred, get_text, post};
 use super::{NodeArguments, Reason, runtime, say};
 use clap::Subcommand;
-use waybill_gateway::http::Erasing;
+use waybill_admin::http::Erasing;
 
 /// The node's route for submitting and listing erasures.
 const PATH: &str = "/v1/erasures";

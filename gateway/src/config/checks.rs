@@ -4,13 +4,13 @@
 use super::process::{Prepared, ProcessConfig};
 use super::values::Mistakes;
 use crate::credentials::NodeKeys;
-use crate::data_dir;
-use crate::security::Address;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::fs::MetadataExt;
 use waybill_connector::store::choice::Choice;
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::journal::Journal;
+use waybill_node::data_dir;
+use waybill_node::listener::Address;
 
 /// The settings of the process that keeps payloads.
 const OF_CONNECTORS: [&str; 6] = [

@@ -2,8 +2,8 @@
 
 use super::process::{Prepared, ProcessConfig};
 use super::values::{Mistakes, Values, number};
-use crate::broker::Settings;
 use std::path::Path;
+use waybill_broker::settings::Settings;
 
 const GIBIBYTE: i64 = 1 << 30;
 /// Half are for gateways, each of which may need over a hundred.

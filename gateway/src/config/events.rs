@@ -1,9 +1,9 @@
 //! The event log, and the tables `[webhooks.NAME]`.
 
 use super::values::{Values, flag, number};
-use crate::events::{Filter, Secrets, Settings, Webhook};
 use std::collections::BTreeSet;
 use std::path::Path;
+use waybill_broker::observe::events::{Filter, Secrets, Settings, Webhook};
 
 /// `None` if a setting is invalid. `values` records which.
 pub(super) fn read(values: &mut Values, dir: &Path) -> Option<Settings> {

@@ -1,7 +1,7 @@
 //! The settings of consumer groups, under Kafka's names.
 
 use super::values::{Values, number};
-use crate::groups::group::{Bounded, Limits};
+use waybill_groups::group::{Bounded, Limits};
 
 /// Kafka's settings have 32 bits.
 const MAX: i64 = i32::MAX as i64;

@@ -27,16 +27,16 @@ pub use process::{Prepared, ProcessConfig};
 pub use values::{Mistake, Mistakes};
 pub use web::WebConfig;
 
-use crate::access::Permissions;
-use crate::access::names::PlainNames;
-use crate::broker::Settings;
-use crate::groups::group;
-use crate::security::tls::TlsFiles;
-use crate::security::{Address, Listener, SecurityProtocol};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use values::{Values, address, both, flag, list, number};
+use waybill_broker::access::Permissions;
+use waybill_broker::security::tls::TlsFiles;
+use waybill_broker::settings::Settings;
+use waybill_groups::group;
+use waybill_node::listener::{Address, Listener, SecurityProtocol};
+use waybill_node::names::PlainNames;
 use waybill_types::{NodeId, OrgId};
 
 const WEEK_MS: i64 = 7 * 24 * 60 * 60 * 1000;

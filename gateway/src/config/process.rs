@@ -1,20 +1,19 @@
 //! The settings that nodes and connectors share: identity, network and listeners.
 
-use super::WEEK_MS;
 use super::checks::Listening;
-use super::payload;
 use super::values::{Mistakes, Origins, Values, address, both, duration_or_never, number};
+use super::{WEEK_MS, payload};
 use crate::credentials::NodeKeys;
-use crate::security::Address;
-use crate::security::tls::Keystore;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use waybill_broker::security::tls::Keystore;
 use waybill_connector::store::choice::Choice;
 use waybill_ledger::genesis::{Agreement, Genesis, GenesisError};
 use waybill_ledger::identity::{Directory, Identity, IdentityError};
 use waybill_ledger::roster::Roster;
+use waybill_node::listener::Address;
 
 /// The remedy for a genesis that does not know a node's key.
 const ADD_NODE: &str =
@@ -44,11 +43,11 @@ pub struct ProcessConfig {
     /// How long the blocks of deleted batches are kept. `None` means forever.
     pub(super) ledger_retention: Option<Duration>,
     /// The event log and webhooks.
-    pub(super) events: crate::events::Settings,
+    pub(super) events: waybill_broker::observe::events::Settings,
     /// The detector of unusual behaviour.
-    pub(super) detector: crate::detector::Settings,
+    pub(super) detector: waybill_broker::observe::detector::Settings,
     /// How work avoids slow nodes.
-    pub(super) load_policy: crate::leaders::Policy,
+    pub(super) load_policy: waybill_broker::leaders::Policy,
     /// Where the settings were given. Set when all of them have been read.
     pub(super) origins: Origins,
 }

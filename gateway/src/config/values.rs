@@ -2,7 +2,6 @@
 
 use super::example::Example;
 use super::variables::{self, Verdict};
-use crate::security::Address;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -12,6 +11,7 @@ use std::time::Duration;
 use toml_edit::{Document, Item, TableLike, Value};
 use waybill_ledger::genesis::split_address;
 use waybill_ledger::text_file;
+use waybill_node::listener::Address;
 
 /// A problem that the operator must fix.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,8 +1,8 @@
 //! The settings of the web page's HTTPS listener.
 
 use super::values::{Values, address, list};
-use crate::security::Address;
 use rustls::pki_types::ServerName;
+use waybill_node::listener::Address;
 
 /// `web.listener` and `web.hosts`.
 #[derive(Clone, Debug)]

@@ -1,12 +1,10 @@
 //! A running node's certificates: reloaded on request, and monitored for expiry.
 
-use crate::security::tls::Keystore;
-use crate::server::stopped;
 use std::fmt::Display;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use tokio::sync::watch;
+use waybill_broker::security::tls::Keystore;
 use waybill_consensus::node::Node;
 use waybill_ledger::genesis::Agreement;
 use waybill_ledger::identity::{Directory, Identity, expiry_unix_s};
@@ -65,13 +63,11 @@ impl Certificates {
     }
 
     /// Checks for expiry daily, until the node stops.
-    pub async fn watch(self: Arc<Self>, mut stop: watch::Receiver<bool>) {
+    pub async fn watch(self: Arc<Self>) {
         let mut days = tokio::time::interval(Duration::from_secs(DAY_S));
         loop {
-            tokio::select! {
-                () = stopped(&mut stop) => return,
-                _ = days.tick() => self.measure(),
-            }
+            days.tick().await;
+            self.measure();
         }
     }
 

@@ -19,10 +19,9 @@ use rcgen::{
 };
 use ring::rand::SystemRandom;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{fs, io};
 use waybill_ledger::files::{self, Readers};
 use waybill_ledger::genesis::GenesisError;
 use waybill_ledger::identity::node_name;

@@ -9,9 +9,8 @@ use waybill_ledger::files::{self, Readers};
 use waybill_ledger::genesis::{load_part, save_part};
 use waybill_ledger::text_file;
 use waybill_types::digest::Hasher;
-use waybill_types::hex;
 use waybill_types::network::{NodeEntry, OrgEntry, OrganisationNodes};
-use waybill_types::{Codec, NodeId, OrgId, PublicKey, Signature};
+use waybill_types::{Codec, NodeId, OrgId, PublicKey, Signature, hex};
 
 /// A node's request to be admitted by its organisation's root, signed with the node's own key.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -11,10 +11,10 @@
 
 use super::network::{NetworkError, file_error};
 use crate::credentials::{CredentialsError, generate_key, write_private};
-use crate::security::tls::TlsFiles;
 use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyUsagePurpose};
 use std::fs;
 use std::path::{Path, PathBuf};
+use waybill_broker::security::tls::TlsFiles;
 use waybill_ledger::files::{self, Readers};
 
 /// What listeners need, and what clients need.

@@ -5,12 +5,12 @@ use super::endpoints::Secured;
 use super::network::DevOrg;
 use super::ports::with_ipv6;
 use super::{DevError, file_error};
-use crate::security::{Address, Listener, SecurityProtocol};
-use crate::server::BoundListener;
-use crate::web::WebListener;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::TcpListener;
+use waybill_admin::web::WebListener;
+use waybill_broker::server::BoundListener;
+use waybill_node::listener::{Address, Listener, SecurityProtocol};
 
 /// The bound listeners of one node.
 pub(super) struct Doors {

@@ -12,16 +12,10 @@ mod ports;
 mod users;
 mod webhooks;
 
-use crate::access::Permissions;
-use crate::broker::{Broker, BrokerError, BrokerParts, Settings};
-use crate::events::{self, Webhook};
-use crate::groups::group;
-use crate::security::tls::TlsError;
-use crate::server::{BoundListener, NoCertificate};
-use crate::web::WebListener;
-use crate::{http, server, web};
 use doors::Doors;
 pub use endpoints::{Endpoint, Endpoints, Secured};
+use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use metrics_exporter_prometheus::PrometheusHandle;
 use network::{DevNetwork, DevOrg, NetworkError, ORGANISATIONS};
 use ports::{NodePorts, Ports, Sockets};
@@ -33,8 +27,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::net::TcpListener;
-use tokio::sync::watch;
-use tokio::task::JoinSet;
+use waybill_admin::web::WebListener;
+use waybill_admin::{http, web};
+use waybill_broker::access::Permissions;
+use waybill_broker::broker::{Broker, BrokerError, BrokerParts};
+use waybill_broker::observe::events::{self, Webhook};
+use waybill_broker::security::tls::TlsError;
+use waybill_broker::server::{self, BoundListener, NoCertificate};
+use waybill_broker::settings::Settings;
+use waybill_groups::group;
 use waybill_ledger::identity::Directory;
 use waybill_tasks::Tasks;
 use waybill_types::OrgId;
@@ -229,9 +230,7 @@ pub struct Dev {
     hosts: Hosts,
     endpoints: Endpoints,
     brokers: Vec<Arc<Broker>>,
-    serving: JoinSet<()>,
-    tasks: Tasks,
-    stop: watch::Sender<bool>,
+    serving: Tasks,
     _claims: Vec<fs::File>,
 }
 
@@ -264,7 +263,7 @@ impl Dev {
             authentication_timeout: options.authentication_timeout,
             connection_idle_max: options.connection_idle_max,
         };
-        crate::data_dir::check_writable(&data_dir).map_err(DevError::Unwritable)?;
+        waybill_node::data_dir::check_writable(&data_dir).map_err(DevError::Unwritable)?;
         fs::create_dir_all(&data_dir).map_err(|source| file_error(&data_dir, source))?;
         let claims = hosts.claim(&data_dir)?;
         Endpoints::withdraw(&data_dir, &hosts)?;
@@ -289,7 +288,7 @@ impl Dev {
         }
         ports.save(&data_dir)?;
         drop(lock);
-        let mut starting = JoinSet::new();
+        let (serving, mut starting) = (Tasks::default(), FuturesUnordered::new());
         for bound in bound {
             let directory = Directory::from_genesis(&genesis);
             directory.accept_expired();
@@ -297,19 +296,17 @@ impl Dev {
                 directory.set_addresses(*node, peers.clone(), connector.clone());
             }
             let webhook = urls.remove(bound.org.id.as_str()).map(|url| webhooks::open(&bound.org, url)).transpose()?;
-            starting.spawn(start_node(bound, genesis.clone(), directory, shared, webhook));
+            starting.push(serving.job("start", start_node(bound, genesis.clone(), directory, shared, webhook)));
         }
         let mut nodes = Vec::new();
-        while let Some(started) = starting.join_next().await {
+        while let Some(started) = starting.next().await {
             nodes.push(started.map_err(|error| file_error(&data_dir, io::Error::other(error)))??);
         }
         nodes.sort_by_key(|node| node.broker.ledgers.node);
-        let stop = watch::Sender::new(false);
-        let (mut serving, tasks) = (JoinSet::new(), Tasks::default());
         // Serve health checks before the network has formed. `/readyz` reports that it has not.
         for node in &mut nodes {
             for listener in node.http.take().into_iter().flat_map(ports::with_ipv6) {
-                http::serve(node.broker.clone(), metrics.clone(), listener, &tasks);
+                http::serve(node.broker.clone(), metrics.clone(), listener, &serving);
             }
         }
         wait_until_ready(&nodes).await?;
@@ -323,12 +320,12 @@ impl Dev {
             organisations.push(node.endpoint);
             brokers.push(node.broker.clone());
             if let Some(listener) = node.web {
-                web::serve(node.broker.clone(), listener, &tasks);
+                web::serve(node.broker.clone(), listener, &serving);
             }
-            serving.spawn(server::serve(node.broker, node.doors, stop.subscribe()));
+            server::serve(&node.broker, node.doors, &serving);
         }
         let endpoints = Endpoints::announce(organisations, &data_dir, &hosts)?;
-        Ok(Dev { data_dir, hosts, endpoints, brokers, serving, tasks, stop, _claims: claims })
+        Ok(Dev { data_dir, hosts, endpoints, brokers, serving, _claims: claims })
     }
 
     /// The addresses of all nodes.
@@ -397,18 +394,12 @@ impl Dev {
     }
 
     /// Stops serving, answers what is in flight, flushes.
-    pub async fn shutdown(mut self) {
+    pub async fn shutdown(self) {
         if let Err(error) = Endpoints::withdraw(&self.data_dir, &self.hosts) {
             tracing::warn!(%error, "dev.json still names the nodes that stop now");
         }
-        self.stop.send_replace(true);
-        self.tasks.shutdown().await;
-        while self.serving.join_next().await.is_some() {}
-        let mut stopping = JoinSet::new();
-        for broker in self.brokers.drain(..) {
-            stopping.spawn(async move { broker.shutdown().await });
-        }
-        while stopping.join_next().await.is_some() {}
+        self.serving.shutdown().await;
+        join_all(self.brokers.iter().map(|broker| broker.shutdown())).await;
     }
 }
 
@@ -477,7 +468,7 @@ async fn start_node(
 }
 
 async fn wait_until_ready(nodes: &[Started]) -> Result<(), DevError> {
-    let all = futures_util::future::join_all(nodes.iter().map(|node| node.broker.health.joined()));
+    let all = join_all(nodes.iter().map(|node| node.broker.health.joined()));
     tokio::time::timeout(READY_TIMEOUT, all).await.map(drop).map_err(|_| {
         let missing =
             nodes.iter().filter(|node| !node.broker.health.has_joined()).map(|node| node.endpoint.name.as_str());

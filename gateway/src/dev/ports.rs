@@ -4,13 +4,12 @@
 //! find each other.
 
 use super::{DevError, file_error};
-use crate::security::SecurityProtocol;
 use serde::{Deserialize, Serialize};
-use std::fs;
-use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::Path;
+use std::{fs, io};
 use tokio::net::{TcpListener, TcpSocket};
+use waybill_node::listener::SecurityProtocol;
 
 /// The distance between consecutive organisations' Kafka ports.
 const PORT_STEP: u16 = 100;

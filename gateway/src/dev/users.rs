@@ -1,10 +1,10 @@
 //! The users that `waybill dev --user` creates.
 
 use super::DevError;
-use crate::broker::Ledgers;
-use crate::security;
 use std::fmt;
+use waybill_broker::security;
 use waybill_ledger::organisation::{Answer, Command, ScramMechanism, SetCredential, UserChange, UserOutcome};
+use waybill_node::ledgers::Ledgers;
 
 /// A user to create at start-up, parsed from `ORG:NAME:PASSWORD`. The password may contain colons.
 #[derive(Clone, PartialEq, Eq)]

@@ -2,9 +2,9 @@
 
 use super::network::DevOrg;
 use super::{DevError, Hosts, file_error};
-use crate::events::{Secrets, Webhook};
 use reqwest::Url;
 use std::collections::BTreeMap;
+use waybill_broker::observe::events::{Secrets, Webhook};
 
 /// The URLs, by organisation.
 pub(super) fn parse(given: &[String], hosts: &Hosts) -> Result<BTreeMap<String, Url>, String> {

@@ -5,8 +5,8 @@ use crate::permissions::{ALLOW, READ, WRITE, add, creation};
 use crate::requests::*;
 use bytes::Bytes;
 use std::time::{Duration, Instant};
-use waybill_gateway::batch::build::{Builder, gzip};
-use waybill_gateway::batch::{self, Codec, WholeRecords};
+use waybill_protocol::batch::build::{Builder, gzip};
+use waybill_protocol::batch::{self, Codec, WholeRecords};
 
 const NAME: &str = "retention-compacted";
 

@@ -6,7 +6,7 @@ use crate::requests::*;
 use kafka_protocol::messages::DescribeConfigsRequest;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
-use waybill_gateway::topics::settings::TOPIC_SETTINGS;
+use waybill_node::policy::settings::TOPIC_SETTINGS;
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;

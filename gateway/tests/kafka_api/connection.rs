@@ -9,7 +9,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Decodable, Request};
 use std::time::{Duration, Instant};
-use waybill_gateway::wire::versions::TABLE;
+use waybill_protocol::wire::versions::TABLE;
 
 #[test]
 fn a_too_new_api_versions_is_answered_with_the_list_in_version_0() {

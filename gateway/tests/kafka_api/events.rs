@@ -6,8 +6,8 @@ use crate::requests::*;
 use kafka_protocol::messages::{CreateAclsRequest, DeleteTopicsRequest};
 use kafka_protocol::records::RecordBatchDecoder;
 use serde_json::Value;
+use waybill_admin::telemetry;
 use waybill_gateway::dev::{Dev, Options};
-use waybill_gateway::telemetry;
 
 const EVENTS: &str = "__waybill_events";
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::fetch_request::FetchTopic;
 use kafka_protocol::messages::{DeleteTopicsRequest, FetchRequest};
 use std::time::{Duration, Instant};
-use waybill_gateway::batch::Codec;
+use waybill_protocol::batch::Codec;
 
 /// Longer than any test.
 const LONG_MS: i32 = 50_000;

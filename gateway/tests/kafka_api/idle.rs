@@ -12,8 +12,8 @@ use std::io::{ErrorKind, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
+use waybill_admin::telemetry;
 use waybill_gateway::dev::{Dev, Options};
-use waybill_gateway::telemetry;
 
 /// Long enough for an active client on a busy machine, and short enough to wait for.
 const IDLE_MAX: Duration = Duration::from_secs(5);

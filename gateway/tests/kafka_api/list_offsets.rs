@@ -5,8 +5,8 @@ use crate::network::globex;
 use crate::requests::*;
 use crate::table::zstd;
 use std::io::Write;
-use waybill_gateway::batch::Codec;
-use waybill_gateway::batch::build::Builder;
+use waybill_protocol::batch::Codec;
+use waybill_protocol::batch::build::Builder;
 
 /// Not in order: the first record at or after a time is not the one with the smallest such time.
 const TIMES: [i64; 5] = [1_000, 1_010, 1_005, 1_020, 1_015];
@@ -116,7 +116,7 @@ fn append_time_counts_where_the_topic_says_so_at_both_organisations() {
     let whole = fetch_request(name, vec![fetch_partition(0, 0)]).with_max_wait_ms(30_000).with_min_bytes(1_000);
     let seen = [&mut owner, &mut reader].map(|client| {
         let records = fetched(client, 12, &whole).records.expect("records");
-        let batches: Vec<_> = waybill_gateway::batch::split(records.clone()).collect();
+        let batches: Vec<_> = waybill_protocol::batch::split(records.clone()).collect();
         let [Ok(one), Ok(other)] = &batches[..] else { panic!("two batches") };
         for (batch, time) in [(one, first), (other, second)] {
             assert!(batch.header().is_log_append_time());

@@ -4,8 +4,9 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::OnceLock;
 use std::time::Duration;
+use waybill_admin::telemetry;
 use waybill_gateway::dev::{Dev, Endpoint, Options, Secured};
-use waybill_gateway::telemetry;
+use waybill_gateway::logging;
 
 /// Where the organisations' gateways are. acme and globex trade and read each other's topics; notary only witnesses.
 pub struct Network {
@@ -25,7 +26,7 @@ pub fn network() -> &'static Network {
     static NETWORK: OnceLock<Network> = OnceLock::new();
     NETWORK.get_or_init(|| {
         if std::env::var_os("RUST_LOG").is_some() {
-            telemetry::log(telemetry::LogFormat::Human);
+            logging::log(logging::LogFormat::Human);
         }
         let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("kafka-api");
         // A remnant of an earlier run, if there is one.

@@ -7,8 +7,8 @@ use crate::table::zstd;
 use kafka_protocol::messages::ProduceRequest;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use std::time::{SystemTime, UNIX_EPOCH};
-use waybill_gateway::batch::Codec;
-use waybill_gateway::batch::build::Builder;
+use waybill_protocol::batch::Codec;
+use waybill_protocol::batch::build::Builder;
 
 #[test]
 fn the_limit_of_a_topic_is_exact() {

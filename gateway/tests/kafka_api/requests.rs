@@ -23,7 +23,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use std::time::{Duration, Instant};
 use uuid::Uuid;
-use waybill_gateway::batch::build::Builder;
+use waybill_protocol::batch::build::Builder;
 
 /// Kafka's codes, as they stand in answers.
 pub mod code {

@@ -9,8 +9,8 @@ use crate::txns::{ABORT, COMMIT, Producer, READ_COMMITTED, consumed, ends, posit
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use tokio::runtime::Runtime;
+use waybill_admin::telemetry;
 use waybill_gateway::dev::{Dev, Options};
-use waybill_gateway::telemetry;
 
 /// How the nodes stop.
 #[derive(Clone, Copy, Debug)]

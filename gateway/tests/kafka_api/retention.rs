@@ -8,10 +8,10 @@ use crate::requests::*;
 use bytes::Bytes;
 use kafka_protocol::messages::DeleteTopicsRequest;
 use std::path::Path;
+use waybill_admin::telemetry;
 use waybill_connector::store::Store;
 use waybill_connector::store::disk::{DiskOptions, DiskStore};
 use waybill_gateway::dev::{Dev, Options};
-use waybill_gateway::telemetry;
 use waybill_ledger::table::Resources;
 
 const BATCHES: usize = 20;

@@ -41,7 +41,7 @@ pub(super) fn dial(
     node: NodeId,
 ) -> Result<Handshake<ClientConfig>, IdentityError> {
     let (verifier, refusal) = Verifier::new(known, Some(node));
-    let mut config = ClientConfig::builder_with_provider(provider())
+    let mut config = ClientConfig::builder_with_provider(tls_provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(IdentityError::OwnCertificate)?
         .dangerous()
@@ -57,7 +57,7 @@ pub(super) fn accept(
     identity: &Identity,
 ) -> Result<Handshake<ServerConfig>, IdentityError> {
     let (verifier, refusal) = Verifier::new(known, None);
-    let mut config = ServerConfig::builder_with_provider(provider())
+    let mut config = ServerConfig::builder_with_provider(tls_provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(IdentityError::OwnCertificate)?
         .with_client_cert_verifier(verifier)
@@ -73,8 +73,15 @@ fn usable(identity: &Identity) -> Result<Arc<OwnCertificate>, IdentityError> {
     Ok(identity.shown.clone())
 }
 
-fn provider() -> Arc<CryptoProvider> {
+/// The cryptography of all TLS connections.
+#[allow(deprecated, reason = "rustls prefers a provider with post-quantum algorithms, which ring lacks")]
+pub fn tls_provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
+}
+
+/// Makes [`tls_provider`] the process's default, which HTTP clients use. One that is already installed stays.
+pub fn install_tls_provider() {
+    let _ = Arc::unwrap_or_clone(tls_provider()).install_default();
 }
 
 /// Verifies certificates with webpki, against the directory at the time of the handshake.
@@ -90,7 +97,7 @@ struct Verifier {
 impl Verifier {
     fn new(known: Arc<RwLock<Arc<Known>>>, dialled: Option<NodeId>) -> (Arc<Self>, Arc<OnceLock<Refusal>>) {
         let refusal = Arc::<OnceLock<_>>::default();
-        let algorithms = provider().signature_verification_algorithms;
+        let algorithms = tls_provider().signature_verification_algorithms;
         (Arc::new(Verifier { known, dialled, refusal: refusal.clone(), algorithms }), refusal)
     }
 

@@ -195,12 +195,15 @@ impl Reader {
             let (wanted, before) = (max_entries - entries.len(), entries.len());
             {
                 let overlay = self.shared.overlay.read();
+                if at >= overlay.next_offset {
+                    break;
+                }
                 if let Some(place) = overlay.place_of(at) {
                     entries.extend(overlay.entries.range(place..).take(wanted).map(|timed| timed.entry.clone()));
                     break;
                 }
             }
-            // The offset was flushed, or is beyond the end. There is no gap between archive and memory: anything
+            // The offset was flushed. There is no gap between archive and memory: anything
             // flushed in the meantime is found in the next iteration.
             self.stored_entries(at, wanted, &mut entries)?;
             let skipped_to = self.shared.overlay.read().skipped().next_offset;

@@ -133,8 +133,7 @@ impl BucketAddress {
 
     /// Builds the client, and returns it with the prefix. The error is a message for the operator.
     pub(super) fn connect(&self) -> Result<(Arc<dyn ObjectStore>, Path), String> {
-        // The client uses the process-wide provider. One that is already installed is fine.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        waybill_ledger::identity::install_tls_provider();
         let url = self.url.as_str();
         // Keep retries short: callers have their own timeouts and retries.
         let backoff = BackoffConfig { max_backoff: Duration::from_secs(2), ..BackoffConfig::default() };

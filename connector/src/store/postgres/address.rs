@@ -10,7 +10,6 @@ use rustls::{ClientConfig, RootCertStore};
 use std::fmt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 use tokio_postgres::Config;
 use tokio_postgres::config::{Host, SslMode};
@@ -131,7 +130,7 @@ fn tls(roots: Option<&Path>) -> Result<MakeRustlsConnect, String> {
             }
         }
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = waybill_ledger::identity::tls_provider();
     let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let config = config.map_err(|error| error.to_string())?.with_root_certificates(trusted).with_no_client_auth();
     Ok(MakeRustlsConnect::new(config))

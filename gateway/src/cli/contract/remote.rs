@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use std::path::PathBuf;
-use waybill_gateway::http::{Deciding, Installing};
+use waybill_admin::http::{Deciding, Installing};
 use waybill_sandbox::Module;
 
 #[derive(Debug, Subcommand)]

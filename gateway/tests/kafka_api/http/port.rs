@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
+use waybill_admin::http::routes;
+use waybill_admin::telemetry;
 use waybill_gateway::dev::{Dev, Options};
-use waybill_gateway::http::routes;
-use waybill_gateway::telemetry;
 
 const TEXT: &str = "text/plain; charset=utf-8";
 const JSON: &str = "application/json";

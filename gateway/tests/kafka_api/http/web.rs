@@ -11,7 +11,7 @@ use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use waybill_gateway::http::routes;
+use waybill_admin::http::routes;
 
 #[test]
 fn no_route_of_the_http_port_is_reachable() {
@@ -120,7 +120,7 @@ impl Page {
         static TURN: Mutex<()> = Mutex::new(());
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(&secured().ca).expect("a certificate")).expect("an authority");
-        let tls = ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+        let tls = ClientConfig::builder_with_provider(waybill_ledger::identity::tls_provider());
         let tls = tls.with_safe_default_protocol_versions().expect("versions").with_root_certificates(roots);
         Page { address: secured().web.expect("a web page"), tls: tls.with_no_client_auth().into(), _turn: TURN.lock() }
     }

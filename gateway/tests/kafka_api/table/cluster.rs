@@ -7,7 +7,7 @@ use crate::requests::*;
 use kafka_protocol::messages::{
     ApiVersionsRequest, BrokerId, DescribeClusterRequest, FindCoordinatorRequest, InitProducerIdRequest, ProducerId,
 };
-use waybill_gateway::wire::versions::TABLE;
+use waybill_protocol::wire::versions::TABLE;
 
 pub(super) fn api_versions(version: i16, clients: &mut Clients) {
     let request = ApiVersionsRequest::default();

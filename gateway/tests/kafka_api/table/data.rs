@@ -9,7 +9,7 @@ use kafka_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderP
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{BrokerId, DescribeLogDirsRequest, OffsetForLeaderEpochRequest, ProduceRequest};
 use uuid::Uuid;
-use waybill_gateway::batch::Codec;
+use waybill_protocol::batch::Codec;
 
 const UNKNOWN: &str = "table-unknown";
 const UNKNOWN_ID: Uuid = Uuid::from_u128(77);

@@ -17,7 +17,7 @@ mod txns;
 use crate::client::Client;
 use crate::network::{acme, globex, notary};
 pub(crate) use data::zstd;
-use waybill_gateway::wire::versions::{Api, TABLE};
+use waybill_protocol::wire::versions::{Api, TABLE};
 
 /// One connection to each kind of organisation.
 struct Clients {

@@ -13,7 +13,7 @@ use crate::requests::*;
 use bytes::Buf;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::{FetchRequest, ListTransactionsRequest, OffsetFetchRequest};
-use waybill_gateway::batch::{self, WholeRecords};
+use waybill_protocol::batch::{self, WholeRecords};
 
 pub const READ_UNCOMMITTED: i8 = 0;
 pub const READ_COMMITTED: i8 = 1;

@@ -1,0 +1,52 @@
+//! A panic in a node never goes unnoticed, and takes no more with it than it must.
+
+use std::fs;
+
+use waybill_compat_tests::http;
+use waybill_compat_tests::librdkafka::{create_topic, keyed, produce, read_all};
+use waybill_compat_tests::network::ORGANISATIONS;
+use waybill_compat_tests::organisations::{Organisations, Process, take};
+use waybill_compat_tests::wait::{LIMIT, eventually};
+use waybill_compat_tests::wire::{Wire, metadata_request};
+
+#[test]
+fn a_panic_closes_one_connection_restarts_its_task_or_ends_the_node() {
+    let organisations = Organisations::new();
+    let mut nodes: Vec<Process<'_>> = ORGANISATIONS.map(|name| organisations.spawn_corruptible(name)).into();
+    nodes.iter().for_each(Process::wait_until_open);
+    let acme = organisations.kafka("acme");
+    let get = |path| http::get(&organisations.http("acme"), path).expect("an answer");
+    let has_failed = |task: &str, times: u32| {
+        let sample = format!("waybill_task_failures_total{{task=\"{task}\"}} {times}\n");
+        eventually(&sample, LIMIT, || get("/metrics").1.contains(&sample).then_some(()));
+    };
+    create_topic(&acme, "orders", 1, &[]).expect("a new topic");
+
+    let ask = |connection: &mut Wire, correlation| {
+        connection.send(&metadata_request(correlation, "orders"));
+        connection.receive_correlation()
+    };
+    let (mut bystander, mut victim) = (Wire::connect(&acme), Wire::connect(&acme));
+    assert_eq!(ask(&mut bystander, 1), Some(1));
+    organisations.misbehave("acme", "panic-in-requests");
+    eventually("the connection is closed", LIMIT, || ask(&mut victim, 666).is_none().then_some(()));
+    has_failed("kafka-connection", 1);
+    assert_eq!(ask(&mut bystander, 2), Some(2));
+
+    organisations.misbehave("acme", "panic erasing");
+    has_failed("erasing", 1);
+    eventually("/readyz names the task", LIMIT, || {
+        let (status, text) = get("/readyz");
+        (status == 200 && text.contains("were restarted: erasing;")).then_some(())
+    });
+    let log = || fs::read_to_string(organisations.log("acme")).expect("the log");
+    eventually("the task starts again", LIMIT, || log().contains("a task starts again").then_some(()));
+    produce(&acme, "orders", &[], &[keyed("book", Some("one"))]);
+    assert_eq!(read_all(&acme, "orders", &[0], 1).len(), 1);
+
+    organisations.misbehave("acme", "panic deliveries");
+    assert_eq!(take(&mut nodes, "acme").wait_for_end().code(), Some(70));
+    let log = log();
+    assert!(log.lines().any(|line| line.contains("and exits") && line.contains("deliveries")), "{log}");
+    nodes.into_iter().for_each(Process::terminate);
+}

@@ -1,0 +1,164 @@
+//! Offers, requests and permissions between organisations: `/v1/access` for `waybill access`, and
+//! `/v1/permissions/TOPIC?at=TIME&format=json` for `waybill audit --permissions`.
+
+use super::call::Call;
+use super::query::{is_json, pairs, time};
+use super::reply::{JSON, Refused, Reply, TEXT, json, text, typed};
+use crate::orders::{AccessChange, AccessError, change_access, verb};
+use serde::Serialize;
+use std::fmt::Write;
+use std::sync::Arc;
+use waybill_broker::broker::Broker;
+use waybill_ledger::audit::{self, PermissionQuery};
+use waybill_ledger::organisation::NameTarget;
+use waybill_ledger::receipt::utc;
+use waybill_node::ledgers::Ledgers;
+use waybill_protocol::text::plain;
+use waybill_types::access::PartnerOperation;
+
+#[derive(Serialize)]
+struct Offer {
+    owner: String,
+    topics: String,
+    description: String,
+    /// Whether the organisation can read or write one of them now.
+    allowed: bool,
+}
+
+#[derive(Serialize)]
+struct Request {
+    partner: String,
+    owner: String,
+    topics: String,
+    access: &'static str,
+    asked: String,
+    purpose: String,
+    declined: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Listed {
+    organisation: String,
+    offers: Vec<Offer>,
+    /// Unapproved requests from and to this organisation.
+    requests: Vec<Request>,
+    /// Partners' topics that this organisation's clients know by a name of their own.
+    names: Vec<Name>,
+}
+
+#[derive(Serialize)]
+struct Name {
+    name: String,
+    topic: String,
+}
+
+fn listed(ledgers: &Ledgers) -> Listed {
+    let (system, now_ms) = (ledgers.system(), ledgers.now_ms());
+    let offers = system.offers().map(|(owner, topics, description)| Offer {
+        owner: owner.to_string(),
+        topics: topics.to_string(),
+        description: description.to_owned(),
+        allowed: system.topics().any(|topic| {
+            let uses = |operation| topic.allows(&ledgers.org, operation, now_ms);
+            let used = uses(PartnerOperation::Read) || uses(PartnerOperation::Write);
+            topic.owner == *owner && topics.matches(&topic.name) && used
+        }),
+    });
+    let ours = system
+        .access_requests()
+        .filter(|(partner, request, _)| **partner == ledgers.org || request.owner == ledgers.org);
+    let requests = ours.map(|(partner, request, made)| Request {
+        partner: partner.to_string(),
+        owner: request.owner.to_string(),
+        topics: request.topics.to_string(),
+        access: verb(request.operation),
+        asked: utc(made.asked_ms),
+        purpose: made.purpose.clone(),
+        declined: made.declined.clone(),
+    });
+    let names = ledgers.organisation().names().into_iter().filter_map(|(name, meaning)| match meaning {
+        NameTarget::Partner(topic) if topic.owner != ledgers.org => {
+            Some(Name { name, topic: format!("{}.{}", topic.owner, topic.name) })
+        }
+        _ => None,
+    });
+    Listed {
+        organisation: ledgers.org.to_string(),
+        offers: offers.collect(),
+        requests: requests.collect(),
+        names: names.collect(),
+    }
+}
+
+/// Lists offers and requests.
+pub(super) async fn tell(call: Call) -> Reply {
+    let mut listed = listed(call.ledgers());
+    if !call.is_local() {
+        // Local names are private to the organisation.
+        listed.names.clear();
+    }
+    if call.query().split('&').any(|part| part == "format=json") { json(&listed) } else { text(table(&listed)) }
+}
+
+fn table(listed: &Listed) -> String {
+    let Listed { organisation, offers, requests, names } = listed;
+    let mut out = String::new();
+    if offers.is_empty() {
+        out += "nobody offers topics\n";
+    } else {
+        let _ = writeln!(out, "{:<32} {:<12} DESCRIPTION", "OFFERED", "ACCESS");
+    }
+    for Offer { owner, topics, description, allowed } in offers {
+        let state = match (owner == organisation, allowed) {
+            (true, _) => "yours",
+            (false, true) => "allowed",
+            (false, false) => "ask for it",
+        };
+        let _ = writeln!(out, "{:<32} {state:<12} {}", format!("{owner}.{topics}"), plain(description));
+    }
+    if !requests.is_empty() {
+        let _ = writeln!(out, "\n{:<20} {:<6} {:<32} {:<24}  PURPOSE", "ASKED BY", "TO", "TOPICS", "ON (UTC)");
+    }
+    for Request { partner, owner, topics, access, asked, purpose, declined } in requests {
+        let topics = format!("{owner}.{topics}");
+        let _ = write!(out, "{partner:<20} {access:<6} {topics:<32} {asked:<24}  {}", plain(purpose));
+        let _ = match declined {
+            Some(reason) => writeln!(out, " (declined: {})", plain(reason)),
+            None => writeln!(out),
+        };
+    }
+    if !names.is_empty() {
+        let _ = writeln!(out, "\n{:<32} STANDS FOR", "NAME");
+    }
+    for Name { name, topic } in names {
+        let _ = writeln!(out, "{name:<32} {topic}");
+    }
+    out
+}
+
+pub(super) async fn change(broker: Arc<Broker>, change: AccessChange) -> Result<String, AccessError> {
+    change_access(&broker.naming, change).await
+}
+
+/// Who could use topics, and when.
+pub(super) async fn permissions(call: Call) -> Reply {
+    let mut asked = PermissionQuery { topic: call.topic(), at_ms: None };
+    let mut json = false;
+    for (name, value) in pairs(call.query()) {
+        let read = match name {
+            "at" => time(name, &value).map(|at_ms| asked.at_ms = Some(at_ms)),
+            "format" => is_json(&value).map(|is_json| json = is_json),
+            _ => Err(format!("{name}: unknown parameter; use at and format")),
+        };
+        read.map_err(Refused::bad_request)?;
+    }
+    let global = call.ledgers().consensus.global().clone();
+    let rows = tokio::task::spawn_blocking(move || audit::permissions(&global, &asked)).await?;
+    let (rows, mut out) = (rows.map_err(Refused::not_found)?, Vec::new());
+    let (written, kind) = match json {
+        true => (audit::write_json(rows.into_iter().map(Ok), &mut out), JSON),
+        false => (audit::write_permissions_table(&rows, &mut out), TEXT),
+    };
+    written.map_err(Refused::internal)?;
+    typed(kind, out)
+}

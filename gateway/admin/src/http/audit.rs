@@ -1,0 +1,213 @@
+//! The audit routes:
+//! - `/v1/audit/TOPIC?partition=P&from=O&to=O&since=T&until=T&organisation=O&group=G&format=json` lists a topic's
+//!   deliveries;
+//! - `/v1/audit?since=T&until=T&organisation=O&group=G&format=json` lists those of all topics on this node;
+//! - `/v1/evidence` and `/v1/evidence/TOPIC?partition=P&format=json` list replicas caught signing conflicting messages.
+
+use super::call::Call;
+use super::query::{is_json, number, pairs, time};
+use super::reply::{JSON, Refused, Reply, TEXT, check_not_withheld, typed};
+use axum::body::Body;
+use bytes::Bytes;
+use futures_util::stream;
+use std::io::{self, Write};
+use tokio::sync::mpsc;
+use waybill_ledger::audit::{self, AuditError, EvidenceQuery, Query};
+use waybill_ledger::global::GlobalLedger;
+use waybill_ledger::organisation::CommittedOffset;
+use waybill_node::ledgers::Ledgers;
+use waybill_types::LedgerId;
+
+const CHUNK_BYTES: usize = 32 << 10;
+/// Chunks that wait for a slow reader.
+const CHUNKS_WAITING: usize = 8;
+
+/// A parsed query, and the format of its response.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Asked {
+    what: What,
+    /// Only batches that this consumer group of ours has committed past. Its name is on no shared ledger.
+    group: Option<String>,
+    json: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum What {
+    Deliveries(Query),
+    Evidence(EvidenceQuery),
+}
+
+impl Asked {
+    /// Parses a query for deliveries, of all topics if none is named.
+    fn deliveries(topic: Option<&str>, query: &str) -> Result<Self, String> {
+        let (mut json, mut partition, mut group, mut organisation) = (false, None, None, None);
+        let ((mut from, mut to), (mut since, mut until)) = ((0, i64::MAX), (0, u64::MAX));
+        for (name, value) in pairs(query) {
+            match name {
+                "partition" | "from" | "to" if topic.is_none() => {
+                    return Err(format!("{name}: this parameter needs a topic"));
+                }
+                "partition" => partition = Some(number(name, &value)?),
+                "from" => from = number(name, &value)?,
+                "to" => to = number(name, &value)?,
+                "since" => since = time(name, &value)?,
+                "until" => until = time(name, &value)?,
+                "organisation" => organisation = Some(value.into_owned()),
+                "group" => group = Some(value.into_owned()),
+                "format" => json = is_json(&value)?,
+                _ => {
+                    let known = "partition, from, to, since, until, organisation, group and format";
+                    return Err(format!("{name}: unknown parameter; use {known}"));
+                }
+            }
+        }
+        let (offsets, sent_ms) = (from..=to, since..=until);
+        let query = Query { topic: topic.map(str::to_owned), partition, offsets, sent_ms, organisation, passed: None };
+        Ok(Asked { what: What::Deliveries(query), group, json })
+    }
+
+    /// Parses a query for evidence, of all ledgers if no topic is named.
+    fn evidence(topic: Option<&str>, query: &str) -> Result<Self, String> {
+        let (mut json, mut partition) = (false, None);
+        for (name, value) in pairs(query) {
+            match name {
+                "partition" if topic.is_some() => partition = Some(number(name, &value)?),
+                "format" => json = is_json(&value)?,
+                _ => return Err(format!("{name}: unknown parameter; use format and, with a topic, partition")),
+            }
+        }
+        let query = EvidenceQuery { topic: topic.map(str::to_owned), partition };
+        Ok(Asked { what: What::Evidence(query), group: None, json })
+    }
+
+    /// Looks up the committed offsets of the requested group.
+    fn look_up_group(&mut self, ledgers: &Ledgers) -> Result<(), String> {
+        let (What::Deliveries(query), Some(group)) = (&mut self.what, &self.group) else { return Ok(()) };
+        let committed = ledgers.organisation().committed_all(group);
+        if committed.is_empty() {
+            return Err(format!(
+                "{} has no consumer group {group} that has committed: ask a node of its organisation",
+                ledgers.org
+            ));
+        }
+        let next = |(topic, partition, committed): (_, _, CommittedOffset)| {
+            (LedgerId::new(topic, partition), committed.offset)
+        };
+        query.passed = Some(committed.into_iter().map(next).collect());
+        Ok(())
+    }
+
+    /// The requested topic and partition, if the query names them.
+    fn place(&self) -> (Option<&str>, Option<u32>) {
+        match &self.what {
+            What::Deliveries(query) => (query.topic.as_deref(), query.partition),
+            What::Evidence(query) => (query.topic.as_deref(), query.partition),
+        }
+    }
+
+    fn check(&self, global: &GlobalLedger) -> Result<(), AuditError> {
+        match &self.what {
+            What::Deliveries(query) => audit::query(global, query).map(drop),
+            What::Evidence(query) => audit::evidence(global, query).map(drop),
+        }
+    }
+
+    fn write(&self, global: &GlobalLedger, out: &mut dyn Write) -> io::Result<u64> {
+        let failed = io::Error::other::<AuditError>;
+        match &self.what {
+            What::Deliveries(query) => {
+                let rows = audit::query(global, query).map_err(failed)?;
+                if self.json { audit::write_json(rows, out) } else { audit::write_table(rows, out) }
+            }
+            What::Evidence(query) => {
+                let rows = audit::evidence(global, query).map_err(failed)?;
+                if self.json { audit::write_json(rows, out) } else { audit::write_evidence_table(rows, out) }
+            }
+        }
+    }
+}
+
+pub(super) async fn deliveries(call: Call) -> Reply {
+    let asked = Asked::deliveries(call.topic().as_deref(), call.query());
+    rows(call.ledgers(), asked.map_err(Refused::bad_request)?).await
+}
+
+pub(super) async fn evidence(call: Call) -> Reply {
+    let asked = Asked::evidence(call.topic().as_deref(), call.query());
+    rows(call.ledgers(), asked.map_err(Refused::bad_request)?).await
+}
+
+/// Streams the rows as they are read, in bounded memory.
+async fn rows(ledgers: &Ledgers, mut asked: Asked) -> Reply {
+    asked.look_up_group(ledgers).map_err(Refused::not_found)?;
+    if let (Some(topic), partition) = asked.place() {
+        check_not_withheld(ledgers, topic, partition)?;
+    }
+    let global = ledgers.consensus.global().clone();
+    let (chunks, mut sent) = mpsc::channel(CHUNKS_WAITING);
+    // Validate the query before sending the first row.
+    let checked = {
+        let (global, asked) = (global.clone(), asked.clone());
+        tokio::task::spawn_blocking(move || asked.check(&global).map_err(Refused::not_found))
+    };
+    checked.await??;
+    let content_type = if asked.json { JSON } else { TEXT };
+    tokio::task::spawn_blocking(move || {
+        let mut out = io::BufWriter::with_capacity(CHUNK_BYTES, Chunks(chunks.clone()));
+        let written = asked.write(&global, &mut out);
+        if let Err(error) = written.and_then(|_| out.flush()) {
+            // Abort the response, so that the reader notices. The send fails if the reader has already gone.
+            let _ = chunks.blocking_send(Err(error));
+        }
+    });
+    typed(content_type, Body::from_stream(stream::poll_fn(move |context| sent.poll_recv(context))))
+}
+
+struct Chunks(mpsc::Sender<io::Result<Bytes>>);
+
+impl Write for Chunks {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let chunk = Bytes::copy_from_slice(bytes);
+        self.0.blocking_send(Ok(chunk)).map_err(|_| io::ErrorKind::BrokenPipe)?;
+        Ok(bytes.len())
+    }
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_question_says_what_it_asks_and_nothing_else() {
+        let whole = Query::topic("orders");
+        let deliveries = |query: &str| Asked::deliveries(Some("orders"), query);
+        let asked = |query, json| Ok(Asked { what: What::Deliveries(query), group: None, json });
+        assert_eq!(deliveries(""), asked(whole.clone(), false));
+        let narrowed = Query { partition: Some(3), offsets: 5..=7, ..whole.clone() };
+        assert_eq!(deliveries("partition=3&from=5&to=7&format=json"), asked(narrowed, true));
+        let narrowed = Query { sent_ms: 1_000..=u64::MAX, organisation: Some("acme".into()), ..whole };
+        assert_eq!(deliveries("since=1970-01-01T00:00:01Z&organisation=acme"), asked(narrowed, false));
+        let everywhere = Query { organisation: Some("acme".into()), ..Query::everything() };
+        assert_eq!(Asked::deliveries(None, "organisation=acme&format=json"), asked(everywhere, true));
+        assert_eq!(Asked::deliveries(None, "from=3"), Err("from: this parameter needs a topic".into()));
+        assert_eq!(deliveries("group=a%26b%20c").map(|asked| asked.group), Ok(Some("a&b c".into())));
+        for bad in ["partition=x", "partition=-1", "from=", "to=1.5", "since=today", "format=xml", "offset=3", "json"] {
+            assert!(deliveries(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn evidence_is_asked_of_every_ledger_or_of_a_topic_and_its_partitions() {
+        let asked = |topic: Option<&str>, partition, json| {
+            let query = EvidenceQuery { topic: topic.map(Into::into), partition };
+            Ok(Asked { what: What::Evidence(query), group: None, json })
+        };
+        assert_eq!(Asked::evidence(None, "format=json"), asked(None, None, true));
+        assert_eq!(Asked::evidence(Some("orders"), "partition=1&format=table"), asked(Some("orders"), Some(1), false));
+        assert!(Asked::evidence(None, "partition=1").is_err(), "of which topic?");
+        assert!(Asked::evidence(Some("orders"), "from=1").is_err(), "votes have no offsets");
+    }
+}

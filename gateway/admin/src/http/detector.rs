@@ -1,0 +1,33 @@
+//! `/v1/detector`: what the detector follows, and what it finds usual in this hour.
+
+use super::call::Call;
+use super::reply::{JSON, Refused, Reply, typed};
+use serde_json::{Value, json};
+use waybill_broker::broker::Broker;
+use waybill_detector::Standing;
+
+pub(super) async fn tell(call: Call) -> Reply {
+    // Whoever knows the usual ranges can stay within them.
+    if !call.is_local() {
+        return Err(Refused::forbidden("the detector is shown only on the node's own machine: ask there"));
+    }
+    let broker = call.port.broker.clone();
+    typed(JSON, tokio::task::spawn_blocking(move || describe(&broker).to_string() + "\n").await?)
+}
+
+fn describe(broker: &Broker) -> Value {
+    let leader = broker.ledgers.consensus.organisation_status().current().leader;
+    let describe = |Standing { series, tally, usual, history_hours }: Standing| {
+        json!({
+            "subject": series.subject.to_string(),
+            "topic": series.topic.map(|topic| broker.naming.name_of(topic)),
+            "feature": series.signal.name(),
+            "value": tally.value(series.signal.shape()).map(|value| value.round() as u64),
+            "usual_low": usual.map(|usual| usual.low as u64),
+            "usual_high": usual.map(|usual| usual.high as u64),
+            "history_hours": history_hours,
+        })
+    };
+    let series = broker.detection.standings().map(|all| all.into_iter().map(describe).collect::<Vec<_>>());
+    json!({ "node": leader, "series": series })
+}

@@ -1,0 +1,110 @@
+//! Erasures: `/v1/erasures` for `waybill payload erase`, and `/v1/erasures/TOPIC?format=json` for its `--status`.
+
+use super::call::Call;
+use super::query::only_format;
+use super::reply::{Refused, Reply, check_not_withheld, json, text};
+use serde::{Deserialize, Serialize};
+use std::fmt::Write;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+use waybill_broker::broker::Broker;
+use waybill_ledger::audit::{Answer, Copies, answers};
+use waybill_ledger::receipt::utc;
+use waybill_node::deletion::erase;
+use waybill_node::ledgers::{self, Ledgers};
+use waybill_protocol::text::plain;
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// An operator's request to erase records.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Erasing {
+    /// The topic.
+    pub topic: String,
+    /// Its partition.
+    pub partition: i32,
+    /// The first offset.
+    pub first: i64,
+    /// The last offset.
+    pub last: i64,
+    /// The reason. Partners can read it.
+    pub reason: String,
+}
+
+#[derive(Serialize)]
+struct Erased {
+    partition: u32,
+    first: i64,
+    last: i64,
+    ordered: String,
+    reason: String,
+    /// What has become of each organisation's copies.
+    copies: Vec<Answer>,
+}
+
+/// Orders an erasure, and describes the result.
+pub(super) async fn order(broker: Arc<Broker>, wanted: Erasing) -> Result<String, String> {
+    let Erasing { topic: name, partition: index, first, last, reason } = &wanted;
+    let (ledgers, unknown) = (&broker.ledgers, || format!("there is no partition {index} of a topic {name}"));
+    let found = broker.naming.names().find(name).ok().filter(|found| found.has_ledgers()).ok_or_else(unknown)?;
+    let partition = ledgers.partition(&found.topic, *index).map_err(|_| unknown())?;
+    let erased = erase::erase(&partition, &ledgers.org, *first..=*last, reason, Instant::now() + TIMEOUT).await?;
+    let (first, last) = erased.into_inner();
+    Ok(format!("offsets {first} to {last} are erased: nodes serve them no longer, and remove their copies"))
+}
+
+/// Lists a topic's erasures.
+pub(super) async fn tell(call: Call) -> Reply {
+    let (ledgers, topic) = (call.ledgers(), call.topic().unwrap_or_default());
+    let is_json = only_format(call.query()).map_err(Refused::bad_request)?;
+    check_not_withheld(ledgers, &topic, None)?;
+    let erased = erased(ledgers, &topic).map_err(Refused::not_found)?;
+    if is_json { json(&erased) } else { text(table(&erased)) }
+}
+
+fn erased(ledgers: &Ledgers, topic: &str) -> Result<Vec<Erased>, String> {
+    let known = ledgers.consensus.global().topic(topic).ok_or_else(|| format!("there is no topic {topic}"))?;
+    let mut all = Vec::new();
+    for ledger in known.topic.ledgers() {
+        let Some(replica) = ledgers.consensus.replica(ledger) else { continue };
+        for erasure in replica.reader.erasures().iter() {
+            let (first, last) = (erasure.first, erasure.last);
+            if let Some(sender) = &erasure.sender
+                && !replica.reader.are_sent_by(sender, first..=last).map_err(ledgers::unreadable)?
+            {
+                continue;
+            }
+            let (time_ms, reason) = replica.reader.reason_of(erasure).map_err(ledgers::unreadable)?;
+            let copies = answers(ledgers.consensus.global(), ledger, first..=last, time_ms);
+            let copies = copies.map_err(|error| format!("the global ledger cannot be read: {error}"))?;
+            all.push(Erased { partition: ledger.partition, first, last, ordered: utc(time_ms), reason, copies });
+        }
+    }
+    all.sort_by_key(|erased| (erased.partition, erased.first));
+    Ok(all)
+}
+
+fn table(erased: &[Erased]) -> String {
+    if erased.is_empty() {
+        return "nothing is erased\n".into();
+    }
+    let mut out = format!("{:<9} {:<24} {:<24}  REASON\n", "PARTITION", "OFFSETS", "ON (UTC)");
+    for Erased { partition, first, last, ordered, reason, copies } in erased {
+        let _ = writeln!(out, "{partition:<9} {:<24} {ordered:<24}  {}", format!("{first}-{last}"), plain(reason));
+        for Answer { organisation, copies, since, reason } in copies {
+            let _ = match copies {
+                Copies::Destroyed => writeln!(out, "{:34} {since:<24}  {organisation} has destroyed its copies", ""),
+                Copies::Kept => {
+                    let reason = plain(reason.as_deref().unwrap_or_default());
+                    writeln!(out, "{:34} {since:<24}  {organisation} keeps its copies: {reason}", "")
+                }
+                Copies::Silent => {
+                    writeln!(out, "{:34} {since:<24}  {organisation} has said nothing about its copies since then", "")
+                }
+            };
+        }
+    }
+    out
+}

@@ -1,0 +1,143 @@
+//! `/metrics`: what the process has counted, and the state of this node at the time of the request.
+
+use super::call::Call;
+use super::reply::{Reply, text};
+use crate::telemetry::Page;
+use metrics_exporter_prometheus::PrometheusHandle;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use waybill_broker::broker::Broker;
+use waybill_broker::observe::lag::{Backlog, Reader};
+use waybill_consensus::peers::About;
+use waybill_consensus::replica::ReplicaHandle;
+use waybill_node::health::{self, Kind};
+use waybill_node::ledgers::Ledgers;
+use waybill_types::LedgerId;
+
+/// Histogram samples stay in memory until they are aggregated. This interval bounds them when metrics are not scraped.
+const AGGREGATE_EVERY: Duration = Duration::from_secs(5);
+
+pub(super) async fn tell(Call { port, .. }: Call) -> Reply {
+    text(tokio::task::spawn_blocking(move || page(&port.broker, &port.metrics)).await.unwrap_or_default())
+}
+
+pub(super) async fn aggregate(recorded: PrometheusHandle) {
+    loop {
+        tokio::time::sleep(AGGREGATE_EVERY).await;
+        let recorded = recorded.clone();
+        drop(tokio::task::spawn_blocking(move || recorded.run_upkeep()));
+    }
+}
+
+fn page(broker: &Broker, recorded: &PrometheusHandle) -> String {
+    let mut page = Page::new(&recorded.render());
+    readiness(&mut page, broker);
+    peers(&mut page, &broker.ledgers);
+    replicas(&mut page, broker);
+    backlogs(&mut page, broker);
+    events(&mut page, &broker.ledgers);
+    page.finish()
+}
+
+fn readiness(page: &mut Page, broker: &Broker) {
+    let (Ledgers { node, org, .. }, About { program, rules }) = (&broker.ledgers, About::this_program());
+
+    page.metric("waybill_build_info")
+        .add(&[("node", node), ("organisation", org), ("version", &program), ("rules", &rules)], 1);
+    let health = broker.health.check();
+    page.metric("waybill_ready").add(&[], u8::from(health.is_ready()));
+    let mut problems = page.metric("waybill_problem");
+    for kind in Kind::ALL {
+        problems.add(&[("kind", &kind.name())], u8::from(health.problems().any(|problem| problem.kind == kind)));
+    }
+}
+
+fn peers(page: &mut Page, ledgers: &Ledgers) {
+    let seconds = |ms: i64| ms as f64 / 1_000.0;
+    let mut peers = health::peers(&ledgers.consensus);
+    page.metric("waybill_clock_offset_seconds").add(&[], seconds(health::clock_offset_ms(&peers)));
+    peers.retain(|peer| !peer.is_self);
+    let mut connected = page.metric("waybill_peer_connected");
+    for peer in &peers {
+        connected.add(&[("node", &peer.node), ("organisation", &peer.org)], u8::from(peer.connected));
+    }
+    let mut offsets = page.metric("waybill_peer_clock_offset_seconds");
+    for (peer, offset_ms) in peers.iter().filter_map(|peer| Some((peer, peer.clock_offset_ms?))) {
+        offsets.add(&[("node", &peer.node), ("organisation", &peer.org)], seconds(offset_ms));
+    }
+    let mut releases = page.metric("waybill_peer_info");
+    for (peer, release) in peers.iter().filter_map(|peer| Some((peer, peer.release.as_ref()?))) {
+        releases.add(&[("node", &peer.node), ("organisation", &peer.org), ("version", release)], 1);
+    }
+    let mut outdated = page.metric("waybill_outdated_nodes");
+    for status in ledgers.consensus.rules().outdated() {
+        outdated.add(&[("node", &status.node), ("organisation", &status.org)], 1);
+    }
+}
+
+fn replicas(page: &mut Page, broker: &Broker) {
+    let node = &broker.ledgers.consensus;
+    let replicas = node.replicas();
+    let topic_of = |ledger: LedgerId| match node.global().topic_by_id(ledger.topic) {
+        Some(known) => Some(known.topic.name.clone()),
+        None if ledger == LedgerId::SYSTEM => Some("__system".to_owned()),
+        // It has just been deleted.
+        None => None,
+    };
+    let mut name_those = |name, has_it: fn(&ReplicaHandle) -> bool| {
+        let mut samples = page.metric(name);
+        let ledgers = replicas.iter().filter(|replica| has_it(replica)).map(|replica| replica.ledger);
+        // Topics of two owners may have the same name, and a series must not appear twice.
+        let named = ledgers.filter_map(|ledger| Some((topic_of(ledger)?, ledger.partition)));
+        for (topic, partition) in named.collect::<BTreeSet<_>>() {
+            samples.add(&[("topic", &topic), ("partition", &partition)], 1);
+        }
+    };
+    name_those("waybill_pbft_primary", |replica| replica.progress().borrow().primary);
+    name_those("waybill_replica_halted", |replica| replica.progress().borrow().halted);
+    let in_sync = broker.health.in_sync();
+    let is_under_replicated = |replica: &&ReplicaHandle| {
+        let progress = *replica.progress().borrow();
+        replica.ledger != LedgerId::SYSTEM
+            && (progress.member || progress.learner)
+            && replica.membership().members.iter().any(|member| !in_sync.contains(replica.ledger, member.node))
+    };
+    page.metric("waybill_under_replicated_partitions").add(&[], replicas.iter().filter(is_under_replicated).count());
+}
+
+fn backlogs(page: &mut Page, broker: &Broker) {
+    let (snapshot, now_ms) = (broker.lag.snapshot(), broker.ledgers.now_ms());
+    let mut metric = |name, label: &str, value: &dyn Fn(&Backlog) -> f64| {
+        let mut samples = page.metric(name);
+        for backlog in &snapshot.backlogs {
+            let reader = match &backlog.reader {
+                Reader::Partner(partner) => ("partner", partner.as_str()),
+                Reader::Group(group) => ("group", group.as_str()),
+            };
+            if reader.0 == label {
+                samples.add(&[(label, &reader.1), ("topic", &backlog.topic_name)], value(backlog));
+            }
+        }
+    };
+    let (records, age) =
+        (|backlog: &Backlog| backlog.records as f64, |backlog: &Backlog| backlog.age(now_ms).as_secs_f64());
+    metric("waybill_partner_backlog_records", "partner", &records);
+    metric("waybill_partner_backlog_seconds", "partner", &age);
+    metric("waybill_group_lag_records", "group", &records);
+    metric("waybill_group_lag_seconds", "group", &age);
+}
+
+/// Nothing until the event log has started.
+fn events(page: &mut Page, ledgers: &Ledgers) {
+    ledgers.organisation().events(|log| {
+        if log.started_ms().is_none() {
+            return;
+        }
+        page.metric("waybill_events_total").add(&[], log.end());
+        page.metric("waybill_events_log_full").add(&[], u8::from(log.is_full()));
+        let mut pending = page.metric("waybill_webhook_pending_events");
+        for (name, webhook) in log.webhooks() {
+            pending.add(&[("webhook", &name)], log.end() - webhook.next);
+        }
+    });
+}

@@ -1,0 +1,58 @@
+//! Network changes: lists those on the ledger, and accepts new ones from an operator. The submitter needs no
+//! authentication, since the organisations' roots have signed the changes.
+
+use super::call::Call;
+use super::reply::{JSON, Refused, Reply, text, typed};
+use std::time::Duration;
+use tokio::time::Instant;
+use waybill_ledger::genesis::{is_same_change, parse_changes, render_changes};
+use waybill_node::ledgers::Ledgers;
+use waybill_types::transaction::SystemChange;
+use waybill_types::{NetworkChange, Outcome, Rejection};
+
+const BODY_BYTES_MAX: usize = 16 << 20;
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Every change so far, with its signatures.
+pub(super) async fn tell(call: Call) -> Reply {
+    typed(JSON, render_changes(&ledgered(call.ledgers()).await?))
+}
+
+async fn ledgered(ledgers: &Ledgers) -> Result<Vec<NetworkChange>, Refused> {
+    let global = ledgers.consensus.global().clone();
+    tokio::task::spawn_blocking(move || global.network_changes()).await?.map_err(Refused::internal)
+}
+
+/// Takes a list of changes, orders those that the ledger lacks, and responds once they are in force on this node.
+pub(super) async fn take(mut call: Call) -> Reply {
+    let body = call.read(BODY_BYTES_MAX, "too many changes in one request").await?;
+    let changes = parse_changes(&String::from_utf8_lossy(&body))
+        .map_err(|reason| Refused::bad_request(format!("not a valid list of network changes: {reason}")))?;
+    let ledgers = call.ledgers();
+    let known = ledgered(ledgers).await?;
+    if !known.iter().zip(&changes).all(|(known, change)| is_same_change(known, change)) {
+        return Err(Refused::conflict("the network has changed in another way: sync again"));
+    }
+    for change in changes.into_iter().skip(known.len()) {
+        let org = change.part.org.id.clone();
+        apply(ledgers, change).await.map_err(|reason| Refused::conflict(format!("the change of {org}: {reason}")))?;
+    }
+    text(format!("{} changes of the network are in force", ledgers.system().roster().revision()))
+}
+
+async fn apply(ledgers: &Ledgers, change: NetworkChange) -> Result<(), String> {
+    let deadline = Instant::now() + TIMEOUT;
+    let before = ledgers.system().roster().clone();
+    before.check(&change).map_err(|error| error.to_string())?;
+    let unavailable = || "the system ledger did not take it in time: try again".to_owned();
+    match ledgers.order(SystemChange::ChangeNetwork(change), deadline).await.map_err(|_| unavailable())? {
+        Outcome::Recorded => {
+            let in_force = || (ledgers.system().roster().revision() > before.revision()).then_some(());
+            ledgers.wait_for(deadline, in_force).await.map_err(|_| unavailable())
+        }
+        Outcome::Rejected(Rejection::StaleVersion) => {
+            Err("the network has changed at the same time: sync again".into())
+        }
+        _ => Err("too few replicas of the system ledger would be left: let others join first".into()),
+    }
+}

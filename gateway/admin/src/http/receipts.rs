@@ -1,0 +1,97 @@
+//! `/v1/receipts/TOPIC/PARTITION/OFFSET?format=1|2|auto` is the receipt of one offset, and `/v1/receipts/TOPIC?partition=P&from=O&to=O`
+//! a bundle.
+
+use super::call::Call;
+use super::query::{number, pairs};
+use super::reply::{Refused, Reply, check_not_withheld, text, typed};
+use axum::body::Body;
+use axum::http::StatusCode;
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use tokio::sync::mpsc;
+use waybill_ledger::receipt::{self, ExportError, Selection};
+use waybill_node::ledgers::Ledgers;
+use waybill_types::{LedgerId, Offset, Rules};
+
+/// Sections that wait for a slow reader.
+const SECTIONS_WAITING: usize = 2;
+
+/// In format 1 unless the query asks for another.
+pub(super) async fn of_offset(call: Call) -> Reply {
+    let (ledgers, topic) = (call.ledgers(), call.topic().unwrap_or_default());
+    let [partition, offset] = [1, 2].map(|index| call.parameter(index).unwrap_or_default());
+    let (Ok(partition), Ok(offset)) = (partition.parse::<u32>(), offset.parse::<Offset>()) else {
+        return Err(Refused::bad_request("partition and offset must be numbers"));
+    };
+    let global = ledgers.consensus.global().clone();
+    let format = pairs(call.query()).find(|(name, _)| *name == "format").map(|(_, value)| value);
+    let is_text = match format.as_deref() {
+        None | Some("1") => true,
+        Some("2") => false,
+        // Until the network leaves the first rules, a partner may run a release that reads format 1 only.
+        Some("auto") => global.system().rules() == Rules::FIRST,
+        Some(other) => return Err(Refused::bad_request(format!("format={other}: use 1, 2 or auto"))),
+    };
+    if !is_text {
+        return bundle(ledgers, Selection { topic, partition: Some(partition), offsets: offset..=offset }).await;
+    }
+    check_not_withheld(ledgers, &topic, Some(partition))?;
+    let exported = tokio::task::spawn_blocking(move || {
+        let known = global.topic(&topic).ok_or_else(|| ExportError::UnknownTopic(topic.clone()))?;
+        let (system, ledger) = (global.view(LedgerId::SYSTEM), global.view(LedgerId::new(known.topic.id, partition)));
+        receipt::export(global.genesis(), &system, &ledger, &topic, offset).map(|receipt| receipt.to_text())
+    });
+    text(exported.await?.map_err(refusal)?)
+}
+
+pub(super) async fn of_range(call: Call) -> Reply {
+    let selection = selection(call.topic().unwrap_or_default(), call.query()).map_err(Refused::bad_request)?;
+    bundle(call.ledgers(), selection).await
+}
+
+fn selection(topic: String, query: &str) -> Result<Selection, String> {
+    let (mut partition, mut from, mut to) = (None, 0, Offset::MAX);
+    for (name, value) in pairs(query) {
+        match name {
+            "partition" => partition = Some(number(name, &value)?),
+            "from" => from = number(name, &value)?,
+            "to" => to = number(name, &value)?,
+            _ => return Err(format!("{name}: unknown parameter; use partition, from and to")),
+        }
+    }
+    if !(0..=to).contains(&from) {
+        return Err(format!(
+            "from {from} to {to} is not a valid offset range: the first must lie between 0 and the last"
+        ));
+    }
+    Ok(Selection { topic, partition, offsets: from..=to })
+}
+
+/// The first section determines the status. A later error aborts the response.
+async fn bundle(ledgers: &Ledgers, selection: Selection) -> Reply {
+    check_not_withheld(ledgers, &selection.topic, selection.partition)?;
+    let global = ledgers.consensus.global().clone();
+    let (sender, mut pieces) = mpsc::channel(SECTIONS_WAITING);
+    tokio::task::spawn_blocking(move || {
+        let send = |piece| sender.blocking_send(Ok(Bytes::from(piece))).map_err(|_| "the reader has gone".into());
+        if let Err(error) = receipt::export_bundle(&global, &selection, send) {
+            let _ = sender.blocking_send(Err(error));
+        }
+    });
+    let first = pieces.recv().await.ok_or_else(|| Refused::internal("the export has failed: see the node's log"))?;
+    let all = stream::iter([Ok(first.map_err(refusal)?)])
+        .chain(stream::poll_fn(move |context| pieces.poll_recv(context)))
+        .inspect_err(|error| tracing::warn!(%error, "aborted a receipt bundle"));
+    typed("application/octet-stream", Body::from_stream(all))
+}
+
+/// Status 425 means that the evidence is not certified yet, so a retry may succeed.
+fn refusal(error: ExportError) -> Refused {
+    let status = match error {
+        ExportError::UnknownOffset(_) | ExportError::NotCertified(_) | ExportError::Empty(_) => StatusCode::TOO_EARLY,
+        ExportError::CutOff(_) => StatusCode::GONE,
+        ExportError::UnknownTopic(_) | ExportError::UnknownPartition { .. } => StatusCode::NOT_FOUND,
+        _ => StatusCode::INTERNAL_SERVER_ERROR,
+    };
+    Refused(status, error.to_string())
+}

@@ -1,0 +1,84 @@
+//! Responses of the HTTP port.
+
+use axum::body::Body;
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::Response;
+use serde::Serialize;
+use tokio::task::JoinError;
+use waybill_ledger::contract::Visibility;
+use waybill_node::ledgers::Ledgers;
+
+pub(super) const TEXT: &str = "text/plain; charset=utf-8";
+pub(super) const JSON: &str = "application/json";
+
+pub(super) type Reply = Result<Response, Refused>;
+
+/// An error status, and the reason, which is sent as text.
+pub(super) struct Refused(pub StatusCode, pub String);
+
+impl Refused {
+    pub fn bad_request(reason: impl ToString) -> Self {
+        Refused(StatusCode::BAD_REQUEST, reason.to_string())
+    }
+
+    pub fn forbidden(reason: impl ToString) -> Self {
+        Refused(StatusCode::FORBIDDEN, reason.to_string())
+    }
+
+    pub fn not_found(reason: impl ToString) -> Self {
+        Refused(StatusCode::NOT_FOUND, reason.to_string())
+    }
+
+    /// A well-formed order was not carried out, for whatever reason.
+    pub fn conflict(reason: impl ToString) -> Self {
+        Refused(StatusCode::CONFLICT, reason.to_string())
+    }
+
+    pub fn internal(reason: impl ToString) -> Self {
+        Refused(StatusCode::INTERNAL_SERVER_ERROR, reason.to_string())
+    }
+}
+
+impl From<JoinError> for Refused {
+    fn from(error: JoinError) -> Self {
+        Refused::internal(error)
+    }
+}
+
+pub(super) fn text(body: impl Into<Body>) -> Reply {
+    typed(TEXT, body)
+}
+
+pub(super) fn json(value: &impl Serialize) -> Reply {
+    typed(JSON, serde_json::to_string_pretty(value).unwrap_or_default() + "\n")
+}
+
+pub(super) fn typed(content_type: &'static str, body: impl Into<Body>) -> Reply {
+    let mut response = Response::new(body.into());
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    Ok(response)
+}
+
+/// Refuses partitions whose blocks are not all here, because only the topic's parties get them.
+pub(super) fn check_not_withheld(ledgers: &Ledgers, topic: &str, partition: Option<u32>) -> Result<(), Refused> {
+    let global = ledgers.consensus.global();
+    let Some(known) = global.topic(topic) else { return Ok(()) };
+    let topic = &known.topic;
+    let is_here = |ledger| {
+        let kept = ledgers.consensus.replica(ledger).is_some_and(|replica| {
+            let progress = *replica.progress().borrow();
+            progress.member || progress.learner
+        });
+        // A deleted topic has no replicas, but the blocks that we had are still here.
+        kept || global.height(ledger) > 0 && global.whole_height(ledger) == global.height(ledger)
+    };
+    let mut asked = topic.ledgers().filter(|ledger| partition.is_none_or(|only| only == ledger.partition));
+    if topic.visibility() == Visibility::Network || asked.all(is_here) {
+        return Ok(());
+    }
+    let parties = topic.parties().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    let reason =
+        format!("what happens in topic {} is for its parties: ask a node of one of them ({parties})", topic.name);
+    Err(Refused::forbidden(reason))
+}

@@ -1,0 +1,15 @@
+//! What operators use over HTTP. No Kafka request depends on it.
+//!
+//! | module | holds |
+//! |---|---|
+//! | [`http`] | the HTTP port: health, metrics, receipts, audits, and orders from this machine |
+//! | [`web`] | the web page, read-only on the HTTP port and with a sign-in on `web.listener` |
+//! | [`orders`] | the operator's orders that both of these take |
+//! | [`telemetry`] | the metrics of the process |
+#![deny(clippy::unwrap_used, clippy::panic)]
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
+
+pub mod http;
+pub mod orders;
+pub mod telemetry;
+pub mod web;

@@ -1,0 +1,271 @@
+//! The rules for offers, requests and approvals between organisations, and for local names of partners' topics.
+
+use super::AccessError;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use tokio::time::Instant;
+use waybill_broker::access::rules::{check_partner, replaced};
+use waybill_ledger::organisation::{Answer, BindName, Command, NameChange, NameTarget, PartnerTopic};
+use waybill_ledger::receipt::parse_utc;
+use waybill_node::ledgers::Ledgers;
+use waybill_node::names::{Naming, events_topic};
+use waybill_node::policy::INTERNAL;
+use waybill_types::access::{
+    AccessRequest, AlterAccess, AskAccess, DeclineAccess, OfferTopics, PartnerOperation, PartnerRule, TopicPattern,
+};
+use waybill_types::transaction::SystemChange;
+use waybill_types::{OrgId, Outcome};
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// An operator's change. Topics are written as `orders`, `lab-*` for a prefix, or `*`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub enum AccessChange {
+    /// Offer topics to partners.
+    Offer {
+        /// Our topics to offer.
+        topics: String,
+        /// A description of their content.
+        description: String,
+    },
+    /// Withdraw an offer.
+    Withdraw {
+        /// As they were offered.
+        topics: String,
+    },
+    /// Ask a partner for access.
+    Ask {
+        /// The topics' owner.
+        owner: String,
+        /// The requested topics.
+        topics: String,
+        /// Whether write access is meant, instead of read access.
+        write: bool,
+        /// What the access is needed for.
+        purpose: String,
+    },
+    /// Allow what a partner has asked for.
+    Approve {
+        /// The partner that asked.
+        partner: String,
+        /// The requested topics.
+        topics: String,
+        /// Whether write access is meant, instead of read access.
+        write: bool,
+        /// When access expires, if ever: 2027-01-31, optionally with a time.
+        until: Option<String>,
+    },
+    /// Decline what a partner has asked for.
+    Decline {
+        /// The partner that asked.
+        partner: String,
+        /// The requested topics.
+        topics: String,
+        /// Whether write access is meant, instead of read access.
+        write: bool,
+        /// The reason.
+        reason: String,
+    },
+    /// Remove a name that is bound to a partner's topic.
+    Free {
+        /// The name that our clients use.
+        name: String,
+    },
+    /// Give a partner's topic a local name.
+    Name {
+        /// The topic's owner.
+        owner: String,
+        /// Its owner's name for it.
+        topic: String,
+        /// The name that our clients are to use.
+        name: String,
+    },
+}
+
+/// A change for the system ledger, and what either outcome means to the operator.
+struct Proposal {
+    change: SystemChange,
+    done: String,
+    rejected: AccessError,
+}
+
+/// Applies an operator's change, and describes the result.
+pub(crate) async fn change_access(names: &Naming, change: AccessChange) -> Result<String, AccessError> {
+    let ledgers = &names.ledgers;
+    let proposal = match change {
+        AccessChange::Offer { topics, description } => offer(ledgers, topics, description)?,
+        AccessChange::Withdraw { topics } => withdraw(ledgers, own(ledgers, &topics)),
+        AccessChange::Ask { owner, topics, write, purpose } => {
+            let (owner, topics) = (organisation(owner)?, TopicPattern::from(&*topics));
+            ask(ledgers, AccessRequest { owner, topics, operation: operation(write) }, purpose)?
+        }
+        AccessChange::Approve { partner, topics, write, until } => {
+            approve(ledgers, organisation(partner)?, own(ledgers, &topics), operation(write), until)?
+        }
+        AccessChange::Decline { partner, topics, write, reason } => {
+            decline(organisation(partner)?, own(ledgers, &topics), operation(write), reason)
+        }
+        AccessChange::Free { name } => return free_name(names, name).await,
+        AccessChange::Name { owner, topic, name } => {
+            return give_name(ledgers, PartnerTopic { owner: organisation(owner)?, name: topic }, name).await;
+        }
+    };
+    order(ledgers, proposal).await
+}
+
+/// What a partner asks to do, as operators write it.
+pub(crate) fn verb(operation: PartnerOperation) -> &'static str {
+    match operation {
+        PartnerOperation::Read => "read",
+        PartnerOperation::Write => "write",
+    }
+}
+
+fn offer(ledgers: &Ledgers, written: String, description: String) -> Result<Proposal, AccessError> {
+    if !ledgers.trades {
+        return Err(AccessError::OnlyWitness(ledgers.org.clone()));
+    }
+    let topics = own(ledgers, &written);
+    if topics.to_string() == events_topic::NAME {
+        return Err(AccessError::EventsTopic(written));
+    }
+    Ok(Proposal {
+        done: format!("{}.{topics} is offered", ledgers.org),
+        rejected: AccessError::OfferRejected,
+        change: SystemChange::OfferTopics(OfferTopics { topics, description: Some(description) }),
+    })
+}
+
+fn withdraw(ledgers: &Ledgers, topics: TopicPattern) -> Proposal {
+    Proposal {
+        done: format!("{}.{topics} is offered no longer; who has access keeps it", ledgers.org),
+        rejected: AccessError::NotOffered(topics.clone()),
+        change: SystemChange::OfferTopics(OfferTopics { topics, description: None }),
+    }
+}
+
+fn ask(ledgers: &Ledgers, request: AccessRequest, purpose: String) -> Result<Proposal, AccessError> {
+    if request.owner == ledgers.org {
+        return Err(AccessError::AsksItself(request.owner));
+    }
+    Ok(Proposal {
+        done: format!("{} has been asked: `waybill access` shows what comes of it", request.owner),
+        rejected: AccessError::NoSuchOffer(request.owner.clone()),
+        change: SystemChange::AskAccess(AskAccess { request, purpose: Some(purpose) }),
+    })
+}
+
+fn approve(
+    ledgers: &Ledgers,
+    partner: OrgId,
+    topics: TopicPattern,
+    operation: PartnerOperation,
+    until: Option<String>,
+) -> Result<Proposal, AccessError> {
+    let system = ledgers.system();
+    let is_asked = system.access_requests().any(|(asker, request, _)| {
+        (asker, &request.owner, &request.topics, request.operation) == (&partner, &ledgers.org, &topics, operation)
+    });
+    if !is_asked {
+        return Err(AccessError::NothingToApprove { partner, verb: verb(operation), topics });
+    }
+    let until_ms = until.map(|text| parse_utc(&text).ok_or(AccessError::InvalidTime(text))).transpose()?;
+    if until_ms.is_some_and(|until| until <= ledgers.now_ms()) {
+        return Err(AccessError::TimePassed);
+    }
+    let rule = PartnerRule { topics, partner: Some(partner.clone()), operation, allow: true, until_ms };
+    check_partner(ledgers, &rule).map_err(AccessError::InvalidRule)?;
+    let denied = system.partner_rules(&ledgers.org).into_iter().any(|other| {
+        !other.allow
+            && other.operation == operation
+            && (other.partner.is_none() || other.partner == rule.partner)
+            && (other.topics.covers(&rule.topics) || rule.topics.covers(&other.topics))
+    });
+    let done = match denied {
+        true => format!("{partner} is allowed it, but another rule still denies it: see `kafka-acls --list`"),
+        false => format!("{partner} has access; `kafka-acls --list` shows it, and `--remove` ends it"),
+    };
+    let added = vec![rule];
+    let change = SystemChange::AlterAccess(AlterAccess { removed: replaced(ledgers, &added), added });
+    Ok(Proposal { change, done, rejected: AccessError::RuleRejected })
+}
+
+fn decline(partner: OrgId, topics: TopicPattern, operation: PartnerOperation, reason: String) -> Proposal {
+    let verb = verb(operation);
+    Proposal {
+        done: format!("{partner} is told so"),
+        rejected: AccessError::NothingToDecline { partner: partner.clone(), verb, topics: topics.clone() },
+        change: SystemChange::DeclineAccess(DeclineAccess { partner, topics, operation, reason }),
+    }
+}
+
+async fn order(ledgers: &Ledgers, Proposal { change, done, rejected }: Proposal) -> Result<String, AccessError> {
+    if !ledgers.system().rules().policies_can_change() {
+        return Err(AccessError::RulesTooOld);
+    }
+    let (deadline, before) = (Instant::now() + TIMEOUT, ledgers.consensus.global().system_version());
+    if let Outcome::Rejected(_) = ledgers.order(change, deadline).await.map_err(AccessError::NotOrdered)? {
+        return Err(rejected);
+    }
+    // Wait, so that the next listing shows the change.
+    let shows = || (ledgers.consensus.global().system_version() > before).then_some(());
+    ledgers.wait_for(deadline, shows).await.map_err(|_| AccessError::NotVisibleYet)?;
+    Ok(done)
+}
+
+async fn free_name(names: &Naming, name: String) -> Result<String, AccessError> {
+    if names.ledgers.organisation().meaning(&name).is_none() {
+        return Err(AccessError::NameNotBound(name));
+    }
+    names.free_name(&name).await.map_err(|_| AccessError::OrganisationUnavailable)?;
+    Ok(format!("{name} is free"))
+}
+
+async fn give_name(ledgers: &Ledgers, topic: PartnerTopic, name: String) -> Result<String, AccessError> {
+    let (system, org) = (ledgers.system(), ledgers.org.clone());
+    if !system.rules().names_belong_to_organisations() {
+        return Err(AccessError::RulesTooOld);
+    }
+    if topic.owner == org {
+        return Err(AccessError::OwnTopic(topic));
+    }
+    let meant = name.split_once('.').and_then(|(owner, _)| OrgId::new(owner).ok());
+    if meant.is_some_and(|meant| system.roster().part(&meant).is_some())
+        || INTERNAL.contains(&name.as_str())
+        || name == events_topic::NAME
+    {
+        return Err(AccessError::NameReserved(name));
+    }
+    if let Some(NameTarget::Partner(topic)) = ledgers.organisation().meaning(&name) {
+        return Err(AccessError::NameBound { name, topic });
+    }
+    if let Some(own) = system.colliding_topic(&org, &name) {
+        return Err(AccessError::NameCollides { topic: own.name.clone(), org });
+    }
+    if system.topic_of(&topic.owner, &topic.name).is_none_or(|known| known.parties().all(|party| *party != org)) {
+        return Err(AccessError::NotShared { topic, org });
+    }
+    let done = format!("clients find {}.{} as {name}", topic.owner, topic.name);
+    let changes = vec![NameChange::Free(name.clone()), NameChange::Bind(BindName { name, topic })];
+    match ledgers.write_organisation(Command::AlterNames(changes)).await {
+        Ok(Answer::NamesAltered(_)) => Ok(done),
+        Ok(Answer::Refused(refusal)) => Err(AccessError::NameRejected(refusal)),
+        _ => Err(AccessError::OrganisationUnavailable),
+    }
+}
+
+/// Our topics, with or without our name in front: `waybill access` shows them as `acme.orders`.
+fn own(ledgers: &Ledgers, topics: &str) -> TopicPattern {
+    let short = topics.strip_prefix(ledgers.org.as_str()).and_then(|rest| rest.strip_prefix('.'));
+    let is_whole = ledgers.system().topic_of(&ledgers.org, topics).is_some();
+    TopicPattern::from(short.filter(|_| !is_whole).unwrap_or(topics))
+}
+
+fn organisation(name: String) -> Result<OrgId, AccessError> {
+    OrgId::new(&name).map_err(|error| AccessError::InvalidOrganisation(name, error))
+}
+
+fn operation(write: bool) -> PartnerOperation {
+    if write { PartnerOperation::Write } else { PartnerOperation::Read }
+}

@@ -1,0 +1,109 @@
+//! The web page: HTML rendered here, and a script that keeps it current. `docs/web.md` is its manual.
+//!
+//! ```text
+//! HTTP port, from loopback -> Host -------------------------> Viewer (operator) -> pages
+//! web.listener -> TLS ------> Host -> session ---- GET -----> Viewer (user) -----> pages
+//!                                             '--- POST ----> Origin, token -----> actions
+//! ```
+//!
+//! # Invariants
+//! - Values reach HTML only through `maud`, which escapes them. The content security policy allows no inline script or style.
+//! - Pages find topics and groups only through a [`Viewer`], which asks the gate that Kafka requests pass.
+//! - GET changes nothing, and no list on a page is unbounded.
+//!
+//! # Layout
+//! | module | holds |
+//! |---|---|
+//! | [`server`] | the accept loop and the limits of connections, for the HTTP port too |
+//! | [`loopback`], [`secure`] | the two doors |
+//! | [`sessions`] | who is signed in |
+//! | [`viewer`] | what they may see and change |
+//! | [`pages`], [`actions`] | what is shown, and what buttons do |
+//! | [`layout`], [`widgets`], [`lists`] | markup that pages share |
+//! | [`decisions`] | who signed each rule for partners |
+//! | [`request`], [`response`] | host, cookies and forms; security headers and static files |
+
+mod actions;
+mod decisions;
+mod layout;
+mod lists;
+pub(crate) mod loopback;
+mod pages;
+mod request;
+mod response;
+mod secure;
+mod server;
+mod sessions;
+mod viewer;
+mod widgets;
+
+pub(crate) use server::{Connection, Server};
+
+use axum::http::{StatusCode, Uri};
+use axum::response::Response;
+use decisions::Decisions;
+use pages::Visit;
+use parking_lot::Mutex;
+use sessions::Notice;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
+use viewer::Viewer;
+use waybill_broker::broker::Broker;
+use waybill_broker::security::tls::Keystore;
+use waybill_tasks::Tasks;
+
+/// Further requests wait, so that browsers cannot take many cores from the exchange.
+const RENDERING_MAX: usize = 2;
+
+/// A bound `web.listener`.
+#[derive(Debug)]
+pub struct WebListener {
+    /// Its socket.
+    pub socket: TcpListener,
+    /// The key store of the Kafka listeners. The page answers to the names in its certificate.
+    pub keystore: Keystore,
+    /// Further names that it answers to, in lower case.
+    pub hosts: Vec<String>,
+}
+
+/// Starts serving the page over HTTPS. When `tasks` stops, the socket and all its connections are closed at once.
+pub fn serve(broker: Arc<Broker>, listener: WebListener, tasks: &Tasks) {
+    let WebListener { socket, keystore, hosts } = listener;
+    let server = Server {
+        name: "web",
+        connection_name: "web-connection",
+        tls: Some(keystore.config.clone().into()),
+        router: secure::router(broker, keystore, hosts),
+        connections_max: 256,
+        // A browser opens up to six. One host must not take them all.
+        connections_per_host_max: 64,
+        connection_lifetime: Some(Duration::from_secs(300)),
+    };
+    server.start(socket, tasks);
+}
+
+/// The pages behind one door.
+pub(crate) struct Site {
+    broker: Arc<Broker>,
+    decisions: Mutex<Decisions>,
+    rendering: Arc<Semaphore>,
+}
+
+impl Site {
+    pub(crate) fn new(broker: Arc<Broker>) -> Arc<Self> {
+        Arc::new(Site { broker, decisions: Mutex::default(), rendering: Arc::new(Semaphore::new(RENDERING_MAX)) })
+    }
+
+    /// Renders on a blocking thread: pages read ledgers from disk, and verify receipts.
+    async fn render(self: &Arc<Self>, viewer: Viewer, uri: Uri, notice: Option<Notice>) -> Response {
+        let (site, permit) = (self.clone(), self.rendering.clone().acquire_owned().await);
+        let rendered = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            pages::answer(&Visit::new(&site, &viewer, &uri), notice)
+        });
+        let failed = |_| response::text(StatusCode::INTERNAL_SERVER_ERROR, "The page failed: see the node's log.");
+        rendered.await.unwrap_or_else(failed)
+    }
+}

@@ -1,0 +1,84 @@
+//! Alerts, with their evidence.
+
+use super::{Page, Unavailable, Visit, holds};
+use crate::web::actions::EXPECT;
+use crate::web::lists::{cards, paged};
+use crate::web::widgets::{Tone, ago, badge, date, facts, form, number, section, text, topic_link};
+use maud::{Markup, html};
+use waybill_broker::observe::alerts::{AlertView, rounded};
+use waybill_ledger::findings::Subject;
+use waybill_ledger::organisation::alerts::Alert;
+use waybill_node::holds::HoldScope;
+
+pub(super) fn page(visit: &Visit) -> Result<Page, Unavailable> {
+    visit.viewer.sees_cluster().map_err(Unavailable::Forbidden)?;
+    let (open, expected): (Vec<_>, Vec<_>) = visible(visit).into_iter().partition(|alert| alert.expected.is_none());
+    let body = html! {
+        (paged(visit, "page", &open, |shown| list(visit, shown)))
+        @if !expected.is_empty() {
+            (section("Marked as expected", paged(visit, "expected", &expected, |shown| list(visit, shown))))
+        }
+    };
+    Ok(Page::new("Alerts", body))
+}
+
+/// Newest first.
+fn visible(visit: &Visit) -> Vec<Alert> {
+    let mut alerts = visit.site.broker.alerts.list();
+    alerts.retain(|alert| visit.viewer.sees_alert(alert));
+    alerts
+}
+
+/// Those that are not marked as expected.
+pub(super) fn open(visit: &Visit) -> Vec<Alert> {
+    visible(visit).into_iter().filter(|alert| alert.expected.is_none()).collect()
+}
+
+pub(super) fn list(visit: &Visit, alerts: &[Alert]) -> Markup {
+    cards(alerts.iter().map(|alert| (alert.id.to_string(), card(visit, alert))), "There are no open alerts.")
+}
+
+fn card(visit: &Visit, alert: &Alert) -> Markup {
+    let (finding, id) = (&alert.finding, alert.id.to_string());
+    let view = AlertView::of(alert, &visit.ledgers().consensus, &visit.site.broker.naming.names());
+    let named = finding.topic.and_then(|topic| visit.viewer.topic_by_id(topic));
+    let tone = match (&alert.expected, &finding.unusual) {
+        (Some(_), _) => Tone::Neutral,
+        (None, Some(_)) => Tone::Warning,
+        (None, None) => Tone::Bad,
+    };
+    let mut known = vec![("About", text(view.subject()))];
+    known.extend(view.topic.iter().map(|name| ("Topic", if named.is_some() { topic_link(name) } else { text(name) })));
+    if let Some(unusual) = &finding.unusual {
+        known.push((&unusual.feature, html! { strong { (figure(unusual.value)) } }));
+        known.push(("Usual range", html! { (figure(unusual.usual_low)) " to " (figure(unusual.usual_high)) }));
+    }
+    let times =
+        [("First seen", date(alert.first_ms)), ("Last seen", date(alert.last_ms)), ("Times", text(alert.count))];
+    let evidence = finding.evidence.iter().map(|(name, value)| (name.as_str(), text(value)));
+    let is_about_writes = finding.unusual.as_ref().is_some_and(|unusual| unusual.feature == "sent_bytes");
+    html! {
+        header {
+            h3 { (badge(tone, &finding.kind)) " " (text(&finding.summary)) }
+            span.quiet { "Alert " (id) ", " (ago(alert.last_ms, visit.now_ms)) }
+        }
+        (facts(known))
+        details { summary { "Evidence" } (facts(evidence.chain(times))) }
+        @if let Some(expected) = &alert.expected {
+            p.quiet { "Marked as expected by " (text(&expected.by)) ", " (date(expected.at_ms)) "." }
+        } @else {
+            div.actions {
+                @if let (Subject::Partner(partner), Some(named)) = (&finding.subject, &named) {
+                    (holds::control(visit, named, partner, if is_about_writes { HoldScope::Writes } else { HoldScope::Pulls }))
+                }
+                @if visit.viewer.may_mark_expected(alert).is_ok() {
+                    (form(visit, EXPECT, &[("alert", &id)], html! { button { "Mark as expected" } }))
+                }
+            }
+        }
+    }
+}
+
+fn figure(value: f64) -> String {
+    if value >= 100.0 { number(value.round() as u64) } else { rounded(value).to_string() }
+}

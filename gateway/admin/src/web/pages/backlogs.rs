@@ -1,0 +1,105 @@
+//! What each partner has not fetched yet, and what each consumer group has not read yet.
+
+use super::{Page, Visit};
+use crate::web::lists::{Search, paged, table};
+use crate::web::widgets::{Tone, badge, count, section, span, text, topic_link};
+use maud::{Markup, html};
+use std::cmp::Reverse;
+use std::sync::Arc;
+use waybill_broker::observe::lag::{Backlog, Reader, Sample, Trend};
+
+const CHART_MS: u64 = 10 * 60 * 1000;
+const CHART_WIDTH: u64 = 90;
+const CHART_HEIGHT: u64 = 20;
+
+pub(super) fn page(visit: &Visit) -> Page {
+    let search = Search::of(visit);
+    let found = visible(visit, |backlog| search.finds(&[name(&backlog.reader), &backlog.topic_name]));
+    let (partners, groups): (Vec<_>, Vec<_>) =
+        found.into_iter().partition(|backlog| matches!(backlog.reader, Reader::Partner(_)));
+    let partners = paged(visit, "partners", &partners, |shown| {
+        list(visit, shown, search.or_nothing("No partner may read a topic that we write to."))
+    });
+    let groups = paged(visit, "groups", &groups, |shown| {
+        list(visit, shown, search.or_nothing("No consumer group has committed an offset."))
+    });
+    let body = html! {
+        (search.form("Partner, group or topic"))
+        (section("Not fetched by partners", partners))
+        (section("Not read by our consumer groups", groups))
+    };
+    Page::new("Backlogs", body)
+}
+
+/// Those that pass the filter and that the viewer may see. Whoever is furthest behind in time comes first.
+pub(super) fn visible(visit: &Visit, filter: impl Fn(&Backlog) -> bool) -> Vec<Arc<Backlog>> {
+    let snapshot = visit.site.broker.lag.snapshot();
+    let is_visible = |backlog: &Backlog| {
+        !matches!(&backlog.reader, Reader::Group(group) if !visit.viewer.sees_group(group))
+            && visit.viewer.topic_by_id(backlog.topic).is_some()
+    };
+    let mut found: Vec<_> = snapshot.backlogs.iter().filter(|one| filter(one) && is_visible(one)).cloned().collect();
+    // By the minute, or the rows of readers who keep up would change places at every refresh.
+    found.sort_by_key(|backlog| Reverse(backlog.age(visit.now_ms).as_secs() / 60));
+    found
+}
+
+pub(super) fn list(visit: &Visit, backlogs: &[Arc<Backlog>], empty: &str) -> Markup {
+    let rows = backlogs.iter().map(|backlog| {
+        let kind = if matches!(backlog.reader, Reader::Partner(_)) { "partner" } else { "group" };
+        let trend = match backlog.trend(visit.now_ms) {
+            _ if backlog.records == 0 => badge(Tone::Good, "up to date"),
+            Trend::Growing => badge(Tone::Warning, "growing"),
+            Trend::Steady => badge(Tone::Neutral, "steady"),
+            Trend::Shrinking => badge(Tone::Good, "shrinking"),
+        };
+        let cells = [
+            html! { (text(name(&backlog.reader))) " " small.quiet { (kind) } },
+            topic_link(&backlog.topic_name),
+            html! { (count(backlog.records, "record")) },
+            html! { (span(backlog.age(visit.now_ms).as_millis() as u64)) },
+            html! {
+                svg.trend width=(CHART_WIDTH) height=(CHART_HEIGHT) aria-hidden="true" {
+                    path d=(chart(&backlog.history, visit.now_ms)) {}
+                }
+                (trend)
+            },
+        ];
+        (format!("{:?} {}", backlog.reader, backlog.topic), cells)
+    });
+    table(["Reader", "Topic", "Unread", "Behind by", "Trend"], rows, empty)
+}
+
+fn name(reader: &Reader) -> &str {
+    match reader {
+        Reader::Partner(org) => org.as_str(),
+        Reader::Group(group) => group,
+    }
+}
+
+/// An SVG path of the last ten minutes, or of the whole history if that is shorter. Each sample holds until the next.
+fn chart(history: &[Sample], now_ms: u64) -> String {
+    let Some(first) = history.first() else { return String::new() };
+    let start_ms = first.at_ms.max(now_ms.saturating_sub(CHART_MS));
+    let shown = &history[history.iter().rposition(|sample| sample.at_ms <= start_ms).unwrap_or(0)..];
+    let top = shown.iter().map(|sample| sample.records).max().unwrap_or(0).max(1);
+    let x =
+        |at_ms: u64| at_ms.min(now_ms).saturating_sub(start_ms) * CHART_WIDTH / now_ms.saturating_sub(start_ms).max(1);
+    let y = |records: u64| CHART_HEIGHT - records.saturating_mul(CHART_HEIGHT) / top;
+    let steps: String = shown[1..].iter().map(|sample| format!("H{}V{}", x(sample.at_ms), y(sample.records))).collect();
+    format!("M0 {}{steps}H{CHART_WIDTH}", y(shown[0].records))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_chart_is_scaled_to_the_last_ten_minutes() {
+        let samples = [(0, 9_000), (100_000, 0), (700_000, 50), (900_000, 100)];
+        let history = samples.map(|(at_ms, records)| Sample { at_ms, records });
+        assert_eq!(chart(&history, 1_000_000), "M0 20H45V10H75V0H90");
+        assert_eq!(chart(&history[1..2], 100_000), "M0 20H90");
+        assert_eq!(chart(&[], 0), "");
+    }
+}

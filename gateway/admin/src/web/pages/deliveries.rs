@@ -1,0 +1,111 @@
+//! A partition's newest batches, and how far each has come at each organisation.
+
+use super::Visit;
+use crate::web::lists::table;
+use crate::web::request::link;
+use crate::web::widgets::{Tone, ago, badge, count, offsets, text};
+use maud::{Markup, html};
+use std::error::Error;
+use waybill_ledger::audit::{self, Delivery, Query, Row};
+use waybill_node::names::NamedTopic;
+use waybill_types::access::PartnerOperation;
+use waybill_types::{LedgerId, Offset};
+
+const BATCHES_PER_PAGE: usize = 10;
+
+pub(super) fn list(visit: &Visit, named: &NamedTopic, ledger: LedgerId) -> Markup {
+    let before = visit.query.number::<Offset>("before").ok();
+    let (batches, older) = match newest(visit, ledger, before) {
+        Ok(found) => found,
+        Err(error) => return html! { p.bad { "The ledger cannot be read: " (text(error)) } },
+    };
+    let partition = ledger.partition.to_string();
+    let here = [("name", named.name.as_str()), ("partition", &partition)];
+    let rows = batches.iter().rev().map(|batch| {
+        let first = batch.first_offset.to_string();
+        let receipt = link("/ui/receipt", &[("topic", &named.name), ("partition", &partition), ("offset", &first)]);
+        let cells = [
+            html! { (offsets(batch.first_offset, batch.last_offset)) },
+            html! { (ago(batch.sent_ms, visit.now_ms)) " by " (text(&batch.sender)) },
+            html! { (count(batch.record_count, "record")) ", " (count(batch.size_bytes, "byte")) },
+            receivers(visit, named, batch),
+            html! { a href=(receipt) { "Show receipt" } },
+        ];
+        (first, cells)
+    });
+    html! {
+        (table(["Offsets", "Sent", "Size", "Delivery", "Evidence"], rows, "No certified batches here."))
+        p.pager {
+            @if before.is_some() { a href=(link("/ui/topic", &here)) { "Newest" } }
+            @if let Some(older) = older {
+                a href=(visit.query.link_with("/ui/topic", "before", &older.to_string())) { "Older" }
+            }
+        }
+    }
+}
+
+/// The last batches before an offset, oldest first, and the offset before which there are more.
+fn newest(
+    visit: &Visit,
+    ledger: LedgerId,
+    before: Option<Offset>,
+) -> Result<(Vec<Row>, Option<Offset>), Box<dyn Error>> {
+    let consensus = &visit.ledgers().consensus;
+    let reader = consensus.replica(ledger).ok_or("this node has no replica of the partition")?.reader.clone();
+    let (start, end) = (reader.log_start_offset(), reader.log_end_offset());
+    let end = before.map_or(end, |before| before.min(end).max(0));
+    let mut first = end;
+    for _ in 0..BATCHES_PER_PAGE {
+        if first > start {
+            first = reader.entry_at(first - 1)?.map_or(first, |entry| entry.base_offset.min(first));
+        }
+    }
+    if first == end {
+        return Ok((Vec::new(), None));
+    }
+    let topic = Query::topic(&ledger.topic.to_string());
+    let query = Query { partition: Some(ledger.partition), offsets: first..=end - 1, ..topic };
+    let rows = audit::query(consensus.global(), &query)?.take(BATCHES_PER_PAGE).collect::<Result<_, _>>()?;
+    Ok((rows, (first > start).then_some(first)))
+}
+
+/// Each organisation that may read the batch, or of which the ledger says something.
+fn receivers(visit: &Visit, named: &NamedTopic, batch: &Row) -> Markup {
+    html! {
+        @for org in visit.system.roster().organisations_ever() {
+            @let reads = org.as_str() != batch.sender && named.topic.allows(org, PartnerOperation::Read, visit.now_ms);
+            @if let Some(delivery) = batch.organisations.get(org.as_str()) {
+                div { (text(org)) (steps(delivery)) }
+            } @else if reads {
+                div { (text(org)) " " (badge(Tone::Neutral, "not fetched")) }
+            }
+        }
+    }
+}
+
+/// The furthest step of a normal delivery, and everything out of the ordinary.
+fn steps(delivery: &Delivery) -> Markup {
+    let normal =
+        [(&delivery.committed, "committed"), (&delivery.received, "received"), (&delivery.retrieved, "retrieved")];
+    let furthest = normal.into_iter().find(|(event, _)| event.is_some()).map(|(event, word)| (event, word, Tone::Good));
+    let others = [
+        (&delivery.refused, "refused", Tone::Bad),
+        (&delivery.failed_check, "failed the check", Tone::Bad),
+        (&delivery.disputed, "disputed", Tone::Bad),
+        (&delivery.not_served, "claims it was not served", Tone::Bad),
+        (&delivery.answered, "claim answered", Tone::Warning),
+        (&delivery.released, "released", Tone::Neutral),
+        (&delivery.rejected, "rejected", Tone::Warning),
+        (&delivery.rewritten, "rewritten", Tone::Neutral),
+        (&delivery.erased, "erased", Tone::Neutral),
+        (&delivery.destroyed, "destroyed", Tone::Neutral),
+        (&delivery.kept, "kept after erasure", Tone::Warning),
+    ];
+    html! {
+        @for (event, word, tone) in furthest.into_iter().chain(others) {
+            @if let Some(event) = event {
+                " " span title=(event.time) { (badge(tone, &format!("{}{word}", if event.complete { "" } else { "partly " }))) }
+            }
+        }
+    }
+}

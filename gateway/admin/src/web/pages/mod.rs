@@ -1,0 +1,113 @@
+//! The pages, one file each.
+
+mod access;
+mod alerts;
+mod backlogs;
+mod batches;
+mod deliveries;
+mod holds;
+mod network;
+mod overview;
+mod receipt;
+mod requests;
+mod topic;
+mod topics;
+
+use super::request::Fields;
+use super::sessions::Notice;
+use super::viewer::Viewer;
+use super::widgets::text;
+use super::{Site, layout, response};
+use axum::http::{StatusCode, Uri};
+use axum::response::Response;
+use maud::{Markup, html};
+use std::cell::OnceCell;
+use std::sync::Arc;
+use waybill_ledger::contract::SystemState;
+use waybill_node::ledgers::Ledgers;
+
+/// One request for a page.
+pub(super) struct Visit<'a> {
+    site: &'a Site,
+    pub viewer: &'a Viewer,
+    pub uri: &'a Uri,
+    pub query: Fields,
+    system: Arc<SystemState>,
+    now_ms: u64,
+    waiting: OnceCell<Waiting>,
+}
+
+/// How many things wait for a decision, of those that the viewer may see.
+#[derive(Clone, Copy)]
+pub(super) struct Waiting {
+    pub alerts: usize,
+    pub requests: usize,
+    pub holds: usize,
+}
+
+impl<'a> Visit<'a> {
+    pub fn new(site: &'a Site, viewer: &'a Viewer, uri: &'a Uri) -> Self {
+        let (ledgers, query) = (&site.broker.ledgers, Fields::parse(uri.query().unwrap_or_default().as_bytes()));
+        Visit { site, viewer, uri, query, system: ledgers.system(), now_ms: ledgers.now_ms(), waiting: OnceCell::new() }
+    }
+
+    pub fn ledgers(&self) -> &Ledgers {
+        &self.site.broker.ledgers
+    }
+
+    /// The page's path and query.
+    pub fn here(&self) -> &str {
+        self.uri.path_and_query().map_or("/", |here| here.as_str())
+    }
+
+    pub fn waiting(&self) -> Waiting {
+        *self.waiting.get_or_init(|| Waiting {
+            alerts: alerts::open(self).len(),
+            requests: requests::open(self).len(),
+            holds: holds::count(self),
+        })
+    }
+}
+
+pub(super) struct Page {
+    pub title: String,
+    pub body: Markup,
+}
+
+impl Page {
+    fn new(title: &str, body: Markup) -> Self {
+        Page { title: title.to_owned(), body }
+    }
+}
+
+/// Why a page is not shown.
+enum Unavailable {
+    Forbidden(String),
+    NotFound(String),
+}
+
+pub(super) fn answer(visit: &Visit, notice: Option<Notice>) -> Response {
+    let page = match visit.uri.path() {
+        "/" => Ok(overview::page(visit)),
+        "/ui/topics" => Ok(topics::page(visit)),
+        "/ui/topic" => topic::page(visit),
+        "/ui/access" => access::page(visit),
+        "/ui/backlogs" => Ok(backlogs::page(visit)),
+        "/ui/alerts" => alerts::page(visit),
+        "/ui/holds" => Ok(holds::page(visit)),
+        "/ui/network" => network::page(visit),
+        "/ui/receipt" => Ok(receipt::page(visit)),
+        receipt::FILE => match receipt::file(visit) {
+            Ok(file) => return file,
+            Err(reason) => Err(Unavailable::NotFound(reason)),
+        },
+        _ => Err(Unavailable::NotFound("There is no page at this address.".into())),
+    };
+    let explain = |title, reason: String| Page::new(title, html! { p.empty { (text(reason)) } });
+    let (status, page) = match page {
+        Ok(page) => (StatusCode::OK, page),
+        Err(Unavailable::Forbidden(reason)) => (StatusCode::FORBIDDEN, explain("Not allowed", reason)),
+        Err(Unavailable::NotFound(reason)) => (StatusCode::NOT_FOUND, explain("Not found", reason)),
+    };
+    response::html(status, layout::frame(visit, &page, notice))
+}

@@ -1,0 +1,41 @@
+//! The first page: what needs attention, and with whom we exchange what.
+
+use super::{Page, Visit, Waiting, alerts, backlogs, network};
+use crate::web::widgets::{Tone, number, section, text};
+use maud::{Markup, html};
+
+const ALERTS_SHOWN: usize = 3;
+const BACKLOGS_SHOWN: usize = 5;
+
+pub(super) fn page(visit: &Visit) -> Page {
+    let Waiting { alerts, requests, holds } = visit.waiting();
+    let (topics, sees_cluster) = (visit.viewer.topics(), visit.viewer.sees_cluster().is_ok());
+    let health = visit.site.broker.health.check();
+    let (mut open, mut behind) = (alerts::open(visit), backlogs::visible(visit, |backlog| backlog.records > 0));
+    open.truncate(ALERTS_SHOWN);
+    behind.truncate(BACKLOGS_SHOWN);
+    let body = html! {
+        @if sees_cluster {
+            @for fault in &health.faults { p.bad { "This node is not ready: " (text(fault)) } }
+            @for warning in &health.warnings { p.warning { "Warning: " (text(warning)) } }
+        }
+        div.tiles {
+            @if sees_cluster {
+                (tile("/ui/alerts", "Open alerts", alerts, Tone::Bad))
+                (tile("/ui/access", "Requests for access", requests, Tone::Warning))
+            }
+            (tile("/ui/holds", "Holds", holds, Tone::Warning))
+            (tile("/ui/topics", "Topics", topics.len(), Tone::Neutral))
+        }
+        @if !open.is_empty() { (section("Newest alerts", alerts::list(visit, &open))) }
+        (section("Furthest behind", backlogs::list(visit, &behind, "Every partner and consumer group is up to date.")))
+        @if sees_cluster { (section("Organisations", network::organisations(visit, &topics))) }
+    };
+    Page::new("Overview", body)
+}
+
+/// A figure that links to its page. It has a colour unless it is zero.
+fn tile(path: &str, label: &str, value: usize, tone: Tone) -> Markup {
+    let tone = if value == 0 { Tone::Neutral } else { tone };
+    html! { a class={ "tile " (tone.class()) } href=(path) { strong { (number(value)) } " " span { (label) } } }
+}

@@ -1,0 +1,63 @@
+//! One topic.
+
+use super::{Page, Unavailable, Visit, access, backlogs, batches, deliveries, holds, topics};
+use crate::web::lists::{paged, table};
+use crate::web::request::link;
+use crate::web::widgets::{Tone, badge, date, facts, section, text};
+use maud::{Markup, html};
+use waybill_node::names::NamedTopic;
+use waybill_types::LedgerId;
+use waybill_types::access::PartnerOperation;
+
+pub(super) fn page(visit: &Visit) -> Result<Page, Unavailable> {
+    let named = visit.viewer.topic(visit.query.text("name")).map_err(Unavailable::NotFound)?;
+    let topic = &named.topic;
+    let shown = named.ledger(visit.query.number("partition").unwrap_or(0));
+    let shown = shown.map_err(|_| Unavailable::NotFound(format!("{} has no such partition.", named.name)))?;
+    let held = batches::held(visit, Some(topic.id));
+    let readers = backlogs::visible(visit, |backlog| backlog.topic == topic.id);
+    let body = html! {
+        (facts([
+            ("Owner", text(&topic.owner)),
+            ("Created", date(topic.created_ms)),
+            ("Readers", topics::partners(visit, topic, PartnerOperation::Read)),
+            ("Writers", topics::partners(visit, topic, PartnerOperation::Write)),
+        ]))
+        @if !held.is_empty() { (batches::list(visit, &held)) }
+        (section("Backlogs", paged(visit, "backlogs", &readers, |shown| backlogs::list(visit, shown, "Nobody reads it yet."))))
+        @if topic.owner == visit.ledgers().org { (section("Partners", holds::partners(visit, &named))) }
+        (section(&format!("Deliveries in partition {}", shown.partition), deliveries::list(visit, &named, shown)))
+        (section("Partitions", partitions(visit, &named)))
+        @if topic.owner == visit.ledgers().org && visit.viewer.sees_cluster().is_ok() {
+            (section("Rules for partners", access::partner_rules(visit, |rule| rule.topics.matches(&topic.name))))
+        }
+    };
+    Ok(Page::new(&named.name, body))
+}
+
+fn partitions(visit: &Visit, named: &NamedTopic) -> Markup {
+    let ledgers: Vec<LedgerId> = named.topic.ledgers().collect();
+    paged(visit, "partitions", &ledgers, |ledgers| {
+        let rows = ledgers.iter().map(|ledger| {
+            let index = ledger.partition.to_string();
+            let to = link("/ui/topic", &[("name", &named.name), ("partition", &index)]);
+            let name = html! { a href=(to) { "Partition " (index) } };
+            let Some(replica) = visit.ledgers().consensus.replica(*ledger) else {
+                return (index, [name, html! {}, html! {}, badge(Tone::Warning, "not on this node")]);
+            };
+            let membership = replica.membership();
+            let orderers: Vec<_> = membership.members.iter().map(|member| member.org.as_str()).collect();
+            let cells = [
+                name,
+                html! { (replica.reader.log_start_offset()) },
+                html! { (replica.reader.high_watermark()) },
+                html! {
+                    (text(orderers.join(", ")))
+                    @if replica.progress().borrow().halted { " " (badge(Tone::Bad, "halted here")) }
+                },
+            ];
+            (index, cells)
+        });
+        table(["Partition", "First offset", "Next offset", "Ordered by"], rows, "There are no partitions.")
+    })
+}

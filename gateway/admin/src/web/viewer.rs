@@ -1,0 +1,161 @@
+//! What the person in front of the page may see and change. For a user, the gate of Kafka requests decides.
+//!
+//! Pages ask at every refresh what to leave out, so they use the checks that the detector does not count as denied requests.
+
+use super::sessions::SignedIn;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use waybill_broker::access::{Acls, CLUSTER, Session};
+use waybill_broker::broker::Broker;
+use waybill_broker::observe::detector::Signal;
+use waybill_broker::security::Principal;
+use waybill_broker::session::Context;
+use waybill_ledger::findings::Subject;
+use waybill_ledger::organisation::alerts::Alert;
+use waybill_ledger::organisation::{AclOperation, ResourceKind};
+use waybill_node::listener::{Listener, SecurityProtocol};
+use waybill_node::names::{NamedTopic, Naming};
+use waybill_types::TopicId;
+
+pub(super) struct Viewer {
+    naming: Naming,
+    /// None at the read-only door: an operator on the node's machine sees everything, and changes nothing.
+    user: Option<User>,
+}
+
+struct User {
+    session: Session,
+    acls: Acls,
+    token: String,
+}
+
+impl Viewer {
+    pub fn operator(naming: Naming) -> Self {
+        Viewer { naming, user: None }
+    }
+
+    pub fn user(broker: &Broker, signed_in: &SignedIn, address: SocketAddr) -> Self {
+        let principal = Principal::User(signed_in.user.clone());
+        let acls = Acls::of(broker.gate.clone(), &principal, address.ip());
+        // The gate reads only the principal and the address.
+        let context = Context {
+            version: 0,
+            correlation_id: 0,
+            client_id: Default::default(),
+            address,
+            listener: Arc::new(Listener::new(SecurityProtocol::SaslSsl, address.into())),
+            principal,
+            throttle_time: Duration::ZERO,
+            fetch_session: Default::default(),
+            software: Default::default(),
+        };
+        let session = Session::new(broker.gate.clone(), context);
+        Viewer { naming: broker.naming.clone(), user: Some(User { session, acls, token: signed_in.token.clone() }) }
+    }
+
+    pub fn principal(&self) -> Option<&Principal> {
+        self.user.as_ref().map(|user| &user.session.context.principal)
+    }
+
+    /// The token that forms carry.
+    pub fn token(&self) -> &str {
+        self.user.as_ref().map_or("", |user| &user.token)
+    }
+
+    /// The topics with ledgers that the viewer may describe, in no order.
+    pub fn topics(&self) -> Vec<NamedTopic> {
+        let mut topics = self.naming.names().all();
+        topics.retain(|topic| self.sees(topic));
+        topics
+    }
+
+    /// A topic that the viewer may not describe looks like one that does not exist.
+    pub fn topic(&self, name: &str) -> Result<NamedTopic, String> {
+        let found = self.naming.names().find(name).ok().filter(|topic| self.sees(topic));
+        found.ok_or_else(|| format!("There is no topic “{name}” that you may see."))
+    }
+
+    pub fn topic_by_id(&self, id: TopicId) -> Option<NamedTopic> {
+        // For an unknown id, `find_by_id` would search all topics.
+        self.naming.ledgers.system().topic(id)?;
+        self.naming.names().find_by_id(id).filter(|topic| self.sees(topic))
+    }
+
+    fn sees(&self, topic: &NamedTopic) -> bool {
+        topic.has_ledgers() && self.user.as_ref().is_none_or(|user| user.acls.may_use(AclOperation::Describe, topic))
+    }
+
+    /// Rules, requests, nodes and alerts need `Describe` on the cluster, as DescribeAcls does.
+    pub fn sees_cluster(&self) -> Result<(), String> {
+        self.user.as_ref().map_or(Ok(()), |user| user.on_cluster(AclOperation::Describe))
+    }
+
+    /// As for OffsetFetch.
+    pub fn sees_group(&self, name: &str) -> bool {
+        self.user.as_ref().is_none_or(|user| user.session.may_see(ResourceKind::Group, name))
+    }
+
+    /// An alert outlives its topic, and our access to it. Then ACLs apply to the name that it had last.
+    pub fn sees_alert(&self, alert: &Alert) -> bool {
+        let Some(user) = &self.user else { return true };
+        let sees_topic = |id| {
+            let Some(known) = self.naming.ledgers.consensus.global().topic_by_id(id) else { return true };
+            let names = self.naming.names();
+            let name = names.last_name_of(&known.topic);
+            match names.find(&name) {
+                Ok(topic) => user.acls.may_use(AclOperation::Describe, &topic),
+                Err(_) => user.session.may_see(ResourceKind::Topic, &name),
+            }
+        };
+        self.sees_cluster().is_ok() && alert.finding.topic.is_none_or(sees_topic)
+    }
+
+    /// The detector learns from a mark, so a stolen password must not be enough to silence the alerts about its use.
+    pub fn may_mark_expected(&self, alert: &Alert) -> Result<&Principal, String> {
+        let user = self.signed_in()?;
+        let (session, principal) = (&user.session, &user.session.context.principal);
+        user.on_cluster(AclOperation::Alter)?;
+        if matches!(&alert.finding.subject, Subject::User(name) if name == principal.user()) && !session.is_super_user()
+        {
+            return Err("This alert is about you, so another user must mark it.".into());
+        }
+        Ok(principal)
+    }
+
+    /// As for ACLs with an `Org:` principal.
+    pub fn may_decide_for_partners(&self) -> Result<&Principal, String> {
+        let session = &self.signed_in()?.session;
+        let principal = &session.context.principal;
+        let refusal = || format!("{principal} may not change what partners may do: only the node's super.users may.");
+        session.may_share().then_some(principal).ok_or_else(refusal)
+    }
+
+    /// Releasing or rejecting a held batch needs `Alter` on its topic, as on the command line.
+    pub fn may_decide_batches(&self, topic: &NamedTopic) -> Result<&Principal, String> {
+        let user = self.signed_in()?;
+        let principal = &user.session.context.principal;
+        let may = user.acls.may_use(AclOperation::Alter, topic);
+        may.then_some(principal).ok_or_else(|| format!("{principal} needs the permission Alter on {}.", topic.name))
+    }
+
+    /// Tells the detector that the user has changed a permission, as CreateAcls and DeleteAcls do.
+    pub fn count_permission_change(&self) {
+        if let Some(user) = &self.user {
+            user.session.count(None, Signal::PermissionChanges, 1);
+        }
+    }
+
+    fn signed_in(&self) -> Result<&User, String> {
+        self.user.as_ref().ok_or_else(|| "This page is read-only.".into())
+    }
+}
+
+impl User {
+    fn on_cluster(&self, operation: AclOperation) -> Result<(), String> {
+        match self.session.operations(ResourceKind::Cluster, CLUSTER, &[operation]) {
+            0 => Err(format!("{} needs the permission {operation:?} on the cluster.", self.session.context.principal)),
+            _ => Ok(()),
+        }
+    }
+}

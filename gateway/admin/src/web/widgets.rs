@@ -1,0 +1,124 @@
+//! Small pieces of markup.
+
+use super::pages::Visit;
+use super::request::link;
+use maud::{Markup, html};
+use std::fmt::Display;
+use waybill_ledger::receipt::utc;
+use waybill_protocol::text::{grouped, plain};
+
+/// The colour of a badge. Its text always says the same in words.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Tone {
+    Good,
+    Warning,
+    Bad,
+    Neutral,
+}
+
+impl Tone {
+    pub fn class(self) -> &'static str {
+        match self {
+            Tone::Good => "good",
+            Tone::Warning => "warning",
+            Tone::Bad => "bad",
+            Tone::Neutral => "neutral",
+        }
+    }
+}
+
+pub(super) fn badge(tone: Tone, label: &str) -> Markup {
+    html! { span class={ "badge " (tone.class()) } { (label) } }
+}
+
+/// Other people's text. Besides being escaped, it cannot change the direction of the text around it.
+pub(super) fn text(value: impl Display) -> Markup {
+    html! { bdi { (plain(&value.to_string())) } }
+}
+
+pub(super) fn topic_link(name: &str) -> Markup {
+    html! { a href=(link("/ui/topic", &[("name", name)])) { (text(name)) } }
+}
+
+pub(super) fn section(title: &str, body: Markup) -> Markup {
+    html! { section data-key=(title) { h2 { (title) } (body) } }
+}
+
+/// Names with their values.
+pub(super) fn facts<'a>(all: impl IntoIterator<Item = (&'a str, Markup)>) -> Markup {
+    html! { dl.facts { @for (name, value) in all { div { dt { (text(name)) } dd { (value) } } } } }
+}
+
+/// A form that makes a change and returns to this page.
+pub(super) fn form(visit: &Visit, action: &str, hidden: &[(&str, &str)], controls: Markup) -> Markup {
+    html! {
+        form method="post" action=(action) data-change data-key=(action) {
+            input type="hidden" name="token" value=(visit.viewer.token());
+            input type="hidden" name="next" value=(visit.here());
+            @for (name, value) in hidden { input type="hidden" name=(name) value=(value); }
+            (controls)
+        }
+    }
+}
+
+/// Enter in a field presses a form's first button. In a form with two opposite choices, this makes it press neither.
+pub(super) fn no_default_button() -> Markup {
+    html! { button disabled hidden {} }
+}
+
+/// `2027-01-31 14:05 UTC`.
+pub(super) fn date(time_ms: u64) -> Markup {
+    let exact = utc(time_ms);
+    let minutes = exact.rsplit_once(':').map_or(&*exact, |(minutes, _)| minutes);
+    html! { time datetime=(exact) title=(exact) { (minutes.replace('T', " ")) " UTC" } }
+}
+
+/// `3 min ago`.
+pub(super) fn ago(time_ms: u64, now_ms: u64) -> Markup {
+    let exact = utc(time_ms);
+    html! { time datetime=(exact) title=(exact) { (span(now_ms.saturating_sub(time_ms))) " ago" } }
+}
+
+/// A length of time, in its two largest units.
+pub(super) fn span(ms: u64) -> String {
+    let (seconds, minutes, hours, days) = (ms / 1000, ms / 60_000, ms / 3_600_000, ms / 86_400_000);
+    match (days, hours, minutes) {
+        (0, 0, 0) => format!("{seconds} s"),
+        (0, 0, _) => format!("{minutes} min"),
+        (0, _, _) => format!("{hours} h {} min", minutes % 60),
+        _ => format!("{days} d {} h", hours % 24),
+    }
+}
+
+/// `1,234,567`.
+pub(super) fn number(value: impl TryInto<u64>) -> String {
+    grouped(value.try_into().unwrap_or(0))
+}
+
+/// `1 topic`, `2 topics`.
+pub(super) fn count(value: impl TryInto<u64>, noun: &str) -> String {
+    let value = number(value);
+    format!("{value} {noun}{}", if value == "1" { "" } else { "s" })
+}
+
+pub(super) fn offsets(first: i64, last: i64) -> String {
+    if first == last { first.to_string() } else { format!("{first}–{last}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_peoples_text_stays_text() {
+        assert_eq!(text("<b a=\"&\">\u{2069}\u{202e}x").into_string(), "<bdi>&lt;b a=&quot;&amp;&quot;&gt;  x</bdi>");
+        assert!(topic_link("a&b=\"#").into_string().starts_with("<a href=\"/ui/topic?name=a%26b%3D%22%23\">"));
+    }
+
+    #[test]
+    fn numbers_and_times_are_easy_to_read() {
+        assert_eq!([0, 999, 1_000, 12_345_678].map(number), ["0", "999", "1,000", "12,345,678"]);
+        assert_eq!([999, 60_000, 3_660_000, 90_000_000].map(span), ["0 s", "1 min", "1 h 1 min", "1 d 1 h"]);
+        assert!(date(1_700_000_000_000).into_string().ends_with(">2023-11-14 22:13 UTC</time>"));
+    }
+}

@@ -1,0 +1,65 @@
+//! Evaluates the organisation's ACLs for one user.
+
+use super::Gate;
+use crate::security::Principal;
+use std::net::IpAddr;
+use std::sync::Arc;
+use waybill_ledger::organisation::{AclOperation, Actor, ResourceKind, Verdict};
+use waybill_node::names::NamedTopic;
+
+/// The ACLs as they apply to one user at one host.
+#[derive(Clone)]
+pub struct Acls {
+    gate: Arc<Gate>,
+    /// The user's principal, as written in ACLs.
+    principal: String,
+    host: String,
+}
+
+impl Acls {
+    /// The ACLs for this user and host.
+    pub fn of(gate: Arc<Gate>, principal: &Principal, host: IpAddr) -> Self {
+        Acls { gate, principal: principal.to_string(), host: host.to_canonical().to_string() }
+    }
+
+    /// Whether the user may do everything.
+    pub fn is_super_user(&self) -> bool {
+        self.gate.permissions.super_users.contains(&self.principal)
+    }
+
+    pub(super) fn actor(&self) -> Actor<'_> {
+        Actor { principal: &self.principal, host: &self.host }
+    }
+
+    /// Whether the organisation's ACLs let the user do this.
+    pub(super) fn may(&self, operation: AclOperation, resource: ResourceKind, name: &str) -> bool {
+        self.may_as(operation, resource, std::iter::once(name))
+    }
+
+    /// Like `may`, for a resource with several names. A denial under any name wins.
+    pub(super) fn may_as<'a>(
+        &self,
+        operation: AclOperation,
+        resource: ResourceKind,
+        names: impl Iterator<Item = &'a str>,
+    ) -> bool {
+        let organisation = self.gate.ledgers.organisation();
+        let mut allowed = self.gate.permissions.allow_without_acl;
+        self.is_super_user()
+            || names.map(|name| organisation.decide(&self.actor(), operation, resource, name)).all(|verdict| {
+                allowed |= verdict == Verdict::Allowed;
+                verdict != Verdict::Denied
+            }) && allowed
+    }
+
+    /// Like `may`, for a topic under all its names.
+    pub fn may_use(&self, operation: AclOperation, topic: &NamedTopic) -> bool {
+        // One of our own topics may have taken the plain name. Rules that denied the partner's topic under that name
+        // still apply.
+        let plain = &topic.topic.name;
+        let organisation = self.gate.ledgers.organisation();
+        let denied = || organisation.decide(&self.actor(), operation, ResourceKind::Topic, plain) == Verdict::Denied;
+        self.may_as(operation, ResourceKind::Topic, topic.acl_names())
+            && (topic.known_as == *plain || self.is_super_user() || !denied())
+    }
+}

@@ -1,0 +1,339 @@
+//! Authorisation. Every request goes through a [`Session`], which turns the names in it into an [`Authorised`] topic,
+//! group or cluster. Every operation on those requires that type.
+//!
+//! | question | who decides |
+//! |---|---|
+//! | which topic is meant | [`waybill_node::names`] |
+//! | what may this user do | the organisation's ACLs, as in Kafka ([`Permissions`] has the defaults) |
+//! | what may this organisation do with a partner's topic | the owner's rules on the system ledger |
+//!
+//! Each batch is checked again when it is served, against its partition's own configuration.
+
+mod acls;
+pub mod rules;
+
+pub use acls::Acls;
+use waybill_node::policy;
+
+use crate::observe::detector::{Detection, Signal};
+use crate::session::Context;
+use dashmap::DashMap;
+use kafka_protocol::messages::{GroupId, TransactionalId};
+use std::ops::Deref;
+use std::sync::Arc;
+use tokio::time::Instant;
+use waybill_ledger::organisation::{AclOperation, NameTarget, ResourceKind};
+use waybill_node::ledgers::Ledgers;
+use waybill_node::log_limiter::LogLimiter;
+use waybill_node::names::{NamedTopic, Names, Naming, UnresolvedName};
+use waybill_node::policy::NewTopic;
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_types::TopicId;
+use waybill_types::access::PartnerOperation;
+
+/// Kafka's name for the cluster in ACLs.
+pub const CLUSTER: &str = "kafka-cluster";
+
+/// The limit on cached names of topic ids. Above it the cache is cleared.
+const NAMES_BY_ID_MAX: usize = 100_000;
+
+/// A resource that this client may use. Only a [`Session`] can create one.
+#[derive(Clone, Debug)]
+pub struct Authorised<T>(T);
+
+impl<T> Deref for Authorised<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.0
+    }
+}
+
+/// Authorisation settings that apply alongside the organisation's ACLs.
+#[derive(Clone, Debug)]
+pub struct Permissions {
+    /// Kafka's `super.users`. They may do everything, and only they may change partners' permissions.
+    pub super_users: Vec<String>,
+    /// Whether everyone may change ACLs and partners' permissions, as in `waybill dev`.
+    pub anyone_shares: bool,
+    /// Kafka's `allow.everyone.if.no.acl.found`. Unlike in Kafka it is on by default, so that networks without ACLs
+    /// keep working.
+    pub allow_without_acl: bool,
+}
+
+impl Default for Permissions {
+    fn default() -> Self {
+        Permissions { super_users: Vec::new(), anyone_shares: false, allow_without_acl: true }
+    }
+}
+
+/// What all sessions of a node share.
+pub struct Gate {
+    ledgers: Ledgers,
+    naming: Naming,
+    permissions: Permissions,
+    detection: Arc<Detection>,
+    /// Limits logging of refused writes to partners' topics, by topic name.
+    unwritable: LogLimiter<String>,
+    /// Caches the name under which clients last used each topic id. A miss may scan all topics.
+    names_by_id: DashMap<uuid::Uuid, String>,
+}
+
+impl Gate {
+    /// `detection` is told what clients do, and are denied.
+    pub fn new(naming: Naming, permissions: Permissions, detection: Arc<Detection>) -> Self {
+        let (ledgers, unwritable, names_by_id) = (naming.ledgers.clone(), LogLimiter::default(), DashMap::new());
+        Gate { ledgers, naming, permissions, detection, unwritable, names_by_id }
+    }
+}
+
+/// The authorisation context of one request.
+#[derive(Clone)]
+pub struct Session {
+    /// The request's header and connection details.
+    pub context: Context,
+    gate: Arc<Gate>,
+    acls: Acls,
+}
+
+impl Session {
+    /// Creates the session for one request.
+    pub fn new(gate: Arc<Gate>, context: Context) -> Self {
+        let acls = Acls::of(gate.clone(), &context.principal, context.address.ip());
+        Session { context, gate, acls }
+    }
+
+    /// A snapshot of what topic names mean to this organisation's clients.
+    pub fn names(&self) -> Names<'_> {
+        self.gate.naming.names()
+    }
+
+    /// Tells the detector of something that the user has done.
+    pub fn count(&self, topic: Option<TopicId>, signal: Signal, amount: u64) {
+        self.detection().count(&self.context.principal, topic, signal, amount);
+    }
+
+    /// Where what is not about the user is counted.
+    pub fn detection(&self) -> &Arc<Detection> {
+        &self.gate.detection
+    }
+
+    /// Whether this organisation stores payloads. A pure witness neither reads nor writes.
+    pub fn trades(&self) -> bool {
+        self.gate.ledgers.trades
+    }
+
+    /// Whether the user may do everything.
+    pub fn is_super_user(&self) -> bool {
+        self.acls.is_super_user()
+    }
+
+    /// Whether the client may unbind a name whose partner topic is deleted or no longer shared.
+    pub fn may_free(&self, name: &str) -> bool {
+        let ledgers = &self.gate.ledgers;
+        matches!(ledgers.organisation().meaning(name), Some(NameTarget::Partner(bound)) if bound.owner != ledgers.org)
+            && self.names().find(name).is_err()
+            && self.acls.may(AclOperation::Delete, ResourceKind::Topic, name)
+    }
+
+    /// Resolves a topic name, and checks that the client may perform `operation` on it.
+    pub fn topic(&self, name: &str, operation: AclOperation) -> Result<Authorised<NamedTopic>, Failure> {
+        let found = self.names().find(name);
+        let may = match &found {
+            Ok(topic) => self.acls.may_use(operation, topic),
+            Err(_) => self.acls.may(operation, ResourceKind::Topic, name),
+        };
+        if !may {
+            return Err(self.denied(operation, &format!("topic '{name}'")));
+        }
+        match found {
+            Ok(topic) => self.among_partners(topic, operation),
+            Err(UnresolvedName::Unknown) => {
+                Err(Failure::new(Refusal::UnknownTopicOrPartition, format!("there is no topic '{name}'")))
+            }
+            Err(UnresolvedName::Withdrawn(owner)) => {
+                Err(Failure::new(Refusal::TopicDenied, format!("{owner} no longer shares topic '{name}'")))
+            }
+        }
+    }
+
+    /// Like `topic`, for a topic id.
+    pub fn topic_by_id(&self, id: uuid::Uuid, operation: AclOperation) -> Result<Authorised<NamedTopic>, Failure> {
+        let topic = self.names().find_by_id(TopicId(*id.as_bytes()));
+        // A client that may not see a topic gets the same error as if it did not exist.
+        let topic = topic.filter(|topic| self.acls.may_use(operation, topic));
+        self.among_partners(topic.ok_or(Refusal::UnknownTopicId)?, operation)
+    }
+
+    /// Resolves a topic in Produce or Fetch, whose newer versions send an id instead of a name. A denial is reported as
+    /// it would be by name.
+    pub fn topic_by_name_or_id(
+        &self,
+        name: &str,
+        id: uuid::Uuid,
+        operation: AclOperation,
+    ) -> Result<Authorised<NamedTopic>, Failure> {
+        if id.is_nil() {
+            return self.topic(name, operation);
+        }
+        let remembered = &self.gate.names_by_id;
+        match remembered.get(&id).map(|name| self.topic(&name, operation)) {
+            Some(Ok(topic)) if topic.id().0 == id.into_bytes() => return Ok(topic),
+            Some(Err(failure))
+                if failure.refusal == Refusal::TopicDenied
+                    && self.gate.ledgers.system().topic(TopicId(id.into_bytes())).is_some() =>
+            {
+                return Err(failure);
+            }
+            _ => {}
+        }
+        let topic = self.names().find_by_id(TopicId(id.into_bytes())).ok_or(Refusal::UnknownTopicId)?;
+        if remembered.len() >= NAMES_BY_ID_MAX {
+            remembered.clear();
+        }
+        remembered.insert(id, topic.name.clone());
+        self.topic(&topic.name, operation)
+    }
+
+    /// Every topic on which the client may perform `operation`.
+    pub fn topics(&self, operation: AclOperation) -> Vec<Authorised<NamedTopic>> {
+        let known = self.names().all().into_iter();
+        let allowed = known.filter(|topic| self.acls.may_use(operation, topic));
+        allowed.filter_map(|topic| self.among_partners(topic, operation).ok()).collect()
+    }
+
+    /// Checks an operation on a partner's topic against what its owner allows.
+    fn among_partners(&self, topic: NamedTopic, operation: AclOperation) -> Result<Authorised<NamedTopic>, Failure> {
+        if !matches!(operation, AclOperation::Describe | AclOperation::DescribeConfigs | AclOperation::Read) {
+            topic.check_not_events()?;
+        }
+        let (org, owner) = (&self.gate.ledgers.org, &topic.topic.owner);
+        if owner == org {
+            return Ok(Authorised(topic));
+        }
+        let now_ms = self.gate.ledgers.now_ms();
+        let allows = |operation| topic.topic.allows(org, operation, now_ms);
+        let denied = |what: &str| {
+            let reason = format!("topic '{}' belongs to {owner}, which does not let {org} {what}", topic.name);
+            Err(Failure::new(Refusal::TopicDenied, reason))
+        };
+        match operation {
+            AclOperation::Describe | AclOperation::DescribeConfigs => Ok(Authorised(topic)),
+            AclOperation::Read if allows(PartnerOperation::Read) => Ok(Authorised(topic)),
+            AclOperation::Read => denied("read it"),
+            AclOperation::Write if allows(PartnerOperation::Write) => Ok(Authorised(topic)),
+            AclOperation::Write => {
+                let name = &topic.name;
+                if self.gate.unwritable.due(name.clone(), Instant::now()).is_some() {
+                    tracing::warn!(topic = %name, %owner, "a client may not write to a partner's topic: for one of your own, create it \
+                        with `kafka-topics --create --topic {name}`, after `waybill access free {name}` if the name is taken");
+                }
+                denied("write to it: for a topic of your own, create one of that name")
+            }
+            // Deleting a partner's topic only unbinds its name.
+            AclOperation::Delete if topic.is_bound() => Ok(Authorised(topic)),
+            _ => denied("change it"),
+        }
+    }
+
+    /// A topic that the client may create.
+    pub fn new_topic(&self, new: NewTopic) -> Result<Authorised<NewTopic>, Failure> {
+        policy::check_name(&new.name)?;
+        let may = self.acls.may(AclOperation::Create, ResourceKind::Cluster, CLUSTER)
+            || self.acls.may(AclOperation::Create, ResourceKind::Topic, &new.name);
+        if may { Ok(Authorised(new)) } else { Err(self.denied(AclOperation::Create, &format!("topic '{}'", new.name))) }
+    }
+
+    /// Checks that the client may perform `operation` on a consumer group.
+    pub fn group(&self, group: &GroupId, operation: AclOperation) -> Result<Authorised<GroupId>, Refusal> {
+        let may = self.acls.may(operation, ResourceKind::Group, group);
+        if may { Ok(Authorised(group.clone())) } else { Err(self.counted(Refusal::GroupDenied)) }
+    }
+
+    /// Checks that the client may perform `operation` on a transactional id.
+    pub fn txn_id(
+        &self,
+        id: &TransactionalId,
+        operation: AclOperation,
+    ) -> Result<Authorised<TransactionalId>, Refusal> {
+        let may = self.acls.may(operation, ResourceKind::TransactionalId, id);
+        if may { Ok(Authorised(id.clone())) } else { Err(self.counted(Refusal::TxnIdDenied)) }
+    }
+
+    /// Checks that the client may perform `operation` on the organisation's cluster.
+    pub fn cluster(&self, operation: AclOperation) -> Result<(), Failure> {
+        let may = self.acls.may(operation, ResourceKind::Cluster, CLUSTER);
+        if may {
+            Ok(())
+        } else {
+            Err(Failure { refusal: Refusal::ClusterDenied, ..self.denied(operation, "the cluster") })
+        }
+    }
+
+    /// Whether a listing may show a resource. What it leaves out does not count as a denial.
+    pub fn may_see(&self, resource: ResourceKind, name: &str) -> bool {
+        self.acls.may(AclOperation::Describe, resource, name)
+    }
+
+    /// Whether the client may produce idempotently: with that permission, or with one to write to any topic (KIP-679).
+    pub fn may_be_idempotent(&self) -> bool {
+        /// No topic has this name. Kafka uses the same trick to ask whether topics without ACLs are writable.
+        const SOME_TOPIC: &str = "";
+        let organisation = self.gate.ledgers.organisation();
+        self.acls.may(AclOperation::IdempotentWrite, ResourceKind::Cluster, CLUSTER)
+            || self.acls.may(AclOperation::Write, ResourceKind::Topic, SOME_TOPIC)
+            || organisation.allows_any(&self.acls.actor(), AclOperation::Write, ResourceKind::Topic)
+    }
+
+    /// Whether the client may change the organisation's ACLs.
+    pub fn may_alter_rules(&self) -> Result<(), Failure> {
+        // Without super users, no one could undo a rule that locks everyone out.
+        if self.gate.permissions.anyone_shares { Ok(()) } else { self.cluster(AclOperation::Alter) }
+    }
+
+    /// Whether the client may change this user's credentials. Changing a super user's password would amount to being
+    /// one.
+    pub fn may_alter_user(&self, name: &str) -> bool {
+        let super_users = &self.gate.permissions.super_users;
+        let is_super_user = super_users.iter().any(|user| user.strip_prefix("User:") == Some(name));
+        // The first password is exempt, so that the operator who sets up the node can create it.
+        let has_password = || self.gate.ledgers.organisation().users().iter().any(|(user, _)| user == name);
+        self.is_super_user() || !is_super_user || !has_password()
+    }
+
+    /// What [`Self::partner_rules`] decides, without counting a denial.
+    pub fn may_share(&self) -> bool {
+        self.gate.permissions.anyone_shares || self.is_super_user()
+    }
+
+    /// Only super users change what partners may do.
+    pub fn partner_rules(&self) -> Result<(), Failure> {
+        let reason = || {
+            format!(
+                "{} may not change what partners may do: only super.users of the node's configuration may",
+                self.context.principal
+            )
+        };
+        if self.may_share() { Ok(()) } else { Err(Failure::new(self.counted(Refusal::ClusterDenied), reason())) }
+    }
+
+    fn denied(&self, operation: AclOperation, what: &str) -> Failure {
+        let reason = format!(
+            "{} from {} may not {operation:?} {what}, by the organisation's ACLs",
+            self.context.principal,
+            self.context.address.ip().to_canonical()
+        );
+        Failure::new(self.counted(Refusal::TopicDenied), reason)
+    }
+
+    fn counted(&self, denial: Refusal) -> Refusal {
+        self.count(None, Signal::DeniedRequests, 1);
+        denial
+    }
+
+    /// The client's authorised operations on a resource, as the bit field of KIP-430.
+    pub fn operations(&self, resource: ResourceKind, name: &str, all: &[AclOperation]) -> i32 {
+        let allowed = all.iter().filter(|operation| self.acls.may(**operation, resource, name));
+        allowed.fold(0, |bits, operation| bits | 1 << operation.code())
+    }
+}

@@ -1,0 +1,335 @@
+//! Presents all rules as Kafka ACLs. Rules for the organisation's users are on its own ledger. Rules for partners have
+//! the principal `Org:NAME` and are on the system ledger.
+
+use super::Session;
+use std::collections::BTreeSet;
+use tokio::time::Instant;
+use waybill_ledger::organisation::{
+    ACL_WILDCARD, Acl, AclOperation, AlterAcls, Answer, Command, PatternKind, ResourceKind,
+};
+use waybill_ledger::receipt::utc;
+use waybill_node::ledgers::Ledgers;
+use waybill_node::names::events_topic;
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_types::access::{AlterAccess, PartnerOperation, PartnerRule, TopicPattern};
+use waybill_types::transaction::SystemChange;
+use waybill_types::{OrgId, Outcome};
+
+/// The prefix of partners' principals.
+pub const PARTNER: &str = "Org:";
+
+/// Kafka's "any" in filters, which has the same value in every enum.
+const ANY: i8 = 1;
+/// Kafka's MATCH pattern type: finds every pattern that applies to the named resource.
+const MATCH: i8 = 2;
+const DENY: i8 = 2;
+const ALLOW: i8 = 3;
+
+/// A rule of either kind.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Rule {
+    /// For the organisation's users.
+    User(Acl),
+    /// For partners.
+    Partner(PartnerRule),
+}
+
+impl Rule {
+    /// The rules for an ACL. `All` for a partner becomes two rules, read and write.
+    pub fn of(acl: Acl) -> Result<Vec<Rule>, Failure> {
+        let invalid = |reason: &str| Failure::new(Refusal::InvalidRequest, reason);
+        // Kafka accepts other principal types. Such an ACL matches no one, and locks out every user without a rule.
+        if !["User:", PARTNER].iter().any(|kind| acl.principal.strip_prefix(kind).is_some_and(|name| !name.is_empty()))
+        {
+            return Err(invalid("a principal is User:alice for a user, or Org:acme for a partner"));
+        }
+        let Some(partner) = acl.principal.strip_prefix(PARTNER) else { return Ok(vec![Rule::User(acl)]) };
+        if acl.resource != ResourceKind::Topic {
+            return Err(invalid("partners can only be given access to topics"));
+        }
+        if acl.host != ACL_WILDCARD {
+            return Err(invalid("partners have no hosts: leave the host out"));
+        }
+        let partner = match partner {
+            ACL_WILDCARD => None,
+            name => Some(OrgId::new(name).map_err(|error| invalid(&format!("{name}: {error}")))?),
+        };
+        let operations: &[PartnerOperation] = match acl.operation {
+            AclOperation::All => &[PartnerOperation::Read, PartnerOperation::Write],
+            AclOperation::Read => &[PartnerOperation::Read],
+            AclOperation::Write => &[PartnerOperation::Write],
+            _ => return Err(invalid("partners can be allowed to Read, to Write, or All")),
+        };
+        let topics = match acl.pattern {
+            PatternKind::Literal => TopicPattern::Literal(acl.name),
+            PatternKind::Prefixed => TopicPattern::Prefixed(acl.name),
+        };
+        let rule = |operation: &PartnerOperation| {
+            let (topics, partner) = (topics.clone(), partner.clone());
+            Rule::Partner(PartnerRule { topics, partner, operation: *operation, allow: acl.allow, until_ms: None })
+        };
+        Ok(operations.iter().map(rule).collect())
+    }
+
+    /// The rule as an ACL.
+    pub fn to_acl(&self) -> Acl {
+        match self {
+            Rule::User(acl) => acl.clone(),
+            Rule::Partner(rule) => Acl {
+                resource: ResourceKind::Topic,
+                pattern: match rule.topics {
+                    TopicPattern::Literal(_) => PatternKind::Literal,
+                    TopicPattern::Prefixed(_) => PatternKind::Prefixed,
+                },
+                name: rule.topics.text().to_owned(),
+                principal: format!("{PARTNER}{}", rule.partner.as_ref().map_or(ACL_WILDCARD, OrgId::as_str)),
+                // Partner rules have no host, and Kafka's tools have no other field in which to show an expiry.
+                host: rule.until_ms.map_or(ACL_WILDCARD.to_owned(), |until| format!("until {}", utc(until))),
+                operation: match rule.operation {
+                    PartnerOperation::Read => AclOperation::Read,
+                    PartnerOperation::Write => AclOperation::Write,
+                },
+                allow: rule.allow,
+            },
+        }
+    }
+}
+
+/// The filter of DescribeAcls and DeleteAcls, with Kafka's numeric codes.
+#[derive(Clone, Debug, Default)]
+pub struct Filter {
+    /// The kind of resource.
+    pub resource: i8,
+    /// The resource name, or `None` for any.
+    pub name: Option<String>,
+    /// The kind of pattern.
+    pub pattern: i8,
+    /// The principal, or `None` for any.
+    pub principal: Option<String>,
+    /// The host, or `None` for any.
+    pub host: Option<String>,
+    /// The operation.
+    pub operation: i8,
+    /// Allowed or denied.
+    pub permission: i8,
+}
+
+/// Kafka's permission code for allow or deny.
+pub fn permission_code(allow: bool) -> i8 {
+    if allow { ALLOW } else { DENY }
+}
+
+/// Whether a Kafka permission code means allow or deny.
+pub fn allows(permission: i8) -> Option<bool> {
+    match permission {
+        ALLOW => Some(true),
+        DENY => Some(false),
+        _ => None,
+    }
+}
+
+impl Filter {
+    /// As in Kafka, unknown codes in a filter are an error, not an empty result.
+    pub fn check(&self) -> Result<(), Failure> {
+        let known = (self.resource == ANY || ResourceKind::from_code(self.resource).is_some())
+            && ([ANY, MATCH].contains(&self.pattern) || PatternKind::from_code(self.pattern).is_some())
+            && (self.operation == ANY || AclOperation::from_code(self.operation).is_some())
+            && (self.permission == ANY || allows(self.permission).is_some());
+        let reason = "the filter has a type of resource, pattern, operation or permission that does not exist";
+        if known { Ok(()) } else { Err(Failure::new(Refusal::InvalidRequest, reason)) }
+    }
+
+    /// Whether the filter matches a rule. For partner rules, `All` matches both operations and the wildcard host
+    /// matches any.
+    pub fn finds(&self, rule: &Rule) -> bool {
+        let Rule::Partner(_) = rule else { return self.passes(&rule.to_acl()) };
+        let operation = if self.operation == AclOperation::All.code() { ANY } else { self.operation };
+        let host = self.host.clone().filter(|host| host != ACL_WILDCARD);
+        Filter { operation, host, ..self.clone() }.passes(&rule.to_acl())
+    }
+
+    /// Whether the filter matches an ACL.
+    fn passes(&self, acl: &Acl) -> bool {
+        let fits = |wanted: i8, code: i8| wanted == ANY || wanted == code;
+        let same = |wanted: &Option<String>, text: &str| wanted.as_ref().is_none_or(|wanted| wanted == text);
+        let named = match (&self.name, self.pattern) {
+            (None, pattern) => [ANY, MATCH].contains(&pattern) || pattern == acl.pattern.code(),
+            (Some(name), MATCH) => match acl.pattern {
+                PatternKind::Literal => acl.name == *name || acl.name == ACL_WILDCARD,
+                PatternKind::Prefixed => name.starts_with(&acl.name),
+            },
+            (Some(name), pattern) => acl.name == *name && fits(pattern, acl.pattern.code()),
+        };
+        named
+            && fits(self.resource, acl.resource.code())
+            && same(&self.principal, &acl.principal)
+            && same(&self.host, &acl.host)
+            && fits(self.operation, acl.operation.code())
+            && fits(self.permission, permission_code(acl.allow))
+    }
+}
+
+impl Session {
+    /// All the organisation's unexpired rules.
+    pub fn rules(&self) -> BTreeSet<Rule> {
+        let ledgers = &self.gate.ledgers;
+        let (own, now_ms) = (ledgers.organisation().acls().into_iter().map(Rule::User), ledgers.now_ms());
+        let partners = ledgers.system().partner_rules(&ledgers.org).into_iter();
+        let in_force = partners.filter(|rule| rule.until_ms.is_none_or(|until| now_ms < until));
+        own.chain(in_force.map(Rule::Partner)).collect()
+    }
+
+    /// Changes rules. Only super users change those for partners.
+    pub async fn alter_rules(&self, removed: Vec<Rule>, added: Vec<Rule>, deadline: Instant) -> Result<(), Failure> {
+        let ledgers = &self.gate.ledgers;
+        if !ledgers.system().rules().policies_can_change() {
+            let reason = "the network does not yet follow the rules that allow changing permissions: see `waybill network rules`";
+            return Err(Failure::new(Refusal::AclsNotServed, reason));
+        }
+        let (removed_acls, removed_rules) = divided(removed);
+        let (added_acls, added_rules) = divided(added);
+        if !removed_rules.is_empty() || !added_rules.is_empty() {
+            self.partner_rules()?;
+            added_rules.iter().filter(|rule| rule.allow).try_for_each(|rule| check_partner(ledgers, rule))?;
+            let removed = removed_rules.into_iter().chain(replaced(ledgers, &added_rules)).collect();
+            let change = AlterAccess { removed, added: added_rules };
+            match ledgers.order(SystemChange::AlterAccess(change.clone()), deadline).await? {
+                Outcome::Rejected(_) => {
+                    let reason = "the system ledger refused it: the topic name is invalid, or the organisation has too many rules";
+                    return Err(Failure::new(Refusal::InvalidRequest, reason));
+                }
+                _ => {
+                    let in_force = || {
+                        let rules = ledgers.system().partner_rules(&ledgers.org);
+                        let all = change.added.iter().all(|rule| rules.contains(rule))
+                            && change.removed.iter().all(|rule| !rules.contains(rule) || change.added.contains(rule));
+                        all.then_some(())
+                    };
+                    ledgers.wait_for(deadline, in_force).await?;
+                }
+            }
+        }
+        if removed_acls.is_empty() && added_acls.is_empty() {
+            return Ok(());
+        }
+        let change = AlterAcls { removed: removed_acls, added: added_acls };
+        match ledgers.write_organisation(Command::AlterAcls(change)).await? {
+            Answer::AclsAltered(_) => Ok(()),
+            Answer::Refused(refusal) => Err(Failure::new(Refusal::InvalidRequest, refusal)),
+            _ => Err(Refusal::Internal.into()),
+        }
+    }
+}
+
+/// The rules that `added` replaces: the same ones with another expiry, and all expired ones.
+pub fn replaced(ledgers: &Ledgers, added: &[PartnerRule]) -> Vec<PartnerRule> {
+    let now_ms = ledgers.now_ms();
+    let has_ended = |rule: &PartnerRule| rule.until_ms.is_some_and(|until| until <= now_ms);
+    let ends_otherwise = |rule: &PartnerRule| {
+        added.iter().any(|new| new != rule && PartnerRule { until_ms: rule.until_ms, ..new.clone() } == *rule)
+    };
+    ledgers
+        .system()
+        .partner_rules(&ledgers.org)
+        .into_iter()
+        .filter(|rule| has_ended(rule) || ends_otherwise(rule))
+        .collect()
+}
+
+/// Validates the partner in a rule, with a more helpful message than the ledger's contract gives.
+pub fn check_partner(ledgers: &Ledgers, rule: &PartnerRule) -> Result<(), Failure> {
+    if matches!(&rule.topics, TopicPattern::Literal(name) if name == events_topic::NAME) {
+        return Err(events_topic::read_only(Refusal::InvalidRequest));
+    }
+    let Some(partner) = &rule.partner else { return Ok(()) };
+    let system = ledgers.system();
+    let nodes = system.roster().nodes_of(partner);
+    let reason = if *partner == ledgers.org {
+        format!("{partner} is the owner itself, and may do everything")
+    } else if nodes.is_empty() {
+        format!("there is no organisation {partner} in the network")
+    } else if nodes.iter().all(|node| node.connector_address.is_none()) {
+        format!("{partner} only witnesses: it has no connector, and can neither read nor write")
+    } else {
+        return Ok(());
+    };
+    Err(Failure::new(Refusal::InvalidRequest, reason))
+}
+
+fn divided(rules: Vec<Rule>) -> (Vec<Acl>, Vec<PartnerRule>) {
+    let (mut acls, mut partners) = (Vec::new(), Vec::new());
+    for rule in rules {
+        match rule {
+            Rule::User(acl) => acls.push(acl),
+            Rule::Partner(rule) => partners.push(rule),
+        }
+    }
+    (acls, partners)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn acl(principal: &str, operation: AclOperation) -> Acl {
+        Acl {
+            resource: ResourceKind::Topic,
+            pattern: PatternKind::Prefixed,
+            name: "lab-".into(),
+            principal: principal.into(),
+            host: "*".into(),
+            operation,
+            allow: true,
+        }
+    }
+
+    #[test]
+    fn a_partners_rule_is_an_acl_and_back() {
+        let rules = Rule::of(acl("Org:globex", AclOperation::All)).unwrap();
+        let operations: Vec<_> = rules.iter().map(|rule| rule.to_acl().operation).collect();
+        assert_eq!(operations, [AclOperation::Read, AclOperation::Write]);
+        assert_eq!(rules[0].to_acl(), acl("Org:globex", AclOperation::Read));
+        let all = Rule::of(acl("Org:*", AclOperation::Read)).unwrap();
+        assert!(matches!(&all[0], Rule::Partner(rule) if rule.partner.is_none()));
+        assert_eq!(
+            Rule::of(acl("User:alice", AclOperation::Alter)).unwrap(),
+            [Rule::User(acl("User:alice", AclOperation::Alter))]
+        );
+        for wrong in [
+            acl("alice", AclOperation::Read),
+            acl("Org:a b", AclOperation::Read),
+            acl("Org:globex", AclOperation::Delete),
+            Acl { host: "10.0.0.1".into(), ..acl("Org:globex", AclOperation::Read) },
+            Acl { resource: ResourceKind::Group, ..acl("Org:globex", AclOperation::Read) },
+        ] {
+            assert_eq!(Rule::of(wrong.clone()).unwrap_err().refusal, Refusal::InvalidRequest, "{wrong:?}");
+        }
+    }
+
+    #[test]
+    fn filters_find_what_kafkas_do() {
+        let any = Filter { resource: ANY, pattern: ANY, operation: ANY, permission: ANY, ..Filter::default() };
+        let prefixed = acl("User:alice", AclOperation::Read);
+        let all = Acl { pattern: PatternKind::Literal, name: "*".into(), ..prefixed.clone() };
+        let found = |filter: &Filter| [filter.passes(&prefixed), filter.passes(&all)];
+        let named = |name: &str, pattern| Filter { name: Some(name.into()), pattern, ..any.clone() };
+        assert_eq!(found(&any), [true, true]);
+        assert_eq!(found(&named("lab-results", MATCH)), [true, true]);
+        assert_eq!(found(&named("orders", MATCH)), [false, true]);
+        assert_eq!(found(&named("lab-", ANY)), [true, false]);
+        assert_eq!(found(&named("lab-", PatternKind::Literal.code())), [false, false]);
+        assert_eq!(found(&Filter { principal: Some("User:bob".into()), ..any.clone() }), [false, false]);
+        assert_eq!(found(&Filter { permission: DENY, ..any.clone() }), [false, false]);
+        let partner = |until_ms| {
+            let rule = Rule::of(acl("Org:globex", AclOperation::Read)).unwrap().remove(0);
+            let Rule::Partner(rule) = rule else { panic!("{rule:?}") };
+            Rule::Partner(PartnerRule { until_ms, ..rule })
+        };
+        // As `kafka-acls --remove` asks where no operation is named.
+        let all = Filter { operation: AclOperation::All.code(), host: Some("*".into()), ..any.clone() };
+        assert!([None, Some(5)].into_iter().all(|until| all.finds(&partner(until))));
+        assert!(!all.finds(&Rule::User(prefixed)));
+        assert!(any.check().is_ok());
+        assert_eq!(Filter { operation: 0, ..any }.check().unwrap_err().refusal, Refusal::InvalidRequest);
+    }
+}

@@ -1,0 +1,236 @@
+//! AlterConfigs, versions 0 to 2, and IncrementalAlterConfigs, versions 0 and 1 (KIP-339): the owner changes a topic's
+//! settings by a transaction on the system ledger, and each partition gets them as its next configuration.
+//!
+//! Group settings are on the organisation's ledger. A node's settings are in its configuration file, and are refused
+//! here.
+
+use crate::access::Session;
+use crate::api::describe_configs::{BROKER, GROUP, TOPIC, WITHOUT_EFFECT, broker_resource};
+use crate::topics::Topics;
+use kafka_protocol::messages::{
+    AlterConfigsRequest, AlterConfigsResponse, GroupId, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse, alter_configs_response, incremental_alter_configs_response,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::Instant;
+use waybill_ledger::contract;
+use waybill_ledger::organisation::{AclOperation, Answer, Command, Configure, Configured};
+use waybill_node::policy::settings;
+use waybill_protocol::error::{Failure, Refusal};
+
+const SET: i8 = 0;
+const DELETE: i8 = 1;
+const APPEND: i8 = 2;
+const SUBTRACT: i8 = 3;
+
+/// The requests have no time-out of their own; this is the Java client's default.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+type Settings = Vec<(String, String)>;
+
+/// AlterConfigs: replaces all of the resource's settings.
+pub async fn replace(session: &Session, topics: &Topics, request: AlterConfigsRequest) -> AlterConfigsResponse {
+    let mut responses = Vec::with_capacity(request.resources.len());
+    for resource in request.resources {
+        let given: Vec<_> =
+            resource.configs.iter().map(|config| (config.name.to_string(), config.value.as_deref())).collect();
+        let wanted = |_: &[(String, String)]| {
+            let all = given.iter().map(|(name, value)| Some((name.clone(), (*value)?.to_owned())));
+            all.collect::<Option<Settings>>().ok_or_else(|| invalid("a setting has no value"))
+        };
+        let place = (resource.resource_type, resource.resource_name.as_str());
+        let (code, reason) = parts(alter(session, topics, place, wanted, request.validate_only).await);
+        responses.push(
+            alter_configs_response::AlterConfigsResourceResponse::default()
+                .with_error_code(code)
+                .with_error_message(reason.map(Into::into))
+                .with_resource_type(resource.resource_type)
+                .with_resource_name(resource.resource_name),
+        );
+    }
+    AlterConfigsResponse::default().with_responses(responses)
+}
+
+/// IncrementalAlterConfigs: changes only the named settings.
+pub async fn change(
+    session: &Session,
+    topics: &Topics,
+    request: IncrementalAlterConfigsRequest,
+) -> IncrementalAlterConfigsResponse {
+    let mut responses = Vec::with_capacity(request.resources.len());
+    for resource in request.resources {
+        let changes = resource.configs.iter();
+        let changes: Vec<_> =
+            changes.map(|config| (config.name.as_str(), config.config_operation, config.value.as_deref())).collect();
+        let place = (resource.resource_type, resource.resource_name.as_str());
+        let wanted = |now: &[(String, String)]| changed(now, &changes);
+        let (code, reason) = parts(alter(session, topics, place, wanted, request.validate_only).await);
+        responses.push(
+            incremental_alter_configs_response::AlterConfigsResourceResponse::default()
+                .with_error_code(code)
+                .with_error_message(reason.map(Into::into))
+                .with_resource_type(resource.resource_type)
+                .with_resource_name(resource.resource_name),
+        );
+    }
+    IncrementalAlterConfigsResponse::default().with_responses(responses)
+}
+
+fn parts(altered: Result<(), Failure>) -> (i16, Option<String>) {
+    altered.map_or_else(|Failure { refusal, reason }| (refusal.code(), reason), |()| (0, None))
+}
+
+fn invalid(reason: impl ToString) -> Failure {
+    Failure::new(Refusal::InvalidConfig, reason)
+}
+
+/// Replaces a resource's settings with those that `wanted` computes from the current ones.
+async fn alter(
+    session: &Session,
+    topics: &Topics,
+    (kind, name): (i8, &str),
+    wanted: impl Fn(&[(String, String)]) -> Result<Settings, Failure>,
+    validate_only: bool,
+) -> Result<(), Failure> {
+    let resource = match kind {
+        TOPIC => return alter_topic(session, topics, name, wanted, validate_only).await,
+        GROUP => {
+            Configured::Group(session.group(&GroupId(name.to_owned().into()), AclOperation::AlterConfigs)?.to_string())
+        }
+        BROKER => session.cluster(AclOperation::AlterConfigs).and_then(|()| broker_resource(&topics.ledgers, name))?,
+        other => {
+            let reason = format!("resources of type {other} have no settings");
+            return Err(Failure::new(Refusal::InvalidRequest, reason));
+        }
+    };
+    let ledgers = &topics.ledgers;
+    ledgers.organisation_loaded().await?;
+    let settings = wanted(&ledgers.organisation().settings(&resource))?;
+    match resource {
+        Configured::Group(_) => waybill_groups::settings::check(&settings, &topics.settings.groups).map_err(invalid)?,
+        Configured::Broker(_) => check_for_broker(&settings)?,
+        Configured::Reading(_) => return Err(Refusal::InvalidRequest.into()),
+    }
+    if !ledgers.system().rules().know_consumer_groups() {
+        return Err(Failure::new(
+            Refusal::UnsupportedVersion,
+            "this needs rules 0.2: upgrade every node of the network",
+        ));
+    }
+    if validate_only {
+        return Ok(());
+    }
+    let settings = BTreeMap::from_iter(settings).into_iter().collect();
+    match ledgers.write_organisation(Command::Configure(Configure { resource, settings })).await? {
+        Answer::Refused(refusal) => Err(Failure::new(Refusal::InvalidRequest, refusal)),
+        _ => Ok(()),
+    }
+}
+
+fn check_for_broker(settings: &Settings) -> Result<(), Failure> {
+    for (name, value) in settings {
+        if !WITHOUT_EFFECT.contains(&name.as_str()) {
+            let reason = "a node takes its settings from its configuration file: change them there, and start it again";
+            return Err(Failure::new(Refusal::InvalidRequest, reason));
+        }
+        value.parse::<u64>().map_err(|_| invalid(format!("{name} must be a number")))?;
+        tracing::warn!(setting = name, "a client gives the broker a setting that has no effect here");
+    }
+    Ok(())
+}
+
+async fn alter_topic(
+    session: &Session,
+    topics: &Topics,
+    name: &str,
+    wanted: impl Fn(&[(String, String)]) -> Result<Settings, Failure>,
+    validate_only: bool,
+) -> Result<(), Failure> {
+    let topic = session.topic(name, AclOperation::AlterConfigs)?;
+    let settings = wanted(&topic.topic.policy.settings)?;
+    settings::check(settings.iter().map(|(name, value)| (name.as_str(), Some(value.as_str())))).map_err(invalid)?;
+    topics.check_conditions(&settings)?;
+    let is_for =
+        |settings: &[(String, String)]| contract::Settings::parse(settings).map(|settings| settings.visibility);
+    if is_for(&settings) != is_for(&topic.topic.policy.settings) {
+        return Err(invalid("waybill.visibility is decided when a topic is created"));
+    }
+    if validate_only {
+        return Ok(());
+    }
+    let topic = topics.created(session, topic, AclOperation::AlterConfigs).await?;
+    topics.alter_settings(&topic, settings, Instant::now() + TIMEOUT).await
+}
+
+/// Applies incremental changes to settings. As in Kafka, only the result is checked for unknown names.
+fn changed(now: &[(String, String)], changes: &[(&str, i8, Option<&str>)]) -> Result<Settings, Failure> {
+    let mut settings = now.to_vec();
+    let mut named = BTreeSet::new();
+    for (name, operation, value) in changes {
+        if !named.insert(name) {
+            return Err(Failure::new(Refusal::InvalidRequest, format!("{name} is changed twice")));
+        }
+        let known = settings.iter().position(|(known, _)| known == name);
+        let given = || value.ok_or_else(|| Failure::new(Refusal::InvalidRequest, format!("{name} has no value")));
+        let value = match *operation {
+            SET => Some(given()?.to_owned()),
+            DELETE => None,
+            APPEND | SUBTRACT => {
+                let setting = settings::topic_setting(name).filter(|setting| setting.kind == settings::Kind::List);
+                let setting =
+                    setting.ok_or_else(|| invalid(format!("{name} is not a list: it can only be set or deleted")))?;
+                let items = |text: &str| -> Vec<String> {
+                    text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(Into::into).collect()
+                };
+                let mut list = items(known.map_or(setting.default, |at| settings[at].1.as_str()));
+                let given = items(given()?);
+                list.retain(|item| !given.contains(item));
+                if *operation == APPEND {
+                    list.extend(given);
+                }
+                Some(list.join(","))
+            }
+            other => {
+                return Err(Failure::new(
+                    Refusal::InvalidRequest,
+                    format!("{other} is not a valid operation on a setting"),
+                ));
+            }
+        };
+        match (known, value) {
+            (Some(at), Some(value)) => settings[at].1 = value,
+            (Some(at), None) => drop(settings.remove(at)),
+            (None, Some(value)) => settings.push(((*name).to_owned(), value)),
+            (None, None) => {}
+        }
+    }
+    Ok(settings)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_are_set_deleted_and_lists_get_longer_and_shorter() {
+        let now = [("retention.ms".to_owned(), "5".to_owned()), ("cleanup.policy".to_owned(), "compact".to_owned())];
+        let changed = |changes: &[(&str, i8, Option<&str>)]| {
+            let settings = changed(&now, changes).map_err(|failure| failure.refusal)?;
+            Ok(settings.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>())
+        };
+        let set = changed(&[("retention.ms", SET, Some("6")), ("segment.ms", SET, Some("7"))]);
+        assert_eq!(set, Ok(vec!["retention.ms=6".into(), "cleanup.policy=compact".into(), "segment.ms=7".into()]));
+        assert_eq!(changed(&[("retention.ms", DELETE, None)]), Ok(vec!["cleanup.policy=compact".into()]));
+        let longer = changed(&[("cleanup.policy", APPEND, Some("delete"))]).unwrap();
+        assert_eq!(longer[1], "cleanup.policy=compact,delete");
+        assert_eq!(changed(&[("cleanup.policy", SUBTRACT, Some("compact"))]).unwrap()[1], "cleanup.policy=");
+        assert_eq!(changed(&[("retention.ms", APPEND, Some("6"))]), Err(Refusal::InvalidConfig));
+        assert_eq!(changed(&[("what", APPEND, Some("6"))]), Err(Refusal::InvalidConfig));
+        assert_eq!(changed(&[("segment.ms", SET, None)]), Err(Refusal::InvalidRequest));
+        assert_eq!(
+            changed(&[("segment.ms", DELETE, None), ("segment.ms", DELETE, None)]),
+            Err(Refusal::InvalidRequest)
+        );
+    }
+}

@@ -1,0 +1,78 @@
+//! AlterPartitionReassignments, version 0 (KIP-455): a topic's owner chooses the nodes that run its partitions'
+//! replicas. The new nodes copy the ledger, the current replicas vote for them, and they take over in the next epoch.
+//!
+//! A request without replicas cancels a pending reassignment.
+
+use crate::access::Session;
+use crate::topics::{self, Topics};
+use kafka_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+use kafka_protocol::messages::alter_partition_reassignments_response::{
+    ReassignablePartitionResponse, ReassignableTopicResponse,
+};
+use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
+use std::time::Duration;
+use waybill_ledger::contract::Topic;
+use waybill_ledger::organisation::AclOperation;
+use waybill_node::ledgers::Ledgers;
+use waybill_node::policy::placement::{self, Moving};
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_types::NodeId;
+
+/// Submits the moves, grouped by topic. A partition that cannot be moved does not block the others.
+pub async fn handle(
+    session: &Session,
+    topics: &Topics,
+    request: AlterPartitionReassignmentsRequest,
+) -> AlterPartitionReassignmentsResponse {
+    let timeout = topics::clamp_timeout(request.timeout_ms);
+    let mut responses = Vec::with_capacity(request.topics.len());
+    for topic in request.topics {
+        responses.push(of_topic(session, topics, topic, timeout).await);
+    }
+    AlterPartitionReassignmentsResponse::default().with_error_message(None).with_responses(responses)
+}
+
+async fn of_topic(
+    session: &Session,
+    topics: &Topics,
+    wanted: ReassignableTopic,
+    timeout: Duration,
+) -> ReassignableTopicResponse {
+    let permitted = session.cluster(AclOperation::Alter);
+    let topic = permitted.and_then(|()| session.topic(&wanted.name, AclOperation::Alter));
+    let placed = |partition: &ReassignablePartition| {
+        topic.as_ref().map_err(Clone::clone).and_then(|topic| placement(&topics.ledgers, &topic.topic, partition))
+    };
+    let mut outcomes: Vec<_> = wanted.partitions.iter().map(|one| (one.partition_index, placed(one))).collect();
+    let moves = outcomes.iter().filter_map(|(index, placed)| Some((*index as u32, placed.as_ref().ok()?.clone())));
+    let moves: Vec<(u32, Vec<NodeId>)> = moves.collect();
+    if let Ok(topic) = &topic
+        && !moves.is_empty()
+        && let Err(failure) = topics.relocate(topic, moves, timeout).await
+    {
+        outcomes.iter_mut().filter(|(_, placed)| placed.is_ok()).for_each(|(_, placed)| *placed = Err(failure.clone()));
+    }
+    let partitions = outcomes.into_iter().map(|(index, placed)| {
+        let response = ReassignablePartitionResponse::default().with_partition_index(index).with_error_message(None);
+        match placed {
+            Ok(_) => response,
+            Err(Failure { refusal, reason }) => {
+                response.with_error_code(refusal.code()).with_error_message(reason.map(Into::into))
+            }
+        }
+    });
+    ReassignableTopicResponse::default().with_name(wanted.name).with_partitions(partitions.collect())
+}
+
+/// A partition's target replicas, or its current ones if the move is cancelled.
+fn placement(ledgers: &Ledgers, topic: &Topic, wanted: &ReassignablePartition) -> Result<Vec<NodeId>, Failure> {
+    let index = usize::try_from(wanted.partition_index).ok().filter(|index| *index < topic.partitions.len());
+    let index = index.ok_or(Refusal::UnknownTopicOrPartition)?;
+    match &wanted.replicas {
+        Some(replicas) => placement::assigned_to(ledgers, index, replicas.iter().map(|id| id.0)),
+        None => {
+            let moving = Moving::of(ledgers, topic, index).ok_or(Refusal::NoReassignmentInProgress)?;
+            Ok(moving.now)
+        }
+    }
+}

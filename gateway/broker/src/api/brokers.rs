@@ -1,0 +1,37 @@
+//! The brokers that a client is told about. Each has its organisation as its rack.
+//!
+//! Clients cannot reach partners' nodes, but Kafka's tools expect every replica to be a broker. So partners' nodes are listed with
+//! this gateway's address. They never lead a partition or coordinate a group.
+//!
+//! Only Apache Kafka's Java client, on which those tools are built, gets that list. Others cannot cope with several ids at one
+//! address: librdkafka 2.0 merges them into one broker, so that its consumer hangs, and librdkafka 2.12 asks each broker for its
+//! groups and reports every group several times.
+
+use crate::session::Context;
+use kafka_protocol::protocol::StrBytes;
+use waybill_node::ledgers::Ledgers;
+use waybill_node::listener::Address;
+use waybill_types::{NodeId, OrgId};
+
+/// Our own gateways, then partners' nodes if the client can handle them: id, address and rack.
+pub(super) fn listed(
+    ledgers: &Ledgers,
+    context: &Context,
+    own: Vec<(NodeId, Address)>,
+) -> impl Iterator<Item = (NodeId, Address, StrBytes)> + use<> {
+    let rack = |org: &OrgId| StrBytes::from_string(org.to_string());
+    let mut brokers: Vec<_> = own.into_iter().map(|(node, address)| (node, address, rack(&ledgers.org))).collect();
+    if context.software.is_java() {
+        let system = ledgers.system();
+        let partners = system.roster().members().iter().filter(|member| member.org != ledgers.org);
+        brokers.extend(partners.map(|member| (member.node, context.listener.address.clone(), rack(&member.org))));
+    }
+    brokers.into_iter()
+}
+
+/// The partner's node that has this broker id.
+pub(super) fn partner(ledgers: &Ledgers, id: &str) -> Option<(NodeId, OrgId)> {
+    let system = ledgers.system();
+    let member = system.roster().member(NodeId(id.parse().ok()?))?;
+    (member.org != ledgers.org).then(|| (member.node, member.org.clone()))
+}

@@ -1,0 +1,203 @@
+//! The consumer protocol (KIP-848): ConsumerGroupHeartbeat and ConsumerGroupDescribe, versions 0 and 1.
+//!
+//! The group logic is in [`waybill_groups::consumer`].
+
+use crate::access::Session;
+use crate::api::{operations, random_id};
+use crate::groups::coordinator::Coordinator;
+use kafka_protocol::messages::{
+    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,
+    ConsumerGroupHeartbeatResponse, GroupId, TopicName, consumer_group_describe_response as described,
+    consumer_group_heartbeat_response as told,
+};
+use kafka_protocol::protocol::StrBytes;
+use std::collections::BTreeSet;
+use uuid::Uuid;
+use waybill_groups::consumer::{AWAY, Assignor, ConsumerHeartbeat, JOINING, Member, Partitions, State};
+use waybill_ledger::organisation::AclOperation;
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_protocol::pattern;
+use waybill_types::{LedgerId, TopicId};
+
+/// The first version whose members make their own ids (KIP-1082).
+const OWN_ID_SINCE: i16 = 1;
+/// The longest member id, instance id or rack.
+const NAME_BYTES_MAX: usize = 1024;
+
+/// Tells a member its epoch, and its partitions if they have changed.
+pub async fn heartbeat(
+    session: &Session,
+    groups: &Coordinator,
+    request: ConsumerGroupHeartbeatRequest,
+) -> ConsumerGroupHeartbeatResponse {
+    answer(session, groups, request).await.unwrap_or_else(|Failure { refusal, reason }| {
+        ConsumerGroupHeartbeatResponse::default()
+            .with_error_code(refusal.code())
+            .with_error_message(reason.map(Into::into))
+    })
+}
+
+async fn answer(
+    session: &Session,
+    groups: &Coordinator,
+    request: ConsumerGroupHeartbeatRequest,
+) -> Result<ConsumerGroupHeartbeatResponse, Failure> {
+    let group = session.group(&request.group_id, AclOperation::Read)?;
+    check(session.context.version, &request).map_err(|reason| Failure::new(Refusal::InvalidRequest, reason))?;
+    may_describe(session, request.subscribed_topic_names.iter().flatten().map(|name| name.as_str()))?;
+    let timing = groups.timing(&group);
+    let beat = ConsumerHeartbeat { session_timeout_ms: timing.session_timeout_ms as u32, ..beat_of(session, request)? };
+    let member_id = beat.member_id.clone();
+    let told = groups.beat(&group, beat, Box::new(session.clone())).await.map_err(|refusal| match refusal {
+        Refusal::UnknownGroup => {
+            Failure::new(refusal, "the group has members that are not consumers: choose another group.id")
+        }
+        Refusal::UnsupportedVersion => {
+            Failure::new(refusal, "group.protocol=consumer needs rules 0.2: upgrade every node of the network")
+        }
+        Refusal::Group(error) => Failure::new(refusal, error),
+        _ => refusal.into(),
+    })?;
+    let response =
+        ConsumerGroupHeartbeatResponse::default().with_member_id(Some(member_id.into())).with_member_epoch(told.epoch);
+    Ok(response
+        .with_heartbeat_interval_ms(timing.heartbeat_interval_ms as i32)
+        .with_assignment(told.assignment.map(assignment)))
+}
+
+fn check(version: i16, request: &ConsumerGroupHeartbeatRequest) -> Result<(), &'static str> {
+    let is_joining = request.member_epoch == JOINING;
+    let mut names =
+        [Some(&request.member_id), request.instance_id.as_ref(), request.rack_id.as_ref()].into_iter().flatten();
+    let mistakes = [
+        (request.group_id.is_empty(), "the group id is empty"),
+        (request.member_id.is_empty() && (!is_joining || version >= OWN_ID_SINCE), "the member id is empty"),
+        (request.instance_id.as_deref() == Some(""), "the instance id is empty"),
+        (names.any(|name| name.len() > NAME_BYTES_MAX), "member id, instance id and rack may have 1,024 bytes each"),
+        (request.member_epoch < AWAY, "the member epoch is not valid"),
+        (is_joining && request.rebalance_timeout_ms < 0, "a member must join with its rebalance time-out"),
+        (
+            is_joining && request.topic_partitions.iter().any(|owned| !owned.is_empty()),
+            "a member must join without partitions",
+        ),
+        (
+            is_joining && request.subscribed_topic_names.is_none() && request.subscribed_topic_regex.is_none(),
+            "a member must join with topics or a pattern",
+        ),
+    ];
+    mistakes.into_iter().find(|(is_made, _)| *is_made).map_or(Ok(()), |(_, reason)| Err(reason))
+}
+
+/// Topics need not exist.
+fn may_describe<'a>(session: &Session, names: impl Iterator<Item = &'a str>) -> Result<(), Failure> {
+    let mut failures = names.filter_map(|name| session.topic(name, AclOperation::Describe).err());
+    failures.find(|failure| failure.refusal == Refusal::TopicDenied).map_or(Ok(()), Err)
+}
+
+fn beat_of(session: &Session, request: ConsumerGroupHeartbeatRequest) -> Result<ConsumerHeartbeat, Failure> {
+    request.subscribed_topic_regex.as_deref().map(pattern::compile).transpose()?;
+    let unknown = || Failure::new(Refusal::UnknownAssignor, "group.remote.assignor must be uniform or range");
+    let owned = request.topic_partitions.or((request.member_epoch == JOINING).then(Vec::new)).map(|topics| {
+        let partitions = topics.iter().flat_map(|topic| {
+            topic.partitions.iter().map(|index| LedgerId::new(TopicId(topic.topic_id.into_bytes()), *index as u32))
+        });
+        partitions.collect()
+    });
+    let text = |text: StrBytes| text.to_string();
+    Ok(ConsumerHeartbeat {
+        member_id: if request.member_id.is_empty() { random_id()?.to_string() } else { text(request.member_id) },
+        epoch: request.member_epoch,
+        instance_id: request.instance_id.map(text),
+        rack: request.rack_id.map(text),
+        client_id: session.context.client_id.to_string(),
+        client_host: format!("/{}", session.context.address.ip()),
+        rebalance_timeout_ms: u32::try_from(request.rebalance_timeout_ms).ok(),
+        names: request.subscribed_topic_names.map(|names| names.into_iter().map(|name| text(name.0)).collect()),
+        pattern: request.subscribed_topic_regex.map(text),
+        assignor: request.server_assignor.map(|name| Assignor::named(&name).ok_or_else(unknown)).transpose()?,
+        owned,
+        ..ConsumerHeartbeat::default()
+    })
+}
+
+fn assignment(partitions: Partitions) -> told::Assignment {
+    let partitions = Vec::from_iter(partitions);
+    let topics = partitions.chunk_by(|one, next| one.topic == next.topic).map(|of_topic| {
+        let indexes = of_topic.iter().map(|ledger| ledger.partition as i32);
+        told::TopicPartitions::default()
+            .with_topic_id(Uuid::from_bytes(of_topic[0].topic.0))
+            .with_partitions(indexes.collect())
+    });
+    told::Assignment::default().with_topic_partitions(topics.collect())
+}
+
+/// Describes each group. A classic one is not found, and clients then ask with DescribeGroups.
+pub async fn describe(
+    session: &Session,
+    groups: &Coordinator,
+    request: ConsumerGroupDescribeRequest,
+) -> ConsumerGroupDescribeResponse {
+    let mut response = ConsumerGroupDescribeResponse::default();
+    for name in request.group_ids {
+        let group = match described_group(session, groups, &name).await {
+            Ok(group) if request.include_authorized_operations => {
+                group.with_authorized_operations(operations::on_group(session, &name))
+            }
+            Ok(group) => group,
+            Err(Failure { refusal, reason }) => described::DescribedGroup::default()
+                .with_error_code(refusal.code())
+                .with_error_message(reason.map(Into::into)),
+        };
+        response.groups.push(group.with_group_id(name));
+    }
+    response
+}
+
+async fn described_group(
+    session: &Session,
+    groups: &Coordinator,
+    name: &GroupId,
+) -> Result<described::DescribedGroup, Failure> {
+    let state = groups.describe_consumers(&session.group(name, AclOperation::Describe)?).await?;
+    let state = state.ok_or_else(|| Failure::new(Refusal::UnknownGroup, format!("Group {} not found.", name.0)))?;
+    let members: Vec<_> = state
+        .members
+        .iter()
+        .map(|(id, member)| described_member(&state, member).with_member_id(id.clone().into()))
+        .collect();
+    let topics = members
+        .iter()
+        .flat_map(|member| [&member.assignment, &member.target_assignment])
+        .flat_map(|assigned| &assigned.topic_partitions);
+    // The usual error message would reveal the topic's name.
+    may_describe(session, BTreeSet::from_iter(topics.map(|topic| topic.topic_name.as_str())).into_iter())
+        .map_err(Refusal::from)?;
+    let group = described::DescribedGroup::default()
+        .with_group_state(state.name().into())
+        .with_assignor_name(state.assignor().name().into());
+    Ok(group.with_group_epoch(state.epoch).with_assignment_epoch(state.assignment_epoch).with_members(members))
+}
+
+fn described_member(state: &State, member: &Member) -> described::Member {
+    let assignment = |partitions| {
+        let topics = state.by_topic(member, partitions).map(|(topic, indexes)| {
+            described::TopicPartitions::default()
+                .with_topic_id(Uuid::from_bytes(topic.id.0))
+                .with_topic_name(TopicName(topic.name.clone().into()))
+                .with_partitions(indexes)
+        });
+        described::Assignment::default().with_topic_partitions(topics.collect())
+    };
+    let interest = state.interest(member);
+    described::Member::default()
+        .with_instance_id(member.instance_id.clone().map(Into::into))
+        .with_rack_id(member.rack.clone().map(Into::into))
+        .with_member_epoch(member.epoch)
+        .with_client_id(member.client_id.clone().into())
+        .with_client_host(member.client_host.clone().into())
+        .with_subscribed_topic_names(interest.names.into_iter().map(|name| TopicName(name.into())).collect())
+        .with_subscribed_topic_regex(interest.pattern.map(|(pattern, _)| pattern.into()))
+        .with_assignment(assignment(&member.assigned))
+        .with_target_assignment(assignment(&member.target))
+        .with_member_type(member.classic.is_none().into())
+}

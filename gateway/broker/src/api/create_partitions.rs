@@ -1,0 +1,55 @@
+//! CreatePartitions, versions 0 to 3 (KIP-195): one transaction on the system ledger per topic sets its new partition
+//! count. Only the owner may add partitions.
+
+use crate::access::Session;
+use crate::api::together::{distinct, together};
+use crate::topics::{self, Topics};
+use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
+use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
+use std::time::Duration;
+use waybill_ledger::organisation::AclOperation;
+use waybill_node::policy::placement;
+use waybill_protocol::error::{Failure, Refusal};
+
+/// Adds partitions, or only validates the request. A topic that is named more than once gets a single error.
+pub async fn handle(session: &Session, topics: &Topics, request: CreatePartitionsRequest) -> CreatePartitionsResponse {
+    let timeout = topics::clamp_timeout(request.timeout_ms);
+    let wanted = distinct(request.topics, |topic| topic.name.clone());
+    let results = together(wanted, |(topic, is_repeated)| async move {
+        let outcome = if is_repeated {
+            Err(Failure::new(Refusal::InvalidRequest, "Duplicate topic name."))
+        } else {
+            add_partitions(session, topics, &topic, request.validate_only, timeout).await
+        };
+        let result = CreatePartitionsTopicResult::default().with_name(topic.name).with_error_message(None);
+        match outcome {
+            Ok(()) => result,
+            Err(Failure { refusal, reason }) => {
+                result.with_error_code(refusal.code()).with_error_message(reason.map(Into::into))
+            }
+        }
+    });
+    CreatePartitionsResponse::default().with_results(results.await)
+}
+
+async fn add_partitions(
+    session: &Session,
+    topics: &Topics,
+    wanted: &CreatePartitionsTopic,
+    validate_only: bool,
+    timeout: Duration,
+) -> Result<(), Failure> {
+    let topic = session.topic(&wanted.name, AclOperation::Alter)?;
+    let topic = if validate_only { topic } else { topics.created(session, topic, AclOperation::Alter).await? };
+    let first = topic.topic.partitions.len();
+    let assigned = wanted.assignments.as_ref().map(|assignments| {
+        let replicas = assignments.iter().map(|assignment| assignment.broker_ids.iter().map(|id| id.0).collect());
+        placement::assigned(&topics.ledgers, first, (first as i32..).zip(replicas))
+    });
+    let planned = topics.plan_partitions(&topic, wanted.count, assigned.transpose()?)?;
+    if validate_only {
+        return Ok(());
+    }
+    topics.add_partitions(planned, timeout).await
+}

@@ -1,0 +1,77 @@
+//! DeleteRecords, versions 0 to 2 (KIP-107): advances each partition's log start to the requested offset. Only the
+//! topic's owner may do this.
+
+use crate::access::{Authorised, Session};
+use crate::exchange::Exchange;
+use crate::topics;
+use futures_util::future::join_all;
+use kafka_protocol::messages::delete_records_request::DeleteRecordsPartition;
+use kafka_protocol::messages::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
+use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use tokio::time::Instant;
+use waybill_ledger::organisation::AclOperation;
+use waybill_node::deletion::retention;
+use waybill_node::names::NamedTopic;
+use waybill_node::policy::settings::is_deleted_from;
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_types::Offset;
+
+/// Means the high watermark in a request, and no offset in a response.
+const NONE: Offset = -1;
+
+/// Truncates all partitions concurrently, and returns their new log start offsets.
+pub async fn handle(session: &Session, exchange: &Exchange, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
+    let deadline = Instant::now() + topics::clamp_timeout(request.timeout_ms);
+    let topics = request.topics.into_iter().map(|topic| async move {
+        let known = &shortenable(session, exchange, &topic.name);
+        let partitions = topic.partitions.into_iter().map(|wanted| async move {
+            let shortened = match known {
+                Ok(topic) => shorten(exchange, topic, &wanted, deadline).await,
+                Err(failure) => Err(failure.refusal),
+            };
+            DeleteRecordsPartitionResult::default()
+                .with_partition_index(wanted.partition_index)
+                .with_low_watermark(shortened.unwrap_or(NONE))
+                .with_error_code(shortened.map_or_else(Refusal::code, |_| 0))
+        });
+        let partitions = join_all(partitions).await;
+        DeleteRecordsTopicResult::default().with_name(topic.name).with_partitions(partitions)
+    });
+    DeleteRecordsResponse::default().with_topics(join_all(topics).await)
+}
+
+fn shortenable(session: &Session, exchange: &Exchange, name: &str) -> Result<Authorised<NamedTopic>, Failure> {
+    let topic = session.topic(name, AclOperation::Delete)?;
+    if topic.is_awaited() {
+        return Err(Refusal::UnknownTopicOrPartition.into());
+    }
+    if topic.topic.owner != exchange.ledgers.org {
+        return Err(Refusal::TopicDenied.into());
+    }
+    if !is_deleted_from(&topic.topic.policy.settings) {
+        return Err(Refusal::OnlyCompacted.into());
+    }
+    Ok(topic)
+}
+
+async fn shorten(
+    exchange: &Exchange,
+    topic: &Authorised<NamedTopic>,
+    wanted: &DeleteRecordsPartition,
+    deadline: Instant,
+) -> Result<Offset, Refusal> {
+    let partition = exchange.partition(topic, wanted.partition_index)?;
+    let reader = &partition.replica.reader;
+    let high_watermark = reader.high_watermark();
+    let log_start = if wanted.offset == NONE { high_watermark } else { wanted.offset };
+    if log_start > high_watermark && !exchange.is_settled(&partition) {
+        return Err(Refusal::GatewayBehind);
+    }
+    if !(0..=high_watermark).contains(&log_start) {
+        return Err(Refusal::OffsetOutOfRange);
+    }
+    if log_start > reader.log_start_offset() {
+        retention::delete_before(&partition.replica, log_start, deadline).await?;
+    }
+    Ok(reader.log_start_offset())
+}

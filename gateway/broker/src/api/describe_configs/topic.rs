@@ -1,0 +1,42 @@
+//! The settings of a topic.
+
+use super::{Refused, Setting, Source, Synonym};
+use crate::access::Session;
+use waybill_ledger::organisation::AclOperation;
+use waybill_node::policy;
+use waybill_node::policy::settings::{TOPIC_SETTINGS, no_effect};
+use waybill_protocol::error::Failure;
+
+/// Every setting of the topic of this name.
+pub(super) fn describe(session: &Session, name: &str) -> Result<Vec<Setting>, Refused> {
+    policy::check_name(name).map_err(Failure::into_parts)?;
+    let topic = session.topic(name, AclOperation::DescribeConfigs).map_err(Failure::into_parts)?;
+    Ok(shown(&topic.topic.policy.settings).collect())
+}
+
+/// Every topic setting, with the `given` overrides applied.
+pub(in crate::api) fn shown(given: &[(String, String)]) -> impl Iterator<Item = Setting> {
+    TOPIC_SETTINGS.iter().map(move |setting| {
+        let own = given.iter().find(|(name, _)| name == setting.name).map(|(_, value)| value.clone());
+        let from_topic = own.clone().map(|value| Synonym { name: setting.name, value, source: Source::Topic });
+        let default = setting.default.to_string();
+        let is_idle = no_effect(given, setting.name).is_some();
+        let default_name = setting.broker_name.or(is_idle.then_some(setting.name));
+        let from_broker = default_name.map(|name| Synonym { name, value: default.clone(), source: Source::Default });
+        let mut shown = Setting {
+            name: setting.name,
+            source: if own.is_some() { Source::Topic } else { Source::Default },
+            value: own.unwrap_or(default),
+            // MirrorMaker copies only settings that are not read-only. So Kafka's settings are writable, even
+            // best-effort ones, and ours are read-only, because Kafka would reject them.
+            read_only: setting.name.starts_with("waybill."),
+            kind: setting.kind,
+            documentation: setting.documentation,
+            synonyms: from_topic.into_iter().chain(from_broker).collect(),
+        };
+        if is_idle {
+            shown.mark_no_effect();
+        }
+        shown
+    })
+}

@@ -1,0 +1,65 @@
+//! DescribeLogDirs, versions 1 to 4 (KIP-113, KIP-827): the size of each partition, and the free disk space.
+//!
+//! All partitions share payload files. A partition's size is the total of its retained batches, whether or not they are
+//! stored on this node.
+
+use crate::access::Session;
+use kafka_protocol::messages::describe_log_dirs_response::{
+    DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
+};
+use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse, TopicName};
+use std::path::Path;
+use std::sync::Arc;
+use waybill_ledger::contract::Topic;
+use waybill_ledger::files::DiskSpace;
+use waybill_ledger::organisation::AclOperation;
+use waybill_node::ledgers::Ledgers;
+use waybill_protocol::error::Refusal;
+
+/// The first version with a top-level error code.
+const ERROR_SINCE: i16 = 3;
+
+/// Describes the requested partitions, or all on this node.
+pub fn handle(
+    session: &Session,
+    (ledgers, dir): (&Ledgers, &Path),
+    request: &DescribeLogDirsRequest,
+) -> DescribeLogDirsResponse {
+    let (version, response) = (session.context.version, DescribeLogDirsResponse::default());
+    if let Err(failure) = session.cluster(AclOperation::Describe) {
+        // As in Kafka, older clients see no directory at all.
+        return if version < ERROR_SINCE { response } else { response.with_error_code(failure.refusal.code()) };
+    }
+    let asked = |name: &str, index: i32| match &request.topics {
+        None => true,
+        Some(topics) => topics.iter().any(|topic| *topic.topic.0 == *name && topic.partitions.contains(&index)),
+    };
+    let topics = session.topics(AclOperation::Describe).into_iter().filter_map(|topic| {
+        let indexes = (0..topic.topic.partitions.len() as i32).filter(|index| asked(&topic.name, *index));
+        let partitions: Vec<_> = indexes.filter_map(|index| partition(ledgers, &topic.topic, index)).collect();
+        let name = TopicName(topic.name.clone().into());
+        (!partitions.is_empty()).then(|| DescribeLogDirsTopic::default().with_name(name).with_partitions(partitions))
+    });
+    let result =
+        DescribeLogDirsResult::default().with_log_dir(dir.display().to_string().into()).with_topics(topics.collect());
+    let result = match DiskSpace::of(dir) {
+        Ok(room) => result.with_total_bytes(signed(room.total_bytes)).with_usable_bytes(signed(room.usable_bytes)),
+        Err(error) => {
+            tracing::error!(dir = %dir.display(), %error, "cannot determine the free disk space");
+            result.with_error_code(Refusal::StoreUnavailable.code())
+        }
+    };
+    response.with_results(vec![result])
+}
+
+fn partition(ledgers: &Ledgers, topic: &Arc<Topic>, index: i32) -> Option<DescribeLogDirsPartition> {
+    let partition = ledgers.partition(topic, index).ok()?;
+    // A witness stores no payloads.
+    let bytes = if ledgers.trades { partition.replica.reader.log_bytes() } else { Ok(0) };
+    let bytes = bytes.inspect_err(|error| tracing::error!(%error, "the size of a partition cannot be read")).ok()?;
+    Some(DescribeLogDirsPartition::default().with_partition_index(index).with_partition_size(signed(bytes)))
+}
+
+fn signed(bytes: u64) -> i64 {
+    i64::try_from(bytes).unwrap_or(i64::MAX)
+}

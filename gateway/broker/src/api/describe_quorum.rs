@@ -1,0 +1,48 @@
+//! DescribeQuorum, versions 0 to 2 (KIP-595): reports the global ledger's Raft group as Kafka's metadata quorum.
+//!
+//! A node knows where its own log ends. For other nodes, which may be partners', the offset is -1 and there is no
+//! address.
+
+use crate::access::Session;
+use kafka_protocol::messages::describe_quorum_response::{PartitionData, ReplicaState, TopicData};
+use kafka_protocol::messages::{BrokerId, DescribeQuorumRequest, DescribeQuorumResponse};
+use waybill_ledger::organisation::AclOperation;
+use waybill_node::ledgers::Ledgers;
+use waybill_protocol::error::Refusal;
+
+/// The only topic and partition that clients may ask about.
+const METADATA_LOG: (&str, i32) = ("__cluster_metadata", 0);
+
+/// Answers for each partition.
+pub fn handle(session: &Session, ledgers: &Ledgers, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
+    if let Err(failure) = session.cluster(AclOperation::Describe) {
+        return DescribeQuorumResponse::default().with_error_code(failure.refusal.code());
+    }
+    let topics = request.topics.into_iter().map(|topic| {
+        let partitions = topic.partitions.iter().map(|asked| {
+            let quorum = match (topic.topic_name.as_str(), asked.partition_index) {
+                METADATA_LOG => quorum(ledgers).ok_or(Refusal::NotLeader),
+                _ => Err(Refusal::UnknownTopicOrPartition),
+            };
+            quorum
+                .unwrap_or_else(|refusal| PartitionData::default().with_error_code(refusal.code()))
+                .with_partition_index(asked.partition_index)
+        });
+        TopicData::default().with_partitions(partitions.collect()).with_topic_name(topic.topic_name)
+    });
+    DescribeQuorumResponse::default().with_topics(topics.collect())
+}
+
+fn quorum(ledgers: &Ledgers) -> Option<PartitionData> {
+    let (status, system) = (ledgers.consensus.global_status().current(), ledgers.system());
+    let after = |index: Option<u64>| index.map_or(0, |index| index as i64 + 1);
+    let voters = system.roster().generations().last()?.iter().map(|node| {
+        let end = if *node == ledgers.node { after(status.last_index) } else { -1 };
+        ReplicaState::default().with_replica_id(BrokerId(node.0 as i32)).with_log_end_offset(end)
+    });
+    let quorum = PartitionData::default()
+        .with_leader_id(BrokerId(status.leader? as i32))
+        .with_leader_epoch(i32::try_from(status.term).unwrap_or(i32::MAX))
+        .with_high_watermark(after(status.applied_index));
+    Some(quorum.with_current_voters(voters.collect()))
+}

@@ -1,0 +1,61 @@
+//! ElectLeaders, versions 0 to 2 (KIP-460). A preferred election moves a partition to its preferred gateway. An unclean one is never needed:
+//! the gateway that is asked can lead.
+
+use crate::access::Session;
+use crate::leaders;
+use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
+use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
+use std::collections::BTreeMap;
+use waybill_ledger::organisation::AclOperation;
+use waybill_node::ledgers::Ledgers;
+use waybill_protocol::error::Refusal;
+
+const PREFERRED: i8 = 0;
+
+/// Responds for each partition. As in Kafka, a request for all partitions omits those that need no election.
+pub async fn handle(session: &Session, ledgers: &Ledgers, request: ElectLeadersRequest) -> ElectLeadersResponse {
+    let (serving, registered) = (ledgers.gateways(&session.context.listener), ledgers.organisation().gateways());
+    let election = |topic: &str, index| {
+        session.cluster(AclOperation::Alter)?;
+        let ledger = session.topic(topic, AclOperation::Describe)?.ledger(index)?;
+        let preferred = leaders::eligible(ledgers, ledger, &registered).first().copied();
+        match preferred.filter(|node| request.election_type == PREFERRED && *node != ledgers.leader(ledger, &serving)) {
+            None => Err(Refusal::ElectionNotNeeded),
+            // Without an assignment the preferred gateway leads as soon as it can.
+            Some(_) if ledgers.organisation().assignment(ledger).is_none() => Err(Refusal::PreferredLeaderAway),
+            Some(node) if serving.iter().any(|(there, _)| *there == node) => Ok((ledger, node)),
+            Some(_) => Err(Refusal::PreferredLeaderAway),
+        }
+    };
+    let asks_all = request.topic_partitions.is_none();
+    let asked: Vec<(TopicName, Vec<i32>)> = match request.topic_partitions {
+        Some(topics) => topics.into_iter().map(|topic| (topic.topic, topic.partitions)).collect(),
+        None => {
+            let all = session.topics(AclOperation::Describe).into_iter();
+            all.map(|named| (TopicName(named.name.clone().into()), (0..named.topic.partitions.len() as i32).collect()))
+                .collect()
+        }
+    };
+    let of_topic = |(topic, indexes): (TopicName, Vec<i32>)| {
+        let elections: Vec<_> = indexes.into_iter().map(|index| (index, election(&topic, index))).collect();
+        (topic, elections)
+    };
+    let planned: Vec<_> = asked.into_iter().map(of_topic).collect();
+    let wanted: BTreeMap<_, _> =
+        planned.iter().flat_map(|(_, elections)| elections).filter_map(|(_, election)| election.ok()).collect();
+    let elected = leaders::elect(ledgers, wanted).await;
+    let results = planned.into_iter().map(|(topic, elections)| {
+        let partitions = elections.into_iter().filter_map(|(index, election)| {
+            let code = match election {
+                Err(Refusal::ElectionNotNeeded) if asks_all => return None,
+                Err(refusal) => refusal.code(),
+                Ok((ledger, _)) if elected.contains(&ledger) => 0,
+                // The organisation's ledger did not answer, or the partition moved meanwhile. Clients try again.
+                Ok(_) => Refusal::RequestTimedOut.code(),
+            };
+            Some(PartitionResult::default().with_partition_id(index).with_error_code(code).with_error_message(None))
+        });
+        ReplicaElectionResult::default().with_partition_result(partitions.collect()).with_topic(topic)
+    });
+    ElectLeadersResponse::default().with_replica_election_results(results.collect())
+}

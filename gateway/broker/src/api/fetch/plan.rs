@@ -1,0 +1,218 @@
+//! Plans a Fetch response from this node's ledgers, which know every batch's size. Payloads are read only once the plan
+//! is worth sending, and partitions are then read independently.
+
+use crate::access::Session;
+use crate::exchange::Exchange;
+use crate::exchange::deliver::{Isolation, Wanted};
+use crate::leaders::Traffic;
+use crate::observe::events;
+use kafka_protocol::messages::fetch_request::FetchPartition;
+use kafka_protocol::messages::{FetchRequest, TopicName};
+use uuid::Uuid;
+use waybill_ledger::contract::may_read;
+use waybill_ledger::organisation::AclOperation;
+use waybill_node::holds;
+use waybill_node::ledgers::Partition;
+use waybill_node::names::NamedTopic;
+use waybill_protocol::batch::Stamped;
+use waybill_protocol::error::Refusal;
+use waybill_protocol::fetch::encode::Ends;
+use waybill_types::access::PartnerOperation;
+
+/// The most that one response carries, whatever the client asks for.
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
+/// How many entries are looked up at a time.
+const ENTRIES_AT_ONCE: usize = 64;
+
+/// The contents of one response.
+pub(super) struct Plan {
+    pub(super) topics: Vec<PlannedTopic>,
+    /// The total size of the planned batches.
+    pub(super) bytes: usize,
+    /// Whether a partition has a permanent error, which is returned without waiting.
+    pub(super) refused: bool,
+}
+
+pub(super) struct PlannedTopic {
+    pub(super) name: TopicName,
+    pub(super) id: Uuid,
+    pub(super) partitions: Vec<PlannedPartition>,
+}
+
+/// A partition that may be read, or why it may not.
+pub(super) struct PlannedPartition {
+    pub(super) index: i32,
+    pub(super) found: Result<Found, Refusal>,
+}
+
+#[derive(Default)]
+pub(super) struct Found {
+    pub(super) ends: Ends,
+    /// The whole batches that fit. `None` for an awaited topic.
+    pub(super) batches: Option<(Partition, Wanted)>,
+    /// For the event log, which is in memory, the batch itself.
+    pub(super) events: Option<Stamped>,
+}
+
+/// The response's size limit. Only its first batch may exceed it.
+pub(super) fn bytes_max(request: &FetchRequest) -> usize {
+    limit(request.max_bytes).min(RESPONSE_BYTES_MAX)
+}
+
+impl Plan {
+    /// Goes through the partitions in the client's order until the response is full.
+    pub(super) fn make(
+        session: &Session,
+        exchange: &Exchange,
+        request: &FetchRequest,
+        events_opened: Result<(), Refusal>,
+    ) -> Self {
+        let mut plan = Plan { topics: Vec::with_capacity(request.topics.len()), bytes: 0, refused: false };
+        let (bytes_max, isolation) = (bytes_max(request), Isolation::of(request.isolation_level));
+        for topic in &request.topics {
+            let known = session.topic_by_name_or_id(&topic.topic, topic.topic_id, AclOperation::Read);
+            let partitions = topic.partitions.iter().map(|wanted| {
+                let left = limit(wanted.partition_max_bytes).min(bytes_max.saturating_sub(plan.bytes));
+                let found = match &known {
+                    Ok(topic) if topic.is_awaited() => nothing_yet(topic, wanted),
+                    Ok(topic) if topic.is_events() => topic
+                        .ledger(wanted.partition)
+                        .and(events_opened)
+                        .and_then(|()| find_events(exchange, wanted, left, plan.bytes == 0)),
+                    Ok(topic) => exchange.partition(topic, wanted.partition).and_then(|partition| {
+                        exchange.redirects.check(
+                            partition.replica.ledger,
+                            &session.context.listener,
+                            Traffic::Fetch,
+                        )?;
+                        find(exchange, partition, wanted, isolation, left, plan.bytes == 0)
+                    }),
+                    Err(failure) => Err(failure.refusal),
+                };
+                match &found {
+                    Ok(Found { events: Some(batch), .. }) => plan.bytes += batch.size_bytes(),
+                    Ok(found) => plan.bytes += found.batches.as_ref().map_or(0, |(_, wanted)| wanted.bytes_max),
+                    Err(refusal) => plan.refused |= !is_transient(*refusal),
+                }
+                PlannedPartition { index: wanted.partition, found }
+            });
+            let partitions = partitions.collect();
+            plan.topics.push(PlannedTopic { name: topic.topic.clone(), id: topic.topic_id, partitions });
+        }
+        plan
+    }
+
+    /// Whether no partition was asked for at all.
+    pub(super) fn is_empty(&self) -> bool {
+        self.topics.iter().all(|topic| topic.partitions.is_empty())
+    }
+}
+
+/// Whether waiting may help. Such an error is returned only when the wait is over, or the client would retry in a tight
+/// loop.
+pub(super) fn is_transient(refusal: Refusal) -> bool {
+    matches!(
+        refusal,
+        Refusal::GatewayBehind | Refusal::PartnerHeld | Refusal::PayloadDamaged | Refusal::StoreUnavailable
+    )
+}
+
+/// A client's byte limit. A negative one counts as zero.
+fn limit(bytes: i32) -> usize {
+    usize::try_from(bytes).unwrap_or(0)
+}
+
+/// The result for an awaited topic, which is empty.
+fn nothing_yet(topic: &NamedTopic, wanted: &FetchPartition) -> Result<Found, Refusal> {
+    match wanted.fetch_offset {
+        _ if !topic.has(wanted.partition) => Err(Refusal::UnknownTopicOrPartition),
+        0 => Ok(Found::default()),
+        _ => Err(Refusal::OffsetOutOfRange),
+    }
+}
+
+fn find_events(
+    exchange: &Exchange,
+    wanted: &FetchPartition,
+    bytes_max: usize,
+    first_whole: bool,
+) -> Result<Found, Refusal> {
+    exchange.ledgers.organisation().events(|log| {
+        Ok(Found {
+            ends: Ends { log_start_offset: log.start(), last_stable_offset: log.end(), high_watermark: log.end() },
+            batches: None,
+            events: events::topic::batch(log, wanted.fetch_offset, bytes_max, first_whole)?,
+        })
+    })
+}
+
+fn find(
+    exchange: &Exchange,
+    partition: Partition,
+    wanted: &FetchPartition,
+    isolation: Isolation,
+    bytes_max: usize,
+    first_whole: bool,
+) -> Result<Found, Refusal> {
+    let config = partition.config()?;
+    if !exchange.ledgers.trades {
+        return Err(Refusal::TopicDenied);
+    }
+    // The owner's rule allows it, but the partition has not applied that yet.
+    if !may_read(&config, &exchange.ledgers.org) {
+        return Err(Refusal::GatewayBehind);
+    }
+    if holds::pauses(&partition.topic, &config, &exchange.ledgers.org, PartnerOperation::Read) {
+        return Err(Refusal::PartnerHeld);
+    }
+    partition.check_leader_epoch(wanted.current_leader_epoch)?;
+    let reader = &partition.replica.reader;
+    // Read before the high watermark, which they must not pass.
+    let (end, last_stable_offset) = (isolation.end(reader), reader.last_stable_offset());
+    let (log_start_offset, high_watermark) = (reader.log_start_offset(), reader.high_watermark());
+    if wanted.fetch_offset < log_start_offset {
+        return Err(Refusal::OffsetOutOfRange);
+    }
+    if wanted.fetch_offset > reader.log_end_offset() {
+        let is_mistaken =
+            exchange.is_settled(&partition) && exchange.redirects.is_out_of_range(&partition, wanted.fetch_offset);
+        return Err(if is_mistaken { Refusal::OffsetOutOfRange } else { Refusal::GatewayBehind });
+    }
+    if wanted.fetch_offset == high_watermark && partition.has_halted() {
+        // Nothing more will come from this node.
+        return Err(Refusal::StoreUnavailable);
+    }
+    let mut wanted = Wanted { offsets: wanted.fetch_offset..end, isolation, bytes_max, first_whole };
+    wanted.bytes_max = fitting(&partition, wanted.clone())?;
+    Ok(Found {
+        ends: Ends { log_start_offset, last_stable_offset, high_watermark },
+        batches: Some((partition, wanted)),
+        events: None,
+    })
+}
+
+/// The bytes of the batches from an offset on that fit; the first one is always included if `first_whole` says so.
+fn fitting(
+    partition: &Partition,
+    Wanted { offsets, isolation, bytes_max, first_whole }: Wanted,
+) -> Result<usize, Refusal> {
+    let (mut bytes, mut next) = (0, offsets.start);
+    let erasures = partition.replica.reader.erasures();
+    while next < offsets.end {
+        let entries = partition.replica.reader.entries(next, ENTRIES_AT_ONCE).map_err(|error| {
+            tracing::error!(%error, "the ledger cannot be read");
+            Refusal::Internal
+        })?;
+        let Some(last) = entries.last() else { break };
+        next = last.last_offset() + 1;
+        for entry in entries.iter().take_while(|entry| entry.base_offset < offsets.end) {
+            let with_this = bytes + isolation.served_bytes(entry, &erasures);
+            let is_included = bytes == 0 && first_whole;
+            if with_this > bytes_max && !is_included {
+                return Ok(bytes);
+            }
+            bytes = with_this;
+        }
+    }
+    Ok(bytes)
+}

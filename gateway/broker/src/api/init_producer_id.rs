@@ -1,0 +1,48 @@
+//! InitProducerId, versions 0 to 5: a fresh id for an idempotent producer, unique in the network (organisation prefix and
+//! the organisation ledger's counter), with epoch 0. A transactional producer gets its transactional id's next epoch.
+
+use crate::access::Session;
+use crate::producer_ids::ProducerIds;
+use crate::txns::TxnCoordinator;
+use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
+use std::sync::Arc;
+use waybill_ledger::organisation::{AclOperation, ProducerEpoch};
+use waybill_protocol::error::Refusal;
+use waybill_protocol::wire::versions::Api;
+
+/// Allocates an id. As in Kafka, an idempotent producer gets a new one even if it sends its previous id and epoch.
+pub async fn handle(
+    session: &Session,
+    ids: &ProducerIds,
+    txns: &Arc<TxnCoordinator>,
+    request: InitProducerIdRequest,
+) -> InitProducerIdResponse {
+    let response = InitProducerIdResponse::default();
+    let code = match init(session, ids, txns, &request).await {
+        Ok(ProducerEpoch { id, epoch }) => return response.with_producer_id(ProducerId(id)).with_producer_epoch(epoch),
+        // A transactional producer can look for another coordinator.
+        Err(refusal @ Refusal::CoordinatorUnavailable) if request.transactional_id.is_some() => refusal.code(),
+        Err(refusal) => refusal.code_for(Api::InitProducerId, session.context.version),
+    };
+    response.with_error_code(code).with_producer_id(ProducerId(-1)).with_producer_epoch(-1)
+}
+
+async fn init(
+    session: &Session,
+    ids: &ProducerIds,
+    txns: &Arc<TxnCoordinator>,
+    request: &InitProducerIdRequest,
+) -> Result<ProducerEpoch, Refusal> {
+    let id = match &request.transactional_id {
+        None if !session.may_be_idempotent() => return Err(Refusal::ClusterDenied),
+        None => return Ok(ProducerEpoch { id: ids.next().await?, epoch: 0 }),
+        Some(id) if id.is_empty() => return Err(Refusal::InvalidRequest),
+        Some(id) => session.txn_id(id, AclOperation::Write)?,
+    };
+    let current = match (request.producer_id.0, request.producer_epoch) {
+        (-1, -1) => None,
+        (-1, _) | (_, -1) => return Err(Refusal::InvalidRequest),
+        (id, epoch) => Some(ProducerEpoch { id, epoch }),
+    };
+    txns.init(&id, request.transaction_timeout_ms, current).await
+}

@@ -1,0 +1,226 @@
+//! ListOffsets, versions 1 to 8: the earliest offset (-2), the latest (-1), that of the largest timestamp (-3), or the
+//! first *record* at or after a time. The ledger finds the batch by its largest timestamp, and the batch's records are
+//! then read.
+
+use crate::access::Session;
+use crate::exchange::deliver::Isolation;
+use crate::exchange::{Exchange, deliver};
+use crate::observe::events::{self, Events};
+use crate::session::Context;
+use crate::txns::markers;
+use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
+use kafka_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
+use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+use waybill_ledger::contract::{may_read, may_write};
+use waybill_ledger::organisation::AclOperation;
+use waybill_ledger::partition::Entry;
+use waybill_node::ledgers::Partition;
+use waybill_node::names::NamedTopic;
+use waybill_node::payloads::with_records;
+use waybill_protocol::batch::{self, Found};
+use waybill_protocol::error::Refusal;
+use waybill_protocol::wire::versions::Api;
+use waybill_types::access::PartnerOperation;
+
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+const MAX_TIMESTAMP: i64 = -3;
+/// Kafka's earliest local offset, which for us equals the earliest.
+const EARLIEST_LOCAL: i64 = -4;
+
+/// How long one request waits for the payloads in which it searches for timestamps.
+const PAYLOAD_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The first version whose response has a leader epoch. `kafka-protocol` refuses to encode one earlier.
+const LEADER_EPOCH_SINCE: i16 = 4;
+
+/// Answers for each partition.
+pub async fn handle(
+    session: &Session,
+    events: &Events,
+    exchange: &Exchange,
+    request: ListOffsetsRequest,
+) -> ListOffsetsResponse {
+    let context = &session.context;
+    let isolation = Isolation::of(request.isolation_level);
+    let deadline = Instant::now() + PAYLOAD_TIMEOUT;
+    let mut answers = Vec::with_capacity(request.topics.len());
+    for topic in request.topics {
+        let known = session.topic(&topic.name, AclOperation::Describe);
+        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        for wanted in &topic.partitions {
+            let found = match &known {
+                Ok(topic) if topic.is_awaited() => of_awaited(topic, wanted),
+                Ok(topic) if topic.is_events() => of_events(events, wanted, context.version).await,
+                Ok(topic) => match exchange.partition(topic, wanted.partition_index) {
+                    Ok(partition) => find(exchange, context, &partition, wanted, isolation, deadline).await,
+                    Err(refusal) => Err(refusal),
+                },
+                Err(failure) => Err(failure.refusal),
+            };
+            let response = ListOffsetsPartitionResponse::default().with_partition_index(wanted.partition_index);
+            partitions.push(match found {
+                Ok((offset, timestamp, epoch)) => {
+                    let epoch = if context.version >= LEADER_EPOCH_SINCE { epoch } else { -1 };
+                    response.with_offset(offset).with_timestamp(timestamp).with_leader_epoch(epoch)
+                }
+                Err(refusal) => response
+                    .with_error_code(refusal.code_for(Api::ListOffsets, context.version))
+                    .with_offset(-1)
+                    .with_timestamp(-1),
+            });
+        }
+        answers.push(ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(partitions));
+    }
+    ListOffsetsResponse::default().with_topics(answers)
+}
+
+/// An awaited topic is empty, so it begins and ends at 0.
+fn of_awaited(topic: &NamedTopic, wanted: &ListOffsetsPartition) -> Result<(i64, i64, i32), Refusal> {
+    match wanted.timestamp {
+        _ if !topic.has(wanted.partition_index) => Err(Refusal::UnknownTopicOrPartition),
+        LATEST | EARLIEST | EARLIEST_LOCAL => Ok((0, -1, -1)),
+        _ => Ok((-1, -1, -1)),
+    }
+}
+
+async fn of_events(events: &Events, wanted: &ListOffsetsPartition, version: i16) -> Result<(i64, i64, i32), Refusal> {
+    if wanted.partition_index != 0 {
+        return Err(Refusal::UnknownTopicOrPartition);
+    }
+    if !is_known(wanted.timestamp, version) {
+        return Err(Refusal::UnsupportedVersion);
+    }
+    events::open(events).await.map_err(|failure| match failure.refusal {
+        Refusal::GatewayBehind => Refusal::NotLeader,
+        refusal => refusal,
+    })?;
+    let found = events.naming.ledgers.organisation().events(|log| {
+        let mut times = log.read(log.start()).map(|(offset, event)| (offset, event.time_ms as i64));
+        match wanted.timestamp {
+            LATEST => Some((log.end(), -1)),
+            EARLIEST | EARLIEST_LOCAL => Some((log.start(), -1)),
+            MAX_TIMESTAMP => times.max_by_key(|(offset, time_ms)| (*time_ms, -offset)),
+            timestamp => times.find(|(_, time_ms)| *time_ms >= timestamp),
+        }
+    });
+    Ok(found.map_or((-1, -1, -1), |(offset, timestamp)| (offset, timestamp, -1)))
+}
+
+/// Offset, timestamp (-1 where none was asked for) and leader epoch.
+async fn find(
+    exchange: &Exchange,
+    context: &Context,
+    partition: &Partition,
+    wanted: &ListOffsetsPartition,
+    isolation: Isolation,
+    deadline: Instant,
+) -> Result<(i64, i64, i32), Refusal> {
+    let (reader, ledgers) = (&partition.replica.reader, &exchange.ledgers);
+    let epoch = partition.leader_epoch();
+    let config = partition.config()?;
+    // A client with only write access may see where the log starts and ends, but nothing about its content.
+    let of_content = !matches!(wanted.timestamp, LATEST | EARLIEST | EARLIEST_LOCAL);
+    if of_content && !partition.topic.allows(&ledgers.org, PartnerOperation::Read, ledgers.now_ms()) {
+        return Err(Refusal::TopicDenied);
+    }
+    // The owner's rule allows it, but the partition has not applied that yet.
+    if !may_read(&config, &ledgers.org) && (of_content || !may_write(&config, &ledgers.org)) {
+        return Err(Refusal::NotLeader);
+    }
+    if !is_known(wanted.timestamp, context.version) {
+        return Err(Refusal::UnsupportedVersion);
+    }
+    partition.check_leader_epoch(wanted.current_leader_epoch)?;
+    if wanted.timestamp == LATEST
+        && exchange.may_trail(partition)
+        && !tokio::time::timeout_at(deadline, markers::catch_up(ledgers, &partition.replica)).await.unwrap_or(false)
+    {
+        return Err(Refusal::NotLeader);
+    }
+    let by_time = |timestamp| reader.entry_for_timestamp(timestamp).map_err(deliver::internal);
+    let found = match wanted.timestamp {
+        LATEST => Some((isolation.end(reader), -1)),
+        EARLIEST | EARLIEST_LOCAL => Some((reader.log_start_offset(), -1)),
+        MAX_TIMESTAMP => {
+            let Some(timestamp) = reader.max_timestamp_ms() else { return Ok((-1, -1, -1)) };
+            let Some(entry) = by_time(timestamp)? else { return Ok((-1, -1, -1)) };
+            // The ledger knows the largest timestamp that was sent, also if its record is gone.
+            locate(exchange, partition, &entry, timestamp, deadline).await?.or(Some((entry.last_offset(), timestamp)))
+        }
+        timestamp => match by_time(timestamp)? {
+            Some(entry) => locate_from(exchange, partition, entry.base_offset, timestamp, deadline).await?,
+            None => None,
+        },
+    };
+    let found = found.filter(|(offset, _)| !of_content || *offset < isolation.end(reader));
+    Ok(found.map_or((-1, -1, -1), |(offset, timestamp)| (offset, timestamp, epoch)))
+}
+
+/// Negative timestamps are special values, each introduced in a particular version.
+fn is_known(timestamp: i64, version: i16) -> bool {
+    match timestamp {
+        0.. | LATEST | EARLIEST => true,
+        MAX_TIMESTAMP => version >= 7,
+        EARLIEST_LOCAL => version >= 8,
+        _ => false,
+    }
+}
+
+/// The offset and timestamp of the first record at or after the time. Searches from the batch at `next` onwards, since
+/// that batch may have lost its records.
+async fn locate_from(
+    exchange: &Exchange,
+    partition: &Partition,
+    mut next: i64,
+    timestamp_ms: i64,
+    deadline: Instant,
+) -> Result<Option<(i64, i64)>, Refusal> {
+    const ENTRIES_AT_ONCE: usize = 64;
+    loop {
+        let entries = partition.replica.reader.entries(next, ENTRIES_AT_ONCE).map_err(deliver::internal)?;
+        let Some(last) = entries.last() else { return Ok(None) };
+        next = last.last_offset() + 1;
+        for entry in entries.iter().filter(|entry| entry.max_timestamp_ms() >= timestamp_ms) {
+            if let Some(found) = locate(exchange, partition, entry, timestamp_ms, deadline).await? {
+                return Ok(Some(found));
+            }
+        }
+    }
+}
+
+/// Like `locate_from`, within one batch. `None` if the matching records were removed.
+async fn locate(
+    exchange: &Exchange,
+    partition: &Partition,
+    entry: &Arc<Entry>,
+    timestamp_ms: i64,
+    deadline: Instant,
+) -> Result<Option<(i64, i64)>, Refusal> {
+    let erasures = partition.replica.reader.erasures();
+    if entry.withheld.is_some() || erasures.touch(entry.base_offset, entry.last_offset()) {
+        return Ok(None);
+    }
+    if entry.log_append_time || entry.is_marker() {
+        return Ok(Some((entry.base_offset, entry.max_timestamp_ms())));
+    }
+    let batch = deliver::payload(exchange, partition, entry, deadline).await?;
+    if batch.is_empty() {
+        return Ok(None);
+    }
+    Ok(match with_records(&batch, move |batch| batch::first_at_or_after(batch, timestamp_ms)).await? {
+        Ok(Some(Found { offset_delta, timestamp_ms })) => {
+            Some((entry.base_offset + i64::from(offset_delta), timestamp_ms))
+        }
+        Ok(None) if !entry.former().is_empty() || erasures.await_rewrite(entry) => None,
+        // The header claims a later time than any record has, so the batch's end is the best answer.
+        Ok(None) => Some((entry.last_offset(), entry.max_timestamp_ms())),
+        Err(error) => {
+            tracing::warn!(ledger = %entry.ledger, offset = entry.base_offset, %error, "records cannot be read");
+            Some((entry.base_offset, entry.max_timestamp_ms()))
+        }
+    })
+}

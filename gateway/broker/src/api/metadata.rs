@@ -1,0 +1,164 @@
+//! Metadata, versions 0 to 13. Any gateway can submit to any partition, so the brokers and leaders that a client sees
+//! are all gateways of its own organisation.
+//!
+//! If both the client and the node allow automatic creation, an unknown topic appears as an empty one. It is not
+//! created yet, because consumers and producers send the same request. The first Produce creates it.
+
+use crate::access::{Authorised, Session};
+use crate::api::{brokers, operations};
+use crate::topics::Topics;
+use kafka_protocol::messages::metadata_response::{
+    MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+};
+use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse, TopicName};
+use kafka_protocol::protocol::StrBytes;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+use waybill_ledger::organisation::AclOperation;
+use waybill_node::health::{InSync, Monitor};
+use waybill_node::ledgers::Ledgers;
+use waybill_node::listener::Address;
+use waybill_node::names::NamedTopic;
+use waybill_node::policy::{self, NewTopic, placement};
+use waybill_protocol::error::codes::ANY_VERSION;
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_protocol::wire::versions::Api;
+use waybill_types::{LedgerId, NodeId};
+
+/// How long a request waits for a topic that it creates.
+const CREATE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The versions that can ask for the authorised operations on the cluster; DescribeCluster took that over.
+const CLUSTER_OPERATIONS: RangeInclusive<i16> = 8..=10;
+/// The first version that can ask for the authorised operations on topics (KIP-430).
+const TOPIC_OPERATIONS_SINCE: i16 = 8;
+/// The first version that can ask by id (KIP-516); versions 10 and 11 only show ids.
+const BY_ID_SINCE: i16 = 12;
+
+/// Answers with brokers and topics.
+pub async fn handle(
+    session: &Session,
+    topics: &Topics,
+    health: &Monitor,
+    request: MetadataRequest,
+) -> MetadataResponse {
+    let (context, ledgers) = (&session.context, &topics.ledgers);
+    let (gateways, in_sync) = (ledgers.gateways(&context.listener), health.in_sync());
+    let asks_operations = request.include_topic_authorized_operations && context.version >= TOPIC_OPERATIONS_SINCE;
+    let describe = |topic: &Authorised<NamedTopic>| {
+        let operations = if asks_operations { operations::on_topic(session, topic) } else { operations::NOT_ASKED };
+        described(ledgers, &gateways, &in_sync, topic).with_topic_authorized_operations(operations)
+    };
+    let all = || session.topics(AclOperation::Describe).iter().map(describe).collect();
+    let described = match request.topics {
+        // Version 0 has no null: an empty list means all.
+        None => all(),
+        Some(wanted) if wanted.is_empty() && context.version == 0 => all(),
+        Some(wanted) => {
+            let may_create = request.allow_auto_topic_creation && topics.settings.auto_create_topics;
+            let mut answers = Vec::with_capacity(wanted.len());
+            for topic in wanted {
+                answers.push(match (topic.name, topic.topic_id) {
+                    (Some(name), id) if id.is_nil() => match named(session, topics, &name, may_create).await {
+                        Ok(topic) => describe(&topic),
+                        Err(failure) => refused(failure.refusal).with_name(Some(name)),
+                    },
+                    // Some clients send an empty name beside the id.
+                    (name, id)
+                        if context.version >= BY_ID_SINCE && name.as_ref().is_none_or(|name| name.is_empty()) =>
+                    {
+                        match session.topic_by_id(id, AclOperation::Describe) {
+                            Ok(topic) => describe(&topic),
+                            Err(failure) => refused(failure.refusal).with_topic_id(id),
+                        }
+                    }
+                    (name, id) => {
+                        refused(Refusal::InvalidRequest).with_name(Some(name.unwrap_or_default())).with_topic_id(id)
+                    }
+                });
+            }
+            answers
+        }
+    };
+    let cluster_operations =
+        if request.include_cluster_authorized_operations && CLUSTER_OPERATIONS.contains(&context.version) {
+            operations::on_cluster(session)
+        } else {
+            operations::NOT_ASKED
+        };
+    let brokers = brokers::listed(ledgers, context, ledgers.brokers(&context.listener)).map(|(node, address, rack)| {
+        MetadataResponseBroker::default()
+            .with_node_id(BrokerId(node.0 as i32))
+            .with_host(StrBytes::from_string(address.host))
+            .with_port(i32::from(address.port))
+            .with_rack(Some(rack))
+    });
+    MetadataResponse::default()
+        .with_brokers(brokers.collect())
+        .with_cluster_id(Some(StrBytes::from_string(ledgers.cluster_id())))
+        .with_controller_id(BrokerId(ledgers.node.0 as i32))
+        .with_cluster_authorized_operations(cluster_operations)
+        .with_topics(described)
+}
+
+/// The topic of this name. One that does not exist is awaited from now on, if that is allowed.
+pub(super) async fn named(
+    session: &Session,
+    topics: &Topics,
+    name: &str,
+    may_create: bool,
+) -> Result<Authorised<NamedTopic>, Failure> {
+    match session.topic(name, AclOperation::Describe) {
+        Err(Failure { refusal: Refusal::UnknownTopicOrPartition, .. }) if may_create => {
+            session.new_topic(NewTopic::named(name))?;
+            topics.ensure(name, CREATE_TIMEOUT).await.map_err(|failure| match failure.refusal {
+                // The name is bound to a partner's topic that is not available now.
+                Refusal::TopicExists => Refusal::UnknownTopicOrPartition.into(),
+                _ => failure,
+            })?;
+            session.topic(name, AclOperation::Describe)
+        }
+        Err(Failure { refusal: Refusal::UnknownTopicOrPartition, .. }) => {
+            policy::check_name(name)?;
+            Err(Refusal::UnknownTopicOrPartition.into())
+        }
+        found => found,
+    }
+}
+
+fn refused(refusal: Refusal) -> MetadataResponseTopic {
+    MetadataResponseTopic::default().with_error_code(refusal.code_for(Api::Metadata, ANY_VERSION)).with_name(None)
+}
+
+pub(super) fn described(
+    ledgers: &Ledgers,
+    gateways: &[(NodeId, Address)],
+    in_sync: &InSync,
+    named: &NamedTopic,
+) -> MetadataResponseTopic {
+    let id = |node: &NodeId| BrokerId(node.0 as i32);
+    let topic = &named.topic;
+    let partitions = (0..topic.partitions.len()).map(|index| {
+        let started = ledgers.partition(topic, index as i32);
+        // Always name a leader: rskafka caches a leaderless response until it gives up. A gateway that is not serving
+        // yet returns NOT_LEADER_OR_FOLLOWER, which every client retries.
+        let ledger = LedgerId::new(topic.id, index as u32);
+        let leader = ledgers.leader(ledger, gateways);
+        let mut replicas = placement::replicas(ledgers, topic, index);
+        // Some clients check that the leader is among the replicas. It may be only a learner.
+        if !replicas.contains(&leader) {
+            replicas.push(leader);
+        }
+        MetadataResponsePartition::default()
+            .with_partition_index(index as i32)
+            .with_leader_id(id(&leader))
+            .with_leader_epoch(started.map_or(-1, |partition| partition.leader_epoch()))
+            .with_replica_nodes(replicas.iter().map(id).collect())
+            .with_isr_nodes(replicas.iter().filter(|node| in_sync.contains(ledger, **node)).map(id).collect())
+            .with_offline_replicas(replicas.iter().filter(|node| !in_sync.is_online(**node)).map(id).collect())
+    });
+    MetadataResponseTopic::default()
+        .with_name(Some(TopicName(StrBytes::from_string(named.name.clone()))))
+        .with_topic_id(uuid::Uuid::from_bytes(named.id().0))
+        .with_is_internal(named.is_events())
+        .with_partitions(partitions.collect())
+}

@@ -1,0 +1,334 @@
+//! OffsetCommit 2 to 9 and OffsetFetch 1 to 9. Offsets are stored on the organisation's own ledger before the response
+//! is sent. They then go to the partitions' ledgers as batched `Commit` transactions ([`crate::groups::commits`]).
+
+use crate::access::Session;
+use crate::api::groups::code;
+use crate::groups::commits::Commits;
+use crate::groups::coordinator::{Coordinator, NO_TOKEN};
+use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
+use kafka_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
+use kafka_protocol::messages::offset_fetch_response::{
+    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions, OffsetFetchResponseTopic,
+    OffsetFetchResponseTopics,
+};
+use kafka_protocol::messages::{
+    GroupId, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse, TopicName,
+};
+use kafka_protocol::protocol::StrBytes;
+use waybill_groups::group::{Commit, Identity};
+use waybill_ledger::organisation::{
+    AclOperation, Answer, Command, CommitOffsets, CommittedOffset, OFFSET_METADATA_BYTES_MAX, OffsetCommit,
+    OffsetOutcome, Organisation,
+};
+use waybill_node::ledgers::Ledgers;
+use waybill_protocol::error::Refusal;
+use waybill_protocol::wire::versions::Api;
+use waybill_types::{LedgerId, TopicId};
+
+/// A request entry's index in the ledger command, or why it was left out.
+type Placed = (i32, Result<usize, Refusal>);
+
+/// Stores a group's positions.
+pub async fn commit(
+    session: &Session,
+    groups: &Coordinator,
+    commits: &Commits,
+    request: OffsetCommitRequest,
+) -> OffsetCommitResponse {
+    let identity = Identity {
+        member_id: request.member_id.to_string(),
+        instance_id: request.group_instance_id.as_ref().map(|id| id.to_string()),
+        generation: request.generation_id_or_member_epoch,
+    };
+    let refused = |code: i16| {
+        let topics = request.topics.iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|partition| {
+                OffsetCommitResponsePartition::default()
+                    .with_partition_index(partition.partition_index)
+                    .with_error_code(code)
+            });
+            OffsetCommitResponseTopic::default().with_name(topic.name.clone()).with_partitions(partitions.collect())
+        });
+        OffsetCommitResponse::default().with_topics(topics.collect())
+    };
+    let group = match session.group(&request.group_id, AclOperation::Read) {
+        Ok(group) => group,
+        Err(refusal) => return refused(refusal.code()),
+    };
+    match groups.may_commit(&group, Commit { token: NO_TOKEN, identity }).await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => return refused(code(error)),
+        Err(refusal) => return refused(refusal.code()),
+    }
+    tracing::trace!(group = %request.group_id.0, client = %session.context.client_id, "offsets committed");
+    let (entries, placed) = entries(session, groups.now_ms(), &request.topics);
+    let command = CommitOffsets { group: request.group_id.to_string(), entries: entries.clone() };
+    let outcomes = if entries.is_empty() { Ok(Vec::new()) } else { store(groups, command).await };
+    let outcomes = match outcomes {
+        Ok(outcomes) => outcomes,
+        Err(refusal) => return refused(refusal.code()),
+    };
+    for (entry, outcome) in entries.iter().zip(&outcomes) {
+        // A negative offset clears the position, and is no evidence of consumption.
+        if *outcome == OffsetOutcome::Committed && entry.committed.offset >= 0 {
+            commits.passed(&request.group_id, entry.topic, entry.partition, entry.committed.offset);
+        }
+    }
+    let topics = request.topics.iter().zip(placed).map(|(topic, placed)| {
+        let partitions = placed.into_iter().map(|(index, place)| {
+            let outcome = place.and_then(|place| outcomes.get(place).map_or(Err(Refusal::Internal), refusal_of));
+            let code = outcome.err().map_or(0, Refusal::code);
+            OffsetCommitResponsePartition::default().with_partition_index(index).with_error_code(code)
+        });
+        OffsetCommitResponseTopic::default().with_name(topic.name.clone()).with_partitions(partitions.collect())
+    });
+    OffsetCommitResponse::default().with_topics(topics.collect())
+}
+
+pub(super) fn entries(
+    session: &Session,
+    now_ms: i64,
+    topics: &[OffsetCommitRequestTopic],
+) -> (Vec<OffsetCommit>, Vec<Vec<Placed>>) {
+    let mut entries = Vec::new();
+    let mut placed = Vec::new();
+    for topic in topics {
+        let known = session.topic(&topic.name, AclOperation::Read);
+        let mut places = Vec::new();
+        for partition in &topic.partitions {
+            let index = partition.partition_index;
+            let metadata = partition.committed_metadata.as_ref().map(|text| text.to_string()).unwrap_or_default();
+            let place = match &known {
+                Err(failure) => Err(failure.refusal),
+                Ok(topic) if !topic.has(index) => Err(Refusal::UnknownTopicOrPartition),
+                Ok(_) if metadata.len() > OFFSET_METADATA_BYTES_MAX => Err(Refusal::OffsetMetadataTooLarge),
+                Ok(topic) => {
+                    let committed = CommittedOffset {
+                        offset: partition.committed_offset,
+                        leader_epoch: partition.committed_leader_epoch,
+                        metadata,
+                        time_ms: now_ms,
+                    };
+                    entries.push(OffsetCommit { topic: topic.topic.id, partition: index as u32, committed });
+                    Ok(entries.len() - 1)
+                }
+            };
+            places.push((index, place));
+        }
+        placed.push(places);
+    }
+    (entries, placed)
+}
+
+async fn store(groups: &Coordinator, command: CommitOffsets) -> Result<Vec<OffsetOutcome>, Refusal> {
+    let group = command.group.clone();
+    match groups.write(&Command::CommitOffsets(command)).await? {
+        Answer::OffsetsCommitted(outcomes) => Ok(outcomes),
+        other => {
+            tracing::error!(group, answer = ?other, "the organisation's ledger refused the offsets");
+            Err(Refusal::CoordinatorUnavailable)
+        }
+    }
+}
+
+fn refusal_of(outcome: &OffsetOutcome) -> Result<(), Refusal> {
+    match outcome {
+        OffsetOutcome::Committed => Ok(()),
+        OffsetOutcome::MetadataTooLarge => Err(Refusal::OffsetMetadataTooLarge),
+        other => {
+            tracing::warn!(?other, "an offset was not stored");
+            Err(Refusal::InvalidRequest)
+        }
+    }
+}
+
+/// One partition's stored position, as needed by both forms of the response.
+struct Position {
+    index: i32,
+    offset: i64,
+    leader_epoch: i32,
+    metadata: StrBytes,
+    /// Why the position is withheld.
+    refusal: Option<Refusal>,
+}
+
+impl Position {
+    fn code(&self) -> i16 {
+        self.refusal.map_or(0, Refusal::code)
+    }
+}
+
+/// Reads a group's positions. A partition without a commit has offset -1 and no error, even if the group is unknown.
+///
+/// While the ledger is loading after a start, -1 could be wrong and make consumers start over, so they get a retriable
+/// error instead.
+pub async fn fetch(
+    session: &Session,
+    ledgers: &Ledgers,
+    groups: &Coordinator,
+    request: OffsetFetchRequest,
+) -> OffsetFetchResponse {
+    let loaded = async {
+        groups.loaded().await?;
+        // What the ledger's leader has acknowledged may not be applied here yet.
+        if request.require_stable { ledgers.organisation_loaded().await } else { Ok(()) }
+    };
+    match loaded.await {
+        Ok(()) => stored(session, groups.ledger(), request),
+        Err(refusal) => {
+            failed(session.context.version, request, refusal.code_for(Api::OffsetFetch, session.context.version))
+        }
+    }
+}
+
+/// Puts the error where the version expects it: per partition, at the top level, or per group.
+fn failed(version: i16, request: OffsetFetchRequest, code: i16) -> OffsetFetchResponse {
+    let response = OffsetFetchResponse::default();
+    if version >= 8 {
+        let groups = request.groups.into_iter();
+        let groups =
+            groups.map(|group| OffsetFetchResponseGroup::default().with_group_id(group.group_id).with_error_code(code));
+        return response.with_groups(groups.collect());
+    }
+    if version >= 2 {
+        return response.with_error_code(code);
+    }
+    let topics = request.topics.unwrap_or_default().into_iter().map(|topic| {
+        let partitions = topic.partition_indexes.into_iter().map(|index| {
+            OffsetFetchResponsePartition::default()
+                .with_partition_index(index)
+                .with_committed_offset(-1)
+                .with_error_code(code)
+        });
+        OffsetFetchResponseTopic::default().with_name(topic.name).with_partitions(partitions.collect())
+    });
+    response.with_topics(topics.collect())
+}
+
+fn stored(session: &Session, ledger: &Organisation, request: OffsetFetchRequest) -> OffsetFetchResponse {
+    let version = session.context.version;
+    if version < 8 {
+        if let Err(refusal) = session.group(&request.group_id, AclOperation::Describe) {
+            return failed(version, request, refusal.code());
+        }
+        let wanted = request
+            .topics
+            .map(|topics| topics.into_iter().map(|topic| (topic.name, topic.partition_indexes)).collect::<Vec<_>>());
+        let topics = positions(session, ledger, &request.group_id, wanted, request.require_stable).into_iter().map(
+            |(name, positions)| {
+                let partitions = positions.into_iter().map(|position| {
+                    OffsetFetchResponsePartition::default()
+                        .with_error_code(position.code())
+                        .with_partition_index(position.index)
+                        .with_committed_offset(position.offset)
+                        .with_committed_leader_epoch(position.leader_epoch)
+                        .with_metadata(Some(position.metadata))
+                });
+                OffsetFetchResponseTopic::default().with_name(name).with_partitions(partitions.collect())
+            },
+        );
+        return OffsetFetchResponse::default().with_topics(topics.collect());
+    }
+    let groups = request.groups.into_iter().map(|group| {
+        if let Err(refusal) = session.group(&group.group_id, AclOperation::Describe) {
+            return OffsetFetchResponseGroup::default().with_group_id(group.group_id).with_error_code(refusal.code());
+        }
+        let wanted = group
+            .topics
+            .map(|topics| topics.into_iter().map(|topic| (topic.name, topic.partition_indexes)).collect::<Vec<_>>());
+        let topics = positions(session, ledger, &group.group_id, wanted, request.require_stable).into_iter().map(
+            |(name, positions)| {
+                let partitions = positions.into_iter().map(|position| {
+                    OffsetFetchResponsePartitions::default()
+                        .with_error_code(position.code())
+                        .with_partition_index(position.index)
+                        .with_committed_offset(position.offset)
+                        .with_committed_leader_epoch(position.leader_epoch)
+                        .with_metadata(Some(position.metadata))
+                });
+                OffsetFetchResponseTopics::default().with_name(name).with_partitions(partitions.collect())
+            },
+        );
+        OffsetFetchResponseGroup::default().with_group_id(group.group_id).with_topics(topics.collect())
+    });
+    OffsetFetchResponse::default().with_groups(groups.collect())
+}
+
+fn positions(
+    session: &Session,
+    ledger: &Organisation,
+    group: &GroupId,
+    wanted: Option<Vec<(TopicName, Vec<i32>)>>,
+    require_stable: bool,
+) -> Vec<(TopicName, Vec<Position>)> {
+    // Read before the offsets, or a transaction that completes in between would be missed by both.
+    let unstable = ledger.txns(|txns| require_stable.then(|| txns.unstable(group))).unwrap_or_default();
+    let none =
+        |index, refusal| Position { index, offset: -1, leader_epoch: -1, metadata: StrBytes::default(), refusal };
+    let position = |topic: TopicId, index: i32, committed: Option<CommittedOffset>| match committed {
+        _ if unstable.contains(&LedgerId::new(topic, index as u32)) => none(index, Some(Refusal::UnstableOffset)),
+        Some(committed) => Position {
+            index,
+            offset: committed.offset,
+            leader_epoch: committed.leader_epoch,
+            metadata: StrBytes::from_string(committed.metadata),
+            refusal: None,
+        },
+        None => none(index, None),
+    };
+    if let Some(wanted) = wanted {
+        let read = |(name, indexes): (TopicName, Vec<i32>)| {
+            let topic = session.topic(&name, AclOperation::Describe);
+            // Report a denial as an error. Told that it has no position, the group would start over when access
+            // returns.
+            let refusal =
+                topic.as_ref().err().map(|failure| failure.refusal).filter(|refusal| *refusal == Refusal::TopicDenied);
+            let positions = indexes.into_iter().map(|index| match &topic {
+                Ok(topic) => position(topic.topic.id, index, ledger.committed(group, topic.topic.id, index as u32)),
+                Err(_) => none(index, refusal),
+            });
+            (name, positions.collect())
+        };
+        return wanted.into_iter().map(read).collect();
+    }
+    let committed = ledger.committed_all(group);
+    let of_topics = committed.chunk_by(|(one, ..), (next, ..)| one == next);
+    let known = of_topics.filter_map(|of_topic| {
+        let id = uuid::Uuid::from_bytes(of_topic[0].0.0);
+        let topic = session.topic_by_id(id, AclOperation::Describe).ok()?;
+        let positions =
+            of_topic.iter().map(|(id, index, committed)| position(*id, *index as i32, Some(committed.clone())));
+        Some((TopicName(StrBytes::from_string(topic.name.clone())), positions.collect()))
+    });
+    known.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bytes::BytesMut;
+    use kafka_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopic};
+    use kafka_protocol::protocol::Encodable;
+
+    #[test]
+    fn an_answer_before_groups_are_loaded_is_an_error_in_every_version_and_never_no_offset() {
+        let code = Refusal::CoordinatorLoading.code();
+        let topic = OffsetFetchRequestTopic::default().with_partition_indexes(vec![0, 1]);
+        for version in 1..=8 {
+            let request = if version < 8 {
+                OffsetFetchRequest::default().with_topics(Some(vec![topic.clone()]))
+            } else {
+                OffsetFetchRequest::default().with_groups(vec![OffsetFetchRequestGroup::default()])
+            };
+            let response = failed(version, request, code);
+            let of_partitions = response.topics.iter().flat_map(|topic| topic.partitions.iter());
+            let codes: Vec<i16> = match version {
+                1 => of_partitions.map(|partition| partition.error_code).collect(),
+                2..8 => vec![response.error_code],
+                _ => response.groups.iter().map(|group| group.error_code).collect(),
+            };
+            assert!(!codes.is_empty() && codes.iter().all(|found| *found == code), "version {version}: {codes:?}");
+            response.encode(&mut BytesMut::new(), version).expect("it can be said in this version");
+        }
+    }
+}

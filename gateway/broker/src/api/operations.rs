@@ -1,0 +1,36 @@
+//! A client's authorised operations, as the bit fields of KIP-430.
+
+use crate::access::{Authorised, CLUSTER, Session};
+use kafka_protocol::messages::GroupId;
+use waybill_ledger::organisation::{AclOperation, ResourceKind};
+use waybill_node::names::NamedTopic;
+
+/// "Not asked for".
+pub(super) const NOT_ASKED: i32 = i32::MIN;
+
+/// On a consumer group.
+pub(super) fn on_group(session: &Session, group: &GroupId) -> i32 {
+    use AclOperation::{Delete, Describe, Read};
+    session.operations(ResourceKind::Group, group, &[Read, Delete, Describe])
+}
+
+/// On the organisation's cluster. A node without a connector allows no writes and no topic creation.
+pub(super) fn on_cluster(session: &Session) -> i32 {
+    use AclOperation::{Alter, AlterConfigs, ClusterAction, Create, Describe, DescribeConfigs, IdempotentWrite};
+    let trades = session.trades();
+    let all = [Describe, DescribeConfigs, Alter, AlterConfigs, ClusterAction, Create, IdempotentWrite];
+    session.operations(ResourceKind::Cluster, CLUSTER, if trades { &all } else { &all[..5] })
+}
+
+/// On a visible topic: what the user may do, limited by what the owner allows the organisation.
+pub(super) fn on_topic(session: &Session, topic: &Authorised<NamedTopic>) -> i32 {
+    use AclOperation::{Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write};
+    let allowed =
+        [Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs].into_iter().filter(|operation| {
+            let trades = session.trades() || !matches!(operation, Read | Write);
+            // Deleting a partner's topic only unbinds its name, which does not count.
+            let deletes = *operation != Delete || !topic.is_bound();
+            trades && deletes && session.topic(&topic.name, *operation).is_ok()
+        });
+    allowed.fold(0, |bits, operation| bits | 1 << operation.code())
+}

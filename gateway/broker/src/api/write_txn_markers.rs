@@ -1,0 +1,71 @@
+//! WriteTxnMarkers, version 1, for `kafka-transactions abort` (KIP-664): aborts one of our own transactions that the
+//! coordinator does not know, as after the loss of the organisation's ledger. Any other marker could break a
+//! transaction's atomicity, and is refused.
+
+use crate::access::Session;
+use crate::exchange::Exchange;
+use crate::exchange::publish::acknowledge;
+use kafka_protocol::messages::write_txn_markers_request::WritableTxnMarker;
+use kafka_protocol::messages::write_txn_markers_response::{
+    WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
+};
+use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use waybill_ledger::organisation::AclOperation;
+use waybill_node::ledgers;
+use waybill_protocol::error::Refusal;
+use waybill_types::txn::{Ending, Marker};
+use waybill_types::{Outcome, Rejection, Transaction};
+
+/// Answers for each partition of each marker.
+pub async fn handle(
+    session: &Session,
+    exchange: &Exchange,
+    request: WriteTxnMarkersRequest,
+) -> WriteTxnMarkersResponse {
+    let mut response = WriteTxnMarkersResponse::default();
+    for marker in &request.markers {
+        let mut topics = Vec::new();
+        for topic in &marker.topics {
+            let mut partitions = Vec::new();
+            for index in &topic.partition_indexes {
+                let code = abort(session, exchange, marker, &topic.name, *index).await.err().map_or(0, Refusal::code);
+                partitions.push(
+                    WritableTxnMarkerPartitionResult::default().with_partition_index(*index).with_error_code(code),
+                );
+            }
+            topics.push(
+                WritableTxnMarkerTopicResult::default().with_name(topic.name.clone()).with_partitions(partitions),
+            );
+        }
+        response
+            .markers
+            .push(WritableTxnMarkerResult::default().with_producer_id(marker.producer_id).with_topics(topics));
+    }
+    response
+}
+
+async fn abort(
+    session: &Session,
+    exchange: &Exchange,
+    asked: &WritableTxnMarker,
+    topic: &str,
+    index: i32,
+) -> Result<(), Refusal> {
+    session.cluster(AclOperation::Alter)?;
+    if asked.transaction_result || asked.producer_epoch < 0 {
+        return Err(Refusal::InvalidRequest);
+    }
+    let (ledgers, producer_id) = (&exchange.ledgers, asked.producer_id.0);
+    let replica = exchange.partition(&session.topic(topic, AclOperation::Describe)?, index)?.replica;
+    let txn = replica.reader.pending_txns().of(&ledgers.org, producer_id).ok_or(Refusal::InvalidTxnState)?.0.clone();
+    ledgers.organisation_loaded().await?;
+    if ledgers.organisation().txns(|txns| txns.active().any(|(_, known)| known.marker.txn(&ledgers.org) == txn)) {
+        return Err(Refusal::InvalidTxnState);
+    }
+    let marker =
+        Marker { producer_id, producer_epoch: asked.producer_epoch, number: txn.number, ending: Ending::Abort };
+    match ledgers::order(&replica, Transaction::Marker(marker)).await.ok_or(Refusal::RequestTimedOut)? {
+        Outcome::Rejected(Rejection::TxnExpired) => Ok(()),
+        outcome => acknowledge(outcome).map(drop),
+    }
+}

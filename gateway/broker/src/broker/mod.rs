@@ -1,0 +1,243 @@
+//! One node's Kafka broker: its consensus, its connector, and the services that requests use.
+
+mod background;
+
+use crate::access::Gate;
+use crate::exchange::Exchange;
+use crate::groups::commits::Commits;
+use crate::groups::coordinator::Coordinator;
+use crate::groups::key::GroupKey;
+use crate::leaders::Policy;
+use crate::observe::alerts::Alerts;
+use crate::observe::detector::Detection;
+use crate::observe::events::Events;
+use crate::observe::lag::Lag;
+use crate::producer_ids::ProducerIds;
+use crate::quotas::Quotas;
+use crate::security::Users;
+use crate::settings::Settings;
+use crate::topics::Topics;
+use crate::txns::TxnCoordinator;
+use std::path::PathBuf;
+use std::sync::Arc;
+use tokio::net::TcpListener;
+use waybill_connector::{Connector, NetworkContext, SeparateConnector};
+use waybill_consensus::node::{Node, NodeError, NodeParts};
+use waybill_consensus::peers::Limits as LinkLimits;
+use waybill_ledger::genesis::Genesis;
+use waybill_ledger::identity::{Directory, Identity};
+use waybill_ledger::roster::Roster;
+use waybill_node::contracts::payloads::Checker;
+use waybill_node::delivery::evidence::EvidenceLedgers;
+use waybill_node::delivery::permissions::OwnLedgers;
+use waybill_node::health::Monitor;
+use waybill_node::ledgers::Ledgers;
+use waybill_node::names::Naming;
+use waybill_node::payloads::{Embedded, Payloads, Separate};
+use waybill_node::{data_dir, introduction};
+use waybill_tasks::{BoxFuture, Tasks};
+
+/// The minimum interval between certificates while blocks keep coming. Each costs signatures at every replica and a
+/// copy into the global ledger. A lone block is certified at once. Ledgers without learners wait longer.
+const CHECKPOINT_IDLE_MS: u64 = 100;
+
+/// Everything needed to start a node.
+pub struct BrokerParts {
+    /// The node's keys.
+    pub identity: Arc<Identity>,
+    /// The network's genesis.
+    pub genesis: Arc<Genesis>,
+    /// The network's organisations and nodes, as known before the node has contacted any other.
+    pub roster: Arc<Roster>,
+    /// The identities and addresses of other nodes.
+    pub directory: Arc<Directory>,
+    /// The node's own directory.
+    pub dir: PathBuf,
+    /// Accepts connections from other nodes.
+    pub peer_listener: TcpListener,
+    /// Accepts pulls from other organisations. `None` for a witness.
+    pub connector_listener: Option<TcpListener>,
+    /// The gateway's settings.
+    pub settings: Settings,
+}
+
+/// Why a node does not start.
+#[derive(Debug, thiserror::Error)]
+pub enum BrokerError {
+    /// Another process runs in its directory.
+    #[error(transparent)]
+    InUse(#[from] data_dir::InUse),
+    /// Consensus failed to start.
+    #[error(transparent)]
+    Node(#[from] NodeError),
+    /// The connector's stores failed to open.
+    #[error("the connector's stores: {0}")]
+    Connector(#[from] waybill_connector::store::disk::OpenError),
+    /// A file in its directory cannot be used.
+    #[error("{path}: {source}")]
+    File {
+        /// The file.
+        path: String,
+        /// The I/O error.
+        source: std::io::Error,
+    },
+}
+
+/// A running node, made up of the services that clients and operators use.
+pub struct Broker {
+    /// Its data directory.
+    pub dir: PathBuf,
+    /// Its settings.
+    pub settings: Arc<Settings>,
+    /// Access to its ledgers.
+    pub ledgers: Ledgers,
+    /// What clients call topics.
+    pub naming: Naming,
+    /// Who may do what.
+    pub gate: Arc<Gate>,
+    /// Creates, alters and deletes topics.
+    pub topics: Topics,
+    /// Partitions and payloads.
+    pub exchange: Exchange,
+    /// Consumer groups.
+    pub groups: Arc<Coordinator>,
+    /// Transactions.
+    pub txns: Arc<TxnCoordinator>,
+    /// Commits waiting to go on the partitions' ledgers.
+    pub commits: Arc<Commits>,
+    /// Users and their credentials.
+    pub users: Arc<Users>,
+    /// How much clients may send and read.
+    pub quotas: Quotas,
+    /// Ids for idempotent producers.
+    pub producer_ids: ProducerIds,
+    /// Failed checks and unusual behaviour.
+    pub alerts: Alerts,
+    /// The event log.
+    pub events: Arc<Events>,
+    /// Where what clients and partners do is counted.
+    pub detection: Arc<Detection>,
+    /// What partners and consumer groups have not read yet.
+    pub lag: Lag,
+    /// Whether this node and other replicas keep up.
+    pub health: Monitor,
+    group_key: GroupKey,
+    tasks: Tasks,
+}
+
+impl Broker {
+    /// Starts the node: everything but its Kafka and HTTP ports.
+    pub fn start(parts: BrokerParts) -> BoxFuture<'static, Result<Arc<Self>, BrokerError>> {
+        Box::pin(Self::assemble(parts))
+    }
+
+    async fn assemble(parts: BrokerParts) -> Result<Arc<Self>, BrokerError> {
+        let BrokerParts { identity, genesis, roster, directory, dir, peer_listener, connector_listener, settings } =
+            parts;
+        data_dir::check_unused(&dir)?;
+        let consensus = Node::start(NodeParts {
+            identity: identity.clone(),
+            genesis: genesis.clone(),
+            roster,
+            directory: directory.clone(),
+            dir: dir.clone(),
+            listener: peer_listener,
+            limits: LinkLimits::default(),
+            timing: waybill_pbft::Timing { checkpoint_idle_ms: CHECKPOINT_IDLE_MS, ..waybill_pbft::Timing::default() },
+            metadata_log_bytes: settings.metadata_log_bytes,
+        })
+        .await?;
+        if let Err(error) = data_dir::record_network(&dir, &genesis) {
+            tracing::warn!(%error, dir = %dir.display(), "cannot record the network in the data directory");
+        }
+        let (tasks, settings) = (consensus.tasks().group(), Arc::new(settings));
+        let trades = connector_listener.is_some() || settings.connector.is_some();
+        let ledgers = Ledgers { org: identity.org.clone(), node: identity.node, trades, consensus: consensus.clone() };
+        let naming = Naming::new(ledgers.clone(), settings.plain_names.clone());
+        let detection = Detection::new(&dir, settings.detector, naming.clone());
+        let checker = Checker::new(consensus.clone());
+        let context =
+            NetworkContext { identity, directory, network: genesis.network_id(), tasks: consensus.tasks().clone() };
+        let (evidence, options) = (Arc::new(EvidenceLedgers(consensus.clone())), settings.payloads.clone());
+        let mut embedded = None;
+        let payloads: Option<Arc<dyn Payloads>> = match (connector_listener, settings.connector) {
+            (None, None) => None,
+            (None, Some(node)) => {
+                let connector = SeparateConnector::new(&context, node, evidence, options);
+                Some(Arc::new(Separate { connector, tasks: tasks.clone() }))
+            }
+            (Some(listener), _) => {
+                let connector = Connector::open(&dir, context, evidence, options).await?;
+                detection.count_pulls(&connector);
+                connector.serve(listener, Arc::new(OwnLedgers(consensus.clone())));
+                embedded = Some(connector.clone());
+                Some(Arc::new(Embedded { connector, tasks: tasks.clone() }))
+            }
+        };
+        let group_key = GroupKey::of(&dir);
+        let failed = |source| BrokerError::File { path: group_key.path().display().to_string(), source };
+        let secret = group_key.load().map_err(failed)?;
+        let who = (ledgers.node, !settings.listeners.is_empty());
+        let groups = Arc::new(Coordinator::start(consensus.clone(), who, settings.groups, tasks.clone()));
+        let (commits, timeout_ms_max) = (Arc::new(Commits::default()), settings.txn_timeout_ms_max);
+        if settings.load_policy != Policy::Fixed {
+            consensus.balance_load();
+        }
+        let batch_bytes = settings.batches_in_flight_bytes;
+        let broker = Broker {
+            exchange: Exchange::new(ledgers.clone(), payloads, checker.clone(), batch_bytes, tasks.clone()),
+            txns: TxnCoordinator::new(ledgers.clone(), groups.clone(), commits.clone(), timeout_ms_max, tasks.clone()),
+            gate: Arc::new(Gate::new(naming.clone(), settings.permissions.clone(), detection.clone())),
+            topics: Topics { ledgers: ledgers.clone(), naming: naming.clone(), settings: settings.clone() },
+            events: Arc::new(Events { naming: naming.clone(), settings: settings.events.clone() }),
+            users: Arc::new(Users::new(consensus.organisation().clone(), &secret)),
+            quotas: Quotas::new(ledgers.clone()),
+            producer_ids: ProducerIds::new(ledgers.clone()),
+            alerts: Alerts::new(ledgers.clone()),
+            health: Monitor::new(ledgers.clone()),
+            lag: Lag::default(),
+            dir,
+            settings,
+            ledgers,
+            naming,
+            detection,
+            groups,
+            commits,
+            group_key,
+            tasks,
+        };
+        let broker = Arc::new(broker);
+        background::start(&broker, embedded, checker, secret);
+        Ok(broker)
+    }
+
+    /// A set for tasks that use this node, such as its listeners. Stop them before the node.
+    pub fn tasks(&self) -> Tasks {
+        self.tasks.group()
+    }
+
+    /// Replaces the key that hides group names, if an operator has deleted the old key's file.
+    pub async fn renew_group_key(&self) {
+        let failed =
+            |error| tracing::error!(file = %self.group_key.path().display(), %error, "the key was not renewed");
+        let key = match self.group_key.renew() {
+            Ok(None) => return,
+            Ok(Some(key)) => key,
+            Err(error) => return failed(error),
+        };
+        introduction::replace_group_key(&self.ledgers.consensus, key.clone()).await;
+        match self.group_key.keep(&key) {
+            Ok(()) => tracing::info!("the names of consumer groups go on ledgers under a new key"),
+            Err(error) => failed(error),
+        }
+    }
+
+    /// Stops everything. All acknowledged data is durable.
+    pub fn shutdown(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            self.tasks.shutdown().await;
+            self.exchange.shutdown().await;
+            self.ledgers.consensus.shutdown().await;
+        })
+    }
+}

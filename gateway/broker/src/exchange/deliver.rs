@@ -1,0 +1,343 @@
+//! The fetch path: find the ledger's entries, check permission, get the payloads, and stamp the batches for the
+//! consumer.
+
+use super::Exchange;
+use std::ops::Range;
+use std::sync::Arc;
+use tokio::time::{Instant, timeout_at};
+use waybill_connector::outbox::OutboxError;
+use waybill_connector::pull::PullError;
+use waybill_connector::{DeliverError, Verified};
+use waybill_ledger::contract::{Erasures, FetchDenied, authorise};
+use waybill_ledger::partition::{Entry, Reader};
+use waybill_node::delivery::claims::skip;
+use waybill_node::holds;
+use waybill_node::ledgers::Partition;
+use waybill_node::log_limiter::LogLimiter;
+use waybill_node::payloads::{at_once, canonical, with_records};
+use waybill_protocol::batch::{Canonical, HEADER_BYTES, Stamped, empty, without};
+use waybill_protocol::error::Refusal;
+use waybill_types::access::PartnerOperation;
+use waybill_types::{Commitment, Offset, OrgId};
+
+/// How many entries are looked up, and asked of the connector, at a time.
+const ENTRIES_AT_ONCE: usize = 256;
+
+/// Kafka's `isolation.level`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Isolation {
+    /// All batches.
+    ReadUncommitted,
+    /// No batches of open or aborted transactions. The gateway omits aborted batches itself, because consumers would
+    /// identify them by producer id alone, which a partner can also use.
+    ReadCommitted,
+}
+
+impl Isolation {
+    /// Parses the level in a request.
+    pub fn of(level: i8) -> Self {
+        if level == 0 { Isolation::ReadUncommitted } else { Isolation::ReadCommitted }
+    }
+
+    /// Where a partition ends for such a consumer.
+    pub fn end(self, reader: &Reader) -> Offset {
+        match self {
+            Isolation::ReadUncommitted => reader.high_watermark(),
+            Isolation::ReadCommitted => reader.last_stable_offset(),
+        }
+    }
+
+    /// An entry's size in a response, according to the ledger.
+    pub fn served_bytes(self, entry: &Entry, erasures: &Erasures) -> usize {
+        match entry {
+            _ if entry.is_marker() => Stamped::MARKER_BYTES,
+            _ if self.gets_payload(entry, erasures) => entry.send.plain_bytes() as usize,
+            _ => HEADER_BYTES,
+        }
+    }
+
+    fn gets_payload(self, entry: &Entry, erasures: &Erasures) -> bool {
+        !entry.is_marker()
+            && entry.withheld.is_none()
+            && (self == Isolation::ReadUncommitted || entry.is_committed())
+            && !erasures.touch(entry.base_offset, entry.last_offset())
+    }
+}
+
+/// The part of a partition to read for a consumer.
+#[derive(Clone, Debug)]
+pub struct Wanted {
+    /// The batches that have some of these offsets, which end no later than [`Isolation::end`].
+    pub offsets: Range<Offset>,
+    /// Which of them it may see.
+    pub isolation: Isolation,
+    /// The total byte limit.
+    pub bytes_max: usize,
+    /// Whether they come first in the response, so that one batch with records may exceed the client's limits.
+    pub first_whole: bool,
+}
+
+/// Reads batches, always including the first. If a batch is unavailable, returns those before it.
+///
+/// With `first_whole`, leading batches without records do not count, and are skipped until the deadline.
+pub async fn read(
+    exchange: &Exchange,
+    partition: &Partition,
+    wanted: Wanted,
+    deadline: Instant,
+) -> Result<Vec<Stamped>, Refusal> {
+    let Wanted { offsets, isolation, bytes_max, first_whole } = wanted;
+    let reader = &partition.replica.reader;
+    let (mut batches, mut bytes, mut next): (Vec<Stamped>, usize, Offset) = (Vec::new(), 0, offsets.start);
+    let is_compacted = partition.config()?.compacted;
+    // Where the last batch begins, if it is an empty one.
+    let mut empty_from = None;
+    loop {
+        if first_whole && !batches.iter().any(Stamped::has_records) && Instant::now() < deadline {
+            bytes = 0;
+            tokio::task::coop::consume_budget().await;
+        }
+        if bytes >= bytes_max.max(1) {
+            return Ok(batches);
+        }
+        let mut entries = reader.entries(next, ENTRIES_AT_ONCE).map_err(internal)?;
+        let (terms, erasures) = (reader.terms(), reader.erasures());
+        let mut asked_bytes = bytes;
+        let fitting = entries.iter().take_while(|entry| {
+            let is_first = asked_bytes == 0;
+            asked_bytes += isolation.served_bytes(entry, &erasures);
+            entry.base_offset < offsets.end && (is_first || asked_bytes <= bytes_max)
+        });
+        let later = entries.split_off(fitting.count().min(at_once(&entries)));
+        let has_payload = |entry: &Entry| isolation.gets_payload(entry, &erasures);
+        let mut asked = entries.iter().enumerate().filter(|(_, entry)| has_payload(entry));
+        match asked.find_map(|(place, entry)| Some((place, may_fetch(exchange, partition, entry).err()?))) {
+            Some((0, refusal)) if batches.is_empty() => return Err(refusal),
+            Some((place, _)) => entries.truncate(place),
+            None => {}
+        }
+        let Some(last) = entries.last() else { return Ok(batches) };
+        next = last.last_offset() + 1;
+        let kept: Vec<_> = entries.iter().filter(|entry| has_payload(entry)).cloned().collect();
+        let mut payloads = payloads(exchange, partition, &kept, deadline).await?.into_iter();
+        read_ahead(exchange, partition, later.iter().filter(|entry| has_payload(entry)), bytes_max);
+        for entry in &entries {
+            let payload = has_payload(entry).then(|| payloads.next().unwrap_or(Err(Refusal::Internal)));
+            let payload = match payload.transpose() {
+                Ok(payload) => payload.filter(|batch| !batch.is_empty()),
+                Err(refusal) if batches.is_empty() => return Err(refusal),
+                Err(_) => return Ok(batches),
+            };
+            let leader_epoch = terms.at(entry.height).membership.epoch as i32;
+            // Kafka's cleaner drops the markers of emptied transactions. Without that a changelog would grow with each commit.
+            let is_dropped = is_compacted && empty_from.is_some() && entry.last_offset() + 1 < offsets.end;
+            let stamped = payload
+                .map(|batch| stamp(&batch, entry, leader_epoch))
+                .or_else(|| marker(entry, leader_epoch).filter(|_| !is_dropped));
+            // A copy that is not replaced yet is larger than the ledger says.
+            bytes += stamped.as_ref().map_or(HEADER_BYTES, Stamped::size_bytes);
+            if bytes > bytes_max && batches.len() > usize::from(empty_from.is_some()) {
+                return Ok(batches);
+            }
+            if let Some(batch) = stamped {
+                batches.push(batch);
+                empty_from = None;
+                continue;
+            }
+            // One empty batch stands for a whole range without records.
+            let joined = empty_from.filter(|first| entry.last_offset() - first < i32::MAX.into());
+            batches.truncate(batches.len() - usize::from(joined.is_some()));
+            let first = *empty_from.insert(joined.unwrap_or(entry.base_offset));
+            batches.push(Stamped::without_records(
+                first,
+                (entry.last_offset() - first) as i32,
+                entry.max_timestamp_ms(),
+                leader_epoch,
+            ));
+        }
+    }
+}
+
+/// Has the connector prepare the next response, of about `bytes_max`, while this one is sent.
+fn read_ahead<'a>(
+    exchange: &Exchange,
+    partition: &Partition,
+    entries: impl Iterator<Item = &'a Arc<Entry>>,
+    bytes_max: usize,
+) {
+    let (Some(connector), Ok(config)) = (&exchange.connector, partition.config()) else { return };
+    let mut bytes = 0;
+    let next = entries.take_while(|entry| {
+        let has_room = bytes < bytes_max;
+        bytes += entry.send.size_bytes as usize;
+        has_room
+    });
+    connector.read_ahead(&mut next.map_while(|entry| authorise(&config, &exchange.ledgers.org, entry).ok()));
+}
+
+/// Asks the topic's contract. A Fetch response has no room for a reason, so that goes to the log.
+fn may_fetch(exchange: &Exchange, partition: &Partition, entry: &Entry) -> Result<(), Refusal> {
+    let ledgers = &exchange.ledgers;
+    partition.replica.reader.may_fetch(&ledgers.org, entry, ledgers.now_ms()).map_err(|denied| {
+        let FetchDenied::Because(reason) = denied else { return Refusal::PayloadUnreachable };
+        if let Some(count) = exchange.undelivered.due((entry.sender.clone(), Refusal::TopicDenied), Instant::now()) {
+            tracing::warn!(topic = %partition.topic.name, offset = entry.base_offset, reason, count, "the topic's contract denies fetches");
+        }
+        Refusal::TopicDenied
+    })
+}
+
+fn marker(entry: &Entry, leader_epoch: i32) -> Option<Stamped> {
+    let (producer, ending) = (entry.send.producer?, entry.txn?.ending?);
+    entry
+        .is_marker()
+        .then(|| Stamped::marker(entry.base_offset, producer, ending, entry.max_timestamp_ms(), leader_epoch))
+}
+
+/// The batch of one entry, verified against the ledger, after the contract has allowed it.
+pub async fn payload(
+    exchange: &Exchange,
+    partition: &Partition,
+    entry: &Arc<Entry>,
+    deadline: Instant,
+) -> Result<Canonical, Refusal> {
+    if holds::pauses(&partition.topic, &*partition.config()?, &exchange.ledgers.org, PartnerOperation::Read) {
+        return Err(Refusal::PartnerHeld);
+    }
+    may_fetch(exchange, partition, entry)?;
+    let mut payloads = payloads(exchange, partition, std::slice::from_ref(entry), deadline).await?;
+    payloads.pop().unwrap_or(Err(Refusal::Internal))
+}
+
+/// The batches of several entries; those of one sender are pulled together.
+async fn payloads(
+    exchange: &Exchange,
+    partition: &Partition,
+    entries: &[Arc<Entry>],
+    deadline: Instant,
+) -> Result<Vec<Result<Canonical, Refusal>>, Refusal> {
+    let config = partition.config()?;
+    let connector = exchange.connector.as_ref().ok_or(Refusal::TopicDenied)?;
+    let grants = entries.iter().map(|entry| authorise(&config, &exchange.ledgers.org, entry));
+    let grants = grants.collect::<Result<Vec<_>, _>>().map_err(|_| Refusal::TopicDenied)?;
+    let payloads = connector.read(&grants, deadline).await;
+    if payloads.iter().any(Result::is_err) {
+        exchange.unserved.note(&exchange.ledgers, partition, entries, &payloads);
+    }
+    let batch = |(entry, payload): (&Arc<Entry>, Result<Verified, DeliverError>)| {
+        let verified = payload.map_err(|error| refusal(&exchange.undelivered, partition, entry, &error))?;
+        let refused = |reason: &dyn std::fmt::Display| {
+            // The commitment matches, so the sender's gateway must have skipped its checks.
+            if let Some(count) =
+                exchange.undelivered.due((entry.sender.clone(), Refusal::PayloadDamaged), Instant::now())
+            {
+                tracing::warn!(ledger = %entry.ledger, offset = entry.base_offset, sender = %entry.sender, %reason, count,
+                    "a payload is not the batch that its sender has announced");
+            }
+            Refusal::PayloadDamaged
+        };
+        let batch = canonical(&verified).map_err(|error| refused(&error))?;
+        // More records than announced would overlap the offsets of later batches.
+        if batch.facts().record_count == entry.send.record_count {
+            Ok((batch, verified.commitment()))
+        } else {
+            Err(refused(&"the number of records differs"))
+        }
+    };
+    let mut batches = Vec::with_capacity(entries.len());
+    for (entry, payload) in entries.iter().zip(payloads) {
+        if payload.as_ref().is_err_and(|error| skip::passes(&exchange.ledgers, &partition.replica.reader, entry, error))
+        {
+            batches.push(empty().map_err(|_| Refusal::Internal));
+            continue;
+        }
+        batches.push(match batch((entry, payload)) {
+            Ok((batch, payload)) if entry.send.declaration.is_some() => {
+                Box::pin(checked(exchange, entry, payload, batch, deadline)).await
+            }
+            other => other.map(|(batch, _)| batch),
+        });
+    }
+    // Read after the payloads, which may have taken long.
+    let erasures = partition.replica.reader.erasures();
+    for (entry, batch) in entries.iter().zip(&mut batches) {
+        if let Ok(whole) = batch
+            && (erasures.newest_in(entry) > 0 || erasures.touch(entry.base_offset, entry.last_offset()))
+        {
+            *batch = without_erased(entry.clone(), whole, erasures.clone()).await;
+        }
+    }
+    Ok(batches)
+}
+
+/// A batch that fails its contract's `check` loses all its records, so consumers skip it.
+async fn checked(
+    exchange: &Exchange,
+    entry: &Arc<Entry>,
+    payload: Commitment,
+    batch: Canonical,
+    deadline: Instant,
+) -> Result<Canonical, Refusal> {
+    let passes = timeout_at(deadline, exchange.checker.passes(entry, payload, &batch)).await;
+    Ok(if passes.map_err(|_| Refusal::PayloadUnreachable)?? { batch } else { batch.emptied() })
+}
+
+/// Erased records are filtered out immediately, even while our copy of the batch still has them.
+async fn without_erased(entry: Arc<Entry>, batch: &Canonical, erasures: Erasures) -> Result<Canonical, Refusal> {
+    let all = erasures.touch(entry.base_offset, entry.last_offset());
+    let thin =
+        move |batch: &Canonical| without(batch, |record| all || erasures.covers_record(&entry, record.offset_delta));
+    let thinned = with_records(batch, thin).await?.map_err(|_| Refusal::PayloadDamaged)?;
+    Ok(thinned.unwrap_or_else(|| batch.clone()))
+}
+
+fn refusal(undelivered: &Undelivered, partition: &Partition, entry: &Entry, error: &DeliverError) -> Refusal {
+    let now = partition.replica.reader.entry_at(entry.base_offset).ok().flatten();
+    if matches!(error, DeliverError::Pull(PullError::Rewritten { .. })) || now.is_some_and(|now| now.send != entry.send)
+    {
+        // It was rewritten meanwhile. Nothing has failed, and the next fetch finds it.
+        return Refusal::PayloadUnreachable;
+    }
+    let refusal = match error {
+        DeliverError::KeyLost | DeliverError::Pull(PullError::KeyLost { .. }) => {
+            let (reader, last) = (&partition.replica.reader, entry.last_offset());
+            if last < reader.log_start_offset() || reader.erasures().touch(entry.base_offset, last) {
+                // The key was removed with its batch during this fetch.
+                return Refusal::PayloadUnreachable;
+            }
+            Refusal::KeyLost
+        }
+        DeliverError::Outbox(OutboxError::Corrupt { .. }) => Refusal::PayloadDamaged,
+        DeliverError::Outbox(_) | DeliverError::InboxUnavailable(_) | DeliverError::ShuttingDown => {
+            Refusal::StoreUnavailable
+        }
+        // Retriable even if the partner denies access: our own ledger allows it, and a partner must not be able to stop
+        // our consumers.
+        DeliverError::Pull(_) | DeliverError::Late { .. } => Refusal::PayloadUnreachable,
+        DeliverError::TooLarge { .. } => Refusal::BatchTooLarge,
+    };
+    metrics::counter!("waybill_delivery_failures_total", "reason" => format!("{refusal:?}")).increment(1);
+    if let Some(count) = undelivered.due((entry.sender.clone(), refusal), Instant::now()) {
+        tracing::warn!(topic = %partition.topic.name, ledger = %entry.ledger, offset = entry.base_offset, sender = %entry.sender,
+            %error, count, "payloads cannot be delivered now (showing the latest failure)");
+    }
+    refusal
+}
+
+/// Limits logging of undeliverable payloads, by sender and reason. Consumers keep retrying each batch of a partner that
+/// is down.
+pub type Undelivered = LogLimiter<(OrgId, Refusal)>;
+
+/// Logs that the ledger cannot be read.
+pub fn internal(error: impl std::fmt::Display) -> Refusal {
+    tracing::error!(%error, "the ledger cannot be read");
+    Refusal::Internal
+}
+
+fn stamp(batch: &Canonical, entry: &Entry, leader_epoch: i32) -> Stamped {
+    if entry.log_append_time {
+        batch.stamp_with_log_append_time(entry.base_offset, leader_epoch, entry.max_timestamp_ms())
+    } else {
+        batch.stamp(entry.base_offset, leader_epoch)
+    }
+}

@@ -1,0 +1,142 @@
+//! The data paths. Produced batches are stored by the connector and announced on their partition's ledger
+//! ([`publish`]). Fetched batches are pulled from their sender and verified against the ledger ([`deliver`]).
+
+pub mod deliver;
+pub mod publish;
+
+use crate::access::Authorised;
+use crate::leaders::Redirects;
+use dashmap::DashMap;
+use deliver::Undelivered;
+use publish::{NotStored, Publisher};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+use waybill_node::contracts::payloads::Checker;
+use waybill_node::delivery::claims;
+use waybill_node::ledgers::{Ledgers, Partition};
+use waybill_node::names::NamedTopic;
+use waybill_node::payloads::Payloads;
+use waybill_protocol::error::Refusal;
+use waybill_tasks::Tasks;
+use waybill_types::LedgerId;
+
+/// After running this long, a node is assumed to have caught up with what it acknowledged before: see
+/// [`Exchange::is_settled`].
+const SETTLED_AFTER: Duration = Duration::from_secs(10);
+
+/// A node has spare capacity while fewer Produce requests than this are in flight, …
+const PIPELINE_REQUESTS: usize = 4096;
+/// … and fewer bytes than this wait for the store. Stored batches take little memory while they are being ordered.
+const PIPELINE_BYTES: usize = 8 << 20;
+
+/// The partitions that a node serves, and the payloads behind them.
+pub struct Exchange {
+    /// Where batches are announced.
+    pub ledgers: Ledgers,
+    /// What clients are told after a partition has moved.
+    pub redirects: Redirects,
+    /// None for a witness.
+    connector: Option<Arc<dyn Payloads>>,
+    checker: Arc<Checker>,
+    publishers: DashMap<LedgerId, Publisher>,
+    /// Bytes of batches that are received and not yet stored.
+    room: Arc<Semaphore>,
+    room_bytes: usize,
+    pipeline: Arc<Semaphore>,
+    /// Limits logging of unavailable payloads.
+    undelivered: Undelivered,
+    unserved: claims::Unserved,
+    not_stored: Arc<NotStored>,
+    started: Instant,
+    tasks: Tasks,
+}
+
+impl Exchange {
+    /// `room_bytes` limits the batches that are received and not yet stored.
+    pub fn new(
+        ledgers: Ledgers,
+        connector: Option<Arc<dyn Payloads>>,
+        checker: Arc<Checker>,
+        room_bytes: usize,
+        tasks: Tasks,
+    ) -> Self {
+        Exchange {
+            tasks,
+            redirects: Redirects::new(ledgers.clone()),
+            ledgers,
+            connector,
+            checker,
+            publishers: DashMap::new(),
+            room: Arc::new(Semaphore::new(room_bytes)),
+            room_bytes,
+            pipeline: Arc::new(Semaphore::new(PIPELINE_REQUESTS)),
+            undelivered: Undelivered::default(),
+            unserved: claims::Unserved::default(),
+            not_stored: Arc::default(),
+            started: Instant::now(),
+        }
+    }
+
+    /// A partition of a topic that the client may use, if this node serves it.
+    pub fn partition(&self, topic: &Authorised<NamedTopic>, index: i32) -> Result<Partition, Refusal> {
+        self.ledgers.partition(&topic.topic, index)
+    }
+
+    /// Whether an offset beyond the high watermark is the client's mistake. It may not be: a node that has just started
+    /// may not have re-executed what it acknowledged, and a client may come from another node that is further ahead.
+    pub fn is_settled(&self, partition: &Partition) -> bool {
+        let long_enough = self.started.elapsed().min(self.ledgers.consensus.serving_for()) > SETTLED_AFTER;
+        long_enough && !partition.replica.progress().borrow().behind
+    }
+
+    /// Whether clients may know of more than this node has: it is not settled, or the partition has moved.
+    pub fn may_trail(&self, partition: &Partition) -> bool {
+        !self.is_settled(partition) || self.redirects.may_trail(partition)
+    }
+
+    /// The queue of a partition.
+    pub fn publisher(&self, partition: &Partition) -> Result<Publisher, Refusal> {
+        let connector = self.connector.as_ref().ok_or(Refusal::TopicDenied)?;
+        let ledger = partition.replica.ledger;
+        if let Some(publisher) = self.publishers.get(&ledger).filter(|publisher| publisher.is_open()) {
+            return Ok(publisher.clone());
+        }
+        // Drop the queues of deleted topics only occasionally, since the scan is linear.
+        if self.publishers.len().is_power_of_two() {
+            let system = self.ledgers.system();
+            self.publishers.retain(|ledger, _| system.topic(ledger.topic).is_some());
+        }
+        let start =
+            || Publisher::start(&self.tasks, connector.clone(), partition.replica.clone(), self.not_stored.clone());
+        let mut publisher = self.publishers.entry(ledger).or_insert_with(start);
+        if !publisher.is_open() {
+            *publisher = start();
+        }
+        Ok(publisher.clone())
+    }
+
+    /// Waits until the node's memory budget has room for a batch.
+    pub async fn room_for_batch(&self, bytes: u32) -> Result<OwnedSemaphorePermit, Refusal> {
+        let bytes = (bytes as usize).clamp(1, self.room_bytes) as u32;
+        self.room.clone().acquire_many_owned(bytes).await.map_err(|_| Refusal::Internal)
+    }
+
+    /// Counts a Produce request as in flight while the permit is held. `None` if the pipeline is already full.
+    pub fn count_request(&self) -> Option<OwnedSemaphorePermit> {
+        self.pipeline.clone().try_acquire_owned().ok()
+    }
+
+    /// Whether a connection may exceed its share of in-flight requests.
+    pub fn has_spare_room(&self) -> bool {
+        self.pipeline.available_permits() > 0 && self.room_bytes - self.room.available_permits() < PIPELINE_BYTES
+    }
+
+    /// Stops the connector.
+    pub async fn shutdown(&self) {
+        if let Some(connector) = &self.connector {
+            connector.shutdown().await;
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! The produce path: our connector stores a batch, and its metadata is then submitted to the partition's cluster, in
+//! order.
+//!
+//! One task per partition that is written to. Batches are stored concurrently (their syncs are shared) and submitted in
+//! the order in which their requests arrived, which is what an idempotent producer's sequence numbers rely on.
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesOrdered;
+use std::sync::Arc;
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::time::Instant;
+use waybill_connector::store::StoreError;
+use waybill_connector::{KeepError, Stored};
+use waybill_consensus::replica::{Executed, ReplicaHandle};
+use waybill_node::contracts::payloads::Declared;
+use waybill_node::log_limiter::LogLimiter;
+use waybill_node::payloads::{Payloads, Submitted};
+use waybill_protocol::batch::{Canonical, Facts, HEADER_BYTES};
+use waybill_protocol::error::Refusal;
+use waybill_tasks::Tasks;
+use waybill_types::conditions::Sealing;
+use waybill_types::transaction::{Producer, Send};
+use waybill_types::{Commitment, LedgerId, Outcome, Rejection};
+
+/// How many batches of one partition may be stored concurrently.
+const KEEPING_MAX: usize = 256;
+/// Batches queued for the partition's task. The limits on in-flight requests keep the queue shorter than this.
+const QUEUE_MAX: usize = 8192;
+
+/// A batch that is queued for its partition.
+pub struct Publication {
+    submitted: oneshot::Receiver<Result<(Submitted, Commitment), Refusal>>,
+}
+
+struct Queued {
+    canonical: Canonical,
+    txn_number: Option<u64>,
+    declaration: Option<Declared>,
+    submitted: oneshot::Sender<Result<(Submitted, Commitment), Refusal>>,
+    /// Its share of the node's memory budget, released when the batch is stored.
+    _room: OwnedSemaphorePermit,
+}
+
+/// Limits logging of batches that cannot be stored, across all partitions. Clients keep retrying each one while a store
+/// is down.
+pub type NotStored = LogLimiter<()>;
+
+/// The queue of one partition.
+#[derive(Clone, Debug)]
+pub struct Publisher {
+    queue: mpsc::Sender<Queued>,
+}
+
+impl Publisher {
+    /// Starts the partition's task; it ends when the last handle is gone.
+    pub fn start(
+        tasks: &Tasks,
+        payloads: Arc<dyn Payloads>,
+        replica: ReplicaHandle,
+        not_stored: Arc<NotStored>,
+    ) -> Self {
+        let (queue, queued) = mpsc::channel(QUEUE_MAX);
+        tasks.job("publisher", drive(payloads, replica, queued, not_stored));
+        Publisher { queue }
+    }
+
+    /// Whether the partition's task is still there.
+    pub fn is_open(&self) -> bool {
+        !self.queue.is_closed()
+    }
+
+    /// Appends a batch to the partition's queue.
+    pub fn publish(
+        &self,
+        canonical: Canonical,
+        txn_number: Option<u64>,
+        declaration: Option<Declared>,
+        room: OwnedSemaphorePermit,
+    ) -> Result<Publication, Refusal> {
+        let (submitted, receiver) = oneshot::channel();
+        let queued = Queued { canonical, txn_number, declaration, submitted, _room: room };
+        match self.queue.try_send(queued) {
+            Ok(()) => Ok(Publication { submitted: receiver }),
+            Err(mpsc::error::TrySendError::Full(_)) => Err(Refusal::QuorumUnavailable),
+            Err(mpsc::error::TrySendError::Closed(_)) => Err(Refusal::NotLeader),
+        }
+    }
+}
+
+impl Publication {
+    /// Waits until the batch is on the ledger, or has failed.
+    pub async fn executed(self) -> Result<(Executed, Commitment), Refusal> {
+        let (submitted, commitment) = self.submitted.await.map_err(|_| Refusal::NotLeader)??;
+        Ok((submitted.await?, commitment))
+    }
+}
+
+/// The producer's result for a batch: its offset, or Kafka's error.
+pub fn acknowledge(outcome: Outcome) -> Result<i64, Refusal> {
+    match outcome {
+        Outcome::Appended { base_offset } | Outcome::Duplicate { base_offset } => Ok(base_offset),
+        Outcome::Rejected(rejection) => Err(match rejection {
+            Rejection::NotAuthorised => Refusal::TopicDenied,
+            Rejection::PartnerHeld => Refusal::PartnerHeld,
+            Rejection::OutOfOrderSequence => Refusal::OutOfOrderSequence,
+            Rejection::ProducerFenced => Refusal::InvalidProducerEpoch,
+            Rejection::DuplicateSequence => Refusal::DuplicateSequence,
+            Rejection::TooLarge => Refusal::BatchTooLarge,
+            Rejection::InvalidTimestamp => Refusal::InvalidTimestamp,
+            // The topic was sealed meanwhile. A resent batch will be sealed too.
+            Rejection::NotSealed => Refusal::NotLeader,
+            Rejection::UnknownTopic => Refusal::UnknownTopicOrPartition,
+            // When the batch is resent, the coordinator refuses it with the precise reason.
+            Rejection::TxnNotOpen => Refusal::TxnEnding,
+            Rejection::TxnExpired | Rejection::TxnOpen => Refusal::InvalidTxnState,
+            Rejection::TooManyTxns => Refusal::LimitReached,
+            Rejection::ContractChanged => Refusal::NotLeader,
+            Rejection::Invalid
+            | Rejection::ContractDenied
+            | Rejection::NotHeld
+            | Rejection::TopicExists
+            | Rejection::NotRequested
+            | Rejection::NotOverdue
+            | Rejection::AlreadyReceived
+            | Rejection::StaleVersion
+            | Rejection::OffsetOutOfRange
+            | Rejection::AlreadyRecorded => Refusal::ContractRejected,
+        }),
+        // These outcomes occur only for transactions other than a batch.
+        Outcome::Recorded | Outcome::Reconfigured => Err(Refusal::Internal),
+    }
+}
+
+async fn drive(
+    payloads: Arc<dyn Payloads>,
+    replica: ReplicaHandle,
+    mut queue: mpsc::Receiver<Queued>,
+    not_stored: Arc<NotStored>,
+) {
+    let (submitter, mut keeping) = (payloads.submitter(replica.clone()), FuturesOrdered::new());
+    let submit = |(send, submitted): Kept| {
+        let result = send.map_err(|error| refusal(replica.ledger, error, &not_stored)).and_then(|send| {
+            let commitment = send.commitment;
+            Ok((submitter(send)?, commitment))
+        });
+        // The waiter may have given up. The batch is submitted regardless.
+        let _ = submitted.send(result);
+    };
+    loop {
+        tokio::select! {
+            Some(kept) = keeping.next(), if !keeping.is_empty() => submit(kept),
+            queued = queue.recv(), if keeping.len() < KEEPING_MAX => {
+                let Some(queued) = queued else { break };
+                let sealing = replica.reader.config().and_then(|config| config.conditions.sealing);
+                keeping.push_back(keep(&*payloads, sealing, queued));
+            }
+        }
+    }
+    while let Some(kept) = keeping.next().await {
+        submit(kept);
+    }
+}
+
+type Kept = (Result<Send, KeepError>, oneshot::Sender<Result<(Submitted, Commitment), Refusal>>);
+
+async fn keep(payloads: &dyn Payloads, sealing: Option<Sealing>, queued: Queued) -> Kept {
+    let facts = *queued.canonical.facts();
+    let (header, records): ([u8; HEADER_BYTES], Bytes) = queued.canonical.into_parts();
+    let stored = payloads.keep(vec![Bytes::copy_from_slice(&header), records], sealing.is_some()).await;
+    (stored.map(|stored| metadata(&stored, sealing, &facts, queued.txn_number, queued.declaration)), queued.submitted)
+}
+
+fn refusal(ledger: LedgerId, error: KeepError, not_stored: &NotStored) -> Refusal {
+    match error {
+        KeepError::ClientSent { .. } | KeepError::Store(StoreError::TooLarge { .. }) => Refusal::BatchTooLarge,
+        KeepError::NoRandomness | KeepError::Store(_) => {
+            if let Some(count) = not_stored.due((), Instant::now()) {
+                tracing::error!(%ledger, %error, count, "batches cannot be kept now (showing the latest failure)");
+            }
+            Refusal::StoreUnavailable
+        }
+    }
+}
+
+/// Builds a batch's `Send` transaction. It requires proof that the payload is durable.
+fn metadata(
+    stored: &Stored,
+    sealing: Option<Sealing>,
+    facts: &Facts,
+    txn_number: Option<u64>,
+    declaration: Option<Declared>,
+) -> Send {
+    Send {
+        connector: stored.connector(),
+        commitment: stored.commitment(),
+        size_bytes: stored.size_bytes(),
+        record_count: facts.record_count,
+        attributes: facts.codec.id()
+            | sealing.map_or(0, Sealing::attributes)
+            | if facts.transactional { Send::TRANSACTIONAL } else { 0 },
+        base_timestamp_ms: facts.base_timestamp_ms,
+        max_timestamp_ms: facts.max_timestamp_ms,
+        producer: facts.producer.map(|producer| Producer {
+            id: producer.id,
+            epoch: producer.epoch,
+            base_sequence: producer.base_sequence,
+            txn_number,
+        }),
+        declaration: declaration.map(|declared| declared.finish(stored.commitment())),
+    }
+}

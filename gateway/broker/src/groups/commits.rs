@@ -1,0 +1,133 @@
+//! Puts consumer groups' commits on the partitions' ledgers as evidence. They are batched, and only the newest offset
+//! of each group and partition is sent.
+//!
+//! The organisation's own ledger is the source of truth. If a coordinator stops before its commits are on the
+//! partitions' ledgers, the next one finds and submits them.
+
+use parking_lot::Mutex;
+use ring::hmac;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+use waybill_consensus::node::Node;
+use waybill_node::coordination::CoordinatorState;
+use waybill_node::names::events_topic;
+use waybill_tasks::Tasks;
+use waybill_types::transaction::Commit;
+use waybill_types::{Digest, LedgerId, Offset, TopicId, Transaction};
+
+/// How long commits collect before they are submitted.
+const LINGER: Duration = Duration::from_millis(100);
+/// The limit on pending pairs of group and partition. Commits beyond it are dropped, and found again after a restart.
+const PENDING_MAX: usize = 1_000_000;
+
+/// Gathers commits for the ledgers.
+#[derive(Default)]
+pub struct Commits {
+    pending: Mutex<HashMap<(LedgerId, String), Offset>>,
+    some: Notify,
+}
+
+impl Commits {
+    /// A group has committed `offset`.
+    pub fn passed(&self, group: &str, topic: TopicId, partition: u32, offset: Offset) {
+        if topic == events_topic::ID {
+            return;
+        }
+        let key = (LedgerId::new(topic, partition), group.to_string());
+        let mut pending = self.pending.lock();
+        if pending.len() < PENDING_MAX || pending.contains_key(&key) {
+            pending.insert(key, offset);
+            self.some.notify_one();
+        } else {
+            metrics::counter!("waybill_commits_dropped_total").increment(1);
+        }
+    }
+
+    /// Submits collected commits until the node stops. Group names go on the ledgers as an HMAC under the
+    /// organisation's secret, so that partners cannot read them. The secret must exist.
+    pub async fn drive(
+        self: Arc<Self>,
+        node: Node,
+        mut coordinator_state: watch::Receiver<CoordinatorState>,
+        stop: Tasks,
+    ) {
+        coordinator_state.mark_changed();
+        loop {
+            tokio::select! {
+                () = self.some.notified() => {}
+                Ok(()) = coordinator_state.changed() => {
+                    if let CoordinatorState::Active(_) = *coordinator_state.borrow_and_update() {
+                        self.remember_unledgered(&node);
+                    }
+                }
+                () = stop.stopping() => break,
+            }
+            tokio::select! {
+                () = tokio::time::sleep(LINGER) => {}
+                () = stop.stopping() => {}
+            }
+            self.submit(&node);
+        }
+        self.submit(&node);
+    }
+
+    fn submit(&self, node: &Node) {
+        let Some(secret) = node.organisation().secret() else {
+            // Another node already has the secret, and this one will shortly.
+            return self.some.notify_one();
+        };
+        let key = hmac::Key::new(hmac::HMAC_SHA256, &secret);
+        let pending = std::mem::take(&mut *self.pending.lock());
+        for ((ledger, group), offset) in pending {
+            let Some(replica) = node.replica(ledger) else { continue };
+            let commit = Commit { group: group_digest(&key, &group), offset };
+            // The outcome is not awaited. The receipt will show it.
+            if let Err(error) = replica.submit(Transaction::Commit(commit)) {
+                tracing::debug!(%ledger, %error, "a commit was not submitted; the next one will cover it");
+                self.passed(&group, ledger.topic, ledger.partition, offset);
+            }
+        }
+    }
+
+    /// A commit may have reached the organisation's ledger and not the partition's before its coordinator stopped.
+    fn remember_unledgered(&self, node: &Node) {
+        let organisation = node.organisation();
+        for group in organisation.groups() {
+            for (topic, partition, committed) in organisation.committed_all(&group) {
+                let Some(replica) = node.replica(LedgerId::new(topic, partition)) else { continue };
+                let passed = committed.offset - 1;
+                let ledgered =
+                    passed < 0 || replica.reader.commits(passed).is_ok_and(|orgs| orgs.contains_key(node.org()));
+                if !ledgered {
+                    self.passed(&group, topic, partition, committed.offset);
+                }
+            }
+        }
+    }
+}
+
+/// The pseudonym for a group's name on ledgers.
+fn group_digest(key: &hmac::Key, group: &str) -> Digest {
+    let tag = hmac::sign(key, group.as_bytes());
+    let mut bytes = [0; 32];
+    bytes.copy_from_slice(tag.as_ref());
+    Digest(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_newest_offset_of_a_group_counts_and_names_do_not_show() {
+        let commits = Commits::default();
+        commits.passed("audit", TopicId([1; 16]), 0, 5);
+        commits.passed("audit", TopicId([1; 16]), 0, 9);
+        let pending = commits.pending.lock();
+        assert_eq!(pending.values().copied().collect::<Vec<_>>(), [9]);
+        let digest = |secret: &[u8]| group_digest(&hmac::Key::new(hmac::HMAC_SHA256, secret), "audit");
+        assert_ne!(digest(b"secret"), digest(b"other"));
+    }
+}

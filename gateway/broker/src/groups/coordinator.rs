@@ -1,0 +1,339 @@
+//! The shell around groups: one task per group, its timers, and its persisted form in the organisation's own ledger.
+//!
+//! One of the organisation's nodes coordinates all its groups ([`appointment`]). Requests complete out of order, since
+//! joins and syncs wait for other members. Writes are persisted one at a time and in order, while the group keeps
+//! running ([`task`]). A task ends when its group has no members, timers or requests. The ledger keeps the group, so
+//! another node can take over if this one fails.
+
+mod appointment;
+mod expiry;
+mod task;
+
+use waybill_node::coordination::CoordinatorState;
+use waybill_node::names::events_topic;
+use waybill_tasks::Tasks;
+
+use crate::access::Authorised;
+use bytes::Bytes;
+use dashmap::DashMap;
+use kafka_protocol::messages::GroupId;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use task::GroupTask;
+use tokio::sync::{mpsc, oneshot, watch};
+use waybill_consensus::Clock;
+use waybill_consensus::node::Node;
+use waybill_groups::consumer::{self, Catalog, ConsumerHeartbeat, HeartbeatReply};
+use waybill_groups::group::{
+    Commit, Description, GroupMetadata, Heartbeat, Join, JoinRefusal, Joined, Leave, Left, Limits, MetadataError, Sync,
+    Synced, Token,
+};
+use waybill_groups::settings::Timing;
+use waybill_ledger::organisation::{self, Answer, Command, Configured, GROUP_NAME_BYTES_MAX, Organisation};
+use waybill_protocol::error::{GroupError, Refusal};
+use waybill_types::{Codec, NodeId};
+
+/// Requests that wait for one group's task.
+const QUEUE_MAX: usize = 4096;
+/// Groups in memory at a time.
+const GROUPS_MAX: usize = 100_000;
+/// How long a write to the organisation's ledger may take.
+const ORGANISATION_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a request waits for groups to load after a start or a change of coordinator. After that the client gets a
+/// retriable error.
+const LOADING_TIMEOUT: Duration = Duration::from_secs(2);
+/// Kafka's name for the state of a group without members.
+const EMPTY: &str = "Empty";
+
+/// The coordinator of this organisation's groups. It serves them only while this node is appointed.
+pub struct Coordinator {
+    node: Node,
+    clock: Clock,
+    limits: Limits,
+    state: watch::Receiver<CoordinatorState>,
+    groups: Arc<Running>,
+    tasks: Tasks,
+}
+
+/// The tasks that run, by their group's name.
+type Running = DashMap<String, mpsc::Sender<Request>>;
+
+/// A group as ListGroups shows it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listed {
+    /// Its name.
+    pub name: String,
+    /// Kafka's name for its state.
+    pub state: &'static str,
+    /// Empty if there has never been a member.
+    pub protocol_type: String,
+    /// Which protocol it speaks: "classic" or "consumer".
+    pub kind: &'static str,
+}
+
+/// Deletes committed offsets of deleted topics, as Kafka does, until the node stops.
+///
+/// A topic counts as deleted only if we saw it and it then disappeared, because a node that has just started does not
+/// know all topics.
+pub async fn forget_deleted_topics(node: Node) {
+    let mut changes = node.system_changed();
+    let topics = || node.global().system().topics().map(|topic| topic.id).collect::<BTreeSet<_>>();
+    let mut known = topics();
+    while changes.changed().await.is_ok() {
+        let now = topics();
+        for deleted in known.difference(&now).filter(|id| **id != events_topic::ID) {
+            let command = Command::ForgetTopic(*deleted).to_bytes();
+            if let Err(error) = node.write_organisation(command, ORGANISATION_TIMEOUT).await {
+                // They only waste space: topic ids are never reused, so no request finds them.
+                tracing::warn!(topic = %deleted, %error, "failed to delete the offsets of a deleted topic");
+            }
+        }
+        known = now;
+    }
+}
+
+/// A request without its token; the task gives it one.
+enum Request {
+    ConsumerHeartbeat(Box<ConsumerHeartbeat>, Box<dyn Catalog>, oneshot::Sender<Result<HeartbeatReply, Refusal>>),
+    /// A classic group replies with `None`.
+    DescribeConsumers(oneshot::Sender<Option<consumer::State>>),
+    Join(Join, Box<dyn Catalog>, oneshot::Sender<Result<Joined, JoinRefusal>>),
+    Sync(Sync, oneshot::Sender<Result<Synced, GroupError>>),
+    Heartbeat(Heartbeat, oneshot::Sender<Result<(), GroupError>>),
+    Leave(Leave, oneshot::Sender<Result<Vec<Left>, GroupError>>),
+    Commit(Commit, oneshot::Sender<Result<(), GroupError>>),
+    Describe(oneshot::Sender<Description>),
+    Delete(oneshot::Sender<Deleted>),
+    /// Deletes the group if it has been unused for long enough.
+    Expire(oneshot::Sender<Deleted>),
+}
+
+/// Whether the group existed. Deletion fails if it has members, or if the ledger cannot be written.
+type Deleted = Result<Result<bool, GroupError>, Refusal>;
+
+/// A placeholder until the task assigns the request a token.
+pub const NO_TOKEN: Token = Token(0);
+
+impl Coordinator {
+    /// Coordinates whenever it is this node's turn, until the node stops. `reached` says whether clients reach it.
+    pub fn start(node: Node, (me, reached): (NodeId, bool), limits: Limits, tasks: Tasks) -> Self {
+        let (taken, state) = watch::channel(CoordinatorState::Loading);
+        tasks.essential("appointment", appointment::follow(node.clone(), (me, reached), taken));
+        Coordinator { clock: node.clock(), node, limits, state, groups: Arc::new(DashMap::new()), tasks }
+    }
+
+    /// Where groups and what they have committed are stored.
+    pub fn ledger(&self) -> &Organisation {
+        self.node.organisation()
+    }
+
+    /// The time by the node's clock, as Kafka has it.
+    pub fn now_ms(&self) -> i64 {
+        self.clock.now_ms() as i64
+    }
+
+    /// Watches which node is the coordinator.
+    pub fn state(&self) -> watch::Receiver<CoordinatorState> {
+        self.state.clone()
+    }
+
+    /// The epoch in which we coordinate. Waits until the groups are loaded. Before that, an old group would look new
+    /// and have no offsets.
+    async fn epoch(&self) -> Result<u64, Refusal> {
+        let mut state = self.state.clone();
+        let settled = state.wait_for(|state| *state != CoordinatorState::Loading);
+        match tokio::time::timeout(LOADING_TIMEOUT, settled).await {
+            Ok(Ok(state)) => match *state {
+                CoordinatorState::Active(epoch) => Ok(epoch),
+                CoordinatorState::Unknown => Err(Refusal::CoordinatorUnavailable),
+                CoordinatorState::Elsewhere(_) | CoordinatorState::Loading => Err(Refusal::NotCoordinator),
+            },
+            Ok(Err(_)) => Err(Refusal::NotCoordinator),
+            Err(_) => {
+                tracing::warn!("the stored groups are still loading");
+                Err(Refusal::CoordinatorLoading)
+            }
+        }
+    }
+
+    /// Waits until we are the coordinator and the groups are loaded.
+    pub async fn loaded(&self) -> Result<(), Refusal> {
+        self.epoch().await.map(drop)
+    }
+
+    /// Writes a command to the organisation's ledger as the coordinator.
+    pub async fn write(&self, command: &Command) -> Result<Answer, Refusal> {
+        let epoch = self.epoch().await?;
+        match task::write(&self.node, epoch, command).await {
+            Ok(Answer::Refused(organisation::Refusal::NotCoordinator)) => Err(Refusal::NotCoordinator),
+            Ok(answer) => Ok(answer),
+            Err(error) => {
+                tracing::error!(%error, "the organisation's ledger does not answer");
+                Err(Refusal::CoordinatorUnavailable)
+            }
+        }
+    }
+
+    /// ConsumerGroupHeartbeat.
+    pub async fn beat(
+        &self,
+        group: &Authorised<GroupId>,
+        beat: ConsumerHeartbeat,
+        catalog: Box<dyn Catalog>,
+    ) -> Result<HeartbeatReply, Refusal> {
+        self.ask(group, |answer| Request::ConsumerHeartbeat(Box::new(beat), catalog, answer)).await?
+    }
+
+    /// A group of the consumer protocol; none if there is no such group, or it is a classic one.
+    pub async fn describe_consumers(&self, group: &Authorised<GroupId>) -> Result<Option<consumer::State>, Refusal> {
+        self.ask(group, Request::DescribeConsumers).await
+    }
+
+    /// A group's session time-out and heartbeat interval under the consumer protocol.
+    pub fn timing(&self, group: &str) -> Timing {
+        Timing::of(&self.ledger().settings(&Configured::Group(group.to_owned())), &self.limits)
+    }
+
+    /// JoinGroup: the answer may wait for the other members.
+    pub async fn join(
+        &self,
+        group: &Authorised<GroupId>,
+        join: Join,
+        catalog: Box<dyn Catalog>,
+    ) -> Result<Result<Joined, JoinRefusal>, Refusal> {
+        self.ask(group, |answer| Request::Join(join, catalog, answer)).await
+    }
+
+    /// SyncGroup: the answer waits for the leader's assignment.
+    pub async fn sync(&self, group: &Authorised<GroupId>, sync: Sync) -> Result<Result<Synced, GroupError>, Refusal> {
+        self.ask(group, |answer| Request::Sync(sync, answer)).await
+    }
+
+    /// Heartbeat.
+    pub async fn heartbeat(
+        &self,
+        group: &Authorised<GroupId>,
+        heartbeat: Heartbeat,
+    ) -> Result<Result<(), GroupError>, Refusal> {
+        self.ask(group, |answer| Request::Heartbeat(heartbeat, answer)).await
+    }
+
+    /// LeaveGroup.
+    pub async fn leave(
+        &self,
+        group: &Authorised<GroupId>,
+        leave: Leave,
+    ) -> Result<Result<Vec<Left>, GroupError>, Refusal> {
+        self.ask(group, |answer| Request::Leave(leave, answer)).await
+    }
+
+    /// Whether a member may commit offsets now.
+    pub async fn may_commit(
+        &self,
+        group: &Authorised<GroupId>,
+        commit: Commit,
+    ) -> Result<Result<(), GroupError>, Refusal> {
+        self.ask(group, |answer| Request::Commit(commit, answer)).await
+    }
+
+    /// The group as DescribeGroups shows it, or `None` if it is unknown.
+    pub async fn describe(&self, group: &Authorised<GroupId>) -> Result<Option<Description>, Refusal> {
+        self.describe_named(group).await
+    }
+
+    async fn describe_named(&self, group: &str) -> Result<Option<Description>, Refusal> {
+        let description = self.ask(group, Request::Describe).await?;
+        let known = description.state != EMPTY || self.is_stored(group);
+        Ok(known.then_some(description))
+    }
+
+    /// Every group: those with members, those that were saved, and those that only have committed offsets. Empty if
+    /// another node coordinates. As in Kafka, clients ask every broker.
+    pub async fn list(&self) -> Result<Vec<Listed>, Refusal> {
+        match self.loaded().await {
+            Err(Refusal::NotCoordinator) => return Ok(Vec::new()),
+            loaded => loaded?,
+        }
+        let running = self.groups.iter().map(|entry| entry.key().clone());
+        let names: BTreeSet<String> = self.node.organisation().groups().into_iter().chain(running).collect();
+        let mut listed = Vec::with_capacity(names.len());
+        for name in names {
+            let group = match self.sleeping(&name) {
+                Some(protocol_type) => Some((EMPTY, protocol_type)),
+                None => {
+                    let described = self.describe_named(&name).await.ok().flatten();
+                    described.map(|description| (description.state, description.protocol_type))
+                }
+            };
+            let saved = self.ledger().group(&name).and_then(|saved| consumer::State::from_saved(&saved));
+            let kind = saved.map_or("classic", |_| "consumer");
+            listed.extend(group.map(|(state, protocol_type)| Listed { name, state, protocol_type, kind }));
+        }
+        Ok(listed)
+    }
+
+    /// The protocol type of a group without members and without a task, which can be listed without starting one. A
+    /// group that was saved with members needs its task, so that stale sessions expire.
+    fn sleeping(&self, name: &str) -> Option<String> {
+        if self.groups.contains_key(name) {
+            return None;
+        }
+        let Some(saved) = self.node.organisation().group(name) else { return Some(String::new()) };
+        let saved = as_classic(&saved).ok().filter(|saved| saved.members.is_empty())?;
+        Some(saved.protocol_type.unwrap_or_default())
+    }
+
+    fn is_stored(&self, name: &str) -> bool {
+        let organisation = self.node.organisation();
+        organisation.group(name).is_some() || !organisation.committed_all(name).is_empty()
+    }
+
+    /// Deletes a group without members, and its offsets. False if there was none.
+    pub async fn delete(&self, group: &Authorised<GroupId>) -> Deleted {
+        self.ask(group, Request::Delete).await?
+    }
+
+    async fn ask<T>(&self, group: &str, request: impl FnOnce(oneshot::Sender<T>) -> Request) -> Result<T, Refusal> {
+        let epoch = self.epoch().await?;
+        let (answer, answered) = oneshot::channel();
+        let mut request = request(answer);
+        loop {
+            let task = self.task(group, epoch)?;
+            match task.send(request).await {
+                Ok(()) => break,
+                // The task has failed: the next one takes over.
+                Err(returned) => {
+                    request = returned.0;
+                    self.groups.remove_if(group, |_, task| task.is_closed());
+                }
+            }
+        }
+        answered.await.map_err(|_| Refusal::NotCoordinator)
+    }
+
+    fn task(&self, name: &str, epoch: u64) -> Result<mpsc::Sender<Request>, Refusal> {
+        if name.is_empty() || name.len() > GROUP_NAME_BYTES_MAX {
+            return Err(Refusal::InvalidGroupId);
+        }
+        if let Some(task) = self.groups.get(name) {
+            return Ok(task.clone());
+        }
+        if self.groups.len() >= GROUPS_MAX {
+            return Err(Refusal::CoordinatorUnavailable);
+        }
+        let task = self.groups.entry(name.to_string()).or_insert_with(|| self.start_group(name, epoch));
+        Ok(task.clone())
+    }
+
+    fn start_group(&self, name: &str, epoch: u64) -> mpsc::Sender<Request> {
+        let (task, requests) = mpsc::channel(QUEUE_MAX);
+        self.tasks.job("group", GroupTask::new(self, name, epoch).drive(requests));
+        task
+    }
+}
+
+/// Reads a saved group of either protocol.
+fn as_classic(saved: &Bytes) -> Result<GroupMetadata, MetadataError> {
+    consumer::State::from_saved(saved).map_or_else(|| GroupMetadata::decode(saved), |state| Ok(state.as_classic()))
+}

@@ -1,0 +1,90 @@
+//! Decides which of an organisation's nodes coordinates its groups.
+//!
+//! ```text
+//! the leader of the organisation's Raft group -> appoints a node that clients reach, on the organisation's ledger
+//! that node, when it finds itself appointed   -> loads the groups, and coordinates in the epoch that began with it
+//! ```
+//!
+//! A node that sees its own appointment has everything that earlier coordinators wrote, and the ledger refuses their
+//! later writes. So a coordinator that does not know yet that it was replaced can delay clients, but cannot corrupt
+//! anything.
+
+use super::ORGANISATION_TIMEOUT;
+use std::time::Duration;
+use tokio::sync::watch;
+use waybill_consensus::node::{Node, Siblings};
+use waybill_ledger::organisation::{Command, Coordination};
+use waybill_node::coordination::CoordinatorState;
+use waybill_types::{Codec, NodeId};
+
+/// The pause before a retry when the ledger does not respond.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// Tracks the coordinator until the node stops. `reached` says whether clients can reach this node.
+pub(super) async fn follow(node: Node, (me, reached): (NodeId, bool), state: watch::Sender<CoordinatorState>) {
+    let mut status = node.organisation_status();
+    let mut siblings = node.siblings();
+    let mut former = None;
+    loop {
+        let there = siblings.borrow_and_update().clone();
+        // A node that is cut off from the majority may have been replaced without knowing.
+        let in_contact = 2 * there.there.len() > node.organisation_size();
+        if former.is_none() && node.organisation_barrier(RETRY_PAUSE).await.is_ok() {
+            // An appointment from before our restart is void, since some of that run's writes may still be in flight.
+            former = Some(node.organisation().coordinator().map_or(0, |appointed| appointed.epoch));
+        }
+        let appointed = node.organisation().coordinator().filter(|_| in_contact);
+        let next = match (appointed, former) {
+            (Some(appointed), _) if appointed.node != me => CoordinatorState::Elsewhere(appointed.node),
+            (Some(appointed), Some(former)) if appointed.epoch > former => CoordinatorState::Active(appointed.epoch),
+            (Some(_), _) => CoordinatorState::Loading,
+            // The only node of an organisation is sure to be appointed.
+            (None, _) if node.organisation_size() == 1 => CoordinatorState::Loading,
+            (None, _) => CoordinatorState::Unknown,
+        };
+        if state.send_if_modified(|state| std::mem::replace(state, next) != next) {
+            tracing::debug!(?next, "the group coordinator changed");
+        }
+        let leads = status.current().leads() && in_contact && former.is_some();
+        let wanted = if next == CoordinatorState::Loading && former.is_some() && appointed.is_some() {
+            Some(me)
+        } else if leads {
+            choose(&node, (me, reached), appointed, &there)
+                .filter(|wanted| appointed.map(|now| now.node) != Some(*wanted))
+        } else {
+            None
+        };
+        if let Some(wanted) = wanted {
+            appoint(&node, wanted).await;
+            continue;
+        }
+        tokio::select! {
+            // Each command that is applied here is a change, too.
+            changed = status.changed() => if changed.is_none() { return },
+            Ok(()) = siblings.changed() => {}
+            () = tokio::time::sleep(RETRY_PAUSE), if former.is_none() => {}
+        }
+    }
+}
+
+/// Keeps the current coordinator for as long as clients can reach it, because each change reloads all groups.
+fn choose(
+    node: &Node,
+    (me, reached): (NodeId, bool),
+    appointed: Option<Coordination>,
+    there: &Siblings,
+) -> Option<NodeId> {
+    let gateways = node.organisation().gateways().into_iter().filter(|gateway| !gateway.listeners.is_empty());
+    let reachable: Vec<NodeId> =
+        gateways.map(|gateway| gateway.node).filter(|node| *node != me && there.serving.contains(node)).collect();
+    let stays = appointed.map(|now| now.node).filter(|now| reachable.contains(now) || (*now == me && reached));
+    stays.or(reached.then_some(me)).or(reachable.first().copied())
+}
+
+async fn appoint(node: &Node, wanted: NodeId) {
+    let command = Command::Appoint(wanted).to_bytes();
+    if node.write_organisation(command, ORGANISATION_TIMEOUT).await.is_err() {
+        tracing::debug!("no coordinator can be appointed now");
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}

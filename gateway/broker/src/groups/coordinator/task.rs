@@ -1,0 +1,327 @@
+//! One group's task: its requests and timers, and what it writes to the organisation's ledger, in order.
+
+mod consumers;
+
+use super::expiry::{self, Fate};
+use super::{Coordinator, CoordinatorState, Deleted, ORGANISATION_TIMEOUT, Request, Running};
+use bytes::Bytes;
+use consumers::Reply;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use std::collections::{HashMap, VecDeque};
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot, watch};
+use waybill_consensus::Clock;
+use waybill_consensus::node::Node;
+use waybill_groups::consumer::{self, ConsumerGroup};
+use waybill_groups::group::{
+    Commit, Group, GroupMetadata, Heartbeat, Input, Join, JoinRefusal, Joined, Leave, Left, Limits, Output, Sync,
+    Synced, Ticket, Token,
+};
+use waybill_ledger::organisation::{Answer, AsCoordinator, Command, SaveGroup};
+use waybill_protocol::error::{GroupError, Refusal};
+use waybill_types::Codec;
+
+/// How long a task without members lingers.
+const VACANT_LINGER: Duration = Duration::from_secs(60);
+
+/// What happens when a write has been done, or has failed.
+enum Then {
+    /// Notify the group, unless it has been deleted and recreated since.
+    Persisted {
+        incarnation: u64,
+        ticket: Ticket,
+    },
+    /// Send the replies to members of a consumer-protocol group.
+    Replies(Vec<Reply>),
+    Nothing,
+    /// Notify the caller that deletes the group.
+    Deleted(oneshot::Sender<Deleted>),
+}
+
+type Writing = Pin<Box<dyn Future<Output = (Then, Option<Answer>)> + Send>>;
+
+pub(super) struct GroupTask {
+    name: String,
+    /// The coordinator epoch in which the group was loaded. The task ends with that epoch.
+    epoch: u64,
+    coordinator_state: watch::Receiver<CoordinatorState>,
+    /// Empty while there are `consumers`.
+    group: Group,
+    /// The group while it speaks the consumer protocol.
+    consumers: Option<ConsumerGroup>,
+    /// Replies that wait until the group is saved.
+    replies: Vec<Reply>,
+    has_failed_to_save: bool,
+    /// The classic group's last generation that members may have seen.
+    completed: GroupMetadata,
+    node: Node,
+    clock: Clock,
+    limits: Limits,
+    /// The task map, so that we can remove ourselves. Weak, because it holds our own sender.
+    tasks: Weak<Running>,
+    /// How often the group has been deleted and recreated in this task.
+    incarnation: u64,
+    next_token: u64,
+    joins: HashMap<Token, oneshot::Sender<Result<Joined, JoinRefusal>>>,
+    syncs: HashMap<Token, oneshot::Sender<Result<Synced, GroupError>>>,
+    heartbeats: HashMap<Token, oneshot::Sender<Result<(), GroupError>>>,
+    leaves: HashMap<Token, oneshot::Sender<Result<Vec<Left>, GroupError>>>,
+    commits: HashMap<Token, oneshot::Sender<Result<(), GroupError>>>,
+    /// What is to be written after `writing`.
+    writes: VecDeque<(Then, Command)>,
+    /// At most one write, since concurrent ones could be reordered.
+    writing: FuturesUnordered<Writing>,
+}
+
+impl GroupTask {
+    /// A group that is coordinated in this epoch.
+    pub(super) fn new(coordinator: &Coordinator, name: &str, epoch: u64) -> Self {
+        let (limits, now_ms, saved) =
+            (coordinator.limits, coordinator.clock.now_ms(), coordinator.ledger().group(name));
+        let consumers = saved.as_ref().and_then(consumer::State::from_saved);
+        let completed = saved.filter(|_| consumers.is_none()).map(|saved| GroupMetadata::decode(&saved)).transpose();
+        let completed = completed.inspect_err(
+            |error| tracing::error!(group = name, %error, "the group's saved form cannot be read: it starts over"),
+        );
+        let completed = completed.ok().flatten().unwrap_or_default();
+        GroupTask {
+            name: name.to_string(),
+            epoch,
+            coordinator_state: coordinator.state.clone(),
+            group: Group::restore(limits, now_ms, completed.clone()),
+            consumers: consumers.map(|state| ConsumerGroup::restore(limits, now_ms, state)),
+            replies: Vec::new(),
+            has_failed_to_save: false,
+            completed,
+            node: coordinator.node.clone(),
+            clock: coordinator.clock,
+            limits,
+            tasks: Arc::downgrade(&coordinator.groups),
+            incarnation: 0,
+            next_token: 1,
+            joins: HashMap::new(),
+            syncs: HashMap::new(),
+            heartbeats: HashMap::new(),
+            leaves: HashMap::new(),
+            commits: HashMap::new(),
+            writes: VecDeque::new(),
+            writing: FuturesUnordered::new(),
+        }
+    }
+
+    pub(super) async fn drive(mut self, mut requests: mpsc::Receiver<Request>) {
+        let (mut coordinator_state, held) = (self.coordinator_state.clone(), CoordinatorState::Active(self.epoch));
+        loop {
+            self.save_consumers();
+            let timeout =
+                self.consumers.as_ref().map_or_else(|| self.group.next_timeout(), ConsumerGroup::next_timeout);
+            let idle = timeout.is_none() && self.writing.is_empty() && self.is_vacant();
+            let wake = timeout.map_or(tokio::time::Instant::now() + VACANT_LINGER, |at| self.clock.instant(at));
+            tokio::select! {
+                request = requests.recv() => match request {
+                    Some(request) => self.on_request(request),
+                    None => return,
+                },
+                // Another node may have the group by now, so tell waiting clients to look up the coordinator.
+                _ = coordinator_state.wait_for(|state| *state != held) => {
+                    requests.close();
+                    if let Some(tasks) = self.tasks.upgrade() {
+                        tasks.remove_if(&self.name, |_, task| task.is_closed());
+                    }
+                    return self.handle(Input::Unload);
+                }
+                Some((then, answer)) = self.writing.next(), if !self.writing.is_empty() => {
+                    self.on_written(then, answer);
+                }
+                () = tokio::time::sleep_until(wake) => {
+                    if !idle {
+                        self.consumers.iter_mut().for_each(|group| group.handle_timeout(self.clock.now_ms()));
+                        let outputs = self.group.handle_timeout(self.clock.now_ms());
+                        self.perform(outputs);
+                    } else if self.try_deregister(&requests) {
+                        return;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Removes the task from the map, under the entry's lock. Fails if a caller already holds our sender.
+    fn try_deregister(&self, requests: &mpsc::Receiver<Request>) -> bool {
+        let Some(tasks) = self.tasks.upgrade() else { return true };
+        let unused = |_: &String, task: &mpsc::Sender<Request>| task.strong_count() == 1 && requests.is_empty();
+        tasks.remove_if(&self.name, unused).is_some()
+    }
+
+    fn on_request(&mut self, request: Request) {
+        let Some(request) = self.serve_consumers(request) else { return };
+        let token = Token(self.next_token);
+        self.next_token += 1;
+        match request {
+            Request::ConsumerHeartbeat(beat, catalog, answer) => self.upgrade(beat, catalog, answer),
+            Request::DescribeConsumers(answer) => drop(answer.send(None)),
+            Request::Join(join, _, answer) => {
+                self.joins.insert(token, answer);
+                self.handle(Input::Join(Join { token, ..join }));
+            }
+            Request::Sync(sync, answer) => {
+                self.syncs.insert(token, answer);
+                self.handle(Input::Sync(Sync { token, ..sync }));
+            }
+            Request::Heartbeat(heartbeat, answer) => {
+                self.heartbeats.insert(token, answer);
+                self.handle(Input::Heartbeat(Heartbeat { token, ..heartbeat }));
+            }
+            Request::Leave(leave, answer) => {
+                self.leaves.insert(token, answer);
+                self.handle(Input::Leave(Leave { token, ..leave }));
+            }
+            Request::Commit(commit, answer) => {
+                self.commits.insert(token, answer);
+                self.handle(Input::Commit(Commit { token, ..commit }));
+            }
+            // The client may have gone.
+            Request::Describe(answer) => drop(answer.send(self.group.describe())),
+            Request::Delete(answer) => self.delete(answer),
+            Request::Expire(answer) => self.expire(answer),
+        }
+    }
+
+    fn is_vacant(&self) -> bool {
+        self.group.is_vacant() && !self.has_consumers()
+    }
+
+    /// Replaces the group by a classic one.
+    fn reset_to_classic(&mut self, metadata: GroupMetadata) {
+        self.group = Group::downgraded(self.limits, self.clock.now_ms(), metadata.clone());
+        (self.consumers, self.completed) = (None, metadata);
+        self.incarnation += 1;
+    }
+
+    /// A group with this name may be created at once. Its generations are written after the deletion.
+    fn delete(&mut self, answer: oneshot::Sender<Deleted>) {
+        match if self.has_consumers() { Err(GroupError::NotEmpty) } else { self.group.delete() } {
+            Ok(()) => {
+                self.reset_to_classic(GroupMetadata::default());
+                self.write(Then::Deleted(answer), Command::DeleteGroup(self.name.clone()));
+            }
+            // The client may have gone.
+            Err(error) => drop(answer.send(Ok(Err(error)))),
+        }
+    }
+
+    fn expire(&mut self, answer: oneshot::Sender<Deleted>) {
+        let is_quiet = self.is_vacant() && self.writing.is_empty();
+        let organisation = self.node.organisation();
+        match expiry::fate(organisation, &self.name, self.clock.now_ms(), self.limits.offsets_retention_ms) {
+            Fate::Expires if is_quiet => return self.delete(answer),
+            Fate::Begins if is_quiet => {
+                let saved = organisation.group(&self.name).and_then(|saved| GroupMetadata::decode(&saved).ok());
+                let dated = GroupMetadata { saved_ms: Some(self.clock.now_ms()), ..saved.unwrap_or_default() };
+                self.save(Then::Nothing, dated.encode());
+            }
+            _ => {}
+        }
+        // The coordinator may have stopped.
+        let _ = answer.send(Ok(Ok(false)));
+    }
+
+    fn handle(&mut self, input: Input) {
+        let outputs = self.group.handle(self.clock.now_ms(), input);
+        self.perform(outputs);
+    }
+
+    fn perform(&mut self, outputs: Vec<Output>) {
+        for output in outputs {
+            // The client may have gone.
+            match output {
+                Output::Join { token, reply } => answer(&mut self.joins, token, reply),
+                Output::Sync { token, reply } => answer(&mut self.syncs, token, reply),
+                Output::Heartbeat { token, reply } => answer(&mut self.heartbeats, token, reply),
+                Output::Leave { token, reply } => answer(&mut self.leaves, token, reply),
+                Output::Commit { token, reply } => answer(&mut self.commits, token, reply),
+                Output::Persist { ticket, metadata } => self.persist(ticket, metadata),
+            }
+        }
+    }
+
+    fn persist(&mut self, ticket: Ticket, mut metadata: GroupMetadata) {
+        let is_dated = self.node.global().system().rules().groups_expire();
+        metadata.saved_ms = is_dated.then(|| self.clock.now_ms());
+        self.save(Then::Persisted { incarnation: self.incarnation, ticket }, metadata.encode());
+        self.completed = metadata;
+    }
+
+    fn save(&mut self, then: Then, metadata: Bytes) {
+        self.write(then, Command::SaveGroup(SaveGroup { group: self.name.clone(), metadata }));
+    }
+
+    fn write(&mut self, then: Then, command: Command) {
+        self.writes.push_back((then, command));
+        self.write_next();
+    }
+
+    fn write_next(&mut self) {
+        if !self.writing.is_empty() {
+            return;
+        }
+        let Some((then, command)) = self.writes.pop_front() else { return };
+        let (node, name, epoch) = (self.node.clone(), self.name.clone(), self.epoch);
+        self.writing.push(Box::pin(async move { (then, save(&node, epoch, &name, &command).await) }));
+    }
+
+    fn on_written(&mut self, then: Then, answer: Option<Answer>) {
+        self.write_next();
+        match then {
+            Then::Persisted { incarnation, ticket } if incarnation == self.incarnation => {
+                self.handle(Input::Persisted { ticket, stored: answer.is_some() });
+            }
+            Then::Persisted { .. } | Then::Nothing => {}
+            Then::Replies(replies) => {
+                self.has_failed_to_save = answer.is_none();
+                replies.into_iter().for_each(|reply| reply(answer.is_some()));
+            }
+            Then::Deleted(waiting) => {
+                let deleted = match answer {
+                    Some(Answer::GroupDeleted(existed)) => Ok(Ok(existed)),
+                    _ => Err(Refusal::CoordinatorUnavailable),
+                };
+                // The client may have gone.
+                let _ = waiting.send(deleted);
+            }
+        }
+    }
+}
+
+/// Writes a command to the organisation's ledger, unless a coordinator of a later epoch has taken over.
+pub(super) async fn write(node: &Node, epoch: u64, command: &Command) -> Result<Answer, String> {
+    let command = Command::AsCoordinator(AsCoordinator { epoch, command: command.to_bytes() });
+    let answer = node.write_organisation(command.to_bytes(), ORGANISATION_TIMEOUT).await;
+    Answer::from_bytes(&answer.map_err(|error| error.to_string())?).map_err(|error| error.to_string())
+}
+
+/// Like `write`, for a group. `None` if the ledger does not respond or refuses.
+async fn save(node: &Node, epoch: u64, group: &str, command: &Command) -> Option<Answer> {
+    match write(node, epoch, command).await {
+        Ok(Answer::Refused(refusal)) => {
+            tracing::error!(group, ?refusal, "the organisation's ledger refuses the group");
+            None
+        }
+        Ok(answer) => Some(answer),
+        Err(error) => {
+            tracing::error!(group, %error, "the group cannot be saved");
+            None
+        }
+    }
+}
+
+fn answer<T>(waiting: &mut HashMap<Token, oneshot::Sender<T>>, token: Token, reply: T) {
+    if let Some(waiting) = waiting.remove(&token) {
+        // The client may have gone.
+        let _ = waiting.send(reply);
+    }
+}

@@ -1,0 +1,124 @@
+//! Alerts: failed checks and unusual behaviour, for the organisation's operators.
+//!
+//! ```text
+//! any layer -> the node's findings -> the organisation's ledger --+--> log and metric, at the node that found it
+//!                                     (repeats are folded)        +--> events: stream, webhooks, topic
+//!                                                                 \--> `waybill alerts`, the web page
+//! ```
+//!
+//! # Invariants
+//! - **Raising never waits**, and a flood costs a node one command a second.
+//! - **Every node of the organisation lists the same alerts**, and no other organisation sees them.
+
+mod view;
+
+pub use view::{AlertView, rounded};
+pub use waybill_ledger::findings::{Check, Finding, Subject, UNUSUAL, Unusual};
+pub use waybill_ledger::organisation::alerts::{Alert, Expected};
+
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::sleep;
+use waybill_ledger::organisation::alerts::{AlertCommand, Raise};
+use waybill_ledger::organisation::{Answer, Command};
+use waybill_node::ledgers::{Changes, Ledgers};
+use waybill_node::names::Naming;
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_tasks::Tasks;
+
+/// Findings gather for this long after a command, and after a failed one.
+const PAUSE: Duration = Duration::from_secs(1);
+/// Repeats alone gather for longer, since each command costs every node of the organisation a sync.
+const REPEATS_PAUSE: Duration = Duration::from_secs(5);
+
+/// The organisation's alerts.
+#[derive(Clone)]
+pub struct Alerts {
+    ledgers: Ledgers,
+}
+
+impl Alerts {
+    /// The alerts of the organisation that these ledgers belong to.
+    pub fn new(ledgers: Ledgers) -> Self {
+        Alerts { ledgers }
+    }
+
+    /// Starts an alert, or counts a repeat. Never blocks.
+    pub fn raise(&self, finding: Finding) {
+        self.ledgers.consensus.findings().raise(finding);
+    }
+
+    /// All that are kept, newest first.
+    pub fn list(&self) -> Vec<Alert> {
+        self.ledgers.organisation().alerts(|alerts| alerts.iter().rev().cloned().collect())
+    }
+
+    /// Marks an alert as expected. The detector learns from that.
+    pub async fn mark_expected(&self, id: u64, by: &str) -> Result<(), Failure> {
+        let unavailable = |refusal| Failure::new(refusal, "too few of the organisation's nodes answer: try again");
+        self.ledgers.organisation_loaded().await.map_err(unavailable)?;
+        // An alert proves that the rules in force have the command.
+        if self.ledgers.organisation().alerts(|alerts| alerts.get(id).is_none()) {
+            return Err(Failure::new(Refusal::InvalidRequest, format!("there is no alert {id}: see `waybill alerts`")));
+        }
+        let expected = Expected { by: by.to_owned(), at_ms: self.ledgers.now_ms() };
+        write(&self.ledgers, AlertCommand::Expect((id, expected))).await.map(drop).map_err(unavailable)
+    }
+
+    /// Wakes whenever the list may have changed.
+    pub fn changes(&self) -> Changes {
+        Changes::of(&self.ledgers)
+    }
+}
+
+/// Starts the task that turns this node's findings into alerts.
+pub fn start(naming: Naming, tasks: &Tasks) {
+    // Prometheus sees no increase in a counter that first appears with a 1.
+    for kind in Check::ALL.iter().map(|check| check.kind()).chain([UNUSUAL]) {
+        counter(kind).increment(0);
+    }
+    let raised = Arc::new(Notify::new());
+    let wake = raised.clone();
+    naming.ledgers.consensus.findings().subscribe(move || wake.notify_one());
+    tasks.restarting("alerts", move || order_findings(naming.clone(), raised.clone()));
+}
+
+async fn order_findings(naming: Naming, raised: Arc<Notify>) {
+    let ledgers = &naming.ledgers;
+    let mut system_changed = ledgers.consensus.system_changed();
+    if system_changed.wait_for(|_| ledgers.system().rules().know_alerts()).await.is_err() {
+        return;
+    }
+    loop {
+        let findings = ledgers.consensus.findings().take();
+        if findings.is_empty() {
+            raised.notified().await;
+            continue;
+        }
+        let command = AlertCommand::Raise(Raise { node: ledgers.node, time_ms: ledgers.now_ms(), findings });
+        let started = loop {
+            match write(ledgers, command.clone()).await {
+                Ok(started) => break started,
+                Err(_) => sleep(PAUSE).await,
+            }
+        };
+        for alert in started.iter().filter_map(|id| ledgers.organisation().alerts(|alerts| alerts.get(*id).cloned())) {
+            counter(&alert.finding.kind).increment(1);
+            AlertView::of(&alert, &ledgers.consensus, &naming.names()).log();
+        }
+        sleep(if started.is_empty() { REPEATS_PAUSE } else { PAUSE }).await;
+    }
+}
+
+/// Orders a command, waits until this node has applied it, and returns the alerts that it started or marked.
+async fn write(ledgers: &Ledgers, command: AlertCommand) -> Result<Vec<u64>, Refusal> {
+    let Answer::Alerts(ids) = ledgers.write_organisation(Command::Alerts(command)).await? else {
+        return Err(Refusal::Internal);
+    };
+    Ok(ids)
+}
+
+fn counter(kind: &str) -> metrics::Counter {
+    metrics::counter!("waybill_alerts_total", "kind" => kind.to_owned())
+}

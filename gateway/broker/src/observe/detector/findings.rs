@@ -1,0 +1,70 @@
+//! Between the detector and alerts: anomalies become findings, and alerts that are marked as expected come back.
+
+use super::{Series, Signal, Subject};
+use waybill_detector::{Anomaly, Detector, Excess, HOUR_MS, Window};
+use waybill_ledger::findings::{self, Finding, UNUSUAL, Unusual};
+use waybill_ledger::organisation::alerts::Alert;
+use waybill_ledger::receipt::utc;
+use waybill_node::ledgers::Ledgers;
+use waybill_node::names::Naming;
+use waybill_protocol::text;
+
+pub(super) fn of(anomaly: &Anomaly, naming: &Naming) -> Finding {
+    let (Series { subject, topic, signal }, Excess { window, value, usual }) = (&anomaly.series, anomaly.excess);
+    let (value, usual_low, usual_high) = (value.round(), usual.low.floor(), usual.high.floor());
+    let (period, from_ms) = match window {
+        Window::Hour => ("within an hour", anomaly.hour_ms),
+        Window::Day => ("within 24 hours", anomaly.hour_ms.saturating_sub(23 * HOUR_MS)),
+    };
+    let (subject, who) = match subject {
+        Subject::Partner(org) => (findings::Subject::Partner(org.clone()), org.to_string()),
+        Subject::User(name) => (findings::Subject::User(name.to_string()), subject.to_string()),
+        Subject::Node(node) => (findings::Subject::Node(*node), format!("node {node}")),
+        Subject::Topic => (findings::Subject::Topic, naming.ledgers.org.to_string()),
+    };
+    let place = topic.map(|topic| format!(" on topic {}", naming.name_of(topic))).unwrap_or_default();
+    let summary = format!(
+        "Unusual for {who}{place}: {} {} {period}, where {} to {} is usual at this time of the week.",
+        rounded(value),
+        signal.meaning(),
+        rounded(usual_low),
+        rounded(usual_high)
+    );
+    Finding {
+        kind: UNUSUAL.into(),
+        subject,
+        topic: *topic,
+        unusual: Some(Unusual { feature: signal.name().into(), value, usual_low, usual_high }),
+        summary,
+        evidence: vec![("since".into(), utc(from_ms)), ("typical".into(), rounded(usual.typical))],
+    }
+}
+
+/// Tells the detector of all marks. True if one was new to it.
+pub(super) fn learn_expected(ledgers: &Ledgers, detector: &mut Detector) -> bool {
+    let marks: Vec<_> = ledgers.organisation().alerts(|alerts| alerts.iter().filter_map(mark).collect());
+    let mut has_learned = false;
+    for (series, first_ms, last_ms) in marks {
+        has_learned |= detector.expect(&series, first_ms, last_ms);
+    }
+    has_learned
+}
+
+/// A mark covers what the operator could see when making it.
+fn mark(alert: &Alert) -> Option<(Series, u64, u64)> {
+    let marked_ms = alert.expected.as_ref()?.at_ms;
+    let signal = Signal::named(&alert.finding.unusual.as_ref()?.feature)?;
+    let subject = match &alert.finding.subject {
+        findings::Subject::Partner(org) => Subject::Partner(org.clone()),
+        findings::Subject::User(name) => Subject::User(name.as_str().into()),
+        findings::Subject::Node(node) => Subject::Node(*node),
+        findings::Subject::Topic => Subject::Topic,
+    };
+    // An alert is stamped when it is ordered, which may be just after the end of its hour.
+    let first_ms = alert.first_ms.saturating_sub(60_000);
+    Some((Series { subject, topic: alert.finding.topic, signal }, first_ms, alert.last_ms.min(marked_ms)))
+}
+
+fn rounded(value: f64) -> String {
+    text::grouped(value.round() as u64)
+}

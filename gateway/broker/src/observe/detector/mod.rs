@@ -1,0 +1,148 @@
+//! The organisation's detector of unusual behaviour. The model is in `waybill-detector`, and `docs/detector.md` is the manual.
+//!
+//! ```text
+//! every node:  requests, pulls -> counters --+
+//!                                            +--> the detector, on one node -> alerts
+//! that node:   its ledgers ------------------+          |
+//!                                                       +--> its state, to a file on every node
+//! ```
+//!
+//! # Invariants
+//! - **No request waits for the detector.** Requests only add to counters, which are bounded whether or not anybody takes them.
+//! - **Nothing leaves the organisation.** Links answer the detector's calls only between nodes of one organisation.
+//! - **A failure is logged and counted, and the detector starts again** from its stored state.
+
+mod findings;
+mod import;
+mod ledgers;
+mod round;
+mod siblings;
+mod store;
+
+pub use waybill_detector::{Series, Signal, Subject, Tally};
+
+use crate::security::Principal;
+use parking_lot::Mutex;
+use round::{Active, Rounds};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use store::Store;
+use tokio::time::sleep;
+use waybill_connector::Connector;
+use waybill_detector::{Counters, Standing};
+use waybill_node::names::Naming;
+use waybill_tasks::Tasks;
+use waybill_types::TopicId;
+
+/// How often amounts are gathered and judged.
+const ROUND_EVERY: Duration = Duration::from_secs(2);
+/// The pause after a failure.
+const RETRY_PAUSE: Duration = Duration::from_secs(30);
+/// Older amounts are dropped: what has piled up while no detector ran would look like a burst.
+const STALE_AFTER: Duration = Duration::from_secs(120);
+
+/// What a node's configuration says about the detector.
+#[derive(Clone, Copy, Debug)]
+pub struct Settings {
+    /// Whether the node counts, keeps the state, and detects when it is its turn.
+    pub enabled: bool,
+    /// See [`waybill_detector::THRESHOLD`].
+    pub threshold: f64,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Settings { enabled: true, threshold: waybill_detector::THRESHOLD }
+    }
+}
+
+/// One node's part in detection.
+pub struct Detection {
+    naming: Naming,
+    settings: Settings,
+    counters: Counters,
+    taken_at: Mutex<Instant>,
+    store: Store,
+    /// Some while this node is the organisation's detector. It is locked on blocking threads only.
+    active: Mutex<Option<Active>>,
+}
+
+impl Detection {
+    /// For the node with this data directory. Reads nothing yet.
+    pub fn new(dir: &Path, settings: Settings, naming: Naming) -> Arc<Self> {
+        Arc::new(Detection {
+            naming,
+            settings,
+            counters: Counters::default(),
+            taken_at: Mutex::new(Instant::now()),
+            store: Store::new(dir.join("detector"), settings.threshold),
+            active: Mutex::default(),
+        })
+    }
+
+    /// Adds amounts to a series.
+    pub fn add(&self, series: Series, tally: Tally) {
+        if self.settings.enabled {
+            self.counters.add(series, tally);
+        }
+    }
+
+    /// Adds an amount to what one of our users has done.
+    pub fn count(&self, principal: &Principal, topic: Option<TopicId>, signal: Signal, amount: u64) {
+        self.add(Series { subject: Subject::User(principal.shared_name()), topic, signal }, Tally::of(amount));
+    }
+
+    /// Counts what partners pull from this node's connector.
+    pub fn count_pulls(self: &Arc<Self>, connector: &Connector) {
+        let detection = self.clone();
+        connector.observe_pulls(move |org, ledger, bytes| {
+            let (subject, topic) = (Subject::Partner(org.clone()), Some(ledger.topic));
+            detection.add(Series { subject, topic, signal: Signal::PulledBytes }, Tally::of(bytes));
+        });
+    }
+
+    /// Every series, if this node is the organisation's detector. Blocks while a round is judged.
+    pub fn standings(&self) -> Option<Vec<Standing>> {
+        self.active.lock().as_ref().map(|active| active.detector.standings().collect())
+    }
+
+    /// This node's amounts since the last call.
+    fn take(&self) -> Vec<(Series, Tally)> {
+        let since = std::mem::replace(&mut *self.taken_at.lock(), Instant::now());
+        metrics::counter!("waybill_detector_dropped_total").increment(self.counters.take_dropped());
+        Some(self.counters.take()).filter(|_| since.elapsed() < STALE_AFTER).unwrap_or_default()
+    }
+}
+
+/// Answers the organisation's detector, and is the detector whenever it is this node's turn, until `tasks` stop.
+pub fn start(detection: Arc<Detection>, tasks: &Tasks) {
+    if !detection.settings.enabled {
+        return;
+    }
+    metrics::counter!("waybill_detector_failures_total").increment(0);
+    siblings::register(&detection.naming.ledgers.consensus, detection.clone());
+    let (stop, last) = (tasks.clone(), Rounds::new(detection.clone()));
+    tasks.restarting("detector", move || run(Rounds::new(detection.clone())));
+    tasks.graceful_job("detector-saving", async move {
+        stop.stopping().await;
+        if let Err(error) = last.step_down().await {
+            failed("the detector has failed while it stopped", error);
+        }
+    });
+}
+
+async fn run(mut rounds: Rounds) {
+    loop {
+        sleep(ROUND_EVERY).await;
+        if let Err(error) = rounds.run().await {
+            failed("the detector has failed, and starts again", error);
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+fn failed(what: &str, error: impl std::fmt::Display) {
+    metrics::counter!("waybill_detector_failures_total").increment(1);
+    tracing::warn!(%error, "{what}; the exchange is not affected");
+}

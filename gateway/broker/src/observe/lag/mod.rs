@@ -1,0 +1,240 @@
+//! What each partner has not fetched yet, and what each consumer group has not read yet: in records, in time, and its trend.
+//!
+//! ```text
+//! partitions that made progress, groups that committed -> tracker -> position of each reader -> Snapshot -> metrics, web page
+//! ```
+//!
+//! A partner's position is behind the highest offset that it has signed for; a group's is its committed offset. Every node of an
+//! organisation has both in its ledgers, so all report the same. A partition is read again only when something has changed there.
+//! The age of a backlog follows from the time of its oldest record, and needs no update.
+
+mod position;
+mod tracker;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+use tracker::Tracker;
+use waybill_node::names::Naming;
+use waybill_tasks::blocking;
+use waybill_types::{Offset, OrgId, TopicId};
+
+/// The shortest pause between two updates.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The pause is also this many times as long as the last update took, so updates take at most 2 % of one core.
+const PAUSE_PER_WORK: u32 = 50;
+/// A history has one sample for each period of this length in which the backlog has changed.
+const SAMPLE_PERIOD_MS: u64 = 10_000;
+const SAMPLES_MAX: usize = 60;
+/// A trend compares with the backlog of this long ago.
+const TREND_MS: u64 = 60_000;
+/// Records that are younger are still on their way: they do not make a backlog grow.
+const IN_FLIGHT: Duration = Duration::from_secs(5);
+
+/// The backlogs of a node's partitions. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct Lag(watch::Sender<Arc<Snapshot>>);
+
+/// All backlogs at one time, including the empty ones.
+#[derive(Debug, Default)]
+pub struct Snapshot {
+    /// Sorted by reader, then by the topic's name.
+    pub backlogs: Vec<Arc<Backlog>>,
+}
+
+/// Who reads a topic.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reader {
+    /// An organisation that may read a topic which ours owns or writes to.
+    Partner(OrgId),
+    /// A consumer group of our organisation. Only the partitions for which it has committed an offset count.
+    Group(String),
+}
+
+/// What one reader lacks of one topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Backlog {
+    /// Who lacks it.
+    pub reader: Reader,
+    /// The topic's id.
+    pub topic: TopicId,
+    /// The name by which our clients know the topic.
+    pub topic_name: String,
+    /// The sum over all partitions.
+    pub records: u64,
+    /// When the oldest of these records was ordered, in milliseconds since 1970.
+    pub oldest_ms: Option<u64>,
+    /// In the order of their indices.
+    pub partitions: Vec<PartitionBacklog>,
+    /// Recent values of `records`, oldest first. Each holds until the next. It starts anew when the node does.
+    pub history: Vec<Sample>,
+}
+
+/// What one reader lacks of one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PartitionBacklog {
+    /// The partition's index.
+    pub partition: u32,
+    /// The first offset that the reader lacks.
+    pub next: Offset,
+    /// The high watermark.
+    pub end: Offset,
+    /// The offsets from `next` to `end`. As in Kafka, that includes transaction markers and compacted records.
+    pub records: u64,
+    /// When the record at `next` was ordered, in milliseconds since 1970.
+    pub oldest_ms: Option<u64>,
+}
+
+/// The size of a backlog at one time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Sample {
+    /// Milliseconds since 1970.
+    pub at_ms: u64,
+    /// See [`Backlog::records`].
+    pub records: u64,
+}
+
+/// How a backlog has changed within the last minute.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Trend {
+    /// Up by more than a tenth.
+    Growing,
+    /// About the same, or too young to matter.
+    Steady,
+    /// Down by more than a tenth.
+    Shrinking,
+}
+
+impl Lag {
+    /// The backlogs as of the last update, usually less than two seconds ago.
+    pub fn snapshot(&self) -> Arc<Snapshot> {
+        self.0.borrow().clone()
+    }
+
+    /// Wakes when a backlog has changed.
+    pub fn changes(&self) -> watch::Receiver<Arc<Snapshot>> {
+        self.0.subscribe()
+    }
+
+    /// Keeps the snapshot current until the node stops.
+    pub(crate) async fn follow(self, naming: Naming) {
+        let (mut tracker, mut pause) = (Tracker::new(naming), INTERVAL);
+        loop {
+            tokio::time::sleep(pause).await;
+            let update = blocking(move || {
+                let started = Instant::now();
+                (tracker.update(), started.elapsed(), tracker)
+            });
+            let (snapshot, took, returned) = update.await;
+            (tracker, pause) = (returned, INTERVAL.max(took * PAUSE_PER_WORK));
+            if let Some(snapshot) = snapshot {
+                self.0.send_replace(Arc::new(snapshot));
+            }
+        }
+    }
+}
+
+impl Backlog {
+    fn new(reader: Reader, topic: TopicId) -> Self {
+        let (topic_name, partitions, history) = Default::default();
+        Backlog { reader, topic, topic_name, records: 0, oldest_ms: None, partitions, history }
+    }
+
+    /// How long the oldest record has been waiting; zero if there is none.
+    pub fn age(&self, now_ms: u64) -> Duration {
+        Duration::from_millis(self.oldest_ms.map_or(0, |oldest_ms| now_ms.saturating_sub(oldest_ms)))
+    }
+
+    /// Compares with the backlog of a minute ago, or with the first sample if there is none that old.
+    pub fn trend(&self, now_ms: u64) -> Trend {
+        let old = self.history.iter().rfind(|sample| sample.at_ms + TREND_MS <= now_ms);
+        let before = old.or(self.history.first()).map_or(self.records, |sample| sample.records);
+        if self.records.abs_diff(before) <= before / 10 {
+            Trend::Steady
+        } else if self.records < before {
+            Trend::Shrinking
+        } else if self.age(now_ms) < IN_FLIGHT {
+            Trend::Steady
+        } else {
+            Trend::Growing
+        }
+    }
+
+    fn partition(&self, index: u32) -> Option<&PartitionBacklog> {
+        self.partitions.get(self.partitions.binary_search_by_key(&index, |known| known.partition).ok()?)
+    }
+
+    /// Replaces or removes a partition. [`Self::sum_up`] must follow.
+    fn set_partition(&mut self, index: u32, backlog: Option<PartitionBacklog>) {
+        let range = match self.partitions.binary_search_by_key(&index, |known| known.partition) {
+            Ok(at) => at..at + 1,
+            Err(at) => at..at,
+        };
+        self.partitions.splice(range, backlog);
+    }
+
+    fn sum_up(&mut self, now_ms: u64) {
+        self.records = self.partitions.iter().map(|partition| partition.records).sum();
+        self.oldest_ms = self.partitions.iter().filter_map(|partition| partition.oldest_ms).min();
+        let sample = Sample { at_ms: now_ms, records: self.records };
+        match &mut self.history[..] {
+            [.., last] if last.records == sample.records => {}
+            // The first sample stays, so that a trend has something to compare with.
+            [_, .., last] if last.at_ms / SAMPLE_PERIOD_MS == now_ms / SAMPLE_PERIOD_MS => *last = sample,
+            _ => self.history.push(sample),
+        }
+        if self.history.len() > SAMPLES_MAX {
+            self.history.remove(0);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn backlog() -> Backlog {
+        Backlog::new(Reader::Group("audit".into()), TopicId([1; 16]))
+    }
+
+    fn set(backlog: &mut Backlog, partition: u32, records: u64, oldest_ms: u64, now_ms: u64) {
+        let oldest_ms = (records > 0).then_some(oldest_ms);
+        let lacking = PartitionBacklog { partition, next: 0, end: records as i64, records, oldest_ms };
+        backlog.set_partition(partition, Some(lacking));
+        backlog.sum_up(now_ms);
+    }
+
+    #[test]
+    fn a_topic_has_the_sum_of_its_partitions_and_the_age_of_the_oldest() {
+        let mut backlog = backlog();
+        set(&mut backlog, 2, 5, 4_000, 10_000);
+        set(&mut backlog, 0, 7, 1_000, 10_000);
+        set(&mut backlog, 2, 6, 4_000, 10_000);
+        assert_eq!((backlog.records, backlog.age(10_000)), (13, Duration::from_secs(9)));
+        backlog.set_partition(0, None);
+        backlog.sum_up(10_000);
+        assert_eq!((backlog.records, backlog.age(10_000), backlog.partition(0)), (6, Duration::from_secs(6), None));
+    }
+
+    #[test]
+    fn a_trend_looks_back_one_minute() {
+        let mut backlog = backlog();
+        set(&mut backlog, 0, 0, 0, 100_000);
+        set(&mut backlog, 0, 100, 101_000, 101_000);
+        let trends = [102_000, 110_000, 161_000].map(|now_ms| backlog.trend(now_ms));
+        assert_eq!(trends, [Trend::Steady, Trend::Growing, Trend::Steady]);
+        set(&mut backlog, 0, 95, 101_000, 200_000);
+        assert_eq!(backlog.trend(200_000), Trend::Steady);
+        set(&mut backlog, 0, 50, 101_000, 201_000);
+        assert_eq!(backlog.trend(201_000), Trend::Shrinking);
+    }
+
+    #[test]
+    fn a_history_is_bounded_and_ends_with_the_present() {
+        let mut backlog = backlog();
+        (0..5_000).for_each(|second| set(&mut backlog, 0, second, 0, second * 1_000));
+        assert_eq!(backlog.history.len(), SAMPLES_MAX);
+        assert_eq!(backlog.history[0], Sample { at_ms: 4_409_000, records: 4_409 });
+        assert_eq!(backlog.history.last(), Some(&Sample { at_ms: 4_999_000, records: 4_999 }));
+    }
+}

@@ -1,0 +1,140 @@
+//! Decides which partitions have to be read again, and keeps the backlogs of all others.
+
+use super::{Backlog, PartitionBacklog, Reader, Snapshot, position};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use waybill_consensus::node::Activity;
+use waybill_ledger::contract::Topic;
+use waybill_ledger::global::StoreError;
+use waybill_node::names::Naming;
+use waybill_types::access::PartnerOperation;
+use waybill_types::{LedgerId, Offset, OrgId, TopicId};
+
+/// The committed offsets of each partition, by group.
+type Commits = HashMap<LedgerId, BTreeMap<String, Offset>>;
+
+pub(super) struct Tracker {
+    naming: Naming,
+    activity: Activity,
+    /// Partitions with blocks that the global ledger lacks so far. Receipts are looked up there.
+    unanchored: BTreeSet<LedgerId>,
+    commits: Commits,
+    /// The index of the organisation's ledger at which `commits` was read.
+    commits_index: Option<u64>,
+    backlogs: HashMap<TopicId, BTreeMap<Reader, Arc<Backlog>>>,
+}
+
+impl Tracker {
+    pub(super) fn new(naming: Naming) -> Self {
+        let activity = Activity::new(&naming.ledgers.consensus);
+        let (unanchored, commits, backlogs) = Default::default();
+        Tracker { naming, activity, unanchored, commits, commits_index: None, backlogs }
+    }
+
+    /// Reads from the disk. Returns `None` if nothing has changed.
+    pub(super) fn update(&mut self) -> Option<Snapshot> {
+        let mut ledgers = self.activity.take();
+        ledgers.append(&mut self.unanchored);
+        ledgers.extend(self.newly_committed());
+        let mut topics = BTreeMap::<TopicId, bool>::new();
+        for ledger in ledgers {
+            match self.measure(ledger) {
+                Ok(measured) => *topics.entry(ledger.topic).or_default() |= self.replace(ledger, measured),
+                Err(error) => tracing::error!(%ledger, %error, "cannot read the ledger to measure lag"),
+            }
+        }
+        let changes = topics.into_iter().filter(|(topic, has_changed)| self.sum_up(*topic, *has_changed)).count();
+        (changes > 0).then(|| {
+            let mut backlogs: Vec<_> = self.backlogs.values().flat_map(BTreeMap::values).cloned().collect();
+            backlogs.sort_by(|a, b| (&a.reader, &a.topic_name).cmp(&(&b.reader, &b.topic_name)));
+            Snapshot { backlogs }
+        })
+    }
+
+    /// The partitions whose committed offsets differ from those of the last update.
+    fn newly_committed(&mut self) -> Vec<LedgerId> {
+        let ledgers = &self.naming.ledgers;
+        let index = ledgers.consensus.organisation_status().current().applied_index;
+        if std::mem::replace(&mut self.commits_index, index) == index {
+            return Vec::new();
+        }
+        let before = std::mem::take(&mut self.commits);
+        for group in ledgers.organisation().groups() {
+            let offsets = ledgers.organisation().committed_all(&group).into_iter();
+            for (topic, partition, committed) in offsets.filter(|(.., committed)| committed.offset >= 0) {
+                let groups = self.commits.entry(LedgerId::new(topic, partition)).or_default();
+                groups.insert(group.clone(), committed.offset);
+            }
+        }
+        let differs = |ledger: &&LedgerId| before.get(*ledger) != self.commits.get(*ledger);
+        before.keys().chain(self.commits.keys()).filter(differs).copied().collect()
+    }
+
+    /// What each reader lacks of a partition. One that is deleted, or not kept here, has no readers.
+    fn measure(&mut self, ledger: LedgerId) -> Result<BTreeMap<Reader, PartitionBacklog>, StoreError> {
+        let ledgers = &self.naming.ledgers;
+        let (node, system, mut measured) = (&ledgers.consensus, ledgers.system(), BTreeMap::new());
+        let (Some(topic), Some(replica)) = (system.topic(ledger.topic), node.replica(ledger)) else {
+            return Ok(measured);
+        };
+        // Asked first: what arrives during the look-ups must not be missed.
+        let is_anchored = node.global().whole_height(ledger) >= replica.progress().borrow().stable;
+        for partner in partners(topic, &ledgers.org, ledgers.now_ms()) {
+            let reader = Reader::Partner(partner.clone());
+            let known = self.backlogs.get(&topic.id).and_then(|readers| readers.get(&reader));
+            let from = known.and_then(|known| known.partition(ledger.partition)).map_or(0, |known| known.next);
+            let backlog = position::of_partner(node, &replica.reader, partner, from)?;
+            if backlog.records > 0 && !is_anchored {
+                self.unanchored.insert(ledger);
+            }
+            measured.insert(reader, backlog);
+        }
+        for (group, committed) in self.commits.get(&ledger).into_iter().flatten() {
+            measured.insert(Reader::Group(group.clone()), position::of_group(&replica.reader, *committed)?);
+        }
+        Ok(measured)
+    }
+
+    /// Stores a partition's backlogs. Returns whether any has changed.
+    fn replace(&mut self, ledger: LedgerId, measured: BTreeMap<Reader, PartitionBacklog>) -> bool {
+        let readers = self.backlogs.entry(ledger.topic).or_default();
+        for reader in measured.keys() {
+            readers.entry(reader.clone()).or_insert_with(|| Arc::new(Backlog::new(reader.clone(), ledger.topic)));
+        }
+        let mut has_changed = false;
+        for (reader, backlog) in readers {
+            if backlog.partition(ledger.partition) != measured.get(reader) {
+                Arc::make_mut(backlog).set_partition(ledger.partition, measured.get(reader).copied());
+                has_changed = true;
+            }
+        }
+        has_changed
+    }
+
+    /// Updates the totals and the name of a topic's backlogs. Returns whether anything is new.
+    fn sum_up(&mut self, id: TopicId, has_changed: bool) -> bool {
+        let ledgers = &self.naming.ledgers;
+        let mut readers = self.backlogs.remove(&id).unwrap_or_default();
+        readers.retain(|_, backlog| !backlog.partitions.is_empty());
+        let Some(topic) = ledgers.system().topic(id).filter(|_| !readers.is_empty()).cloned() else {
+            return has_changed || !readers.is_empty();
+        };
+        let name = self.naming.names().last_name_of(&topic);
+        let is_new = has_changed || readers.values().any(|backlog| backlog.topic_name != name);
+        if is_new {
+            for backlog in readers.values_mut().map(Arc::make_mut) {
+                backlog.topic_name.clone_from(&name);
+                backlog.sum_up(ledgers.now_ms());
+            }
+        }
+        self.backlogs.insert(id, readers);
+        is_new
+    }
+}
+
+/// The other organisations that may read a topic, if ours may write to it.
+fn partners<'a>(topic: &'a Topic, org: &OrgId, now_ms: u64) -> BTreeSet<&'a OrgId> {
+    let we_write = topic.allows(org, PartnerOperation::Write, now_ms);
+    let reads = |party: &&OrgId| *party != org && topic.allows(party, PartnerOperation::Read, now_ms);
+    topic.parties().filter(|_| we_write).filter(reads).collect()
+}

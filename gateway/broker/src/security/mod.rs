@@ -1,0 +1,148 @@
+//! Client security: listeners, TLS and SASL authentication.
+//!
+//! A node has several [listeners](waybill_node::listener), each with a security protocol as in Kafka, and a socket
+//! ([`crate::server::BoundListener`]). On a SASL listener, every connection goes through `server::authenticate`:
+//!
+//! ```text
+//! socket -> TLS handshake -> authenticate: ApiVersions, SaslHandshake, tokens -> Authenticated -> requests
+//!           '------------------ one time limit, small frames -----------------'
+//! ```
+//!
+//! # Invariants
+//! - Only a completed [`sasl::Dialogue`] or [`Users::sign_in`] creates an [`Authenticated`].
+//! - Passwords are neither stored nor logged: users are SCRAM credentials on the organisation's ledger. PLAIN derives
+//!   the SCRAM keys from the password, on blocking threads and only a few at a time ([`Users`]). A successful check is
+//!   cached in memory as a MAC.
+//! - Keys and proofs are compared in constant time. A user who does not exist gets the same challenge, computation and
+//!   response as one who does.
+//!
+//! # Deliberately absent
+//! - SASLprep (RFC 4013): names and passwords are taken as their UTF-8 bytes, as Kafka and librdkafka take them. A
+//!   password that is typed in another Unicode form is another password.
+//! - Channel binding (`SCRAM-...-PLUS`), delegation tokens, GSSAPI, OAUTHBEARER, client certificates.
+//! - Authorisation, which is in [`crate::access`].
+
+mod credential;
+mod keystore;
+mod plain;
+mod remembered;
+pub mod sasl;
+mod scram;
+pub mod tls;
+mod turns;
+mod users;
+
+pub(crate) use credential::from_salted_password;
+pub use credential::{NoRandomness, derive};
+pub use users::Users;
+
+use std::fmt;
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+use waybill_ledger::organisation::ScramMechanism;
+
+/// The delay before a failed login is reported, to slow down guessing. Kafka's
+/// `connection.failed.authentication.delay.ms`.
+pub const FAILURE_DELAY: Duration = Duration::from_millis(100);
+
+/// The host that limits count an address for. An IPv6 host has a whole /64.
+pub fn host_of(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+        address => address,
+    }
+}
+
+/// How a user proves who they are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mechanism {
+    /// The password itself (RFC 4616): for TLS listeners.
+    Plain,
+    /// A proof that the password is known (RFC 5802).
+    Scram(ScramMechanism),
+}
+
+impl Mechanism {
+    /// What is offered on every listener with SASL.
+    pub const ALL: [Mechanism; 3] =
+        [Mechanism::Plain, Mechanism::Scram(ScramMechanism::Sha256), Mechanism::Scram(ScramMechanism::Sha512)];
+
+    /// Its name in the registry of SASL mechanisms.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Mechanism::Plain => "PLAIN",
+            Mechanism::Scram(ScramMechanism::Sha256) => "SCRAM-SHA-256",
+            Mechanism::Scram(ScramMechanism::Sha512) => "SCRAM-SHA-512",
+        }
+    }
+
+    /// The mechanism of this name, if it is offered.
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|mechanism| mechanism.name() == name)
+    }
+}
+
+impl fmt::Display for Mechanism {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+/// A user who has authenticated.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Authenticated {
+    user: Arc<str>,
+    mechanism: Mechanism,
+}
+
+impl Authenticated {
+    /// The user's name.
+    pub fn user(&self) -> &str {
+        &self.user
+    }
+
+    /// The mechanism that they used.
+    pub fn mechanism(&self) -> Mechanism {
+        self.mechanism
+    }
+}
+
+/// The identity behind a request, in Kafka's sense.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Principal {
+    /// A client of a listener without SASL.
+    Anonymous,
+    /// A user of the organisation.
+    User(Authenticated),
+}
+
+impl Principal {
+    /// The user's name, or Kafka's name for anonymous clients.
+    pub fn user(&self) -> &str {
+        match self {
+            Principal::Anonymous => "ANONYMOUS",
+            Principal::User(authenticated) => authenticated.user(),
+        }
+    }
+
+    /// The user's name, if they have logged in.
+    pub fn logged_in(&self) -> Option<&str> {
+        matches!(self, Principal::User(_)).then(|| self.user())
+    }
+
+    /// [`user`](Self::user) without a copy of the text.
+    pub fn shared_name(&self) -> Arc<str> {
+        static ANONYMOUS: LazyLock<Arc<str>> = LazyLock::new(|| Principal::Anonymous.user().into());
+        match self {
+            Principal::Anonymous => ANONYMOUS.clone(),
+            Principal::User(authenticated) => authenticated.user.clone(),
+        }
+    }
+}
+
+impl fmt::Display for Principal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "User:{}", self.user())
+    }
+}

@@ -1,0 +1,138 @@
+//! TLS for clients: 1.3 and, for older Java and Node clients, 1.2. TLS between nodes is in
+//! [`waybill_ledger::identity`].
+
+use super::keystore;
+use rustls::ServerConfig;
+use rustls::pki_types::ServerName;
+use rustls::server::ParsedCertificate;
+use rustls::sign::CertifiedKey;
+use serde::{Deserialize, Serialize};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use waybill_ledger::identity::{OwnCertificate, expiry_unix_s, tls_provider};
+
+/// The files of a listener's certificate and key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TlsFiles {
+    /// PEM: the listener's certificate, then those between it and the authority that clients trust.
+    pub certificate_chain: PathBuf,
+    /// PEM: the certificate's private key (PKCS#8, SEC1 or PKCS#1).
+    pub private_key: PathBuf,
+}
+
+/// Why a listener's certificate cannot be loaded. Each error names the file.
+#[derive(Debug, thiserror::Error)]
+pub enum TlsError {
+    /// A file that cannot be read, or is not PEM.
+    #[error("{path}: {reason}")]
+    File {
+        /// The file.
+        path: String,
+        /// What is wrong with it.
+        reason: String,
+    },
+    /// The certificate and key do not match, or are of an unsupported kind.
+    #[error(
+        "the certificate in {path} cannot be used with its key: {reason}. The first certificate must be that of the key"
+    )]
+    Refused {
+        /// The certificate's file.
+        path: String,
+        /// The TLS library's error.
+        reason: String,
+    },
+}
+
+/// The certificate that listeners present to clients. It can be reloaded while they run.
+#[derive(Clone, Debug)]
+pub struct Keystore {
+    /// The TLS configuration for their connections.
+    pub config: Arc<ServerConfig>,
+    files: TlsFiles,
+    shown: Arc<OwnCertificate>,
+}
+
+impl Keystore {
+    /// Reloads the files. If they are invalid, listeners keep the current certificate.
+    pub fn reload(&self) -> Result<(), TlsError> {
+        self.shown.replace(self.files.read()?);
+        Ok(())
+    }
+
+    /// Whether the certificate names this host.
+    pub fn is_valid_for(&self, host: &str) -> bool {
+        let shown = self.shown.newest();
+        let certificate = shown.cert.first().and_then(|certificate| ParsedCertificate::try_from(certificate).ok());
+        let both = certificate.zip(ServerName::try_from(host).ok());
+        both.is_some_and(|(certificate, name)| rustls::client::verify_server_name(&certificate, &name).is_ok())
+    }
+
+    /// Until when the certificate is valid, in seconds since 1970.
+    pub fn expiry_unix_s(&self) -> Option<u64> {
+        self.shown.newest().cert.first().and_then(expiry_unix_s)
+    }
+}
+
+impl TlsFiles {
+    /// Reads both files.
+    pub fn load(&self) -> Result<Keystore, TlsError> {
+        let shown = OwnCertificate::new(self.read()?);
+        let config = ServerConfig::builder_with_provider(tls_provider())
+            .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])
+            .map_err(|error| self.refused(error))?
+            .with_no_client_auth()
+            .with_cert_resolver(shown.clone());
+        Ok(Keystore { config: Arc::new(config), files: self.clone(), shown })
+    }
+
+    fn read(&self) -> Result<Arc<CertifiedKey>, TlsError> {
+        let chain = keystore::certificates(&self.certificate_chain);
+        let chain = chain.map_err(|reason| file_error(&self.certificate_chain, reason))?;
+        let key = keystore::private_key(&self.private_key).map_err(|reason| file_error(&self.private_key, reason))?;
+        let pair = CertifiedKey::from_der(chain, key, &tls_provider());
+        pair.map(Arc::new).map_err(|error| self.refused(error))
+    }
+
+    fn refused(&self, error: rustls::Error) -> TlsError {
+        TlsError::Refused { path: self.certificate_chain.display().to_string(), reason: error.to_string() }
+    }
+}
+
+fn file_error(path: &Path, reason: String) -> TlsError {
+    TlsError::File { path: path.display().to_string(), reason }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rcgen::{CertificateParams, KeyPair};
+
+    fn files(dir: &Path, chain: &str, key: &str) -> TlsFiles {
+        let files = TlsFiles { certificate_chain: dir.join("chain.pem"), private_key: dir.join("key.pem") };
+        std::fs::write(&files.certificate_chain, chain).unwrap();
+        std::fs::write(&files.private_key, key).unwrap();
+        files
+    }
+
+    #[test]
+    fn files_are_loaded_and_what_is_wrong_with_them_is_named() {
+        let dir = tempfile::tempdir().unwrap();
+        let key = KeyPair::generate().unwrap();
+        let certificate = CertificateParams::new(vec!["localhost".into()]).unwrap().self_signed(&key).unwrap().pem();
+        let loaded = files(dir.path(), &certificate, &key.serialize_pem()).load().unwrap();
+
+        let refused = |chain: &str, key: &str| files(dir.path(), chain, key).load().unwrap_err().to_string();
+        assert!(refused("", &key.serialize_pem()).contains("chain.pem: it is empty"));
+        assert!(refused(&certificate, "").contains("key.pem"));
+        let other = KeyPair::generate().unwrap().serialize_pem();
+        assert!(refused(&certificate, &other).contains("cannot be used with its key"));
+        // What was loaded before stays, until the files are right again.
+        let before = loaded.shown.newest();
+        assert!(loaded.reload().is_err() && Arc::ptr_eq(&loaded.shown.newest(), &before));
+        files(dir.path(), &certificate, &key.serialize_pem());
+        assert!(loaded.reload().is_ok() && !Arc::ptr_eq(&loaded.shown.newest(), &before));
+        let missing = TlsFiles { certificate_chain: dir.path().join("no"), private_key: dir.path().join("no") };
+        assert!(matches!(missing.load(), Err(TlsError::File { .. })));
+    }
+}

@@ -1,0 +1,234 @@
+//! One client's connection: frames in, responses out in the order of the requests.
+//!
+//! Like Kafka, we handle one request per connection at a time, except that Produce requests overlap. Each is *begun* in
+//! order, which fixes the order of its batches, and answered in order once its batches are on the ledger.
+
+use crate::session::{Caller, ConnectionError};
+use bytes::Bytes;
+use futures_util::stream::{FuturesOrdered, StreamExt};
+use metrics::Histogram;
+use std::collections::VecDeque;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::OwnedSemaphorePermit;
+use waybill_tasks::Tasks;
+
+use crate::api::{self, Begun};
+use crate::broker::Broker;
+use crate::security::sasl::{AuthenticationError, Dialogue};
+use crate::server::authenticate;
+use crate::session::Context;
+use waybill_ledger::organisation::QuotaKey;
+use waybill_protocol::wire::frame::RequestHeader;
+use waybill_protocol::wire::request::{DecodeError, Request};
+use waybill_protocol::wire::response::Response;
+use waybill_protocol::wire::versions::Api;
+
+mod admit;
+mod incoming;
+
+pub(crate) use admit::drive;
+pub(crate) use incoming::Incoming;
+
+/// How long requests take: the time that Kafka calls `TotalTimeMs`.
+pub const REQUEST_SECONDS: &str = "waybill_kafka_request_total_time_seconds";
+/// In-flight Produce requests per connection. Beyond this we stop reading the socket, unless the node has spare
+/// capacity, since more batches in flight means fuller blocks.
+const IN_FLIGHT_MAX: usize = 64;
+/// Spare capacity is not used once the oldest request has waited this long, since further ones could time out here.
+const BACKLOG_MAX: Duration = Duration::from_secs(5);
+
+type InFlight = FuturesOrdered<Pin<Box<dyn Future<Output = Result<Option<Response>, ConnectionError>> + Send>>>;
+
+struct Connection<R, W> {
+    broker: Arc<Broker>,
+    incoming: Incoming<R>,
+    writer: W,
+    caller: Caller,
+    /// On SASL listeners, the dialogue for re-authentication.
+    dialogue: Option<Dialogue>,
+    stop: Tasks,
+    times: Times,
+    /// The client is over its quota, and its socket is not read until then.
+    muted_until: Option<tokio::time::Instant>,
+}
+
+/// Latency metrics for the requests that carry records.
+struct Times {
+    /// The arrival times of in-flight Produce requests, in order, and their permits for the node's pipeline.
+    produce_since: VecDeque<(Instant, Option<OwnedSemaphorePermit>)>,
+    produce_seconds: Histogram,
+    fetch_seconds: Histogram,
+}
+
+impl Default for Times {
+    fn default() -> Self {
+        Times {
+            produce_since: VecDeque::new(),
+            produce_seconds: request_seconds(Api::Produce),
+            fetch_seconds: request_seconds(Api::Fetch),
+        }
+    }
+}
+
+impl Times {
+    /// Records that the oldest `count` Produce requests are answered.
+    fn produced(&mut self, count: usize) {
+        for (since, _) in self.produce_since.drain(..count) {
+            self.produce_seconds.record(since.elapsed());
+        }
+    }
+}
+
+impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
+    async fn serve(&mut self) -> Result<(), ConnectionError> {
+        let mut in_flight = InFlight::new();
+        let stop = self.stop.clone();
+        let idle_max = self.broker.settings.connection_idle_max;
+        loop {
+            let muted_until = self.muted_until;
+            let has_room = self.has_room();
+            tokio::select! {
+                biased;
+                Some(response) = in_flight.next(), if !in_flight.is_empty() => {
+                    self.answer(response?, &mut in_flight).await?;
+                }
+                () = stop.stopping() => {
+                    return self.drain(&mut in_flight).await;
+                }
+                () = tokio::time::sleep_until(muted_until.unwrap_or_else(tokio::time::Instant::now)),
+                    if muted_until.is_some() =>
+                {
+                    self.muted_until = None;
+                }
+                frame = unless_idle(idle_max, self.incoming.next()),
+                    if has_room && muted_until.is_none() =>
+                {
+                    // The frame holds its share of the budget until the request is answered, or its batches have their
+                    // own.
+                    let Some((frame, _place)) = frame? else { return self.drain(&mut in_flight).await };
+                    self.request(frame, &mut in_flight).await?;
+                }
+            }
+        }
+    }
+
+    /// Whether to read another request.
+    fn has_room(&self) -> bool {
+        let ours = &self.times.produce_since;
+        let keeps_up = || ours.front().is_some_and(|(since, _)| since.elapsed() < BACKLOG_MAX);
+        ours.len() < IN_FLIGHT_MAX || self.broker.exchange.has_spare_room() && keeps_up()
+    }
+
+    async fn request(&mut self, frame: Bytes, in_flight: &mut InFlight) -> Result<(), ConnectionError> {
+        let since = Instant::now();
+        let (header, body) = RequestHeader::read(&frame)?;
+        let mut context = Context::new(&header, &self.caller);
+        let request = match Request::decode(&header, body) {
+            Ok(request) => request,
+            Err(DecodeError::UnsupportedVersion { api: Api::ApiVersions, .. }) => {
+                self.drain(in_flight).await?;
+                let response = api::versions::unsupported(&context)?;
+                return self.write(vec![response]).await;
+            }
+            Err(error) => {
+                self.drain(in_flight).await?;
+                return Err(error.into());
+            }
+        };
+        metrics::counter!("waybill_kafka_requests_total", "api" => request.api().name()).increment(1);
+        if let Some(dialogue) = &mut self.dialogue
+            && let Some(stepped) = authenticate::step(dialogue, &context, &request).await?
+        {
+            let user = dialogue.claimed_user();
+            self.drain(in_flight).await?;
+            self.write(vec![stepped.response]).await?;
+            return match stepped.outcome {
+                // An unsolicited token does not change who the client is, so the connection stays open.
+                Ok(_) | Err(AuthenticationError::OutOfTurn) => Ok(()),
+                Err(error) => Err(ConnectionError::Authentication { error, user }),
+            };
+        }
+        let api = request.api();
+        if api == Api::Produce {
+            context.throttle_time = self.broker.quotas.charge(&context, QuotaKey::ProducerByteRate, frame.len());
+            self.mute(context.throttle_time);
+        }
+        match api::begin(&self.broker, context, request).await {
+            Begun::Produce(answer) => {
+                in_flight.push_back(answer);
+                self.times.produce_since.push_back((since, self.broker.exchange.count_request()));
+            }
+            Begun::Other(answer) => {
+                // As in Kafka, earlier requests are answered first.
+                self.drain(in_flight).await?;
+                let stopped = self.stop.clone();
+                let response = answer(stopped).await?;
+                let throttle_time = response.throttle_time;
+                self.write(vec![response]).await?;
+                self.mute(throttle_time);
+                if api == Api::Fetch {
+                    self.times.fetch_seconds.record(since.elapsed());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn mute(&mut self, throttle_time: Duration) {
+        if !throttle_time.is_zero() {
+            self.muted_until = self.muted_until.max(Some(tokio::time::Instant::now() + throttle_time));
+        }
+    }
+
+    /// Writes a response together with any following ones that are ready.
+    async fn answer(&mut self, first: Option<Response>, in_flight: &mut InFlight) -> Result<(), ConnectionError> {
+        let (mut responses, mut count): (Vec<Response>, usize) = (first.into_iter().collect(), 1);
+        while let Some(next) = futures_util::FutureExt::now_or_never(in_flight.next()).flatten() {
+            match next {
+                Ok(response) => {
+                    responses.extend(response);
+                    count += 1;
+                }
+                Err(error) => {
+                    // The error closes the connection, but earlier requests still get their responses.
+                    self.write(responses).await?;
+                    return Err(error);
+                }
+            }
+        }
+        self.write(responses).await?;
+        self.times.produced(count);
+        Ok(())
+    }
+
+    async fn drain(&mut self, in_flight: &mut InFlight) -> Result<(), ConnectionError> {
+        while let Some(response) = in_flight.next().await {
+            self.write(response?.into_iter().collect()).await?;
+            self.times.produced(1);
+        }
+        Ok(())
+    }
+
+    async fn write(&mut self, responses: Vec<Response>) -> Result<(), ConnectionError> {
+        let written = Response::write_all(responses, &mut self.writer);
+        unless_idle(self.broker.settings.connection_idle_max, written).await
+    }
+}
+
+/// Waits for the client with a time limit, so that one that vanishes silently does not hold its connection forever.
+async fn unless_idle<T, E>(limit: Duration, step: impl Future<Output = Result<T, E>>) -> Result<T, ConnectionError>
+where
+    ConnectionError: From<E>,
+{
+    Ok(tokio::time::timeout(limit, step).await.map_err(|_| ConnectionError::Idle)??)
+}
+
+/// The latency histogram of an API: from receiving the whole request to writing its response, including all waiting.
+/// Cheap to use but not to create, so each connection keeps its own.
+pub fn request_seconds(api: Api) -> Histogram {
+    metrics::histogram!(REQUEST_SECONDS, "api" => api.name())
+}

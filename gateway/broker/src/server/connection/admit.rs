@@ -1,0 +1,132 @@
+//! Sets up a new connection: the TLS handshake and authentication, if its listener requires them.
+
+use super::{Connection, Incoming, Times};
+use crate::broker::Broker;
+use crate::security::Principal;
+use crate::server::Acceptor;
+use crate::server::authenticate::authenticate;
+use crate::session::{Caller, ConnectionError};
+use std::future::Future;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::Instant;
+use waybill_protocol::wire::frame::Budget;
+use waybill_tasks::Tasks;
+
+/// How long a graceful close may take.
+const FAREWELL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Serves one client until either side closes. Unless the client closed normally, one log line says why.
+pub(crate) async fn drive(
+    broker: Arc<Broker>,
+    acceptor: Acceptor,
+    stream: TcpStream,
+    address: SocketAddr,
+    budget: &Arc<Budget>,
+    stop: Tasks,
+) {
+    // Send responses immediately, since the client waits for each.
+    let _ = stream.set_nodelay(true);
+    let _counted = Counted::new();
+    let listener = acceptor.listener;
+    let caller = Caller {
+        address,
+        listener: listener.clone(),
+        principal: Principal::Anonymous,
+        fetch_session: Default::default(),
+        software: Default::default(),
+    };
+    let share = budget.share_of(caller.host());
+    let deadline = Instant::now() + broker.settings.authentication_timeout;
+    let served = match acceptor.tls {
+        None => {
+            let (reader, writer) = stream.into_split();
+            serve(broker, caller, (Incoming::new(reader, share), writer), deadline, stop).await
+        }
+        Some(acceptor) => match within(deadline, stop.clone(), acceptor.accept(stream)).await {
+            Some(Ok(Ok(stream))) => {
+                let (reader, writer) = tokio::io::split(stream);
+                serve(broker, caller, (Incoming::new(reader, share), writer), deadline, stop).await
+            }
+            Some(Ok(Err(error))) => Err(ConnectionError::Tls(error)),
+            Some(Err(too_slow)) => Err(too_slow),
+            None => Ok(()),
+        },
+    };
+    if let Err(error) = served {
+        error.report(address, &listener);
+    }
+}
+
+/// Counts a connection as open, however it ends.
+struct Counted(metrics::Gauge);
+
+impl Counted {
+    fn new() -> Self {
+        let open = metrics::gauge!("waybill_kafka_connections");
+        open.increment(1);
+        Counted(open)
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        self.0.decrement(1);
+    }
+}
+
+/// Waits for a step before the first request. `None` if the node stops.
+async fn within<T>(
+    deadline: Instant,
+    stop: Tasks,
+    step: impl Future<Output = T>,
+) -> Option<Result<T, ConnectionError>> {
+    tokio::select! {
+        () = stop.stopping() => None,
+        done = tokio::time::timeout_at(deadline, step) => Some(done.map_err(|_| ConnectionError::TooSlow)),
+    }
+}
+
+/// Authenticates the client if the listener uses SASL, then serves its requests.
+async fn serve<R, W>(
+    broker: Arc<Broker>,
+    mut caller: Caller,
+    (mut incoming, mut writer): (Incoming<R>, W),
+    deadline: Instant,
+    stop: Tasks,
+) -> Result<(), ConnectionError>
+where
+    R: AsyncRead + Unpin,
+    W: AsyncWrite + Unpin,
+{
+    let mut dialogue = None;
+    if caller.listener.protocol.uses_sasl() {
+        let login = authenticate(&caller, broker.users.clone(), &mut incoming, &mut writer);
+        match within(deadline, stop.clone(), login).await {
+            Some(Ok(Ok(Some((user, begun))))) => {
+                caller.principal = Principal::User(user);
+                dialogue = Some(begun);
+            }
+            // The client left before logging in, or the node is stopping.
+            Some(Ok(Ok(None))) | None => return Ok(()),
+            Some(Ok(Err(error)) | Err(error)) => {
+                farewell(&mut writer).await;
+                return Err(error);
+            }
+        }
+    }
+    let (times, muted_until) = (Times::default(), None);
+    let mut connection = Connection { broker, incoming, writer, caller, dialogue, stop, times, muted_until };
+    let served = connection.serve().await;
+    farewell(&mut connection.writer).await;
+    served
+}
+
+/// Sends TLS `close_notify`, so that the client knows that nothing was truncated.
+async fn farewell<W: AsyncWrite + Unpin>(writer: &mut W) {
+    // The client may already have gone.
+    let _ = tokio::time::timeout(FAREWELL_TIMEOUT, writer.shutdown()).await;
+}

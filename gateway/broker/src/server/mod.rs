@@ -1,0 +1,118 @@
+//! Accepts Kafka clients, up to a limit, and gives each connection its task.
+
+use rustls::ServerConfig;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
+use waybill_tasks::Tasks;
+
+use crate::broker::Broker;
+use tokio_rustls::TlsAcceptor;
+use waybill_node::listener::{Listener, SecurityProtocol};
+use waybill_protocol::wire::frame::Budget;
+
+mod authenticate;
+pub mod connection;
+mod descriptors;
+
+/// How long connections have to finish in-flight requests when the node stops.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A listener and its bound socket.
+#[derive(Debug)]
+pub struct BoundListener {
+    socket: TcpListener,
+    acceptor: Acceptor,
+}
+
+/// What is needed to set up a connection before its first request.
+#[derive(Clone)]
+pub(crate) struct Acceptor {
+    pub(crate) listener: Arc<Listener>,
+    /// Present exactly if the listener's protocol uses TLS.
+    pub(crate) tls: Option<TlsAcceptor>,
+}
+
+impl std::fmt::Debug for Acceptor {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Acceptor({})", self.listener.protocol)
+    }
+}
+
+/// A listener with TLS was given no certificate.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("a {0} listener needs a certificate")]
+pub struct NoCertificate(SecurityProtocol);
+
+impl BoundListener {
+    /// Pairs a socket with its listener. The certificate is used only if the listener's protocol needs one.
+    pub fn new(
+        socket: TcpListener,
+        listener: Arc<Listener>,
+        tls: Option<Arc<ServerConfig>>,
+    ) -> Result<Self, NoCertificate> {
+        let tls = match (listener.protocol.uses_tls(), tls) {
+            (false, _) => None,
+            (true, Some(config)) => Some(TlsAcceptor::from(config)),
+            (true, None) => return Err(NoCertificate(listener.protocol)),
+        };
+        Ok(BoundListener { socket, acceptor: Acceptor { listener, tls } })
+    }
+
+    /// The listener.
+    pub fn listener(&self) -> &Arc<Listener> {
+        &self.acceptor.listener
+    }
+}
+
+/// Serves clients on all listeners until `tasks` stop, then drains in-flight requests. The limits on connections and
+/// request memory are per node, across its listeners. All nodes of a process share its file descriptors.
+pub fn serve(broker: &Arc<Broker>, listeners: Vec<BoundListener>, tasks: &Tasks) {
+    let slots = Arc::new(Semaphore::new(broker.settings.connections_max));
+    let budget = Budget::new(broker.settings.queued_requests_bytes_max);
+    broker.ledgers.consensus.open();
+    for bound in listeners {
+        tasks.graceful("kafka", serve_listener(broker.clone(), bound, (slots.clone(), budget.clone()), tasks.clone()));
+    }
+}
+
+async fn serve_listener(
+    broker: Arc<Broker>,
+    bound: BoundListener,
+    (slots, budget): (Arc<Semaphore>, Arc<Budget>),
+    stop: Tasks,
+) {
+    // No group of `stop`, which would cancel them before they are drained.
+    let connections = Tasks::default();
+    loop {
+        let accepted = tokio::select! {
+            () = stop.stopping() => break,
+            accepted = bound.socket.accept() => accepted,
+        };
+        let (stream, address) = match accepted {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                // Out of file descriptors, most likely: give others time to close.
+                tracing::warn!(%error, "a connection cannot be accepted");
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                continue;
+            }
+        };
+        let slot = (slots.clone().try_acquire_owned(), descriptors::CLIENTS.clone().try_acquire_owned());
+        let (Ok(slot), Ok(descriptor)) = slot else {
+            tracing::warn!(%address, limit = broker.settings.connections_max, "too many connections, or too few file descriptors: closed");
+            metrics::counter!("waybill_kafka_connections_refused_total").increment(1);
+            continue;
+        };
+        let (broker, acceptor, budget, stop) = (broker.clone(), bound.acceptor.clone(), budget.clone(), stop.clone());
+        connections.job("kafka-connection", async move {
+            connection::drive(broker, acceptor, stream, address, &budget, stop).await;
+            drop((slot, descriptor));
+        });
+    }
+    if tokio::time::timeout(DRAIN_TIMEOUT, connections.idle()).await.is_err() {
+        tracing::warn!(connections = connections.running(), "connections were still busy when the node stopped");
+    }
+    connections.shutdown().await;
+}

@@ -1,0 +1,114 @@
+//! Why connections end.
+
+use crate::security::Mechanism;
+use crate::security::sasl::{AuthenticationError, Dialogue};
+use rustls::{AlertDescription, InvalidMessage};
+use std::net::SocketAddr;
+use waybill_node::listener::Listener;
+use waybill_protocol::wire::frame::FrameError;
+use waybill_protocol::wire::request::DecodeError;
+use waybill_protocol::wire::response::EncodeError;
+
+/// Why the gateway closes a connection.
+#[derive(Debug, thiserror::Error)]
+pub enum ConnectionError {
+    /// The client sent an invalid frame.
+    #[error("malformed frame: {0}")]
+    Frame(#[from] FrameError),
+    /// The client sent an invalid request header.
+    #[error("malformed request header: {0}")]
+    Header(#[from] waybill_protocol::wire::frame::HeaderError),
+    /// The client sent an undecodable request, for which Kafka's protocol has no error response.
+    #[error("malformed request: {0}")]
+    Request(#[from] DecodeError),
+    /// The TLS handshake was invalid, or had no parameters in common with ours.
+    #[error("TLS handshake: {0}")]
+    Tls(std::io::Error),
+    /// The client asked for something before it logged in.
+    #[error("API key {0} was asked for before the client logged in")]
+    NotLoggedIn(i16),
+    /// The client did not log in.
+    #[error("not authenticated: {error}")]
+    Authentication {
+        /// Why not.
+        error: AuthenticationError,
+        /// The name that it gave, if it got so far.
+        user: Option<String>,
+    },
+    /// The client took too long for the TLS handshake or to log in.
+    #[error("the client did not log in in time")]
+    TooSlow,
+    /// The client was idle, or did not read a response, for too long. It may have vanished.
+    #[error("the client was idle for too long")]
+    Idle,
+    /// The client stalled in the middle of a large request while others waited for the memory.
+    #[error("the client did not finish its request, and others waited for room")]
+    Stalled,
+    /// A Produce with acks=0 failed. Closing the connection is Kafka's only way to report that.
+    #[error("a Produce request with acks=0 failed: {0}")]
+    Unacknowledged(&'static str),
+    /// We built a response that cannot be encoded.
+    #[error(transparent)]
+    Encode(#[from] EncodeError),
+    /// The socket broke.
+    #[error("{0}")]
+    Socket(#[from] std::io::Error),
+}
+
+impl ConnectionError {
+    /// A failed log-in in this dialogue.
+    pub(crate) fn refused(dialogue: &Dialogue, error: AuthenticationError) -> Self {
+        Self::Authentication { error, user: dialogue.claimed_user() }
+    }
+
+    /// Logs the error once, and counts it.
+    pub(crate) fn report(&self, client: SocketAddr, listener: &Listener) {
+        match self {
+            Self::Socket(reason) => return tracing::debug!(%client, %reason, "connection broke"),
+            Self::Idle => return tracing::debug!(%client, "connection closed: {self}"),
+            // Probably just a port check.
+            Self::Tls(reason) if reason.kind() == std::io::ErrorKind::UnexpectedEof => {
+                return tracing::debug!(%client, "connection left during its TLS handshake");
+            }
+            Self::Frame(_) | Self::Header(_) | Self::Request(_) => {
+                metrics::counter!("waybill_kafka_malformed_frames_total").increment(1);
+            }
+            Self::Tls(_) => metrics::counter!("waybill_kafka_tls_failures_total").increment(1),
+            Self::NotLoggedIn(_) | Self::Authentication { .. } | Self::TooSlow => {
+                metrics::counter!("waybill_kafka_authentication_failures_total").increment(1);
+            }
+            Self::Stalled | Self::Unacknowledged(_) | Self::Encode(_) => {}
+        }
+        let user = if let Self::Authentication { user, .. } = self { user.as_deref() } else { None };
+        let (remedy, listener) = (self.remedy(listener), format!("{}://{}", listener.protocol, listener.address));
+        // As a string field, the user's name is quoted and escaped: it cannot forge a line.
+        tracing::warn!(%client, %listener, user, reason = %self, remedy, "connection closed");
+    }
+
+    /// What to change in a client that is probably misconfigured.
+    fn remedy(&self, listener: &Listener) -> Option<String> {
+        let protocol =
+            |fault: &str| Some(format!("the client {fault}: set its security.protocol to {}", listener.protocol));
+        match self {
+            Self::Tls(error) => match error.get_ref()?.downcast_ref()? {
+                rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType) => protocol("does not use TLS"),
+                rustls::Error::AlertReceived(
+                    AlertDescription::UnknownCA | AlertDescription::BadCertificate | AlertDescription::CertificateUnknown,
+                ) => Some(format!(
+                    "the client rejects the certificate: it must trust its issuer, and the certificate must be valid for {}",
+                    listener.address.host
+                )),
+                _ => None,
+            },
+            Self::Frame(error) if error.is_tls_handshake() => protocol("uses TLS"),
+            Self::NotLoggedIn(_) => protocol("does not log in"),
+            Self::Authentication { error: AuthenticationError::UnsupportedMechanism, .. } => {
+                Some(format!("set the client's sasl.mechanism to one of {}", Mechanism::ALL.map(Mechanism::name).join(", ")))
+            }
+            Self::Authentication { error: AuthenticationError::InvalidCredentials(_), .. } => Some(
+                "check the password; `kafka-configs --describe --entity-type users` lists the users and their mechanisms".into(),
+            ),
+            _ => None,
+        }
+    }
+}

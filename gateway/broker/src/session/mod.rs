@@ -1,0 +1,108 @@
+//! What is known of a client's connection and of each of its requests, and why connections end.
+
+mod error;
+
+pub use error::ConnectionError;
+
+use crate::security::Principal;
+use kafka_protocol::messages::ApiVersionsRequest;
+use kafka_protocol::protocol::{Encodable, StrBytes};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use waybill_node::listener::Listener;
+use waybill_protocol::fetch::FetchSession;
+use waybill_protocol::wire::frame::RequestHeader;
+use waybill_protocol::wire::response::{EncodeError, Response};
+use waybill_protocol::wire::versions::Api;
+
+/// The client of a connection.
+#[derive(Clone, Debug)]
+pub struct Caller {
+    /// The client's address.
+    pub address: SocketAddr,
+    /// The listener it came through.
+    pub listener: Arc<Listener>,
+    /// The authenticated user.
+    pub principal: Principal,
+    /// The connection's fetch session.
+    pub fetch_session: FetchSession,
+    /// Which client library it uses.
+    pub software: Software,
+}
+
+impl Caller {
+    /// The key for per-client limits before authentication: the IP address. An IPv6 client controls a whole /64, so
+    /// that counts as one host.
+    pub(crate) fn host(&self) -> IpAddr {
+        crate::security::host_of(self.address.ip())
+    }
+}
+
+/// A request's header and connection details.
+#[derive(Clone, Debug)]
+pub struct Context {
+    /// The API version of request and response.
+    pub version: i16,
+    /// Ties the response to the request.
+    pub correlation_id: i32,
+    /// The client's self-chosen id.
+    pub client_id: StrBytes,
+    /// The client's address.
+    pub address: SocketAddr,
+    /// The listener that it connected to, which determines the addresses that are advertised to it.
+    pub listener: Arc<Listener>,
+    /// The authenticated user.
+    pub principal: Principal,
+    /// How long the client is throttled after this request.
+    pub throttle_time: Duration,
+    /// The connection's fetch session.
+    pub fetch_session: FetchSession,
+    /// The client library of its connection.
+    pub software: Software,
+}
+
+impl Context {
+    /// From the request's header and what is known of its connection.
+    pub fn new(header: &RequestHeader, caller: &Caller) -> Self {
+        Context {
+            version: header.api_version,
+            correlation_id: header.correlation_id,
+            client_id: header.client_id.clone().unwrap_or_default(),
+            address: caller.address,
+            listener: caller.listener.clone(),
+            principal: caller.principal.clone(),
+            throttle_time: Duration::ZERO,
+            fetch_session: caller.fetch_session.clone(),
+            software: caller.software.clone(),
+        }
+    }
+
+    /// Encodes the response.
+    pub fn answer<T: Encodable>(&self, api: Api, body: &T) -> Result<Response, EncodeError> {
+        Response::encode(api, self.version, self.correlation_id, body)
+    }
+}
+
+/// The name that the Java client gives in ApiVersions (KIP-511).
+const JAVA_CLIENT: &str = "apache-kafka-java";
+
+/// What a connection has said about its client library. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct Software {
+    is_java: Arc<AtomicBool>,
+}
+
+impl Software {
+    /// Takes note of the name in a request. Versions before 3 have none.
+    pub fn note(&self, request: &ApiVersionsRequest) {
+        if request.client_software_name.as_str() == JAVA_CLIENT {
+            self.is_java.store(true, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn is_java(&self) -> bool {
+        self.is_java.load(Ordering::Relaxed)
+    }
+}

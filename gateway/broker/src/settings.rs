@@ -1,0 +1,95 @@
+//! A gateway's settings.
+
+use crate::access::Permissions;
+use crate::leaders::Policy;
+use crate::observe::{detector, events};
+use std::sync::Arc;
+use std::time::Duration;
+use waybill_consensus::node::METADATA_LOG_BYTES;
+use waybill_groups::group;
+use waybill_node::listener::Listener;
+use waybill_node::names::PlainNames;
+use waybill_types::{NodeId, OrgId};
+
+/// A gateway's settings.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The listeners, with the addresses that they advertise to clients.
+    pub listeners: Vec<Arc<Listener>>,
+    /// How long a client may take for the TLS handshake and to log in.
+    pub authentication_timeout: Duration,
+    /// How long a client may be idle, or not read a response: Kafka's `connections.max.idle.ms`.
+    pub connection_idle_max: Duration,
+    /// Whether a topic that a client asks for is created (Kafka's `auto.create.topics.enable`).
+    pub auto_create_topics: bool,
+    /// Kafka's `num.partitions`.
+    pub default_partitions: i32,
+    /// The other organisations that may read this organisation's new topics. None by default.
+    pub default_readers: Vec<OrgId>,
+    /// How often retention is enforced: Kafka's `log.retention.check.interval.ms`.
+    pub retention_check_interval: Duration,
+    /// How often the cleaner looks for partitions to compact: Kafka's `log.cleaner.backoff.ms`.
+    pub cleaner_backoff: Duration,
+    /// How long this node keeps the blocks of deleted batches, counted from when they were ordered. `None` means
+    /// forever.
+    pub ledger_retention: Option<Duration>,
+    /// The event log and webhooks.
+    pub events: events::Settings,
+    /// The detector of unusual behaviour.
+    pub detector: detector::Settings,
+    /// How work avoids slow nodes.
+    pub load_policy: Policy,
+    /// Which partners' topics clients can use by their plain names.
+    pub plain_names: PlainNames,
+    /// Authorisation settings that apply alongside the organisation's ACLs.
+    pub permissions: Permissions,
+    /// The limit on client connections.
+    pub connections_max: usize,
+    /// Bytes of large requests that are being received; beyond it clients wait. Kafka's `queued.max.request.bytes`.
+    pub queued_requests_bytes_max: usize,
+    /// Bytes of batches that are received and not yet stored; beyond it clients wait.
+    pub batches_in_flight_bytes: usize,
+    /// The limits of consumer groups.
+    pub groups: group::Limits,
+    /// Kafka's `transaction.max.timeout.ms`.
+    pub txn_timeout_ms_max: u32,
+    /// See [`metadata_log_bytes`](waybill_consensus::node::NodeParts::metadata_log_bytes).
+    pub metadata_log_bytes: u64,
+    /// The node of this organisation whose connector stores our clients' batches, if this node has none.
+    pub connector: Option<NodeId>,
+    /// Options for the embedded connector, or for the client of a separate one.
+    pub payloads: waybill_connector::Options,
+    /// The organisation's reason for keeping its copies of erased records, if it does.
+    pub keeps_erased: Option<String>,
+}
+
+impl Settings {
+    /// Kafka's defaults, where Kafka has the setting.
+    pub fn new(listeners: Vec<Arc<Listener>>) -> Self {
+        Settings {
+            listeners,
+            authentication_timeout: Duration::from_secs(30),
+            connection_idle_max: Duration::from_secs(600),
+            auto_create_topics: true,
+            default_partitions: 1,
+            default_readers: Vec::new(),
+            retention_check_interval: Duration::from_secs(300),
+            cleaner_backoff: Duration::from_secs(15),
+            ledger_retention: None,
+            events: events::Settings::default(),
+            detector: detector::Settings::default(),
+            load_policy: Policy::default(),
+            plain_names: PlainNames::All,
+            permissions: Permissions::default(),
+            connections_max: 10_000,
+            queued_requests_bytes_max: 256 << 20,
+            batches_in_flight_bytes: 256 << 20,
+            groups: group::Limits::default(),
+            txn_timeout_ms_max: 900_000,
+            metadata_log_bytes: METADATA_LOG_BYTES,
+            connector: None,
+            payloads: waybill_connector::Options::default(),
+            keeps_erased: None,
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! Changes that owners make to their topics: adding and moving partitions, altering settings, and deletion.
+
+use super::Topics;
+use crate::access::Authorised;
+use std::time::Duration;
+use tokio::time::Instant;
+use waybill_ledger::contract::{Topic, Visibility, conditions};
+use waybill_node::names::NamedTopic;
+use waybill_node::policy::placement::{self, place};
+use waybill_node::policy::{PARTITIONS_MAX, settings};
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_types::access::AlterSettings;
+use waybill_types::transaction::{AddPartitions, MovePartitions, SystemChange};
+use waybill_types::{LedgerId, NodeId, Outcome, Rejection, Rules};
+
+/// The topic, unless it is only awaited.
+fn created(topic: &NamedTopic) -> Result<&Topic, Failure> {
+    topic.check_not_events()?;
+    if topic.is_awaited() {
+        let reason = format!("there is no topic '{}' yet", topic.name);
+        return Err(Failure::new(Refusal::UnknownTopicOrPartition, reason));
+    }
+    Ok(&topic.topic)
+}
+
+impl Topics {
+    /// Deletes a topic of ours and waits until this node has applied that. For a partner's topic, only removes its
+    /// local name.
+    pub async fn delete(&self, topic: &Authorised<NamedTopic>, timeout: Duration) -> Result<(), Failure> {
+        let deadline = Instant::now() + timeout;
+        if topic.is_awaited() || topic.is_bound() {
+            // Consumers that still read the topic bind the name again.
+            return Ok(self.naming.free_name(&topic.name).await?);
+        }
+        // An interrupted creation may have left the name awaited.
+        self.naming.free_name(&topic.name).await?;
+        self.naming.keep_name(&topic.name).await?;
+        let topic = &topic.topic;
+        match self.ledgers.order(SystemChange::DeleteTopic(topic.id), deadline).await? {
+            Outcome::Rejected(Rejection::UnknownTopic) => return Err(Refusal::UnknownTopicOrPartition.into()),
+            Outcome::Rejected(Rejection::NotAuthorised) => return Err(Refusal::TopicDenied.into()),
+            Outcome::Rejected(_) => return Err(Refusal::InvalidRequest.into()),
+            _ => {}
+        }
+        self.ledgers.wait_for(deadline, || self.ledgers.system().topic(topic.id).is_none().then_some(())).await?;
+        tracing::info!(topic = %topic.name, id = %topic.id, "topic deleted");
+        Ok(())
+    }
+
+    /// Plans the transaction that brings a topic of ours to `count` partitions.
+    pub fn plan_partitions(
+        &self,
+        topic: &Authorised<NamedTopic>,
+        count: i32,
+        assigned: Option<Vec<Vec<NodeId>>>,
+    ) -> Result<AddPartitions, Failure> {
+        let topic = created(topic)?;
+        let now = topic.partitions.len();
+        let invalid = |reason: String| Failure::new(Refusal::InvalidPartitions, reason);
+        let count = match usize::try_from(count) {
+            Ok(count) if count > PARTITIONS_MAX as usize => {
+                return Err(invalid(format!("a topic has at most {PARTITIONS_MAX} partitions")));
+            }
+            Ok(count) if count > now => count,
+            Ok(count) if count == now => return Err(invalid(format!("Topic already has {now} partition(s)."))),
+            _ => {
+                let name = &topic.name;
+                let reason =
+                    format!("The topic {name} currently has {now} partition(s); {count} would not be an increase.");
+                return Err(invalid(reason));
+            }
+        };
+        let beginnings = self.ledgers.system().beginnings(Some(topic));
+        if let Some(assigned) = assigned {
+            let added = count - now;
+            if assigned.len() != added {
+                let reason = format!("{added} partitions are added, and {} are assigned", assigned.len());
+                return Err(Failure::new(Refusal::InvalidReplicaAssignment, reason));
+            }
+            return Ok(topic.with_added_partitions(assigned, beginnings));
+        }
+        // As many replicas as its other partitions have.
+        let factor = topic.partitions.first().map_or(-1, |replicas| replicas.len() as i16);
+        let placement = |partition| match topic.visibility() {
+            Visibility::Network => place(&self.ledgers, factor, LedgerId::new(topic.id, partition as u32), None),
+            // Use the nodes that already see the topic's other partitions.
+            Visibility::Parties => Ok(placement::like_the_first(&self.ledgers, topic, partition)),
+        };
+        let placements = (now..count).map(placement).collect::<Result<Vec<_>, _>>()?;
+        Ok(topic.with_added_partitions(placements, beginnings))
+    }
+
+    /// Adds partitions to a topic of ours, and waits until this node serves them.
+    pub async fn add_partitions(&self, planned: AddPartitions, timeout: Duration) -> Result<(), Failure> {
+        let deadline = Instant::now() + timeout;
+        let (id, count) = (planned.topic.id, planned.topic.partitions.len());
+        match self.ledgers.order(SystemChange::AddPartitions(planned), deadline).await? {
+            Outcome::Rejected(Rejection::UnknownTopic) => return Err(Refusal::UnknownTopicOrPartition.into()),
+            Outcome::Rejected(Rejection::NotAuthorised) => return Err(Refusal::TopicDenied.into()),
+            // Use a code that clients retry.
+            Outcome::Rejected(Rejection::StaleVersion) => {
+                return Err(Failure::new(Refusal::RequestTimedOut, "the network is changing: try again"));
+            }
+            Outcome::Rejected(_) => {
+                let reason = "the system ledger's contract refused it: the topic has changed meanwhile, or the \
+                          organisation has too many partitions";
+                return Err(Failure::new(Refusal::InvalidPartitions, reason));
+            }
+            _ => {}
+        }
+        let enlarged = || {
+            let topic = self.ledgers.system().topic(id).cloned();
+            topic.filter(|topic| topic.partitions.len() >= count)
+        };
+        let topic = self.ledgers.wait_for(deadline, enlarged).await?;
+        self.wait_until_started(&topic, deadline).await?;
+        tracing::info!(topic = %topic.name, id = %topic.id, partitions = topic.partitions.len(), "partitions added");
+        Ok(())
+    }
+
+    /// Moves partitions of a topic of ours to other nodes. Returns once the move is ordered, without waiting for those
+    /// nodes to copy the ledgers.
+    pub async fn relocate(
+        &self,
+        topic: &Authorised<NamedTopic>,
+        placements: Vec<(u32, Vec<NodeId>)>,
+        timeout: Duration,
+    ) -> Result<(), Failure> {
+        let moves = MovePartitions { topic: topic.topic.id, placements };
+        match self.ledgers.order(SystemChange::MovePartitions(moves), Instant::now() + timeout).await? {
+            Outcome::Rejected(Rejection::UnknownTopic) => Err(Refusal::UnknownTopicOrPartition.into()),
+            Outcome::Rejected(Rejection::NotAuthorised) => Err(Refusal::TopicDenied.into()),
+            Outcome::Rejected(_) => Err(Refusal::InvalidReplicaAssignment.into()),
+            _ => {
+                tracing::info!(topic = %topic.name, "partition reassignment ordered");
+                Ok(())
+            }
+        }
+    }
+
+    /// Replaces the settings of a topic of ours, and waits until this node has applied that.
+    pub async fn alter_settings(
+        &self,
+        topic: &Authorised<NamedTopic>,
+        settings: Vec<(String, String)>,
+        deadline: Instant,
+    ) -> Result<(), Failure> {
+        self.replace_settings(created(topic)?, settings, deadline).await
+    }
+
+    /// Checks that the network supports what a topic's settings require.
+    pub fn check_conditions(&self, settings: &[(String, String)]) -> Result<(), Failure> {
+        if settings::need_partner_holds(settings) && !self.ledgers.system().rules().know_partner_holds() {
+            return Err(Failure::new(Refusal::InvalidConfig, waybill_node::holds::NEEDS_NEWER_RULES));
+        }
+        if conditions(settings, Rules::NEWEST).is_empty() {
+            return Ok(());
+        }
+        self.check_rules_know_conditions()?;
+        if !self.ledgers.system().has_contract_of(&self.ledgers.org, settings) {
+            let reason = "waybill.contract names no contract of this organisation: `waybill contract install` installs one, and prints the setting";
+            return Err(Failure::new(Refusal::InvalidConfig, reason));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn check_rules_know_conditions(&self) -> Result<(), Failure> {
+        let reason = "contracts, sealing and deadlines need rules that the network does not follow yet: see `waybill network rules`";
+        if self.ledgers.system().rules().know_conditions() {
+            Ok(())
+        } else {
+            Err(Failure::new(Refusal::InvalidConfig, reason))
+        }
+    }
+
+    /// [`Topics::alter_settings`] for an operator, to whom ACLs do not apply.
+    pub(crate) async fn replace_settings(
+        &self,
+        topic: &Topic,
+        settings: Vec<(String, String)>,
+        deadline: Instant,
+    ) -> Result<(), Failure> {
+        let now = &topic.policy.settings;
+        let gone = now.iter().filter(|(name, _)| !settings.iter().any(|(other, _)| other == name));
+        let set = settings.iter().filter(|setting| !now.contains(setting));
+        let changes: Vec<_> = gone
+            .map(|(name, _)| (name.clone(), None))
+            .chain(set.map(|(name, value)| (name.clone(), Some(value.clone()))))
+            .collect();
+        if changes.is_empty() {
+            return Ok(());
+        }
+        if !self.ledgers.system().rules().policies_can_change() {
+            let reason =
+                "the network does not yet follow the rules that allow changing settings: see `waybill network rules`";
+            return Err(Failure::new(Refusal::InvalidRequest, reason));
+        }
+        let change = AlterSettings { topic: topic.id, changes };
+        match self.ledgers.order(SystemChange::AlterSettings(change.clone()), deadline).await? {
+            Outcome::Rejected(Rejection::UnknownTopic) => return Err(Refusal::UnknownTopicOrPartition.into()),
+            Outcome::Rejected(_) => {
+                let reason = "the system ledger's contract refused it: waybill.visibility is decided when a topic is created, and the settings of all topics together have a limit";
+                return Err(Failure::new(Refusal::InvalidConfig, reason));
+            }
+            _ => {}
+        }
+        settings::warn_of_no_effect(&topic.name, now, &settings);
+        let in_force = || {
+            let topic = self.ledgers.system().topic(change.topic).cloned()?;
+            let set = |(name, value): &(String, Option<String>)| {
+                topic.policy.settings.iter().find(|(known, _)| known == name).map(|(_, value)| value) == value.as_ref()
+            };
+            change.changes.iter().all(set).then_some(())
+        };
+        Ok(self.ledgers.wait_for(deadline, in_force).await?)
+    }
+}

@@ -1,0 +1,204 @@
+//! Creates topics by transactions on the system ledger. A topic is usable once this node's replicas have started.
+
+use super::Topics;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+use waybill_ledger::contract::{Settings, Topic, Visibility};
+use waybill_ledger::organisation::NameTarget;
+use waybill_node::names::events_topic;
+use waybill_node::policy::placement::place;
+use waybill_node::policy::{INTERNAL, NewTopic, PARTITIONS_MAX, check_name, is_own_state, random_id, settings};
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_types::transaction::{CreateTopic, SystemChange};
+use waybill_types::{LedgerId, OrgId, Outcome, Rejection};
+
+/// The pause before planning a topic again after the network has changed.
+const STALE_PAUSE: Duration = Duration::from_millis(50);
+
+impl Topics {
+    /// Plans the transaction that creates this topic: validated, placed, and with a fresh id.
+    pub fn plan(&self, new: &NewTopic) -> Result<CreateTopic, Failure> {
+        self.check_new_name(&new.name)?;
+        settings::check(new.settings.iter().map(|(name, value)| (name.as_str(), Some(value.as_str()))))
+            .map_err(|reason| Failure::new(Refusal::InvalidConfig, reason))?;
+        self.check_conditions(&new.settings)?;
+        let chosen = new.assigned.as_ref().map(|assigned| i32::try_from(assigned.len()).unwrap_or(i32::MAX));
+        let partitions = match new.partitions {
+            -1 => chosen.unwrap_or(self.settings.default_partitions),
+            given => given,
+        };
+        if !(1..=PARTITIONS_MAX).contains(&partitions) {
+            let reason = format!("number of partitions must be 1 to {PARTITIONS_MAX}, or -1 for the default");
+            return Err(Failure::new(Refusal::InvalidPartitions, reason));
+        }
+        let id = match self.ledgers.organisation().meaning(&new.name) {
+            // Clients know it by this id already, and their groups may have committed.
+            Some(NameTarget::Awaited(awaited)) => awaited.id,
+            _ => random_id()?,
+        };
+        let readers: Vec<OrgId> =
+            if is_own_state(&new.name, &new.settings) { Vec::new() } else { self.default_readers().collect() };
+        let for_parties = Settings::parse(&new.settings).is_ok_and(|given| given.visibility == Visibility::Parties);
+        let parties = for_parties.then(|| readers.iter().chain([&self.ledgers.org]).collect::<BTreeSet<_>>());
+        let placement = |partition: i32| match &new.assigned {
+            Some(assigned) => Ok(assigned[partition as usize].clone()),
+            None => place(&self.ledgers, new.replication_factor, LedgerId::new(id, partition as u32), parties.as_ref()),
+        };
+        Ok(CreateTopic {
+            name: new.name.clone(),
+            id,
+            partitions: (0..partitions).map(placement).collect::<Result<_, _>>()?,
+            readers,
+            writers: Vec::new(),
+            settings: new.settings.clone(),
+            beginnings: self.ledgers.system().beginnings(None),
+        })
+    }
+
+    /// Those of `default.readers` that are in the network.
+    fn default_readers(&self) -> impl Iterator<Item = OrgId> {
+        let (system, own) = (self.ledgers.system(), &self.ledgers.org);
+        let partners = self.settings.default_readers.iter().filter(move |org| *org != own);
+        let in_network = partners.filter(move |org| {
+            let is_there = system.roster().part(org).is_some();
+            if !is_there {
+                tracing::warn!(organisation = %org, "default.readers names an organisation that is not in the network: the new topic \
+                    is not shared with it");
+            }
+            is_there
+        });
+        in_network.cloned()
+    }
+
+    /// Checks whether this organisation can have a topic of this name.
+    pub fn check_new_name(&self, name: &str) -> Result<(), Failure> {
+        check_name(name)?;
+        if !self.ledgers.trades {
+            // Without a connector, nothing could be written to the topic.
+            let reason = format!("{} has no connector: it only witnesses, and owns no topics", self.ledgers.org);
+            return Err(Failure::new(Refusal::TopicDenied, reason));
+        }
+        if name == events_topic::NAME {
+            return Err(events_topic::read_only(Refusal::InvalidTopic));
+        }
+        if INTERNAL.contains(&name) {
+            let reason = format!(
+                "{name} is internal to Kafka, and does not exist here: `kafka-consumer-groups` describes consumer groups"
+            );
+            return Err(Failure::new(Refusal::InvalidTopic, reason));
+        }
+        let system = self.ledgers.system();
+        let collides = |other: &Topic| match other.name == name {
+            true => Failure::new(Refusal::TopicExists, format!("topic '{name}' already exists")),
+            // Kafka's metrics could not tell them apart.
+            false => {
+                Failure::new(Refusal::InvalidTopic, format!("topic '{name}' collides with topic '{}'", other.name))
+            }
+        };
+        if let Some(own) = system.colliding_topic(&self.ledgers.org, name) {
+            return Err(collides(own));
+        }
+        // A partner's topic that is deleted or no longer shared does not block the name.
+        if let Some(NameTarget::Partner(bound)) = self.ledgers.organisation().meaning(name)
+            && self.naming.names().find(name).is_ok()
+        {
+            let reason = format!(
+                "'{name}' stands for topic '{}' of {}: `waybill access free {name}` frees the name, once its consumers have stopped",
+                bound.name, bound.owner
+            );
+            return Err(Failure::new(Refusal::TopicExists, reason));
+        }
+        if system.rules().names_belong_to_organisations() {
+            return Ok(());
+        }
+        let flat = |name: &str| name.replace('.', "_");
+        match system.topics().find(|topic| flat(&topic.name) == flat(name)) {
+            Some(other) => Err(collides(other)),
+            None => Ok(()),
+        }
+    }
+
+    /// Creates a topic, and waits until this node serves its partitions.
+    pub async fn create(&self, new: &NewTopic, timeout: Duration) -> Result<Arc<Topic>, Failure> {
+        let deadline = Instant::now() + timeout;
+        let (id, outcome) = loop {
+            let planned = self.plan(new)?;
+            let id = planned.id;
+            let awaited = matches!(self.ledgers.organisation().meaning(&new.name), Some(NameTarget::Awaited(_)));
+            match self.ledgers.order(SystemChange::CreateTopic(planned), deadline).await? {
+                // Another organisation may have used the id. Retry with a fresh one: if that fails too, the cause is
+                // something else.
+                Outcome::Rejected(Rejection::Invalid) if awaited && Instant::now() < deadline => {
+                    self.naming.free_name(&new.name).await?;
+                    self.ledgers.organisation_loaded().await?;
+                }
+                // The network changed after we planned the topic.
+                Outcome::Rejected(Rejection::StaleVersion) if Instant::now() < deadline => {
+                    tokio::time::sleep(STALE_PAUSE).await;
+                }
+                outcome => break (id, outcome),
+            }
+        };
+        match outcome {
+            Outcome::Rejected(Rejection::TopicExists) => {
+                return Err(Failure::new(Refusal::TopicExists, format!("topic '{}' already exists", new.name)));
+            }
+            Outcome::Rejected(Rejection::NotAuthorised) => return Err(Refusal::ClusterDenied.into()),
+            Outcome::Rejected(_) => {
+                // Its name may collide with one that was ordered a moment before.
+                self.ledgers.system_loaded(deadline).await?;
+                self.check_new_name(&new.name)?;
+                let reason =
+                    "the system ledger's contract refused it: see the topic's settings and the limits of partitions";
+                return Err(Failure::new(Refusal::InvalidConfig, reason));
+            }
+            _ => {}
+        }
+        let topic = self.ledgers.wait_for(deadline, || self.ledgers.system().topic(id).cloned()).await?;
+        self.wait_until_started(&topic, deadline).await?;
+        // The name is no longer awaited. Otherwise it would reappear as an empty topic when this one is deleted.
+        self.naming.free_name(&topic.name).await?;
+        tracing::info!(topic = %topic.name, id = %topic.id, partitions = topic.partitions.len(), "topic created");
+        settings::warn_of_no_effect(&topic.name, &[], &new.settings);
+        Ok(topic)
+    }
+
+    /// Makes a name that a client asked for resolve: to an awaited topic or, under older rules, to a new topic of our
+    /// own with the defaults.
+    pub async fn ensure(&self, name: &str, timeout: Duration) -> Result<(), Failure> {
+        let deadline = Instant::now() + timeout;
+        if let Some(NameTarget::Partner(bound)) = self.ledgers.organisation().meaning(name)
+            && bound.owner != self.ledgers.org
+        {
+            // The partner's topic may be recreated or shared again.
+            return Err(Refusal::UnknownTopicOrPartition.into());
+        }
+        if self.ledgers.system().rules().names_belong_to_organisations() && !self.naming.is_own_name(name) {
+            return self.await_topic(name, timeout).await;
+        }
+        match self.create(&NewTopic::named(name), timeout).await {
+            Err(Failure { refusal: Refusal::TopicExists, .. }) => {
+                // Ordered before ours, and perhaps not known here yet.
+                let found = || self.naming.names().find(name).ok().map(|found| found.topic);
+                let topic = self.ledgers.wait_for(deadline, found).await?;
+                self.wait_until_started(&topic, deadline).await?;
+                Ok(())
+            }
+            created => created.map(drop),
+        }
+    }
+
+    /// Waits until this node serves every partition of a topic.
+    pub(super) async fn wait_until_started(&self, topic: &Arc<Topic>, deadline: Instant) -> Result<(), Refusal> {
+        for index in 0..topic.partitions.len() {
+            let started = || {
+                let partition = self.ledgers.partition(topic, index as i32).ok()?;
+                (partition.replica.progress().borrow().executed > 0).then_some(())
+            };
+            self.ledgers.wait_for(deadline, started).await?;
+        }
+        Ok(())
+    }
+}

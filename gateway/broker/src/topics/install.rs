@@ -1,0 +1,61 @@
+//! Publishes a module on the system ledger, and binds topics to it.
+
+use crate::topics::Topics;
+use bytes::Bytes;
+use tokio::time::Instant;
+use waybill_ledger::contract::{MODULE_BYTES_PER_ORGANISATION_MAX, check_topic_name};
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_sandbox::Module;
+use waybill_types::conditions::{Binding, InstallContract, Runtime};
+use waybill_types::transaction::SystemChange;
+use waybill_types::{Outcome, Rejection};
+
+const SETTING: &str = "waybill.contract";
+
+/// Installs a module unless that was done before, and binds these topics of ours to it. Nothing changes if a name is wrong.
+pub async fn install(
+    topics: &Topics,
+    name: String,
+    module: Bytes,
+    bind: &[String],
+    deadline: Instant,
+) -> Result<Binding, Failure> {
+    let (ledgers, invalid) = (&topics.ledgers, |reason: String| Failure::new(Refusal::InvalidRequest, reason));
+    topics.check_rules_know_conditions()?;
+    check_topic_name(&name)
+        .map_err(|error| invalid(format!("a contract's name must be a valid topic name: {error}")))?;
+    let loaded = Module::load(Runtime::default(), &module).map_err(|error| invalid(error.to_string()))?;
+    let binding = Binding { name: name.clone(), module: loaded.hash(), runtime: loaded.runtime() };
+    let own = |name: &String| {
+        let found = topics
+            .naming
+            .names()
+            .find(name)
+            .ok()
+            .filter(|found| found.has_ledgers() && found.topic.owner == ledgers.org);
+        found.ok_or_else(|| invalid(format!("{} owns no topic {name}: create it first, or ask its owner", ledgers.org)))
+    };
+    let bound = bind.iter().map(own).collect::<Result<Vec<_>, _>>()?;
+
+    let is_installed = || ledgers.system().modules().has(&ledgers.org, &binding.name, binding.module);
+    if !is_installed() {
+        match ledgers.order(SystemChange::InstallContract(InstallContract { name, module }), deadline).await? {
+            Outcome::Recorded | Outcome::Rejected(Rejection::AlreadyRecorded) => {}
+            Outcome::Rejected(Rejection::TooLarge) => {
+                let mebibytes = MODULE_BYTES_PER_ORGANISATION_MAX >> 20;
+                return Err(invalid(format!(
+                    "an organisation can install {mebibytes} MiB of modules in all, and this one does not fit"
+                )));
+            }
+            refused => return Err(invalid(format!("the system ledger has refused the module: {refused:?}"))),
+        }
+        ledgers.wait_for(deadline, || is_installed().then_some(())).await?;
+    }
+    for named in bound {
+        let mut settings = named.topic.policy.settings.clone();
+        settings.retain(|(name, _)| name != SETTING);
+        settings.push((SETTING.into(), binding.to_string()));
+        topics.replace_settings(&named.topic, settings, deadline).await?;
+    }
+    Ok(binding)
+}

@@ -1,0 +1,58 @@
+//! Puts a transaction's marker on a partition.
+
+use std::time::Duration;
+use waybill_consensus::replica::ReplicaHandle;
+use waybill_ledger::contract::{TXN_OPEN_MAX_MS, may_read, may_write};
+use waybill_node::ledgers::{Ledgers, order};
+use waybill_types::access::PartnerOperation;
+use waybill_types::txn::{Marker, TxnId};
+use waybill_types::{LedgerId, Rules, Transaction};
+
+/// Resubmitting is harmless, since the contract accepts one marker per transaction.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// Tries until the transaction, which began at `since_ms`, is not open on the partition any more.
+pub(super) async fn write(ledgers: &Ledgers, ledger: LedgerId, marker: Marker, since_ms: u64) {
+    loop {
+        let replica = ledgers.consensus.replica(ledger);
+        if let Some(replica) = &replica
+            && order(replica, Transaction::Marker(marker)).await.is_some()
+            && replica
+                .reader
+                .pending_txns()
+                .of(&ledgers.org, marker.producer_id)
+                .is_none_or(|(txn, _)| txn.number != marker.number)
+        {
+            return;
+        }
+        let (system, org, now_ms) = (ledgers.system(), &ledgers.org, ledgers.now_ms());
+        let is_shut_out = system
+            .topic(ledger.topic)
+            .is_some_and(|topic| topic.owner != *org && !topic.allows(org, PartnerOperation::Write, now_ms));
+        let has_nothing_to_end = replica.is_some_and(|ReplicaHandle { reader, .. }| {
+            reader.config().is_some_and(|config| !may_write(&config, org))
+                && reader.pending_txns().of(org, marker.producer_id).is_none()
+        });
+        if system.is_deleted(ledger.topic) || is_shut_out && has_nothing_to_end {
+            return;
+        }
+        if is_shut_out && now_ms.saturating_sub(since_ms) > TXN_OPEN_MAX_MS {
+            return tracing::error!(%ledger, ?marker, "a partner's partition refuses our marker: its contract will abort the transaction");
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// Waits until our replica has the markers of all our completed transactions. Returns false on a time-out. Kafka
+/// Streams restores its state up to a partition's end, and would lose committed updates if a node that has just taken
+/// over reported an earlier end.
+pub async fn catch_up(ledgers: &Ledgers, replica: &ReplicaHandle) -> bool {
+    let (org, reader) = (&ledgers.org, &replica.reader);
+    let may_have_some = super::are_in_use(ledgers)
+        && reader.rules().is_some_and(Rules::know_txns)
+        && reader.config().is_some_and(|config| may_write(&config, org) && may_read(&config, org));
+    // No producer has this id, so the transaction is a no-op. It acts as a barrier: it executes after everything
+    // decided before.
+    let question = Transaction::Expired(TxnId { org: org.clone(), producer_id: -1, number: 0 });
+    !may_have_some || order(replica, question).await.is_some()
+}

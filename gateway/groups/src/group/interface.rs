@@ -1,0 +1,328 @@
+//! The state machine's inputs and outputs.
+
+use bytes::Bytes;
+pub use waybill_protocol::error::GroupError;
+
+use super::metadata::GroupMetadata;
+
+/// Identifies a request. The shell chooses it, and the reply carries the same token.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
+pub struct Token(pub u64);
+
+/// Names one [`Output::Persist`].
+#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
+pub struct Ticket(pub u64);
+
+/// What can happen to a group.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Input {
+    /// JoinGroup.
+    Join(Join),
+    /// SyncGroup.
+    Sync(Sync),
+    /// Heartbeat.
+    Heartbeat(Heartbeat),
+    /// LeaveGroup.
+    Leave(Leave),
+    /// An OffsetCommit asks for permission to store offsets.
+    Commit(Commit),
+    /// What [`Output::Persist`] asked for has been done, or has failed.
+    Persisted {
+        /// Which one.
+        ticket: Ticket,
+        /// Whether it is stored.
+        stored: bool,
+    },
+    /// This node is no longer the group's coordinator.
+    Unload,
+}
+
+/// What the shell has to do.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Output {
+    /// Answer a JoinGroup.
+    Join {
+        /// Which request.
+        token: Token,
+        /// The answer.
+        reply: Result<Joined, JoinRefusal>,
+    },
+    /// Answer a SyncGroup.
+    Sync {
+        /// Which request.
+        token: Token,
+        /// The answer.
+        reply: Result<Synced, GroupError>,
+    },
+    /// Answer a Heartbeat.
+    Heartbeat {
+        /// Which request.
+        token: Token,
+        /// The answer.
+        reply: Result<(), GroupError>,
+    },
+    /// Answer a LeaveGroup. Before version 3 the one member's error is that of the response.
+    Leave {
+        /// Which request.
+        token: Token,
+        /// The answer, one entry per member of the request.
+        reply: Result<Vec<Left>, GroupError>,
+    },
+    /// Store the offsets of an OffsetCommit, or refuse them all.
+    Commit {
+        /// Which request.
+        token: Token,
+        /// Whether to store.
+        reply: Result<(), GroupError>,
+    },
+    /// Store this in place of what was stored before, then report [`Input::Persisted`].
+    ///
+    /// Writes must be applied in the order of output, since each replaces the one before.
+    Persist {
+        /// Identifies the write in `Input::Persisted`.
+        ticket: Ticket,
+        /// What to store.
+        metadata: GroupMetadata,
+    },
+}
+
+/// A JoinGroup request.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Join {
+    /// Identifies the reply.
+    pub token: Token,
+    /// Empty on a first join.
+    pub member_id: String,
+    /// A static member's name (KIP-345).
+    pub instance_id: Option<String>,
+    /// From the request header.
+    pub client_id: String,
+    /// The client's address.
+    pub client_host: String,
+    /// How long a member may be silent.
+    pub session_timeout_ms: i32,
+    /// How long the group waits for it to rejoin; negative in version 0, which means as long as the session.
+    pub rebalance_timeout_ms: i32,
+    /// "consumer", "connect", ...
+    pub protocol_type: String,
+    /// The protocols that it supports, in order of preference.
+    pub protocols: Vec<Protocol>,
+    /// Whether a first join only hands out a member id (version 4 on, KIP-394).
+    pub requires_member_id: bool,
+    /// Whether the answer can tell a leader not to assign (version 9 on, KIP-814).
+    pub can_skip_assignment: bool,
+    /// Random bits for a new member id.
+    pub fresh: u128,
+}
+
+/// An assignment protocol, and a member's metadata for it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Protocol {
+    /// "range", "cooperative-sticky", ...
+    pub name: String,
+    /// Opaque.
+    pub metadata: Bytes,
+}
+
+/// A SyncGroup request.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Sync {
+    /// Identifies the reply.
+    pub token: Token,
+    /// The requesting member.
+    pub identity: Identity,
+    /// The protocol type that the member expects (version 5 on).
+    pub protocol_type: Option<String>,
+    /// The protocol that the member expects (version 5 on).
+    pub protocol: Option<String>,
+    /// From the leader: opaque assignments by member id.
+    pub assignments: Vec<(String, Bytes)>,
+}
+
+/// A Heartbeat request.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Heartbeat {
+    /// Identifies the reply.
+    pub token: Token,
+    /// The requesting member.
+    pub identity: Identity,
+}
+
+/// A LeaveGroup request.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Leave {
+    /// Identifies the reply.
+    pub token: Token,
+    /// Member ids and static names. One member up to version 2. An administrator removes static members by name alone.
+    pub members: Vec<(String, Option<String>)>,
+}
+
+/// The identity part of an OffsetCommit request.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Commit {
+    /// Identifies the reply.
+    pub token: Token,
+    /// The committing member. Clients that use a group only for its offsets send generation -1 and an empty member id.
+    pub identity: Identity,
+}
+
+/// The member and generation that a request refers to.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Identity {
+    /// The member's id.
+    pub member_id: String,
+    /// Its static name.
+    pub instance_id: Option<String>,
+    /// The generation.
+    pub generation: i32,
+}
+
+impl Identity {
+    /// Whether it names neither a member nor a generation.
+    pub fn is_anonymous(&self) -> bool {
+        self.generation < 0 && self.member_id.is_empty() && self.instance_id.is_none()
+    }
+}
+
+/// A JoinGroup that succeeded.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Joined {
+    /// The member's id.
+    pub member_id: String,
+    /// The generation it is in now.
+    pub generation: i32,
+    /// The group's protocol type.
+    pub protocol_type: String,
+    /// The protocol chosen.
+    pub protocol: String,
+    /// The leader's member id.
+    pub leader: String,
+    /// Whether the leader must skip the assignment (KIP-814).
+    pub skip_assignment: bool,
+    /// For the leader: all members.
+    pub members: Vec<JoinedMember>,
+}
+
+/// A member as the leader sees it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct JoinedMember {
+    /// Its id.
+    pub member_id: String,
+    /// Its static name.
+    pub instance_id: Option<String>,
+    /// Its metadata for the chosen protocol.
+    pub metadata: Bytes,
+}
+
+/// A JoinGroup that did not succeed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct JoinRefusal {
+    /// The error.
+    pub error: GroupError,
+    /// The id to come back with if the error is [`GroupError::MemberIdRequired`], else the one of the request.
+    pub member_id: String,
+}
+
+/// A SyncGroup that succeeded.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Synced {
+    /// The group's protocol type.
+    pub protocol_type: String,
+    /// The protocol chosen.
+    pub protocol: String,
+    /// The member's assignment.
+    pub assignment: Bytes,
+}
+
+/// A member of a LeaveGroup request.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Left {
+    /// As in the request.
+    pub member_id: String,
+    /// As in the request.
+    pub instance_id: Option<String>,
+    /// Whether it was removed.
+    pub result: Result<(), GroupError>,
+}
+
+/// A group as DescribeGroups shows it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Description {
+    /// Kafka's name for the state.
+    pub state: &'static str,
+    /// Empty if there has never been a member.
+    pub protocol_type: String,
+    /// Empty unless the group is stable.
+    pub protocol: String,
+    /// In the order of their ids.
+    pub members: Vec<MemberDescription>,
+}
+
+/// A member as DescribeGroups shows it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct MemberDescription {
+    /// Its id.
+    pub member_id: String,
+    /// Its static name.
+    pub instance_id: Option<String>,
+    /// From its request header.
+    pub client_id: String,
+    /// Its address.
+    pub client_host: String,
+    /// Empty unless the group is stable.
+    pub metadata: Bytes,
+    /// Empty unless the group is stable.
+    pub assignment: Bytes,
+}
+
+/// A group's size limits and time-outs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Limits {
+    /// The limit on members and, separately, on ids that were issued but not yet used. Kafka's `group.max.size`.
+    pub members_max: usize,
+    /// One member's protocols and metadata together.
+    pub member_bytes_max: usize,
+    /// All assignments of a generation together.
+    pub assignment_bytes_max: usize,
+    /// How long an empty group waits for more members before its first generation, and again while they come.
+    /// Kafka's `group.initial.rebalance.delay.ms`.
+    pub initial_rebalance_delay_ms: u64,
+    /// Kafka's `group.min.session.timeout.ms`.
+    pub session_timeout_ms_min: u64,
+    /// Kafka's `group.max.session.timeout.ms`.
+    pub session_timeout_ms_max: u64,
+    /// How long an unused group is kept, with its offsets. Kafka's `offsets.retention.minutes`.
+    pub offsets_retention_ms: u64,
+    /// Kafka's `group.consumer.session.timeout.ms`.
+    pub consumer_session_timeout_ms: Bounded,
+    /// Kafka's `group.consumer.heartbeat.interval.ms`.
+    pub consumer_heartbeat_interval_ms: Bounded,
+}
+
+/// A setting that single groups can override.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Bounded {
+    /// The value for groups that do not override it.
+    pub default: u64,
+    /// The smallest allowed override.
+    pub min: u64,
+    /// The largest allowed override.
+    pub max: u64,
+}
+
+impl Default for Limits {
+    /// Kafka's defaults, except that a first member does not wait three seconds for others.
+    fn default() -> Self {
+        Self {
+            members_max: 10_000,
+            member_bytes_max: 1024 * 1024,
+            assignment_bytes_max: 8 * 1024 * 1024,
+            initial_rebalance_delay_ms: 0,
+            session_timeout_ms_min: 6_000,
+            session_timeout_ms_max: 1_800_000,
+            offsets_retention_ms: 7 * 24 * 60 * 60 * 1000,
+            consumer_session_timeout_ms: Bounded { default: 45_000, min: 45_000, max: 60_000 },
+            consumer_heartbeat_interval_ms: Bounded { default: 5_000, min: 5_000, max: 15_000 },
+        }
+    }
+}

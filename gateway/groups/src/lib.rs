@@ -1,0 +1,15 @@
+//! The state machines of consumer groups. They have no I/O, clock or randomness: the broker's coordinator is their shell.
+//!
+//! | module | holds |
+//! |---|---|
+//! | [`group`] | the classic protocol, in which a member assigns the partitions |
+//! | [`consumer`] | the consumer protocol (KIP-848), in which the coordinator does |
+//! | [`settings`] | what operators can set for a group |
+#![deny(clippy::unwrap_used, clippy::panic)]
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
+
+extern crate alloc;
+
+pub mod consumer;
+pub mod group;
+pub mod settings;

@@ -1,0 +1,83 @@
+//! The gateway's part in topics' contracts. The hooks that replicas run are in the ledger.
+//!
+//! | module | does |
+//! |---|---|
+//! | this one | prepares a producer's batch for the contract, and finds out why it was denied |
+//! | [`holds`] | releases and rejects held batches |
+//! | [`payloads`] | runs `transform` and `check` |
+//! | [`upkeep`] | loads modules into partitions, and ends holds at their deadlines |
+
+pub mod holds;
+pub mod payloads;
+pub mod upkeep;
+
+use crate::ledgers::{Ledgers, Partition};
+use ring::hmac;
+use std::time::Duration;
+use tokio::time::timeout;
+use waybill_consensus::replica::ReplicaHandle;
+use waybill_ledger::contract::{NoticeKind, conditions};
+use waybill_protocol::error::Refusal;
+use waybill_sandbox::Module;
+use waybill_types::conditions::Declaration;
+use waybill_types::{Commitment, Digest, Height, Rules};
+
+/// How long a request waits for a pending block.
+const BLOCK_WITHIN: Duration = Duration::from_secs(2);
+
+/// Whether a partition has applied the conditions that its topic's owner set. Until then, no batch may bypass them.
+pub fn has_conditions(partition: &Partition) -> bool {
+    let (reader, wanted) = (&partition.replica.reader, conditions(&partition.topic.policy.settings, Rules::NEWEST));
+    reader.config().is_some_and(|config| config.conditions == wanted) && !reader.awaits_contract()
+}
+
+/// Waits a moment for [`has_conditions`].
+pub async fn await_conditions(partition: &Partition) -> bool {
+    soon(&partition.replica, || has_conditions(partition).then_some(())).await.is_some()
+}
+
+/// The declaration that goes on the ledger with a batch from this user.
+fn declare(
+    ledgers: &Ledgers,
+    partition: &Partition,
+    module: &Module,
+    user: Option<&str>,
+) -> Result<Box<Declaration>, Refusal> {
+    let principal = pseudonym(ledgers, partition, user).ok_or(Refusal::NotLeader)?;
+    Ok(Box::new(Declaration { module: module.hash(), runtime: module.runtime(), principal, input: None }))
+}
+
+/// The contract's reason for denying a batch in a block after this one. A separate connector may report that before our replica has it.
+pub async fn denial(replica: &ReplicaHandle, after: Height, batch: Commitment) -> String {
+    let reason = || {
+        replica.reader.notices(after + 1..=Height::MAX).ok()?.into_iter().find_map(|notice| match notice.kind {
+            NoticeKind::Denied { commitment, reason } if commitment == batch => Some(reason),
+            _ => None,
+        })
+    };
+    soon(replica, reason).await.unwrap_or_else(|| "the topic's contract has denied the batch".into())
+}
+
+/// The pseudonym by which a topic's contract knows one of our users. It differs between topics. `None` until a new
+/// organisation has agreed on its secret.
+fn pseudonym(ledgers: &Ledgers, partition: &Partition, user: Option<&str>) -> Option<Digest> {
+    let Some(user) = user else { return Some(Digest::ZERO) };
+    let key = hmac::Key::new(hmac::HMAC_SHA256, &ledgers.organisation().secret()?);
+    // Group names are hashed with the same key. They are UTF-8, and this prefix is not, so the two cannot collide.
+    let tag = hmac::sign(&key, &[&b"\xffprincipal"[..], &partition.topic.id.0, user.as_bytes()].concat());
+    tag.as_ref().try_into().ok().map(Digest)
+}
+
+/// Calls `find` after each block, for a short while.
+async fn soon<T>(replica: &ReplicaHandle, find: impl Fn() -> Option<T>) -> Option<T> {
+    let mut progress = replica.progress();
+    let found = async move {
+        loop {
+            if let Some(found) = find() {
+                return Some(found);
+            }
+            progress.changed().await.ok()?;
+        }
+    };
+    timeout(BLOCK_WITHIN, found).await.ok().flatten()
+}

@@ -1,0 +1,142 @@
+//! Checks partners' batches as they arrive, so that refusals are ledgered without a consumer. What this misses is checked when fetched,
+//! as is everything on a topic that we do not pull ahead.
+
+use super::Checker;
+use crate::delivery::announcing::first_unacknowledged;
+use crate::holds;
+use crate::payloads::{at_once, canonical};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+use waybill_connector::Connector;
+use waybill_consensus::node::Node;
+use waybill_consensus::replica::ReplicaHandle;
+use waybill_ledger::contract::{authorise, conditions};
+use waybill_ledger::partition::Entry;
+use waybill_tasks::Tasks;
+use waybill_types::{Offset, Rules};
+
+const ENTRIES_AT_ONCE: usize = 256;
+/// Lets the connector pull new batches in groups first.
+const PAUSE: Duration = Duration::from_millis(200);
+/// How long to wait for a payload, and how often to retry missed ones.
+const TIMEOUT: Duration = Duration::from_secs(5);
+const MISSED_MAX: usize = 1024;
+/// Batches that may have been received, but not checked, when a node stopped.
+const RECHECKED_BATCHES: usize = 64;
+
+/// Follows the partitions of topics with a contract.
+pub async fn follow(node: Node, connector: Arc<Connector>, checker: Arc<Checker>, tasks: Tasks) {
+    let (mut events, mut followed, mut running) = (node.topic_events(), HashSet::new(), FuturesUnordered::new());
+    loop {
+        let changed = tokio::select! {
+            changed = events.next() => changed,
+            Some(cluster) = running.next() => {
+                followed.remove(&cluster);
+                continue;
+            }
+        };
+        let system = node.global().system();
+        for replica in changed.replicas(&node) {
+            let (topic, cluster) = (system.topic(replica.ledger.topic), replica.cluster);
+            let contract = topic.and_then(|topic| conditions(&topic.policy.settings, Rules::NEWEST).contract);
+            if contract.is_some() && followed.insert(cluster) {
+                let (node, connector, checker) = (node.clone(), connector.clone(), checker.clone());
+                let follower = Follower { node, connector, checker, replica, missed: Vec::new() };
+                running.push(tasks.restarting_job("checking", move || follower.clone().run()).map(move |_| cluster));
+            }
+        }
+    }
+}
+
+#[derive(Clone)]
+struct Follower {
+    node: Node,
+    connector: Arc<Connector>,
+    checker: Arc<Checker>,
+    replica: ReplicaHandle,
+    /// Batches that were unavailable. They are retried once the ledger shows that we have received them.
+    missed: Vec<Offset>,
+}
+
+impl Follower {
+    async fn run(mut self) {
+        let (mut progress, mut next, mut retried) = (self.replica.progress(), None, Instant::now());
+        while !progress.borrow_and_update().halted {
+            let end = self.replica.reader.high_watermark();
+            sleep(PAUSE).await;
+            let pulls_ahead = holds::pulls_ahead(&self.node, &self.replica);
+            next = (pulls_ahead && self.node.looks_after(self.replica.ledger))
+                .then(|| next.unwrap_or_else(|| self.start()));
+            while let Some(first) = next.filter(|first| *first < end)
+                && let Ok(mut entries) = self.replica.reader.entries(first, ENTRIES_AT_ONCE)
+            {
+                entries.retain(|entry| entry.base_offset < end);
+                entries.truncate(at_once(&entries));
+                next = Some(entries.last().map_or(end, |last| last.last_offset() + 1));
+                self.check(entries).await;
+                tokio::task::yield_now().await;
+            }
+            if pulls_ahead && retried.elapsed() >= TIMEOUT {
+                self.retry().await;
+                retried = Instant::now();
+            }
+            if let Ok(Err(_)) = timeout(TIMEOUT, progress.changed()).await {
+                return;
+            }
+        }
+    }
+
+    fn start(&self) -> Offset {
+        let reader = &self.replica.reader;
+        (0..RECHECKED_BATCHES).fold(first_unacknowledged(&self.node, &self.replica), |offset, _| {
+            let before = reader.entry_at((offset - 1).max(reader.log_start_offset()));
+            before.ok().flatten().map_or(offset, |entry| entry.base_offset)
+        })
+    }
+
+    async fn retry(&mut self) {
+        for offset in std::mem::take(&mut self.missed) {
+            let reader = &self.replica.reader;
+            if reader.receives(offset).is_ok_and(|receivers| receivers.contains_key(self.node.org())) {
+                self.check(reader.entries(offset, 1).unwrap_or_default()).await;
+            } else if offset >= reader.log_start_offset() {
+                self.missed.push(offset);
+            }
+        }
+    }
+
+    async fn check(&mut self, entries: Vec<Arc<Entry>>) {
+        let (reader, org) = (&self.replica.reader, self.node.org());
+        let (Some(config), erasures) = (reader.config(), reader.erasures()) else { return };
+        let (mut wanted, mut grants) = (Vec::new(), Vec::new());
+        for entry in entries {
+            let (first, last) = (entry.base_offset, entry.last_offset());
+            let is_kept = last >= reader.log_start_offset() && !erasures.touch(first, last);
+            let Some(grant) = authorise(&config, org, &entry).ok().filter(|_| is_kept) else { continue };
+            match self.checker.module_for(&entry).await {
+                Ok(None) => {}
+                Ok(Some(_)) if reader.may_fetch(org, &entry, self.node.clock().now_ms()).is_ok() => {
+                    wanted.push(entry);
+                    grants.push(grant);
+                }
+                _ => self.missed.push(first),
+            }
+        }
+        for (entry, payload) in wanted.iter().zip(self.connector.payloads(&grants, Instant::now() + TIMEOUT).await) {
+            let is_done = match payload.map(|payload| (payload.commitment(), canonical(&payload))) {
+                Ok((payload, Ok(batch))) => self.checker.passes(entry, payload, &batch).await.is_ok(),
+                // Consumers never get a malformed batch, so it needs no check.
+                Ok((_, Err(_))) => true,
+                Err(_) => false,
+            };
+            if !is_done {
+                self.missed.push(entry.base_offset);
+            }
+        }
+        self.missed.drain(..self.missed.len().saturating_sub(MISSED_MAX));
+    }
+}

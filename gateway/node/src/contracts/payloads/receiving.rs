@@ -1,0 +1,159 @@
+//! The receiver's side: runs the `check` that a partner declared, and ledgers a refusal if the batch fails it.
+
+use super::{Violation, check, in_turn};
+use crate::log_limiter::LogLimiter;
+use parking_lot::Mutex;
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use waybill_consensus::node::Node;
+use waybill_consensus::replica::SubmitError;
+use waybill_ledger::contract::RefuseReason;
+use waybill_ledger::findings::{Check, Finding, Subject};
+use waybill_ledger::partition::Entry;
+use waybill_protocol::batch::Canonical;
+use waybill_protocol::error::Refusal;
+use waybill_sandbox::{Hook, Module};
+use waybill_types::transaction::Refuse;
+use waybill_types::{Commitment, LedgerId, Offset, OrgId, Outcome, Transaction};
+
+/// Verdicts that are remembered, so that several consumers cost one check.
+const VERDICTS_MAX: usize = 28_000;
+/// Modules that stay compiled for the batches of replaced contracts.
+const MODULES_MAX: usize = 16;
+/// Refusals being submitted to ledgers. Any beyond this limit are submitted when their batch is read again.
+const REFUSING_MAX: usize = 4096;
+/// The head start of the node that looks after a partition, so that its siblings do not ledger the same refusal.
+const HEAD_START: Duration = Duration::from_secs(3);
+const BUSY_PAUSE: Duration = Duration::from_millis(200);
+
+/// Checks the batches that a node receives.
+pub struct Checker {
+    node: Node,
+    /// A rewrite gives a batch another payload, so that is part of the key.
+    verdicts: Mutex<HashMap<(LedgerId, Offset, Commitment), bool>>,
+    modules: Mutex<VecDeque<Module>>,
+    refusing: Mutex<HashSet<(LedgerId, Offset)>>,
+    logged: LogLimiter<OrgId>,
+}
+
+impl Checker {
+    /// One for each node.
+    pub fn new(node: Node) -> Arc<Self> {
+        let (verdicts, modules, refusing, logged) = Default::default();
+        Arc::new(Checker { node, verdicts, modules, refusing, logged })
+    }
+
+    /// Whether consumers may have `batch`, the copy of `entry` that was verified against `payload`.
+    pub async fn passes(
+        self: &Arc<Self>,
+        entry: &Arc<Entry>,
+        payload: Commitment,
+        batch: &Canonical,
+    ) -> Result<bool, Refusal> {
+        let Some(module) = self.module_for(entry).await? else { return Ok(true) };
+        let known = self.verdicts.lock().get(&(entry.ledger, entry.base_offset, payload)).copied();
+        let passes = match known {
+            Some(passes) => passes,
+            None => {
+                let (this, entry, batch) = (self.clone(), entry.clone(), batch.clone());
+                in_turn(entry.ledger.topic, move || this.judge(&module, &entry, payload, &batch)).await?
+            }
+        };
+        if !passes {
+            self.refuse(entry.ledger, entry.base_offset);
+        }
+        Ok(passes)
+    }
+
+    /// The module whose `check` the batch has to pass, if any. Our own gateways have checked ours.
+    pub(super) async fn module_for(self: &Arc<Self>, entry: &Entry) -> Result<Option<Module>, Refusal> {
+        let declared = entry.send.declaration.as_ref().filter(|_| entry.sender != *self.node.org());
+        let Some((runtime, hash)) = declared.map(|declared| (declared.runtime, declared.module)) else {
+            return Ok(None);
+        };
+        let module = match Module::in_use(runtime, hash) {
+            Some(module) => module,
+            None => {
+                // Our copy of the system ledger may be behind the partition.
+                let bytes =
+                    self.node.global().system().modules().get(&hash).cloned().ok_or(Refusal::PayloadUnreachable)?;
+                let this = self.clone();
+                let load = move || Module::load(runtime, &bytes).inspect(|module| this.keep(module));
+                in_turn(entry.ledger.topic, load).await?.map_err(|error| {
+                    tracing::error!(%hash, %error, "an installed contract does not load");
+                    Refusal::Internal
+                })?
+            }
+        };
+        Ok(module.has(Hook::Check).then_some(module))
+    }
+
+    fn keep(&self, module: &Module) {
+        let mut modules = self.modules.lock();
+        modules.push_front(module.clone());
+        modules.truncate(MODULES_MAX);
+    }
+
+    /// Remembers the verdict itself, so that a check that outlasts one fetch serves the next.
+    fn judge(&self, module: &Module, entry: &Entry, payload: Commitment, batch: &Canonical) -> bool {
+        let key = (entry.ledger, entry.base_offset, payload);
+        if let Some(passes) = self.verdicts.lock().get(&key) {
+            return *passes;
+        }
+        let passes = check(module, batch, &mut 0).map_err(|violation| self.report(entry, violation)).is_ok();
+        let mut verdicts = self.verdicts.lock();
+        if verdicts.len() == VERDICTS_MAX {
+            verdicts.clear();
+        }
+        verdicts.insert(key, passes);
+        passes
+    }
+
+    fn report(&self, entry: &Entry, violation: Violation) {
+        // A contract's reason may quote the payload, which neither sealing nor erasure protects in a log.
+        let reason = match violation {
+            Violation::Denied(index, _) => format!("record {index} of the batch is denied"),
+            other => other.to_string(),
+        };
+        let finding = Finding::failed(Check::FailedCheck, Subject::Partner(entry.sender.clone())).on(entry.ledger);
+        self.node.findings().raise(finding.with("offset", entry.base_offset).with("reason", &reason));
+        let Some(count) = self.logged.due(entry.sender.clone(), Instant::now()) else { return };
+        tracing::warn!(ledger = %entry.ledger, offset = entry.base_offset, sender = %entry.sender, reason, count,
+            "a partner's batch fails the contract's check, and is not delivered");
+    }
+
+    fn refuse(self: &Arc<Self>, ledger: LedgerId, offset: Offset) {
+        let mut refusing = self.refusing.lock();
+        if refusing.len() < REFUSING_MAX && refusing.insert((ledger, offset)) {
+            let this = self.clone();
+            self.node.tasks().job("refusal", async move {
+                this.ledger_refusal(ledger, offset).await;
+                this.refusing.lock().remove(&(ledger, offset));
+            });
+        }
+    }
+
+    async fn ledger_refusal(&self, ledger: LedgerId, offset: Offset) {
+        if !self.node.looks_after(ledger) {
+            sleep(HEAD_START).await;
+        }
+        let org = self.node.org();
+        while let Some(replica) = self.node.replica(ledger)
+            && replica.reader.failed_checks(offset).is_ok_and(|refusers| !refusers.contains_key(org))
+        {
+            let refuse = Refuse { to: org.clone(), offset, reason: RefuseReason::FailedCheck as u16 };
+            match replica.submit(Transaction::Refuse(refuse)) {
+                Ok(executed) => {
+                    if executed.await.is_ok_and(|executed| executed.outcome == Outcome::Recorded) {
+                        metrics::counter!("waybill_contract_failed_checks_total").increment(1);
+                    }
+                    return;
+                }
+                Err(SubmitError::Busy) => sleep(BUSY_PAUSE).await,
+                Err(_) => return,
+            }
+        }
+    }
+}

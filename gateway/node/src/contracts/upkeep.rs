@@ -1,0 +1,98 @@
+//! Loads missing contract modules into partitions, and ends holds at their deadlines.
+//!
+//! The topic's owner does both immediately. If it is down, every other organisation on the ledger stands in.
+
+use crate::ledgers::order;
+use bytes::Bytes;
+use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::sleep;
+use waybill_consensus::node::Node;
+use waybill_consensus::replica::ReplicaHandle;
+use waybill_sandbox::Module;
+use waybill_types::conditions::{Decide, Ruling};
+use waybill_types::{Digest, Transaction};
+
+/// How long the others wait for the owner.
+const STAND_BY: Duration = Duration::from_secs(3);
+/// The pause after an attempt that has not helped.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// Looks after every partition that has or had a contract, until the node stops.
+pub async fn follow(node: Node) {
+    let (mut events, mut followed, mut tending) = (node.topic_events(), BTreeSet::new(), FuturesUnordered::new());
+    loop {
+        let replicas = tokio::select! {
+            changed = events.next() => changed.replicas(&node),
+            Some(ledger) = tending.next() => {
+                followed.remove(&ledger);
+                // Another replica may have taken the place of the one that has stopped.
+                node.replica(ledger).into_iter().collect()
+            }
+        };
+        for replica in replicas.into_iter().filter(|replica| needs_tending(replica) && followed.insert(replica.ledger))
+        {
+            let node = &node;
+            tending.push(async move {
+                tend(node, &replica).await;
+                replica.ledger
+            });
+        }
+    }
+}
+
+fn needs_tending(replica: &ReplicaHandle) -> bool {
+    let is_bound = replica.reader.config().is_some_and(|config| config.conditions.contract.is_some());
+    (is_bound || replica.reader.holds().first().is_some()) && replica.progress().has_changed().is_ok()
+}
+
+async fn tend(node: &Node, replica: &ReplicaHandle) {
+    let (reader, mut progress) = (&replica.reader, replica.progress());
+    // The time until there is work to do.
+    let due = || match reader.awaits_contract() {
+        true => Some(Duration::ZERO),
+        false => {
+            let deadline_ms = reader.holds().iter().map(|(_, hold)| hold.deadline_ms).min()?;
+            Some(Duration::from_millis(deadline_ms.saturating_sub(node.clock().now_ms())))
+        }
+    };
+    while needs_tending(replica) {
+        let wait = due().unwrap_or(Duration::MAX);
+        if !wait.is_zero() {
+            _ = tokio::time::timeout(wait, progress.changed()).await;
+            continue;
+        }
+        let (config, now_ms) = (reader.config(), node.clock().now_ms());
+        if config.as_ref().is_some_and(|config| config.owner != *node.org()) {
+            sleep(STAND_BY).await;
+        }
+        if node.looks_after(replica.ledger) && !progress.borrow().behind && config == reader.config() {
+            let transactions = expiries(replica, now_ms).into_iter().chain(missing_module(node, replica));
+            join_all(transactions.map(|transaction| order(replica, transaction))).await;
+        }
+        if due() == Some(Duration::ZERO) {
+            sleep(RETRY_AFTER).await;
+        }
+    }
+}
+
+/// Fetches the module from the system ledger, by its hash.
+fn missing_module(node: &Node, replica: &ReplicaHandle) -> Option<Transaction> {
+    let config = replica.reader.config().filter(|_| replica.reader.awaits_contract())?;
+    let bound = config.conditions.contract.as_ref()?;
+    let module = node.global().system().modules().get(&bound.module)?.clone();
+    // A dishonest owner can install anything. Check that it loads, or we would be the ones filling the ledger with it.
+    Module::load(bound.runtime, &module).is_ok().then(|| Transaction::LoadContract(Bytes::from_owner(module)))
+}
+
+fn expiries(replica: &ReplicaHandle, now_ms: u64) -> Vec<Transaction> {
+    let expiry = |offset| Decide { offset, ruling: Ruling::Expire, principal: Digest::ZERO, reason: String::new() };
+    let holds = replica.reader.holds();
+    holds
+        .iter()
+        .filter(|(_, hold)| hold.deadline_ms <= now_ms)
+        .map(|(first, _)| Transaction::Decide(expiry(first)))
+        .collect()
+}

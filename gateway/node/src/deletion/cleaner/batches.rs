@@ -1,0 +1,177 @@
+//! Reads a partition's batches with their records, in order and in bounded pieces.
+
+use super::{CleanError, Log};
+use crate::holds;
+use crate::payloads::{at_once, canonical};
+use ring::digest::{SHA256, digest};
+use std::collections::HashSet;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::spawn_blocking;
+use tokio::time::Instant;
+use waybill_connector::DeliverError;
+use waybill_ledger::contract::{Grant, authorise_sender};
+use waybill_ledger::partition::Entry;
+use waybill_protocol::batch::{Canonical, HEADER_BYTES, WholeRecord, WholeRecords};
+use waybill_types::{NodeId, Offset};
+
+/// Keys that the cleaner holds at a time, in 25 to 45 MB. Kafka's takes 128 MB.
+pub(super) const KEYS_MAX: usize = 800_000;
+/// Entries that are looked up at a time.
+pub(super) const ENTRIES_AT_ONCE: usize = 256;
+/// How long to wait for another connector, at most once per walk.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A hash of a record's key. It is cryptographic, because partners choose keys too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct KeyId([u8; 16]);
+
+impl KeyId {
+    /// `None` for a record without a key, written before the topic was compacted. Nothing supersedes such a record.
+    pub fn of(record: &WholeRecord) -> Option<Self> {
+        digest(&SHA256, record.key()?).as_ref().first_chunk().copied().map(KeyId)
+    }
+}
+
+/// A batch as our consumers would get it.
+pub(super) struct Opened {
+    pub entry: Arc<Entry>,
+    /// `None` if it is unavailable now, or we may not read it.
+    pub batch: Option<Canonical>,
+}
+
+impl Opened {
+    /// The readable records that have keys, with their offsets. Records of open or aborted transactions and of withheld
+    /// batches supersede nothing, and are left out.
+    pub fn keyed(&self) -> impl Iterator<Item = (KeyId, Offset, WholeRecord)> {
+        let records = self
+            .batch
+            .iter()
+            .filter(|_| self.entry.is_committed() && self.entry.withheld.is_none())
+            .flat_map(WholeRecords::of)
+            .flatten()
+            .map_while(Result::ok);
+        records.filter_map(|record| Some((KeyId::of(&record)?, offset_of(&self.entry, &record), record)))
+    }
+}
+
+/// A record's offset, clamped to the batch because a dishonest sender could state any.
+pub(super) fn offset_of(batch: &Entry, record: &WholeRecord) -> Offset {
+    batch.base_offset.saturating_add(record.offset_delta.max(0).into()).min(batch.last_offset())
+}
+
+/// Whether the ledger says that a batch has records left.
+pub(super) fn has_records(entry: &Entry) -> bool {
+    entry.send.plain_bytes() as usize > HEADER_BYTES
+}
+
+/// A walk over some of the batches in a range of offsets.
+pub(super) struct Batches<'a, Wanted> {
+    log: Log<'a>,
+    left: Range<Offset>,
+    wanted: Wanted,
+    /// Connectors that did not answer in time: they are not asked again.
+    away: HashSet<NodeId>,
+}
+
+impl<'a> Log<'a> {
+    /// The batches that have some of these offsets, are [live](Self::is_live), and are wanted.
+    pub(super) fn batches<Wanted: Fn(&Entry) -> bool>(
+        self,
+        offsets: Range<Offset>,
+        wanted: Wanted,
+    ) -> Batches<'a, Wanted> {
+        Batches { log: self, left: offsets, wanted, away: HashSet::new() }
+    }
+
+    /// All batches in which our consumers may find records. That includes a partner's emptied batches, of which we may
+    /// still have an earlier copy.
+    pub(super) fn all_batches(self, offsets: Range<Offset>) -> Batches<'a, impl Fn(&Entry) -> bool> {
+        self.batches(offsets, move |entry| has_records(entry) || entry.sender != *self.node.org())
+    }
+
+    /// Whether an entry is a batch that is neither deleted nor erased as a whole.
+    pub(super) fn is_live(self, entry: &Entry) -> bool {
+        let reader = &self.replica.reader;
+        !entry.is_marker()
+            && entry.last_offset() >= reader.log_start_offset()
+            && !reader.erasures().touch(entry.base_offset, entry.last_offset())
+    }
+
+    /// Whether reading a partner's batch needs no pull.
+    async fn has_copy(self, entry: &Entry) -> bool {
+        let former = entry.former().iter().map(|version| version.commitment).collect::<Vec<_>>();
+        for payload in former.into_iter().chain([entry.send.commitment]) {
+            if self.connector.has(&entry.sender, payload).await == Ok(true) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// None if our organisation may not have the batch.
+    pub(super) fn grant(self, entry: &Arc<Entry>) -> Option<Grant> {
+        authorise_sender(self.replica.reader.config()?.as_ref(), self.node.org(), entry).ok()
+    }
+}
+
+impl<Wanted: Fn(&Entry) -> bool> Batches<'_, Wanted> {
+    /// The next batches, or `None` at the end.
+    pub async fn next(&mut self) -> Result<Option<Vec<Opened>>, CleanError> {
+        let reader = &self.log.replica.reader;
+        while !self.left.is_empty() {
+            let mut entries = reader.entries(self.left.start.max(reader.log_start_offset()), ENTRIES_AT_ONCE)?;
+            let Some(last) = entries.last() else { break };
+            self.left.start = last.last_offset() + 1;
+            entries
+                .retain(|entry| entry.base_offset < self.left.end && self.log.is_live(entry) && (self.wanted)(entry));
+            if let Some(next) = entries.split_off(at_once(&entries)).first() {
+                self.left.start = next.base_offset;
+            }
+            if !entries.is_empty() {
+                return Ok(Some(self.open(entries).await));
+            }
+            tokio::task::yield_now().await;
+        }
+        Ok(None)
+    }
+
+    /// Calls `visit` for each batch, on a blocking thread, until it returns false.
+    pub async fn fold<T: Send + 'static>(
+        mut self,
+        mut state: T,
+        visit: fn(&mut T, &Opened) -> bool,
+    ) -> Result<T, CleanError> {
+        let mut goes_on = true;
+        while goes_on && let Some(opened) = self.next().await? {
+            (goes_on, state) =
+                spawn_blocking(move || (opened.iter().all(|batch| visit(&mut state, batch)), state)).await?;
+        }
+        Ok(state)
+    }
+
+    async fn open(&mut self, entries: Vec<Arc<Entry>>) -> Vec<Opened> {
+        let (mut places, mut grants) = (Vec::new(), Vec::new());
+        let pulls_ahead = holds::pulls_ahead(self.log.node, self.log.replica);
+        for (place, entry) in entries.iter().enumerate() {
+            if !self.away.contains(&entry.send.connector)
+                && (pulls_ahead || entry.sender == *self.log.node.org() || self.log.has_copy(entry).await)
+                && let Some(grant) = self.log.grant(entry)
+            {
+                places.push(place);
+                grants.push(grant);
+            }
+        }
+        let payloads = self.log.connector.payloads(&grants, Instant::now() + TIMEOUT).await;
+        let mut opened: Vec<_> = entries.into_iter().map(|entry| Opened { entry, batch: None }).collect();
+        for (place, payload) in places.into_iter().zip(payloads) {
+            let Opened { entry, batch } = &mut opened[place];
+            if matches!(payload, Err(DeliverError::Late { .. })) && !self.log.connector.holds(entry) {
+                self.away.insert(entry.send.connector);
+            }
+            *batch = payload.ok().and_then(|payload| canonical(&payload).ok());
+        }
+        opened
+    }
+}

@@ -1,0 +1,232 @@
+//! Checks that a partner's rewrite removed only records that it may remove. Without this check a sender could alter
+//! what it has sent.
+//!
+//! A new payload must be our copy minus some records. For each key it is enough to justify the last removed record,
+//! since that also justifies the earlier ones. A removal is justified if:
+//! - the sender has erased the record; or
+//! - its transaction is aborted; or
+//! - the log has a later committed record with the same key; or
+//! - it is an expired tombstone, and the log has no earlier record with that key.
+
+use super::batches::{KEYS_MAX, KeyId, Opened, offset_of};
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use waybill_ledger::contract::Erasures;
+use waybill_ledger::partition::Entry;
+use waybill_protocol::batch::{Canonical, WholeRecords, taken_out};
+use waybill_types::Offset;
+
+/// Batches that are checked with one walk over the log.
+const BATCHES_MAX: usize = 65_536;
+
+/// The verdict on a new payload, ordered from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Verdict {
+    Accept,
+    /// Undecided for now.
+    Postpone,
+    Refuse,
+}
+
+/// Checks batches together: [`compare`](Self::compare) each in the order of offsets, [`read`](Self::read) the log, take the
+/// [`verdicts`](Self::verdicts).
+#[derive(Default)]
+pub(super) struct Check {
+    pub erasures: Erasures,
+    /// Tombstones ordered by this time have expired. `None` if the topic is not compacted now.
+    expired_ms: Option<u64>,
+    batches: BTreeMap<Offset, (Arc<Entry>, Verdict)>,
+    /// The keys whose last removed record is not justified yet.
+    open: HashMap<KeyId, Removed>,
+    /// A batch of the log could not be read.
+    has_gaps: bool,
+}
+
+/// The last removed record of a key.
+#[derive(Default)]
+struct Removed {
+    offset: Offset,
+    is_tombstone: bool,
+    /// Records of the key that were read in the log, less those that are removed.
+    surviving: i32,
+}
+
+impl Check {
+    pub fn new(erasures: Erasures, expired_ms: Option<u64>) -> Self {
+        Check { erasures, expired_ms, ..Check::default() }
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.open.len() >= KEYS_MAX || self.batches.len() >= BATCHES_MAX
+    }
+
+    /// Compares our copy of a batch with its new payload. `pair` is `None` if either is not a valid batch.
+    pub fn compare(&mut self, entry: Arc<Entry>, pair: Option<(Canonical, Canonical)>) {
+        let noted = pair.and_then(|(former, current)| self.note_removed(&entry, &former, &current));
+        self.batches.insert(entry.base_offset, (entry, noted.map_or(Verdict::Refuse, |()| Verdict::Accept)));
+    }
+
+    fn note_removed(&mut self, entry: &Entry, former: &Canonical, current: &Canonical) -> Option<()> {
+        let is_erased = |offset_delta| self.erasures.covers_record(entry, offset_delta);
+        let has_erasures = self.erasures.newest_in(entry) > 0;
+        let removed = taken_out(former, current).ok()??;
+        // The contract has allowed a rewrite without erasures only on a compacted topic.
+        let is_compacted = self.expired_ms.is_some() || !has_erasures;
+        let may_go =
+            removed.iter().all(|record| is_erased(record.offset_delta) || is_compacted && record.key().is_some());
+        let keeps_erased = has_erasures
+            && !self.erasures.await_rewrite(entry)
+            && WholeRecords::of(current).ok()?.flatten().any(|record| is_erased(record.offset_delta));
+        if !may_go || keeps_erased {
+            return None;
+        }
+        if !entry.is_committed() {
+            // While a transaction is open, only erased records may be removed.
+            return (entry.is_aborted() || removed.iter().all(|record| is_erased(record.offset_delta))).then_some(());
+        }
+        for record in removed {
+            let Some(key) = KeyId::of(&record) else { continue };
+            if is_erased(record.offset_delta) {
+                self.open.remove(&key);
+                continue;
+            }
+            let last = self.open.entry(key).or_default();
+            *last = Removed {
+                offset: offset_of(entry, &record),
+                is_tombstone: !record.has_value,
+                surviving: last.surviving - 1,
+            };
+        }
+        Some(())
+    }
+
+    /// The offset from which the log must be read, or `None` if no reading is needed.
+    pub fn needs_log_from(&self) -> Option<Offset> {
+        self.open.values().map(|last| if last.is_tombstone { 0 } else { last.offset }).min()
+    }
+
+    /// Takes the next batch of the log, from our unreplaced copies. Returns false once every removal is justified.
+    pub fn read(&mut self, opened: &Opened) -> bool {
+        self.has_gaps |= opened.batch.is_none();
+        for (key, offset, record) in opened.keyed() {
+            match self.open.get_mut(&key) {
+                Some(last) if offset > last.offset => _ = self.open.remove(&key),
+                Some(last) if !self.erasures.covers_record(&opened.entry, record.offset_delta) => last.surviving += 1,
+                _ => {}
+            }
+        }
+        !self.open.is_empty()
+    }
+
+    /// `others_wait` says that copies of other batches have still to be replaced.
+    pub fn verdicts(mut self, others_wait: bool) -> impl Iterator<Item = (Arc<Entry>, Verdict)> {
+        let mut drop_tombstones = Vec::new();
+        for last in self.open.values() {
+            let Some((first, (entry, verdict))) = self.batches.range_mut(..=last.offset).next_back() else { continue };
+            let is_expired = self.expired_ms.is_none_or(|expired_ms| entry.time_ms <= expired_ms);
+            *verdict = (*verdict).max(match (last.is_tombstone, last.surviving > 0) {
+                _ if self.has_gaps => Verdict::Postpone,
+                (true, false) if is_expired => Verdict::Accept,
+                (true, false) => Verdict::Postpone,
+                (true, true) if others_wait => Verdict::Postpone,
+                (true, true) | (false, _) => Verdict::Refuse,
+            });
+            drop_tombstones.extend(last.is_tombstone.then_some(*first));
+        }
+        // A copy that we keep may hold a value that a later tombstone deletes, so that tombstone must stay too.
+        let stays = self.batches.iter().find(|(_, (_, verdict))| *verdict != Verdict::Accept).map(|(first, _)| *first);
+        for first in drop_tombstones.into_iter().filter(|first| stays.is_some_and(|stays| stays < *first)) {
+            self.batches.entry(first).and_modify(|(_, verdict)| *verdict = (*verdict).max(Verdict::Postpone));
+        }
+        self.batches.into_values()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Verdict::{Accept, Postpone, Refuse};
+    use super::*;
+    use waybill_protocol::batch::build::Builder;
+    use waybill_protocol::batch::{produced, without};
+    use waybill_types::transaction::Send;
+    use waybill_types::{Commitment, Digest, LedgerId, NodeId, OrgId};
+
+    const ORDERED_MS: u64 = 1000;
+
+    /// A letter is a record with that key, a capital is its tombstone, `_` has no key, and `?` is a batch that cannot be read.
+    fn opened(base_offset: Offset, records: &str) -> Opened {
+        let builder = records.bytes().fold(Builder::new(0), |builder, letter| {
+            let (key, value) = ([letter.to_ascii_lowercase()], (!letter.is_ascii_uppercase()).then_some(&b"value"[..]));
+            builder.record(0, (letter != b'_').then_some(&key[..]), value)
+        });
+        let send = Send {
+            connector: NodeId(1),
+            commitment: Commitment(Digest::ZERO),
+            size_bytes: 100,
+            record_count: records.len() as u32,
+            attributes: 0,
+            base_timestamp_ms: 0,
+            max_timestamp_ms: 0,
+            producer: None,
+            declaration: None,
+        };
+        let entry = Entry {
+            ledger: LedgerId::SYSTEM,
+            base_offset,
+            height: 1,
+            leaf_index: 0,
+            time_ms: ORDERED_MS,
+            log_append_time: false,
+            sender: OrgId::new("acme").unwrap(),
+            origin: NodeId(1),
+            send,
+            versions: None,
+            withheld: None,
+            txn: None,
+        };
+        Opened { entry: Arc::new(entry), batch: (records != "?").then(|| produced(builder.build()).unwrap()) }
+    }
+
+    /// The verdicts on the batches that have a dot, for a removed record, in `after`.
+    fn verdicts(before: &str, after: &str, expired_ms: u64, others_wait: bool) -> Vec<Verdict> {
+        let log: Vec<_> = before.split(' ').zip(0..).map(|(records, place)| opened(place * 10, records)).collect();
+        let mut check = Check::new(Erasures::default(), Some(expired_ms));
+        for (Opened { entry, batch }, after) in
+            log.iter().zip(after.split(' ')).filter(|(_, after)| after.contains('.'))
+        {
+            let current =
+                without(batch.as_ref().unwrap(), |record| after.as_bytes()[record.offset_delta as usize] == b'.');
+            check.compare(entry.clone(), batch.clone().zip(current.unwrap()));
+        }
+        let from = check.needs_log_from().unwrap_or(Offset::MAX);
+        log.iter().filter(|opened| opened.entry.last_offset() >= from).all(|opened| check.read(opened));
+        check.verdicts(others_wait).map(|(_, verdict)| verdict).collect()
+    }
+
+    #[test]
+    fn no_rewrite_changes_the_last_value_of_a_key() {
+        for (before, after, expected) in [
+            ("ab a", ".b a", &[Accept][..]),
+            ("aab", ".ab", &[Accept]),
+            ("a a a", ". . a", &[Accept, Accept]),
+            ("a A", ". .", &[Accept, Accept]),
+            ("a A a", "a . a", &[Accept]),
+            ("a ? a", ". ? a", &[Accept]),
+            ("ab a", "a. a", &[Refuse]),
+            ("a a", ". .", &[Accept, Refuse]),
+            ("_ _", ". _", &[Refuse]),
+            ("a A", "a .", &[Refuse]),
+            ("ab A", ".. .", &[Refuse, Postpone]),
+            ("a ?", ". ?", &[Postpone]),
+            ("? A", "? .", &[Postpone]),
+        ] {
+            assert_eq!(verdicts(before, after, ORDERED_MS, false), expected, "{before} -> {after}");
+        }
+    }
+
+    #[test]
+    fn a_tombstone_waits_for_its_time_and_for_copies_that_are_still_to_be_replaced() {
+        assert_eq!(verdicts("a A", ". .", ORDERED_MS - 1, false), [Accept, Postpone]);
+        assert_eq!(verdicts("a A", "a .", ORDERED_MS, true), [Postpone]);
+    }
+}

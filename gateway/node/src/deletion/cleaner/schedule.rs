@@ -1,0 +1,144 @@
+//! When a partition is compacted, and how far: Kafka's settings of the log cleaner.
+//!
+//! Kafka leaves the active segment alone. Our partitions have no segments, so we leave the tail within `segment.ms` and
+//! `segment.bytes` alone.
+
+use crate::policy::settings::Compaction;
+use std::time::Duration;
+use tokio::time::Instant;
+use waybill_ledger::partition::{ReadError, Reader};
+use waybill_types::transaction::Retention;
+use waybill_types::{Offset, codec_struct};
+
+/// About how many passes are remembered within `delete.retention.ms`. A tombstone may stay longer by that fraction.
+const PASSES_REMEMBERED: u64 = 8;
+const RETRY_MIN: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(300);
+
+/// How far a partition is compacted.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Compacted {
+    /// The first dirty offset.
+    end: Offset,
+    /// See [`Done::redo_from`].
+    redo_from: Option<Offset>,
+    /// The ends of earlier passes with their times in milliseconds since 1970, ascending.
+    passes: Vec<(Offset, u64)>,
+    /// [`Pass::tombstones_before`] of the last pass.
+    tombstones_before: Offset,
+}
+codec_struct!(Compacted { end, redo_from, passes, tombstones_before });
+
+/// A pass that is due.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Pass {
+    /// Keys in `from..end` supersede earlier records.
+    pub from: Offset,
+    pub end: Offset,
+    /// Tombstones before this offset have outlived a pass by `delete.retention.ms`.
+    pub tombstones_before: Offset,
+}
+
+/// What a pass has achieved.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Done {
+    /// Less than the pass's end if there were too many keys.
+    pub end: Offset,
+    /// Where a later pass has to begin, if batches could not be read or tombstones had to stay.
+    pub redo_from: Option<Offset>,
+}
+
+impl Compacted {
+    /// The pass that is due now, if any. Work left over from the last pass counts only if `retries` is set.
+    pub fn due(
+        &self,
+        reader: &Reader,
+        settings: &Compaction,
+        retries: bool,
+        now_ms: u64,
+    ) -> Result<Option<Pass>, ReadError> {
+        let younger_than = |time_ms| reader.tail_start(Retention { time_ms: Some(time_ms), bytes: None }, now_ms);
+        let overdue_before = younger_than(settings.max_lag_ms)?;
+        let mut end = reader.tail_start(settings.segment, now_ms)?.max(overdue_before).min(reader.last_stable_offset());
+        if settings.min_lag_ms > 0 {
+            end = end.min(younger_than(settings.min_lag_ms)?);
+        }
+        let dirty = self.end.max(reader.log_start_offset());
+        let is_dirty = end > dirty && {
+            let from_dirty = reader.bytes_sent_from(dirty)?;
+            let dirty_bytes = from_dirty.saturating_sub(reader.bytes_sent_from(end)?);
+            let clean_bytes = reader.log_bytes()?.saturating_sub(from_dirty);
+            overdue_before > dirty || dirty_bytes as f64 > settings.dirty_ratio * (dirty_bytes + clean_bytes) as f64
+        };
+        let tombstones_before = self.compacted_by(now_ms.saturating_sub(settings.delete_retention_ms));
+        let is_due = is_dirty || tombstones_before > self.tombstones_before || retries && self.redo_from.is_some();
+        let from = self.redo_from.unwrap_or(dirty);
+        Ok(is_due.then_some(Pass { from, end: if is_dirty { end } else { dirty }, tombstones_before }))
+    }
+
+    /// Records a finished pass.
+    pub fn note(&mut self, pass: Pass, done: Done, delete_retention_ms: u64, now_ms: u64) {
+        (self.end, self.redo_from, self.tombstones_before) = (done.end, done.redo_from, pass.tombstones_before);
+        self.passes.retain(|(end, _)| *end >= pass.tombstones_before);
+        match self.passes[..] {
+            [.., (end, _)] if end >= done.end => return,
+            [.., (_, before_ms), (_, last_ms)]
+                if last_ms.saturating_sub(before_ms) < delete_retention_ms / PASSES_REMEMBERED =>
+            {
+                self.passes.pop();
+            }
+            _ => {}
+        }
+        self.passes.push((done.end, now_ms));
+    }
+
+    /// How far the partition was compacted at a time.
+    fn compacted_by(&self, time_ms: u64) -> Offset {
+        self.passes.iter().rev().find(|(_, at_ms)| *at_ms <= time_ms).map_or(0, |(end, _)| *end)
+    }
+}
+
+/// Backoff for work that cannot be finished, for example while a partner is down.
+#[derive(Debug, Default)]
+pub(super) struct Retry {
+    at: Option<Instant>,
+    pause: Duration,
+}
+
+impl Retry {
+    /// Records an attempt. The pause grows with each failure, and is at least as long as the attempt took.
+    pub fn note(&mut self, finished: bool, began: Instant) {
+        let pause = self.pause.mul_f32(1.5).clamp(RETRY_MIN, RETRY_MAX).max(began.elapsed());
+        *self = if finished { Retry::default() } else { Retry { at: Some(Instant::now() + pause), pause } };
+    }
+
+    /// Whether the last attempt failed and its pause is still running.
+    pub fn is_waiting(&self) -> bool {
+        self.at.is_some_and(|at| Instant::now() < at)
+    }
+
+    /// Whether the last attempt failed and its pause is over.
+    pub fn is_due(&self) -> bool {
+        self.at.is_some() && !self.is_waiting()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tombstones_go_after_their_time_and_few_passes_are_remembered() {
+        const KEPT_MS: u64 = 80_000;
+        let mut compacted = Compacted::default();
+        for second in 1..=1003 {
+            let (now_ms, end) = (second as u64 * 1000, second * 10);
+            let tombstones_before = compacted.compacted_by(now_ms.saturating_sub(KEPT_MS));
+            let exact = (second - 80).max(0) * 10;
+            assert!((exact - 100..=exact).contains(&tombstones_before), "{tombstones_before} for {exact}");
+            compacted.note(Pass { from: 0, end, tombstones_before }, Done { end, redo_from: None }, KEPT_MS, now_ms);
+            assert!(compacted.passes.len() <= PASSES_REMEMBERED as usize + 2, "{}", compacted.passes.len());
+        }
+        assert_eq!(compacted.compacted_by(u64::MAX), 10_030, "the last pass before a topic falls idle counts, too");
+    }
+}

@@ -1,0 +1,88 @@
+//! Enforces `retention.ms` and `retention.bytes`, by ordering a new log start on each partition's ledger.
+//!
+//! One of the owner's nodes does this. If a deletion is an hour overdue, any other node may order it.
+
+use futures_util::stream::{self, StreamExt};
+use std::time::Duration;
+use tokio::time::{Instant, MissedTickBehavior, timeout_at};
+use waybill_consensus::node::{Node, Selection};
+use waybill_consensus::replica::ReplicaHandle;
+use waybill_ledger::contract::Settings;
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_tasks::blocking;
+use waybill_types::transaction::Advance;
+use waybill_types::{Offset, Outcome, Rejection, Rules, Transaction};
+
+/// Partitions truncated concurrently, so that an unresponsive cluster does not hold up the rest.
+const AT_ONCE: usize = 256;
+/// How long one deletion may take. The next check retries it.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Looks after all partitions of this node, until it stops.
+pub async fn follow(node: Node, check_every: Duration) {
+    let mut checks = tokio::time::interval(check_every);
+    checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut with_records = Selection::new(&node, |_, replica| !replica.reader.is_empty());
+    loop {
+        checks.tick().await;
+        let (looking, replicas) = (node.clone(), with_records.replicas());
+        let due = blocking(move || all_due(&looking, replicas, check_every)).await;
+        stream::iter(due).for_each_concurrent(AT_ONCE, |(replica, log_start)| shorten(replica, log_start)).await;
+    }
+}
+
+/// Reads the ledgers' databases.
+fn all_due(node: &Node, replicas: Vec<ReplicaHandle>, check_every: Duration) -> Vec<(ReplicaHandle, Offset)> {
+    let due = |replica: ReplicaHandle| due(node, &replica, check_every).map(|log_start| (replica, log_start));
+    replicas.into_iter().filter_map(due).collect()
+}
+
+/// A partition's new log start, if retention moves it forward.
+fn due(node: &Node, replica: &ReplicaHandle, check_every: Duration) -> Option<Offset> {
+    let (reader, now_ms) = (&replica.reader, node.clock().now_ms());
+    let config = reader.config()?;
+    if config.owner == *node.org() && node.looks_after(replica.ledger) {
+        // The contract's configuration lacks `retention.bytes` of a compacted topic.
+        let topic = node.global().system().topic(replica.ledger.topic).cloned()?;
+        let retention = Settings::parse(&topic.policy.settings).ok()?.retention?;
+        let log_start = reader.log_start_by(retention, now_ms).inspect_err(|error| {
+            tracing::error!(ledger = %replica.ledger, %error, "failed to find the batches that retention should delete");
+        });
+        return log_start.ok().filter(|log_start| *log_start > reader.log_start_offset());
+    }
+    // The other nodes wait in turn, so each finds work only if the ones before it did nothing.
+    let me = node.id();
+    let members = replica.membership();
+    let turn = members.members.iter().position(|member| member.node == me)?;
+    let waited_ms = check_every.as_millis() as u64 * turn as u64;
+    reader.log_start_due(now_ms.saturating_sub(waited_ms))
+}
+
+async fn shorten(replica: ReplicaHandle, log_start: Offset) {
+    match delete_before(&replica, log_start, Instant::now() + TIMEOUT).await {
+        Ok(()) => {
+            tracing::debug!(ledger = %replica.ledger, log_start, "retention advanced the partition's log start")
+        }
+        Err(error) => {
+            tracing::debug!(ledger = %replica.ledger, log_start, ?error, "failed to advance the partition's log start")
+        }
+    }
+}
+
+/// Orders the deletion of everything before an offset, and waits until our replica has executed it.
+pub async fn delete_before(replica: &ReplicaHandle, log_start: Offset, deadline: Instant) -> Result<(), Failure> {
+    if !replica.reader.rules().is_some_and(Rules::logs_can_be_cut) {
+        let reason = "some nodes of the partition run a release that cannot delete records";
+        return Err(Failure::new(Refusal::UnsupportedVersion, reason));
+    }
+    let advance = Transaction::Advance(Advance { log_start });
+    let executed = replica.submit(advance).map_err(|_| Refusal::QuorumUnavailable)?;
+    let executed = timeout_at(deadline, executed).await.map_err(|_| Refusal::RequestTimedOut)?;
+    match executed.map_err(|_| Refusal::QuorumUnavailable)?.outcome {
+        // Another node may already have done it.
+        Outcome::Recorded | Outcome::Rejected(Rejection::AlreadyRecorded) => Ok(()),
+        Outcome::Rejected(Rejection::NotAuthorised) => Err(Refusal::TopicDenied.into()),
+        Outcome::Rejected(Rejection::OffsetOutOfRange) => Err(Refusal::OffsetOutOfRange.into()),
+        _ => Err(Refusal::Internal.into()),
+    }
+}

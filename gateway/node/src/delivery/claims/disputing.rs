@@ -1,0 +1,116 @@
+//! The sender's side: checks each `Receive` for our batches, and tells the operator of claims against them.
+//!
+//! A receipt is disputed only if it is certainly false. The node that holds our first batch in its range is the one to check it.
+
+use super::{Next, READING, Watch, WatchError, order};
+use metrics::counter;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+use waybill_connector::evidence::BATCHES_PER_RECEIVE_MAX;
+use waybill_ledger::contract::authorise_sender;
+use waybill_ledger::findings::{Check, Finding, Subject};
+use waybill_ledger::partition::{Entry, ReadError};
+use waybill_types::claims::{Dispute, NotServed};
+use waybill_types::transaction::Receive;
+use waybill_types::{Height, Leaf, Offset, OrgId, Outcome, Transaction};
+
+/// Blocks that are read between two progress notes.
+const BLOCKS_AT_ONCE: Height = 64;
+const ENTRIES_PER_LOOKUP: Offset = 64;
+/// How long to wait for payloads that another of our nodes holds.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+impl Watch {
+    /// Checks the receipts and claims in the next unchecked blocks, and saves the progress.
+    pub(super) async fn check_receipts(&self) -> Result<Next, WatchError> {
+        let (ledger, reader) = (self.replica.ledger, &self.replica.reader);
+        let (checked, executed) =
+            (self.connector.checked(ledger)?.max(reader.skipped_height()), reader.executed_height());
+        let Some(config) = reader.config().filter(|_| checked < executed) else { return Ok(Next::AfterABlock) };
+        let (terms, last) = (reader.terms(), executed.min(checked + BLOCKS_AT_ONCE));
+        for height in (checked + 1..=last).filter(|height| terms.rules_at(*height, config.rules).evidence_is_checked())
+        {
+            let leaves = reader.leaves(height)?.unwrap_or_default();
+            for Leaf { origin, transaction, .. } in leaves.into_iter().filter(|leaf| leaf.outcome == Outcome::Recorded)
+            {
+                let Some((header, _)) = origin else { continue };
+                // Find the organisation whose node signed the transaction. Only partners' transactions are checked.
+                let member = config
+                    .origins
+                    .iter()
+                    .find(|member| member.node == header.origin)
+                    .or_else(|| terms.later_member(header.origin));
+                let Some(partner) = member.map(|member| &member.org).filter(|org| *org != self.node.org()) else {
+                    continue;
+                };
+                match transaction {
+                    Transaction::Receive(receive) => self.check(partner, receive).await?,
+                    Transaction::NotServed(NotServed { first, last, .. })
+                        if self.ours_among(first, last)?.is_some() =>
+                    {
+                        counter!("waybill_claims_against_total", "reader" => partner.to_string()).increment(1);
+                        tracing::warn!(topic = config.topic, partition = ledger.partition, first, last, reader = %partner,
+                            "a reader claims that our batches were not served: see `waybill delivery answer`");
+                    }
+                    _ => {}
+                }
+            }
+        }
+        self.connector.note_checked(ledger, last)?;
+        Ok(if last < executed { Next::AtOnce } else { Next::AfterABlock })
+    }
+
+    async fn check(&self, receiver: &OrgId, receive: Receive) -> Result<(), WatchError> {
+        let Receive { first, last, salts } = receive;
+        let Some(entries) = self.ours_among(first, last)? else { return Ok(()) };
+        let result = match self.is_true(receiver, &receive, &entries).await {
+            Some(true) => "true",
+            None => "unknown",
+            Some(false) => {
+                order(&self.replica, Transaction::Dispute(Dispute { receiver: receiver.clone(), first, last, salts }))
+                    .await?;
+                tracing::warn!(ledger = %self.replica.ledger, first, last, %receiver, "a partner has signed a false receipt");
+                let finding = Finding::failed(Check::FalseReceipt, Subject::Partner(receiver.clone()));
+                self.node.findings().raise(finding.on(self.replica.ledger).with("offsets", format!("{first}-{last}")));
+                "false"
+            }
+        };
+        counter!("waybill_receipts_checked_total", "result" => result).increment(1);
+        Ok(())
+    }
+
+    /// Whether a receipt is true. `None` if that can no longer be determined.
+    async fn is_true(&self, receiver: &OrgId, receive: &Receive, entries: &[Arc<Entry>]) -> Option<bool> {
+        let (reader, org) = (&self.replica.reader, self.node.org());
+        // Checked after reading the entries, since they may have been deleted meanwhile.
+        if receive.first < reader.log_start_offset() || reader.erasures().touch(receive.first, receive.last) {
+            return None;
+        }
+        // Connectors of every release sign for whole, consecutive batches of one sender.
+        let is_well_formed = (entries.first()?.base_offset, entries.last()?.last_offset())
+            == (receive.first, receive.last)
+            && entries.iter().all(|entry| entry.sender == *org && !entry.is_marker());
+        if !is_well_formed {
+            return Some(false);
+        }
+        let config = reader.config()?;
+        let grants =
+            entries.iter().map(|entry| authorise_sender(&config, org, entry).ok()).collect::<Option<Vec<_>>>()?;
+        let _turn = READING.acquire().await;
+        self.connector.check_receive(receiver, &grants, &receive.salts, Instant::now() + TIMEOUT).await
+    }
+
+    /// The entries in a range, up to as many as a receipt can cover, if this node holds the first of our batches among them.
+    fn ours_among(&self, first: Offset, last: Offset) -> Result<Option<Vec<Arc<Entry>>>, ReadError> {
+        let (mut entries, mut next) = (Vec::new(), first);
+        while next <= last && entries.len() < BATCHES_PER_RECEIVE_MAX {
+            let found = self.replica.reader.entries(next, ENTRIES_PER_LOOKUP.min(last - next + 1) as usize)?;
+            let Some(end) = found.last() else { return Ok(None) };
+            next = end.last_offset() + 1;
+            entries.extend(found.into_iter().filter(|entry| entry.base_offset <= last));
+        }
+        let ours = entries.iter().find(|entry| entry.sender == *self.node.org() && !entry.is_marker());
+        Ok(ours.is_some_and(|entry| self.connector.holds(entry)).then_some(entries))
+    }
+}

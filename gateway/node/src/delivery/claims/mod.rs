@@ -1,0 +1,97 @@
+//! Failed deliveries. As a reader, a node demands missing batches and claims that they were not served. As a sender, it
+//! disputes false receipts. Both run beside the connector, which can tell a partner's fault from our own.
+
+pub mod answer;
+mod asked;
+mod demanding;
+mod disputing;
+pub mod skip;
+
+pub use asked::Unserved;
+
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
+use waybill_connector::store::StoreError;
+use waybill_connector::{Connector, DeliverError};
+use waybill_consensus::node::Node;
+use waybill_consensus::replica::ReplicaHandle;
+use waybill_ledger::partition::ReadError;
+use waybill_types::{Outcome, Rules, Transaction};
+
+/// The minimum interval between checks of a partition. An idle one with nothing missing is not checked at all.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// The pause after a failure.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+const ORDER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Bounds the partitions that have payloads in memory for this work.
+static READING: Semaphore = Semaphore::const_new(32);
+
+#[derive(Debug, thiserror::Error)]
+enum WatchError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Ledger(#[from] ReadError),
+    #[error("the partition's cluster does not answer")]
+    NotOrdered,
+}
+
+/// When to look at a partition again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Next {
+    AtOnce,
+    Soon,
+    AfterABlock,
+}
+
+struct Watch {
+    node: Node,
+    connector: Arc<Connector>,
+    replica: ReplicaHandle,
+    settled: asked::Settled,
+}
+
+/// Watches one partition until its replica stops.
+pub(super) async fn follow(node: Node, connector: Arc<Connector>, replica: ReplicaHandle) {
+    let watch = Watch { node, connector, replica, settled: asked::Settled::default() };
+    tokio::join!(watch.repeat(|| watch.check_receipts()), watch.repeat(|| watch.await_batches()));
+}
+
+impl Watch {
+    async fn repeat<Look: Future<Output = Result<Next, WatchError>>>(&self, look: impl Fn() -> Look) {
+        let (reader, mut progress, mut siblings) =
+            (&self.replica.reader, self.replica.progress(), self.node.siblings());
+        while progress.has_changed().is_ok() && !progress.borrow_and_update().halted {
+            let applies = !reader.is_empty() && reader.rules().is_some_and(Rules::evidence_is_checked);
+            // Boxed, since a node has thousands of idle partitions.
+            match if applies { Box::pin(look()).await } else { Ok(Next::AfterABlock) } {
+                Ok(Next::AtOnce) => tokio::task::yield_now().await,
+                Ok(Next::Soon) => sleep(LOOK_EVERY).await,
+                Ok(Next::AfterABlock) => {
+                    tokio::select! {
+                        _ = progress.changed() => {}
+                        Ok(()) = siblings.changed() => {}
+                    }
+                    sleep(LOOK_EVERY).await;
+                }
+                Err(error) => {
+                    tracing::warn!(ledger = %self.replica.ledger, %error, "deliveries cannot be checked now");
+                    sleep(RETRY_PAUSE).await;
+                }
+            }
+        }
+    }
+}
+
+/// A sender that claims a rewrite is at fault too, since a real one reaches our ledger within moments.
+fn is_senders_fault(error: &DeliverError) -> bool {
+    matches!(error, DeliverError::Pull(_) | DeliverError::Late { .. })
+}
+
+async fn order(replica: &ReplicaHandle, transaction: Transaction) -> Result<Outcome, WatchError> {
+    let executed = replica.submit(transaction).map_err(|_| WatchError::NotOrdered)?;
+    Ok(timeout(ORDER_TIMEOUT, executed).await.ok().and_then(Result::ok).ok_or(WatchError::NotOrdered)?.outcome)
+}

@@ -1,0 +1,108 @@
+//! The connector's evidence on the node's ledgers.
+
+use super::{Deleted, retrieves};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use waybill_connector::store::Pending;
+use waybill_connector::{BatchCopy, Fate, NodeLedgers};
+use waybill_consensus::node::Node;
+use waybill_consensus::replica::SubmitError;
+use waybill_ledger::contract::RefuseReason;
+use waybill_ledger::findings::{Check, Finding, Findings, Subject};
+use waybill_ledger::partition::Reader;
+use waybill_types::sealing::SealingKey;
+use waybill_types::{Commitment, LedgerId, NodeId, Offset, OrgId, Rules, Transaction};
+
+/// The pause before retrying a report whose partition's queue was full.
+pub(super) const BUSY_PAUSE: Duration = Duration::from_millis(50);
+/// By this age a batch has been copied to the other nodes of its sender.
+const COPIED_AFTER_MS: u64 = 2_000;
+
+/// Writes the connector's evidence to the node's ledgers, and looks it up there.
+pub struct EvidenceLedgers(pub Node);
+
+impl NodeLedgers for EvidenceLedgers {
+    fn report(&self, transactions: Vec<(LedgerId, Transaction)>) -> Pending<'_, ()> {
+        Box::pin(async move {
+            let mut served = BTreeMap::<_, Vec<_>>::new();
+            for (ledger, transaction) in transactions {
+                if let Transaction::Retrieve(retrieve) = transaction {
+                    served.entry(ledger).or_default().push(retrieve);
+                    continue;
+                }
+                if let Transaction::Refuse(refuse) = &transaction
+                    && refuse.reason == RefuseReason::NotAReader as u16
+                {
+                    let finding = Finding::failed(Check::DeniedPull, Subject::Partner(refuse.to.clone()));
+                    self.0.findings().raise(finding.on(ledger).with("offset", refuse.offset));
+                }
+                let Some(replica) = self.0.replica(ledger) else { continue };
+                // The outcome is not awaited. The receipt will show it.
+                while let Err(SubmitError::Busy) = replica.submit(transaction.clone()) {
+                    tokio::time::sleep(BUSY_PAUSE).await;
+                }
+            }
+            for (ledger, served) in served {
+                let Some(replica) = self.0.replica(ledger) else { continue };
+                retrieves::report(&self.0, replica, served).await;
+            }
+        })
+    }
+
+    fn findings(&self) -> Findings {
+        self.0.findings().clone()
+    }
+
+    fn better_source(&self, ledger: LedgerId, offset: Offset, holder: NodeId) -> Option<NodeId> {
+        let (load, system) = (self.0.load(), self.0.global().system());
+        let connectors =
+            system.roster().nodes_of(system.org_of(holder)?).iter().filter(|node| node.connector_address.is_some());
+        let better = load.better_than(holder, connectors.map(|node| node.id))?;
+        // A newer batch would come from the slow holder anyway, by a longer way.
+        let sent_ms = self.0.replica(ledger)?.reader.entry_at(offset).ok()??.time_ms;
+        (load.is_away(holder) || self.0.clock().now_ms() >= sent_ms + COPIED_AFTER_MS).then_some(better)
+    }
+
+    fn records_requests(&self, ledger: LedgerId) -> bool {
+        self.0.replica(ledger).is_some_and(|replica| retrieves::records_requests(&replica.reader))
+    }
+
+    fn sent_under_first_rules(&self, ledger: LedgerId, offset: Offset) -> Option<Commitment> {
+        let reader = self.0.replica(ledger)?.reader;
+        reader.config().filter(|config| config.rules == Rules::FIRST)?;
+        let entry = reader.entry_at(offset).ok()??;
+        let sent = entry.former().first().map_or(entry.send.commitment, |version| version.commitment);
+        (reader.terms().rules_at(entry.height, Rules::FIRST) == Rules::FIRST).then_some(sent)
+    }
+
+    fn received_by(&self, ledger: LedgerId, offset: Offset) -> Vec<OrgId> {
+        let Some(replica) = self.0.replica(ledger) else { return Vec::new() };
+        let receives = replica.reader.receives(offset).unwrap_or_else(|error| {
+            tracing::error!(%ledger, offset, %error, "the ledger cannot be read");
+            Default::default()
+        });
+        receives.into_keys().collect()
+    }
+
+    fn sealing_key(&self, node: NodeId) -> Option<SealingKey> {
+        self.0.global().system().sealing_key(node)
+    }
+
+    fn fate(&self, copy: BatchCopy) -> Fate {
+        let fate = self.0.replica(copy.ledger).map_or(Fate::Kept, |replica| fate_on(&replica.reader, copy));
+        if fate == Fate::Kept && self.0.global().system().is_deleted(copy.ledger.topic) { Fate::Deleted } else { fate }
+    }
+}
+
+fn fate_on(reader: &Reader, copy: BatchCopy) -> Fate {
+    let deleted = Deleted::of(reader);
+    if deleted.has(copy.first, copy.last) {
+        return if deleted.erasures.touch(copy.first, copy.last) { Fate::Erased } else { Fate::Deleted };
+    }
+    let Some(Ok(Some(entry))) = reader.is_rewritten().then(|| reader.entry_at(copy.first)) else { return Fate::Kept };
+    match entry.former().iter().find(|version| version.commitment == copy.commitment) {
+        Some(version) if version.erased_through < deleted.erasures.newest_in(&entry) => Fate::Erased,
+        Some(_) if entry.former().len() > copy.revision => Fate::Rewritten,
+        _ => Fate::Kept,
+    }
+}

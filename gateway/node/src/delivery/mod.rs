@@ -1,0 +1,35 @@
+//! Connects the node's ledgers to its connector.
+//!
+//! | module | does |
+//! |---|---|
+//! | [`announcing`] | tells the connector of new batches |
+//! | [`permissions`] | decides who may pull |
+//! | [`evidence`], `retrieves` | put what was served and received on the ledgers |
+//! | [`claims`] | demands missing batches, and disputes false receipts |
+
+pub mod announcing;
+pub mod claims;
+pub mod evidence;
+pub mod permissions;
+mod retrieves;
+
+use waybill_ledger::contract::Erasures;
+use waybill_ledger::partition::Reader;
+use waybill_types::Offset;
+
+/// What a partition has deleted or erased, at one moment.
+struct Deleted {
+    before: Offset,
+    erasures: Erasures,
+}
+
+impl Deleted {
+    fn of(reader: &Reader) -> Self {
+        Deleted { before: reader.log_start_offset(), erasures: reader.erasures() }
+    }
+
+    /// Whether a batch is gone: all its records are deleted, or it is erased as a whole.
+    fn has(&self, first: Offset, last: Offset) -> bool {
+        last < self.before || self.erasures.touch(first, last)
+    }
+}

@@ -1,0 +1,108 @@
+//! The sender's check of every pull, against its own ledgers.
+
+use super::Deleted;
+use crate::holds;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+use waybill_connector::{Permissions, Refusal, Submitted};
+use waybill_consensus::node::Node;
+use waybill_consensus::replica::ReplicaHandle;
+use waybill_ledger::contract::{Denied, FetchDenied, Grant, authorise_sender, may_read};
+use waybill_ledger::partition::Withheld;
+use waybill_types::access::PartnerOperation;
+use waybill_types::transaction::{Config, Send};
+use waybill_types::{Height, LedgerId, Offset, OrgId, Transaction};
+
+/// How long a gateway waits for the outcome of its batches.
+const ORDER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Answers the connector's permission checks from the node's own copies of the ledgers.
+pub struct OwnLedgers(pub Node);
+
+impl OwnLedgers {
+    /// The replica of a ledger whose batch at this offset `org` may have.
+    fn readable(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> Result<(ReplicaHandle, Arc<Config>), Refusal> {
+        let replica = self.0.replica(ledger).ok_or(Refusal::UnknownLedger)?;
+        let config = replica.reader.config().ok_or(Refusal::NotReached)?;
+        // The owner's revocation applies at once, even before the partition has ordered it.
+        let (system, now_ms) = (self.0.global().system(), self.0.clock().now_ms());
+        let topic = system.topic(ledger.topic);
+        let is_revoked = topic.is_some_and(|topic| !topic.allows(org, PartnerOperation::Read, now_ms));
+        let is_held = topic.is_some_and(|topic| holds::pauses(topic, &config, org, PartnerOperation::Read));
+        let (is_reader, deleted) = (!is_revoked && may_read(&config, org), Deleted::of(&replica.reader));
+        // This runs before every write, and usually needs no lookup of the batch.
+        if is_reader && !is_held && offset >= deleted.before && deleted.erasures.is_empty() {
+            return Ok((replica, config));
+        }
+        let entry = replica.reader.entry_at(offset).ok().flatten().filter(|entry| entry.base_offset <= offset);
+        // A sender may get its own batches back, even from a topic that it may not read.
+        let is_sender = entry.as_ref().is_some_and(|entry| entry.sender == *org);
+        match entry {
+            _ if !is_reader && !is_sender => Err(Refusal::Denied),
+            _ if is_held && !is_sender => Err(Refusal::PartnerHeld),
+            None if offset < deleted.before => Err(Refusal::Gone),
+            Some(entry) if deleted.has(entry.base_offset, entry.last_offset()) => Err(Refusal::Gone),
+            // Our own gateways filter out erased records, and the sender needs the batch to rewrite it. Other partners
+            // wait for the rewrite.
+            Some(entry) if deleted.erasures.await_rewrite(&entry) && !is_sender && org != self.0.org() => {
+                Err(Refusal::NotReached)
+            }
+            _ => Ok((replica, config)),
+        }
+    }
+}
+
+impl Permissions for OwnLedgers {
+    fn authorise(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> Result<Grant, Refusal> {
+        let (replica, config) = self.readable(org, ledger, offset)?;
+        let entry = replica.reader.entry_at(offset).map_err(|error| {
+            tracing::error!(%ledger, offset, %error, "the ledger cannot be read");
+            Refusal::NotReached
+        })?;
+        let entry = entry.ok_or(Refusal::NotReached)?;
+        if entry.base_offset != offset {
+            return Err(Refusal::NoBatch);
+        }
+        let grant = authorise_sender(&config, org, &entry).map_err(|denied| match denied {
+            Denied::NotAReader => Refusal::Denied,
+            Denied::OtherLedger => Refusal::UnknownLedger,
+            Denied::Marker => Refusal::NoBatch,
+            // The caller's node may know of a release that ours has yet to execute.
+            Denied::Withheld(Withheld::Held) => Refusal::NotReached,
+            Denied::Withheld(Withheld::Rejected) => Refusal::Gone,
+        })?;
+        if entry.sender != *org {
+            replica.reader.may_fetch(org, &entry, self.0.clock().now_ms()).map_err(|denied| match denied {
+                FetchDenied::NotLoaded => Refusal::NotReached,
+                FetchDenied::Because(_) => Refusal::ContractDenied,
+            })?;
+        }
+        Ok(grant)
+    }
+
+    fn still_allows(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> bool {
+        self.readable(org, ledger, offset).is_ok()
+    }
+
+    fn newest_erasure(&self, ledger: LedgerId) -> Height {
+        self.0.replica(ledger).map_or(0, |replica| replica.reader.erasures().newest())
+    }
+
+    fn order(&self, ledger: LedgerId, sends: Vec<Send>) -> Result<Submitted, Refusal> {
+        let replica = self.0.replica(ledger).ok_or(Refusal::UnknownLedger)?;
+        // Stop at the first one that does not fit, to keep their order.
+        let submitted = sends.into_iter().map_while(|send| replica.submit(Transaction::Send(send)).ok());
+        let submitted: Vec<_> = submitted.collect();
+        let (count, deadline) = (submitted.len(), Instant::now() + ORDER_TIMEOUT);
+        let outcomes = Box::pin(async move {
+            let mut ordered = Vec::with_capacity(count);
+            for executed in submitted {
+                let executed = timeout_at(deadline, executed).await.ok().and_then(Result::ok);
+                ordered.push(executed.map(|executed| (executed.outcome, executed.time_ms)));
+            }
+            ordered
+        });
+        Ok(Submitted { count, outcomes })
+    }
+}

@@ -1,0 +1,120 @@
+//! When a node can serve reads, and whether it has fetched what it missed.
+//!
+//! A node can only have missed something while it was down or cut off. So it compares itself with the others after its start and
+//! whenever a peer comes back, and does nothing in between. It counts as behind only where it knows of blocks that it lacks and
+//! somebody is there to send them: the absence of others never makes it unready.
+
+use crate::ledgers::Ledgers;
+use std::pin::pin;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+use waybill_consensus::node::Node;
+use waybill_types::{Height, LedgerId, NodeId};
+
+/// How long running peers take at most to reach a node that has started: they dial every two seconds.
+pub(super) const CONTACT_TIME: Duration = Duration::from_secs(3);
+/// A node that was ready stays so for this long while it catches up. All nodes check at once when a peer comes back.
+const TOLERATED: Duration = Duration::from_secs(10);
+/// A leader that names an index and then sends nothing for this long may be lying, and must not keep us unready.
+const LEADER_STALL_MAX: Duration = Duration::from_secs(30);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
+const PEERS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How far a node has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// It cannot serve reads yet.
+    #[default]
+    Starting,
+    /// It serves what it has, and others have more.
+    CatchingUp,
+    /// It lacks nothing that it could get.
+    Current,
+}
+
+/// Keeps `stage` current, for ever.
+pub(super) async fn follow(ledgers: &Ledgers, stage: &watch::Sender<Stage>) {
+    let node = &ledgers.consensus;
+    let contact_by = Instant::now() + CONTACT_TIME;
+    let alone = async {
+        // What the others know is better than what is on our disk, so they get the time to tell it.
+        tokio::time::sleep_until(contact_by).await;
+        ledgers.watch(node.global_status(), || knows_its_topics(node).then_some(())).await;
+    };
+    tokio::select! {
+        () = ledgers.watch(node.global_status(), || has_joined(node).then_some(())) => {}
+        () = alone => {}
+    }
+    stage.send_replace(Stage::CatchingUp);
+    let mut peers = online(node);
+    catch_up(node, contact_by.saturating_duration_since(Instant::now()).max(PEERS_INTERVAL)).await;
+    loop {
+        stage.send_replace(Stage::Current);
+        loop {
+            sleep(PEERS_INTERVAL).await;
+            let before = std::mem::replace(&mut peers, online(node));
+            if peers.iter().any(|peer| !before.contains(peer)) {
+                break;
+            }
+        }
+        let mut catching_up = pin!(catch_up(node, CONTACT_TIME));
+        if timeout(TOLERATED, &mut catching_up).await.is_err() {
+            stage.send_replace(Stage::CatchingUp);
+            catching_up.await;
+        }
+    }
+}
+
+/// See [`Monitor::has_joined`](super::Monitor::has_joined).
+pub(super) fn has_joined(node: &Node) -> bool {
+    system_height(node).is_some() && node.global_leader().is_some()
+}
+
+/// Whether the global ledger, where clients' requests look up topics and permissions, has all that our system replica has certified.
+fn knows_its_topics(node: &Node) -> bool {
+    system_height(node).is_some_and(|height| node.global().height(LedgerId::SYSTEM) >= height)
+}
+
+/// The last certified block of our system replica. `None` if that has executed nothing, or has stopped.
+fn system_height(node: &Node) -> Option<Height> {
+    let progress = *node.replica(LedgerId::SYSTEM)?.progress().borrow();
+    (progress.executed > 0 && !progress.halted).then_some(progress.stable)
+}
+
+fn online(node: &Node) -> Vec<NodeId> {
+    node.contacts().into_iter().map(|contact| contact.node).collect()
+}
+
+/// Waits until the global ledger is as far as its leader's is now, and then each replica as far as the global ledger.
+async fn catch_up(node: &Node, leader_timeout: Duration) {
+    if let Some(committed) = node.global_committed(leader_timeout).await {
+        let applied = || node.global_status().current().applied_index.unwrap_or(0);
+        let (mut reached, mut since) = (applied(), Instant::now());
+        while (reached < committed || node.has_unstarted()) && since.elapsed() < LEADER_STALL_MAX {
+            sleep(PROGRESS_INTERVAL).await;
+            if reached < committed && applied() > reached {
+                (reached, since) = (applied(), Instant::now());
+            }
+        }
+    }
+    let mut wanted = node.global().ledgers();
+    loop {
+        let peers = online(node);
+        wanted.retain(|(ledger, height)| can_get_more(node, *ledger, *height, &peers));
+        if wanted.is_empty() {
+            return;
+        }
+        sleep(PROGRESS_INTERVAL).await;
+    }
+}
+
+/// Whether we keep a ledger, lack blocks up to this height, and one of its replicas is among these peers.
+fn can_get_more(node: &Node, ledger: LedgerId, height: Height, peers: &[NodeId]) -> bool {
+    let Some(replica) = node.replica(ledger) else { return false };
+    let progress = *replica.progress().borrow();
+    (progress.member || progress.learner)
+        && !progress.halted
+        && progress.executed < height
+        && replica.membership().members.iter().any(|member| peers.contains(&member.node))
+}

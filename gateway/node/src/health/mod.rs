@@ -1,0 +1,163 @@
+//! Whether this node is fit to serve clients, and what is wrong around it.
+//!
+//! A *fault* is this node's own, and makes `/readyz` answer 503. A *warning* is about other nodes, one partition or one task. It must not
+//! change the status: all nodes would see it at once, and a load balancer would drop them all.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `problem` | what can be wrong, in words |
+//! | `peers` | the other nodes, and this node's clock against theirs |
+//! | `catch_up` | when clients are let in, and whether the node has what it has missed |
+//! | [`disk`] | free space |
+//! | `in_sync` | which replicas of a partition keep up: Kafka's ISR |
+
+mod catch_up;
+pub mod disk;
+mod in_sync;
+mod peers;
+mod problem;
+
+pub use in_sync::InSync;
+pub use peers::{Peer, clock_offset_ms, peers};
+pub use problem::{Health, Kind, Problem};
+
+use crate::ledgers::Ledgers;
+use catch_up::Stage;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::Instant;
+use waybill_consensus::node::Selection;
+use waybill_types::LedgerId;
+
+/// A clock that is further off is wrong. Replicas refuse each other's blocks from 60 s on, which two clocks reach that are off by
+/// this much in opposite directions.
+const CLOCK_OFFSET_MS_MAX: u64 = 30_000;
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A problem is logged when it has lasted this long. Every start and stop of a network brings shorter ones.
+const LOG_AFTER: Duration = Duration::from_secs(3);
+/// How often the log repeats a problem that lasts.
+const LOG_AGAIN_AFTER: Duration = Duration::from_secs(600);
+
+/// Watches one node. Clones share their state.
+#[derive(Clone)]
+pub struct Monitor {
+    ledgers: Ledgers,
+    stage: watch::Sender<Stage>,
+    lagging: in_sync::Lagging,
+    halted: Arc<parking_lot::Mutex<Selection>>,
+}
+
+impl Monitor {
+    /// A monitor that reports nothing true before [`follow`](Self::follow) runs.
+    pub fn new(ledgers: Ledgers) -> Self {
+        let halted = Selection::new(&ledgers.consensus, |_, replica| replica.progress().borrow().halted);
+        let (stage, lagging) = Default::default();
+        Monitor { ledgers, stage, lagging, halted: Arc::new(halted.into()) }
+    }
+
+    /// Everything that is wrong now. Reads only memory.
+    pub fn check(&self) -> Health {
+        let node = &self.ledgers.consensus;
+        let (peers, stage) = (peers(node), *self.stage.borrow());
+        let offset_ms = clock_offset_ms(&peers);
+        let is_off = |offset_ms: i64| offset_ms.unsigned_abs() > CLOCK_OFFSET_MS_MAX;
+        let halted = self.halted.lock().replicas();
+        let halted_partitions = halted.iter().filter(|replica| replica.ledger != LedgerId::SYSTEM).count();
+        let away: Vec<_> = peers.iter().filter(|peer| !peer.connected).collect();
+        // Against the median, so that a node with a wrong clock does not blame all others.
+        let against_median = |peer: &Peer| Some((peer.clone(), peer.clock_offset_ms?.saturating_add(offset_ms)));
+        let others = peers.iter().filter(|peer| !peer.is_self);
+        let wrong_clocks: Vec<_> =
+            others.filter_map(against_median).filter(|(_, offset_ms)| is_off(*offset_ms)).collect();
+        let faults = [
+            peers.iter().all(|peer| !peer.is_self).then(Problem::left),
+            self.is_refused(&peers).then(Problem::refused),
+            is_off(offset_ms).then(|| Problem::clock(offset_ms)),
+            (halted.len() > halted_partitions).then(Problem::system_halted),
+            (stage == Stage::Starting).then(Problem::starting),
+            (stage == Stage::CatchingUp).then(Problem::behind),
+        ];
+        let restarted = node.tasks().restarted();
+        let warnings = [
+            (!away.is_empty()).then(|| Problem::peers_away(&away)),
+            self.lacks_quorum(&peers).then(Problem::no_quorum),
+            (!wrong_clocks.is_empty()).then(|| Problem::peer_clocks(&wrong_clocks)),
+            (halted_partitions > 0).then(|| Problem::partitions_halted(halted_partitions)),
+            (!restarted.is_empty()).then(|| Problem::tasks_restarted(&restarted)),
+        ];
+        Health { faults: faults.into_iter().flatten().collect(), warnings: warnings.into_iter().flatten().collect() }
+    }
+
+    /// Whether most organisations refuse our links. That is all that a node sees if it was removed while it was down or slow.
+    fn is_refused(&self, peers: &[Peer]) -> bool {
+        let refuses_us = |peer: &&Peer| self.ledgers.consensus.links().refuses_us(peer.node);
+        let refusing: BTreeSet<_> = peers.iter().filter(refuses_us).map(|peer| &peer.org).collect();
+        let all: BTreeSet<_> = peers.iter().map(|peer| &peer.org).collect();
+        2 * refusing.len() > all.len()
+    }
+
+    /// Whether too few replicas of the system ledger are connected. Most partitions are ordered by the same organisations.
+    fn lacks_quorum(&self, peers: &[Peer]) -> bool {
+        self.ledgers.consensus.replica(LedgerId::SYSTEM).is_some_and(|system| {
+            let membership = system.membership();
+            let connected = peers.iter().filter(|peer| peer.connected && membership.index_of(peer.node).is_some());
+            connected.count() < waybill_types::membership::quorum(membership.members.len())
+        })
+    }
+
+    /// Which replicas are in sync now.
+    pub fn in_sync(&self) -> InSync {
+        InSync::new(&self.ledgers.consensus, &self.lagging)
+    }
+
+    /// Waits until the node can serve reads, with or without the others.
+    pub async fn serves_reads(&self) {
+        // The sender is ours, so it is not dropped.
+        let _ = self.stage.subscribe().wait_for(|stage| *stage != Stage::Starting).await;
+    }
+
+    /// Whether the node has a system ledger, and the global ledger has a leader.
+    pub fn has_joined(&self) -> bool {
+        catch_up::has_joined(&self.ledgers.consensus)
+    }
+
+    /// Waits until the node [has joined](Self::has_joined), and a little longer if it is about to become ready.
+    pub async fn joined(&self) {
+        self.ledgers.watch(self.ledgers.consensus.global_status(), || self.has_joined().then_some(())).await;
+        let mut stage = self.stage.subscribe();
+        let _ = tokio::time::timeout(catch_up::CONTACT_TIME, stage.wait_for(|stage| *stage == Stage::Current)).await;
+    }
+
+    /// Keeps the state current, and logs problems, until the node stops.
+    pub async fn follow(self) {
+        tokio::select! {
+            () = catch_up::follow(&self.ledgers, &self.stage) => {}
+            () = in_sync::follow(&self.ledgers.consensus, &self.lagging) => {}
+            () = self.log_problems() => {}
+        }
+    }
+
+    async fn log_problems(&self) {
+        // For each present problem: when to log it next, and whether it has been logged.
+        let mut known = BTreeMap::<Kind, (Instant, bool)>::new();
+        let node = self.ledgers.node;
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            let (health, now) = (self.check(), Instant::now());
+            let mut before = std::mem::take(&mut known);
+            for problem in health.problems() {
+                let (mut due, mut is_logged) = before.remove(&problem.kind).unwrap_or((now + LOG_AFTER, false));
+                if due <= now {
+                    tracing::warn!(%node, problem = problem.kind.name(), ready = health.is_ready(), "{problem}");
+                    (due, is_logged) = (now + LOG_AGAIN_AFTER, true);
+                }
+                known.insert(problem.kind, (due, is_logged));
+            }
+            for (kind, _) in before.into_iter().filter(|(_, (_, is_logged))| *is_logged) {
+                tracing::info!(%node, problem = kind.name(), ready = health.is_ready(), "the problem is over");
+            }
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! What can be wrong, and how `/readyz`, the log and the web page say it.
+
+use super::Peer;
+use std::fmt;
+
+/// The result of a check.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Health {
+    /// What is wrong with this node. Any of these makes it unready.
+    pub faults: Vec<Problem>,
+    /// What is wrong with other nodes, or with single partitions or tasks.
+    pub warnings: Vec<Problem>,
+}
+
+/// One thing that is wrong. It displays as a sentence that says what to do.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Problem {
+    /// Its kind. A check finds at most one problem of each.
+    pub kind: Kind,
+    text: String,
+}
+
+/// The kinds of problems. The first six are faults.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    /// The node is no longer in the network.
+    Left,
+    /// Most organisations refuse its certificate.
+    Refused,
+    /// Its clock is off against the median of the organisations.
+    Clock,
+    /// Its replica of the system ledger has stopped.
+    SystemHalted,
+    /// It cannot serve reads yet.
+    Starting,
+    /// It has not caught up.
+    Behind,
+    /// Other nodes are not connected.
+    PeersAway,
+    /// Too few are connected to order anything.
+    NoQuorum,
+    /// Other nodes' clocks are off.
+    PeerClock,
+    /// Replicas of partitions have stopped on this node.
+    PartitionsHalted,
+    /// Background tasks have failed, and were started again.
+    TasksRestarted,
+}
+
+impl Kind {
+    /// Every kind.
+    pub const ALL: [Kind; 11] = {
+        use Kind::*;
+        [
+            Left,
+            Refused,
+            Clock,
+            SystemHalted,
+            Starting,
+            Behind,
+            PeersAway,
+            NoQuorum,
+            PeerClock,
+            PartitionsHalted,
+            TasksRestarted,
+        ]
+    };
+
+    /// Its name in metrics and in the log.
+    pub fn name(self) -> &'static str {
+        match self {
+            Kind::Left => "left",
+            Kind::Refused => "refused",
+            Kind::Clock => "clock",
+            Kind::SystemHalted => "system-halted",
+            Kind::Starting => "starting",
+            Kind::Behind => "behind",
+            Kind::PeersAway => "peers-away",
+            Kind::NoQuorum => "no-quorum",
+            Kind::PeerClock => "peer-clock",
+            Kind::PartitionsHalted => "partitions-halted",
+            Kind::TasksRestarted => "tasks-restarted",
+        }
+    }
+}
+
+impl Health {
+    /// Whether a load balancer should send clients here.
+    pub fn is_ready(&self) -> bool {
+        self.faults.is_empty()
+    }
+
+    /// Faults, then warnings.
+    pub fn problems(&self) -> impl Iterator<Item = &Problem> {
+        self.faults.iter().chain(&self.warnings)
+    }
+}
+
+/// The body of `/readyz`: `ok` or `not ready`, then one line for each problem.
+impl fmt::Display for Health {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.is_ready() { "ok" } else { "not ready" })?;
+        self.faults.iter().try_for_each(|fault| write!(f, "\nfault: {fault}"))?;
+        self.warnings.iter().try_for_each(|warning| write!(f, "\nwarning: {warning}"))
+    }
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+impl Problem {
+    fn new(kind: Kind, text: impl Into<String>) -> Self {
+        Problem { kind, text: text.into() }
+    }
+
+    pub(super) fn left() -> Self {
+        Self::new(Kind::Left, "this node has left the network and gets no new records: stop it")
+    }
+
+    pub(super) fn refused() -> Self {
+        let text = "most organisations refuse this node: it has left the network, has not been added yet, or needs a new \
+                    certificate; the log has their reason";
+        Self::new(Kind::Refused, text)
+    }
+
+    pub(super) fn clock(offset_ms: i64) -> Self {
+        let text = format!(
+            "this node's clock is {} the median of the organisations, and from 60 s on it cannot vote: set the machine's clock, \
+             then restart the node, which reads it only when it starts",
+            offset(offset_ms)
+        );
+        Self::new(Kind::Clock, text)
+    }
+
+    pub(super) fn system_halted() -> Self {
+        Self::new(Kind::SystemHalted, "this node's replica of the system ledger has stopped: the log says why")
+    }
+
+    pub(super) fn starting() -> Self {
+        Self::new(
+            Kind::Starting,
+            "this node has not joined its clusters yet: it needs other nodes to get the list of topics",
+        )
+    }
+
+    pub(super) fn behind() -> Self {
+        Self::new(Kind::Behind, "this node has not caught up: it is fetching the blocks that it has missed")
+    }
+
+    pub(super) fn peers_away(away: &[&Peer]) -> Self {
+        let names: Vec<_> = away.iter().map(ToString::to_string).collect();
+        Self::new(Kind::PeersAway, format!("not connected to {}", names.join(", ")))
+    }
+
+    pub(super) fn no_quorum() -> Self {
+        Self::new(Kind::NoQuorum, "too few nodes are connected for a quorum: writes wait until more are back")
+    }
+
+    /// Each peer comes with its clock minus the median.
+    pub(super) fn peer_clocks(peers: &[(Peer, i64)]) -> Self {
+        let describe =
+            |(peer, offset_ms): &(Peer, i64)| format!("the clock of {peer} is {} the median", offset(*offset_ms));
+        let clocks: Vec<_> = peers.iter().map(describe).collect();
+        Self::new(
+            Kind::PeerClock,
+            format!("{}: from 60 s on such a node counts as failed, so tell its operators", clocks.join(", ")),
+        )
+    }
+
+    pub(super) fn partitions_halted(count: usize) -> Self {
+        let text = format!(
+            "{count} partition(s) have stopped on this node: waybill_replica_halted names them, the log says why"
+        );
+        Self::new(Kind::PartitionsHalted, text)
+    }
+
+    pub(super) fn tasks_restarted(tasks: &[&str]) -> Self {
+        let text = format!(
+            "tasks have failed within the last minute and were restarted: {}; the log says why",
+            tasks.join(", ")
+        );
+        Self::new(Kind::TasksRestarted, text)
+    }
+}
+
+fn offset(offset_ms: i64) -> String {
+    let seconds = offset_ms.unsigned_abs().saturating_add(500) / 1_000;
+    format!("{seconds} s {}", if offset_ms < 0 { "behind" } else { "ahead of" })
+}

@@ -1,0 +1,205 @@
+//! Places and ends holds. Results and errors are sentences for the operator.
+//!
+//! `by` names who decides, for our own log. The ledger says only which organisation did: names of users never leave it.
+
+use super::{HoldScope, NEEDS_NEWER_RULES};
+use crate::ledgers::Ledgers;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+use waybill_ledger::contract::{PARTNER_HOLDS_MAX, Topic};
+use waybill_types::access::{AlterAccess, PartnerOperation, PartnerRule, TopicPattern};
+use waybill_types::holds::{EndPartnerHold, HOLD_REASON_BYTES_MAX, HoldPartner};
+use waybill_types::transaction::SystemChange;
+use waybill_types::{OrgId, Outcome, Rejection, TopicId};
+
+/// For all steps of one order. The command line waits 30 s.
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Pauses what a partner does with one of our topics, in addition to what is paused already.
+pub async fn place(
+    ledgers: &Ledgers,
+    topic: TopicId,
+    partner: &OrgId,
+    scope: HoldScope,
+    reason: &str,
+    by: &str,
+) -> Result<String, String> {
+    let (topic, reason) = checked(ledgers, topic, reason)?;
+    let name = &topic.name;
+    if *partner == topic.owner {
+        return Err(format!("{partner} owns {name}: a hold is for partners, and never touches the owner's clients"));
+    }
+    if !scope.operations().iter().any(|operation| topic.allows(partner, *operation, ledgers.now_ms())) {
+        return Err(format!(
+            "{partner} is allowed no {} in {name}: `waybill audit --permissions` shows who is",
+            scope.in_words()
+        ));
+    }
+    if scope.pauses(PartnerOperation::Read) && !topic.is_lazy() {
+        return Err(format!(
+            "{partner} pulls every batch of {name} ahead, so pulls can be held only after \
+             `kafka-configs --alter --topic {name} --add-config waybill.pull=lazy`"
+        ));
+    }
+    let hold = HoldPartner { topic: topic.id, partner: partner.clone(), scope, reason: reason.clone() };
+    match order(ledgers, SystemChange::HoldPartner(hold), Instant::now() + TIMEOUT).await? {
+        None => {}
+        Some(Rejection::AlreadyRecorded) => {
+            return Err(format!("{partner}'s {} in {name} are held already", scope.in_words()));
+        }
+        Some(_) => {
+            return Err(format!(
+                "the system ledger refuses it: the topic has just changed, or {PARTNER_HOLDS_MAX} holds are in force"
+            ));
+        }
+    }
+    metrics::counter!("waybill_partner_holds_placed_total").increment(1);
+    tracing::warn!(topic = %name, %partner, %scope, reason, by, "a hold is placed on a partner");
+    Ok(format!("{partner}'s {} in {name} are held", scope.in_words()))
+}
+
+/// Ends a hold. The partner's clients go on where they were.
+pub async fn release(
+    ledgers: &Ledgers,
+    topic: TopicId,
+    partner: &OrgId,
+    reason: &str,
+    by: &str,
+) -> Result<String, String> {
+    let (topic, reason) = checked(ledgers, topic, reason)?;
+    let ending = EndPartnerHold { topic: topic.id, partner: partner.clone(), revoked: false, reason };
+    end(ledgers, &topic, ending, by, Instant::now() + TIMEOUT).await?;
+    Ok(format!("{partner} is released in {}", topic.name))
+}
+
+/// Takes away the access that a hold has paused, and then ends the hold. If that is interrupted, the hold stays.
+pub async fn revoke(
+    ledgers: &Ledgers,
+    topic: TopicId,
+    partner: &OrgId,
+    reason: &str,
+    by: &str,
+) -> Result<String, String> {
+    let ((topic, reason), deadline) = (checked(ledgers, topic, reason)?, Instant::now() + TIMEOUT);
+    let scope = topic.hold_on(partner).ok_or_else(|| not_held(&topic, partner))?.scope;
+    let change = revocation(&ledgers.system().partner_rules(&ledgers.org), &topic.name, partner, scope);
+    let denies = !change.added.is_empty();
+    if (denies || !change.removed.is_empty())
+        && order(ledgers, SystemChange::AlterAccess(change), deadline).await?.is_some()
+    {
+        return Err(format!(
+            "the system ledger takes no further rule about {partner}, which stays held: see `kafka-acls --list`"
+        ));
+    }
+    let ending = EndPartnerHold { topic: topic.id, partner: partner.clone(), revoked: true, reason };
+    end(ledgers, &topic, ending, by, deadline).await?;
+    let how =
+        if denies { "; a wider rule allows them, so a rule now denies them: see `kafka-acls --list`" } else { "" };
+    Ok(format!("{partner}'s {} in {} are revoked{how}", scope.in_words(), topic.name))
+}
+
+/// Removes the rules that name this very topic and partner. Wider ones are others' access, too: they stay, and are overridden.
+fn revocation(rules: &BTreeSet<PartnerRule>, topic: &str, partner: &OrgId, scope: HoldScope) -> AlterAccess {
+    let (literal, mut change) =
+        (TopicPattern::Literal(topic.to_owned()), AlterAccess { removed: Vec::new(), added: Vec::new() });
+    for &operation in scope.operations() {
+        let allowing = rules.iter().filter(|rule| {
+            rule.allow
+                && rule.operation == operation
+                && rule.topics.matches(topic)
+                && rule.partner.as_ref().is_none_or(|named| named == partner)
+        });
+        let (exact, wider): (Vec<_>, Vec<_>) =
+            allowing.partition(|rule| rule.topics == literal && rule.partner.is_some());
+        change.removed.extend(exact.into_iter().cloned());
+        if !wider.is_empty() {
+            let (topics, partner) = (literal.clone(), Some(partner.clone()));
+            change.added.push(PartnerRule { topics, partner, operation, allow: false, until_ms: None });
+        }
+    }
+    change
+}
+
+async fn end(
+    ledgers: &Ledgers,
+    topic: &Topic,
+    ending: EndPartnerHold,
+    by: &str,
+    deadline: Instant,
+) -> Result<(), String> {
+    let EndPartnerHold { partner, revoked, reason, .. } = &ending;
+    match order(ledgers, SystemChange::EndPartnerHold(ending.clone()), deadline).await? {
+        None => {
+            tracing::info!(topic = %topic.name, %partner, revoked, reason, by, "a hold on a partner has ended");
+            Ok(())
+        }
+        Some(Rejection::NotHeld) => Err(not_held(topic, partner)),
+        Some(_) => Err(format!("the topic or its rules have just changed, and {partner} stays held: try again")),
+    }
+}
+
+fn not_held(topic: &Topic, partner: &OrgId) -> String {
+    format!("{partner} is not held in {}: `waybill hold` lists who is", topic.name)
+}
+
+/// Our topic, and the reason as it goes on the ledger.
+fn checked(ledgers: &Ledgers, topic: TopicId, reason: &str) -> Result<(Arc<Topic>, String), String> {
+    let (system, reason) = (ledgers.system(), reason.trim());
+    if !system.rules().know_partner_holds() {
+        return Err(NEEDS_NEWER_RULES.into());
+    }
+    let topic = system.topic(topic).ok_or("the topic has been deleted")?;
+    if topic.owner != ledgers.org {
+        return Err(format!("{} is {}'s topic: only its owner places and ends holds", topic.name, topic.owner));
+    }
+    if !(1..=HOLD_REASON_BYTES_MAX).contains(&reason.len()) {
+        return Err(format!(
+            "a reason of 1 to {HOLD_REASON_BYTES_MAX} bytes is needed: every organisation can read it, so name no person"
+        ));
+    }
+    Ok((topic.clone(), reason.to_owned()))
+}
+
+/// The contract's objection, if it has one. Otherwise the change shows on this node when this returns.
+async fn order(ledgers: &Ledgers, change: SystemChange, deadline: Instant) -> Result<Option<Rejection>, String> {
+    let outcome = ledgers.order(change, deadline).await;
+    if let Outcome::Rejected(rejection) =
+        outcome.map_err(|failure| failure.into_parts().1 + ": see `waybill hold`, and try again")?
+    {
+        return Ok(Some(rejection));
+    }
+    ledgers
+        .system_loaded(deadline)
+        .await
+        .map_err(|_| "the change is ordered, but not yet visible on this node: see `waybill hold`")?;
+    Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use PartnerOperation::{Read, Write};
+
+    fn rule(topics: &str, partner: &str, operation: PartnerOperation) -> PartnerRule {
+        PartnerRule { topics: topics.into(), partner: OrgId::new(partner).ok(), operation, allow: true, until_ms: None }
+    }
+
+    #[test]
+    fn a_revocation_takes_only_what_was_held_and_nothing_from_others() {
+        let globex = OrgId::new("globex").unwrap();
+        let revoked =
+            |rules: &[PartnerRule], scope| revocation(&rules.iter().cloned().collect(), "lab", &globex, scope);
+        let (reads, writes) = (rule("lab", "globex", Read), rule("lab", "globex", Write));
+        let rules = [reads.clone(), writes.clone(), rule("lab", "initech", Read), rule("orders", "globex", Read)];
+        assert_eq!(revoked(&rules, HoldScope::Pulls), AlterAccess { removed: vec![reads.clone()], added: vec![] });
+        for wider in [rule("la*", "globex", Read), rule("*", "globex", Read), rule("lab", "*", Read)] {
+            let added = vec![PartnerRule { allow: false, ..reads.clone() }];
+            assert_eq!(
+                revoked(&[wider, writes.clone()], HoldScope::Both),
+                AlterAccess { removed: vec![writes.clone()], added }
+            );
+        }
+    }
+}

@@ -1,0 +1,233 @@
+//! A node's access to its ledgers: reading their state, and submitting changes.
+
+use super::introduction;
+use crate::listener::{Address, Listener};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+use waybill_consensus::node::Node;
+use waybill_consensus::raft::StatusWatch;
+use waybill_consensus::replica::{ReplicaHandle, SubmitError};
+use waybill_ledger::contract::{SystemState, Topic};
+use waybill_ledger::organisation::{Answer, Command, Organisation};
+use waybill_ledger::partition::ReadError;
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_types::transaction::{Config, SystemChange};
+use waybill_types::{Codec, LedgerId, NodeId, OrgId, Outcome, Transaction};
+
+/// How long [`order`] waits for an outcome.
+const ORDERED_WITHIN: Duration = Duration::from_secs(10);
+const ORGANISATION_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a request waits, after a start, for the organisation's ledger to load.
+const LOADING_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The network's ledgers and the organisation's own, as one node keeps them.
+#[derive(Clone)]
+pub struct Ledgers {
+    /// The organisation.
+    pub org: OrgId,
+    /// The node, and its Kafka broker id.
+    pub node: NodeId,
+    /// Whether the node stores payloads, or uses a connector that does. Otherwise it is only a witness.
+    pub trades: bool,
+    /// Replicas, Raft groups, and links to other nodes.
+    pub consensus: Node,
+}
+
+/// A partition that this node serves.
+#[derive(Clone, Debug)]
+pub struct Partition {
+    /// Its topic.
+    pub topic: Arc<Topic>,
+    /// Our replica of it.
+    pub replica: ReplicaHandle,
+}
+
+impl Partition {
+    /// Kafka's leader epoch. It is the partition's epoch and not the PBFT view, since a view change does not change a
+    /// client's leader.
+    pub fn leader_epoch(&self) -> i32 {
+        self.replica.membership().epoch as i32
+    }
+
+    /// Checks the client's leader epoch (KIP-320). -1 means none.
+    pub fn check_leader_epoch(&self, claimed: i32) -> Result<(), Refusal> {
+        match claimed.cmp(&self.leader_epoch()) {
+            _ if claimed < 0 => Ok(()),
+            std::cmp::Ordering::Less => Err(Refusal::FencedLeaderEpoch),
+            std::cmp::Ordering::Equal => Ok(()),
+            std::cmp::Ordering::Greater => Err(Refusal::UnknownLeaderEpoch),
+        }
+    }
+
+    /// Whether our replica has stopped permanently. What it has executed can still be read.
+    pub fn has_halted(&self) -> bool {
+        self.replica.progress().borrow().halted
+    }
+
+    /// The configuration in force. A partition that is served has one: see [`Ledgers::partition`].
+    pub fn config(&self) -> Result<Arc<Config>, Refusal> {
+        self.replica.reader.config().ok_or(Refusal::UnknownTopicOrPartition)
+    }
+}
+
+impl Ledgers {
+    /// Organisations, nodes and topics, as this node knows them.
+    pub fn system(&self) -> Arc<SystemState> {
+        self.consensus.global().system()
+    }
+
+    /// The organisation's own ledger: users, ACLs, names, groups.
+    pub fn organisation(&self) -> &Organisation {
+        self.consensus.organisation()
+    }
+
+    /// The time by the node's clock.
+    pub fn now_ms(&self) -> u64 {
+        self.consensus.clock().now_ms()
+    }
+
+    /// Kafka's cluster id: the network's.
+    pub fn cluster_id(&self) -> String {
+        self.consensus.network().0.to_string()[..22].to_string()
+    }
+
+    /// The partition of a topic, if this node serves it: its replica is here and the ledger has begun.
+    pub fn partition(&self, topic: &Arc<Topic>, index: i32) -> Result<Partition, Refusal> {
+        let unknown = Refusal::UnknownTopicOrPartition;
+        let partition = u32::try_from(index).map_err(|_| unknown)?;
+        if partition as usize >= topic.partitions.len() {
+            return Err(unknown);
+        }
+        let replica = self.consensus.replica(LedgerId::new(topic.id, partition)).ok_or(Refusal::NotLeader)?;
+        if replica.reader.config().is_none() {
+            return Err(Refusal::NotLeader);
+        }
+        Ok(Partition { topic: topic.clone(), replica })
+    }
+
+    /// The organisation's live gateways, with their addresses for a client of this listener, sorted by id.
+    pub fn gateways(&self, listener: &Listener) -> Vec<(NodeId, Address)> {
+        let serving = self.consensus.siblings().borrow().serving.clone();
+        introduction::gateways(&self.consensus, self.node, listener, |node| serving.contains(node))
+    }
+
+    /// Like `gateways`, but includes those that may be restarting, as Kafka does. librdkafka discards a broker that is
+    /// not listed, and if that was its group's coordinator, `send_offsets_to_transaction` waits for it forever.
+    pub fn brokers(&self, listener: &Listener) -> Vec<(NodeId, Address)> {
+        let (gone, system) = (self.consensus.siblings().borrow().gone.clone(), self.system());
+        let is_ours = |node: &NodeId| system.roster().nodes_of(&self.org).iter().any(|ours| ours.id == *node);
+        let mut brokers =
+            introduction::gateways(&self.consensus, self.node, listener, |node| is_ours(node) && !gone.contains(node));
+        // A node that has just joined can be serving before our copy of the system ledger has it.
+        brokers.extend(self.gateways(listener).into_iter().filter(|(node, _)| *node != self.node && !is_ours(node)));
+        brokers
+    }
+
+    /// The gateway that clients should use for a ledger: the assigned one, or else the first in order of preference.
+    pub fn leader(&self, ledger: LedgerId, gateways: &[(NodeId, Address)]) -> NodeId {
+        let is_there = |node: &NodeId| gateways.iter().any(|(there, _)| there == node);
+        let assigned = self.organisation().assignment(ledger).map(|assignment| assignment.leader).filter(is_there);
+        let preferred = assigned.or_else(|| self.consensus.gateways(ledger).into_iter().find(is_there));
+        // If the preferred node is a separate connector, which serves no clients, spread its partitions over the
+        // gateways.
+        let next = || gateways.get(turn(ledger) % gateways.len().max(1)).map(|(node, _)| *node);
+        preferred.or_else(next).unwrap_or(self.node)
+    }
+
+    /// Orders a change on the system ledger, and returns the contract's outcome.
+    pub async fn order(&self, change: SystemChange, deadline: Instant) -> Result<Outcome, Failure> {
+        let unavailable =
+            || Failure::new(Refusal::QuorumUnavailable, "the system ledger's cluster cannot be reached now");
+        let replica = self.consensus.replica(LedgerId::SYSTEM).ok_or_else(unavailable)?;
+        let executed = replica.submit(Transaction::System(change)).map_err(|error| match error {
+            SubmitError::TooLarge(_) => Failure::new(Refusal::InvalidRequest, error),
+            _ => unavailable(),
+        })?;
+        match tokio::time::timeout_at(deadline, executed).await {
+            Ok(Ok(executed)) => Ok(executed.outcome),
+            Ok(Err(_)) => Err(unavailable()),
+            Err(_) => Err(Failure::new(Refusal::RequestTimedOut, "the system ledger's cluster did not answer in time")),
+        }
+    }
+
+    /// Orders a command on the organisation's own ledger. This node has applied it when this returns.
+    pub async fn write_organisation(&self, command: Command) -> Result<Answer, Refusal> {
+        let answer = self.consensus.write_organisation(command.to_bytes(), ORGANISATION_TIMEOUT).await;
+        let answer = answer.map_err(|error| {
+            tracing::error!(%error, "the organisation's ledger does not answer");
+            Refusal::CoordinatorUnavailable
+        })?;
+        Answer::from_bytes(&answer).map_err(|error| {
+            tracing::error!(%error, "invalid response from the organisation's ledger");
+            Refusal::Internal
+        })
+    }
+
+    /// Waits until this node has applied everything that the organisation's ledger had at the time of the call.
+    pub async fn organisation_loaded(&self) -> Result<(), Refusal> {
+        let here = self.consensus.organisation_barrier(LOADING_TIMEOUT).await;
+        here.map_err(|_| Refusal::CoordinatorLoading)
+    }
+
+    /// Waits until [`Ledgers::system`] shows all that our replica of the system ledger has executed so far.
+    pub async fn system_loaded(&self, deadline: Instant) -> Result<(), Refusal> {
+        let executed = self.consensus.replica(LedgerId::SYSTEM).map_or(0, |replica| replica.reader.executed_height());
+        let shows = || (self.consensus.global().height(LedgerId::SYSTEM) >= executed).then_some(());
+        let shown = self.watch(self.consensus.global_status(), shows);
+        tokio::time::timeout_at(deadline, shown).await.map_err(|_| Refusal::RequestTimedOut)
+    }
+
+    /// Waits until `found` returns a value. It may depend on topics, replicas or the organisation's ledger.
+    pub async fn wait_for<T>(&self, deadline: Instant, found: impl Fn() -> Option<T>) -> Result<T, Refusal> {
+        let found = self.watch(self.consensus.organisation_status(), found);
+        tokio::time::timeout_at(deadline, found).await.map_err(|_| Refusal::RequestTimedOut)
+    }
+
+    /// Calls `found` whenever topics, replicas or this Raft group change.
+    pub async fn watch<T>(&self, mut group: StatusWatch, found: impl Fn() -> Option<T>) -> T {
+        let mut events = self.consensus.topic_events();
+        loop {
+            tokio::select! {
+                _ = events.next() => {}
+                Some(_) = group.changed() => {}
+            }
+            if let Some(found) = found() {
+                return found;
+            }
+        }
+    }
+}
+
+/// Wakes whenever the organisation's ledger may have changed.
+pub struct Changes(StatusWatch);
+
+impl Changes {
+    /// Subscribes.
+    pub fn of(ledgers: &Ledgers) -> Self {
+        Changes(ledgers.consensus.organisation_status())
+    }
+
+    /// Never resolves once the node has stopped.
+    pub async fn next(&mut self) {
+        if self.0.changed().await.is_none() {
+            std::future::pending().await
+        }
+    }
+}
+
+/// Submits a transaction once. None if there is no outcome in time.
+pub async fn order(replica: &ReplicaHandle, transaction: Transaction) -> Option<Outcome> {
+    let executed = tokio::time::timeout(ORDERED_WITHIN, replica.submit(transaction).ok()?).await;
+    Some(executed.ok()?.ok()?.outcome)
+}
+
+/// A number that grows by one from each partition of a topic to the next, and starts elsewhere for each topic.
+pub fn turn(ledger: LedgerId) -> usize {
+    ledger.partition as usize + usize::from(ledger.topic.0[0])
+}
+
+/// The error message for a ledger that cannot be read.
+pub fn unreadable(error: ReadError) -> String {
+    format!("the ledger cannot be read: {error}")
+}

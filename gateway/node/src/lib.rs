@@ -1,0 +1,47 @@
+//! What a node does without a Kafka client. Nothing here knows of requests or sessions.
+//!
+//! # Terms
+//! - A transaction is *ordered* when its ledger's replicas have agreed on its position, and *executed* when a replica has applied it.
+//! - A *payload* is the bytes of a record batch. The ledger holds only a salted hash of them, the *commitment*.
+//! - A *partner* is any other organisation of the network. A *witness* keeps ledgers but no payloads.
+//!
+//! A function named `follow` runs until it is cancelled, and may be called again after a panic unless it takes `Tasks`.
+//!
+//! # Layout
+//! | module | holds |
+//! |---|---|
+//! | [`ledgers`] | reading the node's ledgers, and submitting changes |
+//! | [`payloads`] | the organisation's connector, embedded or separate |
+//! | [`names`] | which topic a name means |
+//! | [`policy`] | topics' settings and placement |
+//! | [`holds`] | holds on partners: an owner pauses their pulls or writes |
+//! | [`delivery`] | announcements, permission checks, evidence and claims |
+//! | [`contracts`] | topics' own contracts, and the batches that they hold |
+//! | [`deletion`] | retention, compaction, erasure and cutting ledgers |
+//! | [`health`] | whether the node is ready, its peers and their clocks, which replicas are in sync |
+//! | [`listener`], [`introduction`] | the addresses at which clients reach the organisation's gateways |
+//! | [`coordination`] | which node coordinates for the organisation |
+//! | [`data_dir`] | whether a data directory is free, writable, and of this network |
+//! | [`log_limiter`] | keeps recurring events from flooding the log |
+#![deny(clippy::unwrap_used, clippy::panic)]
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
+
+extern crate alloc;
+
+pub mod contracts;
+pub mod coordination;
+pub mod data_dir;
+pub mod deletion;
+pub mod delivery;
+pub mod health;
+pub mod holds;
+pub mod introduction;
+pub mod ledgers;
+pub mod listener;
+pub mod log_limiter;
+#[cfg(feature = "misbehave")]
+#[doc(hidden)]
+pub mod misbehave;
+pub mod names;
+pub mod payloads;
+pub mod policy;

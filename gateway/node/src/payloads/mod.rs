@@ -1,0 +1,71 @@
+//! The organisation's connector as requests use it. Whether it is embedded or a separate process shows nowhere else.
+
+mod embedded;
+mod records;
+mod separate;
+
+pub use embedded::Embedded;
+pub use records::with_records;
+pub use separate::Separate;
+
+use bytes::Bytes;
+use std::sync::Arc;
+use tokio::time::Instant;
+use waybill_connector::{DeliverError, KeepError, Stored, Verified};
+use waybill_consensus::replica::{Executed, ReplicaHandle};
+use waybill_ledger::contract::Grant;
+use waybill_ledger::partition::Entry;
+use waybill_protocol::batch::{BatchError, Canonical, HEADER_BYTES};
+use waybill_protocol::error::Refusal;
+use waybill_tasks::BoxFuture;
+use waybill_types::transaction;
+
+/// How many bytes are asked of the connector at a time, unless the first batch alone is larger.
+const BYTES_AT_ONCE: usize = 16 << 20;
+
+/// The connector that stores and fetches payloads.
+pub trait Payloads: Send + Sync {
+    /// Resolves when the canonical batch made up of `parts` is durable or, if `sealed`, its ciphertext and key are.
+    fn keep(&self, parts: Vec<Bytes>, sealed: bool) -> BoxFuture<'_, Result<Stored, KeepError>>;
+
+    /// The way to a partition's ledger for batches that this connector has kept.
+    fn submitter(&self, replica: ReplicaHandle) -> Submitter;
+
+    /// Gets granted batches in the order asked for, each verified against the ledger.
+    fn read<'a>(&'a self, grants: &'a [Grant], deadline: Instant)
+    -> BoxFuture<'a, Vec<Result<Verified, DeliverError>>>;
+
+    /// Prepares batches that are about to be read, if the connector can.
+    fn read_ahead(&self, _grants: &mut dyn Iterator<Item = Grant>) {}
+
+    /// Stops the connector when the node stops.
+    fn shutdown(&self) -> BoxFuture<'_, ()>;
+}
+
+/// Submits batches in the order of the calls, and never waits.
+pub type Submitter = Box<dyn Fn(transaction::Send) -> Result<Submitted, Refusal> + Send + Sync>;
+
+/// Resolves when a submitted batch is on the ledger, or has failed. The batch goes on if this is dropped.
+pub type Submitted = BoxFuture<'static, Result<Executed, Refusal>>;
+
+/// How many of these batches to request from the connector together. At least one, unless there are none.
+pub fn at_once(entries: &[Arc<Entry>]) -> usize {
+    let mut bytes = 0;
+    let fitting = entries.iter().take_while(|entry| {
+        let is_first = bytes == 0;
+        bytes += entry.size_bytes_max() as usize;
+        is_first || bytes <= BYTES_AT_ONCE
+    });
+    fitting.count()
+}
+
+/// A freshly stored batch is still in two pieces, header and records, which are used without copying.
+pub fn canonical(verified: &Verified) -> Result<Canonical, BatchError> {
+    if let Some(plaintext) = verified.plaintext() {
+        return Canonical::from_stored(plaintext.clone());
+    }
+    match verified.parts() {
+        [header, records] if header.len() == HEADER_BYTES => Canonical::from_parts(header, records.clone()),
+        _ => Canonical::from_stored(verified.to_bytes()),
+    }
+}

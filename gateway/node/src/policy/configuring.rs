@@ -1,0 +1,99 @@
+//! Propagates topics' policies to their partitions. The owner records a topic's permissions and settings on the system
+//! ledger, but each partition's contract follows only the configuration ordered on that partition.
+//!
+//! Revocations take effect sooner, because gateways and connectors also check the system ledger.
+
+use crate::policy::is_own_state;
+use futures_util::stream::{self, StreamExt};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+use waybill_consensus::node::{Node, Selection};
+use waybill_consensus::replica::ReplicaHandle;
+use waybill_ledger::contract::Topic;
+use waybill_types::transaction::Config;
+use waybill_types::{LedgerId, OrgId, Outcome, TopicId, Transaction};
+
+/// How long to wait for a configuration before resubmitting it.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// Partitions configured concurrently, so that an unresponsive cluster does not hold up the rest.
+const AT_ONCE: usize = 256;
+/// How often to check for configurations that another node should have submitted, and for expired access.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// How long each further node of the owner waits for those before it.
+const TURN: Duration = Duration::from_secs(3);
+
+/// Warns about shared topics that look like an application's internal state. They were shared before such topics were
+/// exempt, or by a rule for many topics. They stay shared until the owner revokes that.
+fn warn_of_shared_state(node: &Node, warned: &mut BTreeSet<(TopicId, OrgId)>) {
+    let system = node.global().system();
+    let shared = system.topics().filter(|topic| topic.owner == *node.org() && !topic.policy.readers.is_empty());
+    for topic in shared.filter(|topic| is_own_state(&topic.name, &topic.policy.settings)) {
+        let name = &topic.name;
+        for reader in topic.policy.readers.iter().filter(|reader| warned.insert((topic.id, (*reader).clone()))) {
+            tracing::warn!(topic = %name, %reader, "a partner can read what looks like an application's own state; \
+                `kafka-acls --remove --allow-principal Org:{reader} --operation Read --topic {name}` ends that");
+        }
+    }
+}
+
+/// Submits the current policy to each partition of the organisation's topics, until the node stops.
+pub async fn follow(node: Node) {
+    let mut warned = BTreeSet::new();
+    let mut changes = node.system_changed();
+    let mut behind_since: Option<Instant> = None;
+    let mut unsettled = Selection::new(&node, |node, replica| {
+        own_topic(node, replica).is_some_and(|topic| topic.has_timed_access()) || if_behind(node, replica).is_some()
+    });
+    let mut version = None;
+    loop {
+        if version.replace(*changes.borrow_and_update()) != version {
+            warn_of_shared_state(&node, &mut warned);
+        }
+        let behind: Vec<_> = unsettled.replicas().iter().filter_map(|replica| if_behind(&node, replica)).collect();
+        if behind.is_empty() {
+            behind_since = None;
+        }
+        let since = *behind_since.get_or_insert_with(Instant::now);
+        let me = node.id();
+        // The other nodes stand by, in case the first is down.
+        let turn = |ledger| node.gateways(ledger).iter().position(|gateway| *gateway == me).unwrap_or(0);
+        let ours = behind.iter().filter(|(_, ledger)| since.elapsed() >= TURN * turn(*ledger) as u32);
+        let configured =
+            stream::iter(ours).for_each_concurrent(AT_ONCE, |(topic, ledger)| configure(&node, topic, *ledger));
+        configured.await;
+        tokio::select! {
+            changed = changes.changed() => if changed.is_err() { return },
+            () = tokio::time::sleep(LOOK_EVERY) => {}
+        }
+    }
+}
+
+fn own_topic(node: &Node, replica: &ReplicaHandle) -> Option<Arc<Topic>> {
+    node.global().system().topic(replica.ledger.topic).filter(|topic| topic.owner == *node.org()).cloned()
+}
+
+/// A partition of ours with its topic, if it lacks the policy in force.
+fn if_behind(node: &Node, replica: &ReplicaHandle) -> Option<(Arc<Topic>, LedgerId)> {
+    let topic = own_topic(node, replica)?;
+    next_config(&topic, replica, node.clock().now_ms()).map(|_| (topic, replica.ledger))
+}
+
+fn next_config(topic: &Topic, replica: &ReplicaHandle, now_ms: u64) -> Option<Config> {
+    topic.next_config(&*replica.reader.config()?, replica.reader.rules()?, now_ms)
+}
+
+async fn configure(node: &Node, topic: &Topic, ledger: LedgerId) {
+    let Some(replica) = node.replica(ledger) else { return };
+    let Some(config) = next_config(topic, &replica, node.clock().now_ms()) else { return };
+    let version = config.version;
+    let Ok(executed) = replica.submit(Transaction::Config(config)) else { return };
+    match timeout(TIMEOUT, executed).await.map(|executed| executed.map(|executed| executed.outcome)) {
+        Ok(Ok(Outcome::Recorded)) => {
+            tracing::info!(topic = %topic.name, %ledger, version, "the partition has the topic's policy")
+        }
+        // Another of our nodes was first, or the next check retries.
+        outcome => tracing::debug!(topic = %topic.name, %ledger, version, ?outcome, "the policy is not in force yet"),
+    }
+}

@@ -1,0 +1,65 @@
+//! What a topic may be: its name, its [`settings`] and the [`placement`] of its replicas. [`configuring`] carries its policy from
+//! the system ledger to its partitions.
+
+pub mod configuring;
+pub mod placement;
+pub mod settings;
+
+use ring::rand::{SecureRandom, SystemRandom};
+use waybill_ledger::contract::{TopicNameError, check_topic_name};
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_types::{NodeId, TopicId};
+
+/// The most partitions that one request may ask for: each is a cluster of its own.
+pub const PARTITIONS_MAX: i32 = 10_000;
+
+/// A client's request for a new topic.
+#[derive(Clone, Debug)]
+pub struct NewTopic {
+    /// Its name.
+    pub name: String,
+    /// -1 for the default.
+    pub partitions: i32,
+    /// -1 for the default. A smaller factor is raised to the default, because existing tools ask for 1 or 3.
+    pub replication_factor: i16,
+    /// The replicas of each partition, if the client has chosen them.
+    pub assigned: Option<Vec<Vec<NodeId>>>,
+    /// Kafka's topic settings.
+    pub settings: Vec<(String, String)>,
+}
+
+impl NewTopic {
+    /// With the defaults.
+    pub fn named(name: &str) -> Self {
+        NewTopic {
+            name: name.to_string(),
+            partitions: -1,
+            replication_factor: -1,
+            assigned: None,
+            settings: Vec::new(),
+        }
+    }
+}
+
+/// Checks a name as Kafka does.
+pub fn check_name(name: &str) -> Result<(), Failure> {
+    check_topic_name(name).map_err(|error: TopicNameError| Failure::new(Refusal::InvalidTopic, error))
+}
+
+/// An id that no other topic has.
+pub fn random_id() -> Result<TopicId, Failure> {
+    let mut id = [0; 16];
+    SystemRandom::new().fill(&mut id).map_err(|_| Failure::new(Refusal::Internal, "no randomness"))?;
+    Ok(TopicId(id))
+}
+
+/// Kafka's internal topics, which clients cannot create.
+pub const INTERNAL: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
+
+/// Whether a topic holds an application's internal state, which is never shared by default.
+pub fn is_own_state(name: &str, settings: &[(String, String)]) -> bool {
+    let compacted = |(key, value): &(String, String)| key == "cleanup.policy" && value.contains("compact");
+    // The suffixes of Kafka Streams' changelog, repartition and foreign-key join topics.
+    let of_streams = ["-changelog", "-repartition", "-subscription-registration-topic", "-subscription-response-topic"];
+    name.starts_with('_') || settings.iter().any(compacted) || of_streams.iter().any(|end| name.ends_with(end))
+}

@@ -1,0 +1,194 @@
+//! The error code for each refusal, by API and version.
+//!
+//! A client's reaction to a code depends on its handler for that API: a code that a producer retries may be fatal to a
+//! consumer. A client also knows only the codes of its time, which its request version indicates, and treats any other
+//! as a server fault. So each refusal has a default code ([`Refusal::kafka`]), and [`Refusal::code_for`] has the
+//! exceptions.
+//!
+//! The rule is that a transient cause gets a code that both the Java client and librdkafka retry, and a permanent cause
+//! gets one that both report to the application. The tests record what the two clients do with each code, and check
+//! every choice against this rule.
+
+use kafka_protocol::ResponseError as Kafka;
+
+use super::Refusal;
+use crate::error::GroupError;
+use crate::wire::versions::Api;
+
+/// For an API in which the choice is the same in every version.
+pub const ANY_VERSION: i16 = 0;
+
+/// How a client should react to a refusal.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Retriability {
+    /// The cause is transient, or the client can work around it, so it should retry.
+    Retriable,
+    /// The cause is permanent, so the client should report it to the application.
+    Fatal,
+    /// The protocol defines the reaction to this code, or we know no more than the code says.
+    Defined,
+}
+
+impl Refusal {
+    /// The numeric code for this refusal in this API and version.
+    pub const fn code_for(self, api: Api, version: i16) -> i16 {
+        self.kafka_for(api, version).code()
+    }
+
+    /// The error for this refusal in this API and version.
+    pub const fn kafka_for(self, api: Api, version: i16) -> Kafka {
+        let usual = self.kafka();
+        match (api, usual) {
+            // Clients know KAFKA_STORAGE_ERROR only from the next version on, and Kafka makes the same substitution.
+            // This code makes them look up the leader and retry.
+            (Api::Produce, Kafka::KafkaStorageError) if version <= 3 => Kafka::NotLeaderOrFollower,
+            (Api::Fetch, Kafka::KafkaStorageError) if version <= 5 => Kafka::NotLeaderOrFollower,
+            (Api::ListOffsets, Kafka::KafkaStorageError) if version <= 2 => Kafka::NotLeaderOrFollower,
+            // KIP-207 brought OFFSET_NOT_AVAILABLE with version 5.
+            (Api::ListOffsets, Kafka::OffsetNotAvailable) if version <= 4 => Kafka::LeaderNotAvailable,
+            // A Java consumer of Kafka 2.2, which fetches with version 10, throws an IllegalStateException.
+            (Api::Fetch, Kafka::OffsetNotAvailable) if version <= 10 => Kafka::NotLeaderOrFollower,
+
+            // As in Kafka: not every producer sends a batch again after an error of the coordinator.
+            (
+                Api::Produce,
+                Kafka::CoordinatorNotAvailable | Kafka::CoordinatorLoadInProgress | Kafka::ConcurrentTransactions,
+            ) => Kafka::NotEnoughReplicas,
+            // librdkafka's producer gives up after the code that consumers get. After this one it knows that nothing was appended.
+            (Api::Produce, _) if matches!(self, Self::PartnerHeld) => Kafka::NotEnoughReplicas,
+            // PRODUCER_FENCED came with KIP-588, and only for the coordinator's own APIs.
+            (Api::Produce | Api::TxnOffsetCommit, Kafka::ProducerFenced) => Kafka::InvalidProducerEpoch,
+            (Api::InitProducerId, Kafka::ProducerFenced) if version <= 3 => Kafka::InvalidProducerEpoch,
+            (Api::AddPartitionsToTxn | Api::AddOffsetsToTxn | Api::EndTxn, Kafka::ProducerFenced) if version <= 1 => {
+                Kafka::InvalidProducerEpoch
+            }
+            (Api::TxnOffsetCommit, Kafka::StaleMemberEpoch) => Kafka::IllegalGeneration,
+            (Api::TxnOffsetCommit, Kafka::ConcurrentTransactions) => Kafka::CoordinatorLoadInProgress,
+
+            // Java's producer would look for the coordinator of its transactional id, and has none: a NullPointerException.
+            (Api::InitProducerId, Kafka::CoordinatorNotAvailable | Kafka::NotCoordinator) => {
+                Kafka::CoordinatorLoadInProgress
+            }
+            // Java's consumers throw before Kafka 3.9, and librdkafka ignores the partition until the next rebalance.
+            (Api::OffsetFetch, Kafka::CoordinatorNotAvailable) => Kafka::CoordinatorLoadInProgress,
+            // As in Kafka: Java's consumer expects no such error here and throws. This one makes it join again.
+            (Api::SyncGroup, Kafka::CoordinatorLoadInProgress) => Kafka::RebalanceInProgress,
+
+            // Both clients give up at once after either code, but Java's shows our message only with this one.
+            (Api::FindCoordinator, _) if matches!(self, Self::TransactionsNotServed) => {
+                Kafka::ClusterAuthorizationFailed
+            }
+
+            // As in Kafka, for a topic that the client may not create. Any other code leaves it waiting for the topic.
+            (Api::Metadata, Kafka::ClusterAuthorizationFailed) => Kafka::TopicAuthorizationFailed,
+            // The topic is being created, or will be when the client retries, as with Kafka.
+            (Api::Metadata, _) if matches!(self.retriability(), Retriability::Retriable) => Kafka::LeaderNotAvailable,
+            _ => usual,
+        }
+    }
+
+    /// How a client should react to this refusal.
+    pub const fn retriability(self) -> Retriability {
+        match self {
+            // A resent batch may arrive intact.
+            Self::CorruptBatch
+            | Self::QuorumUnavailable
+            | Self::RequestTimedOut
+            | Self::StoreUnavailable
+            | Self::PayloadDamaged
+            | Self::PayloadUnreachable
+            | Self::GatewayBehind
+            | Self::PartnerHeld
+            | Self::NotLeader
+            | Self::FencedLeaderEpoch
+            | Self::UnknownLeaderEpoch
+            | Self::CoordinatorLoading
+            | Self::CoordinatorUnavailable
+            | Self::TxnEnding
+            | Self::UnstableOffset
+            | Self::Group(GroupError::Unavailable | GroupError::Gone) => Retriability::Retriable,
+
+            // The name may be wrong, or not known here yet. Java's clients retry, and librdkafka reports it to the
+            // application.
+            Self::UnknownTopicOrPartition
+            | Self::UnknownTopicId
+            | Self::OutOfOrderSequence
+            | Self::DuplicateSequence
+            | Self::InvalidProducerEpoch
+            | Self::UnknownProducerId
+            | Self::OffsetOutOfRange
+            | Self::FetchSessionUnknown
+            | Self::OtherProducerId
+            | Self::NotAttempted
+            | Self::FetchSessionEpoch
+            | Self::PreferredLeaderAway
+            | Self::NotCoordinator
+            | Self::Group(
+                GroupError::UnknownMember
+                | GroupError::IllegalGeneration
+                | GroupError::RebalanceInProgress
+                | GroupError::MemberIdRequired
+                | GroupError::FencedEpoch
+                | GroupError::StaleEpoch
+                | GroupError::NotCoordinator,
+            )
+            | Self::Internal => Retriability::Defined,
+
+            Self::InvalidTopic
+            | Self::TopicExists
+            | Self::KeyLost
+            | Self::InvalidPartitions
+            | Self::InvalidReplicationFactor
+            | Self::InvalidReplicaAssignment
+            | Self::NoReassignmentInProgress
+            | Self::InvalidConfig
+            | Self::InvalidRequest
+            | Self::UnsupportedVersion
+            | Self::TopicDenied
+            | Self::GroupDenied
+            | Self::AclsNotServed
+            | Self::ClusterDenied
+            | Self::ContractRejected
+            | Self::OnlyCompacted
+            | Self::InvalidRecord
+            | Self::InvalidTimestamp
+            | Self::UnsupportedCompression
+            | Self::BatchTooLarge
+            | Self::InvalidRequiredAcks
+            | Self::ProducerFenced
+            | Self::InvalidGroupId
+            | Self::UnknownGroup
+            | Self::Group(
+                GroupError::FencedInstance
+                | GroupError::InconsistentProtocol
+                | GroupError::Full
+                | GroupError::InvalidSessionTimeout
+                | GroupError::TooLarge
+                | GroupError::UnreleasedInstance
+                | GroupError::NotEmpty,
+            )
+            | Self::TopicSubscribed
+            | Self::OffsetMetadataTooLarge
+            | Self::TransactionsNotServed
+            | Self::TxnIdDenied
+            | Self::UnknownTxnId
+            | Self::InvalidTxnState
+            | Self::InvalidTxnTimeout
+            | Self::InvalidPattern
+            | Self::UnknownAssignor
+            | Self::UnknownLogDir
+            | Self::FeatureLevel
+            | Self::TokensDisabled
+            | Self::ElectionNotNeeded
+            | Self::MismatchedEndpointType
+            | Self::UnsupportedEndpointType
+            | Self::AuthenticationFailed
+            | Self::UnsupportedMechanism
+            | Self::IllegalSaslState
+            | Self::UnknownCredential
+            | Self::DuplicateUser
+            | Self::UnacceptableCredential
+            | Self::LimitReached => Retriability::Fatal,
+        }
+    }
+}

@@ -1,0 +1,30 @@
+//! Kafka's protocol: bytes to typed requests and back, record batches, and error codes. It knows neither consensus nor connectors.
+//!
+//! # Invariants
+//! - **No length sent by a client is trusted**: [`wire::frame`] and [`wire::request`] bound everything before it is decoded.
+//! - **A batch is never copied**: [`batch`] only changes 12 bytes of its header. It is decompressed once, when it is produced, to check that
+//!   consumers will be able to read it.
+//!
+//! # Layout
+//! | module | holds |
+//! |---|---|
+//! | [`wire`] | frames, requests, responses, and the versions that are served |
+//! | [`batch`] | record batches: checks, canonical form, stamps |
+//! | [`error`] | one table from our refusals to Kafka's codes |
+//! | [`fetch`] | Fetch responses and sessions |
+//! | [`pattern`] | regular expressions that clients send |
+//! | [`text`] | text for people: control characters, long numbers |
+#![deny(clippy::unwrap_used, clippy::panic)]
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
+
+extern crate alloc;
+
+pub mod batch;
+pub mod error;
+pub mod fetch;
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub mod fuzzing;
+pub mod pattern;
+pub mod text;
+pub mod wire;

@@ -1,0 +1,6 @@
+//! Hostile input, under an allocator that counts.
+
+mod corpus;
+#[path = "../../../../consensus/fuzz/replay.rs"]
+mod replay;
+mod requests;

@@ -1,0 +1,30 @@
+//! The log of the process.
+
+use std::io::IsTerminal;
+use tracing_subscriber::EnvFilter;
+
+/// The log format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum LogFormat {
+    /// Human-readable lines.
+    Human,
+    /// One JSON object per line.
+    Json,
+}
+
+/// Starts logging to standard error. `RUST_LOG` chooses what; the default is `info`.
+pub fn log(format: LogFormat) {
+    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| {
+        // These libraries' info logs are noise to an operator. openraft also logs an error each time a member does not
+        // respond, which our links report once.
+        EnvFilter::new("info,openraft=error,openraft::replication=off,sled=warn")
+    });
+    let logs = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    // It would report a closed standard error there, and panic.
+    let logs = logs.log_internal_errors(false);
+    // A second call changes nothing: tests start several networks in one process.
+    let _ = match format {
+        LogFormat::Human => logs.with_ansi(std::io::stderr().is_terminal()).try_init().map_err(drop),
+        LogFormat::Json => logs.json().flatten_event(true).try_init().map_err(drop),
+    };
+}
