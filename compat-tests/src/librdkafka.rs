@@ -160,8 +160,13 @@ pub fn produce_texts(broker: &str, topic: &str, values: &[&str]) {
 
 /// Produces a value to partition 0, and returns the error if it is refused.
 pub fn try_produce(broker: &str, topic: &str, settings: &[(&str, &str)], value: &str) -> KafkaResult<()> {
+    try_produce_record(broker, topic, settings, &text(value))
+}
+
+/// Like [`try_produce`], for any record.
+pub fn try_produce_record(broker: &str, topic: &str, settings: &[(&str, &str)], record: &Record) -> KafkaResult<()> {
     let producer = producer(broker, settings);
-    send(&producer, topic, 0, &text(value));
+    send(&producer, topic, 0, record);
     producer.flush(LIMIT)?;
     producer.context().failures().pop().map_or(Ok(()), |(_, error)| Err(error))
 }

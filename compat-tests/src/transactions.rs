@@ -18,10 +18,15 @@ pub fn producer(brokers: &str, id: &str) -> BaseProducer<Deliveries> {
 
 /// Begins a transaction, and waits until partition 0 of each topic has acknowledged the value.
 pub fn begin_with(producer: &BaseProducer<Deliveries>, topics: &[&str], value: &str) {
+    begin_with_record(producer, topics, &librdkafka::text(value));
+}
+
+/// Like [`begin_with`], for any record.
+#[track_caller]
+pub fn begin_with_record(producer: &BaseProducer<Deliveries>, topics: &[&str], record: &Record) {
     producer.begin_transaction().expect("no open transaction");
-    let record = Record { value: Some(value.into()), ..Record::default() };
     for (number, topic) in (producer.context().acknowledged_count()..).zip(topics) {
-        librdkafka::send(producer, topic, number, &record);
+        librdkafka::send(producer, topic, number, record);
     }
     producer.flush(LIMIT).expect("all records delivered");
     assert_eq!(producer.context().failures(), []);

@@ -1,6 +1,7 @@
 //! Writing a contract, and the examples at work between two organisations.
 
 use std::fs;
+use std::sync::LazyLock;
 use std::time::{Duration, UNIX_EPOCH};
 
 use waybill_compat_tests::alerts;
@@ -13,8 +14,13 @@ use waybill_compat_tests::{binary, contracts, http, transactions, turn};
 
 const CARD: &str = "4111 1111 1111 1111";
 const POLICY_VIOLATION: i16 = 44;
-/// 2030-01-07T12:00:00Z.
-const MONDAY_NOON: Duration = Duration::from_secs(1_894_017_600);
+/// Noon in UTC on a Monday that is still to come, since 1970: nodes refuse records that are dated ahead of their clock.
+static MONDAY_NOON: LazyLock<Duration> = LazyLock::new(|| {
+    const DAY_S: u64 = 24 * 3_600;
+    let weeks = UNIX_EPOCH.elapsed().unwrap().as_secs() / (7 * DAY_S);
+    // 1970 began on a Thursday.
+    Duration::from_secs(((weeks + 1) * 7 + 4) * DAY_S + DAY_S / 2)
+});
 
 #[test]
 #[ignore = "needs Rust for WebAssembly"]
@@ -58,7 +64,7 @@ fn the_schema_and_volume_examples_govern_an_exchange() {
     let _turn = turn::take();
     let [schema, volume] = ["schema", "volume"].map(|name| contracts::example(name).display().to_string());
     let mut data = Data::run_by(binary::built());
-    data.set_clock(UNIX_EPOCH + MONDAY_NOON);
+    data.set_clock(UNIX_EPOCH + *MONDAY_NOON);
     data.misbehave("");
     let network = data.start();
     let install = |module: &str, topic: &str| {
@@ -79,7 +85,7 @@ fn the_schema_and_volume_examples_govern_an_exchange() {
     produce(network.kafka("acme"), "orders", &[], &[keyed("k", Some("the last one"))]);
     network.terminate();
 
-    data.set_clock(UNIX_EPOCH + MONDAY_NOON + Duration::from_secs(7 * 3600));
+    data.set_clock(UNIX_EPOCH + *MONDAY_NOON + Duration::from_secs(7 * 3600));
     let network = data.start();
     assert_eq!(offsets_at_the_receiver(&network), [0, 2], "the replaced contract still checks its batches");
     eventually("the ledger's time reaches the evening", LIMIT, || {
