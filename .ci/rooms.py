@@ -17,7 +17,7 @@ NOT_PRODUCT = {"compat-tests"}
 NOISE = re.compile(r"""//[^\n]*|\br(\#*)".*?"\1|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])'""", re.DOTALL)
 TEST_ONLY = re.compile(r"#\[cfg\((test|all\(test, [^)]*\))\)\]")
 MODULE = re.compile(r"\bmod (\w+);")
-SPAWN = re.compile(r"\btokio::(?:task::)?spawn\(|\bJoinSet\b")
+SPAWN = re.compile(r"\btokio::(?:task::)?spawn(?:_blocking)?\b|\bJoinSet\b")
 
 # For each module, the modules that it names, and one file that does.
 Imports = dict[str, dict[str, Path]]
@@ -99,7 +99,7 @@ def faults(folder: str, crate: list[tuple[Path, tuple[str, ...], str]]) -> Itera
         yield f"{folder}: a circle: " + ", ".join(f"{a} uses {b} ({graph[a][b].relative_to(ROOT)})" for a, b in steps)
     for file, _, code in crate:
         if folder != "tasks" and SPAWN.search(code):
-            yield f"{file.relative_to(ROOT)}: nobody watches a task of `tokio::spawn` or `JoinSet`; use `Tasks`"
+            yield f"{file.relative_to(ROOT)}: nobody watches a task that tokio starts directly; use `waybill_tasks`"
 
 
 def main() -> int:

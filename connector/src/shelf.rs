@@ -12,7 +12,7 @@ use cache::PayloadCache;
 use metrics::{Counter, Gauge, counter, gauge};
 use std::sync::Arc;
 use waybill_ledger::findings::{Check, Finding, Findings, Subject};
-use waybill_tasks::Tasks;
+use waybill_tasks::{Tasks, spawn_blocking};
 use waybill_types::{Commitment, NodeId, Salt};
 
 /// The most memory for reading ahead. A smaller cache lowers it.
@@ -208,7 +208,7 @@ async fn verify_all(readings: Vec<(Commitment, Reading)>) -> Vec<Read> {
     }
     let asked: Vec<_> = readings.iter().map(|(commitment, _)| *commitment).collect();
     let stopped = || Err(StoreError::Unavailable("the connector is shutting down".into()));
-    let task = tokio::task::spawn_blocking(move || all(readings)).await;
+    let task = spawn_blocking("payload-store", move || all(readings)).await;
     task.unwrap_or_else(|_| asked.into_iter().map(|commitment| (commitment, stopped())).collect())
 }
 

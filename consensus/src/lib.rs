@@ -51,7 +51,6 @@
 
 extern crate alloc;
 
-mod blocking;
 mod clock;
 mod events;
 #[cfg(feature = "fuzzing")]

@@ -166,7 +166,7 @@ impl Node {
             load: load.clone(),
             tasks: work.clone(),
         };
-        work.restarting("load-probes", move || probes.clone().drive());
+        work.restarting("load-probes", probes, Probes::drive);
     }
 
     /// What this node has measured.

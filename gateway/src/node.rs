@@ -121,10 +121,10 @@ impl Node {
         .await?;
         let (file, consensus) = (config.genesis.clone(), broker.ledgers.consensus.clone());
         let certificates = Arc::new(Certificates::new(file, consensus, identity, directory, tls));
-        let (serving, watched) = (broker.tasks(), certificates.clone());
+        let serving = broker.tasks();
         // Serve health checks before the node has joined. `/readyz` reports that it has not.
         http::serve(broker.clone(), metrics, http_listener, &serving);
-        serving.restarting("certificates", move || watched.clone().watch());
+        serving.restarting("certificates", certificates.clone(), Certificates::watch);
         Ok(Node { broker, doors, certificates, serving })
     }
 

@@ -7,8 +7,8 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
-use waybill_types::codec::{Codec, DecodeError, Reader};
-use waybill_types::{LedgerId, NodeId, OrgId, TopicId, codec_struct};
+use waybill_types::codec::Codec;
+use waybill_types::{LedgerId, NodeId, OrgId, TopicId, codec_enum, codec_struct};
 
 /// The kind of all findings about behaviour. Every other kind is a [`Check`].
 pub const UNUSUAL: &str = "unusual";
@@ -130,26 +130,7 @@ pub enum Subject {
     /// Nobody in particular: the topic or ledger itself.
     Topic,
 }
-
-impl Codec for Subject {
-    fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            Subject::Partner(org) => (1_u8, org.clone()).encode(out),
-            Subject::User(name) => (2_u8, name.clone()).encode(out),
-            Subject::Node(node) => (3_u8, *node).encode(out),
-            Subject::Topic => 4_u8.encode(out),
-        }
-    }
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        match u8::decode(input)? {
-            1 => Codec::decode(input).map(Subject::Partner),
-            2 => Codec::decode(input).map(Subject::User),
-            3 => Codec::decode(input).map(Subject::Node),
-            4 => Ok(Subject::Topic),
-            tag => Err(DecodeError::UnknownTag(tag)),
-        }
-    }
-}
+codec_enum!(Subject { 1 => Partner(org), 2 => User(name), 3 => Node(node), 4 => Topic });
 
 /// A measurement outside its usual range.
 #[derive(Clone, Debug)]
@@ -163,6 +144,7 @@ pub struct Unusual {
     /// Its upper end.
     pub usual_high: f64,
 }
+codec_struct!(Unusual { feature, value, usual_low, usual_high });
 
 /// Compares bits, so that a NaN equals itself, as ledger state must.
 impl PartialEq for Unusual {
@@ -173,20 +155,9 @@ impl PartialEq for Unusual {
 
 impl Eq for Unusual {}
 
-impl Codec for Unusual {
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.feature.encode(out);
-        [self.value, self.usual_low, self.usual_high].iter().for_each(|number| number.to_bits().encode(out));
-    }
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let feature = String::decode(input)?;
-        let mut number = || u64::decode(input).map(f64::from_bits);
-        Ok(Unusual { feature, value: number()?, usual_low: number()?, usual_high: number()? })
-    }
-}
-
 /// A node's findings that are not on the organisation's ledger yet. Clones share them.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, derive_more::Debug)]
+#[debug("Findings(..)")]
 pub struct Findings(Arc<Shared>);
 
 #[derive(Default)]
@@ -221,12 +192,6 @@ impl Findings {
     /// Calls `wake` after each new finding. Only the first caller is heard.
     pub fn subscribe(&self, wake: impl Fn() + Send + Sync + 'static) {
         let _ = self.0.wake.set(Box::new(wake));
-    }
-}
-
-impl fmt::Debug for Findings {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Findings").finish_non_exhaustive()
     }
 }
 

@@ -33,6 +33,8 @@ use waybill_types::hex;
 use waybill_types::{NodeId, OrgId, PublicKey, Signature};
 
 /// A node's signing keys and TLS certificate.
+#[derive(derive_more::Debug)]
+#[debug("Identity({org}, {})", node_name(org.as_str(), *node, &self.public_key()))]
 pub struct Identity {
     /// The organisation.
     pub org: OrgId,
@@ -256,12 +258,6 @@ impl Keys {
     }
 }
 
-impl std::fmt::Debug for Identity {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Identity({}, {})", self.org, node_name(self.org.as_str(), self.node, &self.public_key()))
-    }
-}
-
 const SIGNING_KEY: &str = "signing.pk8";
 const CERTIFICATE: &str = "tls.crt.der";
 const TLS_KEY: &str = "tls.key.der";
@@ -290,18 +286,13 @@ fn place(org: &str, node: NodeId) -> String {
 }
 
 /// A peer after the handshake.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display("node {node} of {org}")]
 pub struct Peer {
     /// Its organisation.
     pub org: OrgId,
     /// The node.
     pub node: NodeId,
-}
-
-impl std::fmt::Display for Peer {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "node {} of {}", self.node, self.org)
-    }
 }
 
 #[cfg(test)]

@@ -72,6 +72,8 @@ impl Resources {
 }
 
 /// A sorted map on the disk. Its methods may be called from any thread; all but [`Table::write`] read or write the disk.
+#[derive(derive_more::Debug)]
+#[debug("Table({})", dir.display())]
 pub struct Table {
     dir: PathBuf,
     tree: AnyTree,
@@ -197,12 +199,6 @@ impl Table {
             }
             error
         })
-    }
-}
-
-impl std::fmt::Debug for Table {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Table({})", self.dir.display())
     }
 }
 

@@ -1,16 +1,28 @@
 //! Waiting for the disk in the middle of a task.
 
+use crate::failure::{Failed, contain_now};
+use crate::set::Job;
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::task::JoinError;
+use tokio::sync::oneshot;
+use tokio::task::{JoinError, JoinHandle};
 
 /// Runs `work`, which may block. If this thread is an async worker, another thread takes over its other tasks meanwhile.
 ///
-/// That costs a few microseconds, so work that is known to be long is better started with [`blocking`].
+/// The calling task waits with it, so work that is known to be long is better started with [`spawn_blocking`].
 pub fn off_worker(work: &mut dyn FnMut()) {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
         _ => work(),
     }
+}
+
+/// Starts `work` on a thread that may block. A panic in it is reported under `name`. Once begun, it cannot be cancelled.
+pub fn spawn_blocking<T: Send + 'static>(name: &'static str, work: impl FnOnce() -> T + Send + 'static) -> Job<T> {
+    fn start(name: &'static str, work: Box<dyn FnOnce() + Send>) -> JoinHandle<Failed> {
+        tokio::task::spawn_blocking(move || contain_now(name, work).err().unwrap_or(Failed::Cancelled))
+    }
+    let (done, result) = oneshot::channel();
+    Job { task: start(name, Box::new(move || drop(done.send(work())))), result }
 }
 
 /// Runs `work` on a thread that may block. A panic in it continues in the calling task, whose kind decides what follows.

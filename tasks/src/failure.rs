@@ -30,6 +30,11 @@ pub async fn contain<T>(name: &'static str, work: impl Future<Output = T>) -> Re
     })
 }
 
+/// Like [`contain`], for work that does not wait.
+pub fn contain_now<T>(name: &'static str, work: impl FnOnce() -> T) -> Result<T, Failed> {
+    contain(name, async { work() }).now_or_never().unwrap_or(Err(Failed::Cancelled))
+}
+
 pub(crate) fn report(task: &'static str, reason: &str) {
     tracing::error!(task, reason, "a task has failed");
     metrics::counter!("waybill_task_failures_total", "task" => task).increment(1);

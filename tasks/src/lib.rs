@@ -8,6 +8,7 @@
 //! | [`Tasks::restarting_job`] | yes | the same | cancelled |
 //! | [`Tasks::job`] | yes | whoever waits for it gets an error | cancelled |
 //! | [`Tasks::graceful_job`] | yes | the same | awaited |
+//! | [`spawn_blocking`] | yes | the same | goes on |
 //!
 //! Every failure is logged with the task's name, and counted in `waybill_task_failures_total`.
 //!
@@ -17,7 +18,7 @@
 //! # Invariants
 //! - **A cancelled task is dropped at any `await`.** Work that must not be cut there is graceful, and watches
 //!   [`Tasks::stopping`] itself.
-//! - **Futures are boxed before they are spawned**, so the runtime's machinery is compiled once and not per task.
+//! - **Futures and closures are boxed before they are spawned**, so the runtime's machinery is compiled once and not per task.
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 
@@ -32,7 +33,7 @@ mod set;
 mod tests;
 
 pub use backoff::Backoff;
-pub use blocking::{blocking, off_worker};
-pub use failure::{EXIT_CODE, Failed, contain};
+pub use blocking::{blocking, off_worker, spawn_blocking};
+pub use failure::{EXIT_CODE, Failed, contain, contain_now};
 pub use futures_util::future::BoxFuture;
 pub use set::{Job, Tasks};

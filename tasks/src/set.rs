@@ -58,20 +58,23 @@ impl Tasks {
         self.start_essential(name, Box::pin(task));
     }
 
-    /// Starts a task that can begin anew: `start` is called again, after a growing pause, whenever it panics or ends.
-    pub fn restarting<F>(&self, name: &'static str, mut start: impl FnMut() -> F + Send + 'static)
+    /// Starts a task that can begin anew. Whenever it panics or ends, `start` gets another clone of `state`, after a
+    /// growing pause.
+    pub fn restarting<S, F>(&self, name: &'static str, state: S, start: impl Fn(S) -> F + Send + 'static)
     where
+        S: Clone + Send + 'static,
         F: Future<Output = ()> + Send + 'static,
     {
-        self.start_restarting(name, false, Box::new(move || Box::pin(start())));
+        self.start_restarting(name, false, Box::new(move || Box::pin(start(state.clone()))));
     }
 
     /// Like [`restarting`](Self::restarting), for a task that may end, such as one that follows a partition.
-    pub fn restarting_job<F>(&self, name: &'static str, mut start: impl FnMut() -> F + Send + 'static) -> Job<()>
+    pub fn restarting_job<S, F>(&self, name: &'static str, state: S, start: impl Fn(S) -> F + Send + 'static) -> Job<()>
     where
+        S: Clone + Send + 'static,
         F: Future<Output = ()> + Send + 'static,
     {
-        self.start_restarting(name, true, Box::new(move || Box::pin(start())))
+        self.start_restarting(name, true, Box::new(move || Box::pin(start(state.clone()))))
     }
 
     /// Starts a piece of work that ends: one connection, pull or request. It is cancelled when the set stops.
@@ -219,8 +222,8 @@ fn closed() -> TaskTracker {
 /// The result of a job, to be awaited. The job goes on if this is dropped.
 #[derive(Debug)]
 pub struct Job<T> {
-    task: JoinHandle<Failed>,
-    result: oneshot::Receiver<T>,
+    pub(crate) task: JoinHandle<Failed>,
+    pub(crate) result: oneshot::Receiver<T>,
 }
 
 impl<T> Job<T> {

@@ -39,6 +39,8 @@ async fn a_panic_in_a_job_reaches_only_who_waits_for_it() {
     let tasks = Tasks::default();
     assert_eq!(tasks.job("bad", async { panic!("on purpose") }).await, Err::<(), _>(Failed::Panicked));
     assert_eq!(tasks.job("blocking", crate::blocking(|| panic!("on purpose"))).await, Err::<(), _>(Failed::Panicked));
+    assert_eq!(crate::spawn_blocking("bad", || panic!("on purpose")).await, Err::<(), _>(Failed::Panicked));
+    assert_eq!(crate::spawn_blocking("good", || 7).await, Ok(7));
     assert_eq!(tasks.job("good", async { 7 }).await, Ok(7));
     assert!(tasks.restarted().is_empty());
 }
@@ -46,15 +48,11 @@ async fn a_panic_in_a_job_reaches_only_who_waits_for_it() {
 #[tokio::test(start_paused = true)]
 async fn a_restarting_task_starts_again_after_a_panic_or_an_end_and_shows_for_a_minute() {
     let (tasks, starts) = (Tasks::default(), Arc::new(AtomicU32::new(0)));
-    let count = starts.clone();
-    tasks.group().restarting("flaky", move || {
-        let start = count.fetch_add(1, Ordering::Relaxed);
-        async move {
-            match start {
-                0 => panic!("on purpose"),
-                1 => (),
-                _ => pending().await,
-            }
+    tasks.group().restarting("flaky", starts.clone(), |starts| async move {
+        match starts.fetch_add(1, Ordering::Relaxed) {
+            0 => panic!("on purpose"),
+            1 => (),
+            _ => pending().await,
         }
     });
     sleep(Duration::from_secs(5)).await;
@@ -65,10 +63,9 @@ async fn a_restarting_task_starts_again_after_a_panic_or_an_end_and_shows_for_a_
 
 #[tokio::test(start_paused = true)]
 async fn a_restarting_job_starts_again_after_a_panic_and_may_end() {
-    let (tasks, mut starts) = (Tasks::default(), 0..);
-    let job = tasks.restarting_job("flaky", move || {
-        let start = starts.next();
-        async move { assert_eq!(start, Some(2)) }
+    let tasks = Tasks::default();
+    let job = tasks.restarting_job("flaky", Arc::new(AtomicU32::new(0)), |starts| async move {
+        assert_eq!(starts.fetch_add(1, Ordering::Relaxed), 2);
     });
     assert_eq!((job.await, tasks.restarted()), (Ok(()), vec!["flaky"]));
 }

@@ -7,7 +7,7 @@ use crate::store::{Progress, Store};
 use std::path::Path;
 use std::sync::Arc;
 use waybill_ledger::table::Resources;
-use waybill_tasks::{BoxFuture, Tasks};
+use waybill_tasks::{BoxFuture, Tasks, spawn_blocking};
 use waybill_types::NodeId;
 
 /// Cache size for the stores' indexes. It can be small, because the newest positions are in memory anyway.
@@ -50,7 +50,7 @@ impl Stores {
                 Choice::Disk.open("requests", node, &requests_dir, &resources, &small, tasks),
             )?;
             let dir = dir.to_owned();
-            let noting = tokio::task::spawn_blocking(move || {
+            let noting = spawn_blocking("payload-store", move || {
                 remove_common_index(&dir.join("index"));
                 Progress::open(&dir.join("removed"))
             });

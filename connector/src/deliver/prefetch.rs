@@ -66,8 +66,8 @@ impl Prefetch {
 
     fn start_queue(&self) -> mpsc::Sender<Consignment> {
         let (sender, batches) = mpsc::channel(self.options.queue_per_peer_limit.max(1));
-        let (delivery, batches, options) = (self.delivery.clone(), Arc::new(Mutex::new(batches)), self.options.clone());
-        self.delivery.tasks.restarting("prefetch", move || drive(delivery.clone(), batches.clone(), options.clone()));
+        let state = (self.delivery.clone(), Arc::new(Mutex::new(batches)), self.options.clone());
+        self.delivery.tasks.restarting("prefetch", state, |(delivery, queue, options)| drive(delivery, queue, options));
         sender
     }
 }

@@ -5,6 +5,7 @@
 
 use bytes::{Bytes, BytesMut};
 use std::sync::Arc;
+use waybill_tasks::spawn_blocking;
 use waybill_types::digest::Committer;
 use waybill_types::{Commitment, Salt};
 
@@ -33,7 +34,7 @@ impl Payload {
             return Self::hash_here(parts, salt);
         }
         let copy = parts.clone();
-        match tokio::task::spawn_blocking(move || Self::hash_here(parts, salt)).await {
+        match spawn_blocking("hashing", move || Self::hash_here(parts, salt)).await {
             Ok(payload) => payload,
             // The runtime is shutting down and takes no more work, so hash inline.
             Err(_) => Self::hash_here(copy, salt),
@@ -64,7 +65,8 @@ impl Payload {
 }
 
 /// The canonical batch that a commitment on the ledger stands for, with its salt.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Verified({commitment:?}, {} bytes)", self.size_bytes())]
 pub struct Verified {
     parts: Arc<[Bytes]>,
     salt: Salt,
@@ -132,12 +134,6 @@ impl Verified {
             _ => self.to_bytes(),
         };
         Verified { parts: Arc::new([own]), ..self }
-    }
-}
-
-impl std::fmt::Debug for Verified {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Verified({:?}, {} bytes)", self.commitment, self.size_bytes())
     }
 }
 

@@ -7,8 +7,7 @@ use crate::store::StoreError;
 use bytes::Bytes;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::rand::{SecureRandom, SystemRandom};
-use std::fmt;
-use tokio::task::JoinError;
+use waybill_tasks::{Failed, spawn_blocking};
 use waybill_types::digest::Hasher;
 use waybill_types::sealing::SEAL_BYTES;
 use waybill_types::{Digest, codec_struct};
@@ -16,7 +15,8 @@ use waybill_types::{Digest, codec_struct};
 const HASH_BYTES: usize = 32;
 
 /// A key that encrypts exactly one message, which is why the nonce can be constant.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, derive_more::Debug)]
+#[debug("DataKey(..)")]
 pub(crate) struct DataKey {
     pub(super) bytes: [u8; 32],
 }
@@ -48,12 +48,6 @@ impl DataKey {
     }
 }
 
-impl fmt::Debug for DataKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("DataKey(..)")
-    }
-}
-
 /// Seals a batch under a fresh key.
 pub(crate) async fn seal(parts: Vec<Bytes>) -> Result<(DataKey, Bytes), KeepError> {
     let key = DataKey { bytes: random().ok_or(KeepError::NoRandomness)? };
@@ -69,7 +63,7 @@ pub(crate) async fn seal(parts: Vec<Bytes>) -> Result<(DataKey, Bytes), KeepErro
 }
 
 /// The batch in a sealed payload; none if it was not sealed under this key.
-pub(crate) async fn open(key: DataKey, parts: Vec<Bytes>) -> Result<Option<Bytes>, JoinError> {
+pub(crate) async fn open(key: DataKey, parts: Vec<Bytes>) -> Result<Option<Bytes>, Failed> {
     if key_hash(&parts) != Some(key.hash()) {
         return Ok(None);
     }
@@ -88,8 +82,8 @@ pub(super) fn random() -> Option<[u8; 32]> {
 }
 
 /// Keeps large batches off the threads that serve requests.
-async fn run<T: Send + 'static>(size_bytes: usize, work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
-    if size_bytes < HASH_ELSEWHERE_BYTES { Ok(work()) } else { tokio::task::spawn_blocking(work).await }
+async fn run<T: Send + 'static>(size_bytes: usize, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Failed> {
+    if size_bytes < HASH_ELSEWHERE_BYTES { Ok(work()) } else { spawn_blocking("sealing", work).await }
 }
 
 #[cfg(test)]

@@ -6,9 +6,8 @@ use hpke::aead::ChaCha20Poly1305;
 use hpke::kdf::HkdfSha256;
 use hpke::kem::X25519HkdfSha256 as X25519;
 use hpke::{Deserializable, Kem, OpModeR, OpModeS, Serializable};
-use std::fmt;
 use waybill_types::sealing::SealingKey;
-use waybill_types::{Codec, Commitment, Offset, codec_enum, codec_struct, codec_tags};
+use waybill_types::{Codec, Commitment, Offset, codec_enum, codec_struct};
 
 /// Keys in one request.
 pub(crate) const KEYS_MAX: usize = 1024;
@@ -33,7 +32,7 @@ pub(crate) enum KeyReply {
     Key(DataKey),
     NoKey(NoKey),
 }
-codec_enum!(KeyReply { 1 => Key, 2 => NoKey });
+codec_enum!(KeyReply { 1 => Key(it), 2 => NoKey(it) });
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NoKey {
@@ -45,7 +44,7 @@ pub(crate) enum NoKey {
     Replaced,
     Lost,
 }
-codec_tags!(NoKey { 1 => NotYet, 2 => Refused, 3 => Replaced, 4 => Lost });
+codec_enum!(NoKey { 1 => NotYet, 2 => Refused, 3 => Replaced, 4 => Lost });
 
 impl KeyRequest {
     /// Builds the response, `encapsulated key[32] | ciphertext`, with the request as associated data. `None` for a
@@ -60,6 +59,8 @@ impl KeyRequest {
 }
 
 /// A node's key pair.
+#[derive(derive_more::Debug)]
+#[debug("{public:?}")]
 pub(crate) struct Recipient {
     private: <X25519 as Kem>::PrivateKey,
     pub public: SealingKey,
@@ -80,12 +81,6 @@ impl Recipient {
         let open = hpke::single_shot_open::<ChaCha20Poly1305, HkdfSha256, X25519>;
         let replies = open(&OpModeR::Base, &self.private, &encapsulated, INFO, wrapped, &request.to_bytes()).ok()?;
         Vec::<KeyReply>::from_bytes(&replies.into()).ok().filter(|replies| replies.len() == request.payloads.len())
-    }
-}
-
-impl fmt::Debug for Recipient {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.public.fmt(f)
     }
 }
 

@@ -1,13 +1,13 @@
 //! Tells the node how much other organisations pull.
 
-use std::fmt;
 use std::sync::{Arc, OnceLock};
 use waybill_types::{LedgerId, OrgId};
 
 type Observe = Box<dyn Fn(&OrgId, LedgerId, u64) + Send + Sync>;
 
 /// Does nothing until a function is set. Clones share it.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, derive_more::Debug)]
+#[debug("PullObserver")]
 pub(crate) struct PullObserver(Arc<OnceLock<Observe>>);
 
 impl PullObserver {
@@ -17,11 +17,5 @@ impl PullObserver {
 
     pub fn tell(&self, org: &OrgId, ledger: LedgerId, bytes: u64) {
         self.0.get().inspect(|observe| observe(org, ledger, bytes));
-    }
-}
-
-impl fmt::Debug for PullObserver {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("PullObserver")
     }
 }

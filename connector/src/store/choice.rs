@@ -7,7 +7,7 @@ use super::{Store, closed};
 use std::path::Path;
 use std::sync::Arc;
 use waybill_ledger::table::Resources;
-use waybill_tasks::Tasks;
+use waybill_tasks::{Tasks, spawn_blocking};
 use waybill_types::{NetworkId, NodeId};
 
 /// Where a connector keeps payloads.
@@ -65,7 +65,7 @@ impl Choice {
         match self {
             Choice::Disk => {
                 let (name, dir, resources, disk) = (name.to_owned(), dir.to_owned(), resources.clone(), disk.clone());
-                let opening = tokio::task::spawn_blocking(move || DiskStore::open(&name, &dir, &resources, &disk));
+                let opening = spawn_blocking("payload-store", move || DiskStore::open(&name, &dir, &resources, &disk));
                 let opened = opening.await.map_err(|_| OpenError::Refused(closed().to_string()))?;
                 Ok(Arc::new(opened?))
             }

@@ -4,6 +4,7 @@ use super::StoreError;
 use bytes::Bytes;
 use std::path::Path;
 use waybill_ledger::derived;
+use waybill_tasks::spawn_blocking;
 use waybill_types::LedgerId;
 use waybill_types::codec::Codec;
 
@@ -75,7 +76,7 @@ impl Notes {
     /// Makes the notes survive the end of the process.
     pub async fn flush(&self) -> Result<(), StoreError> {
         let tree = self.0.clone();
-        let flushed = tokio::task::spawn_blocking(move || tree.flush()).await;
+        let flushed = spawn_blocking("payload-store", move || tree.flush()).await;
         flushed.map_err(|error| StoreError::Unavailable(error.to_string()))?.map(drop).map_err(unavailable)
     }
 }

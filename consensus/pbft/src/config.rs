@@ -3,7 +3,6 @@
 use crate::{ReplicaIndex, Sequence, View};
 use alloc::collections::BTreeMap;
 use bytes::Bytes;
-use core::fmt;
 use waybill_types::digest::Hasher;
 use waybill_types::membership::{Membership, faults, quorum};
 use waybill_types::{Body, ClusterId, Codec, Digest, Envelope, LedgerId, NetworkId, NodeId, PublicKey, Rules};
@@ -116,33 +115,24 @@ impl Default for Timing {
 }
 
 /// Why a replica cannot start from a configuration.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// Our index is not in the membership, or there are more than 100 members.
+    #[error("our index is not in the membership")]
     Membership,
     /// The first body is not a canonical [`Body`].
+    #[error("the first body is not canonically encoded")]
     FirstBody,
     /// The cluster id does not match the network, ledger and first body.
+    #[error("the cluster id does not match the network, ledger and first body")]
     Cluster,
     /// A limit or an interval is zero or unreasonably large (over a day, or over a million).
+    #[error("a limit or an interval is zero or too large")]
     Range,
     /// The ledger follows rules that this build does not support.
+    #[error("{}", .0.needed_by("the ledger"))]
     NewerRules(Rules),
 }
-
-impl fmt::Display for ConfigError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            ConfigError::Membership => "our index is not in the membership",
-            ConfigError::FirstBody => "the first body is not canonically encoded",
-            ConfigError::Cluster => "the cluster id does not match the network, ledger and first body",
-            ConfigError::Range => "a limit or an interval is zero or too large",
-            ConfigError::NewerRules(rules) => return f.write_str(&rules.needed_by("the ledger")),
-        })
-    }
-}
-
-impl core::error::Error for ConfigError {}
 
 impl Config {
     /// Checks what a replica relies on.

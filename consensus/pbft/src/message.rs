@@ -40,19 +40,19 @@ pub enum Message {
     Reminder(Reminder),
 }
 codec_enum!(Message {
-    1 => Submit,
-    2 => Complain,
-    3 => PrePrepare,
-    4 => Prepare,
-    5 => Commit,
-    6 => Checkpoint,
-    7 => ViewChange,
-    8 => NewView,
-    9 => Status,
-    10 => Fetch,
-    11 => Body,
-    12 => Stable,
-    13 => Reminder,
+    1 => Submit(it),
+    2 => Complain(it),
+    3 => PrePrepare(it),
+    4 => Prepare(it),
+    5 => Commit(it),
+    6 => Checkpoint(it),
+    7 => ViewChange(it),
+    8 => NewView(it),
+    9 => Status(it),
+    10 => Fetch(it),
+    11 => Body(it),
+    12 => Stable(it),
+    13 => Reminder(it),
 });
 
 impl Message {

@@ -98,14 +98,14 @@ pub(crate) enum Record {
     Boot(Boot),
 }
 codec_enum!(Record {
-    1 => Accepted,
-    2 => Learned,
-    3 => Prepared,
-    4 => ViewChange,
-    5 => NewView,
-    6 => Checkpoint,
-    7 => Stable,
-    8 => Boot,
+    1 => Accepted(it),
+    2 => Learned(it),
+    3 => Prepared(it),
+    4 => ViewChange(it),
+    5 => NewView(it),
+    6 => Checkpoint(it),
+    7 => Stable(it),
+    8 => Boot(it),
 });
 
 impl Record {

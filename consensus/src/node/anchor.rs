@@ -9,7 +9,6 @@
 //! completes its own copy of the global ledger from the blocks that it has.
 
 use super::replicas::Replicas;
-use crate::blocking;
 use crate::raft::{COMMAND_BYTES_MAX, Group};
 use crate::replica::ReplicaHandle;
 use futures_util::stream::{self, StreamExt};
@@ -21,6 +20,7 @@ use tokio::time::Instant;
 use waybill_ledger::contract::Visibility;
 use waybill_ledger::global::{Anchor, Answer, BLOCKS_PER_ANCHOR_MAX, Command, GlobalLedger, Headers, Succession};
 use waybill_ledger::partition::Reader;
+use waybill_tasks::spawn_blocking;
 use waybill_types::{Codec, Height, LedgerId};
 
 /// The minimum time between passes. A checkpoint of the system ledger starts one immediately.
@@ -190,7 +190,7 @@ impl Anchoring {
         let (mut copied, since) = (copied, Instant::now());
         while since.elapsed() < TURN {
             let (global, reader) = (self.global.clone(), replica.reader.clone());
-            let built = blocking::run("anchor", move || next_command(&global, &reader, copied)).await;
+            let built = spawn_blocking("anchor", move || next_command(&global, &reader, copied)).await;
             let Some((command, last)) = built.map_err(|error| error.to_string())?? else { return Ok((copied, false)) };
             let answer =
                 self.group.write(command.to_bytes(), WRITE_TIMEOUT).await.map_err(|error| error.to_string())?;
@@ -207,7 +207,7 @@ impl Anchoring {
     /// Adds some of the blocks whose headers our global ledger already has. Returns true if there are more.
     async fn complete(&self, replica: &ReplicaHandle, copied: Height) -> Result<bool, String> {
         let (global, reader) = (self.global.clone(), replica.reader.clone());
-        let completed = blocking::run("anchor", move || {
+        let completed = spawn_blocking("anchor", move || {
             let ledger = reader.ledger();
             if reader.skipped_height() > global.whole_height(ledger)
                 && let Some(cut) = reader.cut().map_err(|error| error.to_string())?

@@ -56,10 +56,10 @@ impl Liveness {
         journal: &Arc<Journal>,
         load: &Arc<Load>,
     ) {
-        let (this, network, replicas, peers) = (self.clone(), network.clone(), replicas.clone(), peers.clone());
-        tasks.restarting("pings", move || this.clone().ping(network.clone(), replicas.clone(), peers.clone()));
-        let (this, journal, load) = (self.clone(), journal.clone(), load.clone());
-        tasks.restarting("delay-probe", move || this.clone().probe(journal.clone(), load.clone()));
+        let state = (self.clone(), network.clone(), replicas.clone(), peers.clone());
+        tasks.restarting("pings", state, |(this, network, replicas, peers)| this.ping(network, replicas, peers));
+        let state = (self.clone(), journal.clone(), load.clone());
+        tasks.restarting("delay-probe", state, |(this, journal, load)| this.probe(journal, load));
     }
 
     pub(super) fn on_connected(&self, peer: NodeId) {

@@ -10,7 +10,6 @@ use super::gateways::learners;
 use super::network::Network;
 use super::replicas::Replicas;
 use super::starter::Starter;
-use crate::blocking;
 use crate::replica::{Placement, Progress, ReplicaHandle};
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -20,7 +19,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use waybill_ledger::contract::SystemState;
 use waybill_ledger::genesis::Genesis;
-use waybill_tasks::Tasks;
+use waybill_tasks::{Tasks, spawn_blocking};
 use waybill_types::{Body, ClusterId, LedgerId, Membership, NodeId};
 
 /// How many replicas can be waiting for their first block at a time.
@@ -82,7 +81,7 @@ impl Placer {
     /// Starts every replica that is placed here and does not run yet. After a panic, which is reported, those that are
     /// left show in [`has_unstarted`].
     pub(super) async fn start_placed(self: Arc<Self>) -> Result<(), NodeError> {
-        let started = blocking::run("placement", move || {
+        let started = spawn_blocking("placement", move || {
             let system = self.network.system();
             self.start_system(&system)?;
             self.start_topics(&system)

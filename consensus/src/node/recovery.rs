@@ -23,7 +23,6 @@ use super::groups::Groups;
 use super::network::Network;
 use super::replicas::Replicas;
 use super::storage::Storage;
-use crate::blocking;
 use crate::raft::{GroupId, LogRecovery};
 use crate::replica::{Recovered, stream_of};
 use bytes::Bytes;
@@ -36,7 +35,7 @@ use waybill_ledger::files::{self, Readers};
 use waybill_ledger::identity::Identity;
 use waybill_ledger::journal::{Journal, JournalId, OpenError, Options, Position, StreamId, Visited};
 use waybill_ledger::partition::applied_heights;
-use waybill_tasks::Tasks;
+use waybill_tasks::{Tasks, spawn_blocking};
 use waybill_types::codec::{DecodeError, Reader};
 use waybill_types::digest::Hasher;
 use waybill_types::{Codec, Digest, Height, LedgerId, OrgId};
@@ -273,7 +272,7 @@ impl Shortener {
                 continue;
             }
             let this = self.clone();
-            let outcome = blocking::run("journal-notes", move || this.shorten_journal(newest)).await;
+            let outcome = spawn_blocking("journal-notes", move || this.shorten_journal(newest)).await;
             match outcome.unwrap_or_else(|failed| Err(failed.into())) {
                 Ok(()) => noted = newest,
                 Err(error) => tracing::warn!(

@@ -1,13 +1,12 @@
 //! The handlers of other nodes' calls, whichever layer they belong to.
 
-use crate::blocking;
 use crate::peers::Service;
 use bytes::Bytes;
 use parking_lot::RwLock;
 use std::collections::HashMap;
 use std::sync::Arc;
 use waybill_ledger::identity::Peer;
-use waybill_tasks::BoxFuture;
+use waybill_tasks::{BoxFuture, spawn_blocking};
 use waybill_types::OrgId;
 
 type Handler = Arc<dyn Fn(Peer, Bytes) -> BoxFuture<'static, Option<Bytes>> + Send + Sync>;
@@ -44,7 +43,7 @@ impl Services {
         let handler = Arc::new(handler);
         self.register(service, move |from, request| {
             let handler = handler.clone();
-            async move { blocking::run("peer-call", move || handler(from, request)).await.ok()? }
+            async move { spawn_blocking("peer-call", move || handler(from, request)).await.ok()? }
         });
     }
 

@@ -178,11 +178,10 @@ async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<
     placer.clone().start_placed().await?;
     // Graceful, so that no replica starts after the journal has closed.
     work.graceful("placement", placer.drive());
-    let (following, polled, links) = (network.clone(), presence.clone(), peers.clone());
-    work.restarting("roster", move || following.clone().follow());
-    work.restarting("presence", move || polled.clone().poll(links.clone()));
+    work.restarting("roster", network.clone(), Network::follow);
+    work.restarting("presence", (presence.clone(), peers.clone()), |(presence, peers)| presence.poll(peers));
     let succession = Succession::new(network.clone(), replicas.clone(), upgrades.clone(), peers.clone());
-    work.restarting("succession", move || succession.clone().drive());
+    work.restarting("succession", succession, Succession::drive);
     let shortener = Shortener {
         notes: Notes::of(&dir.join("journal")),
         segment_bytes,
@@ -193,7 +192,7 @@ async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<
     };
     work.graceful("journal-notes", shortener.drive(work.clone()));
     let anchoring = Anchoring::new(network.global().clone(), groups.global.clone(), replicas.clone(), stable_out);
-    work.restarting("anchor", move || anchoring.clone().drive());
+    work.restarting("anchor", anchoring, Anchoring::drive);
     work.essential("global-raft", watch_group(groups.global.clone(), upgrades.clone()));
     work.essential("organisation-raft", watch_group(groups.organisation.clone(), upgrades.clone()));
     Ok(Node(Arc::new(Parts {

@@ -2,7 +2,6 @@
 
 use super::NodeError;
 use super::recovery::{self, Recovery, applied_by_stream};
-use crate::blocking;
 use std::path::Path;
 use std::sync::Arc;
 use waybill_ledger::archive::Archive;
@@ -13,6 +12,7 @@ use waybill_ledger::identity::Identity;
 use waybill_ledger::journal::Journal;
 use waybill_ledger::partition::applied_heights;
 use waybill_ledger::table::TableError;
+use waybill_tasks::spawn_blocking;
 
 /// What all ledgers of a node share on disk.
 #[derive(Clone)]
@@ -39,7 +39,7 @@ impl Storage {
 
     pub(super) async fn close(&self) {
         let Storage { journal, archive } = self.clone();
-        let closed = blocking::run("storage", move || {
+        let closed = spawn_blocking("storage", move || {
             journal.close();
             archive.flush()
         });

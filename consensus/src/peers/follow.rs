@@ -71,9 +71,8 @@ impl Follower {
         let peers = Peers { shared: self.shared.clone() };
         let (dialler, queue) = (Dialler { node, identity, directory, handler, peers }, Arc::new(Mutex::new(queue)));
         let tasks = self.shared.tasks.group();
-        tasks.restarting("link-dialler", move || {
-            let (dialler, queue, target) = (dialler.clone(), queue.clone(), target.clone());
-            async move { dialler.drive(&mut *queue.lock().await, target).await }
+        tasks.restarting("link-dialler", (dialler, queue, target), |(dialler, queue, target)| async move {
+            dialler.drive(&mut *queue.lock().await, target).await
         });
         self.link_targets.insert(node, (LinkTasks(tasks), sender));
     }

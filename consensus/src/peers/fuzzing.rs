@@ -42,7 +42,7 @@ fn run_frames(input: &[u8]) -> bool {
 
 fn frame_seeds() -> Vec<Vec<u8>> {
     // The last one is of a later release.
-    let services = Service::ALL.map(Service::number).into_iter().chain([255]);
+    let services = (0..255).filter(|&number| Service::from_repr(number).is_some()).chain([255]);
     let calls = services.map(|service| Frame::Call { id: 9, service, request: Bytes::from_static(b"request") });
     let message = Frame::Message { cluster: ClusterId(Digest([7; 32])), message: Bytes::from_static(b"vote") };
     let answer = Frame::Answer { id: 9, answer: Bytes::from_static(b"blocks") };

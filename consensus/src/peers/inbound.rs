@@ -234,7 +234,7 @@ impl Acceptor {
 
     async fn answer(&self, peer: Peer, id: u64, service: u8, request: Bytes, _room: QueuePermit) {
         let node = peer.node;
-        let service = Service::from_number(service);
+        let service = Service::from_repr(service);
         let answer = match service {
             Some(Service::About) => Some(About::this_program().to_answer()),
             Some(service) => self.handler.on_call(peer, service, request).await,

@@ -175,7 +175,7 @@ impl Peers {
         let lost = link.end();
         let _registered = Registered { calls: &self.shared.calls, id };
         self.shared.calls.insert(id, (to, answer));
-        link.queue(Frame::Call { id, service: service.number(), request });
+        link.queue(Frame::Call { id, service: service as u8, request });
         tokio::select! {
             answered = answered => match answered {
                 Ok(bytes) if bytes.is_empty() => Err(CallError::Refused),

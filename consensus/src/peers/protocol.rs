@@ -39,50 +39,36 @@ impl Protocol {
 }
 
 /// The kind of a call.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, strum::FromRepr)]
+#[repr(u8)]
 pub enum Service {
     /// A Raft request for the global ledger.
-    GlobalRaft,
+    GlobalRaft = 1,
     /// A Raft request for the callers' organisation ledger.
-    OrganisationRaft,
+    OrganisationRaft = 2,
     /// Certified blocks of a partition, to catch up.
-    Blocks,
+    Blocks = 3,
     /// A partition's newest certified state, to vote again before all blocks are here.
-    Snapshot,
+    Snapshot = 4,
     /// Whether the node serves clients, for others of its organisation.
-    Presence,
+    Presence = 5,
     /// A node's height of a partition's ledger.
-    Height,
+    Height = 6,
     /// Which release the node runs: an [`About`](super::About). Links answer it themselves.
-    About,
+    About = 7,
     /// Which of a ledger's erasures the node has carried out, for others of its organisation.
-    Erased,
+    Erased = 8,
     /// A ledger's cut, for continuing when no node has the earlier blocks.
-    Cut,
+    Cut = 9,
     /// Amounts and state of the detector of unusual behaviour, for others of the organisation.
-    Detector,
+    Detector = 12,
     /// How long work waits in the node.
-    Load,
+    Load = 14,
     /// The caller gives up its view of a ledger.
-    HandOver,
+    HandOver = 15,
 }
 
 impl Service {
-    pub(super) const ALL: [Service; 12] = [
-        Service::GlobalRaft,
-        Service::OrganisationRaft,
-        Service::Blocks,
-        Service::Snapshot,
-        Service::Presence,
-        Service::Height,
-        Service::About,
-        Service::Erased,
-        Service::Cut,
-        Service::Detector,
-        Service::Load,
-        Service::HandOver,
-    ];
-
     /// Whether only nodes of the same organisation may call each other for it.
     pub(crate) fn is_internal(self) -> bool {
         match self {
@@ -111,28 +97,5 @@ impl Service {
                 Protocol::Second
             }
         }
-    }
-
-    /// The service's number on the wire.
-    pub(super) fn number(self) -> u8 {
-        match self {
-            Service::GlobalRaft => 1,
-            Service::OrganisationRaft => 2,
-            Service::Blocks => 3,
-            Service::Snapshot => 4,
-            Service::Presence => 5,
-            Service::Height => 6,
-            Service::About => 7,
-            Service::Erased => 8,
-            Service::Cut => 9,
-            Service::Detector => 12,
-            Service::Load => 14,
-            Service::HandOver => 15,
-        }
-    }
-
-    /// Returns `None` for a service that only a later release knows.
-    pub(super) fn from_number(number: u8) -> Option<Self> {
-        Service::ALL.into_iter().find(|service| service.number() == number)
     }
 }

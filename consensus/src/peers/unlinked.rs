@@ -48,7 +48,7 @@ impl Unlinked {
                 match frame {
                     Frame::Message { message, .. } => sent.push((*node, Sent::Message(message))),
                     Frame::Call { id, service, request } => {
-                        let service = Service::from_number(service).expect("we call what we know");
+                        let service = Service::from_repr(service).expect("we call what we know");
                         sent.push((*node, Sent::Call(id, service, request)));
                     }
                     // Nobody calls a node that has no links.

@@ -11,7 +11,7 @@ use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, VoteRequest};
 use tokio::sync::{Mutex, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
-use waybill_tasks::Tasks;
+use waybill_tasks::{Tasks, spawn_blocking};
 
 use super::changes::Changes;
 use super::election::{Contact, Election, View, changed_within, leader_of, stopped, would_vote};
@@ -269,9 +269,9 @@ impl Group {
             options: options.clone(),
         };
         tasks.essential("raft-proposer", then_idle(proposer.drive(waiting, tasks.clone())));
-        tasks.restarting("raft-election", move || then_idle(election.clone().drive()));
-        tasks.restarting("raft-housekeeping", move || then_idle(housekeeping.clone().drive()));
-        tasks.restarting("raft-membership", move || then_idle(changes.clone().drive()));
+        tasks.restarting("raft-election", election, |election| then_idle(election.drive()));
+        tasks.restarting("raft-housekeeping", housekeeping, |housekeeping| then_idle(housekeeping.drive()));
+        tasks.restarting("raft-membership", changes, |changes| then_idle(changes.drive()));
         tasks.graceful_job("raft-shutdown", stop_core(raft.clone(), tasks.clone(), options.name.clone()));
         let guard = Guard {
             raft: raft.clone(),
@@ -563,7 +563,7 @@ async fn stop_core(raft: Raft, tasks: Tasks, group: String) {
 async fn open_state(machine: Arc<dyn Machine>, dir: PathBuf) -> Result<StateMachine, StartError> {
     let failed = |dir| move |source| StartError::Snapshots { dir, source };
     let in_dir = dir.clone();
-    let opened = tokio::task::spawn_blocking(move || StateMachine::open(machine, &in_dir)).await;
+    let opened = spawn_blocking("raft-storage", move || StateMachine::open(machine, &in_dir)).await;
     opened.map_err(io::Error::other).and_then(|opened| opened).map_err(failed(dir))
 }
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use openraft::Snapshot;
 use openraft::raft::InstallSnapshotRequest;
 use tokio::sync::Mutex;
-use waybill_tasks::Tasks;
+use waybill_tasks::{Tasks, spawn_blocking};
 
 use super::machine::Machine;
 use super::membership::{Generations, Verdict, judge_leap, settled_membership};
@@ -161,5 +161,5 @@ fn refused(why: &'static str) -> io::Error {
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+    spawn_blocking("raft-storage", work).await.map_err(io::Error::other)?
 }

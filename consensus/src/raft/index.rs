@@ -190,6 +190,7 @@ impl Index {
     }
 
     /// The oldest record that is still needed.
+    #[cfg(test)]
     pub fn oldest_position(&self) -> Option<Position> {
         self.slots.iter().filter_map(|slot| slot.position).chain(self.base_at).min()
     }

@@ -21,6 +21,7 @@ use super::index::{Found, Index};
 use super::options::Options;
 use super::record;
 use super::types::{Entry, LogId, StorageError, StorageIOError, TypeConfig, Vote};
+use waybill_tasks::spawn_blocking;
 
 /// The delay before retrying when the journal's queue is full.
 const FULL_QUEUE_PAUSE: Duration = Duration::from_millis(2);
@@ -48,6 +49,7 @@ impl LogStore {
     }
 
     /// The oldest journal record that this log still needs. It does not need any earlier segment.
+    #[cfg(test)]
     pub fn oldest_needed(&self) -> Option<Position> {
         self.shared.index.lock().oldest_position()
     }
@@ -58,8 +60,8 @@ impl LogStore {
     }
 
     /// Rewrites what this log needs from segments before `segment`, so that they can be removed. Otherwise an idle
-    /// group would pin the whole node's journal. Blocks on reads. `oldest_needed` advances once this has returned and
-    /// the journal has been synced.
+    /// group would pin the whole node's journal. Blocks on reads. They may be removed once this has returned and the
+    /// journal has been synced.
     pub fn move_out_of(&self, segment: u64) -> Result<(), MoveError> {
         let shared = &self.shared;
         let stored = {
@@ -174,7 +176,7 @@ impl LogStore {
             return Ok(found.into_iter().filter_map(Found::into_cached).collect());
         }
         let shared = Arc::clone(&self.shared);
-        let read = tokio::task::spawn_blocking(move || shared.read_found(found)).await;
+        let read = spawn_blocking("raft-storage", move || shared.read_found(found)).await;
         read.map_err(|error| StorageIOError::read_logs(AnyError::new(&error)))?
     }
 }

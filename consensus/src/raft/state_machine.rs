@@ -14,6 +14,7 @@ use super::machine::Machine;
 use super::snapshot::{Applied, Snapshots, Stored};
 use super::types::{Answers, Entry, LogId, SnapshotMeta, StorageError, StorageIOError, StoredMembership, TypeConfig};
 use super::wire::Wire;
+use waybill_tasks::spawn_blocking;
 
 /// A machine with its snapshots.
 pub(super) struct StateMachine {
@@ -121,7 +122,7 @@ impl Shared {
 
 /// Runs blocking work on a blocking thread.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, StorageError> {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = spawn_blocking("raft-storage", work).await;
     done.map_err(|error| StorageIOError::write_state_machine(AnyError::new(&error)).into())
 }
 

@@ -1,13 +1,13 @@
 //! The types that openraft is configured with.
 
-use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use waybill_types::ids::OrgId;
 
 /// Identifies a Raft group between nodes, and also its stream in the journal.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug)]
+#[debug("{}", _0.escape_ascii())]
 pub struct GroupId(pub [u8; 16]);
 
 impl GroupId {
@@ -21,12 +21,6 @@ impl GroupId {
         let mut id = *b"raft-org\0\0\0\0\0\0\0\0";
         id[8..].copy_from_slice(&digest.as_ref()[..8]);
         GroupId(id)
-    }
-}
-
-impl fmt::Debug for GroupId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.0.escape_ascii())
     }
 }
 

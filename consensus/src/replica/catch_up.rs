@@ -7,7 +7,6 @@
 pub(crate) mod fuzzing;
 
 use super::records::{fetched_record, stable_record, stream_of};
-use crate::blocking;
 use crate::peers::{CallError, Peers, Service};
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -18,6 +17,7 @@ use tokio::sync::oneshot;
 use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::journal::{Journal, Position};
 use waybill_ledger::partition::{Cut, Head, Reader, Tip, VerifiedCut, verify_range};
+use waybill_tasks::spawn_blocking;
 use waybill_types::membership::faults;
 use waybill_types::{Block, Certificate, Codec, Height, LedgerId, Membership, NodeId, codec_struct};
 
@@ -170,7 +170,7 @@ async fn fetch_cut(
     for candidate in candidates {
         let Ok(cut) = peers.call(candidate, Service::Cut, ledger.to_bytes(), ANSWER_TIMEOUT).await else { continue };
         let reader = reader.clone();
-        match blocking::run("fetch", move || reader.verify_cut(&cut)).await.ok()? {
+        match spawn_blocking("fetch", move || reader.verify_cut(&cut)).await.ok()? {
             Ok(cut) => cuts.push(cut),
             Err(error) => tracing::warn!(%ledger, peer = %candidate, %error, "a peer sent an invalid cut"),
         }
@@ -220,7 +220,7 @@ pub(crate) async fn fetch_snapshot(
         let (reader, membership) = (reader.clone(), membership.clone());
         // This can be slow: the system ledger's snapshot may have thousands of topics.
         let follow = move || reader.follow(&snapshot, &membership, checkpoint_interval);
-        match blocking::run("fetch", follow).await.ok()? {
+        match spawn_blocking("fetch", follow).await.ok()? {
             Ok((head, certificate)) if head.tip().height > least => {
                 tracing::info!(%ledger, peer = %candidate, height = head.tip().height, "continuing from a snapshot");
                 return Some((head, certificate));

@@ -6,11 +6,11 @@
 
 use super::Halt;
 use super::wake::{Wake, Waker};
-use crate::blocking::contained;
 use bytes::Bytes;
 use std::sync::Arc;
 use waybill_ledger::partition::{Applied, Flushed, Partition, Reader, VerifiedCut};
 use waybill_pbft::Input;
+use waybill_tasks::{contain_now, spawn_blocking};
 use waybill_types::{Certificate, Epoch, Height, Outcome, Rejection};
 
 /// The only writer of the ledger. Others read it through [`Execution::ledger`] or a reader.
@@ -115,8 +115,8 @@ impl Execution {
             return;
         };
         let waker = self.waker.clone();
-        tokio::task::spawn_blocking(move || {
-            let written = contained("flush", || flush.write().map_err(|error| error.to_string()));
+        spawn_blocking("execution", move || {
+            let written = contain_now("flush", || flush.write().map_err(|error| error.to_string()));
             waker.wake(Wake::Flushed(written.unwrap_or_else(|failed| Err(failed.to_string()))));
         });
     }

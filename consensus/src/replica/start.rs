@@ -18,7 +18,6 @@ use super::voting::Voting;
 use super::waiters::Waiters;
 use super::wake::Waker;
 use super::{Members, Progress, ReplicaHandle};
-use crate::blocking::contained;
 use crate::clock::Clock;
 use crate::events::EventSender;
 use crate::load::Load;
@@ -35,7 +34,7 @@ use waybill_ledger::journal::Journal;
 use waybill_ledger::partition::{self, OpenError, Partition, Reader};
 use waybill_pbft::patience::Patience;
 use waybill_pbft::{self as pbft, ConfigError, Output, Restored};
-use waybill_tasks::Tasks;
+use waybill_tasks::{Tasks, contain_now};
 use waybill_types::{Body, Codec, LedgerId, NodeId, PublicKey};
 
 /// How many transactions can wait for an envelope. Further submissions are refused.
@@ -98,7 +97,7 @@ pub(crate) fn start(parts: ReplicaParts) -> Result<ReplicaHandle, StartError> {
 
 /// Like [`start`], without spawning the task. The task must still perform the core's first outputs.
 pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHandle), StartError> {
-    let replayed = contained("replica", || open_and_replay(&parts));
+    let replayed = contain_now("replica", || open_and_replay(&parts));
     let has_panicked = replayed.is_err();
     // What the archive holds can still be read.
     let (partition, reader) = replayed.unwrap_or_else(|_| open(&parts))?;

@@ -1,9 +1,8 @@
 //! What is measured, and about whom.
 
-use std::fmt;
 use std::sync::Arc;
 use waybill_types::codec::{Codec, DecodeError, Reader};
-use waybill_types::{NodeId, OrgId, TopicId, codec_struct, codec_tags};
+use waybill_types::{NodeId, OrgId, TopicId, codec_enum, codec_struct};
 
 /// One thing that is followed over time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -18,28 +17,19 @@ pub struct Series {
 codec_struct!(Series { subject, topic, signal });
 
 /// Whose behaviour a series describes.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
 pub enum Subject {
     /// Another organisation.
+    #[display("Org:{_0}")]
     Partner(OrgId),
     /// One of our users, by name.
+    #[display("User:{_0}")]
     User(Arc<str>),
     /// One of our nodes.
+    #[display("Node:{_0}")]
     Node(NodeId),
     /// The topic as a whole.
     Topic,
-}
-
-/// As Kafka writes principals.
-impl fmt::Display for Subject {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Subject::Partner(org) => write!(f, "Org:{org}"),
-            Subject::User(name) => write!(f, "User:{name}"),
-            Subject::Node(node) => write!(f, "Node:{node}"),
-            Subject::Topic => f.write_str("Topic"),
-        }
-    }
 }
 
 impl Subject {
@@ -90,7 +80,7 @@ macro_rules! signals {
         pub enum Signal {
             $(#[doc = $meaning] $variant,)*
         }
-        codec_tags!(Signal { $($tag => $variant),* });
+        codec_enum!(Signal { $($tag => $variant),* });
 
         impl Signal {
             /// Every signal.

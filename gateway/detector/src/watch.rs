@@ -4,7 +4,6 @@ use crate::history::{DAY_HOURS, HOURS_MAX, History};
 use crate::outlook::{Context, Outlook, Range};
 use crate::{Shape, Signal, Tally};
 use std::ops::RangeInclusive;
-use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::codec_struct;
 
 /// What was marked as expected may come again this much larger.
@@ -48,6 +47,7 @@ pub(crate) struct Watch {
     /// What is learned, widened by what is expected.
     usual: Outlook,
 }
+codec_struct!(Watch { history, current, reported, recent, unusual; ..Watch::default() });
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct UnusualHour {
@@ -193,21 +193,5 @@ impl Watch {
             self.recent.drain(..self.recent.len().saturating_sub(DAY_HOURS - 1));
         }
         (self.current, self.reported) = (Tally::default(), 0);
-    }
-}
-
-/// A decoded watch needs [`Watch::prepare`].
-impl Codec for Watch {
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.history.encode(out);
-        (self.current, self.reported).encode(out);
-        self.recent.encode(out);
-        self.unusual.encode(out);
-    }
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let history = Codec::decode(input)?;
-        let (current, reported) = Codec::decode(input)?;
-        let (recent, unusual) = Codec::decode(input)?;
-        Ok(Watch { history, current, reported, recent, unusual, ..Watch::default() })
     }
 }

@@ -3,7 +3,8 @@
 use std::fmt;
 
 /// A listener's security protocol, as in Kafka's `listener.security.protocol.map`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::Display, strum::IntoStaticStr)]
+#[strum(serialize_all = "SCREAMING_SNAKE_CASE")]
 pub enum SecurityProtocol {
     /// Neither encrypted nor authenticated.
     Plaintext,
@@ -17,13 +18,8 @@ pub enum SecurityProtocol {
 
 impl SecurityProtocol {
     /// Kafka's name for it.
-    pub const fn name(self) -> &'static str {
-        match self {
-            SecurityProtocol::Plaintext => "PLAINTEXT",
-            SecurityProtocol::Ssl => "SSL",
-            SecurityProtocol::SaslPlaintext => "SASL_PLAINTEXT",
-            SecurityProtocol::SaslSsl => "SASL_SSL",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 
     /// The protocol of this name.
@@ -40,12 +36,6 @@ impl SecurityProtocol {
     /// Whether a client logs in first.
     pub const fn uses_sasl(self) -> bool {
         matches!(self, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl)
-    }
-}
-
-impl fmt::Display for SecurityProtocol {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
     }
 }
 

@@ -1,13 +1,14 @@
 //! The users that `waybill dev --user` creates.
 
 use super::DevError;
-use std::fmt;
 use waybill_broker::security;
 use waybill_ledger::organisation::{Answer, Command, ScramMechanism, SetCredential, UserChange, UserOutcome};
 use waybill_node::ledgers::Ledgers;
+use waybill_tasks::spawn_blocking;
 
 /// A user to create at start-up, parsed from `ORG:NAME:PASSWORD`. The password may contain colons.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("User({name} at {organisation}, password not shown)")]
 pub struct User {
     /// The user's organisation.
     pub organisation: String,
@@ -33,18 +34,12 @@ impl std::str::FromStr for User {
     }
 }
 
-impl fmt::Debug for User {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "User({} at {}, password not shown)", self.name, self.organisation)
-    }
-}
-
 /// Writes the organisation's users to its ledger, for both SCRAM mechanisms and with fresh salts. Even with no users to
 /// write, the ledger has caught up on return, so existing users can log in.
 pub(super) async fn write(ledgers: &Ledgers, users: &[User]) -> Result<(), DevError> {
     let failed = |reason: String| DevError::Users { org: ledgers.org.clone(), reason };
     let own: Vec<User> = users.iter().filter(|user| user.organisation == ledgers.org.as_str()).cloned().collect();
-    let derived = tokio::task::spawn_blocking(move || own.iter().flat_map(changes).collect::<Result<Vec<_>, _>>());
+    let derived = spawn_blocking("log-in", move || own.iter().flat_map(changes).collect::<Result<Vec<_>, _>>());
     let changes = derived.await.map_err(|error| failed(error.to_string()))?;
     let changes = changes.map_err(|error| failed(error.to_string()))?;
     match ledgers.write_organisation(Command::AlterUsers(changes)).await {

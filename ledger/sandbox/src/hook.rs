@@ -1,11 +1,11 @@
 //! The hooks and their arguments.
 
 use bytes::Bytes;
-use std::fmt;
 use waybill_types::Digest;
 
 /// A function that a contract may export.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Hook {
     /// Allows, denies or holds a batch.
     OnProduce,
@@ -27,21 +27,8 @@ impl Hook {
         [Hook::Transform, Hook::Check, Hook::OnProduce, Hook::OnDecide, Hook::OnFetch, Hook::OnDeliver];
 
     /// The name of the export.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Hook::OnProduce => "on_produce",
-            Hook::OnDecide => "on_decide",
-            Hook::OnFetch => "on_fetch",
-            Hook::OnDeliver => "on_deliver",
-            Hook::Transform => "transform",
-            Hook::Check => "check",
-        }
-    }
-}
-
-impl fmt::Display for Hook {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 }
 

@@ -5,7 +5,6 @@ use crate::{Batch, Call, Decision, Delivery, Hook, LoadError, Permission, Record
 use crate::{MODULE_BYTES_MAX, wasmi2};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::{Arc, Weak};
 use waybill_types::Digest;
 
@@ -13,7 +12,8 @@ use waybill_types::Digest;
 static LOADED: Mutex<BTreeMap<(Runtime, Digest), Weak<Loaded>>> = Mutex::new(BTreeMap::new());
 
 /// A compiled contract, freed with its last clone. A missing hook allows, and each call starts from fresh memory.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Module({:?}, {:?})", self.runtime(), self.hash())]
 pub struct Module(Arc<Loaded>);
 
 struct Loaded {
@@ -124,13 +124,9 @@ impl Module {
     }
 }
 
-impl fmt::Debug for Module {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Module").field(&self.runtime()).field(&self.hash()).finish()
-    }
-}
-
 /// One hook's pass over the records of one batch. They share its memory and a reserve of fuel.
+#[derive(derive_more::Debug)]
+#[debug("Pass(..)")]
 pub struct Pass(Option<Instance>);
 
 enum Instance {
@@ -144,11 +140,5 @@ impl Pass {
             None => Run::free(Ok(Permission::Allow)),
             Some(Instance::Wasmi2(instance)) => instance.on_record(record).map(Verdict::into_permission),
         }
-    }
-}
-
-impl fmt::Debug for Pass {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Pass").finish_non_exhaustive()
     }
 }

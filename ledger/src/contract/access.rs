@@ -463,22 +463,6 @@ fn is_pattern(topics: &TopicPattern) -> bool {
     }
 }
 
-fn encode_map<'a, K: Codec + 'a, V: Codec + 'a>(map: impl ExactSizeIterator<Item = (&'a K, &'a V)>, out: &mut Vec<u8>) {
-    (map.len() as u32).encode(out);
-    for (key, value) in map {
-        key.encode(out);
-        value.encode(out);
-    }
-}
-
-fn decode_map<K: Codec + Ord, V: Codec>(input: &mut Reader) -> Result<BTreeMap<K, V>, DecodeError> {
-    let entries: Vec<(K, V)> = Codec::decode(input)?;
-    if !entries.is_sorted_by(|left, right| left.0 < right.0) {
-        return Err(DecodeError::Invalid("access rules are not in ascending order"));
-    }
-    Ok(entries.into_iter().collect())
-}
-
 /// Set in the number of owners with rules where holds on partners follow the rest.
 const PARTNER_HOLDS_FOLLOW: u32 = 0x8000_0000;
 
@@ -488,13 +472,12 @@ impl Codec for Access {
         (self.rules.len() as u32 | mark).encode(out);
         for (owner, rules) in &self.rules {
             owner.encode(out);
-            encode_map(rules.iter(), out);
+            rules.encode(out);
         }
-        (self.withdrawn.len() as u32).encode(out);
-        self.withdrawn.iter().for_each(|withdrawn| withdrawn.encode(out));
-        encode_map(self.settings.iter(), out);
-        encode_map(self.offers.iter(), out);
-        encode_map(self.requests.iter(), out);
+        self.withdrawn.encode(out);
+        self.settings.encode(out);
+        self.offers.encode(out);
+        self.requests.encode(out);
         if mark != 0 {
             self.partner_holds.encode(out);
         }
@@ -503,20 +486,16 @@ impl Codec for Access {
         let mut access = Access::default();
         let owners = u32::decode(input)?;
         for _ in 0..owners & !PARTNER_HOLDS_FOLLOW {
-            let (owner, rules) = (OrgId::decode(input)?, decode_map(input)?);
+            let (owner, rules) = (OrgId::decode(input)?, BTreeMap::decode(input)?);
             if rules.is_empty() || access.rules.last_key_value().is_some_and(|(last, _)| *last >= owner) {
                 return Err(DecodeError::Invalid("owners are not in ascending order"));
             }
             access.rules.insert(owner, rules);
         }
-        let withdrawn: Vec<Withdrawn> = Codec::decode(input)?;
-        if !withdrawn.is_sorted_by(|left, right| left < right) {
-            return Err(DecodeError::Invalid("partners are not in ascending order"));
-        }
-        access.withdrawn = withdrawn.into_iter().collect();
-        access.settings = decode_map(input)?;
-        access.offers = decode_map(input)?;
-        access.requests = decode_map(input)?;
+        access.withdrawn = Codec::decode(input)?;
+        access.settings = Codec::decode(input)?;
+        access.offers = Codec::decode(input)?;
+        access.requests = Codec::decode(input)?;
         if owners & PARTNER_HOLDS_FOLLOW != 0 {
             access.partner_holds = PartnerHolds::decode(input)?;
         }

@@ -9,10 +9,10 @@
 use crate::epochs::{Term, Terms, may_follow};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use waybill_types::codec::{Codec, DecodeError, Reader};
+use waybill_types::codec::Codec;
 use waybill_types::digest::Hasher;
 use waybill_types::membership::quorum;
-use waybill_types::{Digest, Height, Membership, NodeId, Outcome, Reconfiguration, Rejection};
+use waybill_types::{Digest, Height, Membership, NodeId, Outcome, Reconfiguration, Rejection, codec_struct};
 
 /// The epochs of a ledger, and the votes for its next one.
 #[derive(Clone, Debug)]
@@ -101,22 +101,4 @@ pub(crate) struct Snapshot {
     later: Vec<Term>,
     votes: BTreeMap<NodeId, Arc<Reconfiguration>>,
 }
-
-impl Codec for Snapshot {
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.later.encode(out);
-        (self.votes.len() as u32).encode(out);
-        for (node, vote) in &self.votes {
-            node.encode(out);
-            vote.encode(out);
-        }
-    }
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let (later, votes): (Vec<Term>, Vec<(NodeId, Reconfiguration)>) =
-            (Codec::decode(input)?, Codec::decode(input)?);
-        if !votes.is_sorted_by(|left, right| left.0 < right.0) {
-            return Err(DecodeError::Invalid("votes are not in ascending order"));
-        }
-        Ok(Snapshot { later, votes: votes.into_iter().map(|(node, vote)| (node, Arc::new(vote))).collect() })
-    }
-}
+codec_struct!(Snapshot { later, votes });

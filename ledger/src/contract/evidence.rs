@@ -6,9 +6,9 @@
 
 use super::Cluster;
 use std::collections::BTreeSet;
-use waybill_types::codec::{Codec, DecodeError, Reader};
+use waybill_types::codec::Codec;
 use waybill_types::digest::Hasher;
-use waybill_types::{Digest, Epoch, Equivocation, NodeId, PublicKey, Rejection};
+use waybill_types::{Digest, Epoch, Equivocation, NodeId, PublicKey, Rejection, codec_struct};
 
 /// The replicas that are proven to have signed conflicting votes.
 #[derive(Clone, Debug, Default)]
@@ -19,6 +19,7 @@ pub(crate) struct Evidence {
     /// gets one failed attempt per block. Empty between blocks.
     failed_origins: BTreeSet<NodeId>,
 }
+codec_struct!(Evidence { recorded; ..Evidence::default() });
 
 impl Evidence {
     /// Called once before a block's transactions.
@@ -56,19 +57,5 @@ impl Evidence {
     /// The digest of the state.
     pub fn root(&self) -> Digest {
         Hasher::digest(b"waybill-evidence-v1", &self.to_bytes())
-    }
-}
-
-impl Codec for Evidence {
-    fn encode(&self, out: &mut Vec<u8>) {
-        (self.recorded.len() as u32).encode(out);
-        self.recorded.iter().for_each(|place| place.encode(out));
-    }
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let recorded: Vec<(Epoch, u8)> = Codec::decode(input)?;
-        if !recorded.is_sorted_by(|left, right| left < right) {
-            return Err(DecodeError::Invalid("evidence is not in ascending order"));
-        }
-        Ok(Evidence { recorded: recorded.into_iter().collect(), failed_origins: BTreeSet::new() })
     }
 }

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use waybill_types::access::PartnerOperation;
 use waybill_types::claims::{Answer, Demand, Dispute, NotServed};
-use waybill_types::codec::{Codec, DecodeError, Reader};
+use waybill_types::codec::{Codec, DecodeError, Reader, decode_items};
 use waybill_types::conditions::Sealing;
 use waybill_types::digest::Hasher;
 use waybill_types::transaction::{Advance, Commit, Config, Destroy, Erase, Receive, Refuse, Retrieve, Rewrite, Send};
@@ -617,74 +617,59 @@ const TXNS_FOLLOW: u32 = 0x1000_0000;
 const CUSTOM_FOLLOWS: u32 = 0x0800_0000;
 /// The same for demands.
 const DEMANDS_FOLLOW: u32 = 0x0400_0000;
+const FLAGS: u32 =
+    FORMER_READERS_FOLLOW | MARKS_FOLLOW | ERASURES_FOLLOW | TXNS_FOLLOW | CUSTOM_FOLLOWS | DEMANDS_FOLLOW;
 
 impl Codec for Snapshot {
     fn encode(&self, out: &mut Vec<u8>) {
         self.config.encode(out);
         self.producers.encode(out);
         self.log_start.encode(out);
-        let former_readers = if self.former_readers.is_empty() { 0 } else { FORMER_READERS_FOLLOW };
-        let marks = if self.marks.is_empty() { 0 } else { MARKS_FOLLOW };
-        let demands = if self.demands.is_empty() { 0 } else { DEMANDS_FOLLOW };
-        let erasures = if self.erasures.is_empty() { 0 } else { ERASURES_FOLLOW };
-        let txns = if self.txns.is_empty() { 0 } else { TXNS_FOLLOW };
-        let custom = if self.custom.is_empty() { 0 } else { CUSTOM_FOLLOWS };
-        (self.senders.len() as u32 | former_readers | marks | demands | erasures | txns | custom).encode(out);
+        let mut rest = Vec::new();
+        let flags =
+            encode_unless(self.former_readers.is_empty(), &self.former_readers, FORMER_READERS_FOLLOW, &mut rest)
+                | encode_unless(self.marks.is_empty(), &self.marks, MARKS_FOLLOW, &mut rest)
+                | encode_unless(self.demands.is_empty(), &self.demands, DEMANDS_FOLLOW, &mut rest)
+                | encode_unless(self.erasures.is_empty(), &self.erasures, ERASURES_FOLLOW, &mut rest)
+                | encode_unless(self.txns.is_empty(), &self.txns, TXNS_FOLLOW, &mut rest)
+                | encode_unless(self.custom.is_empty(), &self.custom, CUSTOM_FOLLOWS, &mut rest);
+        (self.senders.len() as u32 | flags).encode(out);
         self.senders.iter().for_each(|org| org.encode(out));
         self.committed.encode(out);
-        if !self.former_readers.is_empty() {
-            self.former_readers.encode(out);
-        }
-        if !self.marks.is_empty() {
-            self.marks.encode(out);
-        }
-        if !self.demands.is_empty() {
-            self.demands.encode(out);
-        }
-        if !self.erasures.is_empty() {
-            self.erasures.encode(out);
-        }
-        if !self.txns.is_empty() {
-            self.txns.encode(out);
-        }
-        if !self.custom.is_empty() {
-            self.custom.encode(out);
-        }
+        out.extend(rest);
     }
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let (config, producers, log_start) = (Config::decode(input)?, Codec::decode(input)?, Offset::decode(input)?);
+        let (config, (producers, log_start)) = Codec::decode(input)?;
         let count = u32::decode(input)?;
-        let mut senders = BTreeSet::new();
-        for _ in 0..count
-            & !(FORMER_READERS_FOLLOW | MARKS_FOLLOW | DEMANDS_FOLLOW | ERASURES_FOLLOW | TXNS_FOLLOW | CUSTOM_FOLLOWS)
-        {
-            let org = OrgId::decode(input)?;
-            if senders.last().is_some_and(|last| *last >= org) {
-                return Err(DecodeError::Invalid("organisations are not in ascending order"));
-            }
-            senders.insert(org);
+        let senders = decode_items(input, count & !FLAGS, OrgId::decode)?;
+        if !senders.is_sorted_by(|left, right| left < right) {
+            return Err(DecodeError::Invalid("organisations are not in ascending order"));
         }
-        let committed = BTreeMap::decode(input)?;
-        let follow = count & FORMER_READERS_FOLLOW != 0;
-        let former_readers = if follow { BTreeMap::decode(input)? } else { BTreeMap::new() };
-        let marks = if count & MARKS_FOLLOW != 0 { Marks::decode(input)? } else { Marks::default() };
-        let demands = if count & DEMANDS_FOLLOW != 0 { Demands::decode(input)? } else { Demands::default() };
-        let erasures = if count & ERASURES_FOLLOW != 0 { Erasures::decode(input)? } else { Erasures::default() };
-        let txns = if count & TXNS_FOLLOW != 0 { Txns::decode(input)? } else { Txns::default() };
-        let custom = if count & CUSTOM_FOLLOWS != 0 { Custom::decode(input)? } else { Custom::default() };
-        let config = Arc::new(config);
         Ok(Snapshot {
             config,
             producers,
-            txns,
             log_start,
-            marks,
-            custom,
-            demands,
-            erasures,
-            senders,
-            committed,
-            former_readers,
+            senders: senders.into_iter().collect(),
+            committed: Codec::decode(input)?,
+            former_readers: decode_if(count & FORMER_READERS_FOLLOW, input)?,
+            marks: decode_if(count & MARKS_FOLLOW, input)?,
+            demands: decode_if(count & DEMANDS_FOLLOW, input)?,
+            erasures: decode_if(count & ERASURES_FOLLOW, input)?,
+            txns: decode_if(count & TXNS_FOLLOW, input)?,
+            custom: decode_if(count & CUSTOM_FOLLOWS, input)?,
         })
     }
+}
+
+/// Returns `flag` if the part was written, and 0 otherwise.
+fn encode_unless(is_empty: bool, part: &impl Codec, flag: u32, out: &mut Vec<u8>) -> u32 {
+    if is_empty {
+        return 0;
+    }
+    part.encode(out);
+    flag
+}
+
+fn decode_if<T: Codec + Default>(flag: u32, input: &mut Reader) -> Result<T, DecodeError> {
+    if flag == 0 { Ok(T::default()) } else { T::decode(input) }
 }

@@ -44,7 +44,7 @@ pub enum Denied {
 
 /// The reasons that a [`Refuse`](waybill_types::transaction::Refuse) transaction can give. The numbers are stored on
 /// ledgers and must never change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::FromRepr)]
 #[repr(u16)]
 pub enum RefuseReason {
     /// The organisation may not read this topic.
@@ -61,16 +61,6 @@ pub enum RefuseReason {
     ContractDenied = 6,
     /// The sender has lost the key of a sealed batch.
     KeyLost = 8,
-}
-
-impl RefuseReason {
-    /// The reason with this number.
-    pub fn from_number(number: u16) -> Option<Self> {
-        use RefuseReason::*;
-        [NotAReader, UnknownBatch, PayloadMissing, PayloadCorrupt, FailedCheck, ContractDenied, KeyLost]
-            .into_iter()
-            .find(|reason| *reason as u16 == number)
-    }
 }
 
 impl From<Denied> for RefuseReason {

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::{Digest, Offset, OrgId, codec_struct};
 
 /// The longest that a batch is held, whatever its contract asks for.
@@ -31,6 +30,7 @@ codec_struct!(Hold { last, sender, producer, reason, deadline_ms });
 /// A partition's held batches, by their first offsets. Clones share them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Holds(Arc<BTreeMap<Offset, Hold>>);
+codec_struct!(Holds(_));
 
 impl Holds {
     /// The lowest offset that is held.
@@ -59,14 +59,5 @@ impl Holds {
 
     pub(super) fn remove(&mut self, first: Offset) {
         Arc::make_mut(&mut self.0).remove(&first);
-    }
-}
-
-impl Codec for Holds {
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.0.encode(out);
-    }
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Holds(Arc::new(Codec::decode(input)?)))
     }
 }

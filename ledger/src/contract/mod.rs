@@ -382,4 +382,4 @@ enum StateSnapshot {
     Exchange(Box<exchange::Snapshot>),
     System(SystemState),
 }
-codec_enum!(StateSnapshot { 1 => Exchange, 2 => System });
+codec_enum!(StateSnapshot { 1 => Exchange(it), 2 => System(it) });

@@ -2,8 +2,7 @@
 //! derives the same notices during execution.
 
 use waybill_sandbox::Event;
-use waybill_types::codec::{Codec, DecodeError, Reader};
-use waybill_types::{Commitment, Height, Offset, OrgId, codec_struct};
+use waybill_types::{Commitment, Height, Offset, OrgId, codec_enum, codec_struct};
 
 /// One decision or event of a contract.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,43 +37,19 @@ pub enum NoticeKind {
     /// A hook has trapped, or has exceeded a limit.
     Failed { reason: String },
 }
+codec_enum!(NoticeKind {
+    1 => Denied { commitment, reason },
+    2 => Held { first, last, reason, deadline_ms },
+    3 => Released { first, last, reason },
+    4 => Rejected { first, last, reason },
+    5 => Emitted(event),
+    6 => DecisionDenied { first, reason },
+    7 => Failed { reason },
+});
 
 impl Notice {
     /// The first offset of the batch that it rejects.
     pub(crate) fn rejected(&self) -> Option<Offset> {
         if let NoticeKind::Rejected { first, .. } = self.kind { Some(first) } else { None }
-    }
-}
-
-impl Codec for NoticeKind {
-    fn encode(&self, out: &mut Vec<u8>) {
-        match self.clone() {
-            Self::Denied { commitment, reason } => (1u8, (commitment, reason)).encode(out),
-            Self::Held { first, last, reason, deadline_ms } => {
-                (2u8, ((first, last), (reason, deadline_ms))).encode(out)
-            }
-            Self::Released { first, last, reason } => (3u8, ((first, last), reason)).encode(out),
-            Self::Rejected { first, last, reason } => (4u8, ((first, last), reason)).encode(out),
-            Self::Emitted(event) => (5u8, event).encode(out),
-            Self::DecisionDenied { first, reason } => (6u8, (first, reason)).encode(out),
-            Self::Failed { reason } => (7u8, reason).encode(out),
-        }
-    }
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        match u8::decode(input)? {
-            1 => Codec::decode(input).map(|(commitment, reason)| Self::Denied { commitment, reason }),
-            2 => Codec::decode(input).map(|((first, last), (reason, deadline_ms))| Self::Held {
-                first,
-                last,
-                reason,
-                deadline_ms,
-            }),
-            3 => Codec::decode(input).map(|((first, last), reason)| Self::Released { first, last, reason }),
-            4 => Codec::decode(input).map(|((first, last), reason)| Self::Rejected { first, last, reason }),
-            5 => Codec::decode(input).map(Self::Emitted),
-            6 => Codec::decode(input).map(|(first, reason)| Self::DecisionDenied { first, reason }),
-            7 => Codec::decode(input).map(|reason| Self::Failed { reason }),
-            tag => Err(DecodeError::UnknownTag(tag)),
-        }
     }
 }

@@ -254,6 +254,7 @@ impl Codec for Batches {
 /// The producers at one height, shared with the live ones.
 #[derive(Clone, Debug)]
 pub(crate) struct Snapshot(Sharded<ProducerKey, State>);
+codec_struct!(Snapshot(_));
 
 impl Snapshot {
     pub fn last_batches(&self) -> impl Iterator<Item = (ProducerKey, LastBatch)> {
@@ -261,14 +262,5 @@ impl Snapshot {
             let last_sequence = state.batches.as_slice().last()?.last_sequence;
             Some((key.clone(), LastBatch { epoch: state.epoch, last_sequence, time_ms: state.last_ms }))
         })
-    }
-}
-
-impl Codec for Snapshot {
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.0.encode(out);
-    }
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Snapshot(Codec::decode(input)?))
     }
 }

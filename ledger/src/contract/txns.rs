@@ -13,11 +13,11 @@ use super::producers::{PRODUCER_EXPIRATION_MS, PRODUCERS_PER_ORGANISATION_MAX};
 use super::sharded::Sharded;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use waybill_types::codec::{Codec, DecodeError, Reader};
+use waybill_types::codec::Codec;
 use waybill_types::digest::Hasher;
 use waybill_types::transaction::Config;
 use waybill_types::txn::TxnId;
-use waybill_types::{Digest, Offset, OrgId, Rejection, codec_struct, codec_tags};
+use waybill_types::{Digest, Offset, OrgId, Rejection, codec_enum, codec_struct};
 
 /// How long a transaction may hold back another organisation's readers, in the ledger's time.
 pub const TXN_OPEN_MAX_MS: u64 = 15 * 60 * 1000;
@@ -39,11 +39,12 @@ enum Phase {
     /// Aborted by the contract, and recorded as such in a leaf.
     Recorded,
 }
-codec_tags!(Phase { 1 => Open, 2 => Expired, 3 => Recorded });
+codec_enum!(Phase { 1 => Open, 2 => Expired, 3 => Recorded });
 
 /// The transactions of a partition that have no marker yet. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct PendingTxns(Arc<BTreeMap<TxnId, Pending>>);
+codec_struct!(PendingTxns(_));
 
 impl PendingTxns {
     /// The open transactions, which hold readers back, with their first offsets.
@@ -73,15 +74,6 @@ impl Pending {
     fn expires(&self, txn: &TxnId, config: &Config, now_ms: u64) -> bool {
         let others_read = || config.readers.iter().chain([&config.owner]).any(|reader| *reader != txn.org);
         self.phase == Phase::Open && now_ms.saturating_sub(self.since_ms) >= TXN_OPEN_MAX_MS && others_read()
-    }
-}
-
-impl Codec for PendingTxns {
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.0.encode(out);
-    }
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(PendingTxns(Arc::new(Codec::decode(input)?)))
     }
 }
 

@@ -1,12 +1,26 @@
 //! The kinds of evidence about a batch.
 
-use core::fmt;
 use waybill_types::txn::{Ending, TxnId};
 use waybill_types::{Leaf, OrgId, Outcome, Rejection, Transaction};
 
 /// The kind of evidence about a batch, for one organisation. The numbers are part of stored keys.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    strum::Display,
+    strum::EnumString,
+    strum::FromRepr,
+    strum::IntoStaticStr,
+    strum::VariantArray,
+)]
 #[repr(u8)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Level {
     /// The batch is on the ledger.
     Sent = 1,
@@ -47,28 +61,6 @@ pub enum Level {
 }
 
 impl Level {
-    /// All levels, in the order in which receipts list them.
-    pub const ALL: [Level; 18] = [
-        Level::Sent,
-        Level::Retrieved,
-        Level::Received,
-        Level::Committed,
-        Level::Refused,
-        Level::Erased,
-        Level::Destroyed,
-        Level::Kept,
-        Level::Rewritten,
-        Level::TxnCommitted,
-        Level::TxnAborted,
-        Level::TxnContradicted,
-        Level::Disputed,
-        Level::NotServed,
-        Level::Answered,
-        Level::FailedCheck,
-        Level::Released,
-        Level::Rejected,
-    ];
-
     /// If this leaf by `actor` ends a Kafka transaction, returns the transaction and its outcome.
     pub(crate) fn of_txn(leaf: &Leaf, actor: &OrgId) -> Option<(TxnId, Level)> {
         const EXPIRED: Outcome = Outcome::Rejected(Rejection::TxnExpired);
@@ -95,35 +87,5 @@ impl Level {
     /// Whether evidence of this level counts only if the batch's sender gives it.
     pub(crate) const fn is_senders_word(self) -> bool {
         matches!(self, Level::Retrieved | Level::Refused | Level::Rewritten | Level::Disputed | Level::Answered)
-    }
-
-    /// The level's name in receipts and audits.
-    pub const fn word(self) -> &'static str {
-        match self {
-            Level::Sent => "sent",
-            Level::Retrieved => "retrieved",
-            Level::Received => "received",
-            Level::Committed => "committed",
-            Level::Refused => "refused",
-            Level::Erased => "erased",
-            Level::Destroyed => "destroyed",
-            Level::Kept => "kept",
-            Level::Rewritten => "rewritten",
-            Level::TxnCommitted => "txn-committed",
-            Level::TxnAborted => "txn-aborted",
-            Level::TxnContradicted => "txn-contradicted",
-            Level::Disputed => "disputed",
-            Level::NotServed => "not-served",
-            Level::Answered => "answered",
-            Level::FailedCheck => "failed-check",
-            Level::Released => "released",
-            Level::Rejected => "rejected",
-        }
-    }
-}
-
-impl fmt::Display for Level {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.word())
     }
 }

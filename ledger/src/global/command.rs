@@ -1,7 +1,5 @@
 //! The commands that Raft delivers to the global ledger, and its answers.
 
-use core::fmt;
-use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::{Block, Certificate, Digest, Header, Height, Leaf, LedgerId, codec_enum, codec_struct};
 
 /// How many blocks one command can carry.
@@ -21,7 +19,7 @@ pub enum Command {
     /// The new replicas of such a ledger.
     Succession(Succession),
 }
-codec_enum!(Command { 1 => Anchor, 2 => Headers, 3 => Succession });
+codec_enum!(Command { 1 => Anchor(it), 2 => Headers(it), 3 => Succession(it) });
 
 impl Command {
     /// The ledger that it is about.
@@ -80,10 +78,11 @@ pub enum Answer {
     /// Nothing was stored.
     Rejected(Rejected),
 }
-codec_enum!(Answer { 1 => Anchored, 2 => Rejected });
+codec_enum!(Answer { 1 => Anchored(it), 2 => Rejected(it) });
 
 /// Why a command was rejected.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{detail} (the ledger ends at height {height})")]
 pub struct Rejected {
     /// The height of the ledger's last stored block.
     pub height: Height,
@@ -95,7 +94,7 @@ pub struct Rejected {
 codec_struct!(Rejected { height, reason, detail });
 
 /// Kinds of reasons why a command is rejected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::FromRepr)]
 #[repr(u8)]
 pub enum Reason {
     /// The bytes do not decode as a command, or exceed the size limit.
@@ -113,23 +112,6 @@ pub enum Reason {
     /// Whole blocks were sent for a parties-only ledger, or only headers for a network-wide one.
     Visibility = 7,
 }
-
-impl Codec for Reason {
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.push(*self as u8);
-    }
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        use Reason::*;
-        let number = u8::decode(input)?;
-        let known = [Malformed, NoRange, UnknownLedger, Gap, Conflict, Unproved, Visibility];
-        known.into_iter().find(|reason| *reason as u8 == number).ok_or(DecodeError::UnknownTag(number))
-    }
-}
-
-impl fmt::Display for Rejected {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} (the ledger ends at height {})", self.detail, self.height)
-    }
-}
+codec_enum!(Reason as u8);
 
 impl std::error::Error for Rejected {}

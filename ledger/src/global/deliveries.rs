@@ -284,7 +284,7 @@ impl GlobalLedger {
         let mut ends = Vec::new();
         for row in stored::<u8>(&self.archive, &key(batch.leaf_index), &key(u64::MAX)).take(2) {
             let (leaf_index, number) = row?;
-            let level = Level::ALL.into_iter().find(|level| *level as u8 == number);
+            let level = Level::from_repr(number);
             let counts = |level: &Level| {
                 matches!((&ends[..], level), ([], _) | ([(Level::TxnAborted, _)], Level::TxnContradicted))
             };

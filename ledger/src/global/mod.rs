@@ -112,6 +112,8 @@ impl StoreError {
 
 /// The global ledger's state machine. All methods take `&self`; commands are applied one at a time, readers see whole
 /// commands only.
+#[derive(derive_more::Debug)]
+#[debug("GlobalLedger({} ledgers)", memory.read().ledgers.len())]
 pub struct GlobalLedger {
     archive: Archive,
     genesis: Arc<Genesis>,
@@ -399,12 +401,6 @@ impl Memory {
             self.names.insert(topic.topic.name.clone(), topic.topic.id);
         }
         self.topics.insert(topic.topic.id, topic);
-    }
-}
-
-impl std::fmt::Debug for GlobalLedger {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "GlobalLedger({} ledgers)", self.memory.read().ledgers.len())
     }
 }
 

@@ -13,6 +13,7 @@ use crate::evidence::{About, Level, Report};
 use crate::partition::{BlockRow, Boundary, Excerpt};
 use crate::tiles::TILE_WIDTH;
 use std::collections::{BTreeMap, BTreeSet};
+use strum::VariantArray;
 use waybill_types::{Codec, Digest, Leaf, LedgerId, Offset, OrgId, Outcome, Transaction};
 
 /// How many rows of batches are sifted at a time.
@@ -83,7 +84,9 @@ impl Sift<'_> {
         let mut own: Vec<_> = batches.iter().filter(|batch| batch.sender == *self.org).collect();
         let senders: BTreeSet<_> =
             batches.iter().map(|batch| &batch.sender).filter(|sender| *sender != self.org).collect();
-        for (sender, level) in senders.into_iter().flat_map(|sender| Level::ALL.map(|level| (sender, level))) {
+        for (sender, level) in
+            senders.into_iter().flat_map(|sender| Level::VARIANTS.iter().map(move |&level| (sender, level)))
+        {
             let track = Track { level, org: self.org, by: level.is_senders_word().then_some(sender) };
             for Covered { first, last, .. } in self.global.ranges(self.ledger, track, offsets.clone(), usize::MAX)? {
                 let from_first = &batches[batches.partition_point(|batch| *batch.offsets().end() < first)..];

@@ -6,6 +6,7 @@ use super::{Covered, LedgerView, SentBatch, StoreError};
 use crate::evidence::{Level, SourceError};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use strum::VariantArray;
 use waybill_types::{Offset, OrgId};
 
 /// Consecutive offsets of one batch that have the same evidence.
@@ -60,7 +61,13 @@ impl LedgerView<'_> {
         offsets: RangeInclusive<Offset>,
     ) -> Result<Vec<Position<'a>>, StoreError> {
         let tracks = orgs
-            .flat_map(|org| Level::ALL.map(|level| Track { level, org, by: level.is_senders_word().then_some(sender) }))
+            .flat_map(|org| {
+                Level::VARIANTS.iter().map(move |&level| Track {
+                    level,
+                    org,
+                    by: level.is_senders_word().then_some(sender),
+                })
+            })
             .filter(|track| track.level != Level::Sent && !track.level.is_of_txn());
         // The owner erases whole batches, a sender its own records.
         let own_erasures = Track { level: Level::Erased, org: sender, by: Some(sender) };

@@ -19,6 +19,8 @@ use webpki::{EndEntityCert, KeyUsage};
 pub type Watcher = Box<dyn Fn() + Send + Sync>;
 
 /// The organisations' CAs and their nodes, as they are now.
+#[derive(derive_more::Debug)]
+#[debug("{:?}", self.known())]
 pub struct Directory {
     /// Shared with the certificate verifiers of handshakes.
     known: Arc<RwLock<Arc<Known>>>,
@@ -255,12 +257,6 @@ impl Directory {
 
     fn known(&self) -> Arc<Known> {
         self.known.read().clone()
-    }
-}
-
-impl std::fmt::Debug for Directory {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.known().fmt(f)
     }
 }
 

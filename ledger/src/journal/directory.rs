@@ -8,7 +8,6 @@
 //! | `next.tmp` | a segment that is being created |
 //! | `id` | the journal's id, written when it is created: 32 hex digits |
 
-use std::fmt;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -27,14 +26,9 @@ const SEGMENT_SUFFIX: &str = "segment";
 const SPARE_SUFFIX: &str = "spare";
 
 /// Identifies a journal. Chosen at random when the journal is created.
-#[derive(Copy, Clone, Debug, PartialEq, Eq)]
+#[derive(Copy, Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{}", Hex(_0))]
 pub struct JournalId(pub [u8; 16]);
-
-impl fmt::Display for JournalId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", Hex(&self.0))
-    }
-}
 
 impl FromStr for JournalId {
     type Err = &'static str;

@@ -1,6 +1,5 @@
 //! The format of a segment file: its header, and the header of each record. The parent module has a diagram.
 
-use std::fmt;
 use waybill_types::hex::Hex;
 
 /// The unit in which the page cache and the disk handle data.
@@ -27,7 +26,8 @@ const SEGMENT_MAGIC: [u8; 8] = *b"WAYBJRN1";
 
 /// A record's location: its segment and the offset of its header in that file. Positions sort in append order, and so
 /// do their [encodings](Position::to_bytes).
-#[derive(Copy, Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Copy, Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
+#[display("{segment}:{offset}")]
 pub struct Position {
     /// The segment's number.
     pub segment: u64,
@@ -58,21 +58,10 @@ impl Position {
     }
 }
 
-impl fmt::Display for Position {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.segment, self.offset)
-    }
-}
-
 /// Identifies the stream that a record belongs to. The journal does not interpret it.
-#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug)]
+#[debug("{}", Hex(_0))]
 pub struct StreamId(pub [u8; 16]);
-
-impl fmt::Debug for StreamId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", Hex(&self.0))
-    }
-}
 
 /// The type of a record header.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]

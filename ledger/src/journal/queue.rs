@@ -1,7 +1,6 @@
 //! The bounded queue of appends that wait for the writer thread.
 
 use std::collections::VecDeque;
-use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
@@ -58,6 +57,8 @@ impl Entry {
     }
 }
 
+#[derive(derive_more::Debug)]
+#[debug("Queue({} of {bytes_limit} bytes)", self.bytes())]
 pub(super) struct Queue {
     state: Mutex<State>,
     filled: Condvar,
@@ -71,15 +72,6 @@ struct State {
     entries: VecDeque<Entry>,
     closed: bool,
     writer_waits: bool,
-}
-
-impl fmt::Debug for Queue {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Queue")
-            .field("bytes", &self.bytes())
-            .field("bytes_limit", &self.bytes_limit)
-            .finish_non_exhaustive()
-    }
 }
 
 impl Queue {

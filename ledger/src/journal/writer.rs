@@ -4,7 +4,6 @@
 //! itself, because handing it over would take longer than the write.
 
 use std::collections::VecDeque;
-use std::fmt;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
@@ -39,6 +38,8 @@ pub(super) struct Tail {
     pub capacity: u64,
 }
 
+#[derive(derive_more::Debug)]
+#[debug("Writer(at {}:{end})", segment.number)]
 pub(super) struct Writer {
     segments: Arc<Segments>,
     queue: Arc<Queue>,
@@ -55,12 +56,6 @@ pub(super) struct Writer {
     group_at: u64,
     sync_seconds: metrics::Histogram,
     bytes_total: metrics::Counter,
-}
-
-impl fmt::Debug for Writer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Writer").field("segment", &self.segment.number).field("end", &self.end).finish_non_exhaustive()
-    }
 }
 
 /// A group's callbacks, by when they run.

@@ -19,7 +19,7 @@ pub const ACL_WILDCARD: &str = "*";
 macro_rules! kafka_enum {
     ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident = $code:literal,)* }) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, strum::FromRepr)]
         #[repr(u8)]
         pub enum $name { $($(#[$variant_doc])* $variant = $code,)* }
 
@@ -29,7 +29,7 @@ macro_rules! kafka_enum {
 
             /// The variant with this code in Kafka's protocol.
             pub fn from_code(code: i8) -> Option<Self> {
-                Self::ALL.iter().copied().find(|value| value.code() == code)
+                Self::from_repr(u8::try_from(code).ok()?)
             }
 
             /// Its code in Kafka's protocol.
@@ -38,15 +38,7 @@ macro_rules! kafka_enum {
             }
         }
 
-        impl Codec for $name {
-            fn encode(&self, out: &mut Vec<u8>) {
-                out.push(*self as u8);
-            }
-            fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-                let tag = u8::decode(input)?;
-                i8::try_from(tag).ok().and_then(Self::from_code).ok_or(DecodeError::UnknownTag(tag))
-            }
-        }
+        waybill_types::codec_enum!($name as u8);
     };
 }
 
@@ -308,12 +300,8 @@ impl Codec for Acls {
         self.iter().for_each(|acl| acl.encode(out));
     }
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let stored: Vec<Acl> = Codec::decode(input)?;
-        if !stored.is_sorted_by(|left, right| left < right) {
-            return Err(DecodeError::Invalid("ACLs are not in ascending order"));
-        }
         let mut acls = Acls::default();
-        stored.into_iter().for_each(|acl| acls.add(acl));
+        BTreeSet::decode(input)?.into_iter().for_each(|acl| acls.add(acl));
         Ok(acls)
     }
 }

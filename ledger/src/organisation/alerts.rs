@@ -47,7 +47,7 @@ pub enum AlertCommand {
     /// Marks the alert with this id. The first mark stays.
     Expect((u64, Expected)),
 }
-codec_enum!(AlertCommand { 1 => Raise, 2 => Expect });
+codec_enum!(AlertCommand { 1 => Raise(it), 2 => Expect(it) });
 
 /// What one node has found since its last command.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,7 +10,6 @@ use super::quotas::QuotaChange;
 use super::txns::{ProducerEpoch, TxnCommand, TxnError};
 use super::users::{UserChange, UserOutcome};
 use bytes::Bytes;
-use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::ids::{NodeId, Offset, TopicId};
 use waybill_types::{codec_enum, codec_struct};
 
@@ -59,26 +58,26 @@ pub enum Command {
     Leaders(Vec<LeaderChange>),
 }
 codec_enum!(Command {
-    1 => CommitOffsets,
-    2 => DeleteOffsets,
-    3 => SaveGroup,
-    4 => DeleteGroup,
-    5 => ForgetTopic,
-    6 => AllocateProducerIds,
-    7 => AlterUsers,
-    8 => Appoint,
-    9 => AsCoordinator,
-    10 => RegisterGateway,
-    11 => ShareSecret,
-    12 => AlterQuotas,
-    13 => ReplaceSecret,
-    14 => AlterNames,
-    15 => AlterAcls,
-    16 => Txn,
-    17 => Configure,
-    18 => Events,
-    19 => Alerts,
-    24 => Leaders,
+    1 => CommitOffsets(it),
+    2 => DeleteOffsets(it),
+    3 => SaveGroup(it),
+    4 => DeleteGroup(it),
+    5 => ForgetTopic(it),
+    6 => AllocateProducerIds(it),
+    7 => AlterUsers(it),
+    8 => Appoint(it),
+    9 => AsCoordinator(it),
+    10 => RegisterGateway(it),
+    11 => ShareSecret(it),
+    12 => AlterQuotas(it),
+    13 => ReplaceSecret(it),
+    14 => AlterNames(it),
+    15 => AlterAcls(it),
+    16 => Txn(it),
+    17 => Configure(it),
+    18 => Events(it),
+    19 => Alerts(it),
+    24 => Leaders(it),
 });
 
 /// A coordinator's command.
@@ -157,7 +156,7 @@ pub enum Configured {
     /// How we read a topic, whoever owns it.
     Reading(TopicId),
 }
-codec_enum!(Configured { 1 => Group, 2 => Broker, 3 => Reading });
+codec_enum!(Configured { 1 => Group(it), 2 => Broker(it), 3 => Reading(it) });
 
 /// Replaces all settings of a group or broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -212,25 +211,25 @@ pub enum Answer {
     Leaders(Vec<bool>),
 }
 codec_enum!(Answer {
-    1 => OffsetsCommitted,
-    2 => OffsetsDeleted,
-    3 => GroupSaved,
-    4 => GroupDeleted,
-    5 => ProducerIds,
-    6 => Refused,
-    7 => UsersAltered,
-    8 => Appointed,
-    9 => Registered,
-    10 => Secret,
-    11 => QuotasAltered,
-    12 => NamesAltered,
-    13 => AclsAltered,
-    14 => Txn,
-    15 => TxnRefused,
-    16 => Configured,
-    18 => Events,
-    19 => Alerts,
-    24 => Leaders,
+    1 => OffsetsCommitted(it),
+    2 => OffsetsDeleted(it),
+    3 => GroupSaved(it),
+    4 => GroupDeleted(it),
+    5 => ProducerIds(it),
+    6 => Refused(it),
+    7 => UsersAltered(it),
+    8 => Appointed(it),
+    9 => Registered(it),
+    10 => Secret(it),
+    11 => QuotasAltered(it),
+    12 => NamesAltered(it),
+    13 => AclsAltered(it),
+    14 => Txn(it),
+    15 => TxnRefused(it),
+    16 => Configured(it),
+    18 => Events(it),
+    19 => Alerts(it),
+    24 => Leaders(it),
 });
 
 /// A contiguous range of producer ids.
@@ -244,7 +243,7 @@ pub struct ProducerIds {
 codec_struct!(ProducerIds { first, count });
 
 /// The result for one offset of a commit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::FromRepr)]
 #[repr(u8)]
 pub enum OffsetOutcome {
     /// It is committed.
@@ -254,101 +253,53 @@ pub enum OffsetOutcome {
     /// The organisation has reached its limit of committed offsets.
     TooManyOffsets = 3,
 }
-
-impl Codec for OffsetOutcome {
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.push(*self as u8);
-    }
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        match u8::decode(input)? {
-            1 => Ok(OffsetOutcome::Committed),
-            2 => Ok(OffsetOutcome::MetadataTooLarge),
-            3 => Ok(OffsetOutcome::TooManyOffsets),
-            tag => Err(DecodeError::UnknownTag(tag)),
-        }
-    }
-}
+codec_enum!(OffsetOutcome as u8);
 
 /// Why a command was refused. It changed nothing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::FromRepr, thiserror::Error)]
 #[repr(u8)]
 pub enum Refusal {
     /// The bytes are not a command.
+    #[error("the command is malformed")]
     Malformed = 1,
     /// The group's name is empty or too long (Kafka: INVALID_GROUP_ID).
+    #[error("a group's name is empty or too long")]
     InvalidGroup = 2,
     /// The organisation has reached its limit of groups (Kafka: GROUP_MAX_SIZE_REACHED).
+    #[error("the organisation has reached its limit of groups")]
     TooManyGroups = 3,
     /// The group's state exceeds the size limit.
+    #[error("the group's state is too large")]
     GroupTooLarge = 4,
     /// Zero or too many ids were requested, or the organisation has run out of them.
+    #[error("cannot allocate that many producer ids")]
     NoProducerIds = 5,
     /// More users than one command can change.
+    #[error("too many user changes in one command")]
     TooManyChanges = 6,
     /// Another node is now the coordinator (Kafka: NOT_COORDINATOR).
+    #[error("another node is now the group coordinator")]
     NotCoordinator = 7,
     /// Too many nodes or listeners, or names that are empty or too long.
+    #[error("cannot register a node with these listeners")]
     InvalidRegistration = 8,
     /// A quota has no entity or a zero limit, or a name is empty or too long.
+    #[error("a quota needs a user or client id and a positive limit, and its names cannot be empty or too long")]
     InvalidQuota = 9,
     /// The organisation has reached its limit of quotas.
+    #[error("the organisation has reached its limit of quotas")]
     TooManyQuotas = 10,
     /// The topic name is invalid.
+    #[error("invalid topic name")]
     InvalidName = 11,
     /// The organisation has reached its limit of topic names.
+    #[error("the organisation has reached its limit of topic names")]
     TooManyNames = 12,
     /// A rule whose names are empty or too long.
+    #[error("a name in an ACL is empty or too long")]
     InvalidAcl = 13,
     /// The organisation has reached its limit of ACLs.
+    #[error("the organisation has reached its limit of ACLs")]
     TooManyAcls = 14,
 }
-
-impl Codec for Refusal {
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.push(*self as u8);
-    }
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        match u8::decode(input)? {
-            1 => Ok(Refusal::Malformed),
-            2 => Ok(Refusal::InvalidGroup),
-            3 => Ok(Refusal::TooManyGroups),
-            4 => Ok(Refusal::GroupTooLarge),
-            5 => Ok(Refusal::NoProducerIds),
-            6 => Ok(Refusal::TooManyChanges),
-            7 => Ok(Refusal::NotCoordinator),
-            8 => Ok(Refusal::InvalidRegistration),
-            9 => Ok(Refusal::InvalidQuota),
-            10 => Ok(Refusal::TooManyQuotas),
-            11 => Ok(Refusal::InvalidName),
-            12 => Ok(Refusal::TooManyNames),
-            13 => Ok(Refusal::InvalidAcl),
-            14 => Ok(Refusal::TooManyAcls),
-            tag => Err(DecodeError::UnknownTag(tag)),
-        }
-    }
-}
-
-impl core::fmt::Display for Refusal {
-    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        f.write_str(match self {
-            Refusal::Malformed => "the command is malformed",
-            Refusal::InvalidGroup => "a group's name is empty or too long",
-            Refusal::TooManyGroups => "the organisation has reached its limit of groups",
-            Refusal::GroupTooLarge => "the group's state is too large",
-            Refusal::NoProducerIds => "cannot allocate that many producer ids",
-            Refusal::TooManyChanges => "too many user changes in one command",
-            Refusal::NotCoordinator => "another node is now the group coordinator",
-            Refusal::InvalidRegistration => "cannot register a node with these listeners",
-            Refusal::InvalidQuota => {
-                "a quota needs a user or client id and a positive limit, and its names cannot be empty or too long"
-            }
-            Refusal::TooManyQuotas => "the organisation has reached its limit of quotas",
-            Refusal::InvalidName => "invalid topic name",
-            Refusal::TooManyNames => "the organisation has reached its limit of topic names",
-            Refusal::InvalidAcl => "a name in an ACL is empty or too long",
-            Refusal::TooManyAcls => "the organisation has reached its limit of ACLs",
-        })
-    }
-}
-
-impl core::error::Error for Refusal {}
+codec_enum!(Refusal as u8);

@@ -58,7 +58,7 @@ pub enum EventCommand {
     /// A webhook is done with the events before this offset.
     Acknowledge((String, Offset)),
 }
-codec_enum!(EventCommand { 1 => Start, 2 => Append, 3 => SetWebhooks, 4 => Acknowledge });
+codec_enum!(EventCommand { 1 => Start(it), 2 => Append(it), 3 => SetWebhooks(it), 4 => Acknowledge(it) });
 
 /// Events together with the cursors after them, so that a crash neither loses nor repeats any.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -216,23 +216,13 @@ impl Codec for EventLog {
         self.webhooks.encode(out);
     }
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let (started_ms, has_caught_up) = Codec::decode(input)?;
-        let (revision, retention_bytes) = Codec::decode(input)?;
-        let (start, events): (Offset, Vec<Event>) = Codec::decode(input)?;
-        let (cursors, (last_alert, webhooks)) = Codec::decode(input)?;
-        let (bytes, events) = (events.iter().map(Event::size_bytes).sum(), events.into());
-        Ok(EventLog {
-            started_ms,
-            has_caught_up,
-            revision,
-            retention_bytes,
-            start,
-            events,
-            bytes,
-            cursors,
-            last_alert,
-            webhooks,
-        })
+        let mut log = EventLog::default();
+        (log.started_ms, log.has_caught_up) = Codec::decode(input)?;
+        (log.revision, log.retention_bytes) = Codec::decode(input)?;
+        (log.start, log.events) = (Codec::decode(input)?, Vec::decode(input)?.into());
+        (log.cursors, (log.last_alert, log.webhooks)) = Codec::decode(input)?;
+        log.bytes = log.events.iter().map(Event::size_bytes).sum();
+        Ok(log)
     }
 }
 

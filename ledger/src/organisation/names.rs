@@ -18,7 +18,7 @@ pub enum NameTarget {
     /// A topic that does not exist yet. A client has asked for it, and it appears as an empty topic.
     Awaited(AwaitedTopic),
 }
-codec_enum!(NameTarget { 1 => Partner, 2 => Awaited });
+codec_enum!(NameTarget { 1 => Partner(it), 2 => Awaited(it) });
 
 /// Another organisation's topic. It is identified by name, so a binding survives deleting and recreating the topic.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -50,7 +50,7 @@ pub enum NameChange {
     /// Frees the name.
     Free(String),
 }
-codec_enum!(NameChange { 1 => Bind, 2 => Await, 3 => Free });
+codec_enum!(NameChange { 1 => Bind(it), 2 => Await(it), 3 => Free(it) });
 
 /// See [`NameChange::Bind`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -155,22 +155,13 @@ impl Names {
     }
 }
 
-/// Encoded as a list sorted by name.
 impl Codec for Names {
     fn encode(&self, out: &mut Vec<u8>) {
-        (self.by_name.len() as u32).encode(out);
-        for (name, meaning) in &self.by_name {
-            name.encode(out);
-            meaning.encode(out);
-        }
+        self.by_name.encode(out);
     }
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let stored: Vec<(String, NameTarget)> = Codec::decode(input)?;
-        if !stored.is_sorted_by(|left, right| left.0 < right.0) {
-            return Err(DecodeError::Invalid("names are not in ascending order"));
-        }
         let mut names = Names::default();
-        stored.into_iter().for_each(|(name, meaning)| names.insert(name, meaning));
+        BTreeMap::decode(input)?.into_iter().for_each(|(name, meaning)| names.insert(name, meaning));
         Ok(names)
     }
 }

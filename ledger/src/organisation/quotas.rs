@@ -2,8 +2,7 @@
 
 use super::command::{Answer, Refusal};
 use std::collections::BTreeMap;
-use waybill_types::codec::{Codec, DecodeError, Reader};
-use waybill_types::codec_struct;
+use waybill_types::{codec_enum, codec_struct};
 
 /// How many quotas an organisation can keep.
 pub const QUOTAS_MAX: usize = 10_000;
@@ -11,7 +10,7 @@ pub const QUOTAS_MAX: usize = 10_000;
 pub const QUOTA_NAME_BYTES_MAX: usize = 1024;
 
 /// What is limited.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, strum::FromRepr)]
 #[repr(u8)]
 pub enum QuotaKey {
     /// Kafka's `producer_byte_rate`: bytes per second sent to one gateway.
@@ -19,20 +18,11 @@ pub enum QuotaKey {
     /// Kafka's `consumer_byte_rate`: bytes per second fetched from one gateway.
     ConsumerByteRate = 2,
 }
+codec_enum!(QuotaKey as u8);
 
 impl QuotaKey {
     /// All variants.
     pub const ALL: [QuotaKey; 2] = [QuotaKey::ProducerByteRate, QuotaKey::ConsumerByteRate];
-}
-
-impl Codec for QuotaKey {
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.push(*self as u8);
-    }
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let tag = u8::decode(input)?;
-        QuotaKey::ALL.into_iter().find(|key| *key as u8 == tag).ok_or(DecodeError::UnknownTag(tag))
-    }
 }
 
 /// What a quota applies to: a user, a client id, or a combination of both.
@@ -70,6 +60,7 @@ pub struct Quota {
 /// Every quota.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Quotas(BTreeMap<(QuotaEntity, QuotaKey), u64>);
+codec_struct!(Quotas(_));
 
 impl Quotas {
     /// Applies all changes or none.
@@ -127,27 +118,10 @@ impl Quotas {
     }
 }
 
-impl Codec for Quotas {
-    fn encode(&self, out: &mut Vec<u8>) {
-        (self.0.len() as u32).encode(out);
-        for (place, limit) in &self.0 {
-            place.0.encode(out);
-            place.1.encode(out);
-            limit.encode(out);
-        }
-    }
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let stored: Vec<((QuotaEntity, QuotaKey), u64)> = Codec::decode(input)?;
-        if !stored.is_sorted_by(|left, right| left.0 < right.0) {
-            return Err(DecodeError::Invalid("quotas are not in ascending order"));
-        }
-        Ok(Quotas(stored.into_iter().collect()))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use waybill_types::Codec;
 
     fn change(user: Option<Option<&str>>, client_id: Option<Option<&str>>, limit: Option<u64>) -> QuotaChange {
         let part = |part: Option<Option<&str>>| part.map(|name| name.map(str::to_owned));

@@ -59,6 +59,7 @@ pub(super) struct Group {
     pub(super) metadata: Option<Bytes>,
     pub(super) offsets: BTreeMap<(TopicId, u32), CommittedOffset>,
 }
+codec_struct!(Group { metadata, offsets });
 
 impl Group {
     /// A group with neither offsets nor metadata is removed.
@@ -322,17 +323,7 @@ impl Codec for State {
         (MAGIC, version).encode(out);
         self.prefix.encode(out);
         self.producer_ids_used.encode(out);
-        (self.groups.len() as u32).encode(out);
-        for (name, group) in &self.groups {
-            name.encode(out);
-            group.metadata.encode(out);
-            (group.offsets.len() as u32).encode(out);
-            for ((topic, partition), committed) in &group.offsets {
-                topic.encode(out);
-                partition.encode(out);
-                committed.encode(out);
-            }
-        }
+        self.groups.encode(out);
         self.users.encode(out);
         StoredGateways::from(&self.gateways).encode(out);
         if version >= WITH_QUOTAS {
@@ -368,19 +359,11 @@ impl Codec for State {
         if state.producer_ids_used > PRODUCER_IDS_MAX {
             return Err(DecodeError::Invalid("the next producer id is out of range"));
         }
-        let groups: Vec<StoredGroup> = Codec::decode(input)?;
-        if !groups.is_sorted_by(|left, right| left.name < right.name) {
-            return Err(DecodeError::Invalid("groups are not in ascending order"));
-        }
-        for group in groups {
-            let key = |entry: &OffsetCommit| (entry.topic, entry.partition);
-            if !group.offsets.is_sorted_by(|left, right| key(left) < key(right)) {
-                return Err(DecodeError::Invalid("offsets are not in ascending order"));
-            }
+        state.groups = Codec::decode(input)?;
+        for group in state.groups.values_mut() {
             state.offset_count += group.offsets.len();
-            let offsets = group.offsets.into_iter().map(|entry| ((entry.topic, entry.partition), entry.committed));
-            let metadata = group.metadata.map(|bytes| Bytes::copy_from_slice(&bytes));
-            state.groups.insert(group.name, Group { metadata, offsets: offsets.collect() });
+            // Copied, so that a group does not keep the whole snapshot in memory.
+            group.metadata = group.metadata.as_deref().map(Bytes::copy_from_slice);
         }
         if version >= WITH_USERS {
             state.users = Users::decode(input)?;
@@ -410,11 +393,3 @@ impl Codec for State {
         Ok(state)
     }
 }
-
-/// A group as a snapshot holds it.
-struct StoredGroup {
-    name: String,
-    metadata: Option<Bytes>,
-    offsets: Vec<OffsetCommit>,
-}
-codec_struct!(StoredGroup { name, metadata, offsets });

@@ -11,7 +11,7 @@ use super::command::{CommitOffsets, CommittedOffset};
 use std::collections::{BTreeMap, BTreeSet};
 use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::txn::{Ending, Marker};
-use waybill_types::{LedgerId, codec_enum, codec_struct, codec_tags};
+use waybill_types::{LedgerId, codec_enum, codec_struct};
 
 /// A transactional id expires after being unused for this long: Kafka's `transactional.id.expiration.ms`.
 pub const TRANSACTIONAL_ID_EXPIRATION_MS: u64 = 7 * 24 * 60 * 60 * 1000;
@@ -60,7 +60,7 @@ pub enum TxnStep {
     /// Aborts this producer's transaction if it has timed out, or forgets its id if that has expired.
     Expire(ProducerEpoch),
 }
-codec_enum!(TxnStep { 1 => Init, 2 => Add, 3 => End, 4 => Complete, 5 => Expire });
+codec_enum!(TxnStep { 1 => Init(it), 2 => Add(it), 3 => End(it), 4 => Complete(it), 5 => Expire(it) });
 
 /// A producer starts, and fences those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,7 +112,7 @@ pub enum TxnError {
     /// The organisation has reached its limit of transactional ids, groups or offsets.
     Full,
 }
-codec_tags!(TxnError { 1 => UnknownProducer, 2 => Fenced, 3 => Prepared, 4 => InvalidState, 5 => Full });
+codec_enum!(TxnError { 1 => UnknownProducer, 2 => Fenced, 3 => Prepared, 4 => InvalidState, 5 => Full });
 
 /// The phase of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,7 +126,7 @@ pub enum TxnPhase {
     /// Its markers are written.
     Complete,
 }
-codec_tags!(TxnPhase { 1 => Empty, 2 => Ongoing, 3 => Prepare, 4 => Complete });
+codec_enum!(TxnPhase { 1 => Empty, 2 => Ongoing, 3 => Prepare, 4 => Complete });
 
 /// Offsets by group and partition.
 pub type TxnOffsets = BTreeMap<String, BTreeMap<LedgerId, CommittedOffset>>;

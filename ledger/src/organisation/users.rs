@@ -6,7 +6,6 @@
 use super::Refusal;
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use std::fmt;
 use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::{codec_enum, codec_struct};
 
@@ -22,7 +21,7 @@ pub const SCRAM_ITERATIONS_MAX: u32 = 16_384;
 pub const USERS_PER_COMMAND_MAX: usize = 1_000;
 
 /// A SCRAM mechanism; the numbers are Kafka's (KIP-554).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, strum::FromRepr)]
 #[repr(u8)]
 pub enum ScramMechanism {
     /// SCRAM-SHA-256 (RFC 7677).
@@ -30,6 +29,7 @@ pub enum ScramMechanism {
     /// SCRAM-SHA-512.
     Sha512 = 2,
 }
+codec_enum!(ScramMechanism as u8);
 
 impl ScramMechanism {
     /// All variants.
@@ -49,18 +49,9 @@ impl ScramMechanism {
     }
 }
 
-impl Codec for ScramMechanism {
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.push(*self as u8);
-    }
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let tag = u8::decode(input)?;
-        Self::ALL.into_iter().find(|mechanism| *mechanism as u8 == tag).ok_or(DecodeError::UnknownTag(tag))
-    }
-}
-
 /// A user's credential for one mechanism.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("ScramCredential({iterations} iterations, keys not shown)")]
 pub struct ScramCredential {
     /// Mixed into the password, so that equal passwords have different keys.
     pub salt: Bytes,
@@ -72,13 +63,6 @@ pub struct ScramCredential {
     pub server_key: Bytes,
 }
 codec_struct!(ScramCredential { salt, iterations, stored_key, server_key });
-
-/// Omits the keys, so that they never reach a log.
-impl fmt::Debug for ScramCredential {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "ScramCredential({} iterations, keys not shown)", self.iterations)
-    }
-}
 
 impl ScramCredential {
     /// A copy that keeps no larger buffer alive.
@@ -108,8 +92,8 @@ pub enum UserChange {
     Delete(DeleteCredential),
 }
 codec_enum!(UserChange {
-    1 => Set,
-    2 => Delete,
+    1 => Set(it),
+    2 => Delete(it),
 });
 
 impl UserChange {
@@ -145,7 +129,7 @@ pub struct DeleteCredential {
 codec_struct!(DeleteCredential { user, mechanism });
 
 /// The result of one change. Consecutive changes to the same user in a command are applied atomically.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::FromRepr)]
 #[repr(u8)]
 pub enum UserOutcome {
     /// The change was applied.
@@ -157,21 +141,7 @@ pub enum UserOutcome {
     /// The organisation has reached its limit of credentials.
     TooManyUsers = 4,
 }
-
-impl Codec for UserOutcome {
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.push(*self as u8);
-    }
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        match u8::decode(input)? {
-            1 => Ok(UserOutcome::Changed),
-            2 => Ok(UserOutcome::NotFound),
-            3 => Ok(UserOutcome::Unacceptable),
-            4 => Ok(UserOutcome::TooManyUsers),
-            tag => Err(DecodeError::UnknownTag(tag)),
-        }
-    }
-}
+codec_enum!(UserOutcome as u8);
 
 /// All users, by name.
 #[derive(Debug, Default, PartialEq, Eq)]

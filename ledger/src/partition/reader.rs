@@ -15,7 +15,6 @@ use crate::tiles::{self, TileId, Tiles};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
-use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -28,12 +27,15 @@ use waybill_types::{
 
 /// Reads everything that has been executed. Cheap to clone. Each call sees a consistent state, but the ledger may
 /// advance between calls.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Reader({shared:?})")]
 pub struct Reader {
     pub(super) shared: Arc<Shared>,
 }
 
 /// State shared between the partition and its readers.
+#[derive(derive_more::Debug)]
+#[debug("{ledger}")]
 pub(super) struct Shared {
     pub archive: Archive,
     pub network: NetworkId,
@@ -47,18 +49,6 @@ pub(super) struct Shared {
     /// Every rewrite is in a leaf below this index. 0 if there are no rewrites.
     pub rewritten: AtomicU64,
     pub saved: Mutex<Saved>,
-}
-
-impl fmt::Debug for Shared {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.ledger)
-    }
-}
-
-impl fmt::Debug for Reader {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Reader({})", self.shared.ledger)
-    }
 }
 
 /// The ledger's current state.

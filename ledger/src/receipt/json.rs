@@ -26,7 +26,7 @@ impl Story {
 
 fn event(event: &Event) -> Value {
     json!({
-        "level": event.level.word(),
+        "level": event.level.to_string(),
         "organisation": event.org.as_str(),
         "signed_by": event.actor.org.as_str(),
         "node": event.actor.node.0,

@@ -144,7 +144,7 @@ impl fmt::Display for Story {
         writeln!(f, "{}", self.title())?;
         writeln!(f, "in network {} ({})\n", self.network, self.network_id.0)?;
         for event in &self.events {
-            writeln!(f, "{:9}  {}  {event}", event.level.word(), utc(event.time_ms))?;
+            writeln!(f, "{:9}  {}  {event}", event.level, utc(event.time_ms))?;
         }
         let checkpoint = &self.checkpoint;
         writeln!(f, "\nWitnessed by {}", self.witnesses)?;
@@ -366,7 +366,7 @@ impl fmt::Display for Event {
 
 /// Describes the reason for a refusal.
 pub fn refusal(reason: u16) -> String {
-    let words = match RefuseReason::from_number(reason) {
+    let words = match RefuseReason::from_repr(reason) {
         Some(RefuseReason::NotAReader) => "the organisation may not read this topic",
         Some(RefuseReason::UnknownBatch) => "the request named no batch of this ledger",
         Some(RefuseReason::PayloadMissing) => "the sender has the batch no more",

@@ -10,6 +10,7 @@ use crate::genesis::Genesis;
 use proptest::prelude::*;
 use std::fmt::Write;
 use std::sync::LazyLock;
+use strum::VariantArray;
 use waybill_types::checkpoint::CertificateError;
 use waybill_types::digest::Hasher;
 use waybill_types::{Codec, LedgerId, Outcome};
@@ -346,7 +347,7 @@ fn a_rejected_transaction_and_a_strangers_word_prove_nothing() {
 #[test]
 fn golden_words() {
     let mut words = String::new();
-    Level::ALL.iter().for_each(|level| write!(words, "{level:10}|").unwrap());
+    Level::VARIANTS.iter().for_each(|level| write!(words, "{level:10}|").unwrap());
     assert_eq!(
         words,
         "sent      |retrieved |received  |committed |refused   |erased    |destroyed |kept      |rewritten |\

@@ -53,7 +53,7 @@ impl Receipt {
         text.push('\n');
         self.partition_steps.iter().for_each(|step| step.render(&mut text));
         for evidence in &self.evidence {
-            section(&mut text, evidence.level.word(), &evidence.org, &evidence.proof);
+            section(&mut text, evidence.level.into(), &evidence.org, &evidence.proof);
         }
         self.partition_note.render(&mut text);
         text.push('\n');
@@ -115,7 +115,7 @@ fn parse_lines(lines: &mut Lines<'_>) -> Result<Receipt, ParseError> {
     let mut evidence = Vec::new();
     while !lines.peek()?.starts_with("waybill/") {
         let (word, org) = label(lines)?;
-        let level = Level::ALL.into_iter().find(|level| level.word() == word);
+        let level = word.parse::<Level>().ok();
         let level = level.ok_or_else(|| lines.expected("a level, such as sent or received"))?;
         if evidence.len() == EVIDENCE_MAX {
             return Err(ParseError::TooLarge);

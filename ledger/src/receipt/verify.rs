@@ -109,7 +109,7 @@ pub fn verify(text: &str, genesis: &Genesis) -> Result<Story, VerifyError> {
     let offsets = receipt.offset..=receipt.offset;
     let mut events = Vec::with_capacity(receipt.evidence.len());
     for evidence in &receipt.evidence {
-        let error = |reason| evidence_error(evidence.level.word(), &evidence.org, reason);
+        let error = |reason| evidence_error(evidence.level.into(), &evidence.org, reason);
         let (leaf, actor) = evidence.proof.verify(&partition, &trusted.members).map_err(error)?;
         trusted.check_request(&leaf, &actor).map_err(error)?;
         let event = event(leaf, actor, events.first(), &offsets).map_err(error)?;

@@ -3,31 +3,20 @@
 //! Kafka's tools show and edit the rules as ACLs with the principal `Org:NAME`. The rules are stored on the system
 //! ledger, so anyone can later determine which ones applied at a given time.
 
-use crate::codec::{Codec, DecodeError, Reader};
 use crate::ids::{OrgId, TopicId};
 use crate::{codec_enum, codec_struct};
 use alloc::{string::String, vec::Vec};
-use core::fmt;
 
 /// Selects topics by the names their owner gave them.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
 pub enum TopicPattern {
     /// The topic with this name. `*` matches all topics.
     Literal(String),
     /// All topics whose names start with this prefix.
+    #[display("{_0}*")]
     Prefixed(String),
 }
-codec_enum!(TopicPattern { 1 => Literal, 2 => Prefixed });
-
-/// Formats the pattern as users write it: `orders`, `lab-*` for a prefix, `*` for all topics.
-impl fmt::Display for TopicPattern {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            TopicPattern::Literal(name) => f.write_str(name),
-            TopicPattern::Prefixed(prefix) => write!(f, "{prefix}*"),
-        }
-    }
-}
+codec_enum!(TopicPattern { 1 => Literal(it), 2 => Prefixed(it) });
 
 impl From<&str> for TopicPattern {
     fn from(text: &str) -> Self {
@@ -71,7 +60,7 @@ impl TopicPattern {
 }
 
 /// An operation that a partner can be allowed. Either one also makes the topic visible to it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, strum::FromRepr)]
 #[repr(u8)]
 pub enum PartnerOperation {
     /// Receive batches.
@@ -79,19 +68,7 @@ pub enum PartnerOperation {
     /// Send batches.
     Write = 2,
 }
-
-impl Codec for PartnerOperation {
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.push(*self as u8);
-    }
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        match u8::decode(input)? {
-            1 => Ok(PartnerOperation::Read),
-            2 => Ok(PartnerOperation::Write),
-            tag => Err(DecodeError::UnknownTag(tag)),
-        }
-    }
-}
+codec_enum!(PartnerOperation as u8);
 
 /// One access rule of a topic owner. Deny rules take precedence over allow rules.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -195,6 +172,7 @@ codec_struct!(DeclineAccess { partner, topics, operation, reason });
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Codec;
     use crate::transaction::{SystemChange, Transaction};
     use alloc::{string::ToString, vec};
 

@@ -7,9 +7,9 @@ use crate::codec::{Reader, decode_items};
 use crate::digest::{Digest, Hasher};
 use crate::envelope::{Envelope, EnvelopeHeader};
 use crate::ids::{Height, LedgerId, Offset};
-use crate::merkle;
 use crate::transaction::{Config, Transaction};
 use crate::{Codec, DecodeError, codec_struct};
+use crate::{codec_enum, merkle};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -124,9 +124,16 @@ pub enum Outcome {
     /// A quorum has agreed on the next membership: the epoch ends with this block.
     Reconfigured,
 }
+codec_enum!(Outcome {
+    1 => Appended { base_offset },
+    2 => Duplicate { base_offset },
+    3 => Recorded,
+    4 => Rejected(rejection),
+    5 => Reconfigured,
+});
 
 /// Why a contract refused a transaction. The numbers are stored on ledgers and must never change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::FromRepr)]
 #[repr(u16)]
 pub enum Rejection {
     /// The origin's organisation may not do this here.
@@ -179,62 +186,12 @@ pub enum Rejection {
     PartnerHeld = 24,
 }
 
-impl Rejection {
-    /// The rejection with this number.
-    pub fn from_number(number: u16) -> Option<Self> {
-        use Rejection::*;
-        [
-            NotAuthorised,
-            OutOfOrderSequence,
-            ProducerFenced,
-            DuplicateSequence,
-            TooLarge,
-            Invalid,
-            TopicExists,
-            UnknownTopic,
-            StaleVersion,
-            OffsetOutOfRange,
-            InvalidTimestamp,
-            AlreadyRecorded,
-            TxnNotOpen,
-            TxnExpired,
-            TxnOpen,
-            TooManyTxns,
-            ContractDenied,
-            ContractChanged,
-            NotHeld,
-            NotRequested,
-            NotOverdue,
-            AlreadyReceived,
-            NotSealed,
-            PartnerHeld,
-        ]
-        .into_iter()
-        .find(|rejection| *rejection as u16 == number)
-    }
-}
-
-impl Codec for Outcome {
+impl Codec for Rejection {
     fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            Outcome::Appended { base_offset } => (1u8, *base_offset).encode(out),
-            Outcome::Duplicate { base_offset } => (2u8, *base_offset).encode(out),
-            Outcome::Recorded => 3u8.encode(out),
-            Outcome::Rejected(rejection) => (4u8, *rejection as u16).encode(out),
-            Outcome::Reconfigured => 5u8.encode(out),
-        }
+        (*self as u16).encode(out);
     }
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(match u8::decode(input)? {
-            1 => Outcome::Appended { base_offset: Offset::decode(input)? },
-            2 => Outcome::Duplicate { base_offset: Offset::decode(input)? },
-            3 => Outcome::Recorded,
-            4 => Outcome::Rejected(
-                Rejection::from_number(u16::decode(input)?).ok_or(DecodeError::Invalid("unknown rejection"))?,
-            ),
-            5 => Outcome::Reconfigured,
-            tag => return Err(DecodeError::UnknownTag(tag)),
-        })
+        Self::from_repr(u16::decode(input)?).ok_or(DecodeError::Invalid("unknown rejection"))
     }
 }
 
@@ -297,10 +254,10 @@ mod tests {
     #[test]
     fn rejections_keep_their_numbers() {
         for number in 1..=24 {
-            assert_eq!(Rejection::from_number(number).map(|rejection| rejection as u16), Some(number));
+            assert_eq!(Rejection::from_repr(number).map(|rejection| rejection as u16), Some(number));
         }
-        assert_eq!(Rejection::from_number(0), None);
-        assert_eq!(Rejection::from_number(25), None);
+        assert_eq!(Rejection::from_repr(0), None);
+        assert_eq!(Rejection::from_repr(25), None);
     }
 
     #[test]

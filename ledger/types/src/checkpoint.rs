@@ -92,37 +92,24 @@ pub struct Certificate {
 codec_struct!(Certificate { checkpoint, signatures });
 
 /// Why a certificate is invalid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateError {
     /// Its epoch is not that of the given membership.
+    #[error("the certificate belongs to a different epoch")]
     WrongEpoch,
     /// A signer is not a member, or the signatures are not in ascending order.
+    #[error("replica {0} is not a member, or its signature is out of order")]
     UnknownSigner(u8),
     /// A signature does not verify.
+    #[error("the signature of replica {0} does not verify")]
     BadSignature(u8),
     /// Too few signatures.
+    #[error("the certificate has fewer signatures than a quorum")]
     NoQuorum,
     /// There are enough signatures, but from too few distinct organisations.
+    #[error("the signatures come from too few distinct organisations")]
     TooFewOrganisations,
 }
-
-impl core::fmt::Display for CertificateError {
-    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        match self {
-            CertificateError::WrongEpoch => write!(f, "the certificate belongs to a different epoch"),
-            CertificateError::UnknownSigner(index) => {
-                write!(f, "replica {index} is not a member, or its signature is out of order")
-            }
-            CertificateError::BadSignature(index) => write!(f, "the signature of replica {index} does not verify"),
-            CertificateError::NoQuorum => write!(f, "the certificate has fewer signatures than a quorum"),
-            CertificateError::TooFewOrganisations => {
-                write!(f, "the signatures come from too few distinct organisations")
-            }
-        }
-    }
-}
-
-impl core::error::Error for CertificateError {}
 
 impl Certificate {
     /// Checks that a quorum of distinct replicas has signed, and that the signers also form a quorum of the

@@ -4,9 +4,8 @@
 //! what is left of the input before anything is allocated.
 
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::{boxed::Box, string::String, vec::Vec};
+use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
 use bytes::{Buf, Bytes};
-use core::fmt;
 
 /// A type with one canonical encoding.
 pub trait Codec: Sized {
@@ -32,30 +31,21 @@ pub trait Codec: Sized {
 }
 
 /// Why bytes are not the canonical encoding of a value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// The input ended inside a value, or a length points beyond it.
+    #[error("the input ends inside a value")]
     Truncated,
     /// Bytes are left after the value.
+    #[error("bytes are left over after the value")]
     TrailingBytes,
     /// A tag or flag has an unknown value.
+    #[error("unknown tag {0}")]
     UnknownTag(u8),
     /// The bytes are well-formed, but the value is not allowed. The text says why.
+    #[error("{0}")]
     Invalid(&'static str),
 }
-
-impl fmt::Display for DecodeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            DecodeError::Truncated => write!(f, "the input ends inside a value"),
-            DecodeError::TrailingBytes => write!(f, "bytes are left over after the value"),
-            DecodeError::UnknownTag(tag) => write!(f, "unknown tag {tag}"),
-            DecodeError::Invalid(what) => write!(f, "{what}"),
-        }
-    }
-}
-
-impl core::error::Error for DecodeError {}
 
 /// A cursor over shared bytes. Byte strings are read from it without copying.
 #[derive(Debug)]
@@ -96,19 +86,19 @@ impl Reader {
     }
 }
 
-macro_rules! integers {
-    ($($int:ty),*) => {$(
-        impl Codec for $int {
+macro_rules! numbers {
+    ($($number:ty),*) => {$(
+        impl Codec for $number {
             fn encode(&self, out: &mut Vec<u8>) {
                 out.extend_from_slice(&self.to_be_bytes());
             }
             fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-                Ok(<$int>::from_be_bytes(input.array()?))
+                Ok(<$number>::from_be_bytes(input.array()?))
             }
         }
     )*};
 }
-integers!(u8, u16, u32, u64, i16, i32, i64);
+numbers!(u8, u16, u32, u64, i16, i32, i64, f64);
 
 impl Codec for bool {
     fn encode(&self, out: &mut Vec<u8>) {
@@ -225,6 +215,15 @@ impl<T: Codec> Codec for Box<T> {
     }
 }
 
+impl<T: Codec> Codec for Arc<T> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        (**self).encode(out);
+    }
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        T::decode(input).map(Arc::new)
+    }
+}
+
 impl<T: Codec> Codec for Option<T> {
     fn encode(&self, out: &mut Vec<u8>) {
         self.is_some().encode(out);
@@ -254,55 +253,59 @@ fn encode_length(length: usize, out: &mut Vec<u8>) {
 }
 
 /// Implements [`Codec`] for a struct: its fields in the order given.
+///
+/// `Name(_)` is a newtype. After `; ..rest`, the fields that are not stored are those of `rest`.
 #[macro_export]
 macro_rules! codec_struct {
-    ($name:ident { $($field:ident),* $(,)? }) => {
+    ($name:ident(_)) => {
+        $crate::codec_struct!($name { 0 });
+    };
+    ($name:ident { $($field:tt),* $(,)? $(; ..$rest:expr)? }) => {
         impl $crate::codec::Codec for $name {
             fn encode(&self, out: &mut alloc::vec::Vec<u8>) {
                 $( $crate::codec::Codec::encode(&self.$field, out); )*
             }
             fn decode(input: &mut $crate::codec::Reader) -> Result<Self, $crate::codec::DecodeError> {
-                $( let $field = $crate::codec::Codec::decode(input)?; )*
-                Ok($name { $($field),* })
+                Ok($name { $($field: $crate::codec::Codec::decode(input)?,)* $(..$rest)? })
             }
         }
     };
 }
 
-/// Implements [`Codec`] for an enum without fields, as one tag byte.
-#[macro_export]
-macro_rules! codec_tags {
-    ($name:ident { $($tag:literal => $variant:ident),* $(,)? }) => {
-        impl $crate::codec::Codec for $name {
-            fn encode(&self, out: &mut alloc::vec::Vec<u8>) {
-                out.push(match self { $( $name::$variant => $tag, )* });
-            }
-            fn decode(input: &mut $crate::codec::Reader) -> Result<Self, $crate::codec::DecodeError> {
-                match <u8 as $crate::codec::Codec>::decode(input)? {
-                    $( $tag => Ok($name::$variant), )*
-                    tag => Err($crate::codec::DecodeError::UnknownTag(tag)),
-                }
-            }
-        }
-    };
-}
-
-/// Implements [`Codec`] for an enum whose variants hold one value each: a tag byte, then the value.
+/// Implements [`Codec`] for an enum: a tag byte, then the variant's fields in the order given.
+///
+/// `Name as u8` takes the tags from the discriminants, and needs `#[derive(strum::FromRepr)]`.
 #[macro_export]
 macro_rules! codec_enum {
-    ($name:ident { $($tag:literal => $variant:ident),* $(,)? }) => {
+    ($name:ident as u8) => {
+        impl $crate::codec::Codec for $name {
+            fn encode(&self, out: &mut alloc::vec::Vec<u8>) {
+                out.push(*self as u8);
+            }
+            fn decode(input: &mut $crate::codec::Reader) -> Result<Self, $crate::codec::DecodeError> {
+                let tag = <u8 as $crate::codec::Codec>::decode(input)?;
+                Self::from_repr(tag).ok_or($crate::codec::DecodeError::UnknownTag(tag))
+            }
+        }
+    };
+    ($name:ident { $($tag:literal => $variant:ident $(($value:ident))? $({ $($field:ident),* })?),* $(,)? }) => {
         impl $crate::codec::Codec for $name {
             fn encode(&self, out: &mut alloc::vec::Vec<u8>) {
                 match self {
-                    $( $name::$variant(value) => {
+                    $( $name::$variant $(($value))? $({ $($field),* })? => {
                         out.push($tag);
-                        $crate::codec::Codec::encode(value, out);
+                        $( $crate::codec::Codec::encode($value, out); )?
+                        $($( $crate::codec::Codec::encode($field, out); )*)?
                     } )*
                 }
             }
             fn decode(input: &mut $crate::codec::Reader) -> Result<Self, $crate::codec::DecodeError> {
                 match <u8 as $crate::codec::Codec>::decode(input)? {
-                    $( $tag => Ok($name::$variant($crate::codec::Codec::decode(input)?)), )*
+                    $( $tag => {
+                        $( let $value = $crate::codec::Codec::decode(input)?; )?
+                        $($( let $field = $crate::codec::Codec::decode(input)?; )*)?
+                        Ok($name::$variant $(($value))? $({ $($field),* })?)
+                    } )*
                     tag => Err($crate::codec::DecodeError::UnknownTag(tag)),
                 }
             }
@@ -314,6 +317,32 @@ macro_rules! codec_enum {
 mod tests {
     use super::*;
     use alloc::vec;
+
+    #[test]
+    fn fields_are_encoded_in_the_order_given_and_not_in_that_of_the_type() {
+        #[derive(Debug, Default, PartialEq)]
+        struct Row {
+            cached: u8,
+            second: u8,
+            first: u16,
+        }
+        crate::codec_struct!(Row { first, second; ..Row::default() });
+        #[derive(Debug, PartialEq)]
+        enum Shape {
+            Bare,
+            Wrapped(Row),
+            Named { low: u8, high: u8 },
+        }
+        crate::codec_enum!(Shape { 7 => Bare, 8 => Wrapped(row), 9 => Named { high, low } });
+
+        let row = Row { cached: 0, second: 2, first: 1 };
+        let named = Shape::Named { low: 1, high: 2 };
+        for (shape, bytes) in [(Shape::Bare, &[7][..]), (Shape::Wrapped(row), &[8, 0, 1, 2]), (named, &[9, 2, 1])] {
+            assert_eq!(shape.to_bytes(), bytes);
+            assert_eq!(Shape::from_bytes(&Bytes::copy_from_slice(bytes)), Ok(shape));
+        }
+        assert_eq!(Shape::from_bytes(&Bytes::from_static(&[1])), Err(DecodeError::UnknownTag(1)));
+    }
 
     #[test]
     fn trailing_bytes_are_refused() {

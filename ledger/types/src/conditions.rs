@@ -2,10 +2,9 @@
 
 use crate::digest::{Commitment, Digest};
 use crate::ids::Offset;
-use crate::{codec_struct, codec_tags};
+use crate::{codec_enum, codec_struct};
 use alloc::string::String;
 use bytes::Bytes;
-use core::fmt;
 
 /// A partition's conditions. The default has none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,7 +26,8 @@ impl Conditions {
 }
 
 /// Identifies the exact contract that a topic uses.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display("{name}@{module}")]
 pub struct Binding {
     /// The name under which the topic's owner has installed it.
     pub name: String,
@@ -48,7 +48,7 @@ pub enum Runtime {
     #[default]
     Wasmi2,
 }
-codec_tags!(Runtime { 1 => Wasmi2 });
+codec_enum!(Runtime { 1 => Wasmi2 });
 
 impl Runtime {
     /// All runtimes that this build supports.
@@ -62,13 +62,6 @@ impl Runtime {
     }
 }
 
-/// Formats the binding as in `waybill.contract`: `name@sha256`.
-impl fmt::Display for Binding {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}@{}", self.name, self.module)
-    }
-}
-
 /// When a sender hands out the key of a sealed batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sealing {
@@ -77,7 +70,7 @@ pub enum Sealing {
     /// Once the receiver's `Receive` is on the ledger.
     KeyOnReceipt,
 }
-codec_tags!(Sealing { 1 => KeyOnPull, 2 => KeyOnReceipt });
+codec_enum!(Sealing { 1 => KeyOnPull, 2 => KeyOnReceipt });
 
 /// What a sender declares about a batch on a topic with a contract.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -128,4 +121,4 @@ pub enum Ruling {
     /// It is rejected because its deadline has passed. Any node can submit this.
     Expire,
 }
-codec_tags!(Ruling { 1 => Release, 2 => Reject, 3 => Expire });
+codec_enum!(Ruling { 1 => Release, 2 => Reject, 3 => Expire });

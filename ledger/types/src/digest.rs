@@ -1,41 +1,24 @@
 //! SHA-256 with a domain tag, and the salted commitment to a payload.
 
-use crate::codec::{Codec, DecodeError, Reader};
+use crate::codec_struct;
 use crate::hex::Hex;
-use alloc::vec::Vec;
-use core::fmt;
 use ring::digest::{Context, SHA256};
 
 /// A SHA-256 digest.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display, derive_more::Debug)]
+#[display("{}", Hex(_0))]
+#[debug("{}", Hex(&_0[..6]))]
 pub struct Digest(pub [u8; 32]);
+codec_struct!(Digest(_));
 
 impl Digest {
     /// The `previous` hash of a ledger's first block.
     pub const ZERO: Digest = Digest([0; 32]);
 }
 
-impl Codec for Digest {
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.0.encode(out);
-    }
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Digest(input.array()?))
-    }
-}
-impl fmt::Display for Digest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", Hex(&self.0))
-    }
-}
-impl fmt::Debug for Digest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", Hex(&self.0[..6]))
-    }
-}
-
 /// An incremental SHA-256 hasher.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Hasher")]
 pub struct Hasher(Context);
 
 impl Hasher {
@@ -72,53 +55,20 @@ impl Hasher {
     }
 }
 
-impl fmt::Debug for Hasher {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Hasher")
-    }
-}
-
 /// 32 random bytes that travel with a payload and never appear on a ledger. Without the salt, a commitment cannot be
 /// used to test guesses of the payload.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, derive_more::Debug)]
+#[debug("Salt(..)")]
 pub struct Salt(pub [u8; 32]);
-impl Codec for Salt {
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.0.encode(out);
-    }
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Salt(input.array()?))
-    }
-}
-impl fmt::Debug for Salt {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Salt(..)")
-    }
-}
+codec_struct!(Salt(_));
 
 /// What the ledger knows of a payload: `SHA-256("waybill-batch-v1\0" | length as u64 | canonical batch | salt)`.
 ///
 /// The salt comes after the batch, so a receiver can hash the batch as it arrives and be given the salt last.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display, derive_more::Debug)]
+#[debug("{_0:?}")]
 pub struct Commitment(pub Digest);
-impl Codec for Commitment {
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.0.encode(out);
-    }
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Commitment(Digest::decode(input)?))
-    }
-}
-impl fmt::Display for Commitment {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(&self.0, f)
-    }
-}
-impl fmt::Debug for Commitment {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.0, f)
-    }
-}
+codec_struct!(Commitment(_));
 
 impl Commitment {
     /// Commits to the canonical batch formed by concatenating `parts`.

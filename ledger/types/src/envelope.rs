@@ -121,6 +121,7 @@ fn leaf_hashes(transactions: &[Transaction]) -> Vec<Digest> {
 pub struct Origins {
     next: BTreeMap<NodeId, (u64, u64)>,
 }
+codec_struct!(Origins { next });
 
 impl Origins {
     /// Whether an envelope is the next of its origin.
@@ -144,23 +145,6 @@ impl Origins {
     /// The origin's incarnation and next number; (0, 0) before its first envelope.
     pub fn next_of(&self, origin: NodeId) -> (u64, u64) {
         self.next.get(&origin).copied().unwrap_or((0, 0))
-    }
-}
-
-impl Codec for Origins {
-    fn encode(&self, out: &mut Vec<u8>) {
-        (self.next.len() as u32).encode(out);
-        for (origin, next) in &self.next {
-            origin.encode(out);
-            next.encode(out);
-        }
-    }
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let pairs: Vec<(NodeId, (u64, u64))> = Codec::decode(input)?;
-        if !pairs.is_sorted_by(|left, right| left.0 < right.0) {
-            return Err(DecodeError::Invalid("origins are not in ascending order"));
-        }
-        Ok(Origins { next: pairs.into_iter().collect() })
     }
 }
 

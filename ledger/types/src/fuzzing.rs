@@ -282,7 +282,7 @@ fn sample_header(body: &Body) -> Header {
 }
 
 fn sample_outcomes() -> Vec<Outcome> {
-    let rejections = (1..64).map_while(Rejection::from_number).map(Outcome::Rejected);
+    let rejections = (1..64).map_while(Rejection::from_repr).map(Outcome::Rejected);
     let others = [
         Outcome::Appended { base_offset: 5 },
         Outcome::Duplicate { base_offset: 4 },

@@ -4,16 +4,16 @@
 
 use crate::access::PartnerOperation;
 use crate::ids::{OrgId, TopicId};
-use crate::{codec_struct, codec_tags};
+use crate::{codec_enum, codec_struct};
 use alloc::{format, string::String};
-use core::fmt;
 use core::str::FromStr;
 
 /// The longest reason for a hold or its end, in bytes.
 pub const HOLD_REASON_BYTES_MAX: usize = 1000;
 
 /// What a hold pauses.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum HoldScope {
     /// No sender serves the partner.
     Pulls,
@@ -22,7 +22,7 @@ pub enum HoldScope {
     /// Pulls and writes.
     Both,
 }
-codec_tags!(HoldScope { 1 => Pulls, 2 => Writes, 3 => Both });
+codec_enum!(HoldScope { 1 => Pulls, 2 => Writes, 3 => Both });
 
 impl HoldScope {
     /// The operations that it pauses.
@@ -45,26 +45,16 @@ impl HoldScope {
     }
 
     /// Its name in settings, commands and events.
-    pub const fn name(self) -> &'static str {
-        match self {
-            HoldScope::Pulls => "pulls",
-            HoldScope::Writes => "writes",
-            HoldScope::Both => "both",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 
     /// What it pauses, as part of a sentence.
-    pub const fn in_words(self) -> &'static str {
+    pub fn in_words(self) -> &'static str {
         match self {
             HoldScope::Both => "pulls and writes",
             _ => self.name(),
         }
-    }
-}
-
-impl fmt::Display for HoldScope {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.name())
     }
 }
 

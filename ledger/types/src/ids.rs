@@ -9,7 +9,8 @@ use bytes::Bytes;
 use core::fmt;
 
 /// An organisation's name: 1 to 63 characters from `a-z`, `0-9` and `-`. It is used as a DNS label in certificates.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display, derive_more::Debug)]
+#[debug("{self}")]
 pub struct OrgId(Arc<str>);
 
 impl OrgId {
@@ -35,18 +36,6 @@ impl OrgId {
     }
 }
 
-impl fmt::Display for OrgId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl fmt::Debug for OrgId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
 impl Codec for OrgId {
     fn encode(&self, out: &mut Vec<u8>) {
         (self.0.len() as u32).encode(out);
@@ -59,43 +48,16 @@ impl Codec for OrgId {
 }
 
 /// A node: one process of one organisation. It is also the node's Kafka broker id, so it stays below 2^31.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
 pub struct NodeId(pub u32);
-impl Codec for NodeId {
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.0.encode(out);
-    }
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(NodeId(u32::decode(input)?))
-    }
-}
-impl fmt::Display for NodeId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.0)
-    }
-}
+codec_struct!(NodeId(_));
 
 /// A topic's id, chosen at random when the topic is created (Kafka's topic id, KIP-516).
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display, derive_more::Debug)]
+#[display("{}", Hex(_0))]
+#[debug("{self}")]
 pub struct TopicId(pub [u8; 16]);
-impl Codec for TopicId {
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.0.encode(out);
-    }
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(TopicId(input.array()?))
-    }
-}
-impl fmt::Display for TopicId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", Hex(&self.0))
-    }
-}
-impl fmt::Debug for TopicId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
+codec_struct!(TopicId(_));
 
 /// One local ledger: a partition of a topic, or the system ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -126,27 +88,13 @@ impl fmt::Display for LedgerId {
 /// Identifies a network by the digest of its genesis. Every signature in the network is bound to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NetworkId(pub Digest);
-impl Codec for NetworkId {
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.0.encode(out);
-    }
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(NetworkId(Digest::decode(input)?))
-    }
-}
+codec_struct!(NetworkId(_));
 
 /// Identifies a PBFT cluster by its network, its ledger and the content of the ledger's first block. Replicas that were
 /// given different first blocks form different clusters, and cannot count each other's votes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(pub Digest);
-impl Codec for ClusterId {
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.0.encode(out);
-    }
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(ClusterId(Digest::decode(input)?))
-    }
-}
+codec_struct!(ClusterId(_));
 
 impl ClusterId {
     /// The cluster that orders `ledger` of `network`, whose first body has this digest.

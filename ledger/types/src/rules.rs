@@ -16,19 +16,21 @@
 //! is encoded so that releases that only know rules 0.1 can decode and count it: see [`Rules::as_node`].
 
 use crate::codec::{Codec, DecodeError, Reader, decode_items};
+use crate::codec_struct;
 use crate::ids::NodeId;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
-use core::fmt;
 use core::str::FromStr;
 
 /// A version of the rules, named after the release that introduced it. That release and all later ones support it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
+#[display("{major}.{minor}")]
 pub struct Rules {
     major: u8,
     minor: u8,
 }
+codec_struct!(Rules { major, minor });
 
 impl Rules {
     /// The rules of a ledger that does not name any.
@@ -192,12 +194,6 @@ impl Rules {
     }
 }
 
-impl fmt::Display for Rules {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.major, self.minor)
-    }
-}
-
 impl FromStr for Rules {
     type Err = String;
 
@@ -212,16 +208,6 @@ impl FromStr for Rules {
                 Rules::NEWEST.to_string()
             )
         })
-    }
-}
-
-impl Codec for Rules {
-    fn encode(&self, out: &mut Vec<u8>) {
-        (self.major, self.minor).encode(out);
-    }
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let (major, minor) = Codec::decode(input)?;
-        Ok(Rules { major, minor })
     }
 }
 

@@ -2,7 +2,7 @@
 //! [`Transaction`](crate::Transaction) is anything that is put on a ledger.
 
 use crate::ids::OrgId;
-use crate::{codec_struct, codec_tags};
+use crate::{codec_enum, codec_struct};
 
 /// Identifies one transaction in the whole network.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,7 +25,7 @@ pub enum Ending {
     /// Consumers with `read_committed` get its batches from now on.
     Commit,
 }
-codec_tags!(Ending { 0 => Abort, 1 => Commit });
+codec_enum!(Ending { 0 => Abort, 1 => Commit });
 
 /// The origin's organisation ends one of its transactions on this partition. It takes one offset, as Kafka's control batch does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,18 +3,17 @@
 //! This is defined here rather than in the PBFT crate because ledgers verify it too: an [`Equivocation`] is a
 //! transaction.
 
-use crate::codec::Reader;
 use crate::digest::Digest;
 use crate::ids::{ClusterId, Epoch, NetworkId};
 use crate::keys::{PublicKey, Signature};
-use crate::{Codec, DecodeError, codec_struct};
+use crate::{Codec, codec_enum, codec_struct};
 use alloc::vec::Vec;
-use core::fmt;
 
 /// The kinds of signed votes. Commits are not signed: their link authenticates them, and the checkpoint certificate is
 /// what is shown to third parties. A checkpoint is signed as a note ([`Checkpoint::text`](crate::Checkpoint::text)).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::FromRepr, strum::Display)]
 #[repr(u8)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Kind {
     /// The primary's proposal.
     PrePrepare = 1,
@@ -25,32 +24,7 @@ pub enum Kind {
     /// The new primary's announcement of its view.
     NewView = 4,
 }
-
-impl Codec for Kind {
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.push(*self as u8);
-    }
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        match u8::decode(input)? {
-            1 => Ok(Kind::PrePrepare),
-            2 => Ok(Kind::Prepare),
-            3 => Ok(Kind::ViewChange),
-            4 => Ok(Kind::NewView),
-            tag => Err(DecodeError::UnknownTag(tag)),
-        }
-    }
-}
-
-impl fmt::Display for Kind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Kind::PrePrepare => "pre-prepare",
-            Kind::Prepare => "prepare",
-            Kind::ViewChange => "view-change",
-            Kind::NewView => "new-view",
-        })
-    }
-}
+codec_enum!(Kind as u8);
 
 /// The bytes that a vote signs: `"WAYBILL-PBFT-v1\0" | kind | network | cluster | epoch | view | sequence | digest`.
 /// View changes and new views use sequence 0, because their digest covers their whole content.
@@ -118,6 +92,7 @@ impl Equivocation {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::codec::DecodeError;
     use crate::hex;
     use bytes::Bytes;
     use ring::signature::{Ed25519KeyPair, KeyPair};

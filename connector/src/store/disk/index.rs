@@ -9,7 +9,6 @@
 
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
@@ -20,7 +19,9 @@ use waybill_types::Commitment;
 
 /// The first half of a commitment. Finding a collision takes 2^64 tries, and would only make one of the attacker's own
 /// payloads unreadable, because the whole commitment is compared after reading.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display, derive_more::Debug)]
+#[display("{}", waybill_types::hex::Hex(_0))]
+#[debug("{self}")]
 pub(in crate::store) struct Key([u8; 16]);
 
 impl Key {
@@ -34,18 +35,6 @@ impl Key {
 
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         bytes.try_into().ok().map(Key)
-    }
-}
-
-impl fmt::Display for Key {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", waybill_types::hex::Hex(&self.0))
-    }
-}
-
-impl fmt::Debug for Key {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
     }
 }
 

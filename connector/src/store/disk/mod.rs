@@ -32,9 +32,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
-use tokio::task::JoinHandle;
 use waybill_ledger::journal::{self, AppendError, Journal, Position, ReadError};
 use waybill_ledger::table::{Resources, TableError};
+use waybill_tasks::{Job, spawn_blocking};
 use waybill_types::{Commitment, Digest, Salt};
 
 /// Salt and commitment.
@@ -110,7 +110,7 @@ pub struct DiskStore {
     reserve: Reserve,
     lost_payloads: u64,
     /// The most recent reclaim task.
-    reclaiming: Mutex<Option<JoinHandle<()>>>,
+    reclaiming: Mutex<Option<Job<()>>>,
 }
 
 impl DiskStore {
@@ -193,7 +193,7 @@ impl DiskStore {
     fn flush_index(&self) {
         if self.medium.index.claim_flush() {
             let medium = self.medium.clone();
-            tokio::task::spawn_blocking(move || medium.flush_index());
+            spawn_blocking("payload-store", move || medium.flush_index());
         }
     }
 
@@ -218,7 +218,7 @@ impl DiskStore {
             }
             Ok(Located::Nowhere)
         };
-        let task = tokio::task::spawn_blocking(move || commitments.iter().map(read).collect());
+        let task = spawn_blocking("payload-store", move || commitments.iter().map(read).collect());
         task.await.unwrap_or_else(|_| (0..count).map(|_| Err(closed())).collect())
     }
 
@@ -249,14 +249,14 @@ impl DiskStore {
     /// Destroys payloads on this disk and in full segments elsewhere. Also returns the newest segment affected.
     pub(super) async fn destroy_here(&self, commitments: Vec<Commitment>) -> Result<(Removed, u64), StoreError> {
         let medium = self.medium.clone();
-        tokio::task::spawn_blocking(move || medium.destroy(&commitments)).await.map_err(|_| closed())?
+        spawn_blocking("payload-store", move || medium.destroy(&commitments)).await.map_err(|_| closed())?
     }
 
     /// Starts reclaiming mostly dead segments, if there are any, on a blocking thread.
     pub(super) fn reclaim(&self) {
         if self.medium.claim_reclaim() {
             let medium = self.medium.clone();
-            *self.reclaiming.lock() = Some(tokio::task::spawn_blocking(move || medium.reclaim()));
+            *self.reclaiming.lock() = Some(spawn_blocking("payload-store", move || medium.reclaim()));
         }
     }
 }
@@ -300,7 +300,7 @@ impl Store for DiskStore {
     fn remove(&self, commitments: Vec<Commitment>) -> Pending<'_, Result<Removed, StoreError>> {
         let medium = self.medium.clone();
         Box::pin(async move {
-            let removed = tokio::task::spawn_blocking(move || medium.remove(&commitments)).await;
+            let removed = spawn_blocking("payload-store", move || medium.remove(&commitments)).await;
             let removed = removed.map_err(|_| closed())??;
             self.reclaim();
             Ok(removed)
@@ -325,13 +325,13 @@ impl Store for DiskStore {
         Box::pin(async move {
             let closing = medium.clone();
             // Any failure has already been logged.
-            let _ = tokio::task::spawn_blocking(move || closing.journal.close()).await;
+            let _ = spawn_blocking("payload-store", move || closing.journal.close()).await;
             // The task stops at its next append, which finds the journal closed. But it may be in a slow remote read.
             let reclaiming = self.reclaiming.lock().take();
             if let Some(reclaiming) = reclaiming {
                 let _ = tokio::time::timeout(RECLAIMING_ENDS_WITHIN, reclaiming).await;
             }
-            let _ = tokio::task::spawn_blocking(move || medium.flush_index()).await;
+            let _ = spawn_blocking("payload-store", move || medium.flush_index()).await;
         })
     }
 }

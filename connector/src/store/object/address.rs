@@ -9,7 +9,6 @@ use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::path::Path;
 use object_store::{BackoffConfig, ClientOptions, ObjectStore, ObjectStoreScheme, RetryConfig};
-use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,25 +70,15 @@ enum Kind {
 }
 
 /// A bucket, a prefix in it, and credentials.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Display, derive_more::Debug)]
+#[display("{url}")]
+#[debug("{self}")]
 pub struct BucketAddress {
     kind: Kind,
     url: Url,
     prefix: Path,
     /// The client's settings. Some are secret.
     settings: Vec<(&'static str, String)>,
-}
-
-impl fmt::Debug for BucketAddress {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
-
-impl fmt::Display for BucketAddress {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.url.as_str())
-    }
 }
 
 impl BucketAddress {

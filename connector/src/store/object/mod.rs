@@ -53,7 +53,7 @@ use std::path::Path;
 use std::sync::Arc;
 use waybill_ledger::journal::payload_in;
 use waybill_ledger::table::Resources;
-use waybill_tasks::Tasks;
+use waybill_tasks::{Tasks, spawn_blocking};
 use waybill_types::{Commitment, NetworkId, NodeId, Salt};
 
 /// Payloads that are fetched from the bucket at once for one reader.
@@ -127,7 +127,7 @@ impl ObjectStore {
         let disk_options = DiskOptions { segment_bytes: disk.segment_bytes.min(SEGMENT_BYTES), ..disk.clone() };
         let (name_here, dir_here, resources) = (name.to_owned(), dir.to_owned(), resources.clone());
         let opening = move || DiskStore::open_with(&name_here, &dir_here, &resources, &disk_options, Some(found));
-        let opened = tokio::task::spawn_blocking(opening).await;
+        let opened = spawn_blocking("payload-store", opening).await;
         let store = opened.map_err(|_| unusable(closed()))??;
         let journal = &store.medium().journal;
         let (id, newest) = (journal.id(), *journal.segment_numbers().end());
@@ -153,8 +153,7 @@ impl ObjectStore {
             }
         };
         let moving = Arc::new(Moving::new(name, store, bucket, recent, is_compared));
-        let mover = moving.clone();
-        tasks.restarting("segment-mover", move || mover.clone().drive());
+        tasks.restarting("segment-mover", moving.clone(), Moving::drive);
         let store = ObjectStore { moving, local_bytes_limit: options.local_bytes_limit, tasks };
         store.import_copies(foreign).await.map_err(unusable)?;
         Ok(store)
@@ -224,7 +223,7 @@ impl ObjectStore {
                         return Err(StoreError::Unavailable(format!("the object of segment {segment} cannot be read")));
                     }
                     let medium = self.moving.disk.medium().clone();
-                    let _ = tokio::task::spawn_blocking(move || medium.lost(segment)).await;
+                    let _ = spawn_blocking("payload-store", move || medium.lost(segment)).await;
                     return Ok(None);
                 }
             }

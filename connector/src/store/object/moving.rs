@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use waybill_ledger::journal::ReadError;
-use waybill_tasks::Backoff;
+use waybill_tasks::{Backoff, spawn_blocking};
 
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
@@ -141,7 +141,8 @@ impl Moving {
         let medium = self.disk.medium();
         let Some(segment) = medium.index.to_move(&self.unmovable.lock()) else { return Ok(false) };
         let reader = medium.clone();
-        let image = tokio::task::spawn_blocking(move || reader.journal.image(segment)).await.map_err(|_| closed())?;
+        let image =
+            spawn_blocking("payload-store", move || reader.journal.image(segment)).await.map_err(|_| closed())?;
         let image = match image {
             Ok(image) => image,
             // It was reclaimed meanwhile.
@@ -155,7 +156,7 @@ impl Moving {
         };
         let object_bytes = self.bucket.write(segment, image).await?;
         let mover = medium.clone();
-        let moved = tokio::task::spawn_blocking(move || mover.moved(segment, object_bytes)).await;
+        let moved = spawn_blocking("payload-store", move || mover.moved(segment, object_bytes)).await;
         if !moved.map_err(|_| closed())?? {
             self.bucket.delete(segment).await?;
         }

@@ -18,23 +18,13 @@ use url::Url;
 use waybill_ledger::text_file;
 
 /// A database, the user who logs in, and the TLS settings that verify the server.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Display, derive_more::Debug)]
+#[display("{url}")]
+#[debug("{self}")]
 pub struct DatabaseAddress {
     url: Url,
     config: Config,
     tls: MakeRustlsConnect,
-}
-
-impl fmt::Debug for DatabaseAddress {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
-
-impl fmt::Display for DatabaseAddress {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.url.as_str())
-    }
 }
 
 impl DatabaseAddress {

@@ -19,33 +19,21 @@ use crate::{Sequence, View};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use bytes::Bytes;
-use core::fmt;
 use waybill_types::{Codec, DecodeError, Epoch, Signature};
 
 /// Why a replica cannot start.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StartError {
     /// The configuration is invalid.
+    #[error("{0}")]
     Config(ConfigError),
     /// A journal record does not decode. The journal is corrupt, and voting without it could contradict earlier votes.
+    #[error("a record of the journal is corrupt: {0}")]
     Record(DecodeError),
     /// The stable checkpoint belongs to a different ledger, or its signatures do not verify.
+    #[error("the stable checkpoint is not certified by a quorum of this ledger's replicas")]
     Stable,
 }
-
-impl fmt::Display for StartError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            StartError::Config(error) => write!(f, "{error}"),
-            StartError::Record(error) => write!(f, "a record of the journal is corrupt: {error}"),
-            StartError::Stable => {
-                write!(f, "the stable checkpoint is not certified by a quorum of this ledger's replicas")
-            }
-        }
-    }
-}
-
-impl core::error::Error for StartError {}
 
 impl<S: Signatures> Replica<S> {
     /// Starts or restarts a replica. Perform the outputs like those of [`Replica::handle`].

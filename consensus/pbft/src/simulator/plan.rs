@@ -5,6 +5,7 @@ use super::keys::Keys;
 use super::random::Random;
 use crate::config::{Config, Limits, Timing};
 use std::collections::BTreeMap;
+use strum::VariantArray;
 use waybill_types::membership::{Member, Membership, faults};
 use waybill_types::{Body, ClusterId, Codec, Digest, LedgerId, NetworkId, NodeId, OrgId, Reconfiguration, Rules};
 
@@ -242,10 +243,10 @@ fn spoil(random: &mut Random, nodes: &mut [NodePlan], n: usize, changes: &[Chang
             nodes[index].corruptible = true;
             continue;
         }
-        let behaviour = random.one_of(&Behaviour::ALL);
+        let behaviour = random.one_of(Behaviour::VARIANTS);
         nodes[index].behaviours.push(behaviour);
         if random.permille(300) && behaviour != Behaviour::Silent {
-            nodes[index].behaviours.push(random.one_of(&Behaviour::ALL[1..]));
+            nodes[index].behaviours.push(random.one_of(&Behaviour::VARIANTS[1..]));
         }
     }
 }

@@ -11,7 +11,6 @@ use crate::Sequence;
 use crate::io::{Input, PersistId};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use waybill_types::Epoch;
 
 /// How long the healed network may take to converge.
@@ -61,7 +60,8 @@ pub struct Report {
 }
 
 /// A run that violated an oracle.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, derive_more::Display)]
+#[display("seed {seed} n {n}: {what}")]
 pub struct Failure {
     /// The seed.
     pub seed: u64,
@@ -71,12 +71,6 @@ pub struct Failure {
     pub what: String,
     /// One line per transition, if asked for.
     pub trace: Vec<String>,
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "seed {} n {}: {}", self.seed, self.n, self.what)
-    }
 }
 
 /// All nodes and what is under way between them.
@@ -123,7 +117,7 @@ impl World {
             .collect();
         let mut counts = Counts::new();
         for behaviour in plan.nodes.iter().flat_map(|node| &node.behaviours) {
-            *counts.entry(behaviour.name()).or_default() += 1;
+            *counts.entry(behaviour.into()).or_default() += 1;
         }
         World {
             random: Random::new(plan.seed),

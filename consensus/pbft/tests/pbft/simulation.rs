@@ -43,7 +43,7 @@ const EXERCISED: &[&str] = &[
     "node: lying",
     "node: slow",
     "node: censoring",
-    "node: leaving holes",
+    "node: leaving-holes",
     "node: overreaching",
     "node: overfeeding",
     "node: spamming",

@@ -14,6 +14,7 @@ use waybill_ledger::organisation::NameTarget;
 use waybill_ledger::receipt::utc;
 use waybill_node::ledgers::Ledgers;
 use waybill_protocol::text::plain;
+use waybill_tasks::spawn_blocking;
 use waybill_types::access::PartnerOperation;
 
 #[derive(Serialize)]
@@ -153,7 +154,7 @@ pub(super) async fn permissions(call: Call) -> Reply {
         read.map_err(Refused::bad_request)?;
     }
     let global = call.ledgers().consensus.global().clone();
-    let rows = tokio::task::spawn_blocking(move || audit::permissions(&global, &asked)).await?;
+    let rows = spawn_blocking("http-request", move || audit::permissions(&global, &asked)).await?;
     let (rows, mut out) = (rows.map_err(Refused::not_found)?, Vec::new());
     let (written, kind) = match json {
         true => (audit::write_json(rows.into_iter().map(Ok), &mut out), JSON),

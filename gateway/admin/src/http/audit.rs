@@ -16,6 +16,7 @@ use waybill_ledger::audit::{self, AuditError, EvidenceQuery, Query};
 use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::organisation::CommittedOffset;
 use waybill_node::ledgers::Ledgers;
+use waybill_tasks::spawn_blocking;
 use waybill_types::LedgerId;
 
 const CHUNK_BYTES: usize = 32 << 10;
@@ -148,11 +149,11 @@ async fn rows(ledgers: &Ledgers, mut asked: Asked) -> Reply {
     // Validate the query before sending the first row.
     let checked = {
         let (global, asked) = (global.clone(), asked.clone());
-        tokio::task::spawn_blocking(move || asked.check(&global).map_err(Refused::not_found))
+        spawn_blocking("http-request", move || asked.check(&global).map_err(Refused::not_found))
     };
     checked.await??;
     let content_type = if asked.json { JSON } else { TEXT };
-    tokio::task::spawn_blocking(move || {
+    spawn_blocking("http-request", move || {
         let mut out = io::BufWriter::with_capacity(CHUNK_BYTES, Chunks(chunks.clone()));
         let written = asked.write(&global, &mut out);
         if let Err(error) = written.and_then(|_| out.flush()) {

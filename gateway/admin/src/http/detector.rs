@@ -5,6 +5,7 @@ use super::reply::{JSON, Refused, Reply, typed};
 use serde_json::{Value, json};
 use waybill_broker::broker::Broker;
 use waybill_detector::Standing;
+use waybill_tasks::spawn_blocking;
 
 pub(super) async fn tell(call: Call) -> Reply {
     // Whoever knows the usual ranges can stay within them.
@@ -12,7 +13,7 @@ pub(super) async fn tell(call: Call) -> Reply {
         return Err(Refused::forbidden("the detector is shown only on the node's own machine: ask there"));
     }
     let broker = call.port.broker.clone();
-    typed(JSON, tokio::task::spawn_blocking(move || describe(&broker).to_string() + "\n").await?)
+    typed(JSON, spawn_blocking("http-request", move || describe(&broker).to_string() + "\n").await?)
 }
 
 fn describe(broker: &Broker) -> Value {

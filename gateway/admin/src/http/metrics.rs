@@ -6,26 +6,28 @@ use crate::telemetry::Page;
 use metrics_exporter_prometheus::PrometheusHandle;
 use std::collections::BTreeSet;
 use std::time::Duration;
+use strum::VariantArray;
 use waybill_broker::broker::Broker;
 use waybill_broker::observe::lag::{Backlog, Reader};
 use waybill_consensus::peers::About;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_node::health::{self, Kind};
 use waybill_node::ledgers::Ledgers;
+use waybill_tasks::spawn_blocking;
 use waybill_types::LedgerId;
 
 /// Histogram samples stay in memory until they are aggregated. This interval bounds them when metrics are not scraped.
 const AGGREGATE_EVERY: Duration = Duration::from_secs(5);
 
 pub(super) async fn tell(Call { port, .. }: Call) -> Reply {
-    text(tokio::task::spawn_blocking(move || page(&port.broker, &port.metrics)).await.unwrap_or_default())
+    text(spawn_blocking("http-request", move || page(&port.broker, &port.metrics)).await.unwrap_or_default())
 }
 
 pub(super) async fn aggregate(recorded: PrometheusHandle) {
     loop {
         tokio::time::sleep(AGGREGATE_EVERY).await;
         let recorded = recorded.clone();
-        drop(tokio::task::spawn_blocking(move || recorded.run_upkeep()));
+        drop(spawn_blocking("http-request", move || recorded.run_upkeep()));
     }
 }
 
@@ -47,8 +49,8 @@ fn readiness(page: &mut Page, broker: &Broker) {
     let health = broker.health.check();
     page.metric("waybill_ready").add(&[], u8::from(health.is_ready()));
     let mut problems = page.metric("waybill_problem");
-    for kind in Kind::ALL {
-        problems.add(&[("kind", &kind.name())], u8::from(health.problems().any(|problem| problem.kind == kind)));
+    for &kind in Kind::VARIANTS {
+        problems.add(&[("kind", &kind)], u8::from(health.problems().any(|problem| problem.kind == kind)));
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use waybill_ledger::genesis::{is_same_change, parse_changes, render_changes};
 use waybill_node::ledgers::Ledgers;
+use waybill_tasks::spawn_blocking;
 use waybill_types::transaction::SystemChange;
 use waybill_types::{NetworkChange, Outcome, Rejection};
 
@@ -20,7 +21,7 @@ pub(super) async fn tell(call: Call) -> Reply {
 
 async fn ledgered(ledgers: &Ledgers) -> Result<Vec<NetworkChange>, Refused> {
     let global = ledgers.consensus.global().clone();
-    tokio::task::spawn_blocking(move || global.network_changes()).await?.map_err(Refused::internal)
+    spawn_blocking("http-request", move || global.network_changes()).await?.map_err(Refused::internal)
 }
 
 /// Takes a list of changes, orders those that the ledger lacks, and responds once they are in force on this node.

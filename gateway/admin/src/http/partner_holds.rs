@@ -11,6 +11,7 @@ use waybill_ledger::receipt::utc;
 use waybill_node::holds::{self, Held, Reach};
 use waybill_node::ledgers::Ledgers;
 use waybill_protocol::text::plain;
+use waybill_tasks::spawn_blocking;
 use waybill_types::OrgId;
 
 /// Who decides, as the log names it: nobody signs in at this port.
@@ -88,7 +89,7 @@ pub(super) async fn tell(call: Call) -> Reply {
         _ => Err(format!("{name}: only format is known")),
     });
     let (is_json, ledgers) = (format.map_err(Refused::bad_request)?, call.ledgers().clone());
-    let rows = tokio::task::spawn_blocking(move || rows(&ledgers)).await?.map_err(Refused::internal)?;
+    let rows = spawn_blocking("http-request", move || rows(&ledgers)).await?.map_err(Refused::internal)?;
     if is_json { json(&rows) } else { text(table(&rows)) }
 }
 

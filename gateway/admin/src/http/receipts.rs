@@ -11,6 +11,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::sync::mpsc;
 use waybill_ledger::receipt::{self, ExportError, Selection};
 use waybill_node::ledgers::Ledgers;
+use waybill_tasks::spawn_blocking;
 use waybill_types::{LedgerId, Offset, Rules};
 
 /// Sections that wait for a slow reader.
@@ -36,7 +37,7 @@ pub(super) async fn of_offset(call: Call) -> Reply {
         return bundle(ledgers, Selection { topic, partition: Some(partition), offsets: offset..=offset }).await;
     }
     check_not_withheld(ledgers, &topic, Some(partition))?;
-    let exported = tokio::task::spawn_blocking(move || {
+    let exported = spawn_blocking("http-request", move || {
         let known = global.topic(&topic).ok_or_else(|| ExportError::UnknownTopic(topic.clone()))?;
         let (system, ledger) = (global.view(LedgerId::SYSTEM), global.view(LedgerId::new(known.topic.id, partition)));
         receipt::export(global.genesis(), &system, &ledger, &topic, offset).map(|receipt| receipt.to_text())
@@ -72,7 +73,7 @@ async fn bundle(ledgers: &Ledgers, selection: Selection) -> Reply {
     check_not_withheld(ledgers, &selection.topic, selection.partition)?;
     let global = ledgers.consensus.global().clone();
     let (sender, mut pieces) = mpsc::channel(SECTIONS_WAITING);
-    tokio::task::spawn_blocking(move || {
+    spawn_blocking("http-request", move || {
         let send = |piece| sender.blocking_send(Ok(Bytes::from(piece))).map_err(|_| "the reader has gone".into());
         if let Err(error) = receipt::export_bundle(&global, &selection, send) {
             let _ = sender.blocking_send(Err(error));

@@ -5,9 +5,9 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use serde::Serialize;
-use tokio::task::JoinError;
 use waybill_ledger::contract::Visibility;
 use waybill_node::ledgers::Ledgers;
+use waybill_tasks::Failed;
 
 pub(super) const TEXT: &str = "text/plain; charset=utf-8";
 pub(super) const JSON: &str = "application/json";
@@ -40,8 +40,8 @@ impl Refused {
     }
 }
 
-impl From<JoinError> for Refused {
-    fn from(error: JoinError) -> Self {
+impl From<Failed> for Refused {
+    fn from(error: Failed) -> Self {
         Refused::internal(error)
     }
 }

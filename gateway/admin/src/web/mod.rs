@@ -52,7 +52,7 @@ use tokio::sync::Semaphore;
 use viewer::Viewer;
 use waybill_broker::broker::Broker;
 use waybill_broker::security::tls::Keystore;
-use waybill_tasks::Tasks;
+use waybill_tasks::{Tasks, spawn_blocking};
 
 /// Further requests wait, so that browsers cannot take many cores from the exchange.
 const RENDERING_MAX: usize = 2;
@@ -99,7 +99,7 @@ impl Site {
     /// Renders on a blocking thread: pages read ledgers from disk, and verify receipts.
     async fn render(self: &Arc<Self>, viewer: Viewer, uri: Uri, notice: Option<Notice>) -> Response {
         let (site, permit) = (self.clone(), self.rendering.clone().acquire_owned().await);
-        let rendered = tokio::task::spawn_blocking(move || {
+        let rendered = spawn_blocking("web-page", move || {
             let _permit = permit;
             pages::answer(&Visit::new(&site, &viewer, &uri), notice)
         });

@@ -19,30 +19,32 @@ use waybill_node::{contracts, holds, introduction};
 
 /// `connector` is the one in this process, if there is one. `secret` is this node's key for the names of groups.
 pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, checker: Arc<Checker>, secret: Bytes) {
-    let (tasks, node) = (&broker.tasks, |broker: &Broker| broker.ledgers.consensus.clone());
+    let Broker { tasks, ledgers, settings, .. } = &**broker;
+    let node = || ledgers.consensus.clone();
     #[cfg(feature = "misbehave")]
-    tasks.job("misbehave", waybill_node::misbehave::follow(node(broker), connector.clone()));
+    tasks.job("misbehave", waybill_node::misbehave::follow(node(), connector.clone()));
     if let Some(connector) = &connector {
         start_beside_connector(broker, connector, checker);
     }
-    if let Some(kept) = broker.settings.ledger_retention {
-        let limit = broker.settings.events.enabled.then_some(events::cut_limit_ms as cutting::CutLimit);
-        keep(broker, "cutting", move |broker| cutting::follow(node(broker), connector.clone(), kept, limit));
+    if let Some(kept) = settings.ledger_retention {
+        let limit = settings.events.enabled.then_some(events::cut_limit_ms as cutting::CutLimit);
+        tasks.restarting("cutting", node(), move |node| cutting::follow(node, connector.clone(), kept, limit));
     }
-    keep(broker, "configuring", move |broker| configuring::follow(node(broker)));
-    keep(broker, "contracts", move |broker| contracts::upkeep::follow(node(broker)));
-    keep(broker, "retention", move |broker| retention::follow(node(broker), broker.settings.retention_check_interval));
-    keep(broker, "deleted-topics", move |broker| coordinator::forget_deleted_topics(node(broker)));
-    keep(broker, "group-expiry", |broker| broker.groups.clone().expire());
-    keep(broker, "txn-upkeep", |broker| broker.txns.clone().run_upkeep());
-    keep(broker, "leaders", |broker| {
-        leaders::follow(broker.ledgers.clone(), broker.settings.load_policy, broker.groups.state())
+    let (check_every, policy) = (settings.retention_check_interval, settings.load_policy);
+    tasks.restarting("configuring", node(), configuring::follow);
+    tasks.restarting("contracts", node(), contracts::upkeep::follow);
+    tasks.restarting("retention", node(), move |node| retention::follow(node, check_every));
+    tasks.restarting("deleted-topics", node(), coordinator::forget_deleted_topics);
+    tasks.restarting("group-expiry", broker.groups.clone(), |groups| groups.expire());
+    tasks.restarting("txn-upkeep", broker.txns.clone(), |txns| txns.run_upkeep());
+    tasks.restarting("leaders", broker.clone(), move |it| {
+        leaders::follow(it.ledgers.clone(), policy, it.groups.state())
     });
-    keep(broker, "events", |broker| events::follow(broker.events.clone(), broker.groups.state()));
-    keep(broker, "holds", |broker| holds::follow(broker.ledgers.clone()));
-    keep(broker, "lag", |broker| broker.lag.clone().follow(broker.naming.clone()));
-    keep(broker, "health", |broker| broker.health.clone().follow());
-    keep(broker, "disk", |broker| disk::watch(broker.dir.clone()));
+    tasks.restarting("events", broker.clone(), |it| events::follow(it.events.clone(), it.groups.state()));
+    tasks.restarting("holds", ledgers.clone(), holds::follow);
+    tasks.restarting("lag", (broker.lag.clone(), broker.naming.clone()), |(lag, naming)| lag.follow(naming));
+    tasks.restarting("health", broker.health.clone(), |health| health.follow());
+    tasks.restarting("disk", broker.dir.clone(), disk::watch);
     detector::start(broker.detection.clone(), tasks);
     alerts::start(broker.naming.clone(), tasks);
     tasks.graceful("commits", introduce_and_commit(broker.clone(), secret));
@@ -53,25 +55,12 @@ fn start_beside_connector(broker: &Arc<Broker>, connector: &Arc<Connector>, chec
     // These two only start a task for each partition, and would start a second one if they began anew.
     tasks.essential("deliveries", announcing::follow(node.clone(), connector.clone(), tasks.clone()));
     tasks.essential("checks", contracts::payloads::follow(node.clone(), connector.clone(), checker, tasks.clone()));
-    let (node, ours) = (|broker: &Broker| broker.ledgers.consensus.clone(), connector.clone());
-    keep(broker, "forgetting", move |broker| forgetting::follow(node(broker), ours.clone()));
-    let ours = connector.clone();
-    keep(broker, "erasing", move |broker| {
-        erasing::follow(node(broker), ours.clone(), broker.settings.keeps_erased.clone())
-    });
-    let (ours, keeps_erased) = (connector.clone(), broker.settings.keeps_erased.is_some());
-    keep(broker, "cleaner", move |broker| {
-        cleaner::follow(node(broker), ours.clone(), broker.settings.cleaner_backoff, keeps_erased)
-    });
-}
-
-/// Keeps a task running.
-fn keep<F>(broker: &Arc<Broker>, name: &'static str, start: impl Fn(&Broker) -> F + Send + 'static)
-where
-    F: Future<Output = ()> + Send + 'static,
-{
-    let held = broker.clone();
-    broker.tasks.restarting(name, move || start(&held));
+    let state = (node.clone(), connector.clone());
+    let (keeps, backoff) = (broker.settings.keeps_erased.clone(), broker.settings.cleaner_backoff);
+    let keeps_erased = keeps.is_some();
+    tasks.restarting("forgetting", state.clone(), |(node, ours)| forgetting::follow(node, ours));
+    tasks.restarting("erasing", state.clone(), move |(node, ours)| erasing::follow(node, ours, keeps.clone()));
+    tasks.restarting("cleaner", state, move |(node, ours)| cleaner::follow(node, ours, backoff, keeps_erased));
 }
 
 /// Commits need the organisation's secret, which the introduction settles.

@@ -23,7 +23,8 @@ const STAYS_BEFORE_RETURN: u64 = 6;
 const STAYS_BEFORE_RESET: u64 = 20;
 
 /// Why a partition moves.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub(super) enum Reason {
     /// Its leader does not serve clients.
     Away,
@@ -35,18 +36,6 @@ pub(super) enum Reason {
     Reassigned,
     /// An operator has asked for the preferred gateway.
     Elected,
-}
-
-impl Reason {
-    pub(super) fn label(self) -> &'static str {
-        match self {
-            Reason::Away => "away",
-            Reason::Load => "load",
-            Reason::Preferred => "preferred",
-            Reason::Reassigned => "reassigned",
-            Reason::Elected => "elected",
-        }
-    }
 }
 
 /// One partition at one moment.

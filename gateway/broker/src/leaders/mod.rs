@@ -109,7 +109,7 @@ async fn write(
         let Ok(Answer::Leaders(done)) = ledgers.write_organisation(command).await else { break };
         for ((LeaderChange { ledger, assignment }, reason), _) in some.iter().zip(done).filter(|(_, done)| *done) {
             written.insert(*ledger);
-            if let Some((assignment, reason)) = assignment.zip(reason.map(Reason::label)) {
+            if let Some((assignment, reason)) = assignment.zip(reason.map(<&str>::from)) {
                 metrics::counter!("waybill_leader_moves_total", "reason" => reason).increment(1);
                 tracing::info!(%ledger, leader = %assignment.leader, reason, "the partition has a new leader");
             }

@@ -36,7 +36,6 @@ pub(crate) use credential::from_salted_password;
 pub use credential::{NoRandomness, derive};
 pub use users::Users;
 
-use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -83,8 +82,8 @@ impl Mechanism {
     }
 }
 
-impl fmt::Display for Mechanism {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl std::fmt::Display for Mechanism {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(self.name())
     }
 }
@@ -109,7 +108,8 @@ impl Authenticated {
 }
 
 /// The identity behind a request, in Kafka's sense.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("User:{}", self.user())]
 pub enum Principal {
     /// A client of a listener without SASL.
     Anonymous,
@@ -138,11 +138,5 @@ impl Principal {
             Principal::Anonymous => ANONYMOUS.clone(),
             Principal::User(authenticated) => authenticated.user.clone(),
         }
-    }
-}
-
-impl fmt::Display for Principal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "User:{}", self.user())
     }
 }

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use subtle::ConstantTimeEq;
 use tokio::sync::Semaphore;
 use waybill_ledger::organisation::{Organisation, SCRAM_ITERATIONS_MIN, ScramCredential, ScramMechanism};
+use waybill_tasks::spawn_blocking;
 
 /// Looks users up on the organisation's ledger, and checks passwords.
 #[derive(Debug)]
@@ -86,7 +87,7 @@ impl Users {
         let _turn_of_host = self.turns_of_hosts.take(host).await;
         let Ok(permit) = self.hashing.clone().acquire_owned().await else { return false };
         let password = password.to_string();
-        let checked = tokio::task::spawn_blocking(move || {
+        let checked = spawn_blocking("log-in", move || {
             let _permit = permit;
             let fits =
                 lookups.map(|(mechanism, lookup)| lookup.exists & fits(mechanism, &lookup.credential, &password));

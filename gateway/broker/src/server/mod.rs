@@ -27,17 +27,12 @@ pub struct BoundListener {
 }
 
 /// What is needed to set up a connection before its first request.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Acceptor({})", listener.protocol)]
 pub(crate) struct Acceptor {
     pub(crate) listener: Arc<Listener>,
     /// Present exactly if the listener's protocol uses TLS.
     pub(crate) tls: Option<TlsAcceptor>,
-}
-
-impl std::fmt::Debug for Acceptor {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Acceptor({})", self.listener.protocol)
-    }
 }
 
 /// A listener with TLS was given no certificate.

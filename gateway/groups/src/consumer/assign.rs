@@ -2,7 +2,7 @@
 
 use super::{Partitions, Topic};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use waybill_types::{LedgerId, codec_tags};
+use waybill_types::{LedgerId, codec_enum};
 
 /// A client's `group.remote.assignor`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -13,7 +13,7 @@ pub enum Assignor {
     /// Gives each member a range of each topic's partitions, so that topics with equal partition counts can be joined.
     Range,
 }
-codec_tags!(Assignor { 1 => Uniform, 2 => Range });
+codec_enum!(Assignor { 1 => Uniform, 2 => Range });
 
 /// The assignor's input: the members' current targets and, for each subscription, its topics and the indexes of its
 /// members.

@@ -22,12 +22,11 @@ pub async fn follow(node: Node, connector: Arc<Connector>, tasks: Tasks) {
     loop {
         for replica in events.next().await.replicas(&node) {
             if replica.ledger != LedgerId::SYSTEM && followed.insert(replica.cluster) {
-                let parts = (node.clone(), connector.clone(), replica);
-                let (node, connector, replica) = parts.clone();
-                tasks
-                    .restarting_job("claims", move || claims::follow(node.clone(), connector.clone(), replica.clone()));
-                let (node, connector, replica) = parts;
-                tasks.restarting_job("announcing", move || announce(node.clone(), connector.clone(), replica.clone()));
+                let state = (node.clone(), connector.clone(), replica);
+                tasks.restarting_job("claims", state.clone(), |(node, ours, replica)| {
+                    claims::follow(node, ours, replica)
+                });
+                tasks.restarting_job("announcing", state, |(node, ours, replica)| announce(node, ours, replica));
             }
         }
     }

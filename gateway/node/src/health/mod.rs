@@ -50,7 +50,7 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    /// A monitor that reports nothing true before [`follow`](Self::follow) runs.
+    /// The node counts as starting until [`follow`](Self::follow) runs.
     pub fn new(ledgers: Ledgers) -> Self {
         let halted = Selection::new(&ledgers.consensus, |_, replica| replica.progress().borrow().halted);
         let (stage, lagging) = Default::default();
@@ -150,13 +150,13 @@ impl Monitor {
             for problem in health.problems() {
                 let (mut due, mut is_logged) = before.remove(&problem.kind).unwrap_or((now + LOG_AFTER, false));
                 if due <= now {
-                    tracing::warn!(%node, problem = problem.kind.name(), ready = health.is_ready(), "{problem}");
+                    tracing::warn!(%node, problem = %problem.kind, ready = health.is_ready(), "{problem}");
                     (due, is_logged) = (now + LOG_AGAIN_AFTER, true);
                 }
                 known.insert(problem.kind, (due, is_logged));
             }
             for (kind, _) in before.into_iter().filter(|(_, (_, is_logged))| *is_logged) {
-                tracing::info!(%node, problem = kind.name(), ready = health.is_ready(), "the problem is over");
+                tracing::info!(%node, problem = %kind, ready = health.is_ready(), "the problem is over");
             }
         }
     }

@@ -1,12 +1,12 @@
 //! The nodes of the network as this one sees them, and its clock against theirs.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use waybill_consensus::node::{Contact, Node, NodeStatus};
 use waybill_types::{NodeId, OrgId};
 
 /// A node of the network.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("node {node} of {org}")]
 pub struct Peer {
     /// Its id.
     pub node: NodeId,
@@ -20,12 +20,6 @@ pub struct Peer {
     pub clock_offset_ms: Option<i64>,
     /// The release that it last claimed to run. A partner chooses this text.
     pub release: Option<String>,
-}
-
-impl fmt::Display for Peer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "node {} of {}", self.node, self.org)
-    }
 }
 
 /// All nodes of the network. This one is among them unless it has left.

@@ -13,15 +13,17 @@ pub struct Health {
 }
 
 /// One thing that is wrong. It displays as a sentence that says what to do.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{text}")]
 pub struct Problem {
     /// Its kind. A check finds at most one problem of each.
     pub kind: Kind,
     text: String,
 }
 
-/// The kinds of problems. The first six are faults.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// The kinds of problems. The first six are faults. Metrics and the log have their names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::Display, strum::VariantArray)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Kind {
     /// The node is no longer in the network.
     Left,
@@ -47,43 +49,6 @@ pub enum Kind {
     TasksRestarted,
 }
 
-impl Kind {
-    /// Every kind.
-    pub const ALL: [Kind; 11] = {
-        use Kind::*;
-        [
-            Left,
-            Refused,
-            Clock,
-            SystemHalted,
-            Starting,
-            Behind,
-            PeersAway,
-            NoQuorum,
-            PeerClock,
-            PartitionsHalted,
-            TasksRestarted,
-        ]
-    };
-
-    /// Its name in metrics and in the log.
-    pub fn name(self) -> &'static str {
-        match self {
-            Kind::Left => "left",
-            Kind::Refused => "refused",
-            Kind::Clock => "clock",
-            Kind::SystemHalted => "system-halted",
-            Kind::Starting => "starting",
-            Kind::Behind => "behind",
-            Kind::PeersAway => "peers-away",
-            Kind::NoQuorum => "no-quorum",
-            Kind::PeerClock => "peer-clock",
-            Kind::PartitionsHalted => "partitions-halted",
-            Kind::TasksRestarted => "tasks-restarted",
-        }
-    }
-}
-
 impl Health {
     /// Whether a load balancer should send clients here.
     pub fn is_ready(&self) -> bool {
@@ -102,12 +67,6 @@ impl fmt::Display for Health {
         f.write_str(if self.is_ready() { "ok" } else { "not ready" })?;
         self.faults.iter().try_for_each(|fault| write!(f, "\nfault: {fault}"))?;
         self.warnings.iter().try_for_each(|warning| write!(f, "\nwarning: {warning}"))
-    }
-}
-
-impl fmt::Display for Problem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
     }
 }
 

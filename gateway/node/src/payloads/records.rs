@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 use tokio::sync::Semaphore;
 use waybill_protocol::batch::{Canonical, Codec};
 use waybill_protocol::error::Refusal;
+use waybill_tasks::spawn_blocking;
 
 /// An uncompressed batch up to this size takes microseconds, and is read inline.
 const AT_ONCE_BYTES_MAX: u32 = 64 * 1024;
@@ -31,7 +32,7 @@ pub async fn with_records<T: Send + 'static>(
         let _turn = turn;
         look(&batch)
     };
-    tokio::task::spawn_blocking(looking).await.map_err(|error| {
+    spawn_blocking("records", looking).await.map_err(|error| {
         tracing::error!(%error, "failed to read a batch's records");
         Refusal::Internal
     })

@@ -47,10 +47,9 @@ impl Payloads for Separate {
 
     fn submitter(&self, replica: ReplicaHandle) -> Submitter {
         let (queue, waiting) = mpsc::channel(QUEUE_MAX);
-        let (this, waiting) = (self.clone(), Arc::new(tokio::sync::Mutex::new(waiting)));
-        self.tasks.restarting_job("submitter", move || {
-            let (this, replica, waiting) = (this.clone(), replica.clone(), waiting.clone());
-            async move { drive(this, replica, &mut *waiting.lock().await).await }
+        let state = (self.clone(), replica, Arc::new(tokio::sync::Mutex::new(waiting)));
+        self.tasks.restarting_job("submitter", state, |(this, replica, waiting)| async move {
+            drive(this, replica, &mut *waiting.lock().await).await
         });
         Box::new(move |send| {
             let (executed, outcome) = oneshot::channel();

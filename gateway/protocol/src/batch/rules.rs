@@ -1,6 +1,5 @@
 //! A topic's rules for individual records, which the header alone cannot answer (Kafka's `LogValidator`).
 
-use std::fmt;
 use std::ops::RangeInclusive;
 
 use super::records::{Records, RecordsError};
@@ -22,11 +21,13 @@ pub struct RecordRules {
 }
 
 /// What is wrong with a record.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, derive_more::Display)]
 pub enum FaultKind {
     /// It has no key.
+    #[display("a compacted topic requires every record to have a key")]
     NoKey,
     /// Its time is out of bounds.
+    #[display("timestamp {_0} is outside the topic's message.timestamp bounds")]
     Timestamp(i64),
 }
 
@@ -37,17 +38,6 @@ pub struct Fault {
     pub index: i32,
     /// What is wrong.
     pub kind: FaultKind,
-}
-
-impl fmt::Display for FaultKind {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            FaultKind::NoKey => out.write_str("a compacted topic requires every record to have a key"),
-            FaultKind::Timestamp(time_ms) => {
-                write!(out, "timestamp {time_ms} is outside the topic's message.timestamp bounds")
-            }
-        }
-    }
 }
 
 impl RecordRules {

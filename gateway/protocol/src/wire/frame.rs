@@ -143,7 +143,8 @@ impl Cutter {
     }
 
     /// Whether the stream is between frames, so that closing it here loses nothing.
-    pub fn is_at_boundary(&self) -> bool {
+    #[cfg(test)]
+    fn is_at_boundary(&self) -> bool {
         self.buffer.is_empty()
     }
 

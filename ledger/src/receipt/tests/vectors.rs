@@ -8,6 +8,7 @@ use crate::partition::SignedLeaf;
 use crate::receipt::bundle::{Certified, Claim, Extract, FrameWriter, Head, Section};
 use crate::receipt::fixture::{four_upgraded, handed_over, member, sign};
 use std::path::Path;
+use strum::VariantArray;
 use waybill_types::request::{PullRequest, Request};
 use waybill_types::transaction::Retrieve;
 use waybill_types::{Certificate, Digest, Envelope, Membership, NodeId, merkle};
@@ -102,7 +103,7 @@ impl Draft {
 
     fn text(&self) -> String {
         let evidence = ["acme", "globex", "globex", "globex"].into_iter().enumerate().map(|(which, name)| Evidence {
-            level: Level::ALL[which],
+            level: Level::VARIANTS[which],
             org: org(name),
             proof: self.evidence.proof(which),
         });

@@ -40,7 +40,8 @@ const SEEN_MAX: usize = 128;
 const INJECTED_MAX: u32 = 1500;
 
 /// What a faulty node does against the protocol.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr, strum::VariantArray)]
+#[strum(prefix = "node: ", serialize_all = "kebab-case")]
 pub enum Behaviour {
     /// It says nothing, ever.
     Silent,
@@ -72,48 +73,6 @@ pub enum Behaviour {
     Twin,
     /// It changes one field of a message, or repeats an old one.
     Mutating,
-}
-
-impl Behaviour {
-    /// All of them, [`Behaviour::Silent`] first.
-    pub const ALL: [Behaviour; 15] = [
-        Behaviour::Silent,
-        Behaviour::Equivocating,
-        Behaviour::Lying,
-        Behaviour::Slow,
-        Behaviour::Censoring,
-        Behaviour::LeavingHoles,
-        Behaviour::Overreaching,
-        Behaviour::Overfeeding,
-        Behaviour::Spamming,
-        Behaviour::Withholding,
-        Behaviour::Stale,
-        Behaviour::Partial,
-        Behaviour::Amnesiac,
-        Behaviour::Twin,
-        Behaviour::Mutating,
-    ];
-
-    /// Its name in the run's counts.
-    pub fn name(self) -> &'static str {
-        match self {
-            Behaviour::Silent => "node: silent",
-            Behaviour::Equivocating => "node: equivocating",
-            Behaviour::Lying => "node: lying",
-            Behaviour::Slow => "node: slow",
-            Behaviour::Censoring => "node: censoring",
-            Behaviour::LeavingHoles => "node: leaving holes",
-            Behaviour::Overreaching => "node: overreaching",
-            Behaviour::Overfeeding => "node: overfeeding",
-            Behaviour::Spamming => "node: spamming",
-            Behaviour::Withholding => "node: withholding",
-            Behaviour::Stale => "node: stale",
-            Behaviour::Partial => "node: partial",
-            Behaviour::Amnesiac => "node: amnesiac",
-            Behaviour::Twin => "node: twin",
-            Behaviour::Mutating => "node: mutating",
-        }
-    }
 }
 
 /// A message on its way to one peer.

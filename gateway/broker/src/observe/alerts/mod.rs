@@ -81,7 +81,7 @@ pub fn start(naming: Naming, tasks: &Tasks) {
     let raised = Arc::new(Notify::new());
     let wake = raised.clone();
     naming.ledgers.consensus.findings().subscribe(move || wake.notify_one());
-    tasks.restarting("alerts", move || order_findings(naming.clone(), raised.clone()));
+    tasks.restarting("alerts", (naming, raised), |(naming, raised)| order_findings(naming, raised));
 }
 
 async fn order_findings(naming: Naming, raised: Arc<Notify>) {

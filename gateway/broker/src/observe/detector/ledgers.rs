@@ -153,7 +153,7 @@ impl Reading<'_> {
             (Transaction::Commit(commit), _) if commit.offset > 0 => {
                 self.delay(leaf, actor, commit.offset - 1, Signal::CommitDelay)?;
             }
-            (Transaction::Refuse(refuse), _) => match RefuseReason::from_number(refuse.reason) {
+            (Transaction::Refuse(refuse), _) => match RefuseReason::from_repr(refuse.reason) {
                 Some(RefuseReason::NotAReader) if actor == self.us => {
                     self.add(self.subject(&refuse.to), Signal::RefusedPulls, Tally::of(1));
                 }

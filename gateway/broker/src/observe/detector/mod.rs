@@ -123,7 +123,7 @@ pub fn start(detection: Arc<Detection>, tasks: &Tasks) {
     metrics::counter!("waybill_detector_failures_total").increment(0);
     siblings::register(&detection.naming.ledgers.consensus, detection.clone());
     let (stop, last) = (tasks.clone(), Rounds::new(detection.clone()));
-    tasks.restarting("detector", move || run(Rounds::new(detection.clone())));
+    tasks.restarting("detector", detection, |detection| run(Rounds::new(detection)));
     tasks.graceful_job("detector-saving", async move {
         stop.stopping().await;
         if let Err(error) = last.step_down().await {

@@ -7,8 +7,8 @@ use crate::observe::alerts::Alerts;
 
 use std::sync::Arc;
 use std::time::Instant;
-use tokio::task::{JoinError, spawn_blocking};
 use waybill_detector::Detector;
+use waybill_tasks::{Failed, spawn_blocking};
 
 /// Runs a node's rounds. Whatever may block or panic runs on a blocking thread.
 pub(super) struct Rounds {
@@ -23,7 +23,7 @@ impl Rounds {
     }
 
     /// The detector is the leader of the organisation's ledger. An error is a panic.
-    pub async fn run(&mut self) -> Result<(), JoinError> {
+    pub async fn run(&mut self) -> Result<(), Failed> {
         let node = self.detection.naming.ledgers.consensus.clone();
         let stored = self.blocking(import::if_there).await?;
         if !node.organisation_status().current().leads() {
@@ -48,7 +48,7 @@ impl Rounds {
     }
 
     /// Stores the current hour for whoever comes next.
-    pub async fn step_down(&self) -> Result<(), JoinError> {
+    pub async fn step_down(&self) -> Result<(), Failed> {
         self.blocking(|detection| {
             if let Some(mut active) = detection.active.lock().take() {
                 active.save(detection, detection.naming.ledgers.now_ms());
@@ -67,9 +67,9 @@ impl Rounds {
     async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Detection) -> T + Send + 'static,
-    ) -> Result<T, JoinError> {
+    ) -> Result<T, Failed> {
         let detection = self.detection.clone();
-        spawn_blocking(move || work(&detection)).await
+        spawn_blocking("detector", move || work(&detection)).await
     }
 }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use waybill_consensus::node::Node;
 use waybill_consensus::peers::Service;
-use waybill_types::{Codec, NodeId, codec_tags};
+use waybill_types::{Codec, NodeId, codec_enum};
 
 /// A node that takes longer loses its amounts of one round.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -25,7 +25,7 @@ enum Call {
     /// Carries a state to store.
     Keep,
 }
-codec_tags!(Call { 1 => Report, 2 => Fetch, 3 => Keep });
+codec_enum!(Call { 1 => Report, 2 => Fetch, 3 => Keep });
 
 /// The stamp of a node's stored state, and its amounts since the last report.
 type Report = (Stamp, Vec<(Series, Tally)>);

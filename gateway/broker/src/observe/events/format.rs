@@ -1,7 +1,6 @@
 //! What all outlets have in common: ids, the JSON form, and filters.
 
 use super::alerts::ALERT;
-use std::fmt;
 use std::str::FromStr;
 use waybill_ledger::contract::check_topic_name;
 use waybill_ledger::organisation::events::{Event, EventLog};
@@ -42,7 +41,8 @@ pub(super) const TYPES: &[&str] = &[
 ];
 
 /// An event's permanent id. Offsets alone would repeat if an organisation lost all its nodes, and with them the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{started_ms}_{offset}")]
 pub struct EventId {
     /// When the log started.
     pub started_ms: u64,
@@ -54,12 +54,6 @@ impl EventId {
     /// The id of an offset.
     pub fn new(log: &EventLog, offset: Offset) -> Self {
         EventId { started_ms: log.started_ms().unwrap_or_default(), offset }
-    }
-}
-
-impl fmt::Display for EventId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}_{}", self.started_ms, self.offset)
     }
 }
 

@@ -46,7 +46,7 @@ pub async fn follow(node: Node, connector: Arc<Connector>, checker: Arc<Checker>
             if contract.is_some() && followed.insert(cluster) {
                 let (node, connector, checker) = (node.clone(), connector.clone(), checker.clone());
                 let follower = Follower { node, connector, checker, replica, missed: Vec::new() };
-                running.push(tasks.restarting_job("checking", move || follower.clone().run()).map(move |_| cluster));
+                running.push(tasks.restarting_job("checking", follower, Follower::run).map(move |_| cluster));
             }
         }
     }

@@ -15,6 +15,7 @@ use tokio::sync::Semaphore;
 use waybill_protocol::batch::{self, Canonical, RecordsError};
 use waybill_protocol::error::Refusal;
 use waybill_sandbox::{Fault, Module, Pass, Permission, Record};
+use waybill_tasks::spawn_blocking;
 use waybill_types::TopicId;
 
 /// One topic's contract gets at most half of the processors, so that a slow one leaves room for the others.
@@ -59,7 +60,7 @@ async fn in_turn<T: Send + 'static>(topic: TopicId, work: impl FnOnce() -> T + S
         busy.entry(topic).or_insert_with(|| Arc::new(Semaphore::new(*THREADS_PER_TOPIC))).clone()
     };
     let permits = (of_topic.acquire_owned().await, THREADS.acquire().await);
-    let working = tokio::task::spawn_blocking(move || {
+    let working = spawn_blocking("contracts", move || {
         let _permits = permits;
         work()
     });

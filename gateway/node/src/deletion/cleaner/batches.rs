@@ -8,12 +8,12 @@ use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use waybill_connector::DeliverError;
 use waybill_ledger::contract::{Grant, authorise_sender};
 use waybill_ledger::partition::Entry;
 use waybill_protocol::batch::{Canonical, HEADER_BYTES, WholeRecord, WholeRecords};
+use waybill_tasks::spawn_blocking;
 use waybill_types::{NodeId, Offset};
 
 /// Keys that the cleaner holds at a time, in 25 to 45 MB. Kafka's takes 128 MB.
@@ -146,7 +146,7 @@ impl<Wanted: Fn(&Entry) -> bool> Batches<'_, Wanted> {
         let mut goes_on = true;
         while goes_on && let Some(opened) = self.next().await? {
             (goes_on, state) =
-                spawn_blocking(move || (opened.iter().all(|batch| visit(&mut state, batch)), state)).await?;
+                spawn_blocking("cleaner", move || (opened.iter().all(|batch| visit(&mut state, batch)), state)).await?;
         }
         Ok(state)
     }

@@ -9,6 +9,7 @@ use super::{CleanError, Log};
 use std::collections::HashMap;
 use waybill_ledger::contract::Erasures;
 use waybill_ledger::partition::Entry;
+use waybill_tasks::spawn_blocking;
 use waybill_types::Offset;
 
 /// The offset of one record for each key.
@@ -104,7 +105,7 @@ impl Log<'_> {
         let (config, log_start) = (reader.config(), reader.log_start_offset());
         let readers = config.iter().flat_map(|config| config.readers.iter().chain([&config.owner]));
         let readers: Vec<_> = readers.filter(|org| *org != self.node.org()).cloned().collect();
-        let received = tokio::task::spawn_blocking(move || {
+        let received = spawn_blocking("cleaner", move || {
             let mut received = Offsets::new();
             'tombstones: for (key, offset) in tombstones {
                 for org in &readers {

@@ -57,7 +57,7 @@ enum CleanError {
     #[error("the partition's contract refuses a rewrite: {0:?}")]
     Refused(Outcome),
     #[error(transparent)]
-    Interrupted(#[from] tokio::task::JoinError),
+    Interrupted(#[from] waybill_tasks::Failed),
 }
 
 /// Cleans the partitions of this node until it stops. `backoff` is `log.cleaner.backoff.ms`; with `keeps_erased`, copies that have erased

@@ -11,12 +11,12 @@ use crate::holds;
 use crate::payloads::{at_once, canonical};
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
-use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use waybill_connector::DeliverError;
 use waybill_ledger::contract::Grant;
 use waybill_ledger::findings::{self, Finding, Subject};
 use waybill_ledger::partition::Entry;
+use waybill_tasks::spawn_blocking;
 use waybill_types::{NodeId, Offset};
 
 /// One walk over rewritten batches, in the order of their offsets.
@@ -116,7 +116,7 @@ impl Replacing<'_> {
         let mut check = std::mem::take(&mut self.check);
         // Read after the entries: it has every erasure that their rewrites follow.
         check.erasures = replica.reader.erasures();
-        let comparing = spawn_blocking(move || {
+        let comparing = spawn_blocking("cleaner", move || {
             for (entry, pair) in pairs {
                 check.compare(entry, canonical(&pair.former).ok().zip(canonical(&pair.current).ok()));
             }

@@ -4,12 +4,12 @@ use super::batches::{Batches, KeyId, Opened, offset_of};
 use super::{CleanError, Log};
 use bytes::Bytes;
 use std::time::Duration;
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use waybill_connector::Removal;
 use waybill_ledger::contract::{BATCHES_PER_REWRITE_MAX, Erasures};
 use waybill_ledger::partition::Entry;
 use waybill_protocol::batch::{Canonical, RecordsError, WholeRecord, taken_out, without};
+use waybill_tasks::spawn_blocking;
 use waybill_types::transaction::Rewrite;
 use waybill_types::{Offset, Outcome, Transaction};
 
@@ -43,7 +43,7 @@ impl Log<'_> {
             let erasures = self.replica.reader.erasures();
             let erased_through = erasures.newest();
             let is_compacted = self.replica.reader.config().is_some_and(|config| config.compacted);
-            let thinning = spawn_blocking(move || {
+            let thinning = spawn_blocking("cleaner", move || {
                 let thin = |Opened { entry, batch }| {
                     let goes = |record: &WholeRecord| {
                         #[cfg(feature = "misbehave")]
