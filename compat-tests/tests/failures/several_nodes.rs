@@ -13,9 +13,9 @@ use rdkafka::{ClientContext, Message};
 use waybill_compat_tests::librdkafka::{self, Record, config, create_topic, produce, read_all, texts};
 use waybill_compat_tests::login::Login;
 use waybill_compat_tests::organisations::{ACME_NODES, Organisations, Process, reserved, take};
-use waybill_compat_tests::turn;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire;
+use waybill_compat_tests::{http, turn};
 
 use crate::failures::load::{PARTITIONS, StopOnDrop, acknowledges_more, assert_all_there, numbered, send_until};
 
@@ -209,9 +209,13 @@ fn two_organisations_that_share_trust_go_on_without_one_of_their_nodes() {
     create_topic(&acme, "orders", 1, &[]).expect("a new topic");
     take(&mut nodes, "globex-2").kill();
     produce(&acme, "orders", &[], &[Record { value: Some(b"one book".to_vec()), ..Record::default() }]);
+    // One node of two elects no coordinator. The consumer keeps asking for one, which must not hold up its fetches.
+    let globex = organisations.http("globex");
+    eventually("globex misses its other node", LIMIT, || {
+        http::get(&globex, "/readyz")?.1.contains("not connected to node 4").then_some(())
+    });
     assert_eq!(texts(&read_all(&organisations.kafka("globex"), "orders", &[0], 1)), ["one book"]);
 
-    let globex = organisations.http("globex");
     let export = ["receipt", "export", "--topic", "orders", "--partition", "0", "--offset", "0", "-o", "r.receipt"];
     eventually("a receipt", LIMIT, || {
         organisations.try_waybill(&[&export[..], &["--node", &globex]].concat()).status.success().then_some(())

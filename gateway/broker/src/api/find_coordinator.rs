@@ -23,6 +23,9 @@ const SEVERAL_SINCE: i16 = 4;
 /// How long a request waits during an election. After three errors in a row, librdkafka's `send_offsets_to_transaction`
 /// asks again only when one of its connections opens or closes.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(8);
+/// After this long without a coordinator, nobody waits for one. A waiting request holds up those behind it, and
+/// librdkafka keeps asking on the connection that it fetches with.
+const OUTAGE_AFTER: Duration = Duration::from_secs(24);
 
 /// Returns the coordinating node.
 pub async fn handle(
@@ -41,8 +44,9 @@ pub async fn handle(
         )),
         _ => Some((Refusal::InvalidRequest, StrBytes::from_static_str("no such kind of coordinator"))),
     };
-    let there =
-        tokio::time::timeout(ELECTION_TIMEOUT, elected(ledgers, groups, &context.listener)).await.ok().flatten();
+    let left = groups.missing_since().map_or(OUTAGE_AFTER, |since| OUTAGE_AFTER.saturating_sub(since.elapsed()));
+    let elected = elected(ledgers, groups, &context.listener);
+    let there = tokio::time::timeout(ELECTION_TIMEOUT.min(left), elected).await.ok().flatten();
     let unavailable =
         || (Refusal::CoordinatorUnavailable, StrBytes::from_static_str("the organisation's nodes have no leader now"));
     let found = match refused.map_or_else(|| there.ok_or_else(unavailable), Err) {

@@ -17,11 +17,13 @@ use crate::access::Authorised;
 use bytes::Bytes;
 use dashmap::DashMap;
 use kafka_protocol::messages::GroupId;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use task::GroupTask;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
 use waybill_consensus::Clock;
 use waybill_consensus::node::Node;
 use waybill_groups::consumer::{self, Catalog, ConsumerHeartbeat, HeartbeatReply};
@@ -52,6 +54,8 @@ pub struct Coordinator {
     clock: Clock,
     limits: Limits,
     state: watch::Receiver<CoordinatorState>,
+    /// When `state` last changed.
+    changed_at: Arc<Mutex<Instant>>,
     groups: Arc<Running>,
     tasks: Tasks,
 }
@@ -119,8 +123,9 @@ impl Coordinator {
     /// Coordinates whenever it is this node's turn, until the node stops. `reached` says whether clients reach it.
     pub fn start(node: Node, (me, reached): (NodeId, bool), limits: Limits, tasks: Tasks) -> Self {
         let (taken, state) = watch::channel(CoordinatorState::Loading);
-        tasks.essential("appointment", appointment::follow(node.clone(), (me, reached), taken));
-        Coordinator { clock: node.clock(), node, limits, state, groups: Arc::new(DashMap::new()), tasks }
+        let changed_at = Arc::new(Mutex::new(Instant::now()));
+        tasks.essential("appointment", appointment::follow(node.clone(), (me, reached), taken, changed_at.clone()));
+        Coordinator { clock: node.clock(), node, limits, state, changed_at, groups: Arc::new(DashMap::new()), tasks }
     }
 
     /// Where groups and what they have committed are stored.
@@ -136,6 +141,12 @@ impl Coordinator {
     /// Watches which node is the coordinator.
     pub fn state(&self) -> watch::Receiver<CoordinatorState> {
         self.state.clone()
+    }
+
+    /// Since when no coordinator is known, if that is so.
+    pub fn missing_since(&self) -> Option<Instant> {
+        let is_missing = *self.state.borrow() == CoordinatorState::Unknown;
+        is_missing.then(|| *self.changed_at.lock())
     }
 
     /// The epoch in which we coordinate. Waits until the groups are loaded. Before that, an old group would look new

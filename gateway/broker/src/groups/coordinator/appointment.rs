@@ -10,8 +10,11 @@
 //! anything.
 
 use super::ORGANISATION_TIMEOUT;
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use waybill_consensus::node::{Node, Siblings};
 use waybill_ledger::organisation::{Command, Coordination};
 use waybill_node::coordination::CoordinatorState;
@@ -21,7 +24,12 @@ use waybill_types::{Codec, NodeId};
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Tracks the coordinator until the node stops. `reached` says whether clients can reach this node.
-pub(super) async fn follow(node: Node, (me, reached): (NodeId, bool), state: watch::Sender<CoordinatorState>) {
+pub(super) async fn follow(
+    node: Node,
+    (me, reached): (NodeId, bool),
+    state: watch::Sender<CoordinatorState>,
+    changed_at: Arc<Mutex<Instant>>,
+) {
     let mut status = node.organisation_status();
     let mut siblings = node.siblings();
     let mut former = None;
@@ -42,7 +50,9 @@ pub(super) async fn follow(node: Node, (me, reached): (NodeId, bool), state: wat
             (None, _) if node.organisation_size() == 1 => CoordinatorState::Loading,
             (None, _) => CoordinatorState::Unknown,
         };
-        if state.send_if_modified(|state| std::mem::replace(state, next) != next) {
+        if *state.borrow() != next {
+            *changed_at.lock() = Instant::now();
+            state.send_replace(next);
             tracing::debug!(?next, "the group coordinator changed");
         }
         let leads = status.current().leads() && in_contact && former.is_some();
