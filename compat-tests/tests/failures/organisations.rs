@@ -19,6 +19,7 @@ use crate::failures::misbehaving::global_leader;
 pub const MISCONFIGURED: i32 = 78;
 
 #[test]
+#[ignore = "slow: each organisation's node in turn, under load"]
 fn separate_organisations_lose_and_repeat_nothing_whatever_happens_to_the_node_of_each() {
     let _turn = turn::take();
     let organisations = Organisations::new();

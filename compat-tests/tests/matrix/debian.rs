@@ -14,8 +14,8 @@ use waybill_compat_tests::command::Finished;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{binary, command, kcat, process};
 
-/// Debian's mirror may be slow.
-const DEBIAN_LIMIT: Duration = Duration::from_secs(300);
+/// Debian's mirror may be slow, and `.ci/run` makes the root at the lowest priority.
+const DEBIAN_LIMIT: Duration = Duration::from_secs(1_800);
 
 /// The first process joins a control group of its own, makes the root its own, and becomes systemd, which may change nothing of the
 /// kernel's settings.
