@@ -31,7 +31,7 @@ full:
 
 # One client of the matrix: `just client franz-go`.
 client name:
-    cargo test -p waybill-compat-tests -- --ignored matrix::{{replace_regex(name, "[-.]", "_")}}::
+    cargo test --workspace --test stories -- --ignored matrix::{{replace_regex(name, "[-.]", "_")}}::
 
 # The tests of one crate whose names contain a word: `just one waybill-ledger journal`.
 one crate *words:
@@ -39,7 +39,7 @@ one crate *words:
 
 # The stories that real clients tell, with their output, ignored or not: `just story clients::kcat`.
 story *words:
-    cargo test -p waybill-compat-tests -- --include-ignored --nocapture {{words}}
+    cargo test --workspace --test stories -- --include-ignored --nocapture {{words}}
 
 # Builds a copy of the checkout with the newest dependencies, as `cargo install` without `--locked` does, and runs the main job on it.
 latest:

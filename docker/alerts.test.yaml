@@ -255,14 +255,14 @@ tests:
 
   - interval: 1m
     input_series:
-      - series: 'waybill_problem{instance="acme", job="waybill", kind="tasks-restarted"}'
+      - series: 'waybill_problem{instance="acme", job="waybill", kind="tasks-failed"}'
         values: 0 1 0 1x4
     alert_rule_test:
       - {alertname: WaybillTaskFails, eval_time: 2m, exp_alerts: []}
       - alertname: WaybillTaskFails
         eval_time: 6m
         exp_alerts:
-          - exp_labels: {instance: acme, job: waybill, kind: tasks-restarted}
+          - exp_labels: {instance: acme, job: waybill, kind: tasks-failed}
             exp_annotations: {summary: "a background task of acme keeps failing"}
 
   - interval: 1m

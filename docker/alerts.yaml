@@ -88,7 +88,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} reaches too few nodes to order anything"
       - alert: WaybillTaskFails
-        expr: waybill_problem{kind="tasks-restarted"} == 1
+        expr: waybill_problem{kind="tasks-failed"} == 1
         for: 2m
         annotations:
           summary: "a background task of {{ $labels.instance }} keeps failing"

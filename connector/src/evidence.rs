@@ -25,6 +25,7 @@ mod refusals;
 
 use acknowledged::Acknowledged;
 use refusals::RecentRefusals;
+use waybill_tasks::contain;
 
 /// The most batches that one `Receive` covers.
 pub const BATCHES_PER_RECEIVE_MAX: usize = 4096;
@@ -100,10 +101,15 @@ impl Reporter {
     /// Runs until `closing` resolves, then reports the events that are already queued.
     pub async fn drive(self, mut events: mpsc::Receiver<Event>, closing: impl Future<Output = ()>) {
         let mut closing = pin!(closing);
+        // Partners cause these events, so a panic loses those that were gathered and does not end the process.
+        while contain("evidence", self.report(&mut events, closing.as_mut())).await.is_err() {}
+    }
+
+    async fn report(&self, events: &mut mpsc::Receiver<Event>, mut closing: Pin<&mut impl Future<Output = ()>>) {
         let mut acknowledged = Acknowledged::default();
         let mut refusals = RecentRefusals::default();
         loop {
-            let gathered = self.gather(&mut events, closing.as_mut()).await;
+            let gathered = self.gather(events, closing.as_mut()).await;
             if gathered.is_empty() {
                 return;
             }

@@ -42,7 +42,7 @@
 //! | [`peers`] | one mutual-TLS link per direction and pair of nodes, shared by all partitions |
 //! | [`load`] | what the node measures of itself and of the others, so that work avoids slow nodes |
 //! | [`events`] | notices that topics or replicas have changed |
-//! | [`clock`], [`blocking`] | the node's time; work on threads that may block |
+//! | [`clock`] | the node's time |
 //!
 //! # Deliberately absent
 //! Kafka's protocol (in the gateway), payloads (in the connector) and permissions (in the ledger's contracts).

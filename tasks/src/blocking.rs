@@ -1,6 +1,6 @@
 //! Waiting for the disk in the middle of a task.
 
-use crate::failure::{Failed, contain_now};
+use crate::failure::{FAILURES, Failed, contain_now};
 use crate::set::Job;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
@@ -19,7 +19,10 @@ pub fn off_worker(work: &mut dyn FnMut()) {
 /// Starts `work` on a thread that may block. A panic in it is reported under `name`. Once begun, it cannot be cancelled.
 pub fn spawn_blocking<T: Send + 'static>(name: &'static str, work: impl FnOnce() -> T + Send + 'static) -> Job<T> {
     fn start(name: &'static str, work: Box<dyn FnOnce() + Send>) -> JoinHandle<Failed> {
-        tokio::task::spawn_blocking(move || contain_now(name, work).err().unwrap_or(Failed::Cancelled))
+        let failures = FAILURES.try_with(Clone::clone).unwrap_or_default();
+        tokio::task::spawn_blocking(move || {
+            FAILURES.sync_scope(failures, || contain_now(name, work)).err().unwrap_or(Failed::Cancelled)
+        })
     }
     let (done, result) = oneshot::channel();
     Job { task: start(name, Box::new(move || drop(done.send(work())))), result }

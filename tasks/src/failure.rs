@@ -1,11 +1,23 @@
 //! Catching and reporting the failure of a task.
 
 use futures_util::FutureExt;
+use parking_lot::Mutex;
 use std::any::Any;
+use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use tokio::time::Instant;
 
 /// The exit code of a process that has lost an essential task: `EX_SOFTWARE` of `sysexits.h`.
 pub const EXIT_CODE: i32 = 70;
+
+/// When each task last failed.
+pub(crate) type Failures = Arc<Mutex<BTreeMap<&'static str, Instant>>>;
+
+tokio::task_local! {
+    /// Those of the set that the running task belongs to. A process can have several nodes, each with its own.
+    pub(crate) static FAILURES: Failures;
+}
 
 /// Why a task has no result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -38,6 +50,7 @@ pub fn contain_now<T>(name: &'static str, work: impl FnOnce() -> T) -> Result<T,
 pub(crate) fn report(task: &'static str, reason: &str) {
     tracing::error!(task, reason, "a task has failed");
     metrics::counter!("waybill_task_failures_total", "task" => task).increment(1);
+    let _ = FAILURES.try_with(|failures| failures.lock().insert(task, Instant::now()));
 }
 
 pub(crate) fn exit(task: &'static str) -> ! {

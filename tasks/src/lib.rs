@@ -4,13 +4,13 @@
 //! |---|---|---|---|
 //! | [`Tasks::essential`] | no | the process exits with [`EXIT_CODE`] | cancelled |
 //! | [`Tasks::graceful`] | no | the same | awaited |
-//! | [`Tasks::restarting`] | no | it starts again, and shows in [`Tasks::restarted`] | cancelled |
+//! | [`Tasks::restarting`] | no | it starts again | cancelled |
 //! | [`Tasks::restarting_job`] | yes | the same | cancelled |
 //! | [`Tasks::job`] | yes | whoever waits for it gets an error | cancelled |
 //! | [`Tasks::graceful_job`] | yes | the same | awaited |
 //! | [`spawn_blocking`] | yes | the same | goes on |
 //!
-//! Every failure is logged with the task's name, and counted in `waybill_task_failures_total`.
+//! Every failure is logged with the task's name, counted in `waybill_task_failures_total`, and shows in [`Tasks::failed`].
 //!
 //! A task whose input comes from other organisations should not be essential: what makes it panic here would end the
 //! nodes of all of them, again at each start.

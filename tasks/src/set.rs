@@ -1,10 +1,8 @@
 //! Sets of tasks that stop together.
 
 use crate::backoff::Backoff;
-use crate::failure::{self, Failed, contain};
+use crate::failure::{self, FAILURES, Failed, Failures, contain};
 use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,7 +16,7 @@ use tokio_util::task::TaskTracker;
 
 const RESTART_FIRST: Duration = Duration::from_millis(200);
 const RESTART_MAX: Duration = Duration::from_secs(30);
-/// A restarted task counts as well again after this time. Longer than [`RESTART_MAX`], so one that keeps failing never does.
+/// A task that has failed counts as well again after this time. Longer than [`RESTART_MAX`], so one that keeps failing never does.
 const RECOVERED_AFTER: Duration = Duration::from_secs(60);
 /// A task may see a channel close just before it sees its stop, or before the runtime drops it. That is no failure.
 const STOP_GRACE: Duration = Duration::from_millis(500);
@@ -31,8 +29,8 @@ struct Set {
     stop: CancellationToken,
     /// Our own, and those of all sets that contain this one.
     trackers: Vec<TaskTracker>,
-    /// When each restarting task last failed. One for a set and all its groups.
-    failures: Arc<Mutex<BTreeMap<&'static str, Instant>>>,
+    /// One for a set and all its groups.
+    failures: Failures,
 }
 
 impl Default for Tasks {
@@ -125,8 +123,8 @@ impl Tasks {
         self.0.trackers[0].len()
     }
 
-    /// The names of restarting tasks that have failed within the last minute, in the outermost set or any of its groups.
-    pub fn restarted(&self) -> Vec<&'static str> {
+    /// The names of the tasks that have failed within the last minute, in the outermost set or any of its groups.
+    pub fn failed(&self) -> Vec<&'static str> {
         let failures = self.0.failures.lock();
         failures.iter().filter(|(_, at)| at.elapsed() < RECOVERED_AFTER).map(|(name, _)| *name).collect()
     }
@@ -157,7 +155,6 @@ impl Tasks {
                 if !has_failed {
                     return done.send(()).unwrap_or_default();
                 }
-                set.0.failures.lock().insert(name, Instant::now());
                 if began.elapsed() >= RECOVERED_AFTER {
                     backoff.reset();
                 }
@@ -199,10 +196,10 @@ impl Tasks {
     /// The task's output says why a job has no result, should it have none.
     fn spawn(&self, task: BoxFuture<'static, Failed>) -> JoinHandle<Failed> {
         let running: Vec<_> = self.0.trackers.iter().map(TaskTracker::token).collect();
-        tokio::spawn(async move {
+        tokio::spawn(FAILURES.scope(self.0.failures.clone(), async move {
             let _running = running;
             task.await
-        })
+        }))
     }
 }
 

@@ -35,14 +35,16 @@ async fn a_group_stops_alone() {
 }
 
 #[tokio::test]
-async fn a_panic_in_a_job_reaches_only_who_waits_for_it() {
+async fn a_panic_in_a_job_reaches_only_who_waits_for_it_and_shows_in_its_set() {
     let tasks = Tasks::default();
     assert_eq!(tasks.job("bad", async { panic!("on purpose") }).await, Err::<(), _>(Failed::Panicked));
     assert_eq!(tasks.job("blocking", crate::blocking(|| panic!("on purpose"))).await, Err::<(), _>(Failed::Panicked));
-    assert_eq!(crate::spawn_blocking("bad", || panic!("on purpose")).await, Err::<(), _>(Failed::Panicked));
+    let waiting = tasks.group().job("waiting", async { crate::spawn_blocking("disk", || panic!("on purpose")).await });
+    assert_eq!(waiting.await, Ok(Err::<(), _>(Failed::Panicked)));
     assert_eq!(crate::spawn_blocking("good", || 7).await, Ok(7));
     assert_eq!(tasks.job("good", async { 7 }).await, Ok(7));
-    assert!(tasks.restarted().is_empty());
+    assert_eq!(tasks.failed(), ["bad", "blocking", "disk"]);
+    assert_eq!(Tasks::default().failed(), [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -56,9 +58,9 @@ async fn a_restarting_task_starts_again_after_a_panic_or_an_end_and_shows_for_a_
         }
     });
     sleep(Duration::from_secs(5)).await;
-    assert_eq!((starts.load(Ordering::Relaxed), tasks.restarted()), (3, vec!["flaky"]));
+    assert_eq!((starts.load(Ordering::Relaxed), tasks.failed()), (3, vec!["flaky"]));
     sleep(Duration::from_secs(60)).await;
-    assert_eq!((starts.load(Ordering::Relaxed), tasks.restarted()), (3, vec![]));
+    assert_eq!((starts.load(Ordering::Relaxed), tasks.failed()), (3, vec![]));
 }
 
 #[tokio::test(start_paused = true)]
@@ -67,7 +69,7 @@ async fn a_restarting_job_starts_again_after_a_panic_and_may_end() {
     let job = tasks.restarting_job("flaky", Arc::new(AtomicU32::new(0)), |starts| async move {
         assert_eq!(starts.fetch_add(1, Ordering::Relaxed), 2);
     });
-    assert_eq!((job.await, tasks.restarted()), (Ok(()), vec!["flaky"]));
+    assert_eq!((job.await, tasks.failed()), (Ok(()), vec!["flaky"]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

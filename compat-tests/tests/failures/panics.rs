@@ -37,7 +37,7 @@ fn a_panic_closes_one_connection_restarts_its_task_or_ends_the_node() {
     has_failed("erasing", 1);
     eventually("/readyz names the task", LIMIT, || {
         let (status, text) = get("/readyz");
-        (status == 200 && text.contains("were restarted: erasing;")).then_some(())
+        (status == 200 && text.contains("within the last minute: erasing")).then_some(())
     });
     let log = || fs::read_to_string(organisations.log("acme")).expect("the log");
     eventually("the task starts again", LIMIT, || log().contains("a task starts again").then_some(()));

@@ -96,7 +96,7 @@ impl Placer {
             return Ok(());
         }
         let origin = (self.genesis.system_cluster(), self.genesis.system_membership(), self.genesis.system_body());
-        let replica = self.start(LedgerId::SYSTEM, origin, learners)?;
+        let Some(replica) = self.start(LedgerId::SYSTEM, origin, learners)? else { return Ok(()) };
         let newer = replica.reader.rules().filter(|rules| replica.progress.borrow().halted && !rules.are_known());
         newer.map_or(Ok(()), |newer| Err(NodeError::Outdated(newer)))
     }
@@ -106,13 +106,13 @@ impl Placer {
         ledger: LedgerId,
         origin: (ClusterId, Membership, Body),
         learners: BTreeSet<NodeId>,
-    ) -> Result<ReplicaHandle, NodeError> {
+    ) -> Result<Option<ReplicaHandle>, NodeError> {
         let tasks = self.tasks.group();
-        let replica = self.starter.start(ledger, origin, learners, tasks.clone())?;
+        let Some(replica) = self.starter.start(ledger, origin, learners, tasks.clone())? else { return Ok(None) };
         self.replicas.add(replica.clone(), tasks);
         // Blocks that were stable before the restart may not be in the global ledger yet.
         let _ = self.starter.stable.send(ledger);
-        Ok(replica)
+        Ok(Some(replica))
     }
 
     /// Stops the replicas of deleted topics once their last blocks are certified. `ending` keeps those that wait for
@@ -175,7 +175,9 @@ impl Placer {
                 if beginning.wait_for_room_or_stop() {
                     return Ok(());
                 }
-                let replica = self.start(ledger, (cluster, membership, body), learners.clone())?;
+                let Some(replica) = self.start(ledger, (cluster, membership, body), learners.clone())? else {
+                    continue;
+                };
                 self.tell_placement(&replica, learners);
                 beginning.add(replica.progress());
             }

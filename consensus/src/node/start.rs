@@ -11,7 +11,7 @@ use super::replicas::Replicas;
 use super::router::Router;
 use super::rules::Upgrades;
 use super::services::{Clearing, Services};
-use super::starter::Starter;
+use super::starter::{Starter, Unstarted};
 use super::storage::Storage;
 use super::succession::Succession;
 use super::{Node, Parts, hand_over, probes, serving};
@@ -164,7 +164,7 @@ async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<
         network: network.clone(),
         identity,
         storage: storage.clone(),
-        recovered: recovery.ledgers.into(),
+        recovered: Unstarted::new(recovery.ledgers),
         peers: peers.clone(),
         liveness: liveness.clone(),
         timing,

@@ -15,7 +15,7 @@ use waybill_ledger::findings::Findings;
 use waybill_ledger::identity::Identity;
 use waybill_ledger::journal::StreamId;
 use waybill_pbft as pbft;
-use waybill_tasks::Tasks;
+use waybill_tasks::{Tasks, contain_now};
 use waybill_types::{Body, ClusterId, Codec, LedgerId, Membership, NodeId, Rules};
 
 /// The maximum number of blocks between checkpoints. The ledgers' certificates depend on it, so changing it needs new
@@ -30,8 +30,7 @@ pub(super) struct Starter {
     pub(super) network: Arc<Network>,
     pub(super) identity: Arc<Identity>,
     pub(super) storage: Storage,
-    /// What the journal holds of the replicas that have not started yet.
-    pub(super) recovered: Mutex<HashMap<StreamId, Recovered>>,
+    pub(super) recovered: Unstarted,
     pub(super) peers: Peers,
     pub(super) liveness: Arc<Liveness>,
     pub(super) timing: pbft::Timing,
@@ -44,14 +43,14 @@ pub(super) struct Starter {
 }
 
 impl Starter {
-    /// Blocks while the ledger is replayed.
+    /// Blocks while the ledger is replayed. `None` after a panic, and if an earlier start has used up its records.
     pub(super) fn start(
         &self,
         ledger: LedgerId,
         (cluster, membership, first_body): (ClusterId, Membership, Body),
         learners: BTreeSet<NodeId>,
         tasks: Tasks,
-    ) -> Result<ReplicaHandle, StartError> {
+    ) -> Result<Option<ReplicaHandle>, StartError> {
         let config = pbft::Config {
             network: self.network.id(),
             ledger,
@@ -70,8 +69,8 @@ impl Starter {
                 _ => self.timing,
             },
         };
-        let recovered = self.recovered.lock().remove(&stream_of(ledger)).unwrap_or_default();
-        replica::start(ReplicaParts {
+        let Some(recovered) = self.recovered.take(stream_of(ledger)) else { return Ok(None) };
+        let parts = ReplicaParts {
             config,
             learners: Arc::new(learners),
             recovered,
@@ -89,6 +88,33 @@ impl Starter {
             boot: self.storage.journal.memory(),
             stable: self.stable.clone(),
             tasks,
-        })
+        };
+        contain_now("replica", || replica::start(parts)).ok().transpose()
+    }
+}
+
+/// What the journal holds of the replicas that have not started yet.
+pub(super) struct Unstarted(Mutex<HashMap<StreamId, Option<Recovered>>>);
+
+impl Unstarted {
+    pub(super) fn new(recovered: HashMap<StreamId, Recovered>) -> Self {
+        Unstarted(Mutex::new(recovered.into_iter().map(|(stream, records)| (stream, Some(records))).collect()))
+    }
+
+    /// `None` if its records were taken before: a replica that started without them could vote twice.
+    fn take(&self, stream: StreamId) -> Option<Recovered> {
+        self.0.lock().get_mut(&stream).map_or_else(|| Some(Recovered::default()), Option::take)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replica_with_records_gets_one_start_and_a_new_one_any_number() {
+        let (old, new) = (StreamId([1; 16]), StreamId([2; 16]));
+        let unstarted = Unstarted::new([(old, Recovered::default())].into());
+        assert_eq!([old, old, new, new].map(|stream| unstarted.take(stream).is_some()), [true, false, true, true]);
     }
 }

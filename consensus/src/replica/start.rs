@@ -98,7 +98,7 @@ pub(crate) fn start(parts: ReplicaParts) -> Result<ReplicaHandle, StartError> {
 /// Like [`start`], without spawning the task. The task must still perform the core's first outputs.
 pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHandle), StartError> {
     let replayed = contain_now("replica", || open_and_replay(&parts));
-    let has_panicked = replayed.is_err();
+    let is_replayed = replayed.is_ok();
     // What the archive holds can still be read.
     let (partition, reader) = replayed.unwrap_or_else(|_| open(&parts))?;
     let ReplicaParts { config, learners, recovered, identity, journal, peers, clock, .. } = parts;
@@ -114,7 +114,9 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
     let term = Term::of(&partition);
     let config = pbft::Config { membership: term.membership.as_ref().clone(), ..config };
     let mut voting = Voting::new(config, identity, peers.clone(), parts.patience, parts.boot, recovered.into());
-    let resumed = if has_panicked { Ok(Vec::new()) } else { resume_voting(&mut voting, &term, &partition, now_ms) };
+    let resume = || contain_now("replica", || resume_voting(&mut voting, &term, &partition, now_ms)).ok();
+    let resumed = is_replayed.then(resume).flatten();
+    let (has_panicked, resumed) = (resumed.is_none(), resumed.unwrap_or(Ok(Vec::new())));
     // Halt this replica as it would at run time. The node's other ledgers are unaffected.
     let is_outdated = matches!(resumed, Err(pbft::StartError::Config(ConfigError::NewerRules(_))));
     let outputs = match resumed {
@@ -149,7 +151,7 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
         outputs,
     };
     if has_panicked {
-        task.report_halt("the replay of its blocks has panicked");
+        task.report_halt("its start has panicked");
     }
     let channels = Channels {
         inbox: inbox_in,

@@ -59,7 +59,7 @@ async fn a_replica_that_panics_halts_and_the_other_ledgers_go_on() {
     assert_eq!(in_time("another topic", created).await.unwrap().outcome, Outcome::Recorded);
     let sent = eventually("its replica", || node.replica(other)).await.submit(Transaction::Send(batch())).unwrap();
     assert_eq!(in_time("its batch", sent).await.unwrap().outcome, Outcome::Appended { base_offset: 0 });
-    assert_eq!(node.tasks().restarted(), [""; 0]);
+    assert_eq!(node.tasks().failed(), ["replica"]);
     for node in &world.nodes {
         in_time("the shutdown", node.shutdown()).await;
     }

@@ -85,7 +85,6 @@ mod restarts;
 mod scripts;
 mod shell;
 mod silence;
-#[cfg(feature = "simulator")]
 mod timers;
 mod units;
 mod unsaid;

@@ -1,5 +1,5 @@
 //! A fixed set of the simulator's seeds: 480 runs with four replicas, 120 with seven, 60 with one, and 20 with four and
-//! seven replicas whose signatures are real Ed25519.
+//! seven replicas whose signatures are real Ed25519. Most of them are in the ignored tests.
 //!
 //! More: `cargo run --release -p waybill-pbft --bin pbft-sim -- --seeds 0..1000 --n 4`.
 

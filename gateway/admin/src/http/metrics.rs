@@ -27,7 +27,7 @@ pub(super) async fn aggregate(recorded: PrometheusHandle) {
     loop {
         tokio::time::sleep(AGGREGATE_EVERY).await;
         let recorded = recorded.clone();
-        drop(spawn_blocking("http-request", move || recorded.run_upkeep()));
+        drop(spawn_blocking("metrics-upkeep", move || recorded.run_upkeep()));
     }
 }
 

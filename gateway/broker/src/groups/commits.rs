@@ -13,7 +13,7 @@ use tokio::sync::{Notify, watch};
 use waybill_consensus::node::Node;
 use waybill_node::coordination::CoordinatorState;
 use waybill_node::names::events_topic;
-use waybill_tasks::Tasks;
+use waybill_tasks::{Tasks, contain_now};
 use waybill_types::transaction::Commit;
 use waybill_types::{Digest, LedgerId, Offset, TopicId, Transaction};
 
@@ -59,7 +59,8 @@ impl Commits {
                 () = self.some.notified() => {}
                 Ok(()) = coordinator_state.changed() => {
                     if let CoordinatorState::Active(_) = *coordinator_state.borrow_and_update() {
-                        self.remember_unledgered(&node);
+                        // It reads partners' ledgers, which must not be able to end the process.
+                        let _ = contain_now("commits", || self.remember_unledgered(&node));
                     }
                 }
                 () = stop.stopping() => break,

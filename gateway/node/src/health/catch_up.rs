@@ -46,7 +46,10 @@ pub(super) async fn follow(ledgers: &Ledgers, stage: &watch::Sender<Stage>) {
         () = ledgers.watch(node.global_status(), || has_joined(node).then_some(())) => {}
         () = alone => {}
     }
-    stage.send_replace(Stage::CatchingUp);
+    // A node that was ready stays so when this task starts again.
+    if *stage.borrow() == Stage::Starting {
+        stage.send_replace(Stage::CatchingUp);
+    }
     let mut peers = online(node);
     catch_up(node, contact_by.saturating_duration_since(Instant::now()).max(PEERS_INTERVAL)).await;
     loop {

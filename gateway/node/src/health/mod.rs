@@ -79,13 +79,13 @@ impl Monitor {
             (stage == Stage::Starting).then(Problem::starting),
             (stage == Stage::CatchingUp).then(Problem::behind),
         ];
-        let restarted = node.tasks().restarted();
+        let failed = node.tasks().failed();
         let warnings = [
             (!away.is_empty()).then(|| Problem::peers_away(&away)),
             self.lacks_quorum(&peers).then(Problem::no_quorum),
             (!wrong_clocks.is_empty()).then(|| Problem::peer_clocks(&wrong_clocks)),
             (halted_partitions > 0).then(|| Problem::partitions_halted(halted_partitions)),
-            (!restarted.is_empty()).then(|| Problem::tasks_restarted(&restarted)),
+            (!failed.is_empty()).then(|| Problem::tasks_failed(&failed)),
         ];
         Health { faults: faults.into_iter().flatten().collect(), warnings: warnings.into_iter().flatten().collect() }
     }
@@ -150,13 +150,13 @@ impl Monitor {
             for problem in health.problems() {
                 let (mut due, mut is_logged) = before.remove(&problem.kind).unwrap_or((now + LOG_AFTER, false));
                 if due <= now {
-                    tracing::warn!(%node, problem = %problem.kind, ready = health.is_ready(), "{problem}");
+                    tracing::warn!(%node, problem = <&str>::from(problem.kind), ready = health.is_ready(), "{problem}");
                     (due, is_logged) = (now + LOG_AGAIN_AFTER, true);
                 }
                 known.insert(problem.kind, (due, is_logged));
             }
             for (kind, _) in before.into_iter().filter(|(_, (_, is_logged))| *is_logged) {
-                tracing::info!(%node, problem = %kind, ready = health.is_ready(), "the problem is over");
+                tracing::info!(%node, problem = <&str>::from(kind), ready = health.is_ready(), "the problem is over");
             }
         }
     }

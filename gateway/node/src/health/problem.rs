@@ -22,7 +22,9 @@ pub struct Problem {
 }
 
 /// The kinds of problems. The first six are faults. Metrics and the log have their names.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::Display, strum::VariantArray)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::Display, strum::IntoStaticStr, strum::VariantArray,
+)]
 #[strum(serialize_all = "kebab-case")]
 pub enum Kind {
     /// The node is no longer in the network.
@@ -45,8 +47,8 @@ pub enum Kind {
     PeerClock,
     /// Replicas of partitions have stopped on this node.
     PartitionsHalted,
-    /// Background tasks have failed, and were started again.
-    TasksRestarted,
+    /// Background tasks have failed lately.
+    TasksFailed,
 }
 
 impl Health {
@@ -136,12 +138,9 @@ impl Problem {
         Self::new(Kind::PartitionsHalted, text)
     }
 
-    pub(super) fn tasks_restarted(tasks: &[&str]) -> Self {
-        let text = format!(
-            "tasks have failed within the last minute and were restarted: {}; the log says why",
-            tasks.join(", ")
-        );
-        Self::new(Kind::TasksRestarted, text)
+    pub(super) fn tasks_failed(tasks: &[&str]) -> Self {
+        let text = format!("tasks have failed within the last minute: {}; the log says why", tasks.join(", "));
+        Self::new(Kind::TasksFailed, text)
     }
 }
 

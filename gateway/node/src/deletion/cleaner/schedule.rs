@@ -7,6 +7,7 @@ use crate::policy::settings::Compaction;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_ledger::partition::{ReadError, Reader};
+use waybill_tasks::Backoff;
 use waybill_types::transaction::Retention;
 use waybill_types::{Offset, codec_struct};
 
@@ -98,18 +99,22 @@ impl Compacted {
     }
 }
 
-/// Backoff for work that cannot be finished, for example while a partner is down.
+/// When to try work again that cannot be finished, for example while a partner is down.
 #[derive(Debug, Default)]
 pub(super) struct Retry {
     at: Option<Instant>,
-    pause: Duration,
+    backoff: Option<Backoff>,
 }
 
 impl Retry {
     /// Records an attempt. The pause grows with each failure, and is at least as long as the attempt took.
     pub fn note(&mut self, finished: bool, began: Instant) {
-        let pause = self.pause.mul_f32(1.5).clamp(RETRY_MIN, RETRY_MAX).max(began.elapsed());
-        *self = if finished { Retry::default() } else { Retry { at: Some(Instant::now() + pause), pause } };
+        if finished {
+            *self = Retry::default();
+        } else {
+            let backoff = self.backoff.get_or_insert_with(|| Backoff::new(RETRY_MIN, RETRY_MAX));
+            self.at = Some(Instant::now() + backoff.whole_pause().max(began.elapsed()));
+        }
     }
 
     /// Whether the last attempt failed and its pause is still running.
