@@ -23,6 +23,9 @@ pub fn make(guards: &[Guard], into: &Path) -> Result<(), String> {
     let manifest = fs::read_to_string(root.join("Cargo.toml")).map_err(|error| format!("Cargo.toml: {error}"))?;
     write(&into.join("Cargo.toml"), only_members(&manifest)?.as_bytes())?;
     write(&into.join("Cargo.lock"), &read(&root.join("Cargo.lock"))?)?;
+    // The simulator includes it.
+    let contract = "ledger/src/contract/tests/by_count.wat";
+    write(&into.join(contract), &read(&root.join(contract))?)?;
     for member in ["ledger/types", "ledger/sandbox", "consensus/pbft"] {
         for file in files_below(&root.join(member))? {
             let relative = file.strip_prefix(&root).map_err(|error| error.to_string())?;
