@@ -15,7 +15,7 @@ pub const EXIT_CODE: i32 = 70;
 pub(crate) type Failures = Arc<Mutex<BTreeMap<&'static str, Instant>>>;
 
 tokio::task_local! {
-    /// Those of the set that the running task belongs to. A process can have several nodes, each with its own.
+    /// The failures of the running task's set. Not a global, because one process can run several nodes.
     pub(crate) static FAILURES: Failures;
 }
 
@@ -42,7 +42,7 @@ pub async fn contain<T>(name: &'static str, work: impl Future<Output = T>) -> Re
     })
 }
 
-/// Like [`contain`], for work that does not wait.
+/// Like [`contain`], for synchronous work.
 pub fn contain_now<T>(name: &'static str, work: impl FnOnce() -> T) -> Result<T, Failed> {
     contain(name, async { work() }).now_or_never().unwrap_or(Err(Failed::Cancelled))
 }

@@ -16,7 +16,7 @@ use tokio_util::task::TaskTracker;
 
 const RESTART_FIRST: Duration = Duration::from_millis(200);
 const RESTART_MAX: Duration = Duration::from_secs(30);
-/// A task that has failed counts as well again after this time. Longer than [`RESTART_MAX`], so one that keeps failing never does.
+/// How long a failure is reported. Longer than [`RESTART_MAX`], so a task that keeps failing stays listed.
 const RECOVERED_AFTER: Duration = Duration::from_secs(60);
 /// A task may see a channel close just before it sees its stop, or before the runtime drops it. That is no failure.
 const STOP_GRACE: Duration = Duration::from_millis(500);
@@ -29,7 +29,7 @@ struct Set {
     stop: CancellationToken,
     /// Our own, and those of all sets that contain this one.
     trackers: Vec<TaskTracker>,
-    /// One for a set and all its groups.
+    /// Shared by a set and all its groups.
     failures: Failures,
 }
 

@@ -143,7 +143,7 @@ impl Coordinator {
         self.state.clone()
     }
 
-    /// Since when no coordinator is known, if that is so.
+    /// When the coordinator was lost. `None` while one is known.
     pub fn missing_since(&self) -> Option<Instant> {
         let is_missing = *self.state.borrow() == CoordinatorState::Unknown;
         is_missing.then(|| *self.changed_at.lock())

@@ -21,7 +21,7 @@ pub struct Problem {
     text: String,
 }
 
-/// The kinds of problems. The first six are faults. Metrics and the log have their names.
+/// The kinds of problems. The first six are faults. Their names appear in metrics and in the log.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::Display, strum::IntoStaticStr, strum::VariantArray,
 )]
@@ -47,7 +47,7 @@ pub enum Kind {
     PeerClock,
     /// Replicas of partitions have stopped on this node.
     PartitionsHalted,
-    /// Background tasks have failed lately.
+    /// Tasks have failed within the last minute.
     TasksFailed,
 }
 

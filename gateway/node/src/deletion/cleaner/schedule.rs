@@ -99,7 +99,7 @@ impl Compacted {
     }
 }
 
-/// When to try work again that cannot be finished, for example while a partner is down.
+/// When to retry work that could not be finished, for example while a partner is down.
 #[derive(Debug, Default)]
 pub(super) struct Retry {
     at: Option<Instant>,
