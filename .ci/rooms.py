@@ -13,7 +13,7 @@ from pathlib import Path
 import tomllib
 
 ROOT = Path(__file__).resolve().parent.parent
-NOT_PRODUCT = {"compat-tests"}
+NOT_PRODUCT = {"compat-tests", "compat-tests/servers"}
 NOISE = re.compile(r"""//[^\n]*|\br(\#*)".*?"\1|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])'""", re.DOTALL)
 TEST_ONLY = re.compile(r"#\[cfg\((test|all\(test, [^)]*\))\)\]")
 MODULE = re.compile(r"\bmod (\w+);")

@@ -87,6 +87,11 @@ impl Deliveries {
         ended.iter().filter(|(_, ended)| ended.is_ok()).map(|(&number, _)| number).collect()
     }
 
+    /// The offset that a record was acknowledged with. Negative if the broker has only said that it is a duplicate.
+    pub fn offset(&self, number: usize) -> Option<i64> {
+        self.ended.lock().expect("no panic under this lock").get(&number)?.as_ref().ok().copied()
+    }
+
     /// What went wrong, by record.
     pub fn failures(&self) -> Vec<(usize, KafkaError)> {
         let ended = self.ended.lock().expect("no panic under this lock");
@@ -433,8 +438,23 @@ pub fn delete_topic(broker: &str, topic: &str) -> TopicResult {
 
 /// Deletes topics in one request.
 pub fn delete_topics(broker: &str, topics: &[&str]) -> Vec<TopicResult> {
+    try_delete_topics(broker, topics).expect("an answer to DeleteTopics")
+}
+
+/// The same, or why no answer has come.
+pub fn try_delete_topics(broker: &str, topics: &[&str]) -> KafkaResult<Vec<TopicResult>> {
     let (admin, runtime) = admin(broker);
-    runtime.block_on(admin.delete_topics(topics, &admin_options())).expect("an answer to DeleteTopics")
+    runtime.block_on(admin.delete_topics(topics, &admin_options()))
+}
+
+/// Deletes the records of partition 0 before an offset, if that can be done in this time.
+pub fn try_delete_records(broker: &str, topic: &str, before: i64, limit: Duration) -> KafkaResult<TopicPartitionList> {
+    let ((admin, runtime), mut offsets) = (admin(broker), TopicPartitionList::new());
+    offsets.add_partition_offset(topic, 0, Offset::Offset(before))?;
+    runtime.block_on(
+        admin
+            .delete_records(&offsets, &AdminOptions::new().request_timeout(Some(limit)).operation_timeout(Some(limit))),
+    )
 }
 
 fn admin(broker: &str) -> (AdminClient<DefaultClientContext>, tokio::runtime::Runtime) {

@@ -3,8 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::Read;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Mutex;
@@ -13,6 +12,7 @@ use std::thread;
 use std::time::Duration;
 
 use tempfile::TempDir;
+pub use waybill_test_servers::reserved;
 
 use crate::internet::{self, Internet};
 use crate::network::{ORGANISATIONS, STOP_LIMIT};
@@ -82,11 +82,20 @@ impl Organisations {
     /// The usual four, plus nodes that join later: see [`Self::join`]. A latecomer of an existing organisation gets
     /// that organisation's ports, since it replaces its node.
     pub fn with_latecomers(latecomers: &[(&'static str, &'static str)]) -> Self {
-        let founders = ORGANISATIONS.map(|name| (name, name));
-        let mut places = free_ports(&[&founders[..], latecomers].concat(), &[]);
-        for at in founders.len()..places.len() {
-            let before = places.iter().position(|place| place.name == places[at].organisation);
-            places[at].ports = places[before.expect("a first node")].ports;
+        let successors: Vec<_> =
+            latecomers.iter().map(|&(name, organisation)| (name, organisation, organisation)).collect();
+        Self::with_successors(&ORGANISATIONS.map(|name| (name, name)), &successors)
+    }
+
+    /// The same with any founders. Each successor comes with its organisation, and with the node whose ports it gets.
+    pub fn with_successors(
+        founders: &[(&'static str, &'static str)],
+        successors: &[(&'static str, &'static str, &str)],
+    ) -> Self {
+        let later: Vec<_> = successors.iter().map(|&(name, organisation, _)| (name, organisation)).collect();
+        let mut places = free_ports(&[founders, &later].concat(), &[]);
+        for (at, (_, _, predecessor)) in (founders.len()..).zip(successors) {
+            places[at].ports = places.iter().find(|place| place.name == *predecessor).expect("a predecessor").ports;
         }
         Self::founded(places, false, founders.len())
     }
@@ -437,6 +446,11 @@ impl Organisations {
         &self.places[self.index_of(organisation)]
     }
 
+    /// The number that the network knows a node by.
+    pub fn number(&self, name: &str) -> usize {
+        self.index_of(name) + 1
+    }
+
     /// The node's index, which is its number minus one.
     fn index_of(&self, name: &str) -> usize {
         self.places.iter().position(|place| place.name == name).unwrap_or_else(|| panic!("no {name}"))
@@ -472,16 +486,6 @@ fn free_ports(nodes: &[(&'static str, &'static str)], connectors: &[&str]) -> Ve
         ports: ports.try_into().expect("four"),
     };
     nodes.iter().zip(ports.chunks_exact(4)).map(place).collect()
-}
-
-/// The port of a socket that is about to be closed. Closing a connection first leaves the port in TIME_WAIT for a
-/// minute, so the system does not hand it to other tests, but it can still be bound by number.
-pub fn reserved(socket: &TcpListener) -> u16 {
-    let address = socket.local_addr().expect("bound");
-    let mut client = TcpStream::connect(address).expect("a connection");
-    drop(socket.accept().expect("a connection"));
-    assert_eq!(client.read(&mut [0]).expect("its end"), 0);
-    address.port()
 }
 
 /// Takes this node out of those that run.

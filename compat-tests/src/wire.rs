@@ -127,18 +127,28 @@ pub fn fetch_request(correlation: i32, topic: &str, partition: i32, offset: i64,
 }
 
 /// The same with a limit in bytes, of the whole and of the partition.
-pub fn limited_fetch_request(
+pub fn limited_fetch_request(correlation: i32, from: (&str, i32, i64), wait_ms_max: i32, bytes_max: i32) -> Vec<u8> {
+    fetch(correlation, from, wait_ms_max, bytes_max, false)
+}
+
+/// The same for a consumer with `read_committed`.
+pub fn committed_fetch_request(correlation: i32, from: (&str, i32, i64), wait_ms_max: i32) -> Vec<u8> {
+    fetch(correlation, from, wait_ms_max, 50_000_000, true)
+}
+
+fn fetch(
     correlation: i32,
     (topic, partition, offset): (&str, i32, i64),
     wait_ms_max: i32,
     bytes_max: i32,
+    is_committed: bool,
 ) -> Vec<u8> {
     let mut body = Vec::new();
     body.extend((-1_i32).to_be_bytes()); // a consumer, not a replica
     body.extend(wait_ms_max.to_be_bytes());
     body.extend(1_i32.to_be_bytes()); // min bytes
     body.extend(bytes_max.to_be_bytes());
-    body.push(0); // read uncommitted
+    body.push(is_committed.into());
     body.extend(0_i32.to_be_bytes()); // no session
     body.extend((-1_i32).to_be_bytes());
     body.extend(1_i32.to_be_bytes());
@@ -329,6 +339,27 @@ pub fn fetch_batches(broker: &str, topic: &str, partition: i32, offset: i64) -> 
 
 /// The record batches in a response to a Fetch of one partition, or the partition's error code.
 pub fn fetched(response: &[u8]) -> Result<Vec<u8>, i16> {
+    let Fetched { error, batches, .. } = fetched_partition(response);
+    if error == 0 { Ok(batches) } else { Err(error) }
+}
+
+/// What a response to a Fetch says of a partition.
+#[derive(Clone, Debug)]
+pub struct Fetched {
+    /// Its error code.
+    pub error: i16,
+    /// The offset after its last record.
+    pub high_watermark: i64,
+    /// Its first offset.
+    pub log_start: i64,
+    /// The producer id and the first offset of each aborted transaction.
+    pub aborted: Vec<(i64, i64)>,
+    /// Its record batches.
+    pub batches: Vec<u8>,
+}
+
+/// All of a response to a Fetch of one partition.
+pub fn fetched_partition(response: &[u8]) -> Fetched {
     let mut fields = Fields(response);
     fields.take(4 + 4); // correlation id, throttle time
     assert_eq!((fields.i16(), fields.i32()), (0, 0), "no error of the whole, no session");
@@ -336,14 +367,11 @@ pub fn fetched(response: &[u8]) -> Result<Vec<u8>, i16> {
     fields.string();
     assert_eq!(fields.i32(), 1, "one partition");
     fields.take(4);
-    let error = fields.i16();
-    fields.take(8 + 8 + 8); // high watermark, last stable offset, log start offset
-    for _ in 0..fields.i32().max(0) {
-        fields.take(8 + 8); // aborted transactions
-    }
+    let (error, high_watermark, _last_stable, log_start) = (fields.i16(), fields.i64(), fields.i64(), fields.i64());
+    let aborted = (0..fields.i32()).map(|_| (fields.i64(), fields.i64())).collect();
     let bytes = fields.i32().max(0);
     let batches = fields.take(usize::try_from(bytes).expect("records")).to_vec();
-    if error == 0 { Ok(batches) } else { Err(error) }
+    Fetched { error, high_watermark, log_start, aborted, batches }
 }
 
 /// The base offset and the record count of each batch.
@@ -358,7 +386,7 @@ pub fn codecs(batches: &[u8]) -> Vec<u8> {
 }
 
 /// The whole batches, one by one.
-fn split(mut batches: &[u8]) -> Vec<&[u8]> {
+pub fn split(mut batches: &[u8]) -> Vec<&[u8]> {
     let mut whole = Vec::new();
     while batches.len() >= 61 {
         let length = 12 + usize::try_from(Fields(&batches[8..]).i32()).expect("a batch length");
@@ -394,6 +422,13 @@ impl<'response> Fields<'response> {
     /// A 64-bit number.
     pub fn i64(&mut self) -> i64 {
         i64::from_be_bytes(self.take(8).try_into().expect("eight bytes"))
+    }
+
+    /// A number as records have them.
+    pub fn varint(&mut self) -> i64 {
+        let length = 1 + self.0.iter().take_while(|byte| **byte >= 0x80).count();
+        let zigzag = self.take(length).iter().rev().fold(0, |number, byte| number << 7 | u64::from(byte & 0x7f));
+        (zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed()
     }
 
     /// A text with a 16-bit length.

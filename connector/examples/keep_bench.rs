@@ -11,12 +11,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
-use waybill_connector::Outbox;
 use waybill_connector::store::disk::{DiskOptions, DiskStore};
 use waybill_connector::store::{Record, Store};
 use waybill_ledger::journal::{self, Journal, StreamId};
 use waybill_ledger::table::Resources;
-use waybill_types::{Commitment, Digest, NodeId, Salt};
+use waybill_types::{Commitment, Digest, Salt};
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
@@ -108,7 +107,7 @@ async fn store(dir: &Path, name: &str, load: &Load, options: &DiskOptions) -> Ou
         let (store, payload, next) = (keeper.clone(), payload.clone(), next.clone());
         async move {
             let number = next.fetch_add(1, Ordering::Relaxed);
-            let record = Record { commitment: unlike(number), parts: vec![payload], salt: Salt([1; 32]) };
+            let record = Record { commitment: unlike(number), parts: vec![payload], salt: Salt([1; 32]), label: None };
             store.keep(record).await.is_ok()
         }
     });
@@ -125,15 +124,20 @@ async fn store(dir: &Path, name: &str, load: &Load, options: &DiskOptions) -> Ou
     Ok(())
 }
 
+/// The store, and the hashing that comes before it.
 async fn outbox(dir: &Path, load: &Load) -> Outcome<()> {
     let dir = fresh(dir)?;
     let store = Arc::new(open_store(&dir, &DiskOptions::default())?);
-    let outbox = Arc::new(Outbox::new(NodeId(1), store.clone(), 16 << 20, 64 << 20));
+    let (keeper, next) = (store.clone(), Arc::new(AtomicU64::new(0)));
     let (head, rest) = (Bytes::from(vec![7; 61]), Bytes::from(vec![7; load.size_bytes - 61]));
     let meter = Meter::start();
     let kept = in_parallel(load, move || {
-        let (outbox, parts) = (outbox.clone(), vec![head.clone(), rest.clone()]);
-        async move { outbox.keep(parts).await.is_ok() }
+        let (store, parts) = (keeper.clone(), vec![head.clone(), rest.clone()]);
+        let salt = Salt(unlike(next.fetch_add(1, Ordering::Relaxed)).0.0);
+        async move {
+            let commitment = Commitment::new(&[&parts[0], &parts[1]], &salt);
+            store.keep(Record { commitment, parts, salt, label: None }).await.is_ok()
+        }
     });
     let kept = kept.await?;
     let meter = meter.lap();

@@ -9,18 +9,23 @@ mod stores;
 pub use rewrites::Replacement;
 pub use stores::Stores;
 
-use crate::deliver::{Announced, Delivery, Prefetch};
+use crate::deliver::{Delivery, Lack};
 use crate::evidence::{BATCHES_PER_RECEIVE_MAX, Evidence, Reporter};
-use crate::inbox::Inbox;
-use crate::model::{DeliverError, KeepError, NetworkContext, NodeLedgers, Permissions, Removal, Verified};
+use crate::inbox::{self, Inbox};
+use crate::intake::Intake;
+use crate::model::{
+    Consignment, DeliverError, KeepError, Keeping, Labelled, NetworkContext, NodeLedgers, Permissions, Removal,
+    Verified,
+};
 use crate::options::Options;
 use crate::outbox::{Outbox, Stored};
+use crate::proposals::Proposals;
 use crate::request::SignedPullRequest;
-use crate::sealing::Keyring;
+use crate::sealing::{Keyring, Slot};
 use crate::serve::Port;
-use crate::storage::Storage;
+use crate::storage::{Holding, Storage};
 use crate::store::disk::OpenError;
-use crate::store::{Disposal, Progress, Removed, StoreError};
+use crate::store::{Disposal, Progress, Removed, Store, StoreError};
 use bytes::Bytes;
 use receipts::Receipts;
 use rewrites::Rewrites;
@@ -32,13 +37,13 @@ use waybill_ledger::contract::Grant;
 use waybill_ledger::partition::Entry;
 use waybill_tasks::{BoxFuture, Tasks};
 use waybill_types::transaction::Rewrite;
-use waybill_types::{Codec, Commitment, Digest, Height, LedgerId, Offset, OrgId};
+use waybill_types::{Commitment, Digest, Height, LedgerId, NodeId, Offset, OrgId};
 
 /// The connector of one node.
 #[derive(Debug)]
 pub struct Connector {
     delivery: Arc<Delivery>,
-    prefetch: Prefetch,
+    intake: Arc<Intake>,
     rewrites: Rewrites,
     receipts: Receipts,
     progress: Progress,
@@ -76,9 +81,14 @@ impl Connector {
             batch_limit: options.evidence.batch_limit.clamp(1, BATCHES_PER_RECEIVE_MAX),
         };
         let keyring = Keyring::new(&context.identity, stores.keys, ledgers.clone());
-        let storage = Storage { org: context.identity.org.clone(), outbox, inbox, keyring };
+        let (org, decided) = (context.identity.org.clone(), Some(stores.progress.decided.clone()));
+        let storage = Storage::new(org, (outbox, inbox, keyring), ledgers.clone(), decided);
         let delivery = Delivery::new(&context, storage, evidence, ledgers, &options);
-        let (port, reporting) = (Port::new(&context, delivery.clone(), options.serve), context.tasks.group());
+        let intake = Arc::new(Intake::new(delivery.clone(), options.store.outlives_the_disk()));
+        // Nothing is skipped any more, but dashboards may still ask for this.
+        metrics::counter!("waybill_connector_prefetch_skipped_total").increment(0);
+        let (port, reporting) =
+            (Port::new(&context, delivery.clone(), intake.clone(), options.serve), context.tasks.group());
         let stages = [port.tasks().clone(), delivery.tasks.clone()];
         // The queue of evidence closes only when nothing adds to it any more, also if all tasks are stopped at once.
         let stop = reporting.clone();
@@ -90,7 +100,7 @@ impl Connector {
         };
         reporting.graceful("evidence", reporter.drive(events, closing));
         Arc::new(Connector {
-            prefetch: Prefetch::new(delivery.clone(), options.prefetch),
+            intake,
             rewrites: Rewrites::new(delivery.clone(), stores.progress.rewriting.clone()),
             receipts: Receipts::new(delivery.clone(), stores.requests),
             progress: stores.progress,
@@ -121,15 +131,35 @@ impl Connector {
         self.port.observer.set(Box::new(observe));
     }
 
-    /// Seals the canonical batch that `parts` make up. Resolves when both the ciphertext and its key are durable.
-    pub fn keep_sealed(&self, parts: Vec<Bytes>) -> BoxFuture<'_, Result<Stored, KeepError>> {
-        Box::pin(self.delivery.storage.keep_sealed(parts))
+    /// Salts, commits to and stores the canonical batch made up of `parts`. Resolves when it is durable, with its key if it is sealed,
+    /// on as many of our nodes as `keeping` asks for.
+    pub fn keep(&self, parts: Vec<Bytes>, keeping: Keeping) -> BoxFuture<'_, Result<Stored, KeepError>> {
+        Box::pin(async move {
+            let (payload, key, mut stored) = self.outbox().commit(parts, keeping.is_sealed).await?;
+            stored.proposal = Some(self.intake.keep(keeping.ledger, payload, key, keeping.acks).await?);
+            Ok(stored)
+        })
     }
 
-    /// Whether our organisation has sent this batch, and this connector serves it.
+    /// The batches that this connector has stored and its node may still submit.
+    pub fn proposals(&self) -> &Proposals {
+        &self.intake.proposals
+    }
+
+    /// Notes on how far work on each ledger has come.
+    pub fn progress(&self) -> &Progress {
+        &self.progress
+    }
+
+    /// Whether our organisation has sent this batch, and this connector stored it first or is that one's heir.
     pub fn holds(&self, entry: &Entry) -> bool {
         let Delivery { org, node, puller, .. } = &*self.delivery;
         entry.sender == *org && puller.context.directory.holder(entry.send.connector, org) == *node
+    }
+
+    /// Whether this failure to read a batch of ours means that none of our nodes has it.
+    pub fn is_lost(&self, error: &DeliverError) -> bool {
+        !self.delivery.awaits_sibling(error)
     }
 
     /// Whether a sender's payload is durable in the outbox or the inbox.
@@ -161,12 +191,6 @@ impl Connector {
         self.delivery.read_ahead(grants.iter().map(|grant| self.delivery.consignment(grant)).collect());
     }
 
-    /// Announces a new batch on our own copy of a ledger, and starts pulling it if another connector holds it. Never
-    /// blocks. After a restart, batches whose `Receive` is not on the ledger yet are announced again.
-    pub fn announce(&self, grant: &Grant) -> Announced {
-        self.prefetch.announce(self.delivery.consignment(grant))
-    }
-
     /// Stops the connector: finishes responses in flight, abandons pulls, reports pending evidence and syncs the
     /// stores.
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
@@ -180,41 +204,68 @@ impl Connector {
     }
 }
 
-/// Removal.
+/// Making the stores agree with the ledgers.
 impl Connector {
-    /// The first offset of a ledger whose payload may still be here.
-    pub fn removed_before(&self, ledger: LedgerId) -> Result<Offset, StoreError> {
-        Ok(self.progress.removed.read(ledger)?.unwrap_or(0))
+    /// What the stores have of each batch. Reads no payload.
+    pub fn holdings<'a>(&'a self, batches: &[Arc<Entry>]) -> BoxFuture<'a, Result<Vec<Holding>, StoreError>> {
+        let batches: Vec<_> = batches.iter().map(|entry| Consignment::from(&**entry)).collect();
+        Box::pin(async move { self.delivery.storage.holdings(&batches).await })
     }
 
-    /// Removes these payloads from outbox and inbox. They must be all of the ledger's payloads up to offset `next`.
-    pub fn remove(
-        &self,
-        ledger: LedgerId,
-        payloads: Vec<Removal>,
-        next: Offset,
-    ) -> BoxFuture<'_, Result<Removed, StoreError>> {
-        Box::pin(async move {
-            let removed = self.delivery.storage.remove(payloads, Disposal::Remove).await?;
-            self.progress.removed.write(ledger, &next)?;
-            Ok(removed)
-        })
+    /// Resolves when batches of one ledger and one sender are durable here with their keys, or says why not. Those that were here
+    /// already are read and verified, and a partner's are signed for. They must fit into memory together.
+    pub fn obtain(&self, grants: &[Grant]) -> BoxFuture<'_, Vec<Result<(), Lack>>> {
+        Box::pin(self.delivery.obtain(grants.iter().map(|grant| self.delivery.consignment(grant)).collect()))
     }
 
-    /// Removes all payloads of these batches but the current ones.
-    pub fn remove_former(&self, batches: &[Arc<Entry>]) -> BoxFuture<'_, Result<Removed, StoreError>> {
-        let former = batches.iter().flat_map(|entry| Removal::former_of(entry)).collect();
-        Box::pin(self.delivery.storage.remove(former, Disposal::Remove))
+    /// Batches of ours that could not be read or restored since the last call, by their first and last offsets, in ascending order.
+    pub fn take_missed(&self) -> Vec<(LedgerId, Offset, Offset)> {
+        std::mem::take(&mut *self.delivery.missed.lock()).into_iter().collect()
     }
 
-    /// Removes a payload that was stored in the outbox but never reached a ledger.
-    pub fn discard(&self, batch: Commitment) -> BoxFuture<'_, Result<Removed, StoreError>> {
-        Box::pin(self.delivery.storage.discard(vec![batch], Disposal::Remove))
+    /// Up to `limit` labelled payloads and data keys that sort after `after` and belong to its ledger, in ascending order.
+    pub fn list(&self, after: Labelled, limit: usize) -> BoxFuture<'_, Result<Vec<Labelled>, StoreError>> {
+        Box::pin(self.delivery.storage.list(after, limit))
     }
 
-    /// Destroys payloads in outbox and inbox: when it resolves, their bytes are gone.
-    pub fn erase(&self, payloads: Vec<Removal>) -> BoxFuture<'_, Result<Removed, StoreError>> {
-        Box::pin(self.delivery.storage.remove(payloads, Disposal::Destroy))
+    /// Those of the payloads of which any store has something, and how many payloads and data keys are there without a label.
+    pub fn find<'a>(&'a self, payloads: &'a [Removal]) -> BoxFuture<'a, Result<(Vec<Removal>, u64), StoreError>> {
+        Box::pin(self.delivery.storage.find(payloads))
+    }
+
+    /// The keys under which one of a batch's payloads, and its data key, are [listed](Self::list).
+    pub fn keys_of(&self, batch: &Entry, payload: Commitment) -> impl Iterator<Item = Commitment> + use<> {
+        let stored = if batch.sender == self.delivery.org {
+            Some(payload)
+        } else {
+            inbox::keys(&batch.sender, payload, false).next()
+        };
+        stored.into_iter().chain(batch.send.sealing().map(|_| Slot::new(&batch.sender, payload).key()))
+    }
+
+    /// Refuses further payloads that one of our nodes has proposed below this height.
+    pub fn close_proposals(&self, ledger: LedgerId, node: NodeId, below: Height) -> Result<(), StoreError> {
+        self.delivery.storage.close_proposals(ledger, node, below)
+    }
+
+    /// Resolves when no write that began earlier can still take effect. Later ones obey the ledgers as they are now.
+    pub fn settle(&self) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(self.delivery.storage.settle())
+    }
+
+    /// Removes payloads with their data keys, and whatever is [listed](Self::list) under `listed`.
+    pub fn dispose<'a>(
+        &'a self,
+        payloads: &'a [Removal],
+        listed: &'a [Commitment],
+        disposal: Disposal,
+    ) -> BoxFuture<'a, Result<Removed, StoreError>> {
+        Box::pin(self.delivery.storage.dispose(payloads, listed, disposal))
+    }
+
+    /// The stores of outbox, inbox and data keys with their names, for looking at. Writing to them would bypass the connector.
+    pub fn stores(&self) -> impl Iterator<Item = (&'static str, &dyn Store)> {
+        ["outbox", "inbox", "data-keys"].into_iter().zip(self.delivery.storage.stores())
     }
 }
 
@@ -248,16 +299,6 @@ impl Connector {
     ) -> BoxFuture<'a, Vec<Result<Option<Replacement>, DeliverError>>> {
         Box::pin(self.rewrites.replacements(grants, deadline))
     }
-
-    /// What was last [noted](Self::note_cleaned) for a ledger.
-    pub fn cleaned<T: Codec>(&self, ledger: LedgerId) -> Result<Option<T>, StoreError> {
-        self.progress.cleaned.read(ledger)
-    }
-
-    /// Notes how far a ledger's payloads are cleaned. The note may be lost.
-    pub fn note_cleaned(&self, ledger: LedgerId, progress: &impl Codec) -> Result<(), StoreError> {
-        self.progress.cleaned.write(ledger, progress)
-    }
 }
 
 /// Receipts.
@@ -276,26 +317,6 @@ impl Connector {
     /// The signed request behind a `Retrieve` that has only its digest.
     pub async fn pull_request(&self, request: &Digest) -> Result<Option<SignedPullRequest>, StoreError> {
         self.receipts.pull_request(request).await
-    }
-
-    /// The last block whose receipts were [noted](Self::note_checked) as checked; 0 if there is no note.
-    pub fn checked(&self, ledger: LedgerId) -> Result<Height, StoreError> {
-        Ok(self.progress.checked.read(ledger)?.unwrap_or(0))
-    }
-
-    /// Notes that receipts are checked up to a block. The note may be lost.
-    pub fn note_checked(&self, ledger: LedgerId, height: Height) -> Result<(), StoreError> {
-        self.progress.checked.write(ledger, &height)
-    }
-
-    /// The offset that was last [noted](Self::note_awaited) as awaited; 0 if there is no note.
-    pub fn awaited(&self, ledger: LedgerId) -> Result<Offset, StoreError> {
-        Ok(self.progress.awaited.read(ledger)?.unwrap_or(0))
-    }
-
-    /// Notes that every batch before an offset is received, claimed, or not owed to us. The note may be lost.
-    pub fn note_awaited(&self, ledger: LedgerId, offset: Offset) -> Result<(), StoreError> {
-        self.progress.awaited.write(ledger, &offset)
     }
 }
 

@@ -3,50 +3,46 @@
 //! | module | holds |
 //! |---|---|
 //! | `flights` | one fetch for all who want a batch |
-//! | `prefetch` | pulling before a consumer asks |
+//! | `obtain` | getting batches before a consumer asks |
 //! | `divert` | pulling from another node of the sender when the holder is slow or down |
-//! | `restore` | recovering our own lost payloads from their receivers |
+//! | `restore` | getting our own payloads from our other nodes, or from their receivers |
 //! | `unseal`, `keys` | opening sealed batches, and fetching their keys |
 
 mod divert;
 mod flights;
 mod keys;
-mod prefetch;
+mod obtain;
 mod restore;
 mod unseal;
 
-pub use prefetch::Announced;
-pub(crate) use prefetch::Prefetch;
+pub use obtain::Lack;
 pub(crate) use unseal::Seal;
 
 use crate::evidence::{Event, Evidence};
 use crate::inbox::Lookup;
-use crate::model::{
-    Consignment, DeliverError, Fate, NetworkContext, NodeLedgers, OutboxError, PullError, Removal, Verified,
-    read_groups,
-};
+use crate::model::{Consignment, DeliverError, Fate, NetworkContext, NodeLedgers, PullError, Verified, read_groups};
 use crate::options::Options;
 use crate::pull::{Pulled, Puller};
 use crate::storage::Storage;
-use crate::store::{Disposal, StoreError};
+use crate::store::StoreError;
 use flights::{FlightGuard, Flights, Waiting};
 use keys::KeyQueues;
 use metrics::counter;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use waybill_ledger::contract::Grant;
 use waybill_tasks::Tasks;
 use waybill_types::conditions::Sealing;
-use waybill_types::{Commitment, LedgerId, NodeId, OrgId};
+use waybill_types::{Commitment, LedgerId, NodeId, Offset, OrgId};
 
 /// Why batches are fetched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cause {
     /// A caller is waiting. A batch that is already in the inbox was acknowledged when it arrived.
     Asked,
-    /// Prefetch. A batch that is already in the inbox may have arrived just before a crash, and not been acknowledged.
+    /// Nobody is waiting. A batch that is already in the inbox may have arrived just before a crash, and not been acknowledged.
     Ahead,
 }
 
@@ -57,10 +53,12 @@ pub(crate) struct Delivery {
     pub node: NodeId,
     pub storage: Storage,
     key_queues: KeyQueues,
-    pub puller: Puller,
+    pub puller: Arc<Puller>,
     pub evidence: Evidence,
     pub ledgers: Arc<dyn NodeLedgers>,
     flights: Flights,
+    /// Batches of ours that somebody has asked for in vain, by their first and last offsets.
+    pub missed: parking_lot::Mutex<BTreeSet<(LedgerId, Offset, Offset)>>,
     /// Pulls and all else that a shutdown abandons. Nothing is acknowledged before it is durable, so that is safe at any point.
     pub tasks: Tasks,
     pull_deadline: Duration,
@@ -83,20 +81,22 @@ impl Delivery {
             node: identity.node,
             storage,
             key_queues: KeyQueues::default(),
-            puller: Puller::new(pulling, ledgers.findings(), options.pull.clone()),
+            puller: Arc::new(Puller::new(pulling, ledgers.findings(), options.pull.clone())),
             evidence,
             ledgers,
             flights: Flights::default(),
+            missed: Default::default(),
             tasks,
             pull_deadline: options.pull.deadline,
             batch_bytes_limit: options.batch_bytes_limit,
         })
     }
 
-    /// The ledger's description of a batch, with the connector that holds it now.
+    /// The ledger's description of a batch, with the connector to ask for it. Each of our nodes answers for all our own batches.
     pub fn consignment(&self, grant: &Grant) -> Consignment {
         let batch = Consignment::from(grant);
-        Consignment { connector: self.puller.context.directory.holder(batch.connector, &batch.sender), ..batch }
+        let holder = self.puller.context.directory.holder(batch.connector, &batch.sender);
+        Consignment { holder, connector: if batch.sender == self.org { self.node } else { holder }, ..batch }
     }
 
     /// Several batches, in the order asked for, and opened if they are sealed.
@@ -113,7 +113,8 @@ impl Delivery {
 
     /// Returns each payload, or why it is not available by the deadline, in the order asked for. If another
     /// organisation has rewritten a batch, our earlier copy is served while we have it: it is removed only after the
-    /// rewrite is checked.
+    /// rewrite is checked. An earlier payload of our own is served if neither our nodes nor our partners have the current
+    /// one, as after a restore.
     pub async fn payloads(
         self: &Arc<Self>,
         batches: Vec<Consignment>,
@@ -124,7 +125,17 @@ impl Delivery {
         }
         let former = self.former_payloads(&batches, |batch| batch.sender != self.org).await;
         let missing = batches.into_iter().zip(&former).filter(|(_, former)| matches!(former, Ok(None)));
-        let mut current = self.current_payloads(missing.map(|(batch, _)| batch).collect(), deadline).await.into_iter();
+        let missing: Vec<_> = missing.map(|(batch, _)| batch).collect();
+        let mut current = self.current_payloads(missing.clone(), deadline).await;
+        for (batch, payload) in missing.iter().zip(&mut current) {
+            if self.is_ours(batch)
+                && payload.as_ref().is_err_and(|error| !matches!(error, DeliverError::Pull(_)) && !error.is_retriable())
+                && let Some(Ok(Some(earlier))) = self.copies(std::slice::from_ref(batch)).await.pop()
+            {
+                *payload = Ok(earlier);
+            }
+        }
+        let mut current = current.into_iter();
         let mut next_current = || current.next().unwrap_or(Err(DeliverError::ShuttingDown));
         former.into_iter().map(|former| former?.map_or_else(&mut next_current, Ok)).collect()
     }
@@ -178,37 +189,25 @@ impl Delivery {
         payloads
     }
 
-    /// Reads batches that this node sent from the outbox, falling back to any other copy.
+    /// Reads our own batches from our stores, and restores those that are not there.
     async fn read_own(
         self: &Arc<Self>,
         batches: Vec<&Consignment>,
         deadline: Instant,
     ) -> Vec<Result<Verified, DeliverError>> {
-        let (mut payloads, mut lost) = (Vec::with_capacity(batches.len()), Vec::new());
+        let (mut payloads, mut places, mut missing) = (Vec::with_capacity(batches.len()), Vec::new(), Vec::new());
         for group in read_groups(batches, |batch| batch.size_bytes) {
-            let commitments = group.iter().map(|batch| batch.commitment).collect();
-            for (batch, payload) in group.into_iter().zip(self.storage.outbox.read_committed(commitments).await) {
-                let payload = match payload {
-                    // Batches sent by a node that no longer exists are in the inbox.
-                    Err(error @ (OutboxError::Missing { .. } | OutboxError::Corrupt { .. })) => {
-                        let copy = self.copies(std::slice::from_ref(batch)).await.pop().flatten();
-                        if copy.is_none() {
-                            lost.push((payloads.len(), batch.clone(), error.clone()));
-                        }
-                        copy.ok_or(error)
-                    }
-                    payload => payload,
-                };
+            let read = self.read_here(group.iter().map(|batch| (*batch, batch.commitment)).collect()).await;
+            for (batch, payload) in group.into_iter().zip(read) {
+                if let Err(error) = &payload {
+                    places.push(payloads.len());
+                    missing.push((batch.clone(), error.clone()));
+                }
                 payloads.push(payload.map_err(DeliverError::from));
             }
         }
-        let (places, lost): (Vec<_>, Vec<_>) =
-            lost.into_iter().map(|(place, batch, error)| (place, (batch, error))).unzip();
-        for (place, waiting) in places.into_iter().zip(self.restore(lost)) {
-            payloads[place] = match waiting {
-                Ok(waiting) => wait_until(deadline, Some(waiting), self.node).await,
-                Err(error) => Err(error),
-            };
+        for (place, waiting) in places.into_iter().zip(self.restore(missing)) {
+            payloads[place] = wait_until(deadline, Some(waiting), self.node).await;
         }
         payloads
     }
@@ -220,7 +219,7 @@ impl Delivery {
         self.storage.inbox.read_ahead(&others, &self.tasks);
     }
 
-    /// Whether the payload is in this node's own outbox.
+    /// Whether the payload belongs in this node's outbox.
     fn is_ours(&self, batch: &Consignment) -> bool {
         batch.connector == self.node
     }
@@ -294,19 +293,20 @@ impl Delivery {
     async fn keep(self: Arc<Self>, batch: Consignment, pulled: Pulled, flight: FlightGuard) {
         counter!("waybill_connector_pulled_payloads_total").increment(1);
         // Otherwise a sender could get our earlier copy removed without a check, by delivering it again.
-        if !batch.former.is_empty()
-            && self.storage.inbox.has(&batch.sender, pulled.payload.commitment()).await != Ok(false)
-        {
+        if !batch.former.is_empty() && self.storage.has(&batch.sender, pulled.payload.commitment()).await != Ok(false) {
             return;
         }
-        let kept = self.storage.inbox.keep(&batch.sender, &pulled.payload).await;
+        // Our own batches come this way only in a gateway, whose inbox is its cache.
+        let kept = match batch.sender == self.org {
+            true => self.storage.inbox.keep(&batch.sender, &pulled.payload, None).await.map(|()| Fate::Kept),
+            false => self.storage.keep_ordered(&batch, &pulled.payload).await,
+        };
         drop(flight);
-        let fate = self.remove_if_deleted(&batch, &pulled.payload).await;
         match kept {
             // The current payload is pulled and acknowledged instead.
-            Ok(()) if fate == Fate::Rewritten => {}
-            Ok(()) => self.acknowledge(&batch, &pulled.payload).await,
-            // It is pulled again on demand. A full disk or an unavailable store has its own metrics and alerts, and
+            Ok(Fate::Rewritten) => {}
+            Ok(_) => self.acknowledge(&batch, &pulled.payload).await,
+            // It is pulled again later. A full disk or an unavailable store has its own metrics and alerts, and
             // would flood the log here.
             Err(error @ StoreError::Unavailable(_)) => {
                 tracing::debug!(%error, ledger = %batch.ledger, offset = batch.first, "failed to store a payload in the inbox");
@@ -316,22 +316,6 @@ impl Delivery {
             }
         }
         drop(pulled.hold);
-    }
-
-    /// Removes a payload that arrived after its ledger deleted the batch: the regular removal may already have passed
-    /// it.
-    pub(crate) async fn remove_if_deleted(&self, batch: &Consignment, payload: &Verified) -> Fate {
-        let fate = self.ledgers.fate(batch.copy(payload.commitment()));
-        let disposal = match fate {
-            Fate::Kept => return fate,
-            Fate::Deleted | Fate::Rewritten => Disposal::Remove,
-            Fate::Erased => Disposal::Destroy,
-        };
-        let gone = Removal { sender: batch.sender.clone(), commitment: payload.commitment() };
-        if let Err(error) = self.storage.remove(vec![gone], disposal).await {
-            tracing::error!(%error, ledger = %batch.ledger, offset = batch.first, "a deleted payload cannot be removed");
-        }
-        fate
     }
 
     /// Our own batches need no receipt. With `key-on-pull`, the receipt waits until the key is stored too.

@@ -158,6 +158,7 @@ impl Reporter {
         let (ledger, receiver) = (request.request.ledger, &request.request.receiver);
         if !self.ledgers.records_requests(ledger) {
             let record = Record {
+                label: None,
                 commitment: Commitment(request.digest()),
                 parts: vec![request.to_bytes()],
                 salt: Salt([0; 32]),

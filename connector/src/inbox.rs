@@ -4,9 +4,9 @@
 //! keyed by sender and commitment, and such a batch can neither read nor delete the other sender's copy. Release 0.1
 //! keyed them by commitment alone.
 
-use crate::model::{Consignment, Removal, Verified};
+use crate::model::{Consignment, Verified};
 use crate::shelf::{Expected, Shelf};
-use crate::store::{Disposal, Removed, Store, StoreError};
+use crate::store::{Label, Store, StoreError};
 use std::sync::Arc;
 use waybill_ledger::contract::Grant;
 use waybill_ledger::findings::Findings;
@@ -23,7 +23,7 @@ const MARK_AT: std::ops::Range<usize> = 11..16;
 /// Stores received payloads. Losing one only costs another pull.
 #[derive(Debug)]
 pub struct Inbox {
-    shelf: Shelf,
+    pub(crate) shelf: Shelf,
 }
 
 /// Identifies a copy to look up.
@@ -48,8 +48,8 @@ impl Inbox {
     }
 
     /// Resolves when the payload is durable; only then may it be acknowledged on the ledger.
-    pub async fn keep(&self, sender: &OrgId, verified: &Verified) -> Result<(), StoreError> {
-        self.shelf.keep_under(key(sender, verified.commitment()), verified.clone()).await
+    pub async fn keep(&self, sender: &OrgId, verified: &Verified, label: Option<Label>) -> Result<(), StoreError> {
+        self.shelf.keep_under(key(sender, verified.commitment()), verified.clone(), label).await
     }
 
     /// Reads a granted batch, if it is stored under its sender and intact. A damaged one counts as absent, and is
@@ -87,22 +87,11 @@ impl Inbox {
         let expected = |batch: &Consignment| Expected::under(key(&batch.sender, batch.commitment), batch);
         self.shelf.read_ahead(batches.iter().map(expected).collect(), tasks);
     }
+}
 
-    pub(crate) async fn has(&self, sender: &OrgId, commitment: Commitment) -> Result<bool, StoreError> {
-        Ok(self.shelf.has(key(sender, commitment)).await?
-            || old_key(commitment).is_some() && self.shelf.has(commitment).await?)
-    }
-
-    /// Permanently removes those of the payloads that are here.
-    pub(crate) async fn remove(&self, payloads: &[Removal], disposal: Disposal) -> Result<Removed, StoreError> {
-        // An erasure must also reach a copy of release 0.1.
-        let keys = |gone: &Removal| old_key(gone.commitment).into_iter().chain([key(&gone.sender, gone.commitment)]);
-        self.shelf.remove(payloads.iter().flat_map(keys).collect(), disposal).await
-    }
-
-    pub(crate) async fn close(&self) {
-        self.shelf.close().await;
-    }
+/// The keys under which a copy may be stored. `is_old` if release 0.1 may have stored it.
+pub(crate) fn keys(sender: &OrgId, commitment: Commitment, is_old: bool) -> impl Iterator<Item = Commitment> + use<> {
+    [key(sender, commitment)].into_iter().chain(old_key(commitment).filter(|_| is_old))
 }
 
 fn key(sender: &OrgId, commitment: Commitment) -> Commitment {
@@ -120,6 +109,7 @@ fn old_key(commitment: Commitment) -> Option<Commitment> {
 mod tests {
     use super::*;
     use crate::model::Payload;
+    use crate::store::Disposal;
     use crate::store::memory::MemoryStore;
     use waybill_types::Salt;
 
@@ -132,20 +122,17 @@ mod tests {
             matches!(inbox.read_all(vec![Lookup { sender, commitment, is_old }]).await[..], [Ok(Some(_))])
         };
         let destroy = async |sender: &OrgId| {
-            inbox.remove(&[Removal { sender: sender.clone(), commitment }], Disposal::Destroy).await.unwrap().payloads
+            inbox.shelf.remove(keys(sender, commitment, true).collect(), Disposal::Destroy).await.unwrap().payloads
         };
 
-        inbox.keep(&acme, &payload).await.unwrap();
+        inbox.keep(&acme, &payload, None).await.unwrap();
         assert_eq!([finds(&acme, false).await, finds(&liar, true).await], [true, false]);
         let disguised = Lookup { sender: &liar, commitment: key(&acme, commitment), is_old: true };
         assert!(matches!(inbox.read_all(vec![disguised]).await[..], [Ok(None)]));
-        inbox
-            .remove(&[Removal { sender: liar.clone(), commitment: disguised.commitment }], Disposal::Destroy)
-            .await
-            .unwrap();
+        inbox.shelf.remove(keys(&liar, disguised.commitment, true).collect(), Disposal::Destroy).await.unwrap();
         assert_eq!([destroy(&liar).await, destroy(&acme).await], [0, 1]);
 
-        inbox.shelf.keep(payload).await.unwrap();
+        inbox.shelf.keep(payload, None).await.unwrap();
         assert_eq!([finds(&acme, true).await, finds(&liar, false).await], [true, false]);
         assert_eq!(destroy(&acme).await, 1);
     }

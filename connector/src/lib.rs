@@ -2,8 +2,9 @@
 //! serves them to partners, and pulls theirs.
 //!
 //! # Invariants
-//! - **Durable first.** Only [`Outbox::keep`](outbox::Outbox::keep) creates a [`Stored`], and it resolves once the
-//!   batch is synced. So there is no metadata without a payload.
+//! - **Durable first.** Only [`Connector::keep`] creates a [`Stored`], and it resolves once the batch is synced on enough nodes. So
+//!   there is no metadata without a payload.
+//! - **Nothing comes back.** After [`Connector::settle`], no write can add what the ledgers had deleted or erased by then.
 //! - **Nothing unverified.** [`Payload::verify`] is the only way to get a [`Verified`]. Bytes
 //!   read back from a store are verified again. A damaged payload causes an error, a log line and a metric, is never
 //!   served, and does not affect its neighbours.
@@ -21,14 +22,17 @@
 //! | `cache` | the set-up of all caches |
 //! | [`store`] | storage backends: disk, bucket, database |
 //! | `options` | every limit |
-//! | [`request`], `wire` | signed pull requests, and the protocol between connectors |
+//! | [`request`] | signed pull requests |
+//! | `proposals` | stored batches that may still be submitted |
+//! | `sealing` | encrypted batches and their keys |
+//! | `wire` | the protocol between connectors |
 //! | `shelf` | verified reads of a store, and the payloads that are in memory |
 //! | [`outbox`], [`inbox`] | sent and received payloads |
 //! | [`evidence`] | reporting deliveries and refusals to the ledger |
-//! | `sealing` | encrypted batches and their keys |
 //! | `storage` | outbox, inbox and keys as one |
 //! | [`pull`] | fetching payloads from other connectors, with retries, resumption and limits |
 //! | `deliver` | from a grant to bytes, on demand or in advance |
+//! | `intake` | storing our clients' batches, here and on our other nodes |
 //! | `serve` | the HTTPS server |
 //! | `connector` | the assembled [`Connector`] that a gateway uses |
 //! | `separate` | [`SeparateConnector`], for a gateway whose connector is another process |
@@ -39,7 +43,7 @@
 //! | group | lasting tasks | jobs, whose panic affects nothing else | at shutdown |
 //! |---|---|---|---|
 //! | serving | the listener | connections, responses | drained for 5 s |
-//! | pulling | prefetch for each peer (restarts), the queue of handovers | pulls, key fetches, reading ahead | cancelled |
+//! | pulling | | pulls, handovers, key fetches, reading ahead | cancelled |
 //! | evidence | the reporter | | reports what is queued |
 //! | stores | the mover of segments (restarts), copies to a bucket, commits to a database | connections, writes | accepted writes end |
 //!
@@ -58,12 +62,14 @@ pub mod evidence;
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod inbox;
+mod intake;
 #[cfg(feature = "misbehave")]
 #[doc(hidden)]
 pub mod misbehave;
 mod model;
 mod options;
 pub mod outbox;
+mod proposals;
 pub mod pull;
 pub mod request;
 mod sealing;
@@ -75,11 +81,13 @@ pub mod store;
 mod wire;
 
 pub use connector::{Connector, Replacement, Stores};
-pub use deliver::Announced;
+pub use deliver::Lack;
 pub use model::{
-    BatchCopy, DeliverError, Fate, KeepError, Mismatch, NetworkContext, NodeLedgers, Ordered, Payload, Permissions,
-    Refusal, Removal, Submitted, Verified,
+    Acks, BatchCopy, DeliverError, Fate, KeepError, Keeping, Mismatch, NetworkContext, NodeLedgers, Ordered, Payload,
+    Permissions, Refusal, Removal, Submitted, Verified,
 };
 pub use options::Options;
 pub use outbox::{Outbox, Stored};
+pub use proposals::{Proposal, Proposals};
 pub use separate::{OrderError, Ordering, SeparateConnector};
+pub use storage::{Decided, Holding};

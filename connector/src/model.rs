@@ -4,22 +4,31 @@
 //! |---|---|
 //! | `payload` | unverified and verified batch bytes |
 //! | `consignment` | a batch as its ledger describes it |
+//! | `acks` | how a producer's batch is to be kept |
+//! | `label` | what is stored with a payload |
+//! | `writes` | waiting for the writes that are under way |
 //! | `errors` | why storing, pulling or delivering failed |
 //! | `node`, `permissions` | what the connector gets from its own node, and asks it |
 //! | `groups` | lists of batches, cut to size |
 
+mod acks;
 mod consignment;
 mod errors;
 mod groups;
+mod label;
 mod node;
 mod payload;
 mod permissions;
+mod writes;
 
+pub use acks::{Acks, Keeping};
 pub(crate) use consignment::Consignment;
 pub use consignment::Removal;
 pub use errors::{DeliverError, KeepError, OutboxError, PullError, StoreError};
 pub(crate) use groups::{cut, gather, read_groups};
+pub use label::{Label, Labelled, Origin};
 pub use node::{BatchCopy, Fate, NetworkContext, NodeLedgers};
 pub(crate) use payload::{HASH_ELSEWHERE_BYTES, Incoming};
 pub use payload::{Mismatch, Payload, Verified};
 pub use permissions::{Ordered, Permissions, Refusal, Submitted};
+pub(crate) use writes::{Write, Writes};

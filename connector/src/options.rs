@@ -20,8 +20,6 @@ pub struct Options {
     pub serve: ServeOptions,
     /// Limits on pulling from other connectors.
     pub pull: PullOptions,
-    /// Prefetching.
-    pub prefetch: PrefetchOptions,
     /// Reporting evidence to the ledger.
     pub evidence: EvidenceOptions,
 }
@@ -35,7 +33,6 @@ impl Default for Options {
             disk: DiskOptions::default(),
             serve: ServeOptions::default(),
             pull: PullOptions::default(),
-            prefetch: PrefetchOptions::default(),
             evidence: EvidenceOptions::default(),
         }
     }
@@ -54,7 +51,7 @@ pub struct ServeOptions {
     pub pulls_per_org_limit: usize,
     /// Payload bytes in memory for responses to one organisation. A larger payload is let through on its own.
     pub in_flight_bytes_per_org_limit: usize,
-    /// Payload bytes in memory for handovers from our own gateways. A larger request is let through on its own.
+    /// Payload bytes in memory for handovers from our own gateways, and as much for copies from our other connectors. A larger request is let through on its own.
     pub handed_over_bytes_limit: usize,
     /// Batches in one request.
     pub batches_per_request_limit: usize,
@@ -120,7 +117,7 @@ pub struct PullOptions {
     pub backoff_max: Duration,
     /// How long an on-demand pull is tried, unless the caller sets an earlier deadline.
     pub deadline: Duration,
-    /// How long a gateway retries handing a batch to an unavailable connector before the client gets an error.
+    /// How long a batch is offered to an unavailable connector of ours before the client gets an error.
     pub handover_deadline: Duration,
     /// A rate limit across all pulls. Unlimited by default.
     pub bytes_per_second_limit: Option<u64>,
@@ -142,21 +139,6 @@ impl Default for PullOptions {
             handover_deadline: Duration::from_secs(10),
             bytes_per_second_limit: None,
         }
-    }
-}
-
-/// Settings for pulling batches before a consumer asks for them.
-#[derive(Clone, Debug)]
-pub struct PrefetchOptions {
-    /// Batches queued per connector. Further ones are pulled on demand.
-    pub queue_per_peer_limit: usize,
-    /// How long one batch is retried.
-    pub deadline: Duration,
-}
-
-impl Default for PrefetchOptions {
-    fn default() -> Self {
-        PrefetchOptions { queue_per_peer_limit: 4096, deadline: Duration::from_secs(30) }
     }
 }
 

@@ -3,26 +3,37 @@
 pub use crate::model::OutboxError;
 
 use crate::model::{Consignment, KeepError, Payload, Verified};
+use crate::proposals::Proposal;
+use crate::sealing::cipher::{self, DataKey};
 use crate::shelf::{Expected, Shelf};
-use crate::store::{Disposal, Removed, Store, StoreError};
+use crate::store::{Label, Store, StoreError};
 use bytes::Bytes;
 use ring::rand::{SecureRandom, SystemRandom};
 use std::sync::Arc;
 use waybill_ledger::contract::Grant;
 use waybill_ledger::findings::Findings;
-use waybill_tasks::{BoxFuture, Tasks};
+use waybill_tasks::Tasks;
 use waybill_types::{Commitment, NodeId, Salt};
 
-/// Proof that a batch is durable in the outbox. The metadata of a `Send` is built from it, and only [`Outbox::keep`]
-/// creates one.
+/// Proof that a batch is durable in the outbox. The metadata of a `Send` is built from it, and only a connector
+/// creates one. That `Send` must not be submitted after this is dropped.
 #[derive(Debug)]
 pub struct Stored {
     commitment: Commitment,
     size_bytes: u32,
     connector: NodeId,
+    /// `None` where a separate connector holds it.
+    pub(crate) proposal: Option<Proposal>,
 }
 
 impl Stored {
+    /// Says that the batch's `Send` has executed, and whether the ledger now names its payload.
+    pub fn executed(self, is_used: bool) {
+        if let Some(proposal) = self.proposal {
+            proposal.executed(is_used);
+        }
+    }
+
     /// The salted commitment to the canonical batch.
     pub fn commitment(&self) -> Commitment {
         self.commitment
@@ -42,7 +53,7 @@ impl Stored {
 /// Stores the payloads that this organisation sent.
 #[derive(Debug)]
 pub struct Outbox {
-    shelf: Shelf,
+    pub(crate) shelf: Shelf,
     node: NodeId,
     batch_bytes_limit: usize,
     random: SystemRandom,
@@ -62,30 +73,29 @@ impl Outbox {
         self
     }
 
-    /// Salts, commits to and durably stores the canonical batch made up of `parts`. Concurrent calls share their syncs.
-    /// The parts are not copied.
-    pub fn keep(&self, parts: Vec<Bytes>) -> BoxFuture<'_, Result<Stored, KeepError>> {
-        Box::pin(async move {
-            let (own, stored) = self.commit(parts).await?;
-            self.shelf.keep(own).await?;
-            Ok(stored)
-        })
-    }
-
-    /// Salts and commits to a batch. The caller must make it durable before using the returned `Stored`.
-    pub(crate) async fn commit(&self, parts: Vec<Bytes>) -> Result<(Verified, Stored), KeepError> {
+    /// Seals the canonical batch made up of `parts` if so wanted, then salts and commits to it. The caller must make payload and key
+    /// durable before using the returned `Stored`.
+    pub(crate) async fn commit(
+        &self,
+        parts: Vec<Bytes>,
+        seals: bool,
+    ) -> Result<(Verified, Option<DataKey>, Stored), KeepError> {
+        let (key, parts) = match seals {
+            true => cipher::seal(parts).await.map(|(key, sealed)| (Some(key), vec![sealed]))?,
+            false => (None, parts),
+        };
         let size_bytes = self.within_limit(parts.iter().map(Bytes::len).sum())?;
         let mut salt = [0; 32];
         self.random.fill(&mut salt).map_err(|_| KeepError::NoRandomness)?;
         let own = Payload::hash(parts, Salt(salt)).await.into_own();
-        let stored = Stored { commitment: own.commitment(), size_bytes, connector: self.node };
-        Ok((own, stored))
+        let stored = Stored { commitment: own.commitment(), size_bytes, connector: self.node, proposal: None };
+        Ok((own, key, stored))
     }
 
-    /// Durably stores a batch that another node of our organisation has salted and committed to.
-    pub(crate) async fn keep_committed(&self, batch: Verified) -> Result<(), KeepError> {
+    /// Durably stores a batch. Concurrent calls share their syncs, and its parts are not copied.
+    pub(crate) async fn keep(&self, batch: Verified, label: Option<Label>) -> Result<(), KeepError> {
         self.within_limit(batch.size_bytes())?;
-        Ok(self.shelf.keep(batch).await?)
+        Ok(self.shelf.keep(batch, label).await?)
     }
 
     fn within_limit(&self, size_bytes: usize) -> Result<u32, KeepError> {
@@ -117,19 +127,6 @@ impl Outbox {
     pub(crate) async fn salt(&self, commitment: Commitment) -> Result<Salt, OutboxError> {
         found(commitment, self.shelf.salt(commitment).await)
     }
-
-    pub(crate) async fn has(&self, commitment: Commitment) -> Result<bool, StoreError> {
-        self.shelf.has(commitment).await
-    }
-
-    /// Permanently removes those of the payloads that are here.
-    pub(crate) async fn remove(&self, commitments: Vec<Commitment>, disposal: Disposal) -> Result<Removed, StoreError> {
-        self.shelf.remove(commitments, disposal).await
-    }
-
-    pub(crate) async fn close(&self) {
-        self.shelf.close().await;
-    }
 }
 
 fn found<T>(commitment: Commitment, read: Result<Option<T>, StoreError>) -> Result<T, OutboxError> {
@@ -144,7 +141,7 @@ fn found<T>(commitment: Commitment, read: Result<Option<T>, StoreError>) -> Resu
 mod tests {
     use super::*;
     use crate::store::memory::MemoryStore;
-    use crate::store::{Pending, Reading, Record, Removed};
+    use crate::store::{Census, Labelled, Pending, Presence, Reading, Record, Removed};
 
     fn parts(pieces: &[&'static str]) -> Vec<Bytes> {
         pieces.iter().map(|piece| Bytes::from_static(piece.as_bytes())).collect()
@@ -154,6 +151,11 @@ mod tests {
         outbox.read_committed(vec![commitment]).await.remove(0)
     }
 
+    async fn keep(outbox: &Outbox, parts: Vec<Bytes>) -> Result<Stored, KeepError> {
+        let (payload, _, stored) = outbox.commit(parts, false).await?;
+        outbox.keep(payload, None).await.map(|()| stored)
+    }
+
     fn outbox(store: Arc<dyn Store>) -> Outbox {
         Outbox::new(NodeId(1), store, 0, 1000)
     }
@@ -161,8 +163,8 @@ mod tests {
     #[tokio::test]
     async fn what_is_kept_is_read_back_and_the_same_batch_twice_has_two_commitments() {
         let outbox = outbox(Arc::new(MemoryStore::default()));
-        let first = outbox.keep(parts(&["head", "batch"])).await.unwrap();
-        let second = outbox.keep(parts(&["headbatch"])).await.unwrap();
+        let first = keep(&outbox, parts(&["head", "batch"])).await.unwrap();
+        let second = keep(&outbox, parts(&["headbatch"])).await.unwrap();
         assert_eq!((first.size_bytes(), first.connector()), (9, NodeId(1)));
         assert_ne!(first.commitment(), second.commitment(), "each has its own salt");
         for stored in [first, second] {
@@ -177,9 +179,9 @@ mod tests {
     async fn a_batch_outside_the_limits_is_refused_and_what_was_never_kept_is_missing() {
         let outbox = outbox(Arc::new(MemoryStore::default()));
         for batch in [Vec::new(), vec![Bytes::new()], vec![Bytes::from(vec![0; 1001])]] {
-            assert!(matches!(outbox.keep(batch).await, Err(KeepError::ClientSent { limit: 1000, .. })));
+            assert!(matches!(keep(&outbox, batch).await, Err(KeepError::ClientSent { limit: 1000, .. })));
         }
-        assert!(outbox.keep(vec![Bytes::from(vec![0; 1000])]).await.is_ok());
+        assert!(keep(&outbox, vec![Bytes::from(vec![0; 1000])]).await.is_ok());
         let commitment = Commitment::new(&[b"never"], &Salt([0; 32]));
         assert_eq!(read(&outbox, commitment).await.unwrap_err(), OutboxError::Missing { commitment });
     }
@@ -201,6 +203,15 @@ mod tests {
         fn salt(&self, commitment: Commitment) -> Pending<'_, Result<Option<Salt>, StoreError>> {
             self.0.salt(commitment)
         }
+        fn find(&self, commitments: Vec<Commitment>) -> Pending<'_, Result<Vec<Presence>, StoreError>> {
+            self.0.find(commitments)
+        }
+        fn list(&self, after: Labelled, limit: usize) -> Pending<'_, Result<Vec<Labelled>, StoreError>> {
+            self.0.list(after, limit)
+        }
+        fn census(&self, from: Bytes) -> Pending<'_, Result<Census, StoreError>> {
+            self.0.census(from)
+        }
         fn remove(&self, commitments: Vec<Commitment>) -> Pending<'_, Result<Removed, StoreError>> {
             self.0.remove(commitments)
         }
@@ -217,7 +228,7 @@ mod tests {
         let outbox = outbox(Arc::new(Lying::default()));
         let mut stored = Vec::new();
         for batch in ["before", "spoil me", "behind"] {
-            stored.push(outbox.keep(parts(&[batch])).await.unwrap().commitment());
+            stored.push(keep(&outbox, parts(&[batch])).await.unwrap().commitment());
         }
         assert_eq!(read(&outbox, stored[0]).await.unwrap().to_bytes(), "before");
         let commitment = stored[1];

@@ -20,6 +20,7 @@ use waybill_ledger::identity::complaint;
 use waybill_types::NodeId;
 
 pub(crate) mod allowance;
+pub(crate) mod courier;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
 pub(crate) mod handover;

@@ -11,37 +11,30 @@
 use crate::deliver::Delivery;
 use crate::evidence::Evidence;
 use crate::inbox::Inbox;
-use crate::model::{Consignment, DeliverError, KeepError, NetworkContext, NodeLedgers, Verified, gather};
+use crate::model::{
+    Consignment, DeliverError, KeepError, Keeping, Label, NetworkContext, NodeLedgers, Origin, PullError, Verified,
+};
 use crate::options::Options;
 use crate::outbox::{Outbox, Stored};
+use crate::pull::courier::Courier;
 use crate::pull::handover::NotOrdered;
 use crate::sealing::Keyring;
-use crate::sealing::cipher::{self, DataKey};
 use crate::storage::Storage;
-use crate::store::StoreError;
 use crate::store::nowhere::Nowhere;
+use crate::wire::{Parcel, Route};
 use bytes::Bytes;
-use std::iter::{from_fn, once};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, sleep_until};
 use waybill_ledger::contract::Grant;
 use waybill_tasks::{Backoff, BoxFuture};
 use waybill_types::transaction::Send;
 use waybill_types::{LedgerId, NodeId, Outcome};
 
-/// Concurrent handover requests. While all are busy, new batches collect for the next request.
-const REQUESTS_AT_ONCE: usize = 4;
-/// Target size of a handover request. Its last batch may exceed it.
-const REQUEST_BYTES: usize = 4 << 20;
-/// Queued batches. Further senders block.
-const QUEUE_MAX: usize = 1024;
 /// Concurrent pulls from the connector. One that waits for a partner must not hold up the others.
 const PULLS_AT_ONCE: usize = 32;
 
-/// The minimum time for which a handover request is tried.
-const LAST_TRY: Duration = Duration::from_secs(1);
 /// Backoff between attempts to submit batches.
 const RETRY_FIRST: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_secs(1);
@@ -75,17 +68,9 @@ impl Ordering {
 pub struct SeparateConnector {
     connector: NodeId,
     delivery: Arc<Delivery>,
-    queue: mpsc::Sender<Waiting>,
+    courier: Courier,
     orders: Arc<Semaphore>,
     wait_limit: Duration,
-}
-
-#[derive(Debug)]
-struct Waiting {
-    batch: Verified,
-    key: Option<DataKey>,
-    since: Instant,
-    kept: oneshot::Sender<Result<(), StoreError>>,
 }
 
 impl SeparateConnector {
@@ -104,17 +89,15 @@ impl SeparateConnector {
         let inbox = Inbox::new(Arc::new(Nowhere), options.cache_bytes_limit);
         // No evidence is reported from here: see `payloads`.
         let evidence = Evidence::none();
-        let keyring = Keyring::new(&context.identity, Arc::new(Nowhere), ledgers);
-        let storage = Storage { org: context.identity.org.clone(), outbox, inbox, keyring };
+        let keyring = Keyring::new(&context.identity, Arc::new(Nowhere), ledgers.clone());
+        let storage = Storage::new(context.identity.org.clone(), (outbox, inbox, keyring), Arc::new(Nowhere), None);
         let delivery = Delivery::new(context, storage, evidence, Arc::new(Nowhere), &options);
-        let (queue, waiting) = mpsc::channel(QUEUE_MAX);
-        delivery
-            .tasks
-            .essential("handover-queue", drive(delivery.clone(), connector, waiting, options.pull.handover_deadline));
+        let route = move || if ledgers.lacks_labels(connector) { Route::Outbox } else { Route::Parcels };
+        let courier = Courier::start(delivery.puller.clone(), connector, route);
         Arc::new(SeparateConnector {
             connector,
             delivery,
-            queue,
+            courier,
             orders: Arc::new(Semaphore::new(ORDERS_AT_ONCE)),
             wait_limit: options.pull.handover_deadline,
         })
@@ -122,30 +105,16 @@ impl SeparateConnector {
 
     /// Salts, commits to and hands over the canonical batch made up of `parts`. Resolves when it is durable at the
     /// connector, and retries for a while if that is unavailable. A batch that fails is on no ledger.
-    pub fn keep(&self, parts: Vec<Bytes>) -> BoxFuture<'_, Result<Stored, KeepError>> {
-        Box::pin(self.keep_with(parts, None))
-    }
-
-    /// Like `keep`, for a batch that is sealed here first. The connector stores its key too.
-    pub fn keep_sealed(&self, parts: Vec<Bytes>) -> BoxFuture<'_, Result<Stored, KeepError>> {
+    pub fn keep(&self, parts: Vec<Bytes>, keeping: Keeping) -> BoxFuture<'_, Result<Stored, KeepError>> {
         Box::pin(async move {
-            let (key, sealed) = cipher::seal(parts).await?;
-            self.keep_with(vec![sealed], Some(key)).await
+            let (Keeping { ledger, is_sealed, acks }, storage) = (keeping, &self.delivery.storage);
+            let (payload, key, stored) = storage.outbox.commit(parts, is_sealed).await?;
+            let label = Label { ledger, origin: Origin::Proposed { node: self.connector, after: 0, from: 0 } };
+            self.courier.carry(Parcel { payload: payload.clone(), key, label, acks }).await?;
+            // Cache it for consumers at the end of the log.
+            storage.inbox.keep(&storage.org, &payload, None).await?;
+            Ok(stored)
         })
-    }
-
-    async fn keep_with(&self, parts: Vec<Bytes>, key: Option<DataKey>) -> Result<Stored, KeepError> {
-        let (batch, stored) = self.delivery.storage.outbox.commit(parts).await?;
-        let (kept, answer) = oneshot::channel();
-        let stopped = || StoreError::Unavailable("the gateway is shutting down".into());
-        self.queue
-            .send(Waiting { batch: batch.clone(), key, since: Instant::now(), kept })
-            .await
-            .map_err(|_| stopped())?;
-        answer.await.map_err(|_| stopped())??;
-        // Cache it for consumers at the end of the log.
-        self.delivery.storage.inbox.keep(&self.delivery.org, &batch).await?;
-        Ok(stored)
     }
 
     /// The connector's node.
@@ -181,6 +150,8 @@ impl SeparateConnector {
                         continue;
                     }
                     Ok(_) => {}
+                    // The connector has restarted since it took them, or has submitted them already.
+                    Err(NotOrdered::Unsent(PullError::PeerLost { .. })) => break,
                     Err(NotOrdered::Unsent(error)) => {
                         tracing::debug!(%ledger, %error, "batches are waiting to be ordered")
                     }
@@ -232,37 +203,5 @@ impl SeparateConnector {
 impl Drop for SeparateConnector {
     fn drop(&mut self) {
         self.delivery.tasks.stop();
-    }
-}
-
-/// Hands over queued batches, as many per request as are waiting.
-async fn drive(delivery: Arc<Delivery>, connector: NodeId, mut waiting: mpsc::Receiver<Waiting>, wait_limit: Duration) {
-    let turns = Arc::new(Semaphore::new(REQUESTS_AT_ONCE));
-    loop {
-        let Ok(turn) = turns.clone().acquire_owned().await else { return };
-        let Some(first) = waiting.recv().await else { return };
-        // Batches that queued while the connector was down fail soon, but get at least one attempt.
-        let deadline = (first.since + wait_limit).max(Instant::now() + LAST_TRY);
-        let queued = once(first).chain(from_fn(|| waiting.try_recv().ok()));
-        let request = gather(queued, |waits| waits.batch.size_bytes(), REQUEST_BYTES);
-        let handing_over = hand_over(delivery.clone(), connector, request, deadline);
-        delivery.tasks.job("handover", async move {
-            handing_over.await;
-            drop(turn);
-        });
-    }
-}
-
-async fn hand_over(delivery: Arc<Delivery>, connector: NodeId, request: Vec<Waiting>, deadline: Instant) {
-    let keys: Vec<_> = request.iter().filter_map(|waits| Some((waits.batch.commitment(), waits.key?))).collect();
-    let (batches, waiting): (Vec<_>, Vec<_>) = request.into_iter().map(|waits| (waits.batch, waits.kept)).unzip();
-    let kept = async {
-        delivery.puller.hand_over(connector, &batches, deadline).await?;
-        delivery.puller.hand_over_keys(connector, &keys, deadline).await
-    };
-    let kept = kept.await.map_err(|error| StoreError::Unavailable(error.to_string()));
-    for kept_one in waiting {
-        // The waiter may have given up.
-        let _ = kept_one.send(kept.clone());
     }
 }

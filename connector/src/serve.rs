@@ -6,6 +6,7 @@
 //! are described in [`wire`](crate::wire).
 
 use crate::deliver::Delivery;
+use crate::intake::Intake;
 use crate::model::{NetworkContext, Permissions};
 use crate::options::ServeOptions;
 use futures_util::StreamExt;
@@ -66,14 +67,15 @@ const HEAD_BYTES_MIN: usize = 8192;
 pub(crate) struct Port {
     context: NetworkContext,
     delivery: Arc<Delivery>,
+    intake: Arc<Intake>,
     options: ServeOptions,
     pub observer: PullObserver,
 }
 
 impl Port {
-    pub fn new(context: &NetworkContext, delivery: Arc<Delivery>, options: ServeOptions) -> Self {
+    pub fn new(context: &NetworkContext, delivery: Arc<Delivery>, intake: Arc<Intake>, options: ServeOptions) -> Self {
         let context = NetworkContext { tasks: context.tasks.group(), ..context.clone() };
-        Port { context, delivery, options, observer: PullObserver::default() }
+        Port { context, delivery, intake, options, observer: PullObserver::default() }
     }
 
     /// Listeners, connections and responses. When these are told to stop, they drain.
@@ -88,8 +90,19 @@ impl Port {
     fn server(&self, permissions: Arc<dyn Permissions>) -> Arc<Server> {
         let NetworkContext { identity, directory, network, tasks } = self.context.clone();
         let (delivery, observer, options) = (self.delivery.clone(), self.observer.clone(), self.options.clone());
-        let limits = Limits::new(&options, &identity.org);
-        Arc::new(Server { identity, directory, network, delivery, permissions, observer, options, limits, tasks })
+        let (limits, intake) = (Limits::new(&options, &identity.org), self.intake.clone());
+        Arc::new(Server {
+            identity,
+            directory,
+            network,
+            delivery,
+            intake,
+            permissions,
+            observer,
+            options,
+            limits,
+            tasks,
+        })
     }
 }
 
@@ -99,6 +112,7 @@ struct Server {
     directory: Arc<Directory>,
     network: NetworkId,
     delivery: Arc<Delivery>,
+    intake: Arc<Intake>,
     permissions: Arc<dyn Permissions>,
     observer: PullObserver,
     options: ServeOptions,

@@ -6,7 +6,7 @@ mod cache;
 pub(crate) use ahead::Expected;
 
 use crate::model::{HASH_ELSEWHERE_BYTES, Payload, Verified, read_groups};
-use crate::store::{Disposal, Reading, Record, Removed, Store, StoreError};
+use crate::store::{Disposal, Label, Reading, Record, Removed, Store, StoreError};
 use ahead::ReadAhead;
 use cache::PayloadCache;
 use metrics::{Counter, Gauge, counter, gauge};
@@ -59,17 +59,17 @@ impl Shelf {
     }
 
     /// Resolves when the payload is durable.
-    pub async fn keep(&self, payload: Verified) -> Result<(), StoreError> {
-        self.keep_under(payload.commitment(), payload).await
+    pub async fn keep(&self, payload: Verified, label: Option<Label>) -> Result<(), StoreError> {
+        self.keep_under(payload.commitment(), payload, label).await
     }
 
     /// Like `keep`, but under a key other than the commitment.
-    pub async fn keep_under(&self, key: Commitment, payload: Verified) -> Result<(), StoreError> {
+    pub async fn keep_under(&self, key: Commitment, payload: Verified, label: Option<Label>) -> Result<(), StoreError> {
         let (salt, size_bytes) = (payload.salt(), payload.size_bytes());
         // Leave room for the trailer that the store appends.
         let mut parts = Vec::with_capacity(payload.parts().len() + 1);
         parts.extend_from_slice(payload.parts());
-        self.store.keep(Record { commitment: key, parts, salt }).await?;
+        self.store.keep(Record { commitment: key, parts, salt, label }).await?;
         self.kept.increment(1);
         self.kept_bytes.increment(size_bytes as u64);
         self.stored_bytes.increment(size_bytes as f64);
@@ -79,9 +79,11 @@ impl Shelf {
 
     /// Permanently removes those of the payloads that are here.
     pub async fn remove(&self, commitments: Vec<Commitment>, disposal: Disposal) -> Result<Removed, StoreError> {
-        let removed = disposal.apply(&*self.store, commitments.clone()).await?;
+        let removed = disposal.apply(&*self.store, commitments.clone()).await;
+        // Also after a failure, which may have removed some.
         self.cache.forget(&commitments);
         commitments.iter().for_each(|key| drop(self.ahead.take(key)));
+        let removed = removed?;
         self.removed.increment(removed.payloads);
         self.removed_bytes.increment(removed.bytes);
         self.stored_bytes.set(self.store.used_bytes() as f64);
@@ -181,16 +183,8 @@ impl Shelf {
         }
     }
 
-    /// Whether the store has a payload, even a damaged one.
-    pub async fn has(&self, commitment: Commitment) -> Result<bool, StoreError> {
-        match self.store.salt(commitment).await {
-            Err(StoreError::Corrupt(_)) => Ok(true),
-            salt => Ok(salt?.is_some()),
-        }
-    }
-
-    pub async fn close(&self) {
-        self.store.close().await;
+    pub fn store(&self) -> &dyn Store {
+        &*self.store
     }
 }
 
@@ -233,7 +227,7 @@ mod tests {
         let (mut keys, salt) = (Vec::new(), Salt([1; 32]));
         for (sent, stored) in [("kept", "kept"), ("gone", "gone"), ("good", "evil")] {
             let commitment = Commitment::new(&[sent.as_bytes()], &salt);
-            store.keep(Record { commitment, parts: vec![Bytes::from(stored)], salt }).await.unwrap();
+            store.keep(Record { commitment, parts: vec![Bytes::from(stored)], salt, label: None }).await.unwrap();
             keys.push(commitment);
         }
         shelf.read_ahead(

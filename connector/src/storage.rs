@@ -1,12 +1,25 @@
-//! Outbox, inbox and data keys as one, for changes that concern more than one of them.
+//! Outbox, inbox and data keys as one. Every write of a payload or a key passes here, so that a destruction can be final.
+//!
+//! A write first asks whether it is still wanted, and a destruction first [settles](Storage::settle). So each write either sees
+//! what the destruction has seen, or has ended before it.
 
-use crate::inbox::Inbox;
-use crate::model::{KeepError, Removal};
-use crate::outbox::{Outbox, Stored};
-use crate::sealing::{Keyring, Slot, cipher};
-use crate::store::{Disposal, Removed, StoreError};
-use bytes::Bytes;
-use waybill_types::{Commitment, OrgId};
+use crate::inbox::{self, Inbox};
+use crate::model::{
+    Consignment, Fate, KeepError, Label, Labelled, NodeLedgers, Origin, Removal, Verified, Write, Writes,
+};
+use crate::outbox::Outbox;
+use crate::sealing::cipher::DataKey;
+use crate::sealing::{Keyring, Slot};
+use crate::store::{Disposal, Notes, Presence, Removed, Store, StoreError};
+use dashmap::DashMap;
+use dashmap::mapref::one::RefMut;
+use futures_util::future::try_join_all;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use waybill_types::{Commitment, Height, LedgerId, NodeId, OrgId};
+
+/// For each of our nodes, a height below which its proposals on one ledger are decided.
+pub type Decided = BTreeMap<NodeId, Height>;
 
 /// The payloads that a node has, and their keys.
 #[derive(Debug)]
@@ -15,54 +28,228 @@ pub(crate) struct Storage {
     pub outbox: Outbox,
     pub inbox: Inbox,
     pub keyring: Keyring,
+    ledgers: Arc<dyn NodeLedgers>,
+    writes: Writes,
+    /// Proposals below these heights are refused: nothing would look at them again.
+    closed: DashMap<LedgerId, Decided>,
+    /// What `closed` begins with.
+    decided: Option<Notes>,
+}
+
+/// What a node has of one batch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Holding {
+    /// Whether it has the payload that the ledger names now.
+    pub has_current: bool,
+    /// Whether it has that payload's key, or none is needed.
+    pub has_key: bool,
+    /// The oldest of the replaced payloads that it has, by its place among them.
+    pub former: Option<usize>,
+}
+
+impl Holding {
+    /// Whether the batch can be read without any other node.
+    pub fn is_whole(&self) -> bool {
+        self.has_current && self.has_key
+    }
 }
 
 impl Storage {
-    /// Seals the canonical batch that `parts` make up. Resolves when both the ciphertext and its key are durable.
-    pub async fn keep_sealed(&self, parts: Vec<Bytes>) -> Result<Stored, KeepError> {
-        let Storage { outbox, keyring, org, .. } = self;
-        let (key, sealed) = cipher::seal(parts).await?;
-        let (payload, stored) = outbox.commit(vec![sealed]).await?;
-        let slot = Slot::new(org, stored.commitment());
-        // Producers keep retrying while one store is unavailable, and that must not fill the other. Report the first
-        // error.
-        match tokio::join!(outbox.keep_committed(payload), keyring.keep(slot, key)) {
-            (Ok(()), Ok(())) => Ok(stored),
+    pub fn new(
+        org: OrgId,
+        (outbox, inbox, keyring): (Outbox, Inbox, Keyring),
+        ledgers: Arc<dyn NodeLedgers>,
+        decided: Option<Notes>,
+    ) -> Self {
+        Storage { org, outbox, inbox, keyring, ledgers, writes: Writes::default(), closed: DashMap::new(), decided }
+    }
+
+    /// Stores a batch of ours that is on no ledger yet, and its key if it is sealed. Resolves when both are durable.
+    pub async fn keep_proposed(&self, payload: Verified, key: Option<DataKey>, label: Label) -> Result<(), KeepError> {
+        let (_write, commitment) = (self.writes.begin(), payload.commitment());
+        if let Origin::Proposed { node, after, .. } = label.origin
+            && (self.closed(label.ledger)?.get(&node).is_some_and(|below| after < *below)
+                || self.ledgers.is_deleted(label.ledger))
+        {
+            return Err(KeepError::TooLate);
+        }
+        let Some(key) = key else { return self.outbox.keep(payload, Some(label)).await };
+        let slot = Slot::new(&self.org, commitment);
+        // Producers keep retrying while one store is unavailable, and that must not fill the other. Either half alone is of no use
+        // to anyone, so removing it is enough.
+        match tokio::join!(self.outbox.keep(payload, Some(label)), self.keyring.keep(slot, key, Some(label))) {
+            (Ok(()), Ok(())) => Ok(()),
             (Err(error), _) => {
-                let _ = keyring.remove(vec![slot], Disposal::Remove).await;
+                let _ = self.keyring.remove(vec![slot], Disposal::Remove).await;
                 Err(error)
             }
             (Ok(()), Err(error)) => {
-                let _ = outbox.remove(vec![stored.commitment()], Disposal::Remove).await;
+                let _ = self.outbox.shelf.remove(vec![commitment], Disposal::Remove).await;
                 Err(error.into())
             }
         }
     }
 
+    /// Stores a payload of a batch, unless the ledger no longer wants it: ours in the outbox, a partner's in the inbox.
+    pub async fn keep_ordered(&self, batch: &Consignment, payload: &Verified) -> Result<Fate, StoreError> {
+        let (_write, fate) = self.begin_write(batch, payload.commitment());
+        match fate {
+            Fate::Kept if batch.sender == self.org => {
+                self.outbox.shelf.keep(payload.clone(), Some(batch.label())).await?
+            }
+            Fate::Kept => self.inbox.keep(&batch.sender, payload, Some(batch.label())).await?,
+            Fate::Deleted | Fate::Rewritten | Fate::Erased => {}
+        }
+        Ok(fate)
+    }
+
+    /// Stores the key of one of a batch's payloads, unless the ledger no longer wants that.
+    pub async fn keep_key(&self, batch: &Consignment, payload: Commitment, key: DataKey) -> Result<(), StoreError> {
+        let (_write, fate) = self.begin_write(batch, payload);
+        // An earlier copy is served, and so needs its key, until its replacement is checked.
+        if fate == Fate::Kept || fate == Fate::Rewritten && self.has(&batch.sender, payload).await? {
+            self.keyring.keep(Slot::new(&batch.sender, payload), key, Some(batch.label())).await?;
+        }
+        Ok(())
+    }
+
+    /// Begins a write that concerns one of a batch's payloads, and says what the ledger wants of that.
+    pub fn begin_write(&self, batch: &Consignment, payload: Commitment) -> (Write, Fate) {
+        let write = self.writes.begin();
+        (write, self.ledgers.fate(batch.copy(payload)))
+    }
+
+    /// Refuses further payloads that a node has proposed below this height.
+    pub fn close_proposals(&self, ledger: LedgerId, node: NodeId, below: Height) -> Result<(), StoreError> {
+        let mut closed = self.closed(ledger)?;
+        let known = closed.entry(node).or_default();
+        *known = below.max(*known);
+        Ok(())
+    }
+
+    fn closed(&self, ledger: LedgerId) -> Result<RefMut<'_, LedgerId, Decided>, StoreError> {
+        let noted =
+            || self.decided.as_ref().map_or(Ok(None), |notes| notes.read(ledger)).map(Option::unwrap_or_default);
+        self.closed.entry(ledger).or_try_insert_with(noted)
+    }
+
+    /// Resolves when no write that began earlier can still take effect.
+    pub async fn settle(&self) -> Result<(), StoreError> {
+        self.writes.earlier().await;
+        try_join_all(self.stores().map(Store::settle)).await.map(drop)
+    }
+
+    /// Outbox, inbox and keys.
+    pub fn stores(&self) -> [&dyn Store; 3] {
+        [self.outbox.shelf.store(), self.inbox.shelf.store(), self.keyring.store()]
+    }
+
     /// Whether a sender's payload is durable in the outbox or the inbox.
     pub async fn has(&self, sender: &OrgId, payload: Commitment) -> Result<bool, StoreError> {
-        Ok(self.inbox.has(sender, payload).await? || *sender == self.org && self.outbox.has(payload).await?)
+        let is_in = async |store: &dyn Store, keys| {
+            Ok::<_, StoreError>(store.find(keys).await?.iter().any(|it| *it != Presence::Absent))
+        };
+        let [outbox, inbox, _] = self.stores();
+        Ok(*sender == self.org && is_in(outbox, vec![payload]).await?
+            || is_in(inbox, inbox::keys(sender, payload, true).collect()).await?)
     }
 
-    /// Removes payloads of ours that no ledger has from the outbox, and their keys.
-    pub async fn discard(&self, payloads: Vec<Commitment>, disposal: Disposal) -> Result<Removed, StoreError> {
-        self.keyring.remove(payloads.iter().map(|payload| Slot::new(&self.org, *payload)).collect(), disposal).await?;
-        self.outbox.remove(payloads, disposal).await
+    /// What the stores have of each batch. Reads no payload.
+    pub async fn holdings(&self, batches: &[Consignment]) -> Result<Vec<Holding>, StoreError> {
+        // For each store: the keys to look for, each with its batch and version.
+        let mut wanted: [Vec<(Commitment, usize, usize)>; 3] = Default::default();
+        for (place, batch) in batches.iter().enumerate() {
+            let first_rules = self.ledgers.sent_under_first_rules(batch.ledger, batch.first);
+            for (version, payload) in batch.payloads().enumerate() {
+                let [outbox, inbox, keys] = &mut wanted;
+                outbox.extend((batch.sender == self.org).then_some((payload, place, version)));
+                inbox.extend(
+                    inbox::keys(&batch.sender, payload, first_rules == Some(payload)).map(|key| (key, place, version)),
+                );
+                keys.extend(batch.sealing.map(|_| (Slot::new(&batch.sender, payload).key(), place, version)));
+            }
+        }
+        let empty = |batch: &Consignment| Holding { has_key: batch.sealing.is_none(), ..Holding::default() };
+        let mut holdings: Vec<_> = batches.iter().map(empty).collect();
+        for ((store, wanted), has_keys) in self.stores().into_iter().zip(wanted).zip([false, false, true]) {
+            let found =
+                if wanted.is_empty() { Vec::new() } else { store.find(wanted.iter().map(|it| it.0).collect()).await? };
+            for ((_, place, version), _) in wanted.into_iter().zip(found).filter(|(_, it)| *it != Presence::Absent) {
+                let holding = &mut holdings[place];
+                match (has_keys, version == batches[place].revision()) {
+                    (true, is_current) => holding.has_key |= is_current,
+                    (false, true) => holding.has_current = true,
+                    (false, false) => holding.former = Some(holding.former.map_or(version, |older| older.min(version))),
+                }
+            }
+        }
+        Ok(holdings)
     }
 
-    /// Removes payloads from outbox and inbox, and their keys.
-    pub async fn remove(&self, payloads: Vec<Removal>, disposal: Disposal) -> Result<Removed, StoreError> {
-        let slots = payloads.iter().map(|gone| Slot::new(&gone.sender, gone.commitment)).collect();
-        self.keyring.remove(slots, disposal).await?;
-        // A partner can name our commitments in a batch of its own. Deleting that batch must not touch our outbox.
-        let ours = payloads.iter().filter(|gone| gone.sender == self.org).map(|gone| gone.commitment).collect();
-        Ok(self.outbox.remove(ours, disposal).await? + self.inbox.remove(&payloads, disposal).await?)
+    /// Like [`Store::list`], over payloads and keys of all stores.
+    pub async fn list(&self, after: Labelled, limit: usize) -> Result<Vec<Labelled>, StoreError> {
+        let mut listed = try_join_all(self.stores().map(|store| store.list(after, limit))).await?.concat();
+        listed.sort_unstable();
+        listed.truncate(limit);
+        Ok(listed)
+    }
+
+    /// Removes payloads with their keys, and whatever is [listed](Self::list) under `listed`.
+    pub async fn dispose(
+        &self,
+        payloads: &[Removal],
+        listed: &[Commitment],
+        disposal: Disposal,
+    ) -> Result<Removed, StoreError> {
+        // The stores derive their keys differently, so each finds only its own among the listed ones.
+        let keys = self
+            .keys(payloads)
+            .map(|keys| keys.into_iter().map(|(key, _)| key).chain(listed.iter().copied()).collect::<Vec<_>>());
+        let [sent, received, slots] = keys.clone();
+        // All are tried, so that one failing store does not keep the others' bytes.
+        let (sent, received, slots) = tokio::join!(
+            self.outbox.shelf.remove(sent, disposal),
+            self.inbox.shelf.remove(received, disposal),
+            self.keyring.remove(slots.into_iter().map(Slot::from_key).collect(), disposal),
+        );
+        let removed = slots.and(Ok(sent? + received?))?;
+        for (store, keys) in self.stores().into_iter().zip(keys).filter(|_| disposal == Disposal::Destroy) {
+            if store.find(keys).await?.iter().any(|found| *found != Presence::Absent) {
+                return Err(StoreError::Unavailable("it still has a payload that it was told to destroy".into()));
+            }
+        }
+        Ok(removed)
+    }
+
+    /// Those of the payloads of which any store has something, and how many payloads and keys are there without a label.
+    pub async fn find(&self, payloads: &[Removal]) -> Result<(Vec<Removal>, u64), StoreError> {
+        let (mut places, mut unlabelled) = (BTreeSet::new(), 0);
+        for (store, keys) in self.stores().into_iter().zip(self.keys(payloads)) {
+            let found = store.find(keys.iter().map(|(key, _)| *key).collect()).await?;
+            unlabelled += found.iter().filter(|found| **found == Presence::Unlabelled).count() as u64;
+            places.extend(
+                keys.iter().zip(found).filter(|(_, found)| *found != Presence::Absent).map(|((_, place), _)| *place),
+            );
+        }
+        Ok((places.into_iter().map(|place| payloads[place].clone()).collect(), unlabelled))
+    }
+
+    /// For each store, the keys under which it may have something of these payloads, each with the payload's place.
+    fn keys(&self, payloads: &[Removal]) -> [Vec<(Commitment, usize)>; 3] {
+        let [mut sent, mut received, mut slots] = [(); 3].map(|()| Vec::new());
+        for (place, Removal { sender, commitment }) in payloads.iter().enumerate() {
+            // A partner can name our commitments in a batch of its own. Deleting that batch must not touch our outbox.
+            sent.extend((*sender == self.org).then_some((*commitment, place)));
+            received.extend(inbox::keys(sender, *commitment, true).map(|key| (key, place)));
+            slots.push((Slot::new(sender, *commitment).key(), place));
+        }
+        [sent, received, slots]
     }
 
     /// Resolves when all that was accepted is durable.
     pub async fn close(&self) {
-        self.outbox.close().await;
-        self.inbox.close().await;
-        self.keyring.close().await;
+        for store in self.stores() {
+            store.close().await;
+        }
     }
 }

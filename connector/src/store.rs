@@ -18,9 +18,8 @@ mod progress;
 #[cfg(test)]
 mod suite;
 
-pub use crate::model::StoreError;
-pub(crate) use progress::Notes;
-pub use progress::Progress;
+pub use crate::model::{Label, Labelled, Origin, StoreError};
+pub use progress::{Notes, Progress};
 
 /// A boxed future, for asynchronous methods of trait objects.
 pub type Pending<'a, T> = waybill_tasks::BoxFuture<'a, T>;
@@ -34,9 +33,15 @@ pub struct Record {
     pub parts: Vec<Bytes>,
     /// The commitment's salt.
     pub salt: Salt,
+    /// What it can be [listed](Store::list) by.
+    pub label: Option<Label>,
 }
 
 impl Record {
+    fn labelled(&self) -> Option<Labelled> {
+        self.label.map(|label| Labelled { label, key: self.commitment })
+    }
+
     /// The canonical batch's size in bytes.
     pub fn size_bytes(&self) -> usize {
         self.parts.iter().map(Bytes::len).sum()
@@ -54,6 +59,26 @@ pub struct Kept {
 
 /// The result of reading one payload.
 pub type Reading = Result<Option<Kept>, StoreError>;
+
+/// Whether a store has a payload, intact or not.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Presence {
+    /// It was never stored, or is removed.
+    Absent,
+    /// It is there without a label, as releases up to 0.2 stored all payloads.
+    Unlabelled,
+    /// It is there with a label.
+    Labelled,
+}
+
+/// One step of a walk over all of a store's payloads.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Census {
+    /// How many of this step's payloads have no label.
+    pub unlabelled: u64,
+    /// Where the next step begins, unless this was the last.
+    pub next: Option<Bytes>,
+}
 
 /// What a removal freed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -73,8 +98,8 @@ impl Add for Removed {
 }
 
 /// How thoroughly payloads go.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Disposal {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Disposal {
     /// See [`Store::remove`].
     Remove,
     /// See [`Store::destroy`].
@@ -82,7 +107,7 @@ pub(crate) enum Disposal {
 }
 
 impl Disposal {
-    pub fn apply(self, store: &dyn Store, keys: Vec<Commitment>) -> Pending<'_, Result<Removed, StoreError>> {
+    pub(crate) fn apply(self, store: &dyn Store, keys: Vec<Commitment>) -> Pending<'_, Result<Removed, StoreError>> {
         match self {
             Disposal::Remove => store.remove(keys),
             Disposal::Destroy => store.destroy(keys),
@@ -102,12 +127,37 @@ pub trait Store: Send + Sync + std::fmt::Debug + 'static {
     /// Reads only the salt, unverified. For evidence that covers many payloads.
     fn salt(&self, commitment: Commitment) -> Pending<'_, Result<Option<Salt>, StoreError>>;
 
+    /// Whether these payloads are there, in the same order. Reads no payload.
+    fn find(&self, commitments: Vec<Commitment>) -> Pending<'_, Result<Vec<Presence>, StoreError>>;
+
+    /// Up to `limit` labelled payloads that sort after `after` and belong to its ledger, in ascending order.
+    fn list(&self, after: Labelled, limit: usize) -> Pending<'_, Result<Vec<Labelled>, StoreError>>;
+
+    /// One step of counting the payloads without a label. The first begins at no bytes.
+    fn census(&self, from: Bytes) -> Pending<'_, Result<Census, StoreError>>;
+
+    /// Resolves when no write that began earlier can still take effect: neither one whose caller has gone, nor one that
+    /// failed with an unknown outcome, nor one of an earlier process.
+    fn settle(&self) -> Pending<'_, Result<(), StoreError>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Fails if the medium does not work now. Cheap enough to call every few seconds.
+    fn check(&self) -> Pending<'_, Result<(), StoreError>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Whether reading a payload is billed, so that only readers should.
+    fn charges_for_reads(&self) -> bool {
+        false
+    }
+
     /// Removes those of the payloads that exist. Once this resolves they are never returned again, whatever happens to
     /// the store. Their bytes are destroyed later, when that is cheap.
     fn remove(&self, commitments: Vec<Commitment>) -> Pending<'_, Result<Removed, StoreError>>;
 
     /// Like `remove`, but resolves only once the bytes are gone from the medium, as far as we can tell. That includes
-    /// payloads that were removed earlier. More expensive.
+    /// payloads that were removed earlier, or stored twice. More expensive. It does not [settle](Self::settle).
     fn destroy(&self, commitments: Vec<Commitment>) -> Pending<'_, Result<Removed, StoreError>> {
         self.remove(commitments)
     }
@@ -121,4 +171,8 @@ pub trait Store: Send + Sync + std::fmt::Debug + 'static {
 
 fn closed() -> StoreError {
     StoreError::Unavailable("closed".into())
+}
+
+fn unavailable(error: impl ToString) -> StoreError {
+    StoreError::Unavailable(error.to_string())
 }

@@ -5,6 +5,8 @@
 //! | `GET /v1/ledgers/{topic-hex}/{partition}/batches/{offset}` | `batch`, `salt[32]`; RFC 9110 ranges cover both together, the commitment as `ETag` |
 //! | `POST /v1/ledgers/{topic-hex}/{partition}/batches` with first offsets, `i64` big-endian each, ascending | for each batch `offset i64`, `length u32`, `batch`, `salt[32]` |
 //! | `POST /v1/ledgers/{topic-hex}/{partition}/keys` with offsets and commitments of sealed batches | their data keys, wrapped for the caller |
+//! | `POST /v2/outbox` with, for each batch, `commitment[32]`, `length u32`, `label[41]`, `acks u8`, `sealed u8`, `key[32]`, `batch`, `salt[32]` | one byte for each, once it is durable and copied: 0, or why not |
+//! | `POST /v2/copies`, with the same | the same, once it is durable |
 //! | `POST /v1/outbox/keys` with commitments and their data keys | nothing, once all of them are durable |
 //! | `POST /v1/outbox` with, for each batch, `commitment[32]`, `length u32`, `batch`, `salt[32]` | nothing, once all of them are durable |
 //! | `POST /v1/ledgers/{topic-hex}/{partition}/sends` with transactions about such batches, encoded as on the ledger | the outcome of each, once they are ordered |
@@ -12,12 +14,14 @@
 //! The first two carry the header [`PULL_HEADER`](crate::request::PULL_HEADER). Offsets are those of batches' first
 //! records. A multi-get that cannot continue ends after a whole batch, and a new request from there gets the reason as
 //! its status. An error carries its code in the header [`ERROR_HEADER`], and in a JSON body with a readable message.
-//! The last three are only for gateways of the connector's own organisation. Those may also ask for batches that others
-//! sent, which the connector fetches for them.
+//! All from the fourth on are only for the connector's own organisation, and `/v1/outbox` is how releases up to 0.2 hand over
+//! batches. Gateways may also ask for batches that others sent, which the connector fetches for them.
 
-use crate::model::Refusal;
+use crate::model::{Acks, KeepError, Label, Refusal, StoreError, Verified};
+use crate::sealing::cipher::DataKey;
+use bytes::Bytes;
 use hyper::StatusCode;
-use waybill_types::{Commitment, LedgerId, Offset, TopicId};
+use waybill_types::{Codec, Commitment, LedgerId, Offset, TopicId};
 
 /// The header with the code of an error.
 pub(crate) const ERROR_HEADER: &str = "waybill-error";
@@ -38,6 +42,60 @@ pub(crate) const HANDOVER_HEAD_BYTES: usize = 36;
 /// The length of the salt that follows each batch.
 pub(crate) const SALT_BYTES: usize = 32;
 
+/// A batch on its way to another node of its organisation.
+#[derive(Clone, Debug)]
+pub(crate) struct Parcel {
+    pub payload: Verified,
+    pub key: Option<DataKey>,
+    /// Of a gateway's label only the ledger counts: its connector is the one that proposes the batch.
+    pub label: Label,
+    pub acks: Acks,
+}
+
+impl Parcel {
+    /// What `/v2` has between a batch's length and its bytes.
+    pub const TERMS_BYTES: usize = Label::BYTES + 34;
+
+    pub fn terms(&self) -> Vec<u8> {
+        let acks = if let Acks::All(min) = self.acks { min.max(1) } else { 0 };
+        let key = self.key.map_or_else(|| Bytes::from_static(&[0; 32]), |key| key.to_bytes());
+        [&self.label.to_bytes()[..], &[acks, self.key.is_some().into()], &key].concat()
+    }
+
+    pub fn new(payload: Verified, terms: &[u8; Self::TERMS_BYTES]) -> Option<Self> {
+        let (label, [acks, is_sealed, key @ ..]) = terms.split_at(Label::BYTES) else { return None };
+        let key = match is_sealed {
+            0 if key == [0; 32] => None,
+            1 => Some(DataKey::from_bytes(&Bytes::copy_from_slice(key)).ok()?),
+            _ => return None,
+        };
+        let acks = if *acks == 0 { Acks::One } else { Acks::All(*acks) };
+        Some(Parcel { payload, key, label: Label::from_bytes(label)?, acks })
+    }
+
+    /// The byte with which a node answers for a parcel.
+    pub fn status(kept: &Result<(), KeepError>) -> u8 {
+        match kept {
+            Ok(()) => 0,
+            Err(KeepError::NoRandomness | KeepError::Store(StoreError::Corrupt(_) | StoreError::Unavailable(_))) => 1,
+            Err(KeepError::ClientSent { .. } | KeepError::Store(StoreError::TooLarge { .. })) => 2,
+            Err(KeepError::TooFewCopies) => 3,
+            Err(KeepError::TooLate) => 4,
+        }
+    }
+
+    /// The inverse of [`status`](Self::status). Those of later releases count as an unavailable store.
+    pub fn outcome(&self, status: u8) -> Result<(), KeepError> {
+        match status {
+            0 => Ok(()),
+            2 => Err(StoreError::TooLarge { size_bytes: self.payload.size_bytes() }.into()),
+            3 => Err(KeepError::TooFewCopies),
+            4 => Err(KeepError::TooLate),
+            _ => Err(StoreError::Unavailable("the other node's store has failed".into()).into()),
+        }
+    }
+}
+
 /// What a path asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Route {
@@ -46,6 +104,10 @@ pub(crate) enum Route {
     /// Several batches, named in the body.
     Batches(LedgerId),
     /// Gateways hand over their clients' batches.
+    Parcels,
+    /// Connectors send each other copies of those.
+    Copies,
+    /// Like `Parcels`, without labels and keys.
     Outbox,
     /// Gateways ask for handed-over batches to be ordered.
     Sends(LedgerId),
@@ -55,19 +117,14 @@ pub(crate) enum Route {
     Keys(LedgerId),
 }
 
-const OUTBOX_PATH: &str = "/v1/outbox";
-const OUTBOX_KEYS_PATH: &str = "/v1/outbox/keys";
-
 impl Route {
     /// Accepts only the canonical form that [`path`](Self::path) produces.
     pub fn parse(path: &str) -> Option<Self> {
-        if path == OUTBOX_PATH {
-            return Some(Route::Outbox);
-        }
-        if path == OUTBOX_KEYS_PATH {
-            return Some(Route::OutboxKeys);
-        }
-        let mut segments = path.strip_prefix("/v1/ledgers/")?.split('/');
+        let fixed = [Route::Parcels, Route::Copies, Route::Outbox, Route::OutboxKeys];
+        let Some(rest) = path.strip_prefix("/v1/ledgers/") else {
+            return fixed.into_iter().find(|route| route.path() == path);
+        };
+        let mut segments = rest.split('/');
         let topic = TopicId(waybill_types::hex::decode_array(segments.next()?)?);
         let partition = segments.next()?.parse().ok()?;
         let ledger = LedgerId::new(topic, partition);
@@ -89,8 +146,10 @@ impl Route {
             }
             Route::Sends(ledger) => format!("/v1/ledgers/{}/{}/sends", ledger.topic, ledger.partition),
             Route::Keys(ledger) => format!("/v1/ledgers/{}/{}/keys", ledger.topic, ledger.partition),
-            Route::OutboxKeys => OUTBOX_KEYS_PATH.to_owned(),
-            Route::Outbox => OUTBOX_PATH.to_owned(),
+            Route::OutboxKeys => "/v1/outbox/keys".into(),
+            Route::Outbox => "/v1/outbox".into(),
+            Route::Parcels => "/v2/outbox".into(),
+            Route::Copies => "/v2/copies".into(),
         }
     }
 }
@@ -207,7 +266,9 @@ mod tests {
     #[test]
     fn paths_are_parsed_back_and_others_are_refused() {
         let ledger = LedgerId::new(TopicId([0xab; 16]), 7);
-        for route in [Route::Batches(ledger), Route::Batch(ledger, 42), Route::Sends(ledger), Route::Outbox] {
+        for route in
+            [Route::Batches(ledger), Route::Batch(ledger, 42), Route::Sends(ledger), Route::Outbox, Route::Copies]
+        {
             assert_eq!(Route::parse(&route.path()), Some(route));
         }
         let topic = "ab".repeat(16);
@@ -225,6 +286,25 @@ mod tests {
             format!("/v1/ledgers/{topic}/7/batches/"),
         ] {
             assert_eq!(Route::parse(&path), None, "{path}");
+        }
+    }
+
+    #[test]
+    fn whatever_terms_decode_have_exactly_that_encoding() {
+        use crate::model::{Origin, Payload};
+        let payload = Payload::hash_here(vec!["a batch".into()], waybill_types::Salt([1; 32])).into_own();
+        let label = Label { ledger: LedgerId::SYSTEM, origin: Origin::Ordered { first: 1, last: 2 } };
+        let key = DataKey::from_bytes(&Bytes::from_static(&[7; 32])).unwrap();
+        for (key, acks) in [(None, Acks::One), (Some(key), Acks::All(3))] {
+            let terms = Parcel { payload: payload.clone(), key, label, acks }.terms().try_into().unwrap();
+            let parcel = Parcel::new(payload.clone(), &terms).unwrap();
+            assert_eq!((parcel.key, parcel.label, parcel.acks), (key, label, acks));
+            assert!((0..5).all(|status| Parcel::status(&parcel.outcome(status)) == status));
+            for bit in 0..8 * terms.len() {
+                let mut changed = terms;
+                changed[bit / 8] ^= 1 << (bit % 8);
+                assert!(Parcel::new(payload.clone(), &changed).is_none_or(|parcel| parcel.terms() == changed));
+            }
         }
     }
 

@@ -324,6 +324,11 @@ impl Node {
         self.connected().into_iter().filter_map(|node| self.0.liveness.contact(node)).collect()
     }
 
+    /// Whether `node` is this node, or among its [`contacts`](Self::contacts).
+    pub fn responds(&self, node: NodeId) -> bool {
+        node == self.id() || self.0.liveness.contact(node).is_some() && self.connected().contains(&node)
+    }
+
     /// The links, for their traffic and queue statistics.
     pub fn links(&self) -> &Peers {
         &self.0.peers

@@ -154,9 +154,9 @@ fn the_first_mistakes_with_a_running_network_are_explained() {
         assert!(metadata.brokers().iter().any(|broker| format!("{}:{}", broker.host(), broker.port()) == kafka));
     }
 
-    let settings = [("min.insync.replicas", "2")];
+    let settings = [("flush.ms", "2")];
     librdkafka::create_topic(kafka, "orders", 1, &settings).expect("a new topic");
-    logs(&["WARN", "has no effect", "orders", "min.insync.replicas"]);
+    logs(&["WARN", "has no effect", "orders", "flush.ms"]);
 
     Wire::connect(&secured.ssl).send(&wire::metadata_request(1, "orders"));
     logs(&[&secured.ssl, "the client does not use TLS: set its security.protocol to SSL"]);

@@ -4,6 +4,7 @@ mod amnesia;
 mod attacks;
 mod away;
 mod certificates;
+mod copies;
 mod corruption;
 mod damaged;
 mod derived_state;

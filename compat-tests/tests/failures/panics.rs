@@ -33,11 +33,11 @@ fn a_panic_closes_one_connection_restarts_its_task_or_ends_the_node() {
     has_failed("kafka-connection", 1);
     assert_eq!(ask(&mut bystander, 2), Some(2));
 
-    organisations.misbehave("acme", "panic erasing");
-    has_failed("erasing", 1);
+    organisations.misbehave("acme", "panic stores");
+    has_failed("stores", 1);
     eventually("/readyz names the task", LIMIT, || {
         let (status, text) = get("/readyz");
-        (status == 200 && text.contains("within the last minute: erasing")).then_some(())
+        (status == 200 && text.contains("within the last minute: stores")).then_some(())
     });
     let log = || fs::read_to_string(organisations.log("acme")).expect("the log");
     eventually("the task starts again", LIMIT, || log().contains("a task starts again").then_some(()));

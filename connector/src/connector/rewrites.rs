@@ -5,9 +5,8 @@
 //! leaves no untracked copy of any record.
 
 use crate::deliver::Delivery;
-use crate::model::{DeliverError, KeepError, Verified};
-use crate::sealing::{Slot, cipher};
-use crate::storage::Storage;
+use crate::model::{Consignment, DeliverError, Fate, KeepError, Removal, Verified};
+use crate::sealing::Slot;
 use crate::store::{Disposal, Notes, StoreError};
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
@@ -46,17 +45,19 @@ impl Rewrites {
         erased_through: Height,
         batches: Vec<(Arc<Entry>, Vec<Bytes>)>,
     ) -> Result<(), KeepError> {
-        let (mut rewrite, mut payloads) = (Rewrite { erased_through, batches: Vec::new() }, Vec::new());
-        let (Storage { outbox, keyring, .. }, mut keys) = (&self.delivery.storage, Vec::new());
+        let (mut rewrite, mut payloads, mut keys) =
+            (Rewrite { erased_through, batches: Vec::new() }, Vec::new(), Vec::new());
+        let (storage, mut writes) = (&self.delivery.storage, Vec::new());
         for (entry, parts) in batches {
+            let batch = Consignment::from(&*entry);
+            // It may have been erased whole since it was read.
+            let (write, Fate::Kept) = storage.begin_write(&batch, batch.commitment) else { continue };
+            writes.push(write);
             // Under a new key, so that the old one can be destroyed with the removed records.
-            let (key, parts) = match entry.send.sealing() {
-                Some(_) => cipher::seal(parts).await.map(|(key, sealed)| (Some(key), vec![sealed]))?,
-                None => (None, parts),
-            };
-            let (payload, stored) = outbox.commit(parts).await?;
-            keys.extend(key.map(|key| (Slot::new(&entry.sender, stored.commitment()), key)));
-            payloads.push(payload);
+            let (payload, key, stored) = storage.outbox.commit(parts, batch.sealing.is_some()).await?;
+            let (slot, label) = (Slot::new(&entry.sender, stored.commitment()), Some(batch.label()));
+            keys.extend(key.map(|key| storage.keyring.keep(slot, key, label)));
+            payloads.push(storage.outbox.keep(payload, label));
             rewrite.batches.push(Rewritten {
                 first: entry.base_offset,
                 last: entry.last_offset(),
@@ -68,9 +69,9 @@ impl Rewrites {
         self.pending.write(ledger, &rewrite)?;
         self.pending.flush().await?;
         // Keys first: after a crash, every payload that is found stored goes on the ledger.
-        try_join_all(keys.into_iter().map(|(slot, key)| keyring.keep(slot, key))).await?;
+        try_join_all(keys).await?;
         // Concurrently, so that they share syncs.
-        join_all(payloads.into_iter().map(|payload| outbox.keep_committed(payload))).await.into_iter().collect()
+        join_all(payloads).await.into_iter().collect()
     }
 
     pub fn pending(&self, ledger: LedgerId) -> Result<Option<Rewrite>, StoreError> {
@@ -79,7 +80,11 @@ impl Rewrites {
 
     pub async fn end(&self, ledger: LedgerId, unused: Vec<Commitment>) -> Result<(), StoreError> {
         if !unused.is_empty() {
-            self.delivery.storage.discard(unused, Disposal::Destroy).await?;
+            let storage = &self.delivery.storage;
+            let unused: Vec<_> =
+                unused.into_iter().map(|commitment| Removal { sender: storage.org.clone(), commitment }).collect();
+            storage.settle().await?;
+            storage.dispose(&unused, &[], Disposal::Destroy).await?;
         }
         self.pending.remove(ledger)
     }

@@ -43,9 +43,9 @@ impl Delivery {
         self.puller.pull(&rest, deadline, |index, pulled| hand_over(missing[index], pulled)).await;
     }
 
-    /// Waits until there is one. Our own batches are never diverted: two of our nodes could wait for each other.
+    /// Waits until there is one. A gateway asks only its own connector.
     async fn better_source(&self, wanted: &[Consignment]) -> NodeId {
-        let may_divert = wanted.iter().all(|batch| batch.sender != self.org && batch.is_served_from_copies());
+        let may_divert = wanted.iter().all(|batch| batch.sender != self.org);
         let Some(newest) = wanted.last().filter(|_| may_divert) else { return std::future::pending().await };
         loop {
             if let Some(node) = self.ledgers.better_source(newest.ledger, newest.first, newest.connector) {

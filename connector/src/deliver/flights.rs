@@ -55,6 +55,12 @@ impl Drop for FlightGuard {
 }
 
 impl Waiting {
+    /// Like `outcome`, but waits for the end of the flight: a payload that has come is then stored.
+    pub async fn end(mut self) -> Outcome {
+        while self.0.changed().await.is_ok() {}
+        self.0.borrow().clone().unwrap_or(Err(DeliverError::ShuttingDown))
+    }
+
     /// Waits for the outcome. Returns an error if the flight was abandoned.
     pub async fn outcome(mut self) -> Outcome {
         match self.0.wait_for(Option::is_some).await {

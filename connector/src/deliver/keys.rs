@@ -7,14 +7,14 @@
 use super::Delivery;
 use super::Seal;
 use crate::evidence::{Event, receive_digest};
-use crate::model::{DeliverError, Fate, PullError, Removal};
+use crate::model::{DeliverError, PullError, Removal};
 use crate::sealing::cipher::DataKey;
 use crate::sealing::messages::{KEYS_MAX, KeyReply, KeyRequest, NoKey, Recipient};
 use crate::store::{Disposal, StoreError};
 use futures_util::future::join_all;
 use metrics::counter;
 use parking_lot::Mutex;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -215,7 +215,7 @@ impl Fetcher {
             if job.awaits_receipt
                 && job.since.elapsed() >= RECEIPT_TIMEOUT
                 && overdue.len() < KEYS_MAX
-                && storage.inbox.has(&job.seal.batch.sender, job.seal.commitment).await == Ok(true)
+                && storage.has(&job.seal.batch.sender, job.seal.commitment).await == Ok(true)
             {
                 overdue.push(&job.seal);
             }
@@ -242,8 +242,14 @@ impl Fetcher {
             self.restore(recipient, jobs).await;
             return true;
         }
+        let other = self.delivery.ledgers.better_source(self.ledger, jobs[0].seal.batch.first, self.node);
+        let mut replies = self.ask(other.unwrap_or(self.node), recipient, &jobs).await;
+        // Only the holder's refusal counts: in releases up to 0.2 no other node hands out keys.
+        if other.is_some() && replies.contains(&KeyReply::NoKey(NoKey::Refused)) {
+            replies = self.ask(self.node, recipient, &jobs).await;
+        }
         let node = self.node;
-        for (job, reply) in jobs.iter().zip(self.ask(node, recipient, &jobs).await) {
+        for (job, reply) in jobs.iter().zip(replies) {
             job.resolve(match reply {
                 KeyReply::Key(key) => Ok(key),
                 KeyReply::NoKey(NoKey::NotYet) => continue,
@@ -255,25 +261,46 @@ impl Fetcher {
         true
     }
 
-    /// Asks every node that has a copy of these batches of ours.
-    async fn restore(&self, recipient: &Recipient, jobs: Vec<&Job>) {
-        let holders: BTreeSet<_> =
-            jobs.iter().flat_map(|job| self.delivery.holders_of_copies(&job.seal.batch)).collect();
-        let answers = join_all(holders.into_iter().map(|node| self.ask(node, recipient, &jobs))).await;
-        for (at, job) in jobs.iter().enumerate() {
-            let mut may_come = false;
-            for reply in answers.iter().filter_map(|replies| replies.get(at)) {
-                match reply {
-                    KeyReply::Key(key) => job.resolve(Ok(*key)),
-                    KeyReply::NoKey(reason) => may_come |= *reason == NoKey::NotYet,
-                }
-            }
-            if job.is_done() {
-                counter!("waybill_connector_restored_keys_total").increment(1);
-            } else if !may_come || job.since.elapsed() >= RESTORE_TIMEOUT {
+    /// Asks for keys of our own batches: our other nodes, then the receivers.
+    async fn restore(&self, recipient: &Recipient, mut jobs: Vec<&Job>) {
+        let siblings = self.delivery.siblings(&jobs[0].seal.batch);
+        let with_siblings = self.ask_each(siblings.into_iter().rev(), recipient, &mut jobs).await;
+        let receivers: BTreeSet<_> = jobs.iter().flat_map(|job| self.delivery.receivers(&job.seal.batch)).collect();
+        let with_receivers = self.ask_each(receivers.into_iter(), recipient, &mut jobs).await;
+        for job in jobs.into_iter().filter(|job| !with_siblings.contains(&job.id())) {
+            if !with_receivers.contains(&job.id()) || job.since.elapsed() >= RESTORE_TIMEOUT {
                 job.resolve(Err(DeliverError::KeyLost));
             }
         }
+    }
+
+    /// Resolves and takes out the jobs whose keys one of these nodes has. Returns those that one of them may yet supply.
+    async fn ask_each(
+        &self,
+        nodes: impl Iterator<Item = NodeId>,
+        recipient: &Recipient,
+        jobs: &mut Vec<&Job>,
+    ) -> HashSet<(Offset, Commitment)> {
+        let mut may_come = HashSet::new();
+        for node in nodes {
+            let replies = match !jobs.is_empty() && self.delivery.ledgers.is_reachable(node) {
+                true => self.ask(node, recipient, jobs).await,
+                false => vec![KeyReply::NoKey(NoKey::NotYet); jobs.len()],
+            };
+            for (job, reply) in jobs.iter().zip(replies) {
+                match reply {
+                    KeyReply::Key(key) => {
+                        counter!("waybill_connector_restored_keys_total")
+                            .increment(u64::from(job.seal.batch.holder == self.node));
+                        job.resolve(Ok(key));
+                    }
+                    KeyReply::NoKey(NoKey::NotYet) => _ = may_come.insert(job.id()),
+                    KeyReply::NoKey(_) => {}
+                }
+            }
+            jobs.retain(|job| !job.is_done());
+        }
+        may_come
     }
 
     /// One reply for each job. Every key in them matches the hash in its payload.
@@ -315,7 +342,7 @@ impl Fetcher {
             && batch.sealing == Some(Sealing::KeyOnPull)
             && batch.sender != delivery.org
             && (flight.is_some_and(|flight| flight.in_inbox)
-                || delivery.storage.inbox.has(&batch.sender, *commitment).await == Ok(true))
+                || delivery.storage.has(&batch.sender, *commitment).await == Ok(true))
         {
             let (ledger, sender, first, last) = (batch.ledger, batch.sender.clone(), batch.first, batch.last);
             delivery.evidence.note(Event::Received { ledger, sender, first, last, salt: *salt }).await;
@@ -325,24 +352,14 @@ impl Fetcher {
     /// Brings the stores in line with a job's outcome. True if the key was stored.
     async fn settle(&self, job: &Job) -> Result<bool, StoreError> {
         let (delivery, storage, batch) = (&self.delivery, &self.delivery.storage, &job.seal.batch);
-        let Seal { commitment, slot, .. } = job.seal;
+        let commitment = job.seal.commitment;
         let outcome = job.outcome.borrow().clone();
         match outcome {
             Some(Ok(_)) if job.in_keyring => return Ok(true),
-            Some(Ok(key)) => {
-                storage.keyring.keep(slot, key).await?;
-                // The payload may have been removed while its key was on the way.
-                let disposal = match delivery.ledgers.fate(batch.copy(commitment)) {
-                    Fate::Erased => Disposal::Destroy,
-                    Fate::Deleted => Disposal::Remove,
-                    Fate::Rewritten if !storage.inbox.has(&batch.sender, commitment).await? => Disposal::Remove,
-                    Fate::Rewritten | Fate::Kept => return Ok(true),
-                };
-                return storage.keyring.remove(vec![slot], disposal).await.map(|()| true);
-            }
+            Some(Ok(key)) => return storage.keep_key(batch, commitment, key).await.map(|()| true),
             // An earlier copy that can never be opened is no use for checking the rewrite, and would hide the current payload.
             Some(Err(DeliverError::Pull(PullError::Rewritten { .. }))) if commitment != batch.commitment => {
-                storage.remove(vec![Removal { sender: batch.sender.clone(), commitment }], Disposal::Remove).await?;
+                storage.dispose(&[Removal { sender: batch.sender.clone(), commitment }], &[], Disposal::Remove).await?;
             }
             Some(Err(error)) if error.is_key_lost() => {
                 counter!("waybill_connector_lost_keys_total", "node" => self.node.to_string()).increment(1);

@@ -1,126 +1,225 @@
-//! Restores our own lost or damaged payloads from the connectors that received them.
-//!
-//! This happens on demand: when one of our consumers asks for a payload, or a receiver that has not pulled it yet does.
+//! Gets our own organisation's payloads that this node lacks: from our other nodes, or else from the partners that received them.
 
 use super::Delivery;
 use super::flights::{FlightGuard, Waiting};
-use crate::model::{Consignment, DeliverError, OutboxError, Verified};
+use crate::model::{Consignment, DeliverError, OutboxError, PullError, Refusal, StoreError, Verified};
 use crate::pull::Pulled;
 use metrics::counter;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
-use waybill_types::{LedgerId, NodeId};
+use tokio::time::{Instant, sleep};
+use waybill_types::{Commitment, LedgerId, NodeId};
 
-/// How long to wait for one connector before asking the next.
-const TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a node may deliver nothing before the next is asked, and how much longer for each byte of the largest payload.
+const PATIENCE: Duration = Duration::from_secs(2);
+const PATIENCE_PER_BYTE: Duration = Duration::from_micros(1);
+/// Missed batches that are remembered. The scrub finds the others.
+const MISSED_MAX: usize = 4096;
 
 /// A payload to restore.
 #[derive(Debug)]
-struct Lost {
+struct Wanted {
     batch: Consignment,
-    /// The local error, which is returned if no copy is found.
-    error: OutboxError,
+    /// The local error, unless a node that may have the payload has not answered. One of our own then counts before a partner's.
+    error: DeliverError,
     /// Connectors that may have a copy and were not asked yet, the likeliest last.
-    holders: Vec<NodeId>,
+    sources: Vec<NodeId>,
     flight: FlightGuard,
 }
 
 impl Delivery {
-    /// Starts restoring batches of our own, and returns a waiter for each. A batch that no other node has fails at
-    /// once.
-    pub(crate) fn restore(
-        self: &Arc<Self>,
-        lost: Vec<(Consignment, OutboxError)>,
-    ) -> Vec<Result<Waiting, DeliverError>> {
-        let mut ledgers: BTreeMap<LedgerId, Vec<Lost>> = BTreeMap::new();
-        let mut waiting = Vec::with_capacity(lost.len());
-        for (batch, error) in lost {
-            let holders = self.holders_of_copies(&batch);
-            if holders.is_empty() {
-                waiting.push(Err(error.into()));
-                continue;
-            }
+    /// Starts restoring batches of our own, and returns a waiter for each. A waiter gets only the payload that the ledger names now.
+    pub(crate) fn restore(self: &Arc<Self>, missing: Vec<(Consignment, OutboxError)>) -> Vec<Waiting> {
+        let mut ledgers: BTreeMap<LedgerId, Vec<Wanted>> = BTreeMap::new();
+        let mut waiting = Vec::with_capacity(missing.len());
+        for (batch, error) in missing {
             let (wait, flight) = self.flights.join(batch.ledger, batch.first);
-            waiting.push(Ok(wait));
+            waiting.push(wait);
             if let Some(flight) = flight {
-                ledgers.entry(batch.ledger).or_default().push(Lost { batch, error, holders, flight });
+                let wanted = Wanted { sources: self.siblings(&batch), batch, error: error.into(), flight };
+                ledgers.entry(wanted.batch.ledger).or_default().push(wanted);
             }
         }
-        for (_, mut lost) in ledgers {
-            lost.sort_by_key(|lost| lost.batch.first);
-            self.tasks.job("payload-restore", self.clone().restore_all(lost));
+        for (_, wanted) in ledgers {
+            self.tasks.job("payload-restore", self.clone().restore_all(wanted));
         }
         waiting
     }
 
-    /// The connectors that may have a copy. The list is used from the end, so our own nodes, the nearest, come last.
-    pub(crate) fn holders_of_copies(&self, batch: &Consignment) -> Vec<NodeId> {
+    /// Our other connectors, the one that the ledger names last.
+    pub(super) fn siblings(&self, batch: &Consignment) -> Vec<NodeId> {
+        let mut siblings = self.puller.context.directory.connectors_of(&self.org);
+        siblings.retain(|node| *node != self.node);
+        siblings.sort_by_key(|node| *node == batch.holder);
+        siblings
+    }
+
+    /// The connectors of the partners that have signed for a batch.
+    pub(super) fn receivers(&self, batch: &Consignment) -> Vec<NodeId> {
         let receivers = self.ledgers.received_by(batch.ledger, batch.first);
-        let others = receivers.iter().filter(|org| **org != self.org).chain([&self.org]);
-        let connectors = others.flat_map(|org| self.puller.context.directory.connectors_of(org));
-        connectors.filter(|node| *node != self.node).collect()
+        let partners = receivers.iter().filter(|org| **org != self.org);
+        partners.flat_map(|org| self.puller.context.directory.connectors_of(org)).collect()
     }
 
-    /// Batches of one ledger, in ascending order.
-    async fn restore_all(self: Arc<Self>, mut lost: Vec<Lost>) {
-        while !lost.is_empty() {
-            let mut by_holder: BTreeMap<NodeId, Vec<Lost>> = BTreeMap::new();
-            for mut one in lost.drain(..) {
-                match one.holders.pop() {
-                    Some(node) => by_holder.entry(node).or_default().push(one),
-                    None => one.flight.resolve(Err(one.error.into())),
-                }
+    /// Whether an error leaves open that one of our other nodes has the payload.
+    pub(crate) fn awaits_sibling(&self, error: &DeliverError) -> bool {
+        match error {
+            DeliverError::Pull(PullError::PeerUnavailable { node, .. }) => {
+                self.puller.context.directory.node(*node).is_some_and(|node| node.org == self.org)
             }
-            for (node, wanted) in by_holder {
-                for request in self.puller.requests(wanted, |one| one.batch.size_bytes) {
-                    lost.extend(self.restore_from(node, request).await);
-                }
-            }
-            lost.sort_by_key(|lost| lost.batch.first);
+            other => other.is_retriable(),
         }
     }
 
-    /// Asks one connector. Returns the payloads that it could not supply.
-    async fn restore_from(&self, node: NodeId, lost: Vec<Lost>) -> Vec<Lost> {
-        let at_holder = |lost: &Lost| Consignment { connector: node, ..lost.batch.clone() };
-        let wanted: Vec<_> = lost.iter().map(at_holder).collect();
-        let mut copies: Vec<Option<Pulled>> = wanted.iter().map(|_| None).collect();
-        let take = |index: usize, pulled: Result<Pulled, _>| copies[index] = pulled.ok();
-        self.puller.pull(&wanted, Instant::now() + TIMEOUT, take).await;
-        let mut still_lost = Vec::new();
-        for (lost, copy) in lost.into_iter().zip(copies) {
-            let Some(Pulled { payload, .. }) = copy else {
-                still_lost.push(lost);
-                continue;
-            };
+    /// Batches of one ledger.
+    async fn restore_all(self: Arc<Self>, wanted: Vec<Wanted>) {
+        let mut wanted = self.ask_sources(wanted).await;
+        // A store that is down has lost nothing, and is no reason to trouble partners.
+        for one in
+            wanted.iter_mut().filter(|one| !matches!(one.error, DeliverError::Outbox(OutboxError::StoreUnavailable(_))))
+        {
+            one.sources = self.receivers(&one.batch);
+        }
+        for one in self.ask_sources(wanted).await {
+            let mut missed = self.missed.lock();
+            if missed.len() < MISSED_MAX && !one.error.is_retriable() {
+                missed.insert((one.batch.ledger, one.batch.first, one.batch.last));
+            }
+            one.flight.resolve(Err(one.error));
+        }
+    }
+
+    /// Returns the payloads that none of their sources has supplied.
+    async fn ask_sources(&self, mut wanted: Vec<Wanted>) -> Vec<Wanted> {
+        let mut not_found = Vec::new();
+        while !wanted.is_empty() {
+            wanted.sort_by_key(|one| one.batch.first);
+            let mut by_source: BTreeMap<NodeId, Vec<Wanted>> = BTreeMap::new();
+            for mut one in wanted.drain(..) {
+                match one.sources.pop() {
+                    Some(node) => by_source.entry(node).or_default().push(one),
+                    None => not_found.push(one),
+                }
+            }
+            for (node, asked) in by_source {
+                for request in self.puller.requests(asked, |one| one.batch.size_bytes) {
+                    wanted.extend(self.restore_from(node, request).await);
+                }
+            }
+        }
+        not_found
+    }
+
+    /// Asks one connector. Returns the payloads that it has not supplied.
+    async fn restore_from(&self, node: NodeId, wanted: Vec<Wanted>) -> Vec<Wanted> {
+        let asked: Vec<_> = wanted.iter().map(|one| Consignment { connector: node, ..one.batch.clone() }).collect();
+        let answers = self.pull_while_it_delivers(node, &asked).await;
+        // Concurrently, so that they share syncs.
+        let taken = wanted.into_iter().zip(answers).map(|(one, answer)| self.take(node, one, answer));
+        futures_util::future::join_all(taken).await.into_iter().flatten().collect()
+    }
+
+    /// `None` for a batch about which the node has said nothing.
+    async fn pull_while_it_delivers(
+        &self,
+        node: NodeId,
+        asked: &[Consignment],
+    ) -> Vec<Option<Result<Pulled, PullError>>> {
+        let answers = parking_lot::Mutex::new(Vec::with_capacity(asked.len()));
+        let patience = PATIENCE + PATIENCE_PER_BYTE * asked.iter().map(|batch| batch.size_bytes).max().unwrap_or(0);
+        let stalled = async {
+            let mut seen = None;
+            while self.ledgers.is_reachable(node) && seen.replace(answers.lock().len()) != seen {
+                sleep(patience).await;
+            }
+        };
+        let deadline = Instant::now() + self.pull_deadline.max(patience);
+        tokio::select! {
+            biased;
+            () = stalled => {}
+            () = self.puller.pull(asked, deadline, |_, pulled| answers.lock().push(Some(pulled))) => {}
+        }
+        let mut answers = answers.into_inner();
+        answers.resize_with(asked.len(), || None);
+        answers
+    }
+
+    /// Stores what a node has answered. Returns the payload if it is still wanted.
+    async fn take(&self, node: NodeId, mut one: Wanted, answer: Option<Result<Pulled, PullError>>) -> Option<Wanted> {
+        let Consignment { ledger, first: offset, .. } = one.batch;
+        let Pulled { payload, hold: _hold } = match answer {
+            Some(Ok(pulled)) => pulled,
+            // A batch that is gone there will be so here in a moment.
+            Some(Err(PullError::PeerLost { reason, .. })) if reason != Refusal::Gone.code() => return Some(one),
+            Some(Err(PullError::PeerRefused { .. } | PullError::PeerMisbehaved { .. })) => return Some(one),
+            unanswered => {
+                if !self.awaits_sibling(&one.error) {
+                    let reason = unanswered.and_then(Result::err).map_or("no answer".into(), |error| error.to_string());
+                    one.error = PullError::PeerUnavailable { node, reason }.into();
+                }
+                return Some(one);
+            }
+        };
+        // The node may not have replaced its copy of a rewritten batch. That is better than none, but the search goes on.
+        let is_current = payload.commitment() == one.batch.commitment;
+        if !is_current && self.storage.has(&self.org, payload.commitment()).await != Ok(false) {
+            return Some(one);
+        }
+        if let Err(error) = self.storage.keep_ordered(&one.batch, &payload).await {
+            tracing::debug!(%error, %ledger, offset, "failed to store one of our payloads");
+        }
+        if !is_current {
+            return Some(one);
+        }
+        // Copying from our other nodes is routine, unless ours was damaged or this node had stored the batch itself.
+        if one.batch.holder == self.node || matches!(one.error, DeliverError::Outbox(OutboxError::Corrupt { .. })) {
             counter!("waybill_connector_restored_payloads_total").increment(1);
-            tracing::info!(%node, ledger = %lost.batch.ledger, offset = lost.batch.first, "restored one of our payloads");
-            // A receiver may not have replaced its copy of a rewritten batch. Earlier payloads are looked for in the inbox.
-            let kept = if payload.commitment() == lost.batch.commitment {
-                self.storage.outbox.keep_committed(payload.clone()).await
-            } else {
-                self.storage.inbox.keep(&lost.batch.sender, &payload).await.map_err(Into::into)
-            };
-            if let Err(error) = kept {
-                tracing::error!(%error, ledger = %lost.batch.ledger, offset = lost.batch.first, "failed to store a restored payload");
-            }
-            // Only now: until it is stored, another reader would find it lost and restore it again.
-            lost.flight.resolve(Ok(payload.clone()));
-            self.remove_if_deleted(&lost.batch, &payload).await;
+            tracing::debug!(%node, %ledger, offset, "restored one of our payloads");
         }
-        still_lost
+        // Only now: until it is stored, another reader would find it missing and restore it again.
+        one.flight.resolve(Ok(payload));
+        None
     }
 
-    /// Our copies of batches that their sender has lost. Looks only locally, and never pulls.
-    pub(crate) async fn copies(&self, batches: &[Consignment]) -> Vec<Option<Verified>> {
-        let now = self
-            .storage
-            .inbox
-            .read_all(batches.iter().map(|batch| self.lookup(batch, batch.commitment)).collect())
-            .await;
-        let former = self.former_payloads(batches, |_| true).await;
-        now.into_iter().zip(former).map(|(now, former)| now.ok().flatten().or(former.ok().flatten())).collect()
+    /// The newest payload of each batch that is in our own stores. Never pulls.
+    pub(crate) async fn copies(&self, batches: &[Consignment]) -> Vec<Result<Option<Verified>, StoreError>> {
+        let mut copies = vec![Ok(None); batches.len()];
+        for back in 0..=batches.iter().map(Consignment::revision).max().unwrap_or(0) {
+            let open = batches.iter().enumerate().filter(|(place, _)| matches!(copies[*place], Ok(None)));
+            let (places, wanted): (Vec<_>, Vec<_>) =
+                open.filter_map(|(place, batch)| Some((place, (batch, batch.payloads().nth_back(back)?)))).unzip();
+            for (place, copy) in places.into_iter().zip(self.read_here(wanted).await) {
+                copies[place] = match copy {
+                    Err(OutboxError::StoreUnavailable(error)) => Err(error),
+                    copy => Ok(copy.ok()),
+                };
+            }
+        }
+        copies
+    }
+
+    /// Reads payloads from the outbox or the inbox. Releases up to 0.2 kept copies of our other nodes' batches in the inbox.
+    pub(super) async fn read_here(
+        &self,
+        wanted: Vec<(&Consignment, Commitment)>,
+    ) -> Vec<Result<Verified, OutboxError>> {
+        let ours = wanted.iter().filter(|(batch, _)| batch.sender == self.org).map(|(_, payload)| *payload);
+        let mut sent = self.storage.outbox.read_committed(ours.collect()).await.into_iter();
+        let from_outbox = |(batch, commitment): &(&Consignment, Commitment)| {
+            let read = if batch.sender == self.org { sent.next() } else { None };
+            read.unwrap_or(Err(OutboxError::Missing { commitment: *commitment }))
+        };
+        let mut payloads: Vec<_> = wanted.iter().map(from_outbox).collect();
+        let is_absent =
+            |place: &usize| matches!(payloads[*place], Err(OutboxError::Missing { .. } | OutboxError::Corrupt { .. }));
+        let absent: Vec<_> = (0..wanted.len()).filter(is_absent).collect();
+        let lookups = absent.iter().map(|place| self.lookup(wanted[*place].0, wanted[*place].1)).collect();
+        for (place, copy) in absent.into_iter().zip(self.storage.inbox.read_all(lookups).await) {
+            if let Some(copy) = copy.map_err(OutboxError::StoreUnavailable).transpose() {
+                payloads[place] = copy;
+            }
+        }
+        payloads
     }
 }

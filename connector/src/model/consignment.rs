@@ -1,5 +1,6 @@
 //! The ledger's description of one batch: enough to find its payload, verify it and know which node to ask for it.
 
+use super::label::{Label, Origin};
 use super::node::BatchCopy;
 use super::payload::{Mismatch, Payload, Verified};
 use waybill_ledger::contract::Grant;
@@ -19,7 +20,9 @@ pub(crate) struct Consignment {
     pub last: Offset,
     /// Who sent it.
     pub sender: OrgId,
-    /// The node whose connector holds the payload.
+    /// The node that stored the payload first, or its heir.
+    pub holder: NodeId,
+    /// The node to ask for it.
     pub connector: NodeId,
     /// The commitment that the payload must match.
     pub commitment: Commitment,
@@ -37,10 +40,14 @@ impl Consignment {
         self.former.len()
     }
 
-    /// Whether partners can pull the batch from any of its sender's nodes. Only its holder has a sealed batch's key, and a copy of a
-    /// rewritten one may be outdated.
-    pub fn is_served_from_copies(&self) -> bool {
-        self.sealing.is_none() && self.former.is_empty()
+    /// The commitments of all its payloads, oldest first.
+    pub fn payloads(&self) -> impl DoubleEndedIterator<Item = Commitment> {
+        self.former.iter().map(|version| version.commitment).chain([self.commitment])
+    }
+
+    /// The label of its payloads.
+    pub fn label(&self) -> Label {
+        Label { ledger: self.ledger, origin: Origin::Ordered { first: self.first, last: self.last } }
     }
 
     /// Whether one of the batch's payloads has this size.
@@ -62,12 +69,18 @@ impl Consignment {
 
 impl From<&Grant> for Consignment {
     fn from(grant: &Grant) -> Self {
-        let entry = grant.entry();
+        Consignment::from(&**grant.entry())
+    }
+}
+
+impl From<&Entry> for Consignment {
+    fn from(entry: &Entry) -> Self {
         Consignment {
             ledger: entry.ledger,
             first: entry.base_offset,
             last: entry.last_offset(),
             sender: entry.sender.clone(),
+            holder: entry.send.connector,
             connector: entry.send.connector,
             commitment: entry.send.commitment,
             size_bytes: entry.send.size_bytes,

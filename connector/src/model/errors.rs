@@ -33,6 +33,12 @@ pub enum KeepError {
     /// The system's random number generator failed, so there is no salt.
     #[error("the system's random number generator failed")]
     NoRandomness,
+    /// Too few of the organisation's nodes have taken a copy.
+    #[error("too few of the organisation's nodes are available to keep a copy")]
+    TooFewCopies,
+    /// The ledger has moved on so far that the batch will never be on it.
+    #[error("the batch has come too late to be ordered")]
+    TooLate,
     /// The store failed.
     #[error(transparent)]
     Store(#[from] StoreError),

@@ -6,7 +6,7 @@ use waybill_ledger::findings::Findings;
 use waybill_ledger::identity::{Directory, Identity};
 use waybill_tasks::{BoxFuture, Tasks};
 use waybill_types::sealing::SealingKey;
-use waybill_types::{Commitment, LedgerId, NetworkId, NodeId, Offset, OrgId, Transaction};
+use waybill_types::{Commitment, Height, LedgerId, NetworkId, NodeId, Offset, OrgId, Transaction};
 
 /// This connector's identity and its view of the network.
 #[derive(Clone, Debug)]
@@ -64,6 +64,31 @@ pub trait NodeLedgers: Send + Sync + 'static {
     /// Another node of the sender from which the batch at this offset comes sooner than from `holder`.
     fn better_source(&self, _ledger: LedgerId, _offset: Offset, _holder: NodeId) -> Option<NodeId> {
         None
+    }
+
+    /// Whether a node is connected to ours, and responds.
+    fn is_reachable(&self, _node: NodeId) -> bool {
+        true
+    }
+
+    /// The other nodes of our organisation that store payloads. None until all its nodes run a release that takes copies.
+    fn copy_takers(&self) -> Vec<NodeId> {
+        Vec::new()
+    }
+
+    /// Whether a node is known to run a release up to 0.2, which takes batches without labels only.
+    fn lacks_labels(&self, _node: NodeId) -> bool {
+        false
+    }
+
+    /// Our replica's last executed block, and where its log ends. Must not block.
+    fn position(&self, _ledger: LedgerId) -> (Height, Offset) {
+        (0, 0)
+    }
+
+    /// Whether a ledger's topic is deleted.
+    fn is_deleted(&self, _ledger: LedgerId) -> bool {
+        false
     }
 
     /// Whether the ledger records signed pull requests whole, so that the connector need not keep them.

@@ -117,6 +117,7 @@ fn wanted() -> Vec<Consignment> {
         first: offset,
         last: offset,
         sender: org("acme"),
+        holder: NODE,
         connector: NODE,
         commitment: Commitment::new(&[batch], &salt(offset)),
         size_bytes: batch.len() as u32,

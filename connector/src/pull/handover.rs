@@ -1,14 +1,13 @@
-//! Hands batches over to our organisation's separate connector process, and asks it to order them.
+//! Hands batches over to another connector of our organisation, and asks it to order them.
 
 use super::pieces::Pieces;
 use super::pool::Connection;
 use super::{PeerPool, PullError, Puller, Setback, broken_off, own_fault, setback_of};
-use crate::model::{Ordered, Submitted, Verified};
-use crate::sealing::cipher::DataKey;
+use crate::model::{KeepError, Ordered, Submitted};
 use crate::sealing::messages::KEYS_MAX;
-use crate::wire::{HANDOVER_HEAD_BYTES, Route, SUBMITTED_HEADER};
+use crate::wire::{HANDOVER_HEAD_BYTES, Parcel, Route, SUBMITTED_HEADER};
 use bytes::{BufMut, Bytes, BytesMut};
-use http_body_util::BodyExt;
+use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::header::HOST;
 use hyper::{Method, Request, Response};
@@ -17,7 +16,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use waybill_tasks::Backoff;
 use waybill_types::transaction::Send;
-use waybill_types::{Codec, Commitment, LedgerId, NodeId};
+use waybill_types::{Codec, LedgerId, NodeId};
 
 /// Pieces below this size are coalesced, so that many small batches take one write.
 const COPY_BELOW_BYTES: usize = 16 << 10;
@@ -25,26 +24,30 @@ const COPY_BELOW_BYTES: usize = 16 << 10;
 const ORDER_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Puller {
-    /// Resolves when all batches are durable at `node`. If a response is lost and the request repeated, they are stored
-    /// twice, which only costs space.
-    pub async fn hand_over(&self, node: NodeId, batches: &[Verified], deadline: Instant) -> Result<(), PullError> {
-        self.post(node, Route::Outbox, body_of(batches), deadline).await
-    }
-
-    /// Like `hand_over`, for the keys of sealed batches.
-    pub async fn hand_over_keys(
+    /// Resolves with each batch's outcome at `node`. If a response is lost and the request repeated, they are stored twice, which only
+    /// costs space.
+    pub(super) async fn hand_over(
         &self,
         node: NodeId,
-        keys: &[(Commitment, DataKey)],
+        route: Route,
+        parcels: &[&Parcel],
         deadline: Instant,
-    ) -> Result<(), PullError> {
-        for keys in keys.chunks(KEYS_MAX) {
-            self.post(node, Route::OutboxKeys, Pieces::from_iter([keys.to_vec().to_bytes()]), deadline).await?;
+    ) -> Result<Vec<Result<(), KeepError>>, PullError> {
+        let statuses = self.post(node, route, body_of(parcels, route != Route::Outbox), deadline).await?;
+        if route == Route::Outbox {
+            let keys: Vec<_> = parcels.iter().filter_map(|it| Some((it.payload.commitment(), it.key?))).collect();
+            for keys in keys.chunks(KEYS_MAX) {
+                self.post(node, Route::OutboxKeys, Pieces::from_iter([keys.to_vec().to_bytes()]), deadline).await?;
+            }
+            return Ok(vec![Ok(()); parcels.len()]);
         }
-        Ok(())
+        if statuses.len() != parcels.len() {
+            return Err(broken_off(node, "invalid response"));
+        }
+        Ok(parcels.iter().zip(statuses).map(|(parcel, status)| parcel.outcome(status)).collect())
     }
 
-    async fn post(&self, node: NodeId, route: Route, body: Pieces, deadline: Instant) -> Result<(), PullError> {
+    async fn post(&self, node: NodeId, route: Route, body: Pieces, deadline: Instant) -> Result<Bytes, PullError> {
         let pool = self.pools.of(node, &self.options);
         let mut backoff = Backoff::new(self.options.backoff_first, self.options.backoff_max);
         let mut last = PullError::PeerUnavailable { node, reason: "no answer before the deadline".into() };
@@ -53,7 +56,7 @@ impl Puller {
                 return Err(last);
             };
             match tried {
-                Ok(()) => return Ok(()),
+                Ok(answer) => return Ok(answer),
                 Err(Setback::Next(error) | Setback::All(error)) => return Err(error),
                 Err(Setback::Transient(error)) => last = error,
             }
@@ -67,9 +70,10 @@ impl Puller {
         }
     }
 
-    async fn try_hand_over(&self, pool: &PeerPool, route: Route, body: Pieces) -> Result<(), Setback> {
+    async fn try_hand_over(&self, pool: &PeerPool, route: Route, body: Pieces) -> Result<Bytes, Setback> {
+        let size_bytes = body.size_bytes();
         // Allow for a slow link, at one megabyte per second.
-        let wait_limit = self.options.silence_timeout + Duration::from_micros(body.size_bytes() as u64);
+        let wait_limit = self.options.silence_timeout + Duration::from_micros(size_bytes as u64);
         let request = Request::builder().method(Method::POST).uri(route.path());
         let request = request.header(HOST, format!("node-{}", pool.node)).body(body);
         let request = request.map_err(|error| own_fault(pool.node, error))?;
@@ -77,8 +81,10 @@ impl Puller {
         if let Some(setback) = setback_of(pool.node, &response) {
             return Err(setback);
         }
+        let answer = Limited::new(response.into_body(), size_bytes).collect().await;
+        let answer = answer.map_err(|error| Setback::Transient(broken_off(pool.node, error)))?;
         pool.give_back(connection);
-        Ok(())
+        Ok(answer.to_bytes())
     }
 }
 
@@ -145,12 +151,16 @@ impl Puller {
     }
 }
 
-fn body_of(batches: &[Verified]) -> Pieces {
+fn body_of(parcels: &[&Parcel], with_terms: bool) -> Pieces {
     let (mut pieces, mut small) = (Vec::new(), BytesMut::new());
-    for batch in batches {
+    for parcel in parcels {
+        let batch = &parcel.payload;
         small.reserve(HANDOVER_HEAD_BYTES);
         small.extend_from_slice(&batch.commitment().0.0);
         small.put_u32(batch.size_bytes() as u32);
+        if with_terms {
+            small.extend_from_slice(&parcel.terms());
+        }
         for part in batch.parts() {
             if part.len() >= COPY_BELOW_BYTES {
                 pieces.extend([small.split().freeze(), part.clone()]);
@@ -167,7 +177,7 @@ fn body_of(batches: &[Verified]) -> Pieces {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::Payload;
+    use crate::model::{Acks, Label, Origin, Payload};
     use waybill_types::Salt;
 
     #[tokio::test]
@@ -175,7 +185,9 @@ mod tests {
         let batch =
             |size: usize| Payload::hash_here(vec![Bytes::from(vec![7; 61]), Bytes::from(vec![1; size])], Salt([9; 32]));
         let batches = [10, 20, COPY_BELOW_BYTES, 30].map(|size| batch(size).into_own());
-        let body = body_of(&batches);
+        let label = Label { ledger: LedgerId::SYSTEM, origin: Origin::Ordered { first: 0, last: 0 } };
+        let parcels = batches.clone().map(|payload| Parcel { payload, key: None, label, acks: Acks::One });
+        let body = body_of(&parcels.each_ref(), false);
         assert_eq!(body.0.len(), 3);
         assert_eq!(body.0[1].as_ptr(), batches[2].parts()[1].as_ptr());
         let sizes: usize = batches.iter().map(|batch| HANDOVER_HEAD_BYTES + batch.size_bytes() + 32).sum();

@@ -145,6 +145,7 @@ mod tests {
             first: offset,
             last: offset,
             sender: OrgId::new("acme").unwrap(),
+            holder: NodeId(1),
             connector: NodeId(1),
             commitment: Commitment::new(&[batch], salt),
             size_bytes: batch.len() as u32,

@@ -5,7 +5,7 @@ use super::messages::Recipient;
 use super::secret::Secret;
 use crate::cache::{Cache, bounded};
 use crate::model::NodeLedgers;
-use crate::store::{Disposal, Reading, Store, StoreError};
+use crate::store::{Disposal, Label, Reading, Record, Store, StoreError};
 use metrics::counter;
 use parking_lot::Mutex;
 use quick_cache::UnitWeighter;
@@ -33,6 +33,15 @@ impl Slot {
         hasher.update(&sender.to_bytes());
         Slot(Commitment(hasher.finish()))
     }
+
+    /// Its key in the store.
+    pub fn key(self) -> Commitment {
+        self.0
+    }
+
+    pub fn from_key(key: Commitment) -> Self {
+        Slot(key)
+    }
 }
 
 #[derive(Debug)]
@@ -59,11 +68,11 @@ impl Keyring {
     }
 
     /// Resolves when the key is durable.
-    pub async fn keep(&self, slot: Slot, key: DataKey) -> Result<(), StoreError> {
+    pub async fn keep(&self, slot: Slot, key: DataKey, label: Option<Label>) -> Result<(), StoreError> {
         let record = self.secret()?.protect(slot, key);
-        self.store
-            .keep(record.ok_or_else(|| StoreError::Unavailable("the system's random number generator failed".into()))?)
-            .await?;
+        let record =
+            record.ok_or_else(|| StoreError::Unavailable("the system's random number generator failed".into()))?;
+        self.store.keep(Record { label, ..record }).await?;
         self.cache.lock().insert(slot, key);
         counter!("waybill_connector_kept_keys_total").increment(1);
         Ok(())
@@ -126,8 +135,8 @@ impl Keyring {
         None
     }
 
-    pub async fn close(&self) {
-        self.store.close().await;
+    pub fn store(&self) -> &dyn Store {
+        &*self.store
     }
 
     fn secret(&self) -> Result<&Secret, StoreError> {

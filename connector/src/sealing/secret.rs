@@ -59,7 +59,7 @@ impl Secret {
     pub fn protect(&self, slot: Slot, key: DataKey) -> Option<Record> {
         let salt = Salt(random()?);
         let encrypted = key_at_rest(&self.current, slot, salt)?.encrypt(key.bytes.to_vec(), 0)?;
-        Some(Record { commitment: slot.0, parts: vec![encrypted], salt })
+        Some(Record { commitment: slot.0, parts: vec![encrypted], salt, label: None })
     }
 
     /// None if the record is damaged, or under a secret that this node lacks.

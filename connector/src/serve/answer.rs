@@ -60,12 +60,14 @@ async fn try_answer(
     let peer = &caller.peer;
     let ledger = match route {
         Route::Batch(ledger, _) | Route::Batches(ledger) => ledger,
-        // Only our own gateways may hand over batches and keys, or have batches ordered.
-        Route::Outbox | Route::OutboxKeys | Route::Sends(_) if peer.org != server.identity.org => {
+        // Only our own nodes may hand over batches and keys, or have batches ordered.
+        Route::Parcels | Route::Copies | Route::Outbox | Route::OutboxKeys | Route::Sends(_)
+            if peer.org != server.identity.org =>
+        {
             return Err(ErrorCode::Refused(Refusal::Denied));
         }
         _ if head.method != Method::POST => return Err(ErrorCode::BadRequest),
-        Route::Outbox => return handover::keep(server, peer, body).await,
+        Route::Parcels | Route::Copies | Route::Outbox => return handover::keep(&server, peer, route, body).await,
         Route::OutboxKeys => return keys::keep(&server, body).await,
         #[cfg(feature = "misbehave")]
         Route::Keys(_) if crate::misbehave::withholds_key() => return Err(ErrorCode::Refused(Refusal::Denied)),
@@ -126,6 +128,12 @@ fn signed_request(server: &Server, peer: &Peer, headers: &HeaderMap) -> Result<S
 }
 
 impl Server {
+    /// Whether the peer is a connector that asks for its own organisation's batch. It gets our copy, if we have one, and no evidence
+    /// is recorded. We do not fetch one: two connectors could wait for each other.
+    pub(super) fn is_restoring(&self, peer: &Peer, batch: &Consignment) -> bool {
+        batch.sender == peer.org && self.directory.connector_address(peer.node).is_some()
+    }
+
     /// A request's whole body, if it comes in time and within the limit.
     pub(super) async fn read(&self, body: Incoming, bytes_limit: usize) -> Result<Bytes, ErrorCode> {
         let body = timeout(self.options.request_timeout, Limited::new(body, bytes_limit).collect()).await;
@@ -213,7 +221,12 @@ impl Pull {
         let delivery = &self.server.delivery;
         if batches.iter().any(|batch| self.was_sent_by_caller(batch)) {
             let copies = delivery.copies(batches).await;
-            return copies.into_iter().map(|copy| copy.ok_or(ErrorCode::Missing)).collect();
+            // It may have been deleted or rewritten while it was read.
+            let missing = |batch: &Consignment| self.permitted(batch.first).err().unwrap_or(ErrorCode::Missing);
+            let outcome = |(batch, copy): (_, Result<Option<_>, _>)| {
+                copy.map_err(|_| ErrorCode::Unavailable)?.ok_or_else(|| missing(batch))
+            };
+            return batches.iter().zip(copies).map(outcome).collect();
         }
         let payloads = delivery.payloads(batches.to_vec(), Instant::now() + SENDER_TIMEOUT).await;
         let outcome = |(batch, payload): (&Consignment, Result<_, _>)| {
@@ -248,15 +261,11 @@ impl Pull {
         }
         // For our own gateways we fetch what others hold.
         let ours = batch.connector == self.server.identity.node || *org == self.server.identity.org;
-        let is_our_copy = batch.sender == self.server.identity.org && batch.is_served_from_copies();
-        if ours || is_our_copy || self.was_sent_by_caller(&batch) { Ok(batch) } else { Err(ErrorCode::Elsewhere) }
+        if ours || self.was_sent_by_caller(&batch) { Ok(batch) } else { Err(ErrorCode::Elsewhere) }
     }
 
-    /// A sender asks for its own batch only after losing it. It gets our copy, if we have one, and no evidence is
-    /// recorded.
     fn was_sent_by_caller(&self, batch: &Consignment) -> bool {
-        let caller = &self.caller.peer;
-        batch.connector == caller.node && batch.sender == caller.org
+        self.server.is_restoring(&self.caller.peer, batch)
     }
 
     fn not_delivered(&self, offset: Offset, error: DeliverError) -> ErrorCode {

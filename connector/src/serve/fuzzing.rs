@@ -7,6 +7,7 @@ use super::{HEAD_BYTES_MIN, Port, Server};
 use crate::deliver::Delivery;
 use crate::evidence::Evidence;
 use crate::inbox::Inbox;
+use crate::intake::Intake;
 use crate::model::{NetworkContext, Permissions, Refusal};
 use crate::options::{Options, ServeOptions};
 use crate::outbox::Outbox;
@@ -140,9 +141,10 @@ impl World {
         let (evidence, _) = Evidence::queue(1);
         let inbox = Inbox::new(Arc::new(MemoryStore::default()), 0);
         let keyring = Keyring::new(&context.identity, Arc::new(Nowhere), Arc::new(Nowhere));
-        let storage = Storage { org: context.identity.org.clone(), outbox, inbox, keyring };
+        let storage = Storage::new(context.identity.org.clone(), (outbox, inbox, keyring), Arc::new(Nowhere), None);
         let delivery = Delivery::new(&context, storage, evidence, Arc::new(Nowhere), &Options::default());
-        let server = Port::new(&context, delivery, ServeOptions::default()).server(Arc::new(View(entries)));
+        let intake = Arc::new(Intake::new(delivery.clone(), false));
+        let server = Port::new(&context, delivery, intake, ServeOptions::default()).server(Arc::new(View(entries)));
         World { context, peer, asker, server, runtime }
     }
 
@@ -171,7 +173,11 @@ fn identity(name: &str, node: u32) -> Identity {
 async fn keep(outbox: &Outbox, owner: &Identity) -> Vec<Arc<Entry>> {
     let mut entries = Vec::new();
     for (offset, batch) in (0..).zip(BATCHES) {
-        let stored = outbox.keep(vec![Bytes::from_static(batch)]).await;
+        let stored = async {
+            let (payload, _, stored) = outbox.commit(vec![Bytes::from_static(batch)], false).await?;
+            outbox.keep(payload, None).await.map(|()| stored)
+        };
+        let stored = stored.await;
         let stored = stored.unwrap_or_else(|error| unreachable!("{error}"));
         let send = Send {
             connector: stored.connector(),

@@ -1,53 +1,81 @@
-//! Handles batches that our own gateways hand over. They are hashed as they arrive, and the response is sent once all
-//! are durable. The gateway then asks our node to put them on their ledger.
+//! Handles batches that our own nodes hand over. They are hashed as they arrive, and the response is sent once all
+//! are durable. A gateway then asks our node to put them on their ledger.
 
 use super::Server;
 use super::answer::{Caller, insert};
 use super::body::AnswerBody;
-use crate::model::{Incoming as Arriving, KeepError, Payload, Submitted, Verified};
+use crate::model::{Incoming as Arriving, KeepError, Origin, Payload, Submitted, Verified};
+use crate::proposals::Proposal;
 use crate::pull::unpack::Fixed;
-use crate::store::StoreError;
-use crate::wire::{ErrorCode, HANDOVER_HEAD_BYTES, SALT_BYTES, SUBMITTED_HEADER};
+use crate::store::{Presence, StoreError};
+use crate::wire::{ErrorCode, HANDOVER_HEAD_BYTES, Parcel, Route, SALT_BYTES, SUBMITTED_HEADER};
 use bytes::{Buf, Bytes};
-use futures_util::{FutureExt, TryStreamExt, stream};
+use futures_util::{TryStreamExt, stream};
 use http_body_util::BodyExt;
 use hyper::Response;
 use hyper::body::{Body, Incoming};
 use hyper::header::HeaderName;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 use waybill_ledger::identity::Peer;
 use waybill_types::transaction::Send;
-use waybill_types::{Codec, Commitment, Digest, LedgerId, Salt};
+use waybill_types::{Codec, Commitment, Digest, LedgerId, Outcome, Salt};
 
 /// The limit on an order request. At about 100 bytes per transaction, it holds more than can be in flight.
 const SENDS_BYTES_MAX: usize = 1 << 20;
 
 /// Stores the batches in a request. While the memory budget is used up, requests wait here unread.
 pub(super) async fn keep(
-    server: Arc<Server>,
-    gateway: &Peer,
+    server: &Server,
+    peer: &Peer,
+    route: Route,
     body: Incoming,
 ) -> Result<Response<AnswerBody>, ErrorCode> {
     let left_bytes = body.size_hint().exact().ok_or(ErrorCode::BadRequest)?;
-    let _memory = server.limits.handed_over.take(left_bytes).await;
+    let budget = if route == Route::Copies { &server.limits.copies } else { &server.limits.handed_over };
+    let _memory = budget.take(left_bytes).await;
     let batches = Batches { body, left_bytes, chunk: Bytes::new(), wait_limit: server.options.request_timeout };
     let batches = stream::try_unfold(batches, |mut batches| async move {
-        Ok::<_, ErrorCode>(batches.next().await?.map(|batch| (batch, batches)))
+        Ok::<_, ErrorCode>(batches.next(route != Route::Outbox).await?.map(|batch| (batch, batches)))
     });
-    // Concurrently, so that they share syncs. The body is read to its end also after a failure, or the gateway might
+    // Concurrently, so that they share syncs. The body is read to its end also after a failure, or the caller might
     // see a broken connection instead of the reason.
-    let keeping = batches.map_ok(|batch| server.delivery.storage.outbox.keep_committed(batch).map(Ok));
-    let kept: Vec<_> = keeping.try_buffer_unordered(usize::MAX).try_collect().await?;
-    kept.into_iter().collect::<Result<(), _>>().map_err(|error| {
-        tracing::error!(%error, node = %gateway.node, "failed to store a batch from a gateway");
-        match error {
-            KeepError::ClientSent { .. } | KeepError::Store(StoreError::TooLarge { .. }) => ErrorCode::BadRequest,
-            KeepError::NoRandomness | KeepError::Store(_) => ErrorCode::Unavailable,
+    let keeping = batches.map_ok(|batch| keep_one(server, peer, route, batch));
+    let kept: Vec<_> = keeping.try_buffered(usize::MAX).try_collect().await?;
+    let failure = kept.iter().find_map(|kept| kept.as_ref().err());
+    if let Some(error) = failure {
+        // A failing store has its own warning.
+        tracing::debug!(%error, node = %peer.node, "failed to store a batch from another of our nodes");
+    }
+    let statuses = match failure {
+        _ if route != Route::Outbox => kept.iter().map(Parcel::status).collect(),
+        Some(KeepError::ClientSent { .. } | KeepError::Store(StoreError::TooLarge { .. })) => {
+            return Err(ErrorCode::BadRequest);
         }
-    })?;
-    Ok(Response::new(AnswerBody::Whole(Bytes::new())))
+        Some(_) => return Err(ErrorCode::Unavailable),
+        None => Bytes::new(),
+    };
+    Ok(Response::new(AnswerBody::Whole(statuses)))
+}
+
+async fn keep_one(
+    server: &Server,
+    peer: &Peer,
+    route: Route,
+    (payload, terms): (Verified, Option<Terms>),
+) -> Result<Result<(), KeepError>, ErrorCode> {
+    let storage = &server.delivery.storage;
+    let Some(terms) = terms else { return Ok(storage.outbox.keep(payload, None).await) };
+    let Parcel { payload, key, label, acks } = Parcel::new(payload, &terms).ok_or(ErrorCode::BadRequest)?;
+    if route == Route::Parcels {
+        let commitment = payload.commitment();
+        let kept = server.intake.keep(label.ledger, payload, key, acks).await;
+        return Ok(kept.map(|proposal| server.intake.proposals.park(commitment, proposal)));
+    }
+    match label.origin {
+        Origin::Proposed { node, .. } if node == peer.node => Ok(storage.keep_proposed(payload, key, label).await),
+        _ => Err(ErrorCode::BadRequest),
+    }
 }
 
 /// Asks our node to order batches that were handed over earlier.
@@ -58,21 +86,54 @@ pub(super) async fn order(
     body: Incoming,
 ) -> Result<Response<AnswerBody>, ErrorCode> {
     let body = server.read(body, SENDS_BYTES_MAX).await?;
-    let sends = Vec::<Send>::from_bytes(&body).map_err(|_| ErrorCode::BadRequest)?;
+    let mut sends = Vec::<Send>::from_bytes(&body).map_err(|_| ErrorCode::BadRequest)?;
     if sends.iter().any(|send| send.connector != server.identity.node) {
         return Err(ErrorCode::Elsewhere);
     }
-    let Submitted { count, outcomes } = server.permissions.order(ledger, sends).map_err(ErrorCode::Refused)?;
+    let mut proposals = claim(server, &sends).await?;
+    sends.truncate(proposals.len());
+    let submitted = server.permissions.order(ledger, sends);
+    for (payload, proposal) in proposals.split_off(submitted.as_ref().map_or(0, |submitted| submitted.count)) {
+        if let Some(proposal) = proposal {
+            server.intake.proposals.park(payload, proposal);
+        }
+    }
+    let Submitted { count, outcomes } = submitted.map_err(ErrorCode::Refused)?;
     let (chunks, body) = AnswerBody::stream(None, server.options.chunk_timeout, caller.gate.clone());
-    // The send fails if the gateway has disconnected, which is fine.
-    server
-        .delivery
-        .tasks
-        .job("order-response", async move { chunks.send(outcomes.await.to_bytes(), None).await.is_ok() });
+    server.delivery.tasks.job("order-response", async move {
+        let outcomes = outcomes.await;
+        for ((_, proposal), ordered) in proposals.into_iter().zip(&outcomes) {
+            if let Some((proposal, (outcome, _))) = proposal.zip(*ordered) {
+                proposal.executed(matches!(outcome, Outcome::Appended { .. }));
+            }
+        }
+        // The send fails if the gateway has disconnected, which is fine.
+        chunks.send(outcomes.to_bytes(), None).await.is_ok()
+    });
     let mut answer = Response::new(body);
     insert(&mut answer, HeaderName::from_static(SUBMITTED_HEADER), &count.to_string());
     Ok(answer)
 }
+
+/// The proposals of the first batches, as far as they may be ordered. A labelled payload without an open proposal may be destroyed at
+/// any time, so its producer has to send it again. One without a label needs none.
+async fn claim(server: &Server, sends: &[Send]) -> Result<Vec<(Commitment, Option<Proposal>)>, ErrorCode> {
+    let claim = |send: &Send| (send.commitment, server.intake.proposals.claim(&send.commitment));
+    let mut proposals: Vec<_> = sends.iter().map(claim).collect();
+    if proposals.iter().any(|(_, proposal)| proposal.is_none()) {
+        let found = server.delivery.storage.outbox.shelf.store().find(proposals.iter().map(|it| it.0).collect()).await;
+        let found = proposals.iter().zip(found.map_err(|_| ErrorCode::Unavailable)?);
+        let count =
+            found.take_while(|((_, proposal), found)| proposal.is_some() || *found == Presence::Unlabelled).count();
+        if count == 0 {
+            return Err(ErrorCode::Missing);
+        }
+        proposals.truncate(count);
+    }
+    Ok(proposals)
+}
+
+type Terms = [u8; Parcel::TERMS_BYTES];
 
 /// The batches in a request's body.
 struct Batches {
@@ -84,7 +145,7 @@ struct Batches {
 }
 
 impl Batches {
-    async fn next(&mut self) -> Result<Option<Verified>, ErrorCode> {
+    async fn next(&mut self, has_terms: bool) -> Result<Option<(Verified, Option<Terms>)>, ErrorCode> {
         if self.left_bytes == 0 {
             return Ok(None);
         }
@@ -92,6 +153,7 @@ impl Batches {
         let (mut commitment, mut length) = ([0; 32], &head[32..]);
         commitment.copy_from_slice(&head[..32]);
         let size_bytes = length.get_u32();
+        let terms = if has_terms { Some(self.fixed().await?) } else { None };
         // Never allocate more than the rest of the request can fill.
         if u64::from(size_bytes) + SALT_BYTES as u64 > self.left_bytes {
             return Err(ErrorCode::BadRequest);
@@ -101,9 +163,10 @@ impl Batches {
             self.read(|chunk| arriving.take_from(chunk)).await?;
         }
         let payload = arriving.finish(Salt(self.fixed().await?));
-        let verified = payload.map(|payload: Payload| payload.verify(&Commitment(Digest(commitment))));
+        let verified =
+            payload.map(|payload: Payload| payload.verify(&Commitment(Digest(commitment))).map(|batch| (batch, terms)));
         verified.transpose().map_err(|mismatch| {
-            tracing::error!(%mismatch, "a batch from a gateway does not match its commitment");
+            tracing::error!(%mismatch, "a batch from another of our nodes does not match its commitment");
             ErrorCode::BadRequest
         })
     }

@@ -36,7 +36,8 @@ struct Allowed {
 /// Answers once all the keys are durable.
 pub(super) async fn keep(server: &Server, body: Incoming) -> Result<Response<AnswerBody>, ErrorCode> {
     let keys: Vec<(Commitment, DataKey)> = read(server, body).await?;
-    let keep = |(payload, key)| server.delivery.storage.keyring.keep(Slot::new(&server.identity.org, payload), key);
+    let keep =
+        |(payload, key)| server.delivery.storage.keyring.keep(Slot::new(&server.identity.org, payload), key, None);
     try_join_all(keys.into_iter().map(keep)).await.map_err(|error| {
         tracing::error!(%error, "keys that a gateway hands over cannot be stored");
         ErrorCode::Unavailable
@@ -76,8 +77,7 @@ pub(super) async fn release(
     for (one, key) in allowed.into_iter().zip(stored) {
         match key.map_err(|_| ErrorCode::Unavailable)? {
             Some(key) => replies[one.place] = KeyReply::Key(key),
-            // The only node we could fetch it from is the caller.
-            None if holds(peer, &one.batch) => replies[one.place] = KeyReply::NoKey(NoKey::Lost),
+            None if server.is_restoring(peer, &one.batch) => replies[one.place] = KeyReply::NoKey(NoKey::Lost),
             None => missing.push(one),
         }
     }
@@ -105,7 +105,7 @@ fn permitted(
         _ => NoKey::Refused,
     })?;
     let batch = delivery.consignment(&grant);
-    let is_partner = peer.org != delivery.org && !holds(peer, &batch);
+    let is_partner = peer.org != delivery.org && !server.is_restoring(peer, &batch);
     if batch.sealing.is_none() || is_partner && batch.connector != delivery.node {
         return Err(NoKey::Refused);
     }
@@ -122,11 +122,6 @@ fn permitted(
         return Err(NoKey::NotYet);
     }
     Ok(batch)
-}
-
-/// Whether the peer is the sender's connector for this batch, and so asks for a key that it has lost.
-fn holds(peer: &Peer, batch: &Consignment) -> bool {
-    batch.connector == peer.node && batch.sender == peer.org
 }
 
 /// Gets keys that are not here. Their payloads are read for the hashes to check them against.

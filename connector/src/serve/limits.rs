@@ -22,6 +22,8 @@ pub(super) struct Limits {
     pub connections: Arc<Semaphore>,
     /// Payload bytes in memory that our own gateways hand over.
     pub handed_over: ByteBudget,
+    /// The same for copies. Handovers wait for those, so with one budget two connectors could wait for each other.
+    pub copies: ByteBudget,
     shares: DashMap<OrgId, Arc<Share>>,
     options: ServeOptions,
 }
@@ -40,6 +42,7 @@ impl Limits {
             handshakes: semaphore(options.handshakes_limit),
             connections: semaphore(options.connections_limit),
             handed_over: ByteBudget::new(options.handed_over_bytes_limit),
+            copies: ByteBudget::new(options.handed_over_bytes_limit),
             shares: DashMap::from_iter([(own.clone(), Arc::new(share))]),
             options: options.clone(),
         }

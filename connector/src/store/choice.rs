@@ -40,7 +40,17 @@ impl Choice {
     pub(crate) fn of_network(&self, network: &NetworkId) -> Self {
         match self {
             Choice::Bucket(options) => Choice::Bucket(options.of_network(network)),
-            other => other.clone(),
+            Choice::Database(address) => Choice::Database(address.of_network(network)),
+            Choice::Disk => Choice::Disk,
+        }
+    }
+
+    /// Whether what the store has accepted survives the loss of this machine.
+    pub(crate) fn outlives_the_disk(&self) -> bool {
+        match self {
+            Choice::Disk => false,
+            Choice::Bucket(options) => options.wait_for_bucket,
+            Choice::Database(_) => true,
         }
     }
 

@@ -1,7 +1,8 @@
 //! A store that keeps nothing. It backs the cache of a gateway whose connector is a separate process.
 
-use super::{Pending, Reading, Record, Removed, Store, StoreError};
+use super::{Census, Labelled, Pending, Presence, Reading, Record, Removed, Store, StoreError};
 use crate::model::{BatchCopy, Fate, NodeLedgers};
+use bytes::Bytes;
 use waybill_types::{Commitment, LedgerId, Offset, OrgId, Salt, Transaction};
 
 /// Accepts every write and discards it.
@@ -19,6 +20,18 @@ impl Store for Nowhere {
 
     fn salt(&self, _: Commitment) -> Pending<'_, Result<Option<Salt>, StoreError>> {
         Box::pin(async { Ok(None) })
+    }
+
+    fn find(&self, commitments: Vec<Commitment>) -> Pending<'_, Result<Vec<Presence>, StoreError>> {
+        Box::pin(async move { Ok(vec![Presence::Absent; commitments.len()]) })
+    }
+
+    fn list(&self, _: Labelled, _: usize) -> Pending<'_, Result<Vec<Labelled>, StoreError>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    fn census(&self, _: Bytes) -> Pending<'_, Result<Census, StoreError>> {
+        Box::pin(async { Ok(Census::default()) })
     }
 
     fn remove(&self, _: Vec<Commitment>) -> Pending<'_, Result<Removed, StoreError>> {

@@ -1,6 +1,6 @@
 //! Notes on how far the node has walked each ledger, so that it does not repeat the walk after a restart.
 
-use super::StoreError;
+use super::{StoreError, unavailable};
 use bytes::Bytes;
 use std::path::Path;
 use waybill_ledger::derived;
@@ -12,20 +12,26 @@ use waybill_types::codec::Codec;
 #[derive(Clone, Debug)]
 pub struct Progress {
     /// The first offset whose payload may still be here.
-    pub(crate) removed: Notes,
+    pub removed: Notes,
     /// The cleaner's progress.
-    pub(crate) cleaned: Notes,
+    pub cleaned: Notes,
     /// The rewrite that is being submitted to the ledger.
     pub(crate) rewriting: Notes,
     /// The last block whose receipts are checked.
-    pub(crate) checked: Notes,
+    pub checked: Notes,
     /// The first offset that may be neither received nor claimed as not served.
-    pub(crate) awaited: Notes,
+    pub awaited: Notes,
+    /// From where on payloads may be missing here.
+    pub filled: Notes,
+    /// Which rewritten batches are not replaced here yet.
+    pub replaced: Notes,
+    /// Below which heights the payloads that were proposed and never ordered are destroyed: a [`Decided`](crate::Decided).
+    pub decided: Notes,
 }
 
-/// One value for each ledger.
+/// One value for each ledger. A crash may lose the newest.
 #[derive(Clone, Debug)]
-pub(crate) struct Notes(sled::Tree);
+pub struct Notes(sled::Tree);
 
 impl Progress {
     /// Opens the notes in `dir`. Damaged ones are moved aside and the ledgers are walked again, which is harmless.
@@ -54,6 +60,9 @@ impl Progress {
             rewriting: open("rewriting")?,
             checked: open("checked")?,
             awaited: open("awaited")?,
+            filled: open("filled")?,
+            replaced: open("replaced")?,
+            decided: open("decided")?,
         })
     }
 }
@@ -65,11 +74,12 @@ impl Notes {
         Ok(noted.and_then(|noted| T::from_bytes(&Bytes::copy_from_slice(&noted)).ok()))
     }
 
+    /// Replaces a ledger's note.
     pub fn write(&self, ledger: LedgerId, note: &impl Codec) -> Result<(), StoreError> {
         self.0.insert(ledger.to_bytes(), note.to_bytes().to_vec()).map(drop).map_err(unavailable)
     }
 
-    pub fn remove(&self, ledger: LedgerId) -> Result<(), StoreError> {
+    pub(crate) fn remove(&self, ledger: LedgerId) -> Result<(), StoreError> {
         self.0.remove(ledger.to_bytes()).map(drop).map_err(unavailable)
     }
 
@@ -77,12 +87,8 @@ impl Notes {
     pub async fn flush(&self) -> Result<(), StoreError> {
         let tree = self.0.clone();
         let flushed = spawn_blocking("payload-store", move || tree.flush()).await;
-        flushed.map_err(|error| StoreError::Unavailable(error.to_string()))?.map(drop).map_err(unavailable)
+        flushed.map_err(unavailable)?.map(drop).map_err(unavailable)
     }
-}
-
-fn unavailable(error: sled::Error) -> StoreError {
-    StoreError::Unavailable(error.to_string())
 }
 
 #[cfg(test)]

@@ -9,8 +9,9 @@ use tokio::net::TcpListener;
 use tokio::time::{Instant, timeout};
 use waybill_connector::evidence::receive_digest;
 use waybill_connector::pull::PullError;
+use waybill_connector::store::Disposal;
 use waybill_connector::store::disk::DiskOptions;
-use waybill_connector::{Announced, DeliverError, Options, Stores};
+use waybill_connector::{DeliverError, Lack, Options, Removal, Stores};
 use waybill_ledger::contract::RefuseReason;
 use waybill_ledger::partition::Entry;
 use waybill_ledger::versions::Version;
@@ -84,8 +85,8 @@ async fn a_rewritten_batch_is_served_to_those_who_know_of_it_and_a_copy_counts_u
     assert_eq!(read(&early).await.unwrap().to_bytes(), whole);
     let versions = Some([sent.version(), sent.version()].into());
     let unchanged = Arc::new(Entry { versions, ..(*sent).clone() });
-    assert_eq!(early.connector.remove_former(&[unchanged]).await.unwrap().payloads, 0, "it replaces itself");
-    early.connector.remove_former(&[rewritten]).await.unwrap();
+    assert_eq!(early.dispose(Removal::former_of(&unchanged), Disposal::Destroy).await, 0, "it replaces itself");
+    early.dispose(Removal::former_of(&rewritten), Disposal::Destroy).await;
     assert_eq!(read(&early).await.unwrap().to_bytes(), thinned);
 }
 
@@ -239,16 +240,12 @@ async fn many_who_ask_at_once_cause_one_pull() {
     let (sender, receiver) = (Site::serve(&acme, &["globex"], quick()), Site::start(&globex, &["globex"], quick()));
     sender.send(0, 1, bytes(1, 5000), &[&receiver]).await;
     let tasks: Vec<_> = (0..50)
-        .map(|number| {
+        .map(|_| {
             let (connector, grant) = (receiver.connector.clone(), receiver.grant(0));
-            tokio::spawn(async move {
-                if number % 10 == 0 {
-                    connector.announce(&grant);
-                }
-                connector.payload(&grant, soon()).await
-            })
+            tokio::spawn(async move { connector.payload(&grant, soon()).await })
         })
         .collect();
+    assert_eq!(receiver.connector.obtain(&[receiver.grant(0)]).await, [Ok(())]);
     for task in tasks {
         assert_eq!(task.await.unwrap().unwrap().to_bytes(), bytes(1, 5000));
     }
@@ -260,14 +257,14 @@ async fn many_who_ask_at_once_cause_one_pull() {
 }
 
 #[tokio::test]
-async fn announced_batches_are_pulled_ahead_and_acknowledged() {
+async fn batches_that_are_obtained_ahead_are_kept_and_acknowledged() {
     let [acme, globex] = network(["acme", "globex"]);
     let (sender, receiver) = (Site::serve(&acme, &["globex"], quick()), Site::start(&globex, &["globex"], quick()));
     for number in 0..100 {
         sender.send(number, 1, bytes(number as u64, 500), &[&receiver]).await;
-        assert_eq!(receiver.connector.announce(&receiver.grant(number)), Announced::Queued);
-        assert_eq!(sender.connector.announce(&sender.grant(number)), Announced::Own);
     }
+    let grants: Vec<_> = (0..100).map(|number| receiver.grant(number)).collect();
+    assert_eq!(receiver.connector.obtain(&grants).await, [Ok(()); 100]);
     let covers = |reports: &Vec<Transaction>| {
         reports.iter().any(|report| matches!(report, Transaction::Receive(receive) if receive.last == 99))
     };
@@ -280,27 +277,33 @@ async fn announced_batches_are_pulled_ahead_and_acknowledged() {
 }
 
 #[tokio::test]
-async fn what_is_announced_above_the_limit_is_left_for_later() {
-    let [acme, globex] = network(["acme", "globex"]);
+async fn a_batch_that_cannot_be_obtained_says_whether_it_is_worth_asking_again() {
+    let [acme, globex, initech] = network(["acme", "globex", "initech"]);
+    drop(acme.listener());
     let mut options = quick();
-    options.prefetch.queue_per_peer_limit = 1;
+    options.pull.deadline = Duration::from_millis(300);
     let receiver = Site::start(&globex, &["globex"], options);
     announced_batch(&acme, &receiver, &bytes(1, 10)).await;
-    let announced: Vec<_> = (0..10).map(|_| receiver.connector.announce(&receiver.grant(0))).collect();
-    assert_eq!(announced[0], Announced::Queued);
-    assert!(announced[1..].iter().all(|announced| *announced == Announced::Lazy), "{announced:?}");
+    assert_eq!(receiver.connector.obtain(&[receiver.grant(0)]).await, [Err(Lack::Unavailable)]);
+    let sender = Site::serve(&initech, &[], quick());
+    sender.send(1, 1, bytes(2, 10), &[&receiver]).await;
+    // The short deadline may pass first.
+    let deadline = soon();
+    while receiver.connector.obtain(&[receiver.grant(1)]).await != [Err(Lack::Refused)] {
+        assert!(Instant::now() < deadline);
+    }
 }
 
 #[tokio::test]
-async fn a_batch_in_the_inbox_that_was_never_acknowledged_is_when_it_is_announced_again() {
+async fn a_batch_in_the_inbox_that_was_never_acknowledged_is_when_it_is_obtained_again() {
     let [acme, globex] = network(["acme", "globex"]);
     let (sender, receiver) = (Site::serve(&acme, &["globex"], quick()), Site::start(&globex, &["globex"], quick()));
     sender.send(0, 1, bytes(1, 500), &[&receiver]).await;
     let payload = sender.connector.payload(&sender.grant(0), soon()).await.unwrap();
-    receiver.connector.inbox().keep(&org("acme"), &payload).await.unwrap();
+    receiver.connector.inbox().keep(&org("acme"), &payload, None).await.unwrap();
     receiver.connector.payload(&receiver.grant(0), soon()).await.unwrap();
     assert!(receiver.reports.now().is_empty());
-    receiver.connector.announce(&receiver.grant(0));
+    assert_eq!(receiver.connector.obtain(&[receiver.grant(0)]).await, [Ok(())]);
     let reports = receiver.reports.wait(|reports| !reports.is_empty()).await;
     assert!(matches!(reports[..], [Transaction::Receive(Receive { first: 0, last: 0, .. })]));
     assert_eq!(sender.view.questions(), 0, "nothing was pulled");
@@ -532,7 +535,7 @@ async fn a_connector_that_was_killed_has_what_it_kept_whatever_became_of_its_ind
     let connector = open(dir.path()).await.unwrap();
     let mut stored = Vec::new();
     for number in 0..50 {
-        stored.push(connector.outbox().keep(vec![bytes(number, 1000).into()]).await.unwrap());
+        stored.push(connector.keep(vec![bytes(number, 1000).into()], PLAIN).await.unwrap());
     }
     assert!(open(dir.path()).await.is_err(), "the directory is in use");
     // A copy of a running connector's files is what a kill would leave.

@@ -1,5 +1,6 @@
 //! Connectors over real sockets. The allocator that `corpus` installs counts for each thread, so other tests do not disturb it.
 
+mod copies;
 mod corpus;
 mod exchange;
 mod network;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use waybill_connector::pull::PullError;
 use waybill_connector::store::Progress;
-use waybill_connector::store::{Store, memory::MemoryStore};
+use waybill_connector::store::{Disposal, Store, memory::MemoryStore};
 use waybill_connector::{DeliverError, Removal, Stored, Stores};
 use waybill_ledger::contract::RefuseReason;
 use waybill_ledger::partition::Entry;
@@ -37,14 +37,15 @@ impl Pair {
     }
 
     async fn send(&self, offset: Offset, sealing: Sealing) -> Arc<Entry> {
-        self.announce(offset, sealing, &self.sender.connector.keep_sealed(vec![BATCH.into()]).await.unwrap())
+        self.announce(offset, sealing, &self.sender.connector.keep(vec![BATCH.into()], SEALED).await.unwrap())
     }
 
     fn announce(&self, offset: Offset, sealing: Sealing, stored: &Stored) -> Arc<Entry> {
         let entry =
             Arc::new(entry(&self.sender.org, offset, Send { attributes: sealing.attributes(), ..metadata(stored, 1) }));
         self.append(&entry);
-        self.receiver.connector.announce(&self.receiver.grant(offset));
+        let (connector, grant) = (self.receiver.connector.clone(), self.receiver.grant(offset));
+        tokio::spawn(async move { connector.obtain(&[grant]).await });
         entry
     }
 
@@ -93,10 +94,10 @@ async fn a_key_is_wrapped_only_for_a_published_key_and_goes_with_its_payload() {
     receipts(receiver, 2).await;
     for (site, keys) in [sender, receiver].into_iter().zip(keys) {
         let both = keys.used_bytes();
-        site.connector.remove(LEDGER, Removal::all_of(&first).collect(), 1).await.unwrap();
+        site.dispose(Removal::all_of(&first), Disposal::Remove).await;
         assert!(both > 0 && keys.used_bytes() == both / 2);
         assert_eq!(read(site, 1, soon()).await.unwrap(), BATCH);
-        site.connector.erase(Removal::all_of(&second).collect()).await.unwrap();
+        site.dispose(Removal::all_of(&second), Disposal::Destroy).await;
         assert_eq!(keys.used_bytes(), 0);
     }
 }
@@ -108,7 +109,7 @@ async fn keys_are_fetched_again_after_a_panic() {
     pair.publish(receiver).await;
     receipts(receiver, 1).await;
     receiver.reports.panic_once_in("sealing_key");
-    let stored = pair.sender.connector.keep_sealed(vec![BATCH.into()]).await.unwrap();
+    let stored = pair.sender.connector.keep(vec![BATCH.into()], SEALED).await.unwrap();
     let second = Send { attributes: KeyOnPull.attributes(), ..metadata(&stored, 1) };
     pair.append(&Arc::new(entry(&pair.sender.org, 1, second)));
     // Storing the payload asks for its key too, so the panic may be over before this reader waits.
@@ -152,7 +153,7 @@ async fn a_former_reader_gets_no_key_even_if_it_claims_the_ciphertext_as_its_own
     pair.append(&claimed);
     receiver.reports.received_by("acme");
     assert!(read(receiver, 1, soon()).await.is_err());
-    sender.connector.erase(Removal::all_of(&claimed).collect()).await.unwrap();
+    sender.dispose(Removal::all_of(&claimed), Disposal::Destroy).await;
     assert_eq!(read(sender, 0, soon()).await.unwrap(), BATCH);
 }
 
@@ -161,12 +162,12 @@ async fn a_copy_whose_key_was_replaced_first_gives_way_to_the_rewritten_batch() 
     let pair @ Pair { sender, receiver, .. } = &Pair::new();
     let sent = pair.send(0, KeyOnPull).await;
     publish(receiver, sender).await;
-    let stored = sender.connector.keep_sealed(vec!["fewer records".into()]).await.unwrap();
+    let stored = sender.connector.keep(vec!["fewer records".into()], SEALED).await.unwrap();
     let mut rewritten = entry(&sender.org, 0, Send { attributes: sent.send.attributes, ..metadata(&stored, 1) });
     rewritten.versions = Some([sent.version(), rewritten.version()].into());
     let rewritten = Arc::new(rewritten);
     pair.append(&rewritten);
-    sender.connector.remove_former(&[rewritten]).await.unwrap();
+    sender.dispose(Removal::former_of(&rewritten), Disposal::Destroy).await;
     publish(receiver, receiver).await;
     let deadline = soon();
     while let Err(error) = read(receiver, 0, deadline).await {
@@ -178,7 +179,7 @@ async fn a_copy_whose_key_was_replaced_first_gives_way_to_the_rewritten_batch() 
 #[tokio::test]
 async fn a_batch_without_a_key_is_a_named_error_on_both_sides_and_on_the_ledger() {
     let pair @ Pair { sender, receiver, .. } = &Pair::new();
-    pair.announce(0, KeyOnPull, &sender.connector.outbox().keep(vec![BATCH.into()]).await.unwrap());
+    pair.announce(0, KeyOnPull, &sender.connector.keep(vec![BATCH.into()], PLAIN).await.unwrap());
     pair.publish(receiver).await;
     pair.publish(sender).await;
     assert_eq!(read(sender, 0, soon()).await, Err(DeliverError::KeyLost));

@@ -18,7 +18,7 @@ use waybill_types::{Codec, Commitment, Outcome, Salt, Transaction};
 
 async fn keep(gateway: &SeparateConnector, batch: &[u8]) -> Stored {
     let (head, records) = batch.split_at(batch.len().min(61));
-    let kept = gateway.keep(vec![head.to_vec().into(), records.to_vec().into()]);
+    let kept = gateway.keep(vec![head.to_vec().into(), records.to_vec().into()], PLAIN);
     timeout(PATIENCE, kept).await.expect("an answer within reasonable time").unwrap()
 }
 
@@ -103,12 +103,12 @@ async fn whatever_breaks_on_the_way_what_was_confirmed_is_there() {
 #[tokio::test]
 async fn whatever_breaks_on_the_way_nothing_is_ordered_twice() {
     let (ours, gateway) = unreliable(Arc::default()).await;
-    let stored = keep(&gateway, b"a batch").await;
     let (mut unknown, mut sent) = (0, Vec::new());
     for number in 0..100 {
+        let stored = [keep(&gateway, b"a batch").await, keep(&gateway, b"another").await];
         let producer = Producer { id: 1, epoch: 0, base_sequence: number, txn_number: None };
-        let idempotent = Send { producer: Some(producer), ..metadata(&stored, 1) };
-        let plain = Send { max_timestamp_ms: number.into(), ..metadata(&stored, 1) };
+        let idempotent = Send { producer: Some(producer), ..metadata(&stored[0], 1) };
+        let plain = Send { max_timestamp_ms: number.into(), ..metadata(&stored[1], 1) };
         let ordering = gateway.order(LEDGER, vec![idempotent.clone(), plain.clone()]).await;
         for ordering in ordering {
             match ordering.outcome().await {
@@ -137,7 +137,7 @@ async fn while_the_connector_is_away_a_gateway_says_so_in_the_end_and_goes_on_wh
     // A server that accepts connections and never responds.
     let waits = tokio::spawn({
         let gateway = gateway.clone();
-        async move { gateway.keep(vec![b"a batch"[..].into()]).await }
+        async move { gateway.keep(vec![b"a batch"[..].into()], PLAIN).await }
     });
     let failed = timeout(PATIENCE, waits).await.expect("it does not wait for ever").unwrap();
     assert!(matches!(failed, Err(KeepError::Store(_))), "{failed:?}");
@@ -175,7 +175,7 @@ async fn what_a_gateway_hands_over_must_be_what_it_says() {
     };
     let elsewhere = Send {
         connector: gateway.node(),
-        ..metadata(&ours.connector.outbox().keep(vec![b"x"[..].into()]).await.unwrap(), 1)
+        ..metadata(&ours.connector.keep(vec![b"x"[..].into()], PLAIN).await.unwrap(), 1)
     };
     let (outbox, sends) = ("/v1/outbox", format!("/v1/ledgers/{}/{}/sends", LEDGER.topic, LEDGER.partition));
     for (what, path, body, status) in [
@@ -208,7 +208,7 @@ async fn a_partner_cannot_hand_anything_over_nor_have_others_payloads_fetched() 
     let answer = client.ask(post, b"").await;
     assert_eq!((answer.status(), answer.header("waybill-error")), (403, Some("denied")));
     let intruder = SeparateConnector::new(&globex.context, acme.node(), Reports::new(), quick());
-    assert!(matches!(intruder.keep(vec![b"a batch"[..].into()]).await, Err(KeepError::Store(_))));
+    assert!(matches!(intruder.keep(vec![b"a batch"[..].into()], PLAIN).await, Err(KeepError::Store(_))));
     theirs.send(0, 1, bytes(1, 100), &[&ours]).await;
     let grant = ours.view.grant("globex", 0);
     let lost = PullError::PeerLost { node: acme.node(), reason: "elsewhere" };

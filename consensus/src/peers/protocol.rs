@@ -66,13 +66,24 @@ pub enum Service {
     Load = 14,
     /// The caller gives up its view of a ledger.
     HandOver = 15,
+    /// Which of the node's proposed batches are decided on a ledger, for others of its organisation.
+    Proposals = 16,
+    /// Which of some batches the node has, for others of its organisation.
+    Holdings = 17,
+    /// How many batches the node's organisation would lose with some of its nodes.
+    OnlyCopies = 18,
 }
 
 impl Service {
     /// Whether only nodes of the same organisation may call each other for it.
     pub(crate) fn is_internal(self) -> bool {
         match self {
-            Service::OrganisationRaft | Service::Presence | Service::Erased | Service::Detector => true,
+            Service::OrganisationRaft
+            | Service::Presence
+            | Service::Erased
+            | Service::Detector
+            | Service::Proposals
+            | Service::Holdings => true,
             Service::GlobalRaft
             | Service::Blocks
             | Service::Snapshot
@@ -80,7 +91,8 @@ impl Service {
             | Service::About
             | Service::Cut
             | Service::Load
-            | Service::HandOver => false,
+            | Service::HandOver
+            | Service::OnlyCopies => false,
         }
     }
 
@@ -93,9 +105,15 @@ impl Service {
             | Service::Snapshot
             | Service::Presence
             | Service::Height => Protocol::First,
-            Service::About | Service::Erased | Service::Cut | Service::Detector | Service::Load | Service::HandOver => {
-                Protocol::Second
-            }
+            Service::About
+            | Service::Erased
+            | Service::Cut
+            | Service::Detector
+            | Service::Load
+            | Service::HandOver
+            | Service::Proposals
+            | Service::Holdings
+            | Service::OnlyCopies => Protocol::Second,
         }
     }
 }

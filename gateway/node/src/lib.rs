@@ -15,9 +15,11 @@
 //! | [`names`] | which topic a name means |
 //! | [`policy`] | topics' settings and placement |
 //! | [`holds`] | holds on partners: an owner pauses their pulls or writes |
-//! | [`delivery`] | announcements, permission checks, evidence and claims |
+//! | [`delivery`] | permission checks, evidence and claims |
 //! | [`contracts`] | topics' own contracts, and the batches that they hold |
 //! | [`deletion`] | retention, compaction, erasure and cutting ledgers |
+//! | [`reconcile`] | making the stores hold what the ledgers say, and nothing else |
+//! | [`siblings`] | which of the organisation's other nodes take copies |
 //! | [`health`] | whether the node is ready, its peers and their clocks, which replicas are in sync |
 //! | [`listener`], [`introduction`] | the addresses at which clients reach the organisation's gateways |
 //! | [`coordination`] | which node coordinates for the organisation |
@@ -45,3 +47,6 @@ pub mod misbehave;
 pub mod names;
 pub mod payloads;
 pub mod policy;
+pub mod reconcile;
+mod retry;
+pub mod siblings;

@@ -195,6 +195,9 @@ enum NetworkCommand {
     Sync {
         /// The genesis.
         genesis: PathBuf,
+        /// Dismiss a node even if it has the only copy of some batches.
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         node: NodeArguments,
     },
@@ -387,7 +390,7 @@ pub fn run() -> ExitCode {
         }
         Command::Network(NetworkCommand::Join { genesis, organisation }) => network::join(&genesis, &organisation),
         Command::Network(NetworkCommand::Leave { genesis, organisation }) => network::leave(&genesis, &organisation),
-        Command::Network(NetworkCommand::Sync { genesis, node }) => network::sync(&genesis, &node),
+        Command::Network(NetworkCommand::Sync { genesis, force, node }) => network::sync(&genesis, force, &node),
         Command::Network(NetworkCommand::Rules(arguments)) => network::rules(&arguments),
         Command::Access(arguments) => access::run(arguments),
         Command::Alerts(arguments) => alerts::run(arguments),

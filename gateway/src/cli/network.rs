@@ -94,7 +94,7 @@ pub(super) fn show(genesis: &Path) -> Result<(), Reason> {
 }
 
 /// Synchronises file and network: the file gets the network's changes, and the network gets those that it lacks.
-pub(super) fn sync(genesis: &Path, node: &NodeArguments) -> Result<(), Reason> {
+pub(super) fn sync(genesis: &Path, force: bool, node: &NodeArguments) -> Result<(), Reason> {
     let address = node.address(Preferred::Trader)?;
     let mut agreement = load(genesis)?;
     let runtime = super::runtime()?;
@@ -112,7 +112,8 @@ pub(super) fn sync(genesis: &Path, node: &NodeArguments) -> Result<(), Reason> {
         )
     })?;
     if agreement.changes().len() > known.len() {
-        println!("{}", runtime.block_on(post(&address, PATH, render_changes(agreement.changes())))?);
+        let path = if force { format!("{PATH}?force") } else { PATH.to_owned() };
+        println!("{}", runtime.block_on(post(&address, &path, render_changes(agreement.changes())))?);
     }
     save(&agreement, genesis)?;
     match overtaken.first() {

@@ -143,6 +143,7 @@ pub(super) fn dismiss(node: u32, root: &Path) -> Result<(), Reason> {
     let mut root = Root::load(root).map_err(|error| error.to_string())?;
     root.dismiss(NodeId(node)).map_err(|error| error.to_string())?;
     println!("{} names node {node} no more: `waybill network join` tells the others", root.public_part().display());
+    println!("`waybill network sync` refuses that change while the node has the only copy of any batch");
     Ok(())
 }
 

@@ -3,7 +3,7 @@
 use super::client::{Preferred, get_text, post};
 use super::{NodeArguments, Reason, runtime, say};
 use clap::Subcommand;
-use waybill_admin::http::Erasing;
+use waybill_admin::http::{Erasing, GivingUp};
 
 /// The node's route for submitting and listing erasures.
 const PATH: &str = "/v1/erasures";
@@ -13,6 +13,26 @@ pub(super) enum PayloadCommand {
     /// Erase records everywhere: those that this organisation sent, or batches of a topic that it owns. Consumers skip
     /// them from then on.
     Erase(EraseArguments),
+    /// List the batches that this organisation has sent and lost, or give them up so that consumers go on behind them.
+    Lost(LostArguments),
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct LostArguments {
+    /// Give up the lost batches of a topic. They are erased, so a backup that turns up later cannot bring them back.
+    #[arg(long, requires = "topic")]
+    skip: bool,
+    /// The topic, for --skip.
+    #[arg(long, requires = "skip")]
+    topic: Option<String>,
+    /// Also give up those that a partner which is away may still have.
+    #[arg(long, requires = "skip")]
+    without_partners: bool,
+    /// Print JSON instead of a table.
+    #[arg(long, conflicts_with = "skip")]
+    json: bool,
+    #[command(flatten)]
+    node: NodeArguments,
 }
 
 #[derive(Debug, clap::Args)]
@@ -40,7 +60,23 @@ pub(super) struct EraseArguments {
 }
 
 pub(super) fn run(command: PayloadCommand) -> Result<(), Reason> {
-    let PayloadCommand::Erase(EraseArguments { topic, partition, offsets, reason, json, node, .. }) = command;
+    match command {
+        PayloadCommand::Erase(arguments) => erase(arguments),
+        PayloadCommand::Lost(arguments) => lost(arguments),
+    }
+}
+
+fn lost(LostArguments { topic, without_partners, json, node, .. }: LostArguments) -> Result<(), Reason> {
+    let (address, runtime) = (node.address(Preferred::Trader)?, runtime()?);
+    let Some(topic) = topic else {
+        let path = format!("{}?format={}", GivingUp::PATH, if json { "json" } else { "table" });
+        return say(format_args!("{}", runtime.block_on(get_text(&address, &path))?.map_err(|(_, reason)| reason)?));
+    };
+    let order = serde_json::to_string(&GivingUp { topic, without_partners }).map_err(|error| error.to_string())?;
+    say(format_args!("{}", runtime.block_on(post(&address, GivingUp::PATH, order))?.trim_end()))
+}
+
+fn erase(EraseArguments { topic, partition, offsets, reason, json, node, .. }: EraseArguments) -> Result<(), Reason> {
     let (address, runtime) = (node.address(Preferred::Trader)?, runtime()?);
     let (Some(partition), Some((first, last)), Some(reason)) = (partition, offsets, reason) else {
         let path = format!("{PATH}/{topic}?format={}", if json { "json" } else { "table" });

@@ -70,11 +70,11 @@ fn a_topic_shows_every_key_and_what_it_was_given() {
 #[test]
 fn a_setting_without_effect_is_marked_after_its_default() {
     let name = "configs-no-effect";
-    let mut client = acme_with(creatable(name).with_configs(vec![config("min.insync.replicas", "2")]));
-    let described = configs(&mut client, TOPIC, name, Some(&["min.insync.replicas"]));
+    let mut client = acme_with(creatable(name).with_configs(vec![config("flush.ms", "2")]));
+    let described = configs(&mut client, TOPIC, name, Some(&["flush.ms"]));
     let synonyms = described[0].synonyms.iter().map(|synonym| (synonym.name.as_str(), synonym.value.as_deref()));
     let expected =
-        [("min.insync.replicas", Some("2")), ("min.insync.replicas", Some("1")), ("waybill.effect", Some("none"))];
+        [("flush.ms", Some("2")), ("flush.ms", Some("9223372036854775807")), ("waybill.effect", Some("none"))];
     assert_eq!(synonyms.collect::<Vec<_>>(), expected);
 }
 

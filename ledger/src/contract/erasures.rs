@@ -92,6 +92,21 @@ impl Erasures {
         !self.overlapping(Some(&batch.sender), offset, offset).is_empty()
     }
 
+    /// Whether the sender has erased all of a batch's records from an offset on.
+    pub fn cover_all(&self, batch: &Entry, from: Offset) -> bool {
+        let (first, last) = (batch.base_offset.max(from), batch.last_offset());
+        let erasures = self.overlapping(Some(&batch.sender), first, last).iter();
+        erasures.map(|erasure| erasure.last.min(last) - erasure.first.max(first) + 1).sum::<Offset>()
+            == last - first + 1
+    }
+
+    /// These and others, which the contract has dropped.
+    pub fn with(mut self, dropped: impl IntoIterator<Item = Erasure>) -> Self {
+        // One that is refused is here already.
+        dropped.into_iter().for_each(|erasure| _ = self.add(erasure));
+        self
+    }
+
     /// Whether exactly these offsets were erased together.
     pub(super) fn has(&self, first: Offset, last: Offset) -> bool {
         self.iter().any(|erasure| (erasure.first, erasure.last) == (first, last))

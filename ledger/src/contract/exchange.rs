@@ -503,14 +503,19 @@ impl Exchange {
             return Err(Rejection::NotAuthorised);
         }
         let is_too_long = destroy.kept.as_ref().is_some_and(|reason| reason.len() > ERASE_REASON_BYTES_MAX);
-        if is_too_long || !self.erasures.has(destroy.first, destroy.last) {
+        // Erasures before the log start are forgotten, and no copy of anything there should be left.
+        let is_deleted = self.rules.erasures_outlive_the_log()
+            && (0..=destroy.last).contains(&destroy.first)
+            && destroy.last < self.log_start;
+        if is_too_long || !is_deleted && !self.erasures.has(destroy.first, destroy.last) {
             return Err(Rejection::Invalid);
         }
         Ok(())
     }
 
-    /// A batch can be rewritten on a compacted topic, or after its sender has erased records from it. Readers of the
-    /// ledger check that the batch is the sender's own: see [`versions`](crate::versions).
+    /// A batch can be rewritten on a compacted topic, or after its sender has erased records from it, which may be
+    /// forgotten if they are before the log start. Readers of the ledger check that the batch is the sender's own: see
+    /// [`versions`](crate::versions).
     fn rewrite(&self, call: &Call, rights: &Rights, rewrite: &Rewrite) -> Result<(), Rejection> {
         let Rewrite { erased_through, batches } = rewrite;
         if !self.senders.contains(&rights.org) {
@@ -524,7 +529,9 @@ impl Exchange {
         }
         for batch in batches {
             check_range(call, batch.first, batch.last)?;
+            let has_deleted_records = self.rules.erasures_outlive_the_log() && batch.first < self.log_start;
             if !self.config.compacted
+                && !has_deleted_records
                 && self.erasures.overlapping(Some(&rights.org), batch.first, batch.last).is_empty()
             {
                 return Err(Rejection::NotAuthorised);

@@ -7,10 +7,11 @@
 use super::keys::{Key, Track};
 use super::stage::{Stage, stored};
 use super::{GlobalLedger, StoreError};
-use crate::contract::SystemState;
+use crate::contract::{Erasure, SystemState};
 use crate::epochs::Terms;
-use crate::evidence::{About, Level, Report};
+use crate::evidence::{About, LedgerSource, Level, Report, SourceError};
 use crate::versions::{Claims, Recorded};
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use waybill_types::codec::Reader;
 use waybill_types::transaction::Send;
@@ -301,6 +302,51 @@ impl GlobalLedger {
         offsets: RangeInclusive<Offset>,
     ) -> Result<bool, StoreError> {
         Ok(!self.ranges(ledger, Track { level: Level::Received, org, by: None }, offsets, 1)?.is_empty())
+    }
+
+    /// The ranges among these offsets that an organisation has signed for, in order.
+    pub fn received(
+        &self,
+        ledger: LedgerId,
+        org: &OrgId,
+        offsets: RangeInclusive<Offset>,
+    ) -> Result<Vec<Covered>, StoreError> {
+        self.ranges(ledger, Track { level: Level::Received, org, by: None }, offsets, usize::MAX)
+    }
+
+    /// The erasures that touch these offsets, each with its leaf. Unlike the contract's, they include those before the log start, as
+    /// far as this node has their leaves.
+    pub fn erasures_with_leaves(
+        &self,
+        ledger: LedgerId,
+        offsets: RangeInclusive<Offset>,
+    ) -> Result<Vec<(Erasure, Leaf)>, SourceError> {
+        let (system, view, mut leaves) = (self.system(), self.view(ledger), BTreeMap::new());
+        let owner = self.topic_by_id(ledger.topic).map(|known| known.topic.owner.clone());
+        for org in system.roster().organisations_ever() {
+            for by in [Some(org)].into_iter().chain((owner.as_ref() == Some(org)).then_some(None)) {
+                let ranges =
+                    self.ranges(ledger, Track { level: Level::Erased, org, by }, offsets.clone(), usize::MAX)?;
+                leaves.extend(ranges.into_iter().map(|range| (range.leaf_index, by)));
+            }
+        }
+        let mut erasures = Vec::new();
+        for (index, sender) in leaves {
+            if let Some(leaf) = view.signed_leaf(index)?.map(|signed| signed.leaf)
+                && let Transaction::Erase(erase) = &leaf.transaction
+            {
+                erasures.push((
+                    Erasure { sender: sender.cloned(), first: erase.first, last: erase.last, height: leaf.height },
+                    leaf,
+                ));
+            }
+        }
+        Ok(erasures)
+    }
+
+    /// The same without the leaves.
+    pub fn erasures(&self, ledger: LedgerId, offsets: RangeInclusive<Offset>) -> Result<Vec<Erasure>, SourceError> {
+        Ok(self.erasures_with_leaves(ledger, offsets)?.into_iter().map(|(erasure, _)| erasure).collect())
     }
 
     /// The highest offset that an organisation has signed for.

@@ -89,6 +89,11 @@ impl Cut {
         self.tip.height
     }
 
+    /// The first offset after the cut.
+    pub fn next_offset(&self) -> Offset {
+        self.tip.next_offset
+    }
+
     /// That block's time, in milliseconds since 1970.
     pub fn time_ms(&self) -> u64 {
         self.tip.time_ms

@@ -4,7 +4,7 @@ use super::Entry;
 use super::deliveries;
 use super::overlay::Overlay;
 use super::rewritten::Saved;
-use super::rows::{BlockRow, TimedEntry, Totals, row_entries, tile_hashes};
+use super::rows::{BlockRow, TimedEntry, row_entries, tile_hashes};
 use crate::archive::Archive;
 use crate::archive::ReadError;
 use crate::contract::{Cluster, Demands, Erasure, Erasures};
@@ -209,7 +209,7 @@ impl Reader {
     /// The first batch with a timestamp of at least `timestamp_ms`, as consumers see its timestamps; none if all are
     /// older.
     pub fn entry_for_timestamp(&self, timestamp_ms: i64) -> Result<Option<Arc<Entry>>, ReadError> {
-        let sent = self.first_entry(|so_far| so_far.max_timestamp_ms >= timestamp_ms)?;
+        let sent = self.first_entry(|timed| timed.so_far.max_timestamp_ms >= timestamp_ms)?;
         Ok(self.as_of_now(sent.into_iter().collect())?.pop())
     }
 
@@ -247,16 +247,31 @@ impl Reader {
         let by_time = match retention.time_ms {
             Some(kept_ms) => {
                 let oldest_ms = i64::try_from(now_ms.saturating_sub(kept_ms)).unwrap_or(i64::MAX);
-                begin(self.entry_for_timestamp(oldest_ms)?)
+                self.first_without_time(oldest_ms, begin(self.entry_for_timestamp(oldest_ms)?))?
             }
             None => log_start,
         };
         let by_bytes = match retention.bytes.and_then(|kept| bytes.checked_sub(kept)) {
             // The first batch whose deletion would remove more than the excess.
-            Some(excess) => begin(self.first_entry(|so_far| so_far.bytes > excess)?),
+            Some(excess) => begin(self.first_entry(|timed| timed.so_far.bytes > excess)?),
             None => log_start,
         };
         Ok(by_time.max(by_bytes).min(self.high_watermark()).max(log_start))
+    }
+
+    /// The first batch before `end` whose records have no timestamps and that was ordered at `oldest_ms` or later, or else `end`. Kafka
+    /// goes by a segment's last change for such records.
+    fn first_without_time(&self, oldest_ms: i64, end: Offset) -> Result<Offset, ReadError> {
+        let young = self.first_entry(|timed| timed.entry.time_ms >= oldest_ms.unsigned_abs())?;
+        let mut next = young.map_or(end, |entry| entry.base_offset);
+        while next < end {
+            let entries = self.entries_as_sent(next, (end - next).min(1024) as usize)?;
+            if let Some(found) = entries.iter().find(|entry| entry.max_timestamp_ms() < 0) {
+                return Ok(found.base_offset.min(end));
+            }
+            next = entries.last().map_or(end, |last| last.last_offset() + 1);
+        }
+        Ok(end)
     }
 
     /// The offset up to which any node may delete at the given ledger time, if it is beyond the log start.
@@ -268,18 +283,18 @@ impl Reader {
 
     /// Binary search for the first undeleted batch that satisfies `holds`, which must then hold for all later batches
     /// too.
-    fn first_entry(&self, holds: impl Fn(Totals) -> bool) -> Result<Option<Arc<Entry>>, ReadError> {
+    fn first_entry(&self, holds: impl Fn(&TimedEntry) -> bool) -> Result<Option<Arc<Entry>>, ReadError> {
         let (mut low, mut high) = {
             let overlay = self.shared.overlay.read();
-            if overlay.next_offset == 0 || !holds(overlay.totals) {
-                return Ok(None);
-            }
             (overlay.log_start.max(0), overlay.next_offset)
         };
+        if low >= high || !self.timed_entry_at(high - 1)?.is_some_and(|last| holds(&last)) {
+            return Ok(None);
+        }
         let mut found = None;
         while low < high {
             let Some(timed) = self.timed_entry_at(low + (high - low) / 2)? else { break };
-            if holds(timed.so_far) {
+            if holds(&timed) {
                 high = timed.entry.base_offset;
                 found = Some(timed.entry);
             } else {

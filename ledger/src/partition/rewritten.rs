@@ -5,7 +5,7 @@ use super::{Entry, Key};
 use crate::archive::ReadError;
 use crate::versions::Claims;
 use bytes::Bytes;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -28,24 +28,32 @@ impl Reader {
         self.shared.rewritten.load(Ordering::Relaxed) > 0
     }
 
-    /// The first offsets of the batches named by rewrites at or after `from_leaf`, and the `from_leaf` for the next
-    /// call.
-    pub fn rewritten_since(&self, from_leaf: u64) -> Result<(BTreeSet<Offset>, u64), ReadError> {
+    /// A leaf index above that of every rewrite so far.
+    pub fn rewritten_below(&self) -> u64 {
+        self.shared.rewritten.load(Ordering::Relaxed)
+    }
+
+    /// The first offsets of the batches named by rewrites at or after `from_leaf`, each with how many name it, and the
+    /// `from_leaf` for the next call.
+    pub fn rewritten_since(&self, from_leaf: u64) -> Result<(BTreeMap<Offset, u32>, u64), ReadError> {
         let end = self.shared.rewritten.load(Ordering::Relaxed);
-        let mut offsets = BTreeSet::new();
+        let mut counts = BTreeMap::new();
         if end <= from_leaf {
-            return Ok((offsets, from_leaf));
+            return Ok((counts, from_leaf));
         }
+        let mut count =
+            |offsets: Vec<Offset>| offsets.into_iter().for_each(|offset| *counts.entry(offset).or_default() += 1);
         let recent = self.shared.overlay.read().rewrites.clone();
-        offsets.extend(
-            recent.iter().filter(|recorded| recorded.leaf_index >= from_leaf).flat_map(|recorded| recorded.offsets()),
-        );
+        let recent: Vec<_> = recent.iter().filter(|recorded| (from_leaf..end).contains(&recorded.leaf_index)).collect();
+        // A flush may have archived some of those by now.
         let key = |leaf| Key::Rewrite(self.shared.ledger, leaf).encode();
-        for row in self.shared.archive.range(key(from_leaf)..key(end)) {
+        for row in self.shared.archive.range(key(from_leaf)..key(recent.first().map_or(end, |first| first.leaf_index)))
+        {
             let stored = Vec::<Offset>::from_bytes(&Bytes::copy_from_slice(&row?.1));
-            offsets.extend(stored.map_err(|_| ReadError::Corrupt("a rewrite"))?);
+            count(stored.map_err(|_| ReadError::Corrupt("a rewrite"))?);
         }
-        Ok((offsets, end))
+        recent.into_iter().for_each(|recorded| count(recorded.offsets()));
+        Ok((counts, end))
     }
 
     /// Whether an organisation has sent all of these offsets: only then can it erase them as its own records.

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | 0.1 | the baseline that every release supports |
 //! | 0.2 | topic names per organisation; changes to a topic's access rules and settings, after which a former reader can still confirm earlier deliveries; retention, erasure and compaction; cutting ledgers; throttling of origins whose transactions are rejected; delayed checkpoints; Kafka transactions and KIP-848 groups; contracts, events, sealing and delivery deadlines; signed requests in `Retrieve`, and disputes; holds on partners; work avoids slow nodes; a ledger's first block names its initial rules |
-//! | 0.3 | nothing yet; whatever changes a ledger after release 0.2 belongs here |
+//! | 0.3 | an erasure can be confirmed after the log start has passed it; every node takes copies of its organisation's batches |
 //!
 //! # How a ledger switches to newer rules
 //! Its replicas [vote](crate::Reconfiguration) for an epoch with newer rules, as they do for a change of members, and
@@ -136,6 +136,16 @@ impl Rules {
     /// Senders can remove records from their batches.
     pub fn batches_can_be_rewritten(self) -> bool {
         self >= Rules::SECOND
+    }
+
+    /// An organisation can carry out and answer an erasure that the log start has passed.
+    pub fn erasures_outlive_the_log(self) -> bool {
+        self >= Rules::THIRD
+    }
+
+    /// Nodes take copies of their organisation's batches before these are ordered.
+    pub fn know_copies(self) -> bool {
+        self >= Rules::THIRD
     }
 
     /// Whether this build can execute a ledger that follows these rules.

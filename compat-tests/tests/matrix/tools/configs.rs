@@ -60,7 +60,7 @@ pub fn changes_what_a_topic_takes(tools: &Tools, network: &Network<'_>) {
     };
     assert!(takes_2_kb(), "by default");
 
-    let changes = "--alter --add-config max.message.bytes=1000,retention.ms=7200000,min.insync.replicas=2";
+    let changes = "--alter --add-config max.message.bytes=1000,retention.ms=7200000,flush.ms=2";
     assert_eq!(configs(changes), completed);
     eventually("records above the new limit are refused", LIMIT, || (!takes_2_kb()).then_some(()));
     let described = configs("--describe");
@@ -68,7 +68,7 @@ pub fn changes_what_a_topic_takes(tools: &Tools, network: &Network<'_>) {
         assert!(has_line(&described, line), "{line} in\n{described}");
     }
     let marked: Vec<_> = described.lines().filter(|line| line.contains("waybill.effect=none")).collect();
-    assert!(matches!(marked[..], [line] if has_line(line, "min.insync.replicas=2 ")), "{described}");
+    assert!(matches!(marked[..], [line] if has_line(line, "flush.ms=2 ")), "{described}");
 
     assert_eq!(configs("--alter --delete-config max.message.bytes"), completed);
     eventually("the default limit holds again", LIMIT, || takes_2_kb().then_some(()));

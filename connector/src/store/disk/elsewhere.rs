@@ -1,6 +1,6 @@
 //! Full segments that are kept on another medium instead of this disk, addressed by segment number.
 
-use crate::store::StoreError;
+use crate::store::{Labelled, StoreError};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -15,12 +15,15 @@ pub(in crate::store) trait Elsewhere: Debug + Send + Sync {
     /// The payload of a record, verified by its checksum.
     fn read(&self, record: &Listed, object_bytes: u64) -> Result<Bytes, StoreError>;
 
-    /// Deletes a segment; one that is not there counts as deleted.
+    /// The payloads of a segment's label records, concatenated, if they can be had without reading each.
+    fn labels(&self, segment: u64, object_bytes: u64, records: &[Listed]) -> Result<Option<Bytes>, StoreError>;
+
+    /// Deletes a segment; one that is not there counts as deleted. Fails while an upload of it may still arrive.
     fn delete(&self, segment: u64) -> Result<(), StoreError>;
 
     /// Called when records were copied to local segments up to `newest` and their old location is about to be deleted.
     /// If they must survive the loss of the disk, they have to be copied elsewhere before this returns.
-    fn on_relocated(&self, records: Vec<Bytes>, newest: u64) -> Result<(), StoreError>;
+    fn on_relocated(&self, records: Vec<(Option<Labelled>, Bytes)>, newest: u64) -> Result<(), StoreError>;
 }
 
 /// The state of the other medium when the disk store opens.

@@ -7,8 +7,11 @@
 //! An index that does not match its journal is rebuilt in place. Entries that no record confirms are reported as
 //! [lost](Lost).
 
+use crate::store::{Census, Label, Labelled, Presence};
+use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
@@ -79,13 +82,28 @@ const REBUILDING: &[u8] = b"rebuilding";
 const SEGMENT: &[u8] = b"segment";
 /// Followed by the number of a segment with bytes that must be destroyed. See [`Index::condemn`].
 const CONDEMNED: &[u8] = b"condemned";
-/// Followed by the key of a removed payload, and the number of a segment that still has its bytes.
+/// Followed by a payload's key, and the number of a segment that has its bytes, removed or not. The value is its [`Labelled`]
+/// while it has one. Written without a lookup, and still finds both copies of a payload that was stored twice. Releases up to 0.2
+/// wrote it only on removal.
 const REMAINS: &[u8] = b"remains/";
+/// Followed by a [`Labelled`]. A row may outlive its payload.
+const LABELLED: &[u8] = b"labelled/";
 /// Present once the index has been compared with the bucket that holds full segments.
 const COMPARED: &[u8] = b"compared";
 
 /// How many lost payloads are reported by key. The rest are only counted.
 const LOST_NAMED_MAX: usize = 16;
+
+/// Rows in one step of a [census](Index::census).
+const CENSUS_ROWS: usize = 8192;
+
+/// A payload that is about to be removed.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::store) struct Indexed {
+    pub key: Key,
+    pub place: Place,
+    pub labelled: Option<Labelled>,
+}
 
 /// How much of a segment is live.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -192,39 +210,44 @@ impl Index {
     }
 
     /// Records a payload that has become durable. Called in journal order, so it must be fast.
-    pub fn insert(&self, key: Key, place: Place) {
+    pub fn insert(&self, key: Key, place: Place, labelled: Option<Labelled>) {
         let mut state = self.state.lock();
         let usage = state.touch(Mark { position: place.position, stream: key.stream() }, &self.filled);
         usage.payloads += 1;
         usage.used_bytes += u64::from(place.length);
         usage.bytes += u64::from(place.length);
-        self.table.write([(key.to_bytes().to_vec(), Some(place.to_bytes()))]);
+        let rows = [
+            (key.to_bytes().to_vec(), Some(place.to_bytes())),
+            (remains_key(key, place.position.segment), Some(labelled.map(Labelled::to_bytes).unwrap_or_default())),
+        ];
+        self.table.write(rows.into_iter().chain(labelled.map(|labelled| (labelled_key(labelled), Some(Vec::new())))));
     }
 
     /// Applies a removal record. Also called in journal order.
-    pub fn remove(&self, removed: &[(Key, Place)], said: Mark, length: u32) {
+    pub fn remove(&self, removed: &[Indexed], said: Mark, length: u32) {
         let mut state = self.state.lock();
         state.touch(said, &self.filled).bytes += u64::from(length);
-        for (_, place) in removed {
+        for Indexed { place, .. } in removed {
             if let Some(usage) = state.segments.get_mut(&place.position.segment) {
                 usage.payloads = usage.payloads.saturating_sub(1);
                 usage.used_bytes = usage.used_bytes.saturating_sub(u64::from(place.length));
                 state.changed.insert(place.position.segment);
             }
         }
-        let rows = removed.iter().flat_map(|(key, place)| {
-            [(key.to_bytes().to_vec(), None), (remains_key(*key, place.position.segment), Some(Vec::new()))]
+        let rows = removed.iter().flat_map(|Indexed { key, place, labelled }| {
+            let rows = [(key.to_bytes().to_vec(), None), (remains_key(*key, place.position.segment), Some(Vec::new()))];
+            rows.into_iter().chain(labelled.map(|labelled| (labelled_key(labelled), None)))
         });
         self.table.write(rows);
     }
 
-    /// The segments that still have the bytes of a payload that was removed.
+    /// The segments that have a payload's bytes. Its current place may be missing, if an earlier release stored it.
     pub fn remains(&self, key: Key) -> Result<Vec<u64>, TableError> {
         let rows = self.table.range(remains_key(key, 0)..=remains_key(key, u64::MAX));
         rows.map(|row| Ok(trailing_number(&row?.0).unwrap_or(0))).collect()
     }
 
-    /// A segment is gone, and with it the bytes of these removed payloads.
+    /// A segment is gone, and with it its copies of these payloads.
     pub fn forget_remains(&self, segment: u64, keys: impl Iterator<Item = Key>) {
         self.table.write(keys.map(|key| (remains_key(key, segment), None)));
     }
@@ -232,6 +255,57 @@ impl Index {
     /// Where a payload is. Reads from the disk when it is not recent.
     pub fn place(&self, key: Key) -> Result<Option<Place>, TableError> {
         Ok(self.table.get(&key.to_bytes())?.and_then(|place| Place::from_bytes(&place)))
+    }
+
+    /// A payload's place and label.
+    pub fn find(&self, key: Key) -> Result<Option<Indexed>, TableError> {
+        let Some(place) = self.place(key)? else { return Ok(None) };
+        let row = self.table.get(&remains_key(key, place.position.segment))?;
+        Ok(Some(Indexed { key, place, labelled: row.and_then(|row| Labelled::from_bytes(&row)) }))
+    }
+
+    /// The payloads of a segment that has disappeared are absent, although they still have places.
+    pub fn presence(&self, key: Key) -> Result<Presence, TableError> {
+        Ok(match self.find(key)? {
+            Some(found) if !self.state.lock().segments.contains_key(&found.place.position.segment) => Presence::Absent,
+            Some(Indexed { labelled: Some(_), .. }) => Presence::Labelled,
+            Some(_) => Presence::Unlabelled,
+            None => Presence::Absent,
+        })
+    }
+
+    /// See [`Store::list`](crate::store::Store::list).
+    pub fn list(&self, after: Labelled, limit: usize) -> Result<Vec<Labelled>, TableError> {
+        let start = labelled_key(after);
+        let end = [&start[..LABELLED.len() + Label::LEDGER_BYTES], &[u8::MAX]].concat();
+        let mut listed = Vec::new();
+        for row in self.table.range((Bound::Excluded(start), Bound::Excluded(end))) {
+            if listed.len() >= limit {
+                break;
+            }
+            if let Some(labelled) = Labelled::from_bytes(&row?.0[LABELLED.len()..])
+                && self.place(Key::from(&labelled.key))?.is_some()
+            {
+                listed.push(labelled);
+            }
+        }
+        Ok(listed)
+    }
+
+    /// See [`Store::census`](crate::store::Store::census).
+    pub fn census(&self, from: &[u8]) -> Result<Census, TableError> {
+        let mut census = Census::default();
+        for (count, row) in self.table.range(from.to_vec()..).enumerate() {
+            let (key, _) = row?;
+            if count == CENSUS_ROWS {
+                census.next = Some(Bytes::copy_from_slice(&key));
+                break;
+            }
+            if let Some(key) = Key::from_bytes(&key) {
+                census.unlabelled += u64::from(self.presence(key)? == Presence::Unlabelled);
+            }
+        }
+        Ok(census)
     }
 
     /// Returns true if a [flush](Self::flush) is due and no one has claimed it. The caller must then flush.
@@ -449,6 +523,10 @@ fn remains_key(key: Key, segment: u64) -> Vec<u8> {
     [REMAINS, &key.to_bytes(), &segment.to_be_bytes()].concat()
 }
 
+fn labelled_key(labelled: Labelled) -> Vec<u8> {
+    [LABELLED, &labelled.to_bytes()].concat()
+}
+
 fn condemned_key(number: u64) -> Vec<u8> {
     [CONDEMNED, &number.to_be_bytes()].concat()
 }
@@ -483,14 +561,14 @@ mod tests {
         let index = open(dir.path());
         let mut number = 0;
         while !index.claim_flush() {
-            index.insert(key(number), place(1, number));
+            index.insert(key(number), place(1, number), None);
             number += 1;
         }
         assert!(!index.claim_flush(), "somebody does it");
-        index.insert(key(1), place(2, 5));
+        index.insert(key(1), place(2, 5), None);
         index.flush().unwrap();
         assert!(index.has_room());
-        index.insert(key(9999), place(2, 6));
+        index.insert(key(9999), place(2, 6), None);
         drop(index);
         let index = open(dir.path());
         assert_eq!(index.mark().unwrap(), Some(Mark { position: place(2, 5).position, stream: key(1).stream() }));
@@ -505,12 +583,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let index = open(dir.path());
         for number in 0..40 {
-            index.insert(key(number), place(1 + u64::from(number) / 10, number));
+            index.insert(key(number), place(1 + u64::from(number) / 10, number), None);
         }
         assert_eq!(index.wasteful(&BTreeSet::new()), None);
         let remove = |numbers: std::ops::Range<u32>| {
-            let removed: Vec<_> =
-                numbers.map(|number| (key(number), place(1 + u64::from(number) / 10, number))).collect();
+            let removed: Vec<_> = numbers.map(|number| index.find(key(number)).unwrap().unwrap()).collect();
             index.remove(&removed, said(4, 50 + removed.len() as u32), 8);
         };
         remove(10..15);
@@ -535,7 +612,7 @@ mod tests {
     fn an_index_that_is_rebuilt_tells_what_was_lost_and_forgets_it() {
         let dir = tempfile::tempdir().unwrap();
         let index = open(dir.path());
-        (0..40).for_each(|number| index.insert(key(number), place(1, number)));
+        (0..40).for_each(|number| index.insert(key(number), place(1, number), None));
         index.flush().unwrap();
         index.begin_rebuild().unwrap();
         assert!(index.is_rebuilding().unwrap());
@@ -543,7 +620,7 @@ mod tests {
         // The journal has 10 to 19, and 30 at another place.
         (10..20)
             .chain([30])
-            .for_each(|number| index.insert(key(number), place(1, if number == 30 { 12 } else { number })));
+            .for_each(|number| index.insert(key(number), place(1, if number == 30 { 12 } else { number }), None));
         let lost = index.finish_rebuild(|_, position| (10..20).contains(&position.offset)).unwrap();
         assert_eq!((lost.count, lost.between), (29, Some((place(1, 0).position, place(1, 39).position))));
         assert_eq!(lost.named, (0..10).chain(20..26).map(key).collect::<Vec<_>>());
@@ -559,7 +636,7 @@ mod tests {
         let index = open(dir.path());
         let mut number = 0;
         while index.has_room() {
-            index.insert(key(number), place(1, number));
+            index.insert(key(number), place(1, number), None);
             number += 1;
         }
         let flushed = index.flushed();

@@ -3,6 +3,9 @@
 //! A record is `canonical batch | salt[32] | commitment[32]`. Its stream id is the first half of the commitment, so the
 //! index can be rebuilt from record headers. As on the wire, the salt follows the batch.
 //!
+//! A payload's label is a record of its own, directly before it, which releases up to 0.2 skip. If a segment ends between the two,
+//! reclaiming it copies both.
+//!
 //! Removals are written as records of their own, so rebuilding the index never brings a payload back. The bytes are
 //! deleted with their segment: when less than half of a segment is live, [`reclaim`] copies the live records to the end
 //! of the journal and deletes the file.
@@ -20,13 +23,15 @@ mod open;
 mod reclaim;
 mod room;
 
-use super::{Kept, Pending, Reading, Record, Removed, Store, StoreError, closed};
+use super::{
+    Census, Kept, Labelled, Pending, Presence, Reading, Record, Removed, Store, StoreError, closed, unavailable,
+};
 use bytes::{BufMut, Bytes, BytesMut};
 use elsewhere::Found;
 use index::Key;
 pub(super) use index::Place;
 use parking_lot::Mutex;
-use reclaim::Medium;
+pub(super) use reclaim::{LABELS, Medium};
 use room::Reserve;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -160,13 +165,11 @@ impl DiskStore {
         }
         let room = self.queue.clone().acquire_many_owned(size_bytes.clamp(1, self.queue_bytes_limit) as u32).await;
         let room = room.map_err(|_| closed())?;
-        let key = Key::from(&record.commitment);
+        let (key, labelled) = (Key::from(&record.commitment), record.labelled());
         let mut parts = record.parts;
         parts.push(trailer(&record.salt, &record.commitment));
         let (durable, is_durable) = oneshot::channel();
-        let medium = self.medium.clone();
-        let appended = self.medium.journal.append(key.stream(), parts, move |position| {
-            medium.index.insert(key, Place { position, length });
+        let appended = self.medium.append(key, labelled, parts, length, move |position| {
             drop(room);
             // The waiter may be gone. The payload is stored regardless.
             let _ = durable.send(position);
@@ -246,10 +249,13 @@ impl DiskStore {
         self.at(vec![commitment], read).await.pop().unwrap_or(Ok(Located::Nowhere))
     }
 
-    /// Destroys payloads on this disk and in full segments elsewhere. Also returns the newest segment affected.
-    pub(super) async fn destroy_here(&self, commitments: Vec<Commitment>) -> Result<(Removed, u64), StoreError> {
+    /// Runs `work` on a blocking thread.
+    pub(super) async fn on_medium<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Arc<Medium>) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, StoreError> {
         let medium = self.medium.clone();
-        spawn_blocking("payload-store", move || medium.destroy(&commitments)).await.map_err(|_| closed())?
+        spawn_blocking("payload-store", move || work(&medium)).await.map_err(|_| closed())?
     }
 
     /// Starts reclaiming mostly dead segments, if there are any, on a blocking thread.
@@ -297,22 +303,49 @@ impl Store for DiskStore {
         Box::pin(async move { self.locate_salt(commitment).await.map(Located::here) })
     }
 
-    fn remove(&self, commitments: Vec<Commitment>) -> Pending<'_, Result<Removed, StoreError>> {
-        let medium = self.medium.clone();
+    fn find(&self, commitments: Vec<Commitment>) -> Pending<'_, Result<Vec<Presence>, StoreError>> {
+        Box::pin(self.on_medium(move |medium| {
+            commitments.iter().map(|key| medium.index.presence(Key::from(key)).map_err(unavailable)).collect()
+        }))
+    }
+
+    fn list(&self, after: Labelled, limit: usize) -> Pending<'_, Result<Vec<Labelled>, StoreError>> {
+        Box::pin(self.on_medium(move |medium| medium.index.list(after, limit).map_err(unavailable)))
+    }
+
+    fn census(&self, from: Bytes) -> Pending<'_, Result<Census, StoreError>> {
+        Box::pin(self.on_medium(move |medium| medium.index.census(&from).map_err(unavailable)))
+    }
+
+    fn settle(&self) -> Pending<'_, Result<(), StoreError>> {
         Box::pin(async move {
-            let removed = spawn_blocking("payload-store", move || medium.remove(&commitments)).await;
-            let removed = removed.map_err(|_| closed())??;
+            if self.queue.available_permits() == self.queue_bytes_limit {
+                return Ok(());
+            }
+            let (synced, is_synced) = oneshot::channel();
+            self.medium.journal.sync(move || _ = synced.send(())).map_err(unavailable)?;
+            is_synced.await.map_err(|_| closed())
+        })
+    }
+
+    fn check(&self) -> Pending<'_, Result<(), StoreError>> {
+        Box::pin(async move { self.reserve.check() })
+    }
+
+    fn remove(&self, commitments: Vec<Commitment>) -> Pending<'_, Result<Removed, StoreError>> {
+        Box::pin(async move {
+            let removed = self.on_medium(move |medium| medium.remove(&commitments)).await?;
             self.reclaim();
             Ok(removed)
         })
     }
 
     fn destroy(&self, commitments: Vec<Commitment>) -> Pending<'_, Result<Removed, StoreError>> {
-        Box::pin(async move {
-            let (removed, _) = self.destroy_here(commitments).await?;
-            self.medium.index.clear_condemned(&self.medium.index.condemned());
-            Ok(removed)
-        })
+        Box::pin(self.on_medium(move |medium| {
+            let destroyed = medium.destroy(&commitments, false)?;
+            medium.index.clear_condemned(&destroyed.segments);
+            Ok(destroyed.removed)
+        }))
     }
 
     fn used_bytes(&self) -> u64 {

@@ -2,8 +2,9 @@
 
 use super::elsewhere::{Elsewhere, Found};
 use super::index::{Index, Key, Mark, Place};
-use super::reclaim::{Medium, REMOVALS, removals_in, report_lost};
+use super::reclaim::{LABELS, Medium, REMOVALS, removals_in, report_lost};
 use super::{DiskOptions, OpenError};
+use crate::store::Labelled;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -112,7 +113,7 @@ impl Opening<'_> {
         index: &Index,
         mut objects: BTreeMap<u64, u64>,
     ) -> Result<(Journal, bool), OpenError> {
-        let mut fits = false;
+        let (mut fits, mut replay) = (false, Replay { index, label: None });
         let journal_options = journal::Options {
             segment_bytes: self.options.segment_bytes,
             sync: if self.options.sync { SyncMode::Always } else { SyncMode::Os },
@@ -133,18 +134,18 @@ impl Opening<'_> {
             }
             // Index in write order, so that later removals and re-insertions win.
             let behind = objects.split_off(&record.position.segment);
-            self.note_objects(index, std::mem::replace(&mut objects, behind))?;
+            self.note_objects(&mut replay, std::mem::replace(&mut objects, behind))?;
             // The same segment is still on the disk.
             objects.remove(&record.position.segment);
             let (position, stream, length) = (record.position, record.stream, record.length);
-            note(index, position, stream, length, || record.payload().map_err(|error| error.to_string()))?;
+            replay.note(position, stream, length, || record.payload().map_err(|error| error.to_string()))?;
             Ok(())
         })?;
         if self.objects.keys().next_back() >= Some(journal.segment_numbers().end()) {
             return Err(OpenError::Outdated { dir: self.dir.to_owned() });
         }
         objects.retain(|segment, _| !journal.has_segment(*segment));
-        self.note_objects(index, objects).map_err(|error| match error.downcast::<TableError>() {
+        self.note_objects(&mut replay, objects).map_err(|error| match error.downcast::<TableError>() {
             Ok(error) => OpenError::Index(*error),
             Err(error) => {
                 let source = crate::store::StoreError::Unavailable(error.to_string());
@@ -157,16 +158,21 @@ impl Opening<'_> {
     /// Indexes the segments on the other medium.
     fn note_objects(
         &self,
-        index: &Index,
+        replay: &mut Replay<'_>,
         objects: BTreeMap<u64, u64>,
     ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         let Some(elsewhere) = &self.elsewhere else { return Ok(()) };
         for (segment, object_bytes) in objects {
-            for record in elsewhere.records(segment, object_bytes)? {
-                let payload = || elsewhere.read(&record, object_bytes).map_err(|error| error.to_string());
-                note(index, record.position, record.stream, record.length, payload)?;
+            let records = elsewhere.records(segment, object_bytes)?;
+            let mut labels = elsewhere.labels(segment, object_bytes, &records)?;
+            for record in records {
+                let payload = || match labels.as_mut().filter(|_| record.stream == LABELS) {
+                    Some(labels) => Ok(labels.split_to(labels.len().min(record.length as usize))),
+                    None => elsewhere.read(&record, object_bytes).map_err(|error| error.to_string()),
+                };
+                replay.note(record.position, record.stream, record.length, payload)?;
             }
-            index.set_object(segment, object_bytes);
+            replay.index.set_object(segment, object_bytes);
         }
         Ok(())
     }
@@ -194,30 +200,42 @@ impl Opening<'_> {
     }
 }
 
-/// Notes a record in the index.
-fn note(
-    index: &Index,
-    position: Position,
-    stream: StreamId,
-    length: u32,
-    payload: impl FnOnce() -> Result<Bytes, String>,
-) -> Result<(), TableError> {
-    if stream == REMOVALS {
-        let removals = payload().unwrap_or_else(|error| {
-            tracing::error!(%position, %error, "a removal record is damaged: some removed payloads may reappear");
-            Bytes::new()
-        });
-        let mut removed = Vec::new();
-        for (key, at) in removals_in(&removals) {
-            // A payload that was stored again since then has another position, and stays.
-            removed.extend(index.place(key)?.filter(|place| place.position == at).map(|place| (key, place)));
+/// Puts records into the index, in the order in which they were written.
+struct Replay<'a> {
+    index: &'a Index,
+    /// The record before, if that was a label.
+    label: Option<Labelled>,
+}
+
+impl Replay<'_> {
+    fn note(
+        &mut self,
+        position: Position,
+        stream: StreamId,
+        length: u32,
+        payload: impl FnOnce() -> Result<Bytes, String>,
+    ) -> Result<(), TableError> {
+        let (index, label) = (self.index, self.label.take());
+        if stream == LABELS {
+            self.label = payload().ok().and_then(|label| Labelled::from_bytes(&label));
+        } else if stream == REMOVALS {
+            let removals = payload().unwrap_or_else(|error| {
+                tracing::error!(%position, %error, "a removal record is damaged: some removed payloads may reappear");
+                Bytes::new()
+            });
+            let mut removed = Vec::new();
+            for (key, at) in removals_in(&removals) {
+                // A payload that was stored again since then has another position, and stays.
+                removed.extend(index.find(key)?.filter(|found| found.place.position == at));
+            }
+            index.remove(&removed, Mark { position, stream }, length.max(1));
+        } else {
+            let key = Key::from(stream);
+            index.insert(key, Place { position, length }, label.filter(|label| Key::from(&label.key) == key));
         }
-        index.remove(&removed, Mark { position, stream }, length);
-    } else {
-        index.insert(Key::from(stream), Place { position, length });
+        if index.claim_flush() {
+            index.flush()?;
+        }
+        Ok(())
     }
-    if index.claim_flush() {
-        index.flush()?;
-    }
-    Ok(())
 }

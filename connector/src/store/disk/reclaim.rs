@@ -6,10 +6,9 @@
 //! destroy -> the same, immediately, for every segment that holds one of the payloads, however much of it is live
 //! ```
 
-use super::closed;
 use super::elsewhere::Elsewhere;
-use super::index::{Index, Key, Mark, Place};
-use crate::store::{Removed, StoreError};
+use super::index::{Index, Indexed, Key, Mark, Place};
+use crate::store::{Labelled, Removed, StoreError, closed, unavailable};
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -20,6 +19,8 @@ use waybill_types::Commitment;
 
 /// The stream id of removal records. Finding a commitment with this prefix is infeasible.
 pub(super) const REMOVALS: StreamId = StreamId(*b"waybill:removals");
+/// The stream id of labels.
+pub(in crate::store) const LABELS: StreamId = StreamId(*b"waybill:labelled");
 
 /// Payloads that one record removes.
 const REMOVALS_PER_RECORD: usize = 1024;
@@ -39,10 +40,43 @@ pub(in crate::store) struct Medium {
     reclaiming: AtomicBool,
 }
 
+/// What a destruction has done.
+pub(in crate::store) struct Destroyed {
+    pub removed: Removed,
+    /// The condemned segments, which are gone now.
+    pub segments: BTreeSet<u64>,
+    /// The newest segment that may have held any of the payloads.
+    pub newest: u64,
+}
+
 impl Medium {
     pub fn new(name: &str, journal: Journal, index: Index, elsewhere: Option<Arc<dyn Elsewhere>>) -> Self {
         let (changing, reclaiming) = (Mutex::default(), AtomicBool::new(false));
         Medium { name: name.to_owned(), journal, index, elsewhere, changing, reclaiming }
+    }
+
+    /// Appends a payload of this length after its label. `done` runs once it is durable and indexed.
+    pub fn append(
+        self: &Arc<Self>,
+        key: Key,
+        labelled: Option<Labelled>,
+        parts: Vec<Bytes>,
+        length: u32,
+        done: impl FnOnce(Position) + Send + 'static,
+    ) -> Result<(), AppendError> {
+        let label = labelled.map(|labelled| (LABELS, vec![labelled.to_bytes().into()]));
+        let medium = self.clone();
+        self.journal.append_batch(label.into_iter().chain([(key.stream(), parts)]).collect(), move |positions| {
+            let Some(&position) = positions.last() else { return };
+            medium.index.insert(key, Place { position, length }, labelled);
+            done(position);
+        })
+    }
+
+    /// Calls `begin` unless the segment has left the disk. It cannot be reclaimed during the call.
+    pub fn begin_move(&self, segment: u64, begin: impl FnOnce()) -> bool {
+        let _alone = self.changing.lock();
+        self.journal.has_segment(segment).then(begin).is_some()
     }
 
     /// The object store that has the segment, and the object's length.
@@ -69,17 +103,13 @@ impl Medium {
         }
     }
 
-    /// Deletes the local file of a segment that is now durable in an object. Returns false if the segment was reclaimed
-    /// meanwhile, in which case the object is not needed.
-    pub fn moved(&self, segment: u64, object_bytes: u64) -> Result<bool, StoreError> {
+    /// Deletes the local file of a segment that is now durable in an object.
+    pub fn moved(&self, segment: u64, object_bytes: u64) -> Result<(), StoreError> {
         let _alone = self.changing.lock();
-        if !self.journal.has_segment(segment) {
-            return Ok(false);
-        }
         self.index.set_object(segment, object_bytes);
         // Flush before deleting the file, or the next start would report the segment as lost.
-        self.index.flush().map_err(|error| StoreError::Unavailable(error.to_string()))?;
-        self.journal.remove_segment(segment).map_err(|error| StoreError::Unavailable(error.to_string()))
+        self.index.flush().map_err(unavailable)?;
+        self.journal.remove_segment(segment).map(drop).map_err(unavailable)
     }
 
     /// Records that an object, and the payloads in it, disappeared without us deleting it.
@@ -94,7 +124,7 @@ impl Medium {
 
     /// Where a payload is.
     pub fn place(&self, key: Key) -> Result<Option<Place>, StoreError> {
-        self.index.place(key).map_err(|error| StoreError::Unavailable(error.to_string()))
+        self.index.place(key).map_err(unavailable)
     }
 
     pub fn flush_index(&self) {
@@ -109,66 +139,78 @@ impl Medium {
         self.remove_found(self.find(commitments)?)
     }
 
-    /// Removes those of the payloads that are here, and destroys their bytes. Returns the newest segment that may have
-    /// held any. Segments stay [condemned](Index::condemned) until the caller confirms that no copy is left. After a
-    /// failure, the next call continues the work.
-    pub fn destroy(self: &Arc<Self>, commitments: &[Commitment]) -> Result<(Removed, u64), StoreError> {
-        let unavailable = |error: &dyn ToString| StoreError::Unavailable(error.to_string());
+    /// Removes those of the payloads that are here, and destroys their bytes. Segments stay [condemned](Index::condemned) until the
+    /// caller confirms that no copy is left. After a failure, the next call continues the work. With `seals`, the newest segment
+    /// ends in any case.
+    pub fn destroy(self: &Arc<Self>, commitments: &[Commitment], seals: bool) -> Result<Destroyed, StoreError> {
         let _alone = self.changing.lock();
         let found = self.find(commitments)?;
-        let mut segments: BTreeSet<_> = found.iter().map(|(_, place)| place.position.segment).collect();
+        let mut segments: BTreeSet<_> = found.iter().map(|found| found.place.position.segment).collect();
         for key in commitments.iter().map(Key::from) {
-            let remains = self.index.remains(key).map_err(|error| unavailable(&error))?;
+            let remains = self.index.remains(key).map_err(unavailable)?;
             segments.extend(remains.into_iter().filter(|segment| self.has_segment(*segment)));
         }
         let has_any = !segments.is_empty();
-        self.index.condemn(segments).map_err(|error| unavailable(&error))?;
+        self.index.condemn(segments).map_err(unavailable)?;
         let condemned = self.index.condemned();
         let newest = *self.journal.segment_numbers().end();
         // A bucket may hold recent copies of the newest segment's payloads. They are deleted once it is sealed and
         // moved.
-        if condemned.contains(&newest) || has_any && self.elsewhere.is_some() {
-            let (sealed, is_sealed) = mpsc::channel();
-            let sealing = self.journal.seal(move || {
-                let _ = sealed.send(());
-            });
-            sealing.map_err(|error| unavailable(&error))?;
-            is_sealed.recv().map_err(|_| closed())?;
+        if seals || condemned.contains(&newest) || has_any && self.elsewhere.is_some() {
+            self.seal()?;
         }
-        let sealed = self.journal.segment_numbers().end() - 1;
+        let newest = self.journal.segment_numbers().end() - 1;
         let removed = self.remove_found(found)?;
-        condemned.into_iter().try_for_each(|segment| self.reclaim_segment(segment))?;
-        Ok((removed, sealed))
+        condemned.iter().try_for_each(|segment| self.reclaim_segment(*segment))?;
+        Ok(Destroyed { removed, segments: condemned, newest })
     }
 
-    fn find(&self, commitments: &[Commitment]) -> Result<Vec<(Key, Place)>, StoreError> {
+    /// Ends the newest segment. The journal does not end an empty one, and the index takes one for full only after a record in the
+    /// next. So there is a record on either side, which removes nothing.
+    fn seal(self: &Arc<Self>) -> Result<(), StoreError> {
+        self.note_removed(Vec::new())?;
+        self.journal.seal(|| {}).map_err(unavailable)?;
+        self.note_removed(Vec::new())
+    }
+
+    /// The payload that a record is the label of, if it is one and can be read.
+    fn labelled_by(&self, record: Option<&Listed>) -> Result<Option<Indexed>, StoreError> {
+        let label = match record.filter(|record| record.stream == LABELS).map(|record| self.read(record)) {
+            None | Some(Err(StoreError::Corrupt(_))) => None,
+            Some(label) => Labelled::from_bytes(&label?),
+        };
+        Ok(self.find(label.map(|label| label.key).as_slice())?.pop())
+    }
+
+    fn find(&self, commitments: &[Commitment]) -> Result<Vec<Indexed>, StoreError> {
         let mut found = Vec::new();
         for key in commitments.iter().map(Key::from) {
-            found.extend(self.place(key)?.map(|place| (key, place)));
+            found.extend(self.index.find(key).map_err(unavailable)?);
         }
         Ok(found)
     }
 
-    fn remove_found(self: &Arc<Self>, found: Vec<(Key, Place)>) -> Result<Removed, StoreError> {
+    fn remove_found(self: &Arc<Self>, found: Vec<Indexed>) -> Result<Removed, StoreError> {
         let mut removed = Removed::default();
         for group in found.chunks(REMOVALS_PER_RECORD) {
             self.note_removed(group.to_vec())?;
             removed.payloads += group.len() as u64;
-            removed.bytes += group.iter().map(|(_, place)| u64::from(place.length)).sum::<u64>();
+            removed.bytes += group.iter().map(|found| u64::from(found.place.length)).sum::<u64>();
         }
         Ok(removed)
     }
 
-    fn note_removed(self: &Arc<Self>, removed: Vec<(Key, Place)>) -> Result<(), StoreError> {
-        let note = encode_removals(removed.iter().map(|(key, place)| (*key, place.position)));
-        let length = note.len() as u32;
+    fn note_removed(self: &Arc<Self>, removed: Vec<Indexed>) -> Result<(), StoreError> {
+        let note = encode_removals(removed.iter().map(|found| (found.key, found.place.position)));
+        // An empty record counts too, so that a segment with nothing else is reclaimed.
+        let length = note.len().max(1) as u32;
         let (durable, is_durable) = mpsc::channel();
         let medium = self.clone();
         let appended = self.journal.append(REMOVALS, vec![note], move |position| {
             medium.index.remove(&removed, Mark { position, stream: REMOVALS }, length);
             let _ = durable.send(());
         });
-        appended.map_err(|error| StoreError::Unavailable(error.to_string()))?;
+        appended.map_err(unavailable)?;
         is_durable.recv().map_err(|_| closed())
     }
 
@@ -207,25 +249,35 @@ impl Medium {
         if !self.has_segment(segment) {
             return Ok(());
         }
-        let unavailable = |error: &dyn ToString| StoreError::Unavailable(error.to_string());
+        // An upload that failed, or that a crash interrupted, may have left an object.
+        if let Some(elsewhere) = self.elsewhere.as_ref().filter(|_| self.index.object(segment).is_none()) {
+            elsewhere.delete(segment)?;
+        }
         let mut copies = Copies::new(self);
-        let (mut removals, mut gone) = (Vec::new(), Vec::new());
-        for record in self.records(segment)? {
+        let (mut removals, mut gone, records) = (Vec::new(), Vec::new(), self.records(segment)?);
+        for record in records.iter().filter(|record| record.stream != LABELS) {
             if record.stream == REMOVALS {
-                removals.extend(self.removals_to_keep(segment, &record)?);
-            } else if self.place(Key::from(record.stream))?.is_some_and(|place| place.position == record.position) {
-                copies.add(&record)?;
-            } else {
-                gone.push(record);
+                removals.extend(self.removals_to_keep(segment, record)?);
+                continue;
+            }
+            match self.index.find(Key::from(record.stream)).map_err(unavailable)? {
+                Some(found) if found.place.position == record.position => copies.add(record, found)?,
+                _ => gone.push(*record),
             }
         }
+        if let Some(found) =
+            self.labelled_by(records.last())?.filter(|found| found.place.position.segment == segment + 1)
+        {
+            let Place { position, length } = found.place;
+            copies.add(&Listed { position, stream: found.key.stream(), length }, found)?;
+        }
         for group in removals.chunks(REMOVALS_PER_RECORD) {
-            copies.append(REMOVALS, encode_removals(group.iter().copied()))?;
+            copies.append(None, encode_removals(group.iter().copied()))?;
         }
         let copied_bytes = copies.wait_for_all()?;
         self.index.empty_segment(segment);
         // Flush first, or the mark could point into a deleted segment and the next start would miss the copies.
-        self.index.flush().map_err(|error| unavailable(&error))?;
+        self.index.flush().map_err(unavailable)?;
         match self.object(segment) {
             Some((elsewhere, _)) => elsewhere.delete(segment)?,
             None => {
@@ -233,10 +285,10 @@ impl Medium {
                 if self.index.condemned().contains(&segment) {
                     self.journal.blank(segment, &gone).map_err(unread)?;
                 }
-                self.journal.remove_segment(segment).map_err(|error| unavailable(&error))?;
+                self.journal.remove_segment(segment).map_err(unavailable)?;
             }
         }
-        self.index.forget_remains(segment, gone.iter().map(|record| Key::from(record.stream)));
+        self.index.forget_remains(segment, records.iter().map(|record| Key::from(record.stream)));
         let usage = self.index.forget_segment(segment).unwrap_or_default();
         tracing::debug!(store = self.name, segment, copied_bytes, bytes = usage.bytes, "reclaimed a segment");
         metrics::counter!("waybill_connector_reclaimed_bytes_total", "store" => self.name.clone())
@@ -260,7 +312,7 @@ impl Medium {
 struct Copies<'a> {
     medium: &'a Arc<Medium>,
     /// Payloads to pass to the other medium before their old location is deleted.
-    moved: Vec<Bytes>,
+    moved: Vec<(Option<Labelled>, Bytes)>,
     moved_bytes: u64,
     durable: mpsc::Sender<u64>,
     are_durable: mpsc::Receiver<u64>,
@@ -277,35 +329,34 @@ impl<'a> Copies<'a> {
     }
 
     /// Copies a payload. A damaged one is dropped, so readers see it as missing and look for another copy.
-    fn add(&mut self, record: &Listed) -> Result<(), StoreError> {
+    fn add(&mut self, record: &Listed, found: Indexed) -> Result<(), StoreError> {
         match self.medium.read(record) {
-            Ok(payload) => self.append(record.stream, payload),
+            Ok(payload) => self.append(Some(found), payload),
             Err(error @ StoreError::Corrupt(_)) => {
                 tracing::error!(store = self.medium.name, %error, "a payload is damaged on its medium, and was dropped");
-                let place = Place { position: record.position, length: record.length };
-                self.medium.note_removed(vec![(Key::from(record.stream), place)])
+                self.medium.note_removed(vec![found])
             }
             Err(error) => Err(error),
         }
     }
 
-    /// Appends one record without waiting for its sync, unless too many bytes are already in flight.
-    fn append(&mut self, stream: StreamId, payload: Bytes) -> Result<(), StoreError> {
+    /// Appends a payload, or else removals, without waiting for the sync unless too many bytes are already in flight.
+    fn append(&mut self, of: Option<Indexed>, payload: Bytes) -> Result<(), StoreError> {
         let length = payload.len() as u32;
         while self.under_way > 0 && self.under_way_bytes + u64::from(length) > COPIED_BYTES_MAX {
             self.wait_for_one()?;
         }
         loop {
             let (medium, durable) = (self.medium.clone(), self.durable.clone());
-            let appended = self.medium.journal.append(stream, vec![payload.clone()], move |position| {
-                if stream == REMOVALS {
-                    // These removals are already applied. Only the mark and the segment usage change.
-                    medium.index.remove(&[], Mark { position, stream }, length);
-                } else {
-                    medium.index.insert(Key::from(stream), Place { position, length });
-                }
-                let _ = durable.send(u64::from(length));
-            });
+            let (parts, done) = (vec![payload.clone()], move |_| _ = durable.send(u64::from(length)));
+            let appended = match of {
+                Some(Indexed { key, labelled, .. }) => medium.append(key, labelled, parts, length, done),
+                // These removals are already applied. Only the mark and the segment usage change.
+                None => self.medium.journal.append(REMOVALS, parts, move |position| {
+                    medium.index.remove(&[], Mark { position, stream: REMOVALS }, length);
+                    done(position);
+                }),
+            };
             match appended {
                 Ok(()) => break,
                 Err(AppendError::QueueFull { .. }) if self.under_way > 0 => self.wait_for_one()?,
@@ -315,9 +366,9 @@ impl<'a> Copies<'a> {
         self.under_way += 1;
         self.under_way_bytes += u64::from(length);
         self.total_bytes += u64::from(length);
-        if stream != REMOVALS && self.medium.elsewhere.is_some() {
+        if let Some(found) = of.filter(|_| self.medium.elsewhere.is_some()) {
             self.moved_bytes += u64::from(length);
-            self.moved.push(payload);
+            self.moved.push((found.labelled, payload));
             if self.moved_bytes > COPIED_BYTES_MAX {
                 self.tell_moved()?;
             }

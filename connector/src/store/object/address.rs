@@ -133,7 +133,9 @@ impl BucketAddress {
         let client = client.with_allow_http(self.settings.iter().any(is_plain));
         let store: Result<Arc<dyn ObjectStore>, object_store::Error> = match self.kind {
             Kind::S3 => {
-                let builder = AmazonS3Builder::new().with_client_options(client).with_retry(retry).with_url(url);
+                // Objects are deleted one at a time anyway, and some servers lack the bulk API.
+                let builder = AmazonS3Builder::new().with_disable_bulk_delete(true);
+                let builder = builder.with_client_options(client).with_retry(retry).with_url(url);
                 let builder = self.known().fold(builder, |builder, (key, value)| builder.with_config(key, value));
                 builder.build().map(|store| Arc::new(store) as _)
             }
@@ -149,7 +151,12 @@ impl BucketAddress {
                 builder.build().map(|store| Arc::new(store) as _)
             }
         };
-        let store = store.map_err(|error| format!("its environment variables are not valid: {error}"))?;
+        let store = store.map_err(|error| match rustls_native_certs::load_native_certs().certs.is_empty() {
+            true => format!(
+                "this machine trusts no certificate authority: install ca-certificates, or set SSL_CERT_FILE ({error})"
+            ),
+            false => format!("its environment variables are not valid: {error}"),
+        })?;
         Ok((store, self.prefix.clone()))
     }
 

@@ -7,22 +7,24 @@
 
 use super::ObjectOptions;
 use super::blocks::{BLOCK_BYTES, Blocks};
-use super::format::{self, FOOTER_BYTES};
+use super::format::{self, FOOTER_BYTES, framed};
 use super::recent::Recent;
-use crate::store::StoreError;
 use crate::store::disk::elsewhere::Elsewhere;
+use crate::store::{Labelled, StoreError};
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, TryStreamExt};
 use metrics::{Counter, counter};
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutPayload};
+use object_store::{GetOptions, GetRange, ObjectStore, ObjectStoreExt, PutPayload};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::runtime::Handle;
-use waybill_ledger::journal::{Image, Listed, RECORD_HEADER_BYTES, payload_in};
+use tokio::time::Instant;
+use waybill_ledger::journal::{Image, Listed, payload_in};
 
 /// Timeout for one write, including retries. A 32 MiB segment needs 2.3 Mbit/s to meet it.
 pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -30,6 +32,9 @@ pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(120);
 const READ_TIMEOUT: Duration = Duration::from_secs(20);
 /// Most listings are shorter than this, and so take a single read.
 const FIRST_LISTING_BYTES: u64 = 256 << 10;
+
+/// A failed write makes the store count as failing for this long, unless a later one succeeds.
+const FAILURE_REMEMBERED: Duration = Duration::from_secs(60);
 
 const RECENT: &str = "recent";
 
@@ -42,8 +47,29 @@ pub(super) struct Bucket {
     /// For callers on blocking threads.
     runtime: Handle,
     failures: Counter,
+    /// See [`ObjectOptions::late_write_limit`].
+    pub late_write_limit: Duration,
+    uploads: Mutex<BTreeMap<u64, Upload>>,
+    /// The last write, if it has failed.
+    failed_write: Mutex<Option<(Instant, StoreError)>>,
     /// Copies of payloads that would otherwise be only on the disk, if enabled.
     pub recent: OnceLock<Weak<Recent>>,
+}
+
+/// Why a segment's object must not be deleted.
+#[derive(Clone, Copy, Debug, Default)]
+struct Upload {
+    is_running: bool,
+    /// An upload has failed here, but the bucket may complete it until this time.
+    in_doubt_until: Option<Instant>,
+    /// The object with this number is somebody else's.
+    is_foreign: bool,
+}
+
+impl Upload {
+    fn may_arrive(&self) -> bool {
+        self.is_running || self.in_doubt_until.is_some_and(|until| Instant::now() < until)
+    }
 }
 
 /// What is in the bucket.
@@ -67,6 +93,9 @@ impl Bucket {
             blocks: Blocks::new(options.cache_bytes_limit),
             runtime: Handle::current(),
             failures,
+            late_write_limit: options.late_write_limit,
+            uploads: Mutex::default(),
+            failed_write: Mutex::default(),
             recent: OnceLock::new(),
         })
     }
@@ -136,21 +165,53 @@ impl Bucket {
         Ok(contents)
     }
 
+    /// Fails if the bucket does not answer, or refused the last write.
+    pub async fn check(&self) -> Result<(), StoreError> {
+        if let Some((_, error)) = self.failed_write.lock().clone().filter(|(at, _)| at.elapsed() < FAILURE_REMEMBERED) {
+            return Err(error);
+        }
+        self.ask(READ_TIMEOUT, self.objects.head(&self.segment(0))).await.map(drop)
+    }
+
+    /// From now on the segment is being uploaded, and cannot be [deleted](Elsewhere::delete).
+    pub fn begin_upload(&self, segment: u64) {
+        self.uploads.lock().entry(segment).or_default().is_running = true;
+    }
+
+    /// Ends an upload. Unless the segment `is_moved`, the bucket may still be writing its object.
+    pub fn end_upload(&self, segment: u64, is_moved: bool) {
+        let mut uploads = self.uploads.lock();
+        let upload = uploads.entry(segment).or_default();
+        upload.is_running = false;
+        if !is_moved {
+            upload.in_doubt_until = Some(Instant::now() + self.late_write_limit);
+        }
+        uploads.retain(|_, upload| upload.may_arrive() || upload.is_foreign);
+    }
+
     /// Writes a segment's object, checks that it is complete, and returns its length. An existing object is never
-    /// overwritten. It is either ours from before a crash, or belongs to another user of the same prefix, in which case
+    /// overwritten. It is either ours from an earlier attempt, or belongs to another user of the same prefix, in which case
     /// our segment stays on the disk.
     pub async fn write(&self, segment: u64, image: Image) -> Result<u64, StoreError> {
-        let listing = format::listing(&image.records);
-        let object_bytes = (image.bytes.len() + listing.len()) as u64;
-        let payload = PutPayload::from_iter([image.bytes, listing.clone()]);
+        let (labels, listing) = (format::labels(&image), format::listing(&image.records));
+        let payload = PutPayload::from_iter([image.bytes, labels, listing.clone()]);
+        let (path, object_bytes) = (self.segment(segment), payload.content_length() as u64);
         self.blocks.forget(segment);
-        let path = self.segment(segment);
-        self.ask(WRITE_TIMEOUT, self.put_once(&path, payload)).await?.ok_or_else(no_bucket)?;
+        // Not a conditional write: some servers lack those, and refuse them only after the upload, with a status that is retried.
+        let known = self.ask(READ_TIMEOUT, self.objects.head(&path)).await?;
+        if known.is_none() {
+            self.put(WRITE_TIMEOUT, &path, payload).await?;
+        }
         // Checking the tail is enough, because objects are created atomically.
-        let end = object_bytes - listing.len() as u64..object_bytes;
-        let written = self.ask(READ_TIMEOUT, self.objects.get_range(&path, end)).await?;
-        let length = self.ask(READ_TIMEOUT, self.objects.head(&path)).await?.map(|object| object.size);
-        if written != Some(listing) || length != Some(object_bytes) {
+        let end = GetRange::Bounded(object_bytes - listing.len() as u64..object_bytes);
+        let tail = async {
+            let tail = self.objects.get_opts(&path, GetOptions { range: Some(end), ..GetOptions::default() }).await?;
+            Ok((tail.meta.size, tail.bytes().await?))
+        };
+        let is_ours = known.is_none_or(|object| object.size == object_bytes)
+            && self.ask(READ_TIMEOUT, tail).await?.ok_or_else(no_bucket)? == (object_bytes, listing);
+        if !is_ours {
+            self.uploads.lock().entry(segment).or_default().is_foreign = true;
             return Err(StoreError::Unavailable(format!(
                 "{path} differs from what was written: does somebody else use the same prefix?"
             )));
@@ -158,14 +219,11 @@ impl Bucket {
         Ok(object_bytes)
     }
 
-    /// Writes an object unless it already exists.
-    async fn put_once(&self, path: &Path, payload: PutPayload) -> object_store::Result<()> {
-        match self.objects.put_opts(path, payload.clone(), PutMode::Create.into()).await {
-            Ok(_) | Err(object_store::Error::AlreadyExists { .. }) => Ok(()),
-            // Some S3-compatible servers do not support conditional writes.
-            Err(error) if has_status(&error, &["501"]) => self.objects.put(path, payload).await.map(drop),
-            Err(error) => Err(error),
-        }
+    async fn put(&self, limit: Duration, path: &Path, payload: PutPayload) -> Result<(), StoreError> {
+        let written = self.ask(limit, self.objects.put(path, payload)).await;
+        let written = written.and_then(|written| written.map(drop).ok_or_else(no_bucket));
+        *self.failed_write.lock() = written.clone().err().map(|error| (Instant::now(), error));
+        written
     }
 
     /// Bytes of a segment's object; none if that is gone.
@@ -204,14 +262,20 @@ impl Bucket {
     }
 
     pub async fn delete(&self, segment: u64) -> Result<(), StoreError> {
+        let upload = self.uploads.lock().get(&segment).copied().unwrap_or_default();
+        if upload.is_foreign {
+            return Ok(());
+        }
+        if upload.may_arrive() {
+            return Err(StoreError::Unavailable(format!("an upload of segment {segment} may still arrive")));
+        }
         self.ask(READ_TIMEOUT, self.objects.delete(&self.segment(segment))).await?;
         self.blocks.forget(segment);
         Ok(())
     }
 
     pub async fn write_recent(&self, name: &str, parts: Vec<Bytes>) -> Result<(), StoreError> {
-        let payload = PutPayload::from_iter(parts);
-        self.ask(READ_TIMEOUT, self.objects.put(&self.recent(name), payload)).await?.ok_or_else(no_bucket).map(drop)
+        self.put(READ_TIMEOUT, &self.recent(name), PutPayload::from_iter(parts)).await
     }
 
     pub async fn read_recent(&self, name: &str) -> Result<Option<Bytes>, StoreError> {
@@ -279,12 +343,6 @@ fn no_bucket() -> StoreError {
     StoreError::Unavailable("there is no such bucket".into())
 }
 
-/// The part of an object that a record takes.
-pub(super) fn framed(offset: u32, length: u32) -> Range<u64> {
-    let start = u64::from(offset);
-    start..start + RECORD_HEADER_BYTES + u64::from(length)
-}
-
 impl Elsewhere for Bucket {
     fn records(&self, segment: u64, object_bytes: u64) -> Result<Vec<Listed>, StoreError> {
         self.runtime.block_on(self.listed(segment, object_bytes))
@@ -298,11 +356,18 @@ impl Elsewhere for Bucket {
             .ok_or_else(|| StoreError::Corrupt(format!("the record at {} fails its checksum", record.position)))
     }
 
+    fn labels(&self, segment: u64, object_bytes: u64, records: &[Listed]) -> Result<Option<Bytes>, StoreError> {
+        let Some(range) = format::labels_at(records, object_bytes) else { return Ok(None) };
+        let labels =
+            self.runtime.block_on(self.ask(READ_TIMEOUT, self.objects.get_range(&self.segment(segment), range)))?;
+        Ok(labels.as_ref().and_then(format::checked_labels))
+    }
+
     fn delete(&self, segment: u64) -> Result<(), StoreError> {
         self.runtime.block_on(self.delete(segment))
     }
 
-    fn on_relocated(&self, records: Vec<Bytes>, newest: u64) -> Result<(), StoreError> {
+    fn on_relocated(&self, records: Vec<(Option<Labelled>, Bytes)>, newest: u64) -> Result<(), StoreError> {
         match self.recent.get().and_then(Weak::upgrade) {
             Some(recent) => self.runtime.block_on(recent.copy_again(self, records, newest)),
             None => Ok(()),

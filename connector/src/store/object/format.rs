@@ -1,19 +1,58 @@
 //! The object format: a segment as it was on disk, followed by a listing from which the index can be rebuilt.
 //!
 //! ```text
-//! | image of the segment: positions are offsets | record | record | ... | listing bytes | crc | "WAYBSEG1" |
-//!                                                 stream[16] offset[4] length[4]   [4]      [4]
+//! | image of the segment: positions are offsets | labels | record | record | ... | listing bytes | crc | "WAYBSEG1" |
+//!                                                          stream[16] offset[4] length[4]   [4]      [4]
+//! labels = the payloads of the segment's label records | crc[4]
 //! ```
 //!
-//! Integers are big-endian. The CRC-32C covers the listing only, as records have their own checksums.
+//! The labels are repeated so that a rebuild need not download the image. Objects of releases up to 0.2 lack them.
+//!
+//! Integers are big-endian. The last CRC-32C covers the listing only, as records have their own checksums.
 
+use crate::store::disk::LABELS;
 use bytes::{BufMut, Bytes, BytesMut};
-use waybill_ledger::journal::{Listed, Position, StreamId};
+use std::ops::Range;
+use waybill_ledger::journal::{Image, Listed, Position, RECORD_HEADER_BYTES, StreamId};
 
 const MAGIC: &[u8; 8] = b"WAYBSEG1";
 const RECORD_BYTES: usize = 24;
 /// The length of an object's footer.
 pub(super) const FOOTER_BYTES: usize = 16;
+
+/// The part of an object that a record takes.
+pub(super) fn framed(offset: u32, length: u32) -> Range<u64> {
+    let start = u64::from(offset);
+    start..start + RECORD_HEADER_BYTES + u64::from(length)
+}
+
+/// The labels of a segment with their checksum, or nothing if it has none.
+pub(super) fn labels(image: &Image) -> Bytes {
+    let mut labels = BytesMut::new();
+    for record in image.records.iter().filter(|record| record.stream == LABELS) {
+        let end = framed(record.position.offset, record.length).end as usize;
+        labels.put_slice(image.bytes.get(end - record.length as usize..end).unwrap_or_default());
+    }
+    if !labels.is_empty() {
+        let crc = crc32c::crc32c(&labels);
+        labels.put_u32(crc);
+    }
+    labels.freeze()
+}
+
+/// Where an object with these records has its labels, if it has any.
+pub(super) fn labels_at(records: &[Listed], object_bytes: u64) -> Option<Range<u64>> {
+    let labels = records.iter().filter(|record| record.stream == LABELS);
+    let bytes = labels.map(|record| u64::from(record.length)).reduce(|sum, bytes| sum + bytes)? + 4;
+    let end = object_bytes.checked_sub((records.len() * RECORD_BYTES + FOOTER_BYTES) as u64)?;
+    Some(end.checked_sub(bytes)?..end)
+}
+
+/// The labels without their checksum. `None` if that does not match.
+pub(super) fn checked_labels(labels: &Bytes) -> Option<Bytes> {
+    let (rest, crc) = labels.split_last_chunk()?;
+    (crc32c::crc32c(rest) == u32::from_be_bytes(*crc)).then(|| labels.slice(..rest.len()))
+}
 
 /// The listing and footer for a segment with these records.
 pub(super) fn listing(records: &[Listed]) -> Bytes {

@@ -41,9 +41,14 @@ mod recent;
 pub use address::BucketAddress;
 
 use super::disk::elsewhere::Found;
-use super::disk::{DiskOptions, DiskStore, Located, OpenError, Place, TRAILER_BYTES, split};
-use super::{Kept, Pending, Reading, Record, Removed, Store, StoreError, closed};
-use bucket::{Bucket, Contents, framed};
+use super::disk::{DiskOptions, DiskStore, Located, Medium, OpenError, Place, TRAILER_BYTES, split};
+use super::{
+    Census, Kept, Labelled, Pending, Presence, Reading, Record, Removed, Store, StoreError, closed, unavailable,
+};
+use crate::model::Writes;
+use bucket::Bucket;
+use bytes::Bytes;
+use format::framed;
 use futures_util::StreamExt;
 use futures_util::stream;
 use moving::Moving;
@@ -51,6 +56,8 @@ use recent::Recent;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
 use waybill_ledger::journal::payload_in;
 use waybill_ledger::table::Resources;
 use waybill_tasks::{Tasks, spawn_blocking};
@@ -73,13 +80,21 @@ pub struct ObjectOptions {
     pub local_bytes_limit: u64,
     /// Cache size for recently read parts of objects.
     pub cache_bytes_limit: usize,
+    /// How long after we have given up an upload the bucket may still complete it. No request can cancel one, or ask for its fate.
+    pub late_write_limit: Duration,
 }
 
 impl ObjectOptions {
     /// The defaults: acknowledge once synced to disk, use up to 10 GiB of disk, and cache 32 MiB each for outbox and
     /// inbox.
     pub fn new(address: BucketAddress) -> Self {
-        ObjectOptions { address, wait_for_bucket: false, local_bytes_limit: 10 << 30, cache_bytes_limit: 32 << 20 }
+        ObjectOptions {
+            address,
+            wait_for_bucket: false,
+            local_bytes_limit: 10 << 30,
+            cache_bytes_limit: 32 << 20,
+            late_write_limit: Duration::from_secs(15),
+        }
     }
 
     /// The same settings under a per-network prefix, since nodes of two networks may have the same number.
@@ -94,6 +109,10 @@ impl ObjectOptions {
 pub struct ObjectStore {
     moving: Arc<Moving>,
     local_bytes_limit: u64,
+    /// Those that wait for the bucket.
+    writes: Writes,
+    /// Until then copies that an earlier process was uploading may appear.
+    late_copies_until: Instant,
     tasks: Tasks,
 }
 
@@ -115,14 +134,10 @@ impl ObjectStore {
             Ok(()) => bucket.list().await,
             Err(error) => Err(error),
         };
-        let is_compared = contents.is_ok();
         if let Err(error) = &contents {
             tracing::warn!(store = name, %error, "the bucket is unavailable: opening the store from the local disk, if possible");
         }
-        let (objects, left) = match contents {
-            Ok(Contents { segments, recent }) => (Ok(segments), recent),
-            Err(error) => (Err(error), Vec::new()),
-        };
+        let objects = contents.as_ref().map(|contents| contents.segments.clone()).map_err(StoreError::clone);
         let found = Found { elsewhere: bucket.clone(), objects };
         let disk_options = DiskOptions { segment_bytes: disk.segment_bytes.min(SEGMENT_BYTES), ..disk.clone() };
         let (name_here, dir_here, resources) = (name.to_owned(), dir.to_owned(), resources.clone());
@@ -131,54 +146,61 @@ impl ObjectStore {
         let store = opened.map_err(|_| unusable(closed()))??;
         let journal = &store.medium().journal;
         let (id, newest) = (journal.id(), *journal.segment_numbers().end());
-        let (beside, foreign) = left.into_iter().partition::<Vec<_>, _>(|name| recent::belongs_to(name, id));
         let tasks = tasks.group();
-        let recent = match options.wait_for_bucket {
-            true => {
-                let recent =
-                    Arc::new(Recent::start(bucket.clone(), id, beside, newest, disk.queue_bytes_limit, &tasks));
-                // Set once, here.
-                let _ = bucket.recent.set(Arc::downgrade(&recent));
-                Some(recent)
-            }
-            false => {
-                // The disk has all of these payloads, so the copies are not needed.
-                for name in beside {
-                    if let Err(error) = bucket.delete_recent(&name).await {
-                        tracing::warn!(store = name, %error, "an unneeded copy stays in the bucket until the next start");
-                        break;
-                    }
-                }
-                None
-            }
-        };
-        let moving = Arc::new(Moving::new(name, store, bucket, recent, is_compared));
-        tasks.restarting("segment-mover", moving.clone(), Moving::drive);
-        let store = ObjectStore { moving, local_bytes_limit: options.local_bytes_limit, tasks };
-        store.import_copies(foreign).await.map_err(unusable)?;
+        let start = || Arc::new(Recent::start(bucket.clone(), id, newest, disk.queue_bytes_limit, &tasks));
+        let recent = options.wait_for_bucket.then(start);
+        if let Some(recent) = &recent {
+            // Set once, here.
+            let _ = bucket.recent.set(Arc::downgrade(recent));
+        }
+        let late_copies_until =
+            Instant::now() + if recent.is_some() { options.late_write_limit } else { Duration::ZERO };
+        let moving = Arc::new(Moving::new(name, store, bucket, recent));
+        let (local_bytes_limit, writes) = (options.local_bytes_limit, Writes::default());
+        let store = ObjectStore { moving, local_bytes_limit, writes, late_copies_until, tasks };
+        if let Ok(contents) = contents {
+            store.moving.compare(Some(contents)).await.map_err(unusable)?;
+        }
+        store.tasks.restarting("segment-mover", store.moving.clone(), Moving::drive);
         Ok(store)
     }
 
-    /// Imports the recent copies that belong to a lost journal.
-    async fn import_copies(&self, copies: Vec<String>) -> Result<(), StoreError> {
-        for name in copies {
-            let copy = self.moving.bucket.read_recent(&name).await?.unwrap_or_default();
-            let mut taken = 0;
-            for record in recent::payloads(copy) {
-                let located = self.moving.disk.locate(vec![record.commitment]).await.pop().transpose()?;
-                if matches!(located, None | Some(Located::Nowhere)) {
-                    keep(self.moving.clone(), record).await?;
-                    taken += 1;
-                }
-            }
-            self.moving.bucket.delete_recent(&name).await?;
-            tracing::info!(
-                store = self.moving.name,
-                payloads = taken,
-                "recovered payloads of a lost disk from the bucket"
-            );
+    /// See [`Store::destroy`]. Also deletes the copies of writes that have failed, which no index knows.
+    async fn destroy_all(&self, commitments: Vec<Commitment>) -> Result<Removed, StoreError> {
+        let Moving { disk, bucket, recent, .. } = &*self.moving;
+        self.moving.compare(None).await?;
+        if recent.is_some() {
+            sleep_until(self.late_copies_until).await;
+            self.moving.take_over(bucket.list().await?.recent).await?;
         }
-        Ok(())
+        let in_doubt_until = recent.as_ref().and_then(|recent| recent.in_doubt_until());
+        sleep_until(in_doubt_until.unwrap_or_else(Instant::now)).await;
+        let alone = self.moving.one_at_a_time.lock().await;
+        let destroyed = disk.on_medium(move |medium| medium.destroy(&commitments, in_doubt_until.is_some())).await?;
+        drop(alone);
+        if destroyed.segments.is_empty() && in_doubt_until.is_none() {
+            return Ok(destroyed.removed);
+        }
+        self.moving.forget_copies_up_to(destroyed.newest).await?;
+        let left = bucket.list().await?.segments;
+        if let Some(segment) = destroyed.segments.iter().find(|segment| left.contains_key(segment)) {
+            bucket.delete(*segment).await?;
+            return Err(unavailable(format!("the bucket still lists segment {segment}, which was deleted")));
+        }
+        disk.medium().index.clear_condemned(&destroyed.segments);
+        Ok(destroyed.removed)
+    }
+
+    /// Reports the objects that have disappeared without us deleting them.
+    async fn look_for_losses(&self) -> Result<(), StoreError> {
+        let mut expected = self.moving.disk.medium().index.objects();
+        let listed = self.moving.bucket.list().await?.segments;
+        expected.retain(|segment| !listed.contains_key(segment));
+        let report = move |medium: &Arc<Medium>| {
+            expected.into_iter().for_each(|segment| medium.lost(segment));
+            Ok(())
+        };
+        self.moving.disk.on_medium(report).await
     }
 
     /// How many stored payloads were found missing when the store was opened.
@@ -240,21 +262,9 @@ impl Drop for ObjectStore {
 /// What was read of a record.
 enum Part {
     /// A range of an object.
-    Bytes(bytes::Bytes),
+    Bytes(Bytes),
     /// The payload is on the disk now.
     Kept(Kept),
-}
-
-/// Stores a payload, first in the bucket if so configured.
-async fn keep(moving: Arc<Moving>, record: Record) -> Result<(), StoreError> {
-    let copy = match &moving.recent {
-        Some(recent) => Some(recent.copy(record.clone()).await?),
-        None => None,
-    };
-    let position = moving.disk.append(record).await?;
-    copy.inspect(|copy| copy.went_to(position.segment));
-    moving.went_to(position.segment);
-    Ok(())
 }
 
 impl Store for ObjectStore {
@@ -268,10 +278,14 @@ impl Store for ObjectStore {
             match self.moving.recent {
                 // A job, so that dropping the future does not cancel the write. A stop ends its wait for the bucket.
                 Some(_) => {
-                    let writing = self.tasks.graceful_job("bucket-write", keep(self.moving.clone(), record));
+                    let (moving, write) = (self.moving.clone(), self.writes.begin());
+                    let writing = self.tasks.graceful_job("bucket-write", async move {
+                        let _write = write;
+                        moving.keep(record).await
+                    });
                     writing.await.map_err(|_| closed())?
                 }
-                None => keep(self.moving.clone(), record).await,
+                None => self.moving.keep(record).await,
             }
         })
     }
@@ -314,18 +328,40 @@ impl Store for ObjectStore {
     }
 
     fn destroy(&self, commitments: Vec<Commitment>) -> Pending<'_, Result<Removed, StoreError>> {
+        Box::pin(self.destroy_all(commitments))
+    }
+
+    fn find(&self, commitments: Vec<Commitment>) -> Pending<'_, Result<Vec<Presence>, StoreError>> {
+        self.moving.disk.find(commitments)
+    }
+
+    fn list(&self, after: Labelled, limit: usize) -> Pending<'_, Result<Vec<Labelled>, StoreError>> {
+        self.moving.disk.list(after, limit)
+    }
+
+    fn census(&self, from: Bytes) -> Pending<'_, Result<Census, StoreError>> {
         Box::pin(async move {
-            let alone = self.moving.one_at_a_time.lock().await;
-            let (removed, sealed) = self.moving.disk.destroy_here(commitments).await?;
-            drop(alone);
-            let medium = self.moving.disk.medium();
-            let condemned = medium.index.condemned();
-            if !condemned.is_empty() {
-                self.moving.forget_copies_up_to(sealed).await?;
-                medium.index.clear_condemned(&condemned);
+            if from.is_empty() {
+                self.look_for_losses().await?;
             }
-            Ok(removed)
+            self.moving.disk.census(from).await
         })
+    }
+
+    /// An upload that arrives late adds no payload to the store, so only a destruction has to wait for it.
+    fn settle(&self) -> Pending<'_, Result<(), StoreError>> {
+        Box::pin(async move {
+            self.writes.earlier().await;
+            self.moving.disk.settle().await
+        })
+    }
+
+    fn check(&self) -> Pending<'_, Result<(), StoreError>> {
+        Box::pin(async move { self.moving.disk.check().await.and(self.moving.bucket.check().await) })
+    }
+
+    fn charges_for_reads(&self) -> bool {
+        true
     }
 
     fn used_bytes(&self) -> u64 {

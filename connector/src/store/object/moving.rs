@@ -5,26 +5,27 @@
 //! ```
 //!
 //! After a crash at any step the segment is in at least one place. The next start uploads again whatever the index does
-//! not record as moved.
+//! not record as moved. A segment that is reclaimed on the disk has its object deleted too, in case an upload has left one.
 
-use super::bucket::Bucket;
-use super::recent::Recent;
-use crate::store::disk::DiskStore;
-use crate::store::{StoreError, closed};
+use super::bucket::{Bucket, Contents};
+use super::recent::{self, Recent};
+use crate::store::disk::{DiskStore, Located};
+use crate::store::{Record, StoreError, unavailable};
 use metrics::{Gauge, gauge};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
-use waybill_ledger::journal::ReadError;
-use waybill_tasks::{Backoff, spawn_blocking};
+use tokio::sync::OnceCell;
+use waybill_ledger::journal::{Image, ReadError};
+use waybill_tasks::Backoff;
 
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// How long to wait for a segment to be moved, so that its recent copies can be deleted.
 const COPIES_GO_WITHIN: Duration = Duration::from_secs(30);
-const LOOK_AT_COPIES_EVERY: Duration = Duration::from_millis(50);
+const LOOK_AT_COPIES_EVERY: Duration = Duration::from_millis(100);
 
 /// State shared by the store and the task that moves segments.
 #[derive(Debug)]
@@ -35,8 +36,8 @@ pub(super) struct Moving {
     pub recent: Option<Arc<Recent>>,
     /// Held while moving a segment and while destroying payloads, so that no payload is destroyed during its upload.
     pub one_at_a_time: tokio::sync::Mutex<()>,
-    /// Whether the bucket has been compared with the index. False if it was unavailable at the start.
-    is_compared: AtomicBool,
+    /// Set once the bucket has been compared with the index. Not at the start, if it was unavailable then.
+    compared: OnceCell<()>,
     /// Damaged segments, which stay on the disk. Their readers get an error.
     unmovable: Mutex<BTreeSet<u64>>,
     /// Bytes that are only on the disk.
@@ -46,13 +47,7 @@ pub(super) struct Moving {
 }
 
 impl Moving {
-    pub fn new(
-        name: &str,
-        disk: DiskStore,
-        bucket: Arc<Bucket>,
-        recent: Option<Arc<Recent>>,
-        is_compared: bool,
-    ) -> Self {
+    pub fn new(name: &str, disk: DiskStore, bucket: Arc<Bucket>, recent: Option<Arc<Recent>>) -> Self {
         let only_here_bytes = gauge!("waybill_connector_waiting_bytes", "store" => name.to_owned());
         let moving = Moving {
             name: name.to_owned(),
@@ -60,13 +55,23 @@ impl Moving {
             bucket,
             recent,
             one_at_a_time: tokio::sync::Mutex::default(),
-            is_compared: AtomicBool::new(is_compared),
+            compared: OnceCell::new(),
             unmovable: Mutex::default(),
             only_here: AtomicU64::new(0),
             only_here_bytes,
             newest: AtomicU64::new(0),
         };
         moving.measure();
+        // An earlier process may have been uploading.
+        let medium = moving.disk.medium();
+        let is_full_here =
+            |segment: &u64| medium.journal.has_segment(*segment) && segment < medium.journal.segment_numbers().end();
+        medium
+            .index
+            .segments()
+            .into_iter()
+            .filter(is_full_here)
+            .for_each(|segment| moving.bucket.end_upload(segment, false));
         moving
     }
 
@@ -82,11 +87,74 @@ impl Moving {
         first
     }
 
-    /// Records that a payload was written to this segment.
-    pub fn went_to(&self, segment: u64) {
+    /// Stores a payload, first in the bucket if so configured.
+    pub async fn keep(&self, record: Record) -> Result<(), StoreError> {
+        let copy = match &self.recent {
+            Some(recent) => Some(recent.copy(record.clone()).await?),
+            None => None,
+        };
+        let segment = self.disk.append(record).await?.segment;
+        copy.inspect(|copy| copy.went_to(segment));
         if self.newest.fetch_max(segment, Ordering::AcqRel) < segment {
             self.measure();
         }
+        Ok(())
+    }
+
+    /// Checks once that the bucket has no segment that the index lacks, and takes over the copies that it has. `listed` saves a
+    /// request.
+    pub async fn compare(&self, listed: Option<Contents>) -> Result<(), StoreError> {
+        let compare = || async {
+            let medium = self.disk.medium();
+            let is_known =
+                |segment: &u64| medium.index.object(*segment).is_some() || medium.journal.has_segment(*segment);
+            let Contents { segments, recent } = match listed {
+                Some(listed) => listed,
+                None => self.bucket.list().await?,
+            };
+            // Segments of a lost disk may have the same numbers.
+            if let Some(segment) = segments.into_keys().find(|segment| !is_known(segment)) {
+                return Err(unavailable(format!(
+                    "the bucket has a segment {segment} that this store does not know: restart it"
+                )));
+            }
+            self.take_over(recent).await
+        };
+        self.compared.get_or_try_init(compare).await.copied()
+    }
+
+    /// Deals with the recent copies that earlier processes have left.
+    pub async fn take_over(&self, names: Vec<String>) -> Result<(), StoreError> {
+        let journal = self.disk.medium().journal.id();
+        let (own, foreign) = names.into_iter().partition::<Vec<_>, _>(|name| recent::belongs_to(name, journal));
+        for name in foreign {
+            self.import(&name).await?;
+        }
+        match &self.recent {
+            Some(recent) => recent.adopt(own),
+            // The disk has all of these that were acknowledged.
+            None => {
+                for name in own {
+                    self.bucket.delete_recent(&name).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Imports a recent copy that belongs to a lost journal.
+    async fn import(&self, name: &str) -> Result<(), StoreError> {
+        let mut taken = 0;
+        for record in recent::payloads(self.bucket.read_recent(name).await?.unwrap_or_default()) {
+            let located = self.disk.locate(vec![record.commitment]).await.pop().transpose()?;
+            if matches!(located, None | Some(Located::Nowhere)) {
+                self.keep(record).await?;
+                taken += 1;
+            }
+        }
+        self.bucket.delete_recent(name).await?;
+        tracing::info!(store = self.name, payloads = taken, "recovered payloads of a lost disk from the bucket");
+        Ok(())
     }
 
     /// Waits until all segments up to this one are moved, then deletes their recent copies.
@@ -98,6 +166,8 @@ impl Moving {
                 let what = format!("copies of payloads up to segment {segment} are still in the bucket");
                 return Err(StoreError::Unavailable(what));
             }
+            // A mostly dead segment is not moved.
+            self.disk.reclaim();
             tokio::time::sleep(LOOK_AT_COPIES_EVERY).await;
         }
         recent.forget_before(&self.bucket, segment + 1).await
@@ -127,40 +197,27 @@ impl Moving {
 
     /// Moves the oldest full segment that is only on the disk. Returns false if there is none.
     async fn move_next(&self) -> Result<bool, StoreError> {
-        if !self.is_compared.load(Ordering::Acquire) {
-            // Segments of a lost disk may have the same numbers.
-            let known = self.disk.medium().index.objects();
-            let unknown = self.bucket.list().await?.segments.into_keys().find(|segment| !known.contains(segment));
-            if let Some(segment) = unknown.filter(|segment| !self.disk.medium().journal.has_segment(*segment)) {
-                let what = format!("the bucket has a segment {segment} that this store does not know: restart it");
-                return Err(StoreError::Unavailable(what));
-            }
-            self.is_compared.store(true, Ordering::Release);
-        }
+        self.compare(None).await?;
         let _alone = self.one_at_a_time.lock().await;
-        let medium = self.disk.medium();
-        let Some(segment) = medium.index.to_move(&self.unmovable.lock()) else { return Ok(false) };
-        let reader = medium.clone();
-        let image =
-            spawn_blocking("payload-store", move || reader.journal.image(segment)).await.map_err(|_| closed())?;
-        let image = match image {
-            Ok(image) => image,
+        let Some(segment) = self.disk.medium().index.to_move(&self.unmovable.lock()) else { return Ok(false) };
+        let bucket = self.bucket.clone();
+        let image = self.disk.on_medium(move |medium| {
+            Ok(medium.begin_move(segment, || bucket.begin_upload(segment)).then(|| medium.journal.image(segment)))
+        });
+        let moved = match image.await? {
             // It was reclaimed meanwhile.
-            Err(_) if !medium.journal.has_segment(segment) => return Ok(true),
-            Err(error @ ReadError::Corrupt { .. }) => {
+            None => return Ok(true),
+            Some(Ok(image)) => self.upload(segment, image).await,
+            Some(Err(error @ ReadError::Corrupt { .. })) => {
                 tracing::error!(store = self.name, segment, %error, "a damaged segment stays on the disk");
                 self.unmovable.lock().insert(segment);
+                self.bucket.end_upload(segment, false);
                 return Ok(true);
             }
-            Err(error) => return Err(StoreError::Unavailable(error.to_string())),
+            Some(Err(error)) => Err(unavailable(error)),
         };
-        let object_bytes = self.bucket.write(segment, image).await?;
-        let mover = medium.clone();
-        let moved = spawn_blocking("payload-store", move || mover.moved(segment, object_bytes)).await;
-        if !moved.map_err(|_| closed())?? {
-            self.bucket.delete(segment).await?;
-        }
-        tracing::debug!(store = self.name, segment, object_bytes, "a segment was moved to the bucket");
+        self.bucket.end_upload(segment, moved.is_ok());
+        moved?;
         let first_here = self.measure();
         if let Some(recent) = &self.recent {
             recent.forget_before(&self.bucket, first_here.unwrap_or(u64::MAX)).await?;
@@ -168,5 +225,12 @@ impl Moving {
         // Reclaim what had to wait while the bucket was unavailable.
         self.disk.reclaim();
         Ok(true)
+    }
+
+    async fn upload(&self, segment: u64, image: Image) -> Result<(), StoreError> {
+        let object_bytes = self.bucket.write(segment, image).await?;
+        self.disk.on_medium(move |medium| medium.moved(segment, object_bytes)).await?;
+        tracing::debug!(store = self.name, segment, object_bytes, "a segment was moved to the bucket");
+        Ok(())
     }
 }

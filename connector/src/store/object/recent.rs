@@ -8,18 +8,23 @@
 //! ```text
 //! copy = payload | payload | ...        payload = length[4] | batch | salt[32] | commitment[32]
 //! ```
+//!
+//! A payload with a label follows `length[4] | label | key[32] | LABELS[16]`, which releases up to 0.2 skip as damaged.
 
 use super::bucket::Bucket;
 use crate::model::gather;
-use crate::store::disk::{TRAILER_BYTES, split, trailer};
-use crate::store::{Record, StoreError, closed};
+use crate::store::disk::{LABELS, TRAILER_BYTES, split, trailer};
+use crate::store::{Labelled, Record, StoreError, closed};
 use bytes::{Buf, Bytes};
+use futures_util::future::try_join_all;
 use parking_lot::Mutex;
+use std::collections::HashSet;
 use std::iter::{from_fn, once};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::time::Instant;
 use waybill_ledger::journal::JournalId;
 use waybill_tasks::Tasks;
 use waybill_types::{Commitment, Digest};
@@ -28,11 +33,15 @@ use waybill_types::{Commitment, Digest};
 const COPY_BYTES: usize = 8 << 20;
 /// Payloads that wait to be copied.
 const QUEUE_LIMIT: usize = 4096;
+const DELETES_AT_ONCE: usize = 16;
 
 /// Writes copies.
 #[derive(Debug)]
 pub(super) struct Recent {
-    journal: JournalId,
+    /// How the names of this process's copies begin.
+    prefix: String,
+    /// The newest segment at the start: payloads in earlier processes' copies are in none after it.
+    first_segment: u64,
     /// Counts the calls to `copy_again`, to give their objects distinct names.
     again: AtomicU64,
     queue: mpsc::Sender<Waiting>,
@@ -54,9 +63,16 @@ pub(super) struct Copy {
     name: String,
     /// The newest segment that one of its payloads went to.
     segment: AtomicU64,
+    /// Set if its write has failed, or an earlier process made it: it may hold payloads that never reached the disk. Deleting it
+    /// before this time might not be final.
+    in_doubt_until: Option<Instant>,
 }
 
 impl Copy {
+    fn new(name: String, segment: u64, in_doubt_until: Option<Instant>) -> Arc<Self> {
+        Arc::new(Copy { name, segment: AtomicU64::new(segment), in_doubt_until })
+    }
+
     /// Records that one of its payloads was written to this segment.
     pub fn went_to(&self, segment: u64) {
         self.segment.fetch_max(segment, Ordering::AcqRel);
@@ -64,29 +80,34 @@ impl Copy {
 }
 
 impl Recent {
-    /// Copies payloads until `tasks` stop. `left` names the copies from an earlier run, whose payloads are in segments up to
-    /// `newest`.
+    /// Copies payloads until `tasks` stop. `first_segment` is the journal's newest.
     pub fn start(
         bucket: Arc<Bucket>,
         journal: JournalId,
-        left: Vec<String>,
-        newest: u64,
+        first_segment: u64,
         room_bytes: usize,
         tasks: &Tasks,
     ) -> Self {
-        let copies = left.into_iter().map(|name| Arc::new(Copy { name, segment: AtomicU64::new(newest) })).collect();
-        let written = Arc::new(Mutex::new(copies));
+        let started_us = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_micros());
+        let (prefix, written) = (format!("{journal}-{started_us:016x}"), Arc::<Mutex<Vec<_>>>::default());
         let (queue, waiting) = mpsc::channel(QUEUE_LIMIT);
-        tasks.essential("bucket-copies", drive(bucket, journal, waiting, written.clone()));
+        tasks.essential("bucket-copies", drive(bucket, prefix.clone(), waiting, written.clone()));
         let room_bytes = room_bytes.clamp(1, u32::MAX as usize);
-        Recent {
-            journal,
-            again: AtomicU64::new(0),
-            queue,
-            room: Arc::new(Semaphore::new(room_bytes)),
-            room_bytes,
-            written,
-        }
+        let room = Arc::new(Semaphore::new(room_bytes));
+        Recent { prefix, first_segment, again: AtomicU64::new(0), queue, room, room_bytes, written }
+    }
+
+    /// Takes over those of our journal's copies that earlier processes have left.
+    pub fn adopt(&self, mut names: Vec<String>) {
+        let mut written = self.written.lock();
+        let known: HashSet<_> = written.iter().map(|copy| copy.name.clone()).collect();
+        names.retain(|name| !name.starts_with(&self.prefix) && !known.contains(name));
+        written.extend(names.into_iter().map(|name| Copy::new(name, self.first_segment, Some(Instant::now()))));
+    }
+
+    /// From when on all copies that are in doubt can be deleted. `None` if there are none.
+    pub fn in_doubt_until(&self) -> Option<Instant> {
+        self.written.lock().iter().filter_map(|copy| copy.in_doubt_until).max()
     }
 
     /// Resolves when the payload is in the bucket.
@@ -99,65 +120,76 @@ impl Recent {
     }
 
     /// Copies records that reclaiming has moved from the bucket, or from a full segment, to newer segments on the disk.
-    pub async fn copy_again(&self, bucket: &Bucket, records: Vec<Bytes>, newest: u64) -> Result<(), StoreError> {
-        let number = self.again.fetch_add(1, Ordering::Relaxed);
-        let name = format!("{}-{:016x}-again-{number:08x}", self.journal, now_us());
-        let framed = |record: Bytes| [Bytes::copy_from_slice(&(record.len() as u32).to_be_bytes()), record];
-        bucket.write_recent(&name, records.into_iter().flat_map(framed).collect()).await?;
-        self.written.lock().push(Arc::new(Copy { name, segment: AtomicU64::new(newest) }));
-        Ok(())
+    pub async fn copy_again(
+        &self,
+        bucket: &Bucket,
+        records: Vec<(Option<Labelled>, Bytes)>,
+        newest: u64,
+    ) -> Result<(), StoreError> {
+        let name = format!("{}-again-{:08x}", self.prefix, self.again.fetch_add(1, Ordering::Relaxed));
+        let parts = records.into_iter().flat_map(|(labelled, record)| frame(labelled, vec![record]));
+        let (copied, copy) = write(bucket, name, parts.collect(), newest).await;
+        self.written.lock().push(copy);
+        copied
     }
 
     /// Deletes copies of payloads whose segments are in the bucket: all before `first_here`.
     pub async fn forget_before(&self, bucket: &Bucket, first_here: u64) -> Result<(), StoreError> {
-        let is_of_use =
-            |copy: &Arc<Copy>| Arc::strong_count(copy) > 1 || copy.segment.load(Ordering::Acquire) >= first_here;
-        let (keep, forget): (Vec<_>, Vec<_>) = self.written.lock().drain(..).partition(is_of_use);
-        self.written.lock().extend(keep);
-        for (at, copy) in forget.iter().enumerate() {
-            if let Err(error) = bucket.delete_recent(&copy.name).await {
-                self.written.lock().extend(forget[at..].iter().cloned());
-                return Err(error);
-            }
+        let now = Instant::now();
+        let is_spent = |copy: &&Arc<Copy>| {
+            Arc::strong_count(copy) == 1
+                && copy.segment.load(Ordering::Acquire) < first_here
+                && copy.in_doubt_until.is_none_or(|until| until <= now)
+        };
+        // They stay listed until they are deleted, so that a concurrent call does not return before.
+        let spent: Vec<_> = self.written.lock().iter().filter(is_spent).map(|copy| copy.name.clone()).collect();
+        for names in spent.chunks(DELETES_AT_ONCE) {
+            try_join_all(names.iter().map(|name| bucket.delete_recent(name))).await?;
+            self.written.lock().retain(|copy| !names.contains(&copy.name));
         }
         Ok(())
     }
 }
 
+async fn write(bucket: &Bucket, name: String, parts: Vec<Bytes>, segment: u64) -> (Result<(), StoreError>, Arc<Copy>) {
+    let written = bucket.write_recent(&name, parts).await;
+    let in_doubt_until = written.is_err().then(|| Instant::now() + bucket.late_write_limit);
+    (written, Copy::new(name, segment, in_doubt_until))
+}
+
 async fn drive(
     bucket: Arc<Bucket>,
-    journal: JournalId,
+    prefix: String,
     mut waiting: mpsc::Receiver<Waiting>,
     written: Arc<Mutex<Vec<Arc<Copy>>>>,
 ) {
-    let started = now_us();
     let mut number = 0_u64;
     while let Some(first) = waiting.recv().await {
         let queued = once(first).chain(from_fn(|| waiting.try_recv().ok()));
         let group = gather(queued, |waiting| waiting.record.size_bytes(), COPY_BYTES);
         number += 1;
-        let name = format!("{journal}-{started:016x}-{number:08x}");
-        let parts = group.iter().flat_map(|waiting| frame(&waiting.record)).collect();
-        let copied = bucket.write_recent(&name, parts).await;
-        let copy = Arc::new(Copy { name, segment: AtomicU64::new(0) });
+        let parts = group.iter().flat_map(|Waiting { record, .. }| {
+            let trailer = trailer(&record.salt, &record.commitment);
+            frame(record.labelled(), record.parts.iter().cloned().chain([trailer]).collect())
+        });
+        let (copied, copy) = write(&bucket, format!("{prefix}-{number:08x}"), parts.collect(), 0).await;
+        // Our own reference keeps it from being deleted until the writers have theirs.
+        written.lock().push(copy.clone());
         for waiting in group {
             let _ = waiting.kept.send(copied.clone().map(|()| copy.clone()));
         }
-        // Only after the writers hold it: an unreferenced copy could be deleted before its payloads are on the disk.
-        written.lock().push(copy);
     }
 }
 
-fn now_us() -> u128 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_micros())
-}
-
-fn frame(record: &Record) -> Vec<Bytes> {
-    let length = (record.size_bytes() + TRAILER_BYTES) as u32;
-    let mut parts = vec![Bytes::copy_from_slice(&length.to_be_bytes())];
-    parts.extend_from_slice(&record.parts);
-    parts.push(trailer(&record.salt, &record.commitment));
-    parts
+fn frame(labelled: Option<Labelled>, mut record: Vec<Bytes>) -> Vec<Bytes> {
+    let mut head = Vec::new();
+    if let Some(labelled) = labelled {
+        head.extend(((Labelled::BYTES + LABELS.0.len()) as u32).to_be_bytes());
+        head.extend(labelled.to_bytes().into_iter().chain(LABELS.0));
+    }
+    head.extend((record.iter().map(Bytes::len).sum::<usize>() as u32).to_be_bytes());
+    record.insert(0, head.into());
+    record
 }
 
 /// Whether a copy belongs to this journal.
@@ -167,19 +199,24 @@ pub(super) fn belongs_to(name: &str, journal: JournalId) -> bool {
 
 /// The intact payloads in a copy.
 pub(super) fn payloads(mut copy: Bytes) -> Vec<Record> {
-    let mut records = Vec::new();
+    let (mut records, mut labelled) = (Vec::new(), None);
     while copy.len() > 4 {
         let length = copy.get_u32() as usize;
         if length > copy.len() || length < TRAILER_BYTES {
             break;
         }
         let record = copy.split_to(length);
+        if let Some(label) = record.strip_suffix(&LABELS.0) {
+            labelled = Labelled::from_bytes(label);
+            continue;
+        }
         let mut commitment = [0; 32];
         commitment.copy_from_slice(&record[length - 32..]);
         let commitment = Commitment(Digest(commitment));
         match split(record, &commitment) {
             Ok(kept) if Commitment::new(&[&kept.batch], &kept.salt) == commitment => {
-                records.push(Record { commitment, parts: vec![kept.batch], salt: kept.salt });
+                let label = labelled.filter(|labelled| labelled.key == commitment).map(|labelled| labelled.label);
+                records.push(Record { commitment, parts: vec![kept.batch], salt: kept.salt, label });
             }
             _ => tracing::error!(%commitment, "skipped a damaged copy of a payload"),
         }

@@ -12,41 +12,46 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio_postgres::Config;
-use tokio_postgres::config::{Host, SslMode};
+use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
 use tokio_postgres_rustls::MakeRustlsConnect;
-use url::Url;
 use waybill_ledger::text_file;
+use waybill_types::NetworkId;
 
 /// A database, the user who logs in, and the TLS settings that verify the server.
 #[derive(Clone, derive_more::Display, derive_more::Debug)]
-#[display("{url}")]
+#[display("{text}")]
 #[debug("{self}")]
 pub struct DatabaseAddress {
-    url: Url,
+    text: String,
+    /// Nodes of two networks may have the same number.
+    pub(super) network: Vec<u8>,
     config: Config,
     tls: MakeRustlsConnect,
 }
 
 impl DatabaseAddress {
-    /// Parses `postgresql://user@host:port/database`, with its environment variables. The error is a message about the
+    /// Parses `postgresql://user@host:port/database`, or one with several hosts, with its environment variables. The error is a message about the
     /// address, a variable or a file. Does not contact the database.
     pub fn new(address: &str, environment: &dyn Fn(&str) -> Option<String>) -> Result<Self, String> {
         let environment = |name: &str| environment(name).filter(|value| !value.is_empty());
-        let url = Url::parse(address).map_err(|error| format!("not an address: {error}"))?;
-        if url.password().is_some() || url.query_pairs().any(|(name, _)| name == "password") {
-            return Err("put the password in PGPASSWORD or ~/.pgpass, not in the address".into());
-        }
-        let (config_url, roots) = without_roots(&url);
-        let mut config: Config = config_url.as_str().parse().map_err(|error: tokio_postgres::Error| {
+        let (for_client, roots, has_ssl_mode) = without_roots(address);
+        let mut config: Config = for_client.parse().map_err(|error: tokio_postgres::Error| {
             let reason = std::error::Error::source(&error).map(|source| format!(": {source}")).unwrap_or_default();
             format!("not a valid database address: {error}{reason}")
         })?;
+        if config.get_password().is_some() {
+            return Err("put the password in PGPASSWORD or ~/.pgpass, not in the address".into());
+        }
+        // Of several servers only the primary is of use: a standby may lack the newest payloads.
+        if config.get_hosts().len() > 1 {
+            config.target_session_attrs(TargetSessionAttrs::ReadWrite);
+        }
         if config.get_hosts().is_empty() {
             return Err("it names no host".into());
         }
         let Some(user) = config.get_user().map(str::to_owned) else { return Err("it names no user".into()) };
         let Some(database) = config.get_dbname().map(str::to_owned) else { return Err("it names no database".into()) };
-        if !url.query_pairs().any(|(name, _)| name == "sslmode") {
+        if !has_ssl_mode {
             let is_here = config.get_hosts().iter().all(is_here);
             config.ssl_mode(if is_here { SslMode::Disable } else { SslMode::Require });
         }
@@ -65,7 +70,12 @@ impl DatabaseAddress {
         }
         let roots = roots.or_else(|| environment("PGSSLROOTCERT").map(PathBuf::from));
         let tls = tls(roots.as_deref().filter(|path| *path != Path::new("system")))?;
-        Ok(DatabaseAddress { url, config, tls })
+        Ok(DatabaseAddress { text: address.to_owned(), network: Vec::new(), config, tls })
+    }
+
+    /// The same address, for a node of this network.
+    pub(in crate::store) fn of_network(&self, network: &NetworkId) -> Self {
+        DatabaseAddress { network: network.0.0.to_vec(), ..self.clone() }
     }
 
     /// How to connect.
@@ -75,22 +85,24 @@ impl DatabaseAddress {
 }
 
 /// Splits off `sslrootcert` and maps `verify-ca` and `verify-full` to `require`, since the client supports none of the
-/// three. Our TLS configuration verifies certificates anyway.
-fn without_roots(url: &Url) -> (Url, Option<PathBuf>) {
-    let (mut config, mut roots) = (url.clone(), None);
-    config.set_query(None);
-    for (name, value) in url.query_pairs() {
-        match (&*name, &*value) {
-            ("sslrootcert", path) => roots = Some(PathBuf::from(path)),
-            ("sslmode", "verify-ca" | "verify-full") => {
-                config.query_pairs_mut().append_pair("sslmode", "require");
+/// three. Our TLS configuration verifies certificates anyway. Also says whether there is an `sslmode`.
+///
+/// All else stays as it was typed: a URL parser refuses several hosts, and would turn spaces into plus signs.
+fn without_roots(address: &str) -> (String, Option<PathBuf>, bool) {
+    let (server, query) = address.split_once('?').unwrap_or((address, ""));
+    let (mut kept, mut roots, mut has_ssl_mode) = (Vec::new(), None, false);
+    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+        has_ssl_mode |= pair.starts_with("sslmode=");
+        match pair.split_once('=') {
+            Some(("sslrootcert", _)) => {
+                let pair = pair.replace('+', "%2B");
+                roots = url::form_urlencoded::parse(pair.as_bytes()).next().map(|(_, path)| PathBuf::from(&*path));
             }
-            (name, value) => {
-                config.query_pairs_mut().append_pair(name, value);
-            }
+            Some(("sslmode", "verify-ca" | "verify-full")) => kept.push("sslmode=require"),
+            _ => kept.push(pair),
         }
     }
-    (config, roots)
+    (format!("{server}?{}", kept.join("&")), roots, has_ssl_mode)
 }
 
 /// Whether the host is local, so that traffic never leaves this machine.
@@ -141,14 +153,15 @@ impl PasswordFile {
         if std::fs::metadata(path).map_err(unread)?.permissions().mode() & 0o077 != 0 {
             return Err(format!("{} can be read by others: run chmod 600 on it", path.display()));
         }
-        let host = match config.get_hosts().first() {
-            Some(Host::Tcp(name)) => name.clone(),
-            _ => "localhost".into(),
-        };
-        let port = config.get_ports().first().copied().unwrap_or(5432).to_string();
-        let wanted = [host.as_str(), &port, database, user];
         let text = text_file::read(path).map_err(unread)?;
-        let fits = |fields: &[String]| fields.iter().zip(wanted).all(|(field, wanted)| field == "*" || field == wanted);
+        // The client has one password for all hosts.
+        let fits = |fields: &[String]| {
+            config.get_hosts().iter().enumerate().any(|(at, host)| {
+                let host = if let Host::Tcp(name) = host { name } else { "localhost" };
+                let port = config.get_ports().get(at).or(config.get_ports().first()).unwrap_or(&5432).to_string();
+                fields.iter().zip([host, &port, database, user]).all(|(field, wanted)| field == "*" || field == wanted)
+            })
+        };
         let mut lines = text.lines().filter(|line| !line.starts_with('#')).map(fields);
         Ok(lines.find(|fields| fields.len() == 5 && fits(&fields[..4])).and_then(|mut fields| fields.pop()))
     }
@@ -218,9 +231,22 @@ mod tests {
     }
 
     #[test]
+    fn several_hosts_and_options_with_spaces_are_taken_as_psql_takes_them() {
+        let config = address("postgresql://waybill@one:5433,two/payloads", &[]).unwrap().config;
+        assert_eq!(config.get_hosts(), ["one", "two"].map(|host| Host::Tcp(host.into())));
+        assert_eq!(config.get_ports(), [5433, 5432]);
+        assert_eq!(config.get_target_session_attrs(), TargetSessionAttrs::ReadWrite);
+        for options in ["-c%20search_path%3Dwaybill", "-c search_path=waybill"] {
+            let config = address(&format!("postgresql://waybill@db/payloads?options={options}"), &[]).unwrap().config;
+            assert_eq!(config.get_options(), Some("-c search_path=waybill"));
+        }
+    }
+
+    #[test]
     fn each_mistake_is_a_sentence() {
         for (wrong, told) in [
             ("postgresql://waybill:secret@db/payloads", "put the password in PGPASSWORD"),
+            ("postgresql://waybill@db/payloads?password=secret", "put the password in PGPASSWORD"),
             ("postgresql://db/payloads", "names no user"),
             ("postgresql://waybill@db", "names no database"),
             ("postgresql://waybill@db/payloads?sslrootcert=/nowhere.pem", "certificates from /nowhere.pem"),

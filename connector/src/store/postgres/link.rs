@@ -3,19 +3,19 @@
 use super::DatabaseAddress;
 use crate::store::StoreError;
 use metrics::{Counter, counter};
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
-use tokio_postgres::types::ToSql;
+use tokio_postgres::error::SqlState;
+use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Row};
 use waybill_tasks::Tasks;
 
 /// Timeout for a statement. A group of payloads is several megabytes.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The values for `$1` and so on.
-pub(super) type Parameters<'a> = &'a [&'a (dyn ToSql + Sync)];
+/// The values for `$1` and so on. With their types a statement needs no preparing, which would outlast its transaction.
+pub(super) type Parameters<'a> = &'a [(&'a (dyn ToSql + Sync), Type)];
 
 /// Why a statement failed.
 #[derive(Debug)]
@@ -47,36 +47,53 @@ impl Link {
         Link { address, client: Mutex::default(), failures, tasks }
     }
 
-    /// Runs a statement and returns its rows. It must be idempotent: if the connection turns out to be dead, it is
-    /// retried on a new one.
+    /// Runs a statement and returns its rows. It must be idempotent: if the connection turns out to be dead, or its server has become
+    /// read-only, it is retried on a new one.
     pub async fn ask(&self, statement: &str, parameters: Parameters<'_>) -> Result<Vec<Row>, AskError> {
-        let asked = async {
-            let (client, was_open) = self.client().await?;
-            match client.query(statement, parameters).await {
-                Err(_) if was_open && client.is_closed() => self.client().await?.0.query(statement, parameters).await,
-                answer => answer,
-            }
-        };
-        self.within_limit(asked).await
+        self.attempt(ANSWER_TIMEOUT, true, |client| async move { client.query_typed(statement, parameters).await })
+            .await
+    }
+
+    /// Like `ask`, for a statement that must not arrive after its own repetition.
+    pub async fn ask_once(&self, statement: &str, parameters: Parameters<'_>) -> Result<Vec<Row>, AskError> {
+        self.attempt(ANSWER_TIMEOUT, false, |client| async move { client.query_typed(statement, parameters).await })
+            .await
     }
 
     /// Runs statements without parameters, as one transaction. They must be idempotent too.
-    pub async fn run(&self, statements: &str) -> Result<(), AskError> {
-        self.within_limit(async { self.client().await?.0.batch_execute(statements).await }).await
+    pub async fn run(&self, statements: &str, limit: Duration) -> Result<(), AskError> {
+        self.attempt(limit, true, |client| async move { client.batch_execute(statements).await }).await
     }
 
-    async fn within_limit<T>(
+    async fn attempt<T, F: Future<Output = Result<T, tokio_postgres::Error>>>(
         &self,
-        asked: impl Future<Output = Result<T, tokio_postgres::Error>>,
+        limit: Duration,
+        mut may_repeat: bool,
+        ask: impl Fn(Arc<Client>) -> F,
     ) -> Result<T, AskError> {
-        let error = match tokio::time::timeout(ANSWER_TIMEOUT, asked).await {
+        let asking = async {
+            loop {
+                let (client, was_open) = self.client().await?;
+                let answer = ask(client.clone()).await;
+                let is_read_only =
+                    |error: &tokio_postgres::Error| error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION);
+                if !answer.as_ref().is_err_and(|error| client.is_closed() || is_read_only(error)) {
+                    return answer;
+                }
+                self.client.lock().await.take_if(|held| Arc::ptr_eq(held, &client));
+                if !(was_open && std::mem::take(&mut may_repeat)) {
+                    return answer;
+                }
+            }
+        };
+        let error = match tokio::time::timeout(limit, asking).await {
             Ok(Ok(answer)) => return Ok(answer),
             Ok(Err(error)) if is_refusal(&error) => AskError::Refused(explain(&error)),
             Ok(Err(error)) => AskError::Unavailable(explain(&error)),
             Err(_) => {
                 // Drop the connection, so that the next statement does not queue behind the stuck one.
                 self.client.lock().await.take();
-                AskError::Unavailable(format!("no answer within {} s", ANSWER_TIMEOUT.as_secs()))
+                AskError::Unavailable(format!("no answer within {} s", limit.as_secs()))
             }
         };
         self.failures.increment(1);
@@ -93,11 +110,6 @@ impl Link {
         let (client, connection) = config.connect(tls).await?;
         // The task ends with the client, and callers get any error from the client.
         self.tasks.job("database-connection", async move { drop(connection.await) });
-        // Commits must be durable. Stricter settings, which also wait for replicas, are left alone.
-        let setting = client.query_one("SELECT current_setting('synchronous_commit')", &[]).await?;
-        if setting.get::<_, &str>(0) == "off" {
-            client.batch_execute("SET synchronous_commit TO on").await?;
-        }
         let client = Arc::new(client);
         *held = Some(client.clone());
         Ok((client, false))

@@ -12,24 +12,35 @@
 //! | `kept_at` | when it was stored |
 //!
 //! Writes use group commit: payloads that arrive during one commit go into the next, as a single statement. Reads have
-//! their own connection, so they do not wait behind a large group.
+//! their own connection, so they do not wait behind a large group. Labels are in a second table.
+//!
+//! A statement that we have given up may still reach the server and commit. So each write shows a token, which must match the
+//! store's `fence` row, and the token is replaced after a start and after each failed write.
 
 mod address;
 mod link;
+mod sql;
+mod vacuum;
 
 pub use address::DatabaseAddress;
 
-use super::{Kept, Pending, Reading, Record, Removed, Store, StoreError, closed};
-use crate::model::gather;
+use super::{
+    Census, Kept, Label, Labelled, Pending, Presence, Reading, Record, Removed, Store, StoreError, closed, unavailable,
+};
+use crate::model::{Write, Writes, gather};
 use bytes::{BufMut, Bytes, BytesMut};
-use link::{AskError, Link};
-use std::collections::HashMap;
+use link::{ANSWER_TIMEOUT, AskError, Link, Parameters};
+use ring::rand::{SecureRandom, SystemRandom};
+use std::collections::{HashMap, HashSet};
 use std::error::Error;
 use std::iter::{from_fn, once};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use std::time::Duration;
+use tokio::sync::{Mutex, OnceCell, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio_postgres::Row;
 use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
+use vacuum::Vacuum;
 use waybill_tasks::Tasks;
 use waybill_types::{Commitment, Digest, NodeId, Salt};
 
@@ -43,45 +54,10 @@ const QUEUE_BYTES: usize = 64 << 20;
 const BATCH_BYTES_MAX: usize = 900 << 20;
 /// Payloads that one statement removes.
 const REMOVED_AT_ONCE: usize = 10_000;
-
-/// Creating the table concurrently would fail, so an advisory lock (with an arbitrary number) serialises it. Statements
-/// that are sent together run as one transaction.
-const MAKE_TABLE: &str = "
-SELECT pg_advisory_xact_lock(8730914752);
-CREATE TABLE IF NOT EXISTS waybill_payloads (
-    node       integer     NOT NULL,
-    box        text        NOT NULL,
-    commitment bytea       NOT NULL,
-    salt       bytea       NOT NULL,
-    batch      bytea       NOT NULL,
-    kept_at    timestamptz NOT NULL DEFAULT now(),
-    PRIMARY KEY (node, box, commitment)
-);
-COMMENT ON TABLE waybill_payloads IS 'Record batches that Waybill keeps for this organisation. Waybill removes them when their topics'' retention says so.';
-COMMENT ON COLUMN waybill_payloads.node IS 'The number of the node or connector that keeps it';
-COMMENT ON COLUMN waybill_payloads.box IS 'outbox: sent by this organisation; inbox: received from another one';
-COMMENT ON COLUMN waybill_payloads.commitment IS 'By what the ledger knows it: SHA-256 over batch and salt';
-COMMENT ON COLUMN waybill_payloads.batch IS 'The record batch, as Kafka''s clients make it';
-";
-
-const KEEP: &str = "
-INSERT INTO waybill_payloads (node, box, commitment, salt, batch)
-SELECT $1, $2, * FROM unnest($3::bytea[], $4::bytea[], $5::bytea[])
-ON CONFLICT (node, box, commitment) DO UPDATE SET salt = excluded.salt, batch = excluded.batch
-RETURNING octet_length(batch), xmax = 0";
-
-const READ: &str =
-    "SELECT commitment, salt, batch FROM waybill_payloads WHERE node = $1 AND box = $2 AND commitment = ANY($3)";
-
-const READ_SALT: &str = "SELECT salt FROM waybill_payloads WHERE node = $1 AND box = $2 AND commitment = $3";
-
-const REMOVE: &str = "
-WITH removed AS (
-    DELETE FROM waybill_payloads WHERE node = $1 AND box = $2 AND commitment = ANY($3) RETURNING octet_length(batch) AS bytes
-) SELECT count(*), coalesce(sum(bytes), 0)::bigint FROM removed";
-
-const USED: &str =
-    "SELECT coalesce(sum(octet_length(batch)), 0)::bigint FROM waybill_payloads WHERE node = $1 AND box = $2";
+/// Rows in one step of a walk over the table.
+const PAGE_ROWS: i64 = 4096;
+/// The pause after such a step has failed.
+const PAGE_RETRY: Duration = Duration::from_secs(5);
 
 /// Payloads in a table.
 #[derive(Debug)]
@@ -89,6 +65,7 @@ pub struct PostgresStore {
     shared: Arc<Shared>,
     queue: mpsc::UnboundedSender<Waiting>,
     room: Arc<Semaphore>,
+    writes: Writes,
     committer: Tasks,
     /// Stopped after the committer, which needs them to empty its queue.
     connections: Tasks,
@@ -101,9 +78,15 @@ struct Shared {
     /// One connection for group commits, and one for everything else.
     committing: Link,
     asking: Link,
+    vacuum: Vacuum,
+    /// Too low while the rows are being counted, after a start.
     used_bytes: AtomicU64,
-    /// Set once the table exists and `used_bytes` is loaded.
-    is_ready: OnceCell<()>,
+    /// Set once the table of payloads exists. False if there is none for labels that we may use.
+    has_labels: OnceCell<bool>,
+    /// The key of our `fence` row.
+    fence: Vec<u8>,
+    /// What that row holds. `None` while an earlier write may still commit. Locked during each write.
+    token: Mutex<Option<[u8; 16]>>,
 }
 
 /// A payload to be committed. The semaphore bounds how many there are.
@@ -112,6 +95,7 @@ struct Waiting {
     record: Record,
     kept: oneshot::Sender<Result<(), StoreError>>,
     _room: OwnedSemaphorePermit,
+    _write: Write,
 }
 
 impl PostgresStore {
@@ -125,20 +109,28 @@ impl PostgresStore {
     ) -> Result<Self, StoreError> {
         let (committer, connections) = (tasks.group(), tasks.group());
         let link = || Link::new(name, address.clone(), connections.clone());
-        let (committing, asking) = (link(), link());
-        let node =
-            i32::try_from(node.0).map_err(|_| StoreError::Unavailable("the node's number is too large".into()))?;
-        let (used_bytes, is_ready) = (AtomicU64::new(0), OnceCell::new());
-        let shared = Arc::new(Shared { node, name: name.to_owned(), committing, asking, used_bytes, is_ready });
+        let shared = Arc::new(Shared {
+            node: i32::try_from(node.0).map_err(|_| unavailable("the node's number is too large"))?,
+            name: name.to_owned(),
+            committing: link(),
+            asking: link(),
+            vacuum: Vacuum::new(link()),
+            used_bytes: AtomicU64::new(0),
+            has_labels: OnceCell::new(),
+            fence: [name.as_bytes(), &address.network].concat(),
+            token: Mutex::default(),
+        });
         match shared.ready().await {
             Err(AskError::Unavailable(error)) => {
                 tracing::warn!(store = name, error, "the database is unavailable: requests that need it will wait");
             }
-            ready => ready?,
+            ready => _ = ready?,
         }
+        connections.job("database-size", shared.clone().measure());
         let (queue, waiting) = mpsc::unbounded_channel();
         committer.graceful("database-commits", commit_all(shared.clone(), waiting, committer.clone()));
-        Ok(PostgresStore { shared, queue, room: Arc::new(Semaphore::new(QUEUE_BYTES)), committer, connections })
+        let (room, writes) = (Arc::new(Semaphore::new(QUEUE_BYTES)), Writes::default());
+        Ok(PostgresStore { shared, queue, room, writes, committer, connections })
     }
 
     async fn keep(&self, record: Record) -> Result<(), StoreError> {
@@ -150,7 +142,7 @@ impl PostgresStore {
         let room = (size_bytes + 256).min(QUEUE_BYTES) as u32;
         let room = self.room.clone().acquire_many_owned(room).await.map_err(|_| closed())?;
         let (kept, is_kept) = oneshot::channel();
-        let waiting = Waiting { record, kept, _room: room };
+        let waiting = Waiting { record, kept, _room: room, _write: self.writes.begin() };
         self.queue.send(waiting).map_err(|_| closed())?;
         is_kept.await.map_err(|_| closed())?
     }
@@ -185,63 +177,195 @@ async fn commit_all(shared: Arc<Shared>, mut queue: mpsc::UnboundedReceiver<Wait
 }
 
 impl Shared {
-    /// Resolves when the database answers and has the table.
-    async fn ready(&self) -> Result<(), AskError> {
+    /// Resolves when the database answers and has the table. Says whether labels can be stored.
+    async fn ready(&self) -> Result<bool, AskError> {
         let ready = || async {
-            // Check first: if another user created the table, this one may lack the privilege to create tables.
-            let found = self.asking.ask("SELECT to_regclass('waybill_payloads') IS NOT NULL", &[]).await?;
-            if found.iter().any(|row| !row.get::<_, bool>(0)) {
-                self.asking.run(MAKE_TABLE).await?;
+            // Check first: if another user created the tables, this one may lack the privilege to create any.
+            let found = self.asking.ask(sql::HAS_TABLES, &[]).await?;
+            let has = |table| found.iter().all(|row| row.get::<usize, bool>(table));
+            if !has(0) {
+                self.asking.run(sql::MAKE_PAYLOADS, ANSWER_TIMEOUT).await?;
             }
-            let used = self.asking.ask(USED, &[&self.node, &self.name]).await?;
-            let used_bytes = used.iter().map(|row| row.get::<_, i64>(0).unsigned_abs()).sum();
-            self.used_bytes.store(used_bytes, Ordering::Release);
-            Ok(())
+            self.ask(sql::READ_SALT, &[(&Vec::<u8>::new(), Type::BYTEA)]).await?;
+            let labels = async {
+                if !has(1) {
+                    self.asking.run(sql::MAKE_LABELS, ANSWER_TIMEOUT).await?;
+                }
+                let is_allowed = self.asking.ask(sql::MAY_USE_LABELS, &[]).await?.iter().all(|row| row.get(0));
+                if is_allowed { Ok(true) } else { Err(AskError::Refused("it lacks SELECT, INSERT or UPDATE".into())) }
+            };
+            match labels.await {
+                Err(AskError::Refused(error)) => {
+                    tracing::warn!(
+                        store = self.name,
+                        error,
+                        "this user cannot create or use the table waybill_labels, so payloads \
+                        that no ledger names are not destroyed: start once as the owner of waybill_payloads"
+                    );
+                    Ok(false)
+                }
+                labels => labels,
+            }
         };
-        self.is_ready.get_or_try_init(ready).await.copied()
+        self.has_labels.get_or_try_init(ready).await.copied()
+    }
+
+    /// Runs a statement whose first parameters are the node and the box.
+    async fn ask(&self, statement: &str, more: Parameters<'_>) -> Result<Vec<Row>, AskError> {
+        let ours: Parameters<'_> = &[(&self.node, Type::INT4), (&self.name, Type::TEXT)];
+        self.asking.ask(statement, &[ours, more].concat()).await
+    }
+
+    /// Runs a statement about some payloads.
+    async fn ask_about(&self, statement: &str, commitments: &[Commitment]) -> Result<Vec<Row>, AskError> {
+        self.ready().await?;
+        self.ask(statement, &[(&bytes_of(commitments), Type::BYTEA_ARRAY)]).await
+    }
+
+    /// The next payloads in the order of their keys, with their sizes.
+    async fn page(&self, after: &[u8]) -> Result<Vec<(Commitment, u64)>, AskError> {
+        self.ready().await?;
+        let rows = self.ask(sql::PAGE, &[(&after, Type::BYTEA), (&PAGE_ROWS, Type::INT8)]).await?;
+        Ok(rows.iter().filter_map(|row| Some((key_of(row)?, row.get::<_, i32>(1).unsigned_abs().into()))).collect())
+    }
+
+    /// Adds up the sizes of the rows, in steps: a grown table takes longer than any statement may. Rows that are written meanwhile
+    /// may count twice, which a metric can bear.
+    async fn measure(self: Arc<Self>) {
+        let mut after = Vec::new();
+        loop {
+            let Ok(page) = self.page(&after).await else {
+                tokio::time::sleep(PAGE_RETRY).await;
+                continue;
+            };
+            self.used_bytes.fetch_add(page.iter().map(|(_, bytes)| bytes).sum(), Ordering::AcqRel);
+            let Some((last, _)) = page.get(PAGE_ROWS as usize - 1) else { return };
+            after = last.0.0.to_vec();
+        }
+    }
+
+    /// The token that writes must show. If there is none, a new one shuts out all earlier writes.
+    async fn fence(&self, token: &mut Option<[u8; 16]>) -> Result<[u8; 16], StoreError> {
+        if let Some(token) = token {
+            return Ok(*token);
+        }
+        self.ready().await?;
+        let mut new = [0; 16];
+        SystemRandom::new().fill(&mut new).map_err(|_| unavailable("the system's random number generator failed"))?;
+        let parameters: Parameters<'_> =
+            &[(&self.node, Type::INT4), (&self.fence, Type::BYTEA), (&&new[..], Type::BYTEA)];
+        self.committing.ask(sql::FENCE, parameters).await?;
+        Ok(*token.insert(new))
     }
 
     async fn commit(&self, group: &[Waiting]) -> Result<(), StoreError> {
-        self.ready().await?;
         // Deduplicate, because one statement must not update a row twice.
         let records: HashMap<_, _> = group.iter().map(|waiting| (waiting.record.commitment, &waiting.record)).collect();
         let commitments: Vec<&[u8]> = records.values().map(|record| &record.commitment.0.0[..]).collect();
         let salts: Vec<&[u8]> = records.values().map(|record| &record.salt.0[..]).collect();
         let batches: Vec<Parts<'_>> = records.values().map(|record| Parts(&record.parts)).collect();
-        let parameters: [&(dyn ToSql + Sync); 5] = [&self.node, &self.name, &commitments, &salts, &batches];
-        let rows = self.committing.ask(KEEP, &parameters).await?;
-        let new = rows.iter().filter(|row| row.get(1)).map(|row| u64::from(row.get::<_, i32>(0).unsigned_abs()));
-        self.used_bytes.fetch_add(new.sum(), Ordering::AcqRel);
-        Ok(())
+        let labels: Vec<_> =
+            records.values().map(|record| record.label.map(|label| label.to_bytes().to_vec())).collect();
+        let (statement, count) = if self.ready().await? { (sql::KEEP, 8) } else { (sql::KEEP_UNLABELLED, 7) };
+        let mut token = self.token.lock().await;
+        loop {
+            // An open connection may be dead, or its server no longer the primary. That is worth a second try.
+            let is_last_try = token.is_none();
+            let shown = self.fence(&mut token).await?;
+            let parameters: Parameters<'_> = &[
+                (&self.node, Type::INT4),
+                (&self.name, Type::TEXT),
+                (&self.fence, Type::BYTEA),
+                (&&shown[..], Type::BYTEA),
+                (&commitments, Type::BYTEA_ARRAY),
+                (&salts, Type::BYTEA_ARRAY),
+                (&batches, Type::BYTEA_ARRAY),
+                (&labels, Type::BYTEA_ARRAY),
+            ];
+            let error = match self.committing.ask_once(statement, &parameters[..count]).await {
+                Ok(rows) if rows.len() == records.len() => {
+                    let new =
+                        rows.iter().filter(|row| row.get(1)).map(|row| u64::from(row.get::<_, i32>(0).unsigned_abs()));
+                    self.used_bytes.fetch_add(new.sum(), Ordering::AcqRel);
+                    return Ok(());
+                }
+                Ok(_) => unavailable("another process writes to the database in this node's name"),
+                Err(error) => error.into(),
+            };
+            *token = None;
+            if is_last_try {
+                return Err(error);
+            }
+        }
     }
 
     async fn read(&self, commitments: &[Commitment]) -> Result<HashMap<Commitment, Kept>, StoreError> {
-        self.ready().await?;
-        let wanted = bytes_of(commitments);
-        let rows = self.asking.ask(READ, &[&self.node, &self.name, &wanted]).await?;
-        let kept = |row: &tokio_postgres::Row| {
-            let commitment = Commitment(Digest(row.get::<_, &[u8]>(0).try_into().ok()?));
+        let kept = |row: &Row| {
             let salt = Salt(row.get::<_, &[u8]>(1).try_into().ok()?);
-            Some((commitment, Kept { batch: Bytes::copy_from_slice(row.get(2)), salt }))
+            Some((key_of(row)?, Kept { batch: Bytes::copy_from_slice(row.get(2)), salt }))
         };
-        Ok(rows.iter().filter_map(kept).collect())
+        Ok(self.ask_about(sql::READ, commitments).await?.iter().filter_map(kept).collect())
+    }
+
+    /// Those of the payloads that have labels.
+    async fn labelled(&self, commitments: &[Commitment]) -> Result<HashSet<Commitment>, StoreError> {
+        if commitments.is_empty() || !self.ready().await? {
+            return Ok(HashSet::new());
+        }
+        Ok(self.ask_about(sql::FIND_LABELLED, commitments).await?.iter().filter_map(key_of).collect())
+    }
+
+    async fn find(&self, commitments: &[Commitment]) -> Result<Vec<Presence>, StoreError> {
+        let labelled = self.labelled(commitments).await?;
+        let others: Vec<_> = commitments.iter().copied().filter(|key| !labelled.contains(key)).collect();
+        let rows = if others.is_empty() { Vec::new() } else { self.ask_about(sql::FIND, &others).await? };
+        let unlabelled: HashSet<_> = rows.iter().filter_map(key_of).collect();
+        let presence = |key| match (labelled.contains(key), unlabelled.contains(key)) {
+            (true, _) => Presence::Labelled,
+            (false, true) => Presence::Unlabelled,
+            (false, false) => Presence::Absent,
+        };
+        Ok(commitments.iter().map(presence).collect())
+    }
+
+    async fn list(&self, after: Labelled, limit: usize) -> Result<Vec<Labelled>, StoreError> {
+        if !self.ready().await? {
+            return Ok(Vec::new());
+        }
+        let (label, key, limit) = (&after.label.to_bytes()[..], &after.key.0.0[..], limit as i64);
+        let end = [&label[..Label::LEDGER_BYTES], &[u8::MAX]].concat();
+        let range: Parameters<'_> =
+            &[(&label, Type::BYTEA), (&key, Type::BYTEA), (&end, Type::BYTEA), (&limit, Type::INT8)];
+        Ok(self.ask(sql::LIST, range).await?.iter().filter_map(|row| Labelled::from_bytes(row.get(0))).collect())
+    }
+
+    async fn census(&self, from: &[u8]) -> Result<Census, StoreError> {
+        let keys: Vec<_> = self.page(from).await?.into_iter().map(|(key, _)| key).collect();
+        let unlabelled = self.find(&keys).await?.into_iter().filter(|found| *found == Presence::Unlabelled).count();
+        let next = keys.get(PAGE_ROWS as usize - 1).map(|last| Bytes::copy_from_slice(&last.0.0));
+        Ok(Census { unlabelled: unlabelled as u64, next })
     }
 
     async fn remove(&self, commitments: &[Commitment]) -> Result<Removed, StoreError> {
-        self.ready().await?;
         let mut removed = Removed::default();
         for commitments in commitments.chunks(REMOVED_AT_ONCE) {
-            let wanted = bytes_of(commitments);
-            for row in self.asking.ask(REMOVE, &[&self.node, &self.name, &wanted]).await? {
-                let bytes = row.get::<_, i64>(1).unsigned_abs();
-                removed.payloads += row.get::<_, i64>(0).unsigned_abs();
-                removed.bytes += bytes;
+            for row in self.ask_about(sql::REMOVE, commitments).await.inspect_err(|_| self.vacuum.on_deleted())? {
+                let (payloads, bytes) = (row.get::<_, i64>(0).unsigned_abs(), row.get::<_, i64>(1).unsigned_abs());
+                if payloads > 0 {
+                    self.vacuum.on_deleted();
+                }
+                removed = removed + Removed { payloads, bytes };
                 let less = |used: u64| Some(used.saturating_sub(bytes));
                 let _ = self.used_bytes.fetch_update(Ordering::AcqRel, Ordering::Acquire, less);
             }
         }
         Ok(removed)
     }
+}
+
+/// The commitment in a row's first column.
+fn key_of(row: &Row) -> Option<Commitment> {
+    row.get::<_, &[u8]>(0).try_into().ok().map(|key| Commitment(Digest(key)))
 }
 
 fn bytes_of(commitments: &[Commitment]) -> Vec<&[u8]> {
@@ -283,7 +407,7 @@ impl Store for PostgresStore {
         Box::pin(async move {
             let (wanted, shared) = (&commitment.0.0[..], &self.shared);
             shared.ready().await?;
-            let rows = shared.asking.ask(READ_SALT, &[&shared.node, &shared.name, &wanted]).await?;
+            let rows = shared.ask(sql::READ_SALT, &[(&wanted, Type::BYTEA)]).await?;
             Ok(rows.first().and_then(|row| row.get::<_, &[u8]>(0).try_into().ok()).map(Salt))
         })
     }
@@ -296,10 +420,35 @@ impl Store for PostgresStore {
     fn destroy(&self, commitments: Vec<Commitment>) -> Pending<'_, Result<Removed, StoreError>> {
         Box::pin(async move {
             let removed = self.shared.remove(&commitments).await?;
-            if removed.payloads > 0 {
-                self.shared.asking.run("VACUUM waybill_payloads").await?;
-            }
+            self.shared.vacuum.run(removed.payloads > 0).await?;
             Ok(removed)
+        })
+    }
+
+    fn find(&self, commitments: Vec<Commitment>) -> Pending<'_, Result<Vec<Presence>, StoreError>> {
+        Box::pin(async move { self.shared.find(&commitments).await })
+    }
+
+    fn list(&self, after: Labelled, limit: usize) -> Pending<'_, Result<Vec<Labelled>, StoreError>> {
+        Box::pin(self.shared.list(after, limit))
+    }
+
+    fn census(&self, from: Bytes) -> Pending<'_, Result<Census, StoreError>> {
+        Box::pin(async move { self.shared.census(&from).await })
+    }
+
+    fn settle(&self) -> Pending<'_, Result<(), StoreError>> {
+        Box::pin(async move {
+            self.writes.earlier().await;
+            self.shared.fence(&mut *self.shared.token.lock().await).await.map(drop)
+        })
+    }
+
+    fn check(&self) -> Pending<'_, Result<(), StoreError>> {
+        Box::pin(async move {
+            self.shared.ready().await?;
+            self.shared.asking.ask(sql::PROBE, &[]).await?;
+            self.shared.vacuum.check().await
         })
     }
 

@@ -81,6 +81,22 @@ async fn disk_a_lost_or_foreign_index_is_rebuilt_from_the_segments() {
     }
 }
 
+#[tokio::test]
+async fn disk_labels_outlive_a_kill_the_index_and_the_segments_that_they_were_written_to() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    let records = keep_labelled(&store, 0..400).await;
+    lists_exactly(&open(copy_of(dir.path()).path()), &records).await;
+    let (kept, gone): (Vec<_>, Vec<_>) = records.iter().partition(|record| record.salt.0[0].is_multiple_of(10));
+    store.remove(gone.iter().map(|record| record.commitment).collect()).await.unwrap();
+    until_reclaimed(&store).await;
+    lists_exactly(&store, kept.clone()).await;
+    store.close().await;
+    drop(store);
+    fs::remove_dir_all(index(dir.path())).unwrap();
+    lists_exactly(&open(dir.path()), kept).await;
+}
+
 /// Checks that the store reports `lost`, serves all other payloads, and reports no loss when reopened.
 async fn opens_with_losses(dir: &Path, records: &[Record], lost: impl Fn(&Record) -> bool) {
     let lost_count = records.iter().filter(|record| lost(record)).count();

@@ -5,17 +5,16 @@ mod azurite;
 pub(crate) mod disk;
 mod object;
 mod postgres;
-mod s3;
 
 use super::memory::MemoryStore;
-use super::{Reading, Record, Removed, Store, StoreError};
+use super::{Label, Labelled, Origin, Presence, Reading, Record, Removed, Store, StoreError};
 use bytes::Bytes;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use waybill_tasks::Tasks;
-use waybill_types::{Commitment, Salt};
+use waybill_types::{Commitment, LedgerId, NodeId, Salt, TopicId};
 
 /// A payload whose bytes are unlike every other's.
 fn record(number: u32, size: usize) -> Record {
@@ -23,7 +22,51 @@ fn record(number: u32, size: usize) -> Record {
         (0..size as u32).map(|at| (at ^ number.wrapping_mul(2_654_435_761)).to_be_bytes()[3]).collect();
     let salt = Salt([number as u8; 32]);
     let commitment = Commitment::new(&[&number.to_be_bytes(), &batch], &salt);
-    Record { commitment, parts: vec![Bytes::copy_from_slice(&number.to_be_bytes()), Bytes::from(batch)], salt }
+    Record {
+        commitment,
+        parts: vec![Bytes::copy_from_slice(&number.to_be_bytes()), Bytes::from(batch)],
+        salt,
+        label: None,
+    }
+}
+
+/// The same with a label, on one of three ledgers.
+fn labelled(number: u32, size: usize) -> Record {
+    let origin = match number % 2 {
+        0 => Origin::Ordered { first: number.into(), last: i64::from(number) + 1 },
+        _ => Origin::Proposed { node: NodeId(number % 5), after: (number / 7).into(), from: 3 },
+    };
+    Record { label: Some(Label { ledger: ledger(number % 3), origin }), ..record(number, size) }
+}
+
+fn ledger(partition: u32) -> LedgerId {
+    LedgerId::new(TopicId([7; 16]), partition)
+}
+
+/// Checks that the store lists these payloads in order, and no others.
+async fn lists_exactly<'a>(store: &dyn Store, records: impl IntoIterator<Item = &'a Record>) {
+    let mut expected: Vec<_> = records.into_iter().filter_map(Record::labelled).collect();
+    expected.sort();
+    let mut listed: Vec<Labelled> = Vec::new();
+    for ledger in (0..3).map(ledger) {
+        let mut next = Some(Label { ledger, origin: Origin::Ordered { first: 0, last: 0 } }.start());
+        while let Some(after) = next {
+            let page = store.list(after, 7).await.unwrap();
+            assert!(page.len() <= 7 && page.iter().all(|listed| listed.label.ledger == ledger));
+            next = page.last().copied();
+            listed.extend(page);
+        }
+    }
+    assert_eq!(listed, expected);
+}
+
+async fn unlabelled(store: &dyn Store) -> u64 {
+    let (mut count, mut next) = (0, Some(Bytes::new()));
+    while let Some(from) = next {
+        let census = store.census(from).await.unwrap();
+        (count, next) = (count + census.unlabelled, census.next);
+    }
+    count
 }
 
 async fn read(store: &dyn Store, record: &Record) -> Reading {
@@ -114,17 +157,37 @@ async fn what_is_destroyed_is_gone_and_the_others_stay(store: &dyn Store) {
     }
 }
 
-/// Destroys an old payload and the newest one, and checks that no file below `dirs` still has their bytes.
+async fn labels_are_listed_until_their_payloads_go(store: &dyn Store) {
+    let (before, plain) = (unlabelled(store).await, record(4000, 10));
+    let records: Vec<_> = (4001..4060).map(|number| labelled(number, 900)).collect();
+    for record in records.iter().chain([&plain, &records[0]]) {
+        store.keep(record.clone()).await.unwrap();
+    }
+    lists_exactly(store, &records).await;
+    assert_eq!(unlabelled(store).await, before + 1);
+    let found = store.find(vec![records[0].commitment, record(99, 0).commitment, plain.commitment]).await;
+    assert_eq!(found.unwrap(), [Presence::Labelled, Presence::Absent, Presence::Unlabelled]);
+    store.remove(records[..10].iter().map(|record| record.commitment).collect()).await.unwrap();
+    store.settle().await.unwrap();
+    store.destroy(records[50..].iter().map(|record| record.commitment).collect()).await.unwrap();
+    lists_exactly(store, &records[10..50]).await;
+    store.remove(records.iter().map(|record| record.commitment).collect()).await.unwrap();
+    lists_exactly(store, []).await;
+    store.check().await.unwrap();
+}
+
+/// Whether any file below `dirs` has a payload's bytes. Files may move meanwhile.
+fn is_below(dirs: &[&Path], record: &Record) -> bool {
+    let (needle, mut files) = (record.parts.concat(), dirs.iter().flat_map(|dir| files_below(dir)));
+    files.any(|file| disk::contains(&fs::read(file).unwrap_or_default(), &needle))
+}
+
+/// Destroys an old payload, one that was stored twice and the newest, and checks that no file below `dirs` still has their bytes.
 async fn destroyed_bytes_are_nowhere(store: &dyn Store, dirs: &[&Path]) {
     let records = keep_all(store, 2000..2300).await;
-    let gone = [&records[3], &records[299]];
-    let is_anywhere = |record: &Record| {
-        // Files move meanwhile.
-        let needle = record.parts.concat();
-        dirs.iter()
-            .flat_map(|dir| files_below(dir))
-            .any(|file| disk::contains(&fs::read(file).unwrap_or_default(), &needle))
-    };
+    store.keep(records[2].clone()).await.unwrap();
+    let gone = [&records[2], &records[3], &records[299]];
+    let is_anywhere = |record| is_below(dirs, record);
     assert!(gone.into_iter().all(is_anywhere));
     store.destroy(gone.iter().map(|record| record.commitment).collect()).await.unwrap();
     assert!(!gone.into_iter().any(is_anywhere));
@@ -150,12 +213,21 @@ async fn run_suite(store: Arc<dyn Store>) {
     many_are_kept_at_once(store.clone()).await;
     what_is_removed_is_gone_and_the_others_stay(store.as_ref()).await;
     what_is_destroyed_is_gone_and_the_others_stay(store.as_ref()).await;
+    labels_are_listed_until_their_payloads_go(store.as_ref()).await;
     a_closed_store_keeps_nothing_more(store.as_ref()).await;
 }
 
 #[tokio::test]
 async fn suite_memory() {
     run_suite(Arc::new(MemoryStore::default())).await;
+}
+
+async fn keep_labelled(store: &dyn Store, numbers: std::ops::Range<u32>) -> Vec<Record> {
+    let records: Vec<_> = numbers.map(|number| labelled(number, 900)).collect();
+    for record in &records {
+        store.keep(record.clone()).await.unwrap();
+    }
+    records
 }
 
 async fn keep_all(store: &dyn Store, numbers: std::ops::Range<u32>) -> Vec<Record> {

@@ -2,17 +2,20 @@
 
 use super::azurite::{Azurite, CONTAINER};
 use super::disk::{index, segments, small};
-use super::s3::{BUCKET, S3};
 use super::*;
 use crate::store::disk::{DiskStore, OpenError};
 use crate::store::object::{BucketAddress, ObjectOptions, ObjectStore};
 use std::path::PathBuf;
 use waybill_ledger::table::Resources;
-use waybill_types::NodeId;
+use waybill_test_servers::s3::{BUCKET, Fault, S3};
 
 fn options(s3: &S3) -> ObjectOptions {
     let address = BucketAddress::new(&format!("s3://{BUCKET}/acme"), &|variable| s3.environment(variable)).unwrap();
-    ObjectOptions { cache_bytes_limit: 4 << 20, ..ObjectOptions::new(address) }
+    ObjectOptions {
+        cache_bytes_limit: 4 << 20,
+        late_write_limit: Duration::from_millis(50),
+        ..ObjectOptions::new(address)
+    }
 }
 
 async fn try_open(dir: &Path, options: &ObjectOptions) -> Result<ObjectStore, OpenError> {
@@ -51,14 +54,14 @@ async fn all_are_kept(store: &dyn Store, records: &[Record]) {
 
 #[tokio::test]
 async fn suite_object() {
-    let (s3, dir) = (S3::start().await, tempfile::tempdir().unwrap());
+    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
     run_suite(Arc::new(open(dir.path(), &options(&s3)).await)).await;
     assert!(!moved(&s3).is_empty());
 }
 
 #[tokio::test]
 async fn suite_object_that_waits_for_the_bucket() {
-    let (s3, dir) = (S3::start().await, tempfile::tempdir().unwrap());
+    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
     let options = ObjectOptions { wait_for_bucket: true, ..options(&s3) };
     run_suite(Arc::new(open(dir.path(), &options).await)).await;
 }
@@ -69,7 +72,8 @@ async fn suite_object_on_azure() {
     let (azurite, dir) = (Azurite::start().await, tempfile::tempdir().unwrap());
     let address =
         BucketAddress::new(&format!("az://{CONTAINER}/acme"), &|variable| azurite.environment(variable)).unwrap();
-    let options = ObjectOptions { wait_for_bucket: true, ..ObjectOptions::new(address) };
+    let options =
+        ObjectOptions { wait_for_bucket: true, late_write_limit: Duration::ZERO, ..ObjectOptions::new(address) };
     let store = open(dir.path(), &options).await;
     let records = keep_all(&store, 1000..1300).await;
     until_moved(dir.path()).await;
@@ -81,7 +85,7 @@ async fn suite_object_on_azure() {
 
 #[tokio::test]
 async fn object_full_segments_leave_the_disk_and_are_read_from_the_bucket() {
-    let (s3, dir) = (S3::start().await, tempfile::tempdir().unwrap());
+    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
     let store = open(dir.path(), &options(&s3)).await;
     let records = keep_all(&store, 0..300).await;
     until_moved(dir.path()).await;
@@ -96,15 +100,15 @@ async fn object_full_segments_leave_the_disk_and_are_read_from_the_bucket() {
 
 #[tokio::test]
 async fn object_after_a_kill_at_any_time_all_that_was_kept_is_there() {
-    let (s3, dir) = (S3::start().await, tempfile::tempdir().unwrap());
+    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
     let store = open(dir.path(), &options(&s3)).await;
     let mut records = Vec::new();
     for round in 0..6 {
         records.extend(keep_all(&store, round * 70..(round + 1) * 70).await);
         // While segments are moved: some are in both places, or not noted yet.
         let killed = copy_of(dir.path());
-        s3.go_away().await;
-        s3.come_back().await;
+        s3.go_away();
+        s3.come_back();
         let again = open(killed.path(), &options(&s3)).await;
         assert_eq!(again.lost_payloads(), 0);
         all_are_kept(&again, &records).await;
@@ -114,7 +118,7 @@ async fn object_after_a_kill_at_any_time_all_that_was_kept_is_there() {
 
 #[tokio::test]
 async fn object_without_its_index_or_its_disk_the_store_is_made_anew_from_the_bucket() {
-    let (s3, dir) = (S3::start().await, tempfile::tempdir().unwrap());
+    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
     let store = open(dir.path(), &options(&s3)).await;
     let records = keep_all(&store, 0..300).await;
     store.remove(records.iter().step_by(3).map(|record| record.commitment).collect()).await.unwrap();
@@ -144,12 +148,12 @@ async fn object_without_its_index_or_its_disk_the_store_is_made_anew_from_the_bu
 
 #[tokio::test]
 async fn object_while_the_bucket_is_away_the_disk_keeps_as_much_as_it_may() {
-    let (s3, dir) = (S3::start().await, tempfile::tempdir().unwrap());
+    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
     let options = ObjectOptions { local_bytes_limit: 300_000, ..options(&s3) };
     let store = open(dir.path(), &options).await;
     let old = keep_all(&store, 0..200).await;
     until_moved(dir.path()).await;
-    s3.go_away().await;
+    s3.go_away();
     let mut new = Vec::new();
     let refused = loop {
         let record = record(1000 + new.len() as u32, 900);
@@ -169,7 +173,7 @@ async fn object_while_the_bucket_is_away_the_disk_keeps_as_much_as_it_may() {
     drop(store);
     let store = open(dir.path(), &options).await;
     all_are_kept(&store, &new).await;
-    s3.come_back().await;
+    s3.come_back();
     until_moved(dir.path()).await;
     store.keep(record(5000, 900)).await.unwrap();
     all_are_kept(&store, &old).await;
@@ -179,7 +183,7 @@ async fn object_while_the_bucket_is_away_the_disk_keeps_as_much_as_it_may() {
 #[tokio::test]
 async fn object_destroyed_bytes_are_nowhere() {
     for wait_for_bucket in [false, true] {
-        let (s3, dir) = (S3::start().await, tempfile::tempdir().unwrap());
+        let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
         let options = ObjectOptions { wait_for_bucket, ..options(&s3) };
         let store = open(dir.path(), &options).await;
         destroyed_bytes_are_nowhere(&store, &[dir.path(), s3.root()]).await;
@@ -190,7 +194,11 @@ async fn object_destroyed_bytes_are_nowhere() {
             let empty = tempfile::tempdir().unwrap();
             let store = open(empty.path(), &options).await;
             for number in 2000..2300 {
-                assert_eq!(is_kept(&store, &record(number, 900)).await, ![2003, 2299].contains(&number), "{number}");
+                assert_eq!(
+                    is_kept(&store, &record(number, 900)).await,
+                    ![2002, 2003, 2299].contains(&number),
+                    "{number}"
+                );
             }
         }
     }
@@ -198,15 +206,15 @@ async fn object_destroyed_bytes_are_nowhere() {
 
 #[tokio::test]
 async fn object_an_empty_disk_does_not_start_without_its_bucket() {
-    let (s3, dir) = (S3::start().await, tempfile::tempdir().unwrap());
-    s3.go_away().await;
+    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
+    s3.go_away();
     let refused = try_open(dir.path(), &options(&s3)).await.unwrap_err();
     assert!(matches!(refused, OpenError::Elsewhere { source: StoreError::Unavailable(_), .. }), "{refused}");
 }
 
 #[tokio::test]
 async fn object_a_bucket_that_refuses_us_or_is_not_there_is_told_at_the_start() {
-    let (s3, dir) = (S3::start().await, tempfile::tempdir().unwrap());
+    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
     open(dir.path(), &options(&s3)).await.close().await;
     let wrong_key = |variable: &str| match variable {
         "AWS_SECRET_ACCESS_KEY" => Some("another secret".to_owned()),
@@ -225,7 +233,7 @@ async fn object_a_bucket_that_refuses_us_or_is_not_there_is_told_at_the_start() 
 
 #[tokio::test]
 async fn object_what_is_left_of_wasteful_objects_is_copied_together() {
-    let (s3, dir) = (S3::start().await, tempfile::tempdir().unwrap());
+    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
     let store = open(dir.path(), &options(&s3)).await;
     let records = keep_all(&store, 0..600).await;
     until_moved(dir.path()).await;
@@ -254,7 +262,7 @@ async fn object_what_is_left_of_wasteful_objects_is_copied_together() {
 
 #[tokio::test]
 async fn object_a_damaged_or_missing_object_costs_its_own_payloads_alone() {
-    let (s3, dir) = (S3::start().await, tempfile::tempdir().unwrap());
+    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
     let store = open(dir.path(), &options(&s3)).await;
     let records = keep_all(&store, 0..300).await;
     until_moved(dir.path()).await;
@@ -281,7 +289,7 @@ async fn object_a_damaged_or_missing_object_costs_its_own_payloads_alone() {
 
 #[tokio::test]
 async fn object_two_nodes_share_a_bucket() {
-    let (s3, ours, theirs) = (S3::start().await, tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (s3, ours, theirs) = (S3::start(), tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let store = open(ours.path(), &options(&s3)).await;
     let resources = Resources::new(1 << 20);
     let dir = theirs.path().join("store");
@@ -299,7 +307,7 @@ async fn object_two_nodes_share_a_bucket() {
 
 #[tokio::test]
 async fn object_what_waited_for_the_bucket_survives_the_loss_of_the_disk() {
-    let (s3, dir) = (S3::start().await, tempfile::tempdir().unwrap());
+    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
     let options = ObjectOptions { wait_for_bucket: true, ..options(&s3) };
     let store = Arc::new(open(dir.path(), &options).await);
     let records: Vec<_> = (0..200).map(|number| record(number, 900)).collect();
@@ -310,10 +318,10 @@ async fn object_what_waited_for_the_bucket_survives_the_loss_of_the_disk() {
     for kept in kept.collect::<Vec<_>>() {
         kept.await.unwrap().unwrap();
     }
-    s3.go_away().await;
+    s3.go_away();
     assert!(matches!(store.keep(record(900, 900)).await, Err(StoreError::Unavailable(_))));
     assert!(read(store.as_ref(), &record(900, 900)).await.unwrap().is_none(), "nothing is left of what was refused");
-    s3.come_back().await;
+    s3.come_back();
     store.close().await;
     let empty = tempfile::tempdir().unwrap();
     let again = open(empty.path(), &options).await;
@@ -326,7 +334,7 @@ async fn object_what_waited_for_the_bucket_survives_the_loss_of_the_disk() {
 
 #[tokio::test]
 async fn object_a_restored_backup_of_the_disk_is_refused_and_nothing_is_overwritten() {
-    let (s3, dir) = (S3::start().await, tempfile::tempdir().unwrap());
+    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
     let store = open(dir.path(), &options(&s3)).await;
     let records = keep_all(&store, 0..100).await;
     let backup = copy_of(dir.path());
@@ -341,7 +349,7 @@ async fn object_a_restored_backup_of_the_disk_is_refused_and_nothing_is_overwrit
 
 #[tokio::test]
 async fn object_another_node_takes_over_what_a_lost_one_had_in_the_bucket() {
-    let (s3, dir) = (S3::start().await, tempfile::tempdir().unwrap());
+    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
     let store = open(dir.path(), &options(&s3)).await;
     let records = keep_all(&store, 0..200).await;
     // Full, so that all of those before are in the bucket.
@@ -360,7 +368,7 @@ async fn object_another_node_takes_over_what_a_lost_one_had_in_the_bucket() {
 
 #[tokio::test]
 async fn object_what_was_on_disk_moves_to_the_bucket_and_a_way_through_the_disk_loses_nothing() {
-    let (s3, dir) = (S3::start().await, tempfile::tempdir().unwrap());
+    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
     let on_disk = || DiskStore::open("test", &dir.path().join("store"), &Resources::new(1 << 20), &small()).unwrap();
     let store = on_disk();
     let mut records = keep_all(&store, 0..200).await;
@@ -384,7 +392,7 @@ async fn object_what_was_on_disk_moves_to_the_bucket_and_a_way_through_the_disk_
 
 #[tokio::test]
 async fn object_somebody_who_uses_the_same_part_of_a_bucket_overwrites_nothing() {
-    let (s3, ours, theirs) = (S3::start().await, tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (s3, ours, theirs) = (S3::start(), tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     // Both begin with an empty bucket, and so with the same numbers.
     let (store, other) = (open(ours.path(), &options(&s3)).await, open(theirs.path(), &options(&s3)).await);
     let (ours_kept, theirs_kept) = (keep_all(&store, 0..200).await, keep_all(&other, 1000..1200).await);
@@ -394,4 +402,83 @@ async fn object_somebody_who_uses_the_same_part_of_a_bucket_overwrites_nothing()
     other.close().await;
     all_are_kept(&store, &ours_kept).await;
     all_are_kept(&other, &theirs_kept).await;
+}
+
+/// Repeats a destruction until it succeeds, as the connector's node does.
+async fn until_destroyed(store: &dyn Store, record: &Record) {
+    eventually("it is destroyed", async || store.destroy(vec![record.commitment]).await.is_ok()).await;
+}
+
+#[tokio::test]
+async fn object_a_segment_takes_one_upload_and_labels_come_back_from_the_bucket() {
+    let (s3, dir, empty) = (S3::start(), tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let store = open(dir.path(), &options(&s3)).await;
+    let records = keep_labelled(&store, 0..200).await;
+    // Full, so that all of those before are in the bucket.
+    keep_all(&store, 200..270).await;
+    until_moved(dir.path()).await;
+    assert_eq!(s3.requests("PUT"), moved(&s3).len());
+    store.close().await;
+    let options = ObjectOptions { wait_for_bucket: true, ..options(&s3) };
+    let store = open(empty.path(), &options).await;
+    lists_exactly(&store, &records).await;
+    let recent = keep_labelled(&store, 300..305).await;
+    store.close().await;
+    let third = tempfile::tempdir().unwrap();
+    lists_exactly(&open(third.path(), &options).await, records.iter().chain(&recent)).await;
+}
+
+#[tokio::test]
+async fn object_after_a_start_during_an_outage_a_destruction_waits_for_the_bucket() {
+    for wait_for_bucket in [false, true] {
+        let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
+        let options = ObjectOptions { wait_for_bucket, ..options(&s3) };
+        let store = open(dir.path(), &options).await;
+        let records = keep_all(&store, 0..100).await;
+        until_moved(dir.path()).await;
+        store.close().await;
+        drop(store);
+        s3.go_away();
+        let store = open(dir.path(), &options).await;
+        assert!(store.check().await.is_err() && store.destroy(vec![records[99].commitment]).await.is_err());
+        s3.come_back();
+        for record in [&records[99], &records[0]] {
+            until_destroyed(&store, record).await;
+            assert!(!is_below(&[dir.path(), s3.root()], record), "waits for the bucket: {wait_for_bucket}");
+        }
+        all_are_kept(&store, &records[1..99]).await;
+    }
+}
+
+#[tokio::test]
+async fn object_an_upload_that_could_not_be_read_back_is_destroyed_too() {
+    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
+    let store = open(dir.path(), &options(&s3)).await;
+    s3.set_fault(Some(Fault::Refuses(&["GET"])));
+    let records = keep_all(&store, 0..100).await;
+    eventually("the segment is in the bucket", async || is_below(&[s3.root()], &records[0])).await;
+    assert!(store.destroy(vec![records[0].commitment]).await.is_err());
+    s3.set_fault(None);
+    until_destroyed(&store, &records[0]).await;
+    assert!(!is_below(&[dir.path(), s3.root()], &records[0]));
+    all_are_kept(&store, &records[1..]).await;
+}
+
+#[tokio::test]
+async fn object_a_copy_that_an_earlier_process_was_uploading_is_destroyed_too() {
+    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
+    let options = ObjectOptions { wait_for_bucket: true, ..options(&s3) };
+    let (store, late) = (open(dir.path(), &options).await, labelled(1, 900));
+    s3.set_fault(Some(Fault::HoldsWrites));
+    tokio::select! {
+        kept = store.keep(late.clone()) => panic!("{kept:?}"),
+        () = eventually("the upload has begun", async || s3.requests("PUT") > 0) => {}
+    }
+    let killed = copy_of(dir.path());
+    drop(store);
+    let store = open(killed.path(), &options).await;
+    s3.set_fault(None);
+    eventually("the upload has arrived", async || is_below(&[s3.root()], &late)).await;
+    until_destroyed(&store, &late).await;
+    assert!(!is_below(&[killed.path(), s3.root()], &late));
 }

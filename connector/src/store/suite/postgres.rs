@@ -2,181 +2,68 @@
 
 use super::*;
 use crate::store::postgres::{DatabaseAddress, PostgresStore};
-use std::net::TcpListener;
-use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
-use tempfile::TempDir;
-use waybill_types::NodeId;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use waybill_test_servers::postgres::{Bouncer, Postgres};
 
-/// A database cluster in a directory, reached by a socket there. The server refuses to run as root: then it runs as `nobody`.
-struct Postgres {
-    dir: TempDir,
-    port: u16,
-    settings: Vec<String>,
-    server: parking_lot::Mutex<Option<Child>>,
+async fn try_open(address: &str, name: &str, node: u32) -> Result<PostgresStore, StoreError> {
+    let address = DatabaseAddress::new(address, &|_| None).unwrap();
+    PostgresStore::open(name, NodeId(node), &address, &Tasks::default()).await
 }
 
-/// Debian's number of `nobody`.
-const NOBODY: u32 = 65534;
-
-/// One of the server's programs: on the path, or where Debian has them.
-fn program(name: &str) -> Command {
-    let of_debian = fs::read_dir("/usr/lib/postgresql").into_iter().flatten();
-    let of_debian = of_debian.map(|version| version.unwrap().path().join("bin"));
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let found = of_debian.chain(std::env::split_paths(&path)).map(|dir| dir.join(name)).find(|path| path.exists());
-    let found = found.unwrap_or_else(|| {
-        panic!("there is no {name}: the tests need a PostgreSQL server (`apt-get install postgresql`)")
-    });
-    let mut command = Command::new(found);
-    command.env_clear().env("LC_ALL", "C").current_dir("/").stdin(Stdio::null());
-    if is_root() {
-        command.uid(NOBODY).gid(NOBODY);
-    }
-    command
-}
-
-fn is_root() -> bool {
-    use std::os::unix::fs::MetadataExt;
-    fs::metadata("/proc/self").unwrap().uid() == 0
-}
-
-impl Postgres {
-    async fn start() -> Self {
-        Self::start_with(5432, |_| vec!["listen_addresses=".into()]).await
-    }
-
-    /// `port` is a part of the socket's name, too.
-    async fn start_with(port: u16, settings: impl FnOnce(&Path) -> Vec<String>) -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        let settings = settings(dir.path());
-        if is_root() {
-            for path in
-                fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path()).chain([dir.path().to_owned()])
-            {
-                std::os::unix::fs::chown(path, Some(NOBODY), Some(NOBODY)).unwrap();
-            }
-        }
-        let mut initdb = program("initdb");
-        initdb.args(["--username=waybill", "--auth=trust", "--no-sync", "--encoding=UTF8", "-D"]);
-        let made = initdb.arg(dir.path().join("data")).output().unwrap();
-        assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
-        let postgres = Postgres { dir, port, settings, server: parking_lot::Mutex::default() };
-        postgres.come_back().await;
-        postgres
-    }
-
-    async fn come_back(&self) {
-        let log = fs::File::create(self.dir.path().join("log")).unwrap();
-        let mut server = program("postgres");
-        server.arg("-D").arg(self.dir.path().join("data")).arg("-k").arg(self.dir.path());
-        // Tests stop the server, not the machine.
-        for setting in self.settings.iter().map(String::as_str).chain(["fsync=off"]) {
-            server.args(["-c", setting]);
-        }
-        server.args(["-p", &self.port.to_string()]);
-        let mut server = server.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap();
-        eventually("the server answers", async || {
-            let log = || fs::read_to_string(self.dir.path().join("log")).unwrap();
-            let address = self.address();
-            let (config, tls) = address.parts();
-            match config.connect(tls).await {
-                Ok(_) => true,
-                Err(error) => {
-                    assert!(!log().contains("FATAL:  could not"), "{error}\n{}", log());
-                    false
-                }
-            }
-        })
-        .await;
-        assert!(server.try_wait().unwrap().is_none());
-        *self.server.lock() = Some(server);
-    }
-
-    /// Stops the server as a crash would, losing anything uncommitted.
-    fn go_away(&self) {
-        let Some(mut server) = self.server.lock().take() else { return };
-        let stopped =
-            program("pg_ctl").args(["stop", "-m", "immediate", "-D"]).arg(self.dir.path().join("data")).output();
-        let _ = server.wait();
-        assert!(stopped.unwrap().status.success());
-    }
-
-    fn address(&self) -> DatabaseAddress {
-        let socket = self.dir.path().to_str().unwrap().replace('/', "%2F");
-        DatabaseAddress::new(&format!("postgresql://waybill@{socket}:{}/postgres", self.port), &|_| None).unwrap()
-    }
-
-    async fn open(&self, name: &str, node: u32) -> PostgresStore {
-        PostgresStore::open(name, NodeId(node), &self.address(), &Tasks::default()).await.unwrap()
-    }
-
-    /// The first column of the first row.
-    async fn ask(&self, query: &str) -> i64 {
-        let address = self.address();
-        let (config, tls) = address.parts();
-        let (client, connection) = config.connect(tls).await.unwrap();
-        let connection = tokio::spawn(connection);
-        let answer = client.query_one(query, &[]).await.unwrap().get(0);
-        drop(client);
-        connection.await.unwrap().unwrap();
-        answer
-    }
-}
-
-impl Drop for Postgres {
-    fn drop(&mut self) {
-        self.go_away();
-    }
+async fn open(address: &str) -> PostgresStore {
+    try_open(address, "outbox", 1).await.unwrap()
 }
 
 #[tokio::test]
 #[ignore = "needs a PostgreSQL server's programs (Debian: postgresql)"]
 async fn suite_postgres() {
-    let postgres = Postgres::start().await;
-    run_suite(Arc::new(postgres.open("outbox", 1).await)).await;
+    let postgres = Postgres::start();
+    run_suite(Arc::new(open(&postgres.address()).await)).await;
 }
 
 #[tokio::test]
 #[ignore = "needs a PostgreSQL server's programs (Debian: postgresql)"]
 async fn postgres_what_was_acknowledged_survives_a_crash_and_waits_for_nobody_else() {
-    let postgres = Postgres::start().await;
-    let store = postgres.open("outbox", 1).await;
+    let postgres = Postgres::start();
+    let store = open(&postgres.address()).await;
     let records = keep_all(&store, 0..50).await;
     let used_bytes = store.used_bytes();
     postgres.go_away();
     assert!(matches!(store.keep(record(900, 10)).await, Err(StoreError::Unavailable(_))));
     assert!(matches!(read(&store, &records[0]).await, Err(StoreError::Unavailable(_))));
     assert!(matches!(store.remove(vec![records[0].commitment]).await, Err(StoreError::Unavailable(_))));
-    postgres.come_back().await;
+    postgres.come_back();
     store.keep(record(900, 10)).await.unwrap();
     for record in &records {
         assert!(is_kept(&store, record).await);
     }
     store.remove(vec![record(900, 10).commitment]).await.unwrap();
     store.close().await;
-    assert_eq!(postgres.open("outbox", 1).await.used_bytes(), used_bytes);
+    let again = open(&postgres.address()).await;
+    eventually("the rows are counted", async || again.used_bytes() == used_bytes).await;
 }
 
 #[tokio::test]
 #[ignore = "needs a PostgreSQL server's programs (Debian: postgresql)"]
 async fn postgres_small_payloads_are_committed_in_groups() {
-    let postgres = Postgres::start().await;
-    let store = Arc::new(postgres.open("outbox", 1).await);
+    let postgres = Postgres::start();
+    let store = Arc::new(open(&postgres.address()).await);
     many_are_kept_at_once(store).await;
-    let transactions = postgres.ask("SELECT count(DISTINCT xmin::text) FROM waybill_payloads").await;
-    assert_eq!(postgres.ask("SELECT count(*) FROM waybill_payloads").await, 500);
+    let transactions = postgres.number("SELECT count(DISTINCT xmin::text) FROM waybill_payloads");
+    assert_eq!(postgres.number("SELECT count(*) FROM waybill_payloads WHERE box = 'outbox'"), 500);
     assert!(transactions < 50, "{transactions}");
 }
 
 #[tokio::test]
 #[ignore = "needs a PostgreSQL server's programs (Debian: postgresql)"]
 async fn postgres_nodes_and_boxes_share_a_table_and_nothing_else() {
-    let postgres = Postgres::start().await;
+    let postgres = Postgres::start();
     // All at once: the table is made by one of them.
-    let stores = tokio::join!(postgres.open("outbox", 1), postgres.open("inbox", 1), postgres.open("outbox", 2));
-    let stores = [stores.0, stores.1, stores.2];
+    let address = postgres.address();
+    let stores = tokio::join!(open(&address), try_open(&address, "inbox", 1), try_open(&address, "outbox", 2));
+    let stores = [stores.0, stores.1.unwrap(), stores.2.unwrap()];
     for store in &stores {
         assert!(read(store, &record(1, 10)).await.unwrap().is_none());
         store.keep(record(1, 10)).await.unwrap();
@@ -184,7 +71,7 @@ async fn postgres_nodes_and_boxes_share_a_table_and_nothing_else() {
     stores[0].remove(vec![record(1, 10).commitment]).await.unwrap();
     let there = [read(&stores[0], &record(1, 10)).await, read(&stores[1], &record(1, 10)).await];
     assert_eq!(there.map(|reading| reading.unwrap().is_some()), [false, true]);
-    assert_eq!(postgres.ask("SELECT sum(node) FROM waybill_payloads WHERE octet_length(batch) = 14").await, 3);
+    assert_eq!(postgres.number("SELECT sum(node) FROM waybill_payloads WHERE octet_length(batch) = 14"), 3);
 }
 
 /// Writes a certificate for 127.0.0.1 and its key to `dir`. Returns the path of the issuer's certificate.
@@ -206,34 +93,139 @@ fn certificate(dir: &Path) -> PathBuf {
 #[tokio::test]
 #[ignore = "needs a PostgreSQL server's programs (Debian: postgresql)"]
 async fn postgres_is_reached_by_tls_and_nobody_else_is_taken_for_it() {
-    // The server cannot choose a port itself.
-    let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-    let postgres = Postgres::start_with(port, |dir| {
+    let postgres = Postgres::start_with(|dir| {
         certificate(dir);
         let file = |name: &str| dir.join(name).display().to_string();
         let (certificate, key) = (file("server.pem"), file("server.key"));
-        let tls = ["ssl=on".into(), format!("ssl_cert_file={certificate}"), format!("ssl_key_file={key}")];
-        [vec!["listen_addresses=127.0.0.1".into()], tls.into()].concat()
+        vec!["ssl=on".into(), format!("ssl_cert_file={certificate}"), format!("ssl_key_file={key}")]
     });
-    let postgres = postgres.await;
     let stranger = tempfile::tempdir().unwrap();
-    for (roots, is_trusted) in [(postgres.dir.path().join("ca.pem"), true), (certificate(stranger.path()), false)] {
+    for (roots, is_trusted) in [(postgres.dir().join("ca.pem"), true), (certificate(stranger.path()), false)] {
         let roots = roots.display();
-        let address = format!("postgresql://waybill@127.0.0.1:{port}/postgres?sslmode=verify-full&sslrootcert={roots}");
-        let opened = PostgresStore::open(
-            "outbox",
-            NodeId(1),
-            &DatabaseAddress::new(&address, &|_| None).unwrap(),
-            &Tasks::default(),
-        )
-        .await;
-        match opened {
+        let address = format!("{}?sslmode=verify-full&sslrootcert={roots}", postgres.address());
+        match try_open(&address, "outbox", 1).await {
             Ok(store) => {
                 assert!(is_trusted);
                 store.keep(record(1, 10)).await.unwrap();
-                assert_eq!(postgres.ask("SELECT count(*) FROM pg_stat_ssl WHERE ssl").await, 2);
+                assert_eq!(postgres.number("SELECT count(*) FROM pg_stat_ssl WHERE ssl"), 2);
             }
             Err(error) => assert!(!is_trusted && error.to_string().contains("certificate"), "{error}"),
         }
     }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL and PgBouncer (Debian: postgresql pgbouncer)"]
+async fn suite_postgres_behind_a_pooler_in_transaction_mode() {
+    let postgres = Postgres::start();
+    let bouncer = Bouncer::start(&postgres);
+    run_suite(Arc::new(open(&bouncer.address()).await)).await;
+}
+
+#[tokio::test]
+#[ignore = "needs a PostgreSQL server's programs (Debian: postgresql)"]
+async fn postgres_a_start_reads_no_rows_and_counts_them_in_steps() {
+    let postgres = Postgres::start();
+    open(&postgres.address()).await.close().await;
+    postgres.run(
+        "INSERT INTO waybill_payloads SELECT 1, 'outbox', sha256(n::text::bytea), '', '12345' FROM generate_series(1, 10000) n;
+         CREATE USER slow; GRANT ALL ON waybill_payloads, waybill_labels TO slow;
+         ALTER TABLE waybill_payloads ENABLE ROW LEVEL SECURITY;
+         CREATE SEQUENCE seen; GRANT ALL ON seen TO slow;
+         CREATE POLICY counted ON waybill_payloads USING (box = 'fence' OR nextval('seen') > 0)",
+    );
+    let store = open(&postgres.address().replace("waybill@", "slow@")).await;
+    assert!(postgres.number("SELECT last_value FROM seen") < 10_000);
+    eventually("the rows are counted", async || store.used_bytes() == 50_000).await;
+    assert_eq!(unlabelled(&store).await, 10_000);
+}
+
+#[tokio::test]
+#[ignore = "needs a PostgreSQL server's programs (Debian: postgresql)"]
+async fn postgres_of_several_servers_the_one_that_takes_writes_is_used() {
+    let servers = [Postgres::start(), Postgres::start()];
+    for server in &servers {
+        server.run("CREATE SCHEMA ours");
+    }
+    let hosts = servers.each_ref().map(|server| format!("127.0.0.1:{}", server.port())).join(",");
+    let address = |hosts: &str| format!("postgresql://waybill@{hosts}/postgres?options=-c search_path=ours");
+    // A standby has the tables too.
+    open(&address(&format!("127.0.0.1:{}", servers[1].port()))).await.close().await;
+    let store = open(&address(&hosts)).await;
+    store.keep(labelled(1, 10)).await.unwrap();
+    servers[0].run("ALTER SYSTEM SET default_transaction_read_only = on");
+    servers[0].run("SELECT pg_reload_conf()");
+    let rows = |server: &Postgres| server.number("SELECT count(*) FROM ours.waybill_payloads WHERE box = 'outbox'");
+    let is_moved = async || store.keep(labelled(1, 10)).await.map(|()| rows(&servers[1]) == 1).unwrap();
+    eventually("writes go to the second", is_moved).await;
+    store.keep(labelled(2, 10)).await.unwrap();
+    store.check().await.unwrap();
+    assert!(is_kept(&store, &labelled(2, 10)).await && rows(&servers[0]) == 1);
+}
+
+#[tokio::test]
+#[ignore = "needs a PostgreSQL server's programs (Debian: postgresql)"]
+async fn postgres_a_user_who_may_not_vacuum_destroys_nothing_until_somebody_has() {
+    let postgres = Postgres::start_with(|_| vec!["autovacuum=off".into()]);
+    open(&postgres.address()).await.close().await;
+    postgres.run("CREATE USER plain; GRANT SELECT, INSERT, UPDATE, DELETE ON waybill_payloads TO plain");
+    let store = open(&postgres.address().replace("waybill@", "plain@")).await;
+    let record = labelled(1, 10);
+    store.keep(record.clone()).await.unwrap();
+    assert_eq!(store.find(vec![record.commitment]).await.unwrap(), [Presence::Unlabelled], "as granted for 0.2");
+    for _ in 0..2 {
+        let refused = store.destroy(vec![record.commitment]).await.unwrap_err();
+        assert!(refused.to_string().contains("run `VACUUM waybill_payloads`"), "{refused}");
+        assert_eq!(store.check().await, Err(refused));
+    }
+    postgres.run("VACUUM waybill_payloads");
+    eventually("it is destroyed", async || store.destroy(vec![record.commitment]).await.is_ok()).await;
+    store.check().await.unwrap();
+}
+
+/// Passes one connection on, until the client sends `held`. Returns those bytes, and the connection to the server.
+async fn relay_until(mut client: TcpStream, port: u16, held: Vec<u8>) -> Option<(Vec<u8>, TcpStream, TcpStream)> {
+    let mut server = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+    loop {
+        let (mut sent, mut answered) = (Vec::with_capacity(1 << 16), Vec::with_capacity(1 << 16));
+        let count = tokio::select! {
+            count = client.read_buf(&mut sent) => count,
+            count = server.read_buf(&mut answered) => count,
+        };
+        count.ok().filter(|count| *count > 0)?;
+        if disk::contains(&sent, &held) {
+            return Some((sent, server, client));
+        }
+        server.write_all(&sent).await.ok()?;
+        client.write_all(&answered).await.ok()?;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs a PostgreSQL server's programs (Debian: postgresql)"]
+async fn postgres_a_write_that_arrives_after_the_store_has_settled_stores_nothing() {
+    let (postgres, relay, late) =
+        (Postgres::start(), TcpListener::bind("127.0.0.1:0").await.unwrap(), labelled(1, 100));
+    let address = format!("postgresql://waybill@{}/postgres", relay.local_addr().unwrap());
+    let (port, bytes, (caught, mut catch)) = (postgres.port(), late.parts.concat(), tokio::sync::mpsc::channel(1));
+    tokio::spawn(async move {
+        while let Ok((client, _)) = relay.accept().await {
+            let (bytes, caught) = (bytes.clone(), caught.clone());
+            tokio::spawn(async move { caught.send(relay_until(client, port, bytes).await?).await.ok() });
+        }
+    });
+    let earlier = open(&address).await;
+    let (statement, mut server, _waiting) = tokio::select! {
+        kept = earlier.keep(late.clone()) => panic!("{kept:?}"),
+        caught = catch.recv() => caught.unwrap(),
+    };
+    let store = open(&postgres.address()).await;
+    store.settle().await.unwrap();
+    server.write_all(&statement).await.unwrap();
+    let mut answer = Vec::new();
+    while !answer.ends_with(b"Z\0\0\0\x05I") {
+        assert_ne!(server.read_buf(&mut answer).await.unwrap(), 0);
+    }
+    assert!(disk::contains(&answer, b"INSERT 0 0"), "{}", String::from_utf8_lossy(&answer));
+    assert_eq!(store.find(vec![late.commitment]).await.unwrap(), [Presence::Absent]);
 }

@@ -15,10 +15,10 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use waybill_connector::store::Progress;
-use waybill_connector::store::{Pending, memory::MemoryStore};
+use waybill_connector::store::{Disposal, Pending, memory::MemoryStore};
 use waybill_connector::{
-    BatchCopy, Connector, Fate, NetworkContext, NodeLedgers, Options, Ordered, Permissions, Refusal, Stored, Stores,
-    Submitted,
+    Acks, BatchCopy, Connector, Fate, Keeping, NetworkContext, NodeLedgers, Options, Ordered, Permissions, Refusal,
+    Removal, Stored, Stores, Submitted,
 };
 use waybill_ledger::contract::{Grant, authorise};
 use waybill_ledger::genesis::Genesis;
@@ -32,6 +32,8 @@ use waybill_types::transaction::{Config, Send};
 use waybill_types::{LedgerId, NodeId, Offset, OrgId, Outcome, PublicKey, Rules, TopicId, Transaction};
 
 pub const LEDGER: LedgerId = LedgerId::new(TopicId([7; 16]), 3);
+pub const PLAIN: Keeping = Keeping { ledger: LEDGER, is_sealed: false, acks: Acks::All(1) };
+pub const SEALED: Keeping = Keeping { is_sealed: true, ..PLAIN };
 
 /// Long enough for a busy machine. Only a failing test waits this long.
 pub const PATIENCE: Duration = Duration::from_secs(30);
@@ -271,6 +273,10 @@ pub struct Reports {
     pub submitted_key: watch::Sender<Option<SealingKey>>,
     /// Those that the system ledger shows here.
     pub sealing_keys: RwLock<BTreeMap<NodeId, SealingKey>>,
+    /// The organisation's other nodes that take copies.
+    pub copy_takers: RwLock<Vec<NodeId>>,
+    /// The nodes that are known to be down.
+    pub down: RwLock<Vec<NodeId>>,
 }
 
 impl Reports {
@@ -283,6 +289,8 @@ impl Reports {
             panics_in: Mutex::default(),
             submitted_key: watch::Sender::new(None),
             sealing_keys: RwLock::default(),
+            copy_takers: RwLock::default(),
+            down: RwLock::default(),
         })
     }
 
@@ -346,6 +354,14 @@ impl NodeLedgers for Reports {
         None
     }
 
+    fn is_reachable(&self, node: NodeId) -> bool {
+        !self.down.read().contains(&node)
+    }
+
+    fn copy_takers(&self) -> Vec<NodeId> {
+        self.copy_takers.read().clone()
+    }
+
     fn sealing_key(&self, node: NodeId) -> Option<SealingKey> {
         self.enter("sealing_key");
         self.sealing_keys.read().get(&node).copied()
@@ -389,7 +405,7 @@ impl Site {
 
     /// Keeps a batch and puts it on everybody's ledger.
     pub async fn send(&self, offset: Offset, record_count: u32, batch: Vec<u8>, others: &[&Site]) -> Arc<Entry> {
-        let stored = self.connector.outbox().keep(vec![batch.into()]).await.unwrap();
+        let stored = self.connector.keep(vec![batch.into()], PLAIN).await.unwrap();
         self.announce(offset, record_count, &stored, others)
     }
 
@@ -404,6 +420,11 @@ impl Site {
 
     pub fn grant(&self, offset: Offset) -> Grant {
         self.view.grant(self.org.as_str(), offset)
+    }
+
+    /// Returns how many of them it had.
+    pub async fn dispose(&self, payloads: impl IntoIterator<Item = Removal>, disposal: Disposal) -> u64 {
+        self.connector.dispose(&Vec::from_iter(payloads), &[], disposal).await.unwrap().payloads
     }
 }
 

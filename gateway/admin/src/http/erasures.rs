@@ -4,16 +4,19 @@ use super::call::Call;
 use super::query::only_format;
 use super::reply::{Refused, Reply, check_not_withheld, json, text};
 use serde::{Deserialize, Serialize};
+use std::collections::HashMap;
 use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_broker::broker::Broker;
 use waybill_ledger::audit::{Answer, Copies, answers};
+use waybill_ledger::contract::Erasure;
 use waybill_ledger::receipt::utc;
 use waybill_node::deletion::erase;
 use waybill_node::ledgers::{self, Ledgers};
 use waybill_protocol::text::plain;
+use waybill_types::Transaction;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -68,21 +71,35 @@ fn erased(ledgers: &Ledgers, topic: &str) -> Result<Vec<Erased>, String> {
     let known = ledgers.consensus.global().topic(topic).ok_or_else(|| format!("there is no topic {topic}"))?;
     let mut all = Vec::new();
     for ledger in known.topic.ledgers() {
-        let Some(replica) = ledgers.consensus.replica(ledger) else { continue };
-        for erasure in replica.reader.erasures().iter() {
-            let (first, last) = (erasure.first, erasure.last);
-            if let Some(sender) = &erasure.sender
-                && !replica.reader.are_sent_by(sender, first..=last).map_err(ledgers::unreadable)?
+        let (global, reader) =
+            (ledgers.consensus.global(), ledgers.consensus.replica(ledger).map(|replica| replica.reader));
+        let unreadable = |error| format!("the global ledger cannot be read: {error}");
+        // Our replica may have newer ones, but forgets those before the log start.
+        let mut found = HashMap::new();
+        for (erasure, leaf) in global.erasures_with_leaves(ledger, 0..=i64::MAX).map_err(unreadable)? {
+            if let Transaction::Erase(erase) = leaf.transaction {
+                found.insert(erasure, (leaf.time_ms, erase.reason));
+            }
+        }
+        for (reader, erasures) in reader.iter().map(|reader| (reader, reader.erasures())) {
+            for erasure in erasures.iter().filter(|erasure| !found.contains_key(*erasure)).collect::<Vec<_>>() {
+                found.insert(erasure.clone(), reader.reason_of(erasure).map_err(ledgers::unreadable)?);
+            }
+        }
+        for (Erasure { sender, first, last, .. }, (time_ms, reason)) in found {
+            if let Some((sender, reader)) = sender.zip(reader.as_ref())
+                && !reader
+                    .are_sent_by(&sender, first.max(global.cut_at(ledger).next_offset)..=last)
+                    .map_err(ledgers::unreadable)?
             {
                 continue;
             }
-            let (time_ms, reason) = replica.reader.reason_of(erasure).map_err(ledgers::unreadable)?;
-            let copies = answers(ledgers.consensus.global(), ledger, first..=last, time_ms);
-            let copies = copies.map_err(|error| format!("the global ledger cannot be read: {error}"))?;
+            let copies = answers(global, ledger, first..=last, time_ms);
+            let copies = copies.map_err(unreadable)?;
             all.push(Erased { partition: ledger.partition, first, last, ordered: utc(time_ms), reason, copies });
         }
     }
-    all.sort_by_key(|erased| (erased.partition, erased.first));
+    all.sort_by_key(|erased| (erased.partition, erased.first, erased.last));
     Ok(all)
 }
 

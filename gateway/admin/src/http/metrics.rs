@@ -13,6 +13,7 @@ use waybill_consensus::peers::About;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_node::health::{self, Kind};
 use waybill_node::ledgers::Ledgers;
+use waybill_node::reconcile::Status;
 use waybill_tasks::spawn_blocking;
 use waybill_types::LedgerId;
 
@@ -51,6 +52,16 @@ fn readiness(page: &mut Page, broker: &Broker) {
     let mut problems = page.metric("waybill_problem");
     for &kind in Kind::VARIANTS {
         problems.add(&[("kind", &kind)], u8::from(health.problems().any(|problem| problem.kind == kind)));
+    }
+    if let Some(Status { copying, shortfall, .. }) = broker.reconciler.as_ref().map(|reconciler| reconciler.status()) {
+        let mut missing = page.metric("waybill_missing_batches");
+        for (state, batches) in
+            [("awaited", shortfall.awaited), ("at-partners", shortfall.at_partners), ("lost", shortfall.lost)]
+        {
+            missing.add(&[("state", &state)], batches);
+        }
+        page.metric("waybill_copying_offsets_left")
+            .add(&[], copying.and_then(|copying| copying.offsets_left).unwrap_or(0));
     }
 }
 

@@ -16,6 +16,7 @@ mod detector;
 mod erasures;
 mod events;
 mod health;
+mod losses;
 mod metrics;
 mod network;
 mod partner_holds;
@@ -30,6 +31,7 @@ pub use alerts::Expecting;
 pub use contracts::{Deciding, Installing};
 pub use delivery::DeliveryOrder;
 pub use erasures::Erasing;
+pub use losses::GivingUp;
 pub use partner_holds::HoldOrder;
 pub use routes::{Route, routes};
 

@@ -5,8 +5,10 @@ use super::call::Call;
 use super::reply::{JSON, Refused, Reply, text, typed};
 use std::time::Duration;
 use tokio::time::Instant;
+use waybill_broker::broker::Broker;
 use waybill_ledger::genesis::{is_same_change, parse_changes, render_changes};
 use waybill_node::ledgers::Ledgers;
+use waybill_node::reconcile::only_copies;
 use waybill_tasks::spawn_blocking;
 use waybill_types::transaction::SystemChange;
 use waybill_types::{NetworkChange, Outcome, Rejection};
@@ -24,7 +26,8 @@ async fn ledgered(ledgers: &Ledgers) -> Result<Vec<NetworkChange>, Refused> {
     spawn_blocking("http-request", move || global.network_changes()).await?.map_err(Refused::internal)
 }
 
-/// Takes a list of changes, orders those that the ledger lacks, and responds once they are in force on this node.
+/// Takes a list of changes, orders those that the ledger lacks, and responds once they are in force on this node. With
+/// `?force`, nodes are dismissed whatever is lost with them.
 pub(super) async fn take(mut call: Call) -> Reply {
     let body = call.read(BODY_BYTES_MAX, "too many changes in one request").await?;
     let changes = parse_changes(&String::from_utf8_lossy(&body))
@@ -36,15 +39,21 @@ pub(super) async fn take(mut call: Call) -> Reply {
     }
     for change in changes.into_iter().skip(known.len()) {
         let org = change.part.org.id.clone();
-        apply(ledgers, change).await.map_err(|reason| Refused::conflict(format!("the change of {org}: {reason}")))?;
+        apply(&call.port.broker, change, call.query() == "force")
+            .await
+            .map_err(|reason| Refused::conflict(format!("the change of {org}: {reason}")))?;
     }
     text(format!("{} changes of the network are in force", ledgers.system().roster().revision()))
 }
 
-async fn apply(ledgers: &Ledgers, change: NetworkChange) -> Result<(), String> {
-    let deadline = Instant::now() + TIMEOUT;
+async fn apply(broker: &Broker, change: NetworkChange, is_forced: bool) -> Result<(), String> {
+    let ledgers = &broker.ledgers;
     let before = ledgers.system().roster().clone();
     before.check(&change).map_err(|error| error.to_string())?;
+    if !is_forced {
+        check_nothing_is_lost(broker, &change).await?;
+    }
+    let deadline = Instant::now() + TIMEOUT;
     let unavailable = || "the system ledger did not take it in time: try again".to_owned();
     match ledgers.order(SystemChange::ChangeNetwork(change), deadline).await.map_err(|_| unavailable())? {
         Outcome::Recorded => {
@@ -56,4 +65,20 @@ async fn apply(ledgers: &Ledgers, change: NetworkChange) -> Result<(), String> {
         }
         _ => Err("too few replicas of the system ledger would be left: let others join first".into()),
     }
+}
+
+async fn check_nothing_is_lost(broker: &Broker, change: &NetworkChange) -> Result<(), String> {
+    let (leaving, count) =
+        only_copies::count(&broker.ledgers.consensus, broker.reconciler.as_deref(), &change.part).await;
+    if count.batches == 0 {
+        return Ok(());
+    }
+    let (nodes, at_least) =
+        (leaving.iter().map(ToString::to_string).collect::<Vec<_>>(), if count.is_exact { "" } else { "at least " });
+    Err(format!(
+        "it dismisses node {}, and none of the nodes that stay has {at_least}{} batch(es) of the organisation: let them copy these \
+         first, or add --force if they are in a backup or may be lost",
+        nodes.join(" and "),
+        count.batches
+    ))
 }

@@ -3,8 +3,8 @@
 use super::call::Call;
 use super::reply::{Refused, Reply, text};
 use super::{
-    Deciding, Expecting, HoldOrder, Installing, access, alerts, audit, contracts, delivery, detector, erasures, events,
-    health, metrics, network, partner_holds, receipts, rules,
+    Deciding, Expecting, GivingUp, HoldOrder, Installing, access, alerts, audit, contracts, delivery, detector,
+    erasures, events, health, losses, metrics, network, partner_holds, receipts, rules,
 };
 use axum::http::Method;
 use serde::de::DeserializeOwned;
@@ -16,7 +16,7 @@ use waybill_tasks::BoxFuture;
 const ORDER_BYTES_MAX: usize = 512 << 10;
 
 /// The body of a 404.
-pub(super) const HINT: &str = "try /livez, /readyz, /metrics, /events, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/permissions, /v1/access, /v1/alerts, /v1/delivery/TOPIC, /v1/detector, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/partner-holds, /v1/network, /v1/rules";
+pub(super) const HINT: &str = "try /livez, /readyz, /metrics, /events, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/permissions, /v1/access, /v1/alerts, /v1/delivery/TOPIC, /v1/detector, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/losses, /v1/partner-holds, /v1/network, /v1/rules";
 
 /// One method at one path.
 pub struct Route {
@@ -57,6 +57,8 @@ pub fn routes() -> Vec<Route> {
         order("/v1/delivery", delivery::order),
         get("/v1/erasures/{topic}", erasures::tell),
         order("/v1/erasures", erasures::order),
+        get(GivingUp::PATH, losses::tell),
+        order(GivingUp::PATH, losses::order),
         get("/v1/detector", detector::tell),
         get("/v1/rules", rules::tell),
         post("/v1/rules", rules::leave_out),

@@ -148,7 +148,8 @@ async fn alter_topic(
     validate_only: bool,
 ) -> Result<(), Failure> {
     let topic = session.topic(name, AclOperation::AlterConfigs)?;
-    let settings = wanted(&topic.topic.policy.settings)?;
+    let before = settings::visible(&topic.topic.policy.settings);
+    let settings = wanted(&before)?;
     settings::check(settings.iter().map(|(name, value)| (name.as_str(), Some(value.as_str())))).map_err(invalid)?;
     topics.check_conditions(&settings)?;
     let is_for =
@@ -159,7 +160,12 @@ async fn alter_topic(
     if validate_only {
         return Ok(());
     }
+    // The request sets it if the result has it also where the topic had not.
+    let without: Vec<_> = before.into_iter().filter(|(name, _)| name != settings::MIN_INSYNC).collect();
+    let is_meant =
+        topics.copy_rule.is_in_force() && wanted(&without)?.iter().any(|(name, _)| name == settings::MIN_INSYNC);
     let topic = topics.created(session, topic, AclOperation::AlterConfigs).await?;
+    let settings = settings::stored(&topic.topic.policy.settings, settings, is_meant);
     topics.alter_settings(&topic, settings, Instant::now() + TIMEOUT).await
 }
 

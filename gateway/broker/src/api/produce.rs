@@ -1,7 +1,8 @@
 //! Produce, versions 3 to 13; 0 to 2 are advertised for librdkafka's sake and refused per partition.
 //!
 //! Partitions are independent: refusing one does not affect the others. For any `acks` but 0, the response waits until
-//! our own replica has executed each accepted batch. With `acks=0` there is no response, and a failure closes the
+//! our own replica has executed each accepted batch, and with `acks=all` a batch is first copied to our other nodes.
+//! With `acks=0` there is no response, and a failure closes the
 //! connection.
 //!
 //! As in Kafka, each batch is decompressed once to check that its records are readable, since consumers would get stuck
@@ -12,6 +13,7 @@
 use crate::access::{Authorised, Session};
 use crate::exchange::Exchange;
 use crate::exchange::publish::{Publication, acknowledge};
+use crate::exchange::starts::Start;
 use crate::leaders::{self, Traffic};
 use crate::observe::detector::Signal;
 use crate::session::{ConnectionError, Context};
@@ -26,23 +28,25 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use uuid::Uuid;
+use waybill_connector::Acks;
 use waybill_consensus::node::Node;
 use waybill_ledger::contract::may_write;
 use waybill_ledger::organisation::{AclOperation, ProducerEpoch};
 use waybill_node::ledgers::Partition;
 use waybill_node::names::NamedTopic;
 use waybill_node::payloads::with_records;
-use waybill_node::policy::settings::record_rules;
+use waybill_node::policy::settings::{min_insync, record_rules};
 use waybill_node::{contracts, holds};
-use waybill_protocol::batch::{self, BatchError, Canonical, Codec, Fault, FaultKind};
+use waybill_protocol::batch::{self, BatchError, Canonical, Codec, Fault, FaultKind, Header};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_protocol::wire::request::{PRODUCE_FIRST_SERVED, encode_old_produce_response};
 use waybill_protocol::wire::response::{Response, throttle_time_ms};
 use waybill_protocol::wire::versions::Api;
 use waybill_types::access::PartnerOperation;
-use waybill_types::{Height, LedgerId, Outcome, Rejection};
+use waybill_types::{Height, LedgerId, OrgId, Outcome, Rejection};
 
 /// The first version in which batches may be compressed with zstd (KIP-110).
 const ZSTD_SINCE: i16 = 7;
@@ -54,6 +58,9 @@ const JOINS_TXN_SINCE: i16 = 12;
 /// Bounds on the client's time-out.
 const TIMEOUT_MIN: Duration = Duration::from_millis(100);
 const TIMEOUT_MAX: Duration = Duration::from_secs(120);
+
+/// How long a request waits for its producer's first batches. Nothing else on its connection moves meanwhile.
+const FIRST_BATCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Answer = Pin<Box<dyn Future<Output = Result<Option<Response>, ConnectionError>> + Send>>;
 
@@ -93,13 +100,16 @@ pub async fn begin(
         }
         named.push((topic, known));
     }
-    let mut answers = Vec::with_capacity(named.len());
+    let (mut answers, arrived_at) = (Vec::with_capacity(named.len()), Instant::now());
     for (topic, known) in named {
         let mut partitions = Vec::with_capacity(topic.partition_data.len());
         for data in topic.partition_data {
             let index = data.index;
+            let header = data.records.as_deref().and_then(|records| Header::read(records).ok());
+            let named_as = (&topic.name, topic.topic_id, index);
+            let start = header.map_or(Start::Free, |header| exchange.starts.arrive(named_as, &header, arrived_at));
             let taken = match &known {
-                Ok(topic) => take(&session, exchange, &mut txn, topic, request.acks, data).await,
+                Ok(topic) => take(&session, exchange, &mut txn, topic, request.acks, data, (start, arrived_at)).await,
                 Err(Failure { refusal, reason }) => {
                     Err(Refused { refusal: *refusal, reason: reason.clone(), faults: Vec::new() })
                 }
@@ -205,6 +215,7 @@ async fn take(
     topic: &Authorised<NamedTopic>,
     acks: i16,
     data: PartitionProduceData,
+    (start, arrived_at): (Start, Instant),
 ) -> Result<Taken, Refused> {
     let (context, org) = (&session.context, &exchange.ledgers.org);
     let partition = exchange.partition(topic, data.index)?;
@@ -247,6 +258,10 @@ async fn take(
         Some(batch::Producer { id, epoch, .. }) => Some(txn.number(session, ProducerEpoch { id, epoch }).await?),
         None => return Err(Refused::because(Refusal::InvalidRecord, "a transactional batch needs a producer id")),
     };
+    if let (Start::Later(first, key), Some(producer)) = (&start, facts.producer) {
+        Box::pin(await_first(&partition, first.clone(), (producer.id, org), arrived_at + FIRST_BATCH_TIMEOUT)).await?;
+        exchange.starts.on_known(*key);
+    }
     // The topic's rules for records apply to what `transform` leaves.
     let (canonical, declaration) = match partition.replica.reader.contract() {
         None => (canonical, None),
@@ -266,8 +281,34 @@ async fn take(
     metrics::counter!("waybill_produced_records_total").increment(u64::from(facts.record_count));
     session.count(Some(partition.topic.id), Signal::WrittenBytes, facts.size_bytes.into());
     let after = partition.replica.reader.executed_height();
-    let publication = exchange.publisher(&partition)?.publish(canonical, txn_number, declaration, room)?;
+    let acks = if acks == -1 { Acks::All(min_insync(&partition.topic.policy.settings)) } else { Acks::One };
+    let mut publication = exchange.publisher(&partition)?.publish(canonical, acks, txn_number, declaration, room)?;
+    if let Start::First(is_ordered) = start {
+        publication = publication.telling(is_ordered, &exchange.tasks);
+    }
     Ok(Taken { publication, partition, after })
+}
+
+/// Waits until the ledger knows a producer: see [`starts`](crate::exchange::starts).
+async fn await_first(
+    partition: &Partition,
+    mut is_ordered: watch::Receiver<bool>,
+    (id, org): (i64, &OrgId),
+    deadline: Instant,
+) -> Result<(), Refused> {
+    match tokio::time::timeout_at(deadline, is_ordered.wait_for(|is_ordered| *is_ordered)).await {
+        Ok(Ok(_)) => Ok(()),
+        // Its retry may have gone to another gateway.
+        Ok(Err(_))
+            if partition.replica.reader.producers().is_ok_and(|known| known.contains_key(&(id, org.clone()))) =>
+        {
+            Ok(())
+        }
+        Ok(Err(_)) => {
+            Err(Refused::because(Refusal::OutOfOrderSequence, "an earlier batch of this producer was refused"))
+        }
+        Err(_) => Err(Refused::because(Refusal::QuorumUnavailable, "the producer's first batch is not ordered yet")),
+    }
 }
 
 /// Checks, as Kafka does, that the records are readable and meet the topic's rules.

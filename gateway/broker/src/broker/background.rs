@@ -11,10 +11,11 @@ use bytes::Bytes;
 use std::sync::Arc;
 use waybill_connector::Connector;
 use waybill_node::contracts::payloads::Checker;
-use waybill_node::deletion::{cleaner, cutting, erasing, forgetting, retention};
-use waybill_node::delivery::announcing;
+use waybill_node::deletion::{cleaner, cutting, retention};
+use waybill_node::delivery::claims;
 use waybill_node::health::disk;
 use waybill_node::policy::configuring;
+use waybill_node::reconcile::Reconciler;
 use waybill_node::{contracts, holds, introduction};
 
 /// `connector` is the one in this process, if there is one. `secret` is this node's key for the names of groups.
@@ -23,8 +24,9 @@ pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, che
     let node = || ledgers.consensus.clone();
     #[cfg(feature = "misbehave")]
     tasks.job("misbehave", waybill_node::misbehave::follow(node(), connector.clone()));
-    if let Some(connector) = &connector {
-        start_beside_connector(broker, connector, checker);
+    Reconciler::start(broker.reconciler.as_ref(), &ledgers.consensus, tasks);
+    if let Some((connector, reconciler)) = connector.as_ref().zip(broker.reconciler.as_ref()) {
+        start_beside_connector(broker, connector, reconciler, checker);
     }
     if let Some(kept) = settings.ledger_retention {
         let limit = settings.events.enabled.then_some(events::cut_limit_ms as cutting::CutLimit);
@@ -50,17 +52,18 @@ pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, che
     tasks.graceful("commits", introduce_and_commit(broker.clone(), secret));
 }
 
-fn start_beside_connector(broker: &Arc<Broker>, connector: &Arc<Connector>, checker: Arc<Checker>) {
+fn start_beside_connector(
+    broker: &Arc<Broker>,
+    connector: &Arc<Connector>,
+    reconciler: &Reconciler,
+    checker: Arc<Checker>,
+) {
     let (tasks, node) = (&broker.tasks, &broker.ledgers.consensus);
     // These two only start a task for each partition, and would start a second one if they began anew.
-    tasks.essential("deliveries", announcing::follow(node.clone(), connector.clone(), tasks.clone()));
+    tasks.essential("deliveries", claims::follow(node.clone(), connector.clone(), tasks.clone()));
     tasks.essential("checks", contracts::payloads::follow(node.clone(), connector.clone(), checker, tasks.clone()));
-    let state = (node.clone(), connector.clone());
-    let (keeps, backoff) = (broker.settings.keeps_erased.clone(), broker.settings.cleaner_backoff);
-    let keeps_erased = keeps.is_some();
-    tasks.restarting("forgetting", state.clone(), |(node, ours)| forgetting::follow(node, ours));
-    tasks.restarting("erasing", state.clone(), move |(node, ours)| erasing::follow(node, ours, keeps.clone()));
-    tasks.restarting("cleaner", state, move |(node, ours)| cleaner::follow(node, ours, backoff, keeps_erased));
+    let (state, backoff) = ((node.clone(), connector.clone(), reconciler.outdated()), broker.settings.cleaner_backoff);
+    tasks.restarting("cleaner", state, move |(node, ours, outdated)| cleaner::follow(node, ours, backoff, outdated));
 }
 
 /// Commits need the organisation's secret, which the introduction settles.

@@ -34,6 +34,8 @@ use waybill_node::health::Monitor;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::names::Naming;
 use waybill_node::payloads::{Embedded, Payloads, Separate};
+use waybill_node::reconcile::{self, Reconciler};
+use waybill_node::siblings::CopyRule;
 use waybill_node::{data_dir, introduction};
 use waybill_tasks::{BoxFuture, Tasks};
 
@@ -121,6 +123,8 @@ pub struct Broker {
     pub lag: Lag,
     /// Whether this node and other replicas keep up.
     pub health: Monitor,
+    /// Makes the stores agree with the ledgers. `None` without a connector in this process.
+    pub reconciler: Option<Arc<Reconciler>>,
     group_key: GroupKey,
     tasks: Tasks,
 }
@@ -135,6 +139,10 @@ impl Broker {
         let BrokerParts { identity, genesis, roster, directory, dir, peer_listener, connector_listener, settings } =
             parts;
         data_dir::check_unused(&dir)?;
+        if connector_listener.is_some() {
+            reconcile::mark_if_new(&dir)
+                .map_err(|source| BrokerError::File { path: dir.display().to_string(), source })?;
+        }
         let consensus = Node::start(NodeParts {
             identity: identity.clone(),
             genesis: genesis.clone(),
@@ -158,7 +166,9 @@ impl Broker {
         let checker = Checker::new(consensus.clone());
         let context =
             NetworkContext { identity, directory, network: genesis.network_id(), tasks: consensus.tasks().clone() };
-        let (evidence, options) = (Arc::new(EvidenceLedgers(consensus.clone())), settings.payloads.clone());
+        let copy_rule = CopyRule::new(consensus.clone(), &dir);
+        let (evidence, options) =
+            (Arc::new(EvidenceLedgers(consensus.clone(), copy_rule.clone())), settings.payloads.clone());
         let mut embedded = None;
         let payloads: Option<Arc<dyn Payloads>> = match (connector_listener, settings.connector) {
             (None, None) => None,
@@ -171,9 +181,12 @@ impl Broker {
                 detection.count_pulls(&connector);
                 connector.serve(listener, Arc::new(OwnLedgers(consensus.clone())));
                 embedded = Some(connector.clone());
-                Some(Arc::new(Embedded { connector, tasks: tasks.clone() }))
+                Some(Arc::new(Embedded(connector)))
             }
         };
+        let reconciler = embedded.clone().map(|connector| {
+            Reconciler::new(consensus.clone(), connector, settings.keeps_erased.clone(), dir.clone(), tasks.clone())
+        });
         let group_key = GroupKey::of(&dir);
         let failed = |source| BrokerError::File { path: group_key.path().display().to_string(), source };
         let secret = group_key.load().map_err(failed)?;
@@ -188,13 +201,14 @@ impl Broker {
             exchange: Exchange::new(ledgers.clone(), payloads, checker.clone(), batch_bytes, tasks.clone()),
             txns: TxnCoordinator::new(ledgers.clone(), groups.clone(), commits.clone(), timeout_ms_max, tasks.clone()),
             gate: Arc::new(Gate::new(naming.clone(), settings.permissions.clone(), detection.clone())),
-            topics: Topics { ledgers: ledgers.clone(), naming: naming.clone(), settings: settings.clone() },
+            topics: Topics { ledgers: ledgers.clone(), naming: naming.clone(), settings: settings.clone(), copy_rule },
             events: Arc::new(Events { naming: naming.clone(), settings: settings.events.clone() }),
             users: Arc::new(Users::new(consensus.organisation().clone(), &secret)),
             quotas: Quotas::new(ledgers.clone()),
             producer_ids: ProducerIds::new(ledgers.clone()),
             alerts: Alerts::new(ledgers.clone()),
-            health: Monitor::new(ledgers.clone()),
+            health: Monitor::new(ledgers.clone(), reconciler.clone()),
+            reconciler,
             lag: Lag::default(),
             dir,
             settings,

@@ -248,7 +248,7 @@ async fn payloads(
     for (entry, payload) in entries.iter().zip(payloads) {
         if payload.as_ref().is_err_and(|error| skip::passes(&exchange.ledgers, &partition.replica.reader, entry, error))
         {
-            batches.push(empty().map_err(|_| Refusal::Internal));
+            batches.push(empty(1).map_err(|_| Refusal::Internal));
             continue;
         }
         batches.push(match batch((entry, payload)) {

@@ -3,6 +3,7 @@
 
 pub mod deliver;
 pub mod publish;
+pub mod starts;
 
 use crate::access::Authorised;
 use crate::leaders::Redirects;
@@ -37,6 +38,8 @@ pub struct Exchange {
     pub ledgers: Ledgers,
     /// What clients are told after a partition has moved.
     pub redirects: Redirects,
+    /// The producers whose first batches are not on the ledger yet.
+    pub starts: starts::Starts,
     /// None for a witness.
     connector: Option<Arc<dyn Payloads>>,
     checker: Arc<Checker>,
@@ -50,7 +53,7 @@ pub struct Exchange {
     unserved: claims::Unserved,
     not_stored: Arc<NotStored>,
     started: Instant,
-    tasks: Tasks,
+    pub(crate) tasks: Tasks,
 }
 
 impl Exchange {
@@ -65,6 +68,7 @@ impl Exchange {
         Exchange {
             tasks,
             redirects: Redirects::new(ledgers.clone()),
+            starts: starts::Starts::default(),
             ledgers,
             connector,
             checker,

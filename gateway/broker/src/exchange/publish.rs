@@ -8,10 +8,10 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use std::sync::Arc;
-use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::time::Instant;
 use waybill_connector::store::StoreError;
-use waybill_connector::{KeepError, Stored};
+use waybill_connector::{Acks, KeepError, Keeping, Stored};
 use waybill_consensus::replica::{Executed, ReplicaHandle};
 use waybill_node::contracts::payloads::Declared;
 use waybill_node::log_limiter::LogLimiter;
@@ -35,6 +35,7 @@ pub struct Publication {
 
 struct Queued {
     canonical: Canonical,
+    acks: Acks,
     txn_number: Option<u64>,
     declaration: Option<Declared>,
     submitted: oneshot::Sender<Result<(Submitted, Commitment), Refusal>>,
@@ -74,12 +75,13 @@ impl Publisher {
     pub fn publish(
         &self,
         canonical: Canonical,
+        acks: Acks,
         txn_number: Option<u64>,
         declaration: Option<Declared>,
         room: OwnedSemaphorePermit,
     ) -> Result<Publication, Refusal> {
         let (submitted, receiver) = oneshot::channel();
-        let queued = Queued { canonical, txn_number, declaration, submitted, _room: room };
+        let queued = Queued { canonical, acks, txn_number, declaration, submitted, _room: room };
         match self.queue.try_send(queued) {
             Ok(()) => Ok(Publication { submitted: receiver }),
             Err(mpsc::error::TrySendError::Full(_)) => Err(Refusal::QuorumUnavailable),
@@ -89,6 +91,20 @@ impl Publisher {
 }
 
 impl Publication {
+    /// Sets `is_ordered` as soon as the batch is on the ledger, also while nobody waits for it.
+    pub fn telling(self, is_ordered: watch::Sender<bool>, tasks: &Tasks) -> Self {
+        let (tell, submitted) = oneshot::channel();
+        tasks.job("first-batch", async move {
+            let executed = self.executed().await;
+            is_ordered.send_replace(executed.as_ref().is_ok_and(|(executed, _)| acknowledge(executed.outcome).is_ok()));
+            let as_submitted =
+                |(executed, commitment)| (Box::pin(std::future::ready(Ok(executed))) as Submitted, commitment);
+            // The waiter may have given up.
+            let _ = tell.send(executed.map(as_submitted));
+        });
+        Publication { submitted }
+    }
+
     /// Waits until the batch is on the ledger, or has failed.
     pub async fn executed(self) -> Result<(Executed, Commitment), Refusal> {
         let (submitted, commitment) = self.submitted.await.map_err(|_| Refusal::NotLeader)??;
@@ -140,9 +156,9 @@ async fn drive(
 ) {
     let (submitter, mut keeping) = (payloads.submitter(replica.clone()), FuturesOrdered::new());
     let submit = |(send, submitted): Kept| {
-        let result = send.map_err(|error| refusal(replica.ledger, error, &not_stored)).and_then(|send| {
+        let result = send.map_err(|error| refusal(replica.ledger, error, &not_stored)).and_then(|(send, stored)| {
             let commitment = send.commitment;
-            Ok((submitter(send)?, commitment))
+            Ok((submitter(send, stored)?, commitment))
         });
         // The waiter may have given up. The batch is submitted regardless.
         let _ = submitted.send(result);
@@ -153,7 +169,7 @@ async fn drive(
             queued = queue.recv(), if keeping.len() < KEEPING_MAX => {
                 let Some(queued) = queued else { break };
                 let sealing = replica.reader.config().and_then(|config| config.conditions.sealing);
-                keeping.push_back(keep(&*payloads, sealing, queued));
+                keeping.push_back(keep(&*payloads, replica.ledger, sealing, queued));
             }
         }
     }
@@ -162,18 +178,24 @@ async fn drive(
     }
 }
 
-type Kept = (Result<Send, KeepError>, oneshot::Sender<Result<(Submitted, Commitment), Refusal>>);
+type Kept = (Result<(Send, Stored), KeepError>, oneshot::Sender<Result<(Submitted, Commitment), Refusal>>);
 
-async fn keep(payloads: &dyn Payloads, sealing: Option<Sealing>, queued: Queued) -> Kept {
+async fn keep(payloads: &dyn Payloads, ledger: LedgerId, sealing: Option<Sealing>, queued: Queued) -> Kept {
     let facts = *queued.canonical.facts();
     let (header, records): ([u8; HEADER_BYTES], Bytes) = queued.canonical.into_parts();
-    let stored = payloads.keep(vec![Bytes::copy_from_slice(&header), records], sealing.is_some()).await;
-    (stored.map(|stored| metadata(&stored, sealing, &facts, queued.txn_number, queued.declaration)), queued.submitted)
+    let keeping = Keeping { ledger, is_sealed: sealing.is_some(), acks: queued.acks };
+    let stored = payloads.keep(vec![Bytes::copy_from_slice(&header), records], keeping).await;
+    (
+        stored.map(|stored| (metadata(&stored, sealing, &facts, queued.txn_number, queued.declaration), stored)),
+        queued.submitted,
+    )
 }
 
 fn refusal(ledger: LedgerId, error: KeepError, not_stored: &NotStored) -> Refusal {
     match error {
         KeepError::ClientSent { .. } | KeepError::Store(StoreError::TooLarge { .. }) => Refusal::BatchTooLarge,
+        KeepError::TooFewCopies => Refusal::QuorumUnavailable,
+        KeepError::TooLate => Refusal::NotLeader,
         KeepError::NoRandomness | KeepError::Store(_) => {
             if let Some(count) = not_stored.due((), Instant::now()) {
                 tracing::error!(%ledger, %error, count, "batches cannot be kept now (showing the latest failure)");

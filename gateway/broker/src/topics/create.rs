@@ -52,7 +52,7 @@ impl Topics {
             partitions: (0..partitions).map(placement).collect::<Result<_, _>>()?,
             readers,
             writers: Vec::new(),
-            settings: new.settings.clone(),
+            settings: settings::stored(&[], new.settings.clone(), self.copy_rule.is_in_force()),
             beginnings: self.ledgers.system().beginnings(None),
         })
     }
@@ -161,7 +161,7 @@ impl Topics {
         // The name is no longer awaited. Otherwise it would reappear as an empty topic when this one is deleted.
         self.naming.free_name(&topic.name).await?;
         tracing::info!(topic = %topic.name, id = %topic.id, partitions = topic.partitions.len(), "topic created");
-        settings::warn_of_no_effect(&topic.name, &[], &new.settings);
+        settings::warn_of_no_effect(&topic.name, &[], &topic.policy.settings);
         Ok(topic)
     }
 

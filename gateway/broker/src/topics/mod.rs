@@ -19,6 +19,8 @@ pub struct Topics {
     pub naming: Naming,
     /// Defaults for topics and groups.
     pub(crate) settings: Arc<Settings>,
+    /// Whether `min.insync.replicas` has an effect yet.
+    pub copy_rule: waybill_node::siblings::CopyRule,
 }
 
 /// Clamps a client's time-out for topic changes to between one second and two minutes.

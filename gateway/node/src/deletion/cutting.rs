@@ -51,7 +51,7 @@ async fn cut(
     events_limit: Option<CutLimit>,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     let time_ms = events_limit.map_or(Ok(u64::MAX), |limit| limit(node, ledger))?.min(time_ms);
-    let offset = connector.map_or(Ok(Offset::MAX), |connector| connector.removed_before(ledger))?;
+    let offset = connector.map_or(Ok(Some(Offset::MAX)), |it| it.progress().removed.read(ledger))?.unwrap_or(0);
     loop {
         let node = node.clone();
         let step = move || node.global().cut(ledger, node.org(), CutLimits { time_ms, offset });

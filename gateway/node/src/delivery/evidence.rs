@@ -1,6 +1,7 @@
 //! The connector's evidence on the node's ledgers.
 
 use super::{Deleted, retrieves};
+use crate::siblings::{self, CopyRule};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use waybill_connector::store::Pending;
@@ -11,7 +12,7 @@ use waybill_ledger::contract::RefuseReason;
 use waybill_ledger::findings::{Check, Finding, Findings, Subject};
 use waybill_ledger::partition::Reader;
 use waybill_types::sealing::SealingKey;
-use waybill_types::{Commitment, LedgerId, NodeId, Offset, OrgId, Rules, Transaction};
+use waybill_types::{Commitment, Height, LedgerId, NodeId, Offset, OrgId, Rules, Transaction};
 
 /// The pause before retrying a report whose partition's queue was full.
 pub(super) const BUSY_PAUSE: Duration = Duration::from_millis(50);
@@ -19,7 +20,7 @@ pub(super) const BUSY_PAUSE: Duration = Duration::from_millis(50);
 const COPIED_AFTER_MS: u64 = 2_000;
 
 /// Writes the connector's evidence to the node's ledgers, and looks it up there.
-pub struct EvidenceLedgers(pub Node);
+pub struct EvidenceLedgers(pub Node, pub CopyRule);
 
 impl NodeLedgers for EvidenceLedgers {
     fn report(&self, transactions: Vec<(LedgerId, Transaction)>) -> Pending<'_, ()> {
@@ -57,10 +58,36 @@ impl NodeLedgers for EvidenceLedgers {
         let (load, system) = (self.0.load(), self.0.global().system());
         let connectors =
             system.roster().nodes_of(system.org_of(holder)?).iter().filter(|node| node.connector_address.is_some());
-        let better = load.better_than(holder, connectors.map(|node| node.id))?;
+        let mut connectors = connectors.map(|node| node.id).filter(|node| self.0.responds(*node));
+        if !self.0.responds(holder) {
+            return connectors.next();
+        }
+        let better = load.better_than(holder, connectors)?;
         // A newer batch would come from the slow holder anyway, by a longer way.
         let sent_ms = self.0.replica(ledger)?.reader.entry_at(offset).ok()??.time_ms;
         (load.is_away(holder) || self.0.clock().now_ms() >= sent_ms + COPIED_AFTER_MS).then_some(better)
+    }
+
+    fn is_reachable(&self, node: NodeId) -> bool {
+        self.0.responds(node)
+    }
+
+    fn copy_takers(&self) -> Vec<NodeId> {
+        Some(siblings::connectors(&self.0))
+            .filter(|others| !others.is_empty() && self.1.is_in_force())
+            .unwrap_or_default()
+    }
+
+    fn lacks_labels(&self, node: NodeId) -> bool {
+        siblings::is_outdated(&self.0, node)
+    }
+
+    fn position(&self, ledger: LedgerId) -> (Height, Offset) {
+        self.0.replica(ledger).map_or((0, 0), |it| (it.reader.executed_height(), it.reader.log_end_offset()))
+    }
+
+    fn is_deleted(&self, ledger: LedgerId) -> bool {
+        self.0.global().system().is_deleted(ledger.topic)
     }
 
     fn records_requests(&self, ledger: LedgerId) -> bool {
@@ -90,7 +117,7 @@ impl NodeLedgers for EvidenceLedgers {
 
     fn fate(&self, copy: BatchCopy) -> Fate {
         let fate = self.0.replica(copy.ledger).map_or(Fate::Kept, |replica| fate_on(&replica.reader, copy));
-        if fate == Fate::Kept && self.0.global().system().is_deleted(copy.ledger.topic) { Fate::Deleted } else { fate }
+        if fate == Fate::Kept && self.is_deleted(copy.ledger) { Fate::Deleted } else { fate }
     }
 }
 

@@ -2,16 +2,16 @@
 //!
 //! | module | does |
 //! |---|---|
-//! | [`announcing`] | tells the connector of new batches |
 //! | [`permissions`] | decides who may pull |
 //! | [`evidence`], `retrieves` | put what was served and received on the ledgers |
+//! | `unsigned` | finds what was stored just before a crash, and not signed for |
 //! | [`claims`] | demands missing batches, and disputes false receipts |
 
-pub mod announcing;
 pub mod claims;
 pub mod evidence;
 pub mod permissions;
 mod retrieves;
+pub(crate) mod unsigned;
 
 use waybill_ledger::contract::Erasures;
 use waybill_ledger::partition::Reader;

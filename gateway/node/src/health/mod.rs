@@ -22,6 +22,7 @@ pub use peers::{Peer, clock_offset_ms, peers};
 pub use problem::{Health, Kind, Problem};
 
 use crate::ledgers::Ledgers;
+use crate::reconcile::{Reconciler, Status};
 use catch_up::Stage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -44,6 +45,7 @@ const LOG_AGAIN_AFTER: Duration = Duration::from_secs(600);
 #[derive(Clone)]
 pub struct Monitor {
     ledgers: Ledgers,
+    reconciler: Option<Arc<Reconciler>>,
     stage: watch::Sender<Stage>,
     lagging: in_sync::Lagging,
     halted: Arc<parking_lot::Mutex<Selection>>,
@@ -51,10 +53,10 @@ pub struct Monitor {
 
 impl Monitor {
     /// The node counts as starting until [`follow`](Self::follow) runs.
-    pub fn new(ledgers: Ledgers) -> Self {
+    pub fn new(ledgers: Ledgers, reconciler: Option<Arc<Reconciler>>) -> Self {
         let halted = Selection::new(&ledgers.consensus, |_, replica| replica.progress().borrow().halted);
         let (stage, lagging) = Default::default();
-        Monitor { ledgers, stage, lagging, halted: Arc::new(halted.into()) }
+        Monitor { ledgers, reconciler, stage, lagging, halted: Arc::new(halted.into()) }
     }
 
     /// Everything that is wrong now. Reads only memory.
@@ -71,6 +73,7 @@ impl Monitor {
         let others = peers.iter().filter(|peer| !peer.is_self);
         let wrong_clocks: Vec<_> =
             others.filter_map(against_median).filter(|(_, offset_ms)| is_off(*offset_ms)).collect();
+        let Status { copying, shortfall, failing } = self.reconciler.as_ref().map(|it| it.status()).unwrap_or_default();
         let faults = [
             peers.iter().all(|peer| !peer.is_self).then(Problem::left),
             self.is_refused(&peers).then(Problem::refused),
@@ -78,6 +81,7 @@ impl Monitor {
             (halted.len() > halted_partitions).then(Problem::system_halted),
             (stage == Stage::Starting).then(Problem::starting),
             (stage == Stage::CatchingUp).then(Problem::behind),
+            copying.filter(|_| stage == Stage::Current).map(Problem::copying),
         ];
         let failed = node.tasks().failed();
         let warnings = [
@@ -86,6 +90,10 @@ impl Monitor {
             (!wrong_clocks.is_empty()).then(|| Problem::peer_clocks(&wrong_clocks)),
             (halted_partitions > 0).then(|| Problem::partitions_halted(halted_partitions)),
             (!failed.is_empty()).then(|| Problem::tasks_failed(&failed)),
+            // An organisation's nodes often share a bucket or a database.
+            (!failing.is_empty()).then(|| Problem::stores_failing(&failing)),
+            (shortfall.awaited + shortfall.at_partners > 0).then(|| Problem::payloads_missing(shortfall)),
+            (shortfall.lost > 0).then(|| Problem::payloads_lost(shortfall.lost)),
         ];
         Health { faults: faults.into_iter().flatten().collect(), warnings: warnings.into_iter().flatten().collect() }
     }
@@ -127,7 +135,13 @@ impl Monitor {
     pub async fn joined(&self) {
         self.ledgers.watch(self.ledgers.consensus.global_status(), || self.has_joined().then_some(())).await;
         let mut stage = self.stage.subscribe();
-        let _ = tokio::time::timeout(catch_up::CONTACT_TIME, stage.wait_for(|stage| *stage == Stage::Current)).await;
+        let ready = async {
+            let _ = stage.wait_for(|stage| *stage == Stage::Current).await;
+            while self.reconciler.as_ref().is_some_and(|it| it.status().copying.is_some()) {
+                tokio::time::sleep(CHECK_INTERVAL / 50).await;
+            }
+        };
+        let _ = tokio::time::timeout(catch_up::CONTACT_TIME, ready).await;
     }
 
     /// Keeps the state current, and logs problems, until the node stops.

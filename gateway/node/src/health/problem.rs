@@ -1,6 +1,7 @@
 //! What can be wrong, and how `/readyz`, the log and the web page say it.
 
 use super::Peer;
+use crate::reconcile::{Copying, Shortfall};
 use std::fmt;
 
 /// The result of a check.
@@ -21,7 +22,7 @@ pub struct Problem {
     text: String,
 }
 
-/// The kinds of problems. The first six are faults. Their names appear in metrics and in the log.
+/// The kinds of problems. The first seven are faults. Their names appear in metrics and in the log.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::Display, strum::IntoStaticStr, strum::VariantArray,
 )]
@@ -39,6 +40,8 @@ pub enum Kind {
     Starting,
     /// It has not caught up.
     Behind,
+    /// It is new, and does not have its organisation's payloads yet.
+    Copying,
     /// Other nodes are not connected.
     PeersAway,
     /// Too few are connected to order anything.
@@ -49,6 +52,12 @@ pub enum Kind {
     PartitionsHalted,
     /// Tasks have failed within the last minute.
     TasksFailed,
+    /// A store of payloads does not work.
+    StoreFailing,
+    /// It lacks batches of its organisation, and whoever may have them does not answer.
+    PayloadsMissing,
+    /// Batches of its organisation are lost.
+    PayloadsLost,
 }
 
 impl Health {
@@ -109,6 +118,45 @@ impl Problem {
 
     pub(super) fn behind() -> Self {
         Self::new(Kind::Behind, "this node has not caught up: it is fetching the blocks that it has missed")
+    }
+
+    pub(super) fn copying(Copying { batches, offsets_left }: Copying) -> Self {
+        let progress = match offsets_left {
+            Some(left) => format!("it has got {batches} batch(es), and has {left} offset(s) left to go through"),
+            None => "it is fetching the ledgers first".into(),
+        };
+        Self::new(Kind::Copying, format!("this node is new, and is copying its organisation's payloads: {progress}"))
+    }
+
+    pub(super) fn stores_failing(stores: &[(&str, String)]) -> Self {
+        let mut errors: Vec<_> = stores.iter().map(|(_, error)| error.as_str()).collect();
+        errors.dedup();
+        let names: Vec<_> = stores.iter().map(|(name, _)| *name).collect();
+        Self::new(
+            Kind::StoreFailing,
+            format!("a payload store is failing ({}): {}", names.join(", "), errors.join("; ")),
+        )
+    }
+
+    pub(super) fn payloads_missing(Shortfall { awaited, at_partners, .. }: Shortfall) -> Self {
+        let parts = [
+            (awaited, "wait for another of its nodes or a store"),
+            (at_partners, "are only at partners that do not answer"),
+        ];
+        let parts: Vec<_> =
+            parts.iter().filter(|(count, _)| *count > 0).map(|(count, why)| format!("{count} {why}")).collect();
+        Self::new(
+            Kind::PayloadsMissing,
+            format!("this node lacks batches that its organisation has sent: {}", parts.join(", and ")),
+        )
+    }
+
+    pub(super) fn payloads_lost(batches: u64) -> Self {
+        let text = format!(
+            "{batches} batch(es) that this organisation has sent are lost, and consumers stop at them: `waybill payload lost` lists \
+             them, and lets consumers go on"
+        );
+        Self::new(Kind::PayloadsLost, text)
     }
 
     pub(super) fn peers_away(away: &[&Peer]) -> Self {

@@ -11,7 +11,7 @@ pub use separate::Separate;
 use bytes::Bytes;
 use std::sync::Arc;
 use tokio::time::Instant;
-use waybill_connector::{DeliverError, KeepError, Stored, Verified};
+use waybill_connector::{DeliverError, KeepError, Keeping, Stored, Verified};
 use waybill_consensus::replica::{Executed, ReplicaHandle};
 use waybill_ledger::contract::Grant;
 use waybill_ledger::partition::Entry;
@@ -25,8 +25,8 @@ const BYTES_AT_ONCE: usize = 16 << 20;
 
 /// The connector that stores and fetches payloads.
 pub trait Payloads: Send + Sync {
-    /// Resolves when the canonical batch made up of `parts` is durable or, if `sealed`, its ciphertext and key are.
-    fn keep(&self, parts: Vec<Bytes>, sealed: bool) -> BoxFuture<'_, Result<Stored, KeepError>>;
+    /// Resolves when the canonical batch made up of `parts` is as durable as `keeping` asks.
+    fn keep(&self, parts: Vec<Bytes>, keeping: Keeping) -> BoxFuture<'_, Result<Stored, KeepError>>;
 
     /// The way to a partition's ledger for batches that this connector has kept.
     fn submitter(&self, replica: ReplicaHandle) -> Submitter;
@@ -43,7 +43,7 @@ pub trait Payloads: Send + Sync {
 }
 
 /// Submits batches in the order of the calls, and never waits.
-pub type Submitter = Box<dyn Fn(transaction::Send) -> Result<Submitted, Refusal> + Send + Sync>;
+pub type Submitter = Box<dyn Fn(transaction::Send, Stored) -> Result<Submitted, Refusal> + Send + Sync>;
 
 /// Resolves when a submitted batch is on the ledger, or has failed. The batch goes on if this is dropped.
 pub type Submitted = BoxFuture<'static, Result<Executed, Refusal>>;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
-use waybill_connector::{DeliverError, KeepError, OrderError, Ordering, SeparateConnector, Stored, Verified};
+use waybill_connector::{DeliverError, KeepError, Keeping, OrderError, Ordering, SeparateConnector, Stored, Verified};
 use waybill_consensus::replica::{Executed, Progress, ReplicaHandle};
 use waybill_ledger::contract::Grant;
 use waybill_protocol::error::Refusal;
@@ -41,8 +41,8 @@ pub struct Separate {
 }
 
 impl Payloads for Separate {
-    fn keep(&self, parts: Vec<Bytes>, sealed: bool) -> BoxFuture<'_, Result<Stored, KeepError>> {
-        if sealed { Box::pin(self.connector.keep_sealed(parts)) } else { Box::pin(self.connector.keep(parts)) }
+    fn keep(&self, parts: Vec<Bytes>, keeping: Keeping) -> BoxFuture<'_, Result<Stored, KeepError>> {
+        self.connector.keep(parts, keeping)
     }
 
     fn submitter(&self, replica: ReplicaHandle) -> Submitter {
@@ -51,7 +51,7 @@ impl Payloads for Separate {
         self.tasks.restarting_job("submitter", state, |(this, replica, waiting)| async move {
             drive(this, replica, &mut *waiting.lock().await).await
         });
-        Box::new(move |send| {
+        Box::new(move |send, _| {
             let (executed, outcome) = oneshot::channel();
             queue.try_send(Waiting { send, executed }).map_err(|_| Refusal::QuorumUnavailable)?;
             Ok(Box::pin(async move { outcome.await.map_err(|_| Refusal::NotLeader)? }))

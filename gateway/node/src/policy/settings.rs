@@ -65,6 +65,10 @@ enum Allowed {
     Contract,
 }
 
+/// The setting for how many nodes `acks=all` waits for.
+pub const MIN_INSYNC: &str = "min.insync.replicas";
+/// Repeats a `min.insync.replicas` that was set while it had an effect. Clients neither see nor set it.
+const MIN_INSYNC_MEANT: &str = "waybill.min.insync.replicas";
 const PULL: &str = "waybill.pull";
 const HOLD_ON_ALERT: &str = "waybill.hold.on.alert";
 
@@ -199,8 +203,9 @@ pub const TOPIC_SETTINGS: [TopicSetting; 40] = [
         Kind::Int,
         "1",
         1,
-        "Without effect: 2f+1 of 3f+1 replicas, each of another organisation, agree on every batch.",
-    ),
+        "How many of the sender's nodes have a batch before acks=all is answered, if that is more than a majority and they exist.",
+    )
+    .obeyed(),
     flag("preallocate", Some("log.preallocate"), JOURNAL),
     flag("remote.log.copy.disable", None, TIERED),
     flag("remote.log.delete.on.disable", None, TIERED),
@@ -262,7 +267,40 @@ pub fn no_effect(settings: &[(String, String)], name: &str) -> Option<&'static s
     if matches!(name, "segment.bytes" | "segment.ms") && compaction(settings).is_none() {
         return Some("Partitions have no segments: it only matters for compaction.");
     }
+    if name == MIN_INSYNC && exceeds_a_majority(settings).is_some() && min_insync(settings) == 1 {
+        return Some("It was set before all nodes obeyed it, and counts as a majority until it is set again.");
+    }
     (!setting.obeyed).then_some(setting.documentation)
+}
+
+/// The topic's `min.insync.replicas`, or 1 if that was set while it had no effect.
+pub fn min_insync(settings: &[(String, String)]) -> u8 {
+    let meant = given(settings, MIN_INSYNC_MEANT).filter(|meant| given(settings, MIN_INSYNC) == Some(meant));
+    meant.map_or(1, |value| value.parse().unwrap_or(u8::MAX))
+}
+
+/// The settings that clients know of.
+pub fn visible(settings: &[(String, String)]) -> Vec<(String, String)> {
+    settings.iter().filter(|(name, _)| name != MIN_INSYNC_MEANT).cloned().collect()
+}
+
+/// What a topic stores for the [visible] settings that it is given. `is_meant` says that `min.insync.replicas` is being set now, and has
+/// an effect.
+pub fn stored(
+    before: &[(String, String)],
+    mut settings: Vec<(String, String)>,
+    is_meant: bool,
+) -> Vec<(String, String)> {
+    let meant =
+        exceeds_a_majority(&settings).filter(|value| is_meant || given(before, MIN_INSYNC_MEANT) == Some(value));
+    let meant = meant.map(|value| (MIN_INSYNC_MEANT.to_owned(), value.to_owned()));
+    settings.extend(meant);
+    settings
+}
+
+/// `min.insync.replicas`, if it is more than the smallest majority.
+fn exceeds_a_majority(settings: &[(String, String)]) -> Option<&str> {
+    given(settings, MIN_INSYNC).filter(|value| value.parse::<u32>().is_ok_and(|nodes| nodes > 2))
 }
 
 /// Logs each setting of a topic that has no effect, unless that was already so `before`.
@@ -551,7 +589,7 @@ mod tests {
         let is_idle = |name: &str, value: &str, policy: &str| {
             no_effect(&[(name.into(), value.into()), ("cleanup.policy".into(), policy.into())], name).is_some()
         };
-        assert!(is_idle("min.insync.replicas", "2", "delete") && is_idle("segment.ms", "5", "delete"));
+        assert!(is_idle("flush.ms", "2", "delete") && is_idle("segment.ms", "5", "delete"));
         assert!(!is_idle("compression.type", "producer", "delete") && !is_idle("segment.ms", "5", "compact"));
         assert!(!is_idle("retention.ms", "5", "delete"));
     }
@@ -658,5 +696,17 @@ mod tests {
         assert_eq!(check(lags), Err("min.compaction.lag.ms is above max.compaction.lag.ms".to_string()));
         let twice = [("preallocate", Some("true")), ("preallocate", Some("true"))];
         assert_eq!(check(twice), Err("preallocate is given twice".to_string()));
+    }
+
+    #[test]
+    fn min_insync_replicas_counts_only_if_it_was_set_while_it_had_an_effect() {
+        let set = |value: &str| vec![(MIN_INSYNC.to_owned(), value.to_owned())];
+        let (old, meant) = (stored(&[], set("3"), false), stored(&set("3"), set("3"), true));
+        assert_eq!((min_insync(&old), min_insync(&meant)), (1, 3));
+        assert!(no_effect(&old, MIN_INSYNC).is_some() && no_effect(&meant, MIN_INSYNC).is_none());
+        assert_eq!(visible(&meant), set("3"));
+        assert_eq!(stored(&meant, set("3"), false), meant, "another setting changes");
+        assert_eq!(stored(&meant, Vec::new(), false), []);
+        assert_eq!(stored(&meant, set("2"), true), set("2"));
     }
 }

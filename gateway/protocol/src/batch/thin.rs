@@ -125,9 +125,10 @@ pub fn without(
     Ok(Some(sealed(Header { record_count: count, ..*old }, records)?))
 }
 
-/// A batch without records, to stand in for one that consumers skip.
-pub fn empty() -> Result<Canonical, BatchError> {
-    Canonical::from_stored(Builder::new(0).header(|header| header.last_offset_delta = 0).build())
+/// A batch without records that takes this many offsets, to stand in for one that consumers skip.
+pub fn empty(offsets: u32) -> Result<Canonical, BatchError> {
+    let last_offset_delta = offsets.saturating_sub(1) as i32;
+    Canonical::from_stored(Builder::new(0).header(|header| header.last_offset_delta = last_offset_delta).build())
 }
 
 /// A batch of these records, with its length and checksum.

@@ -354,6 +354,30 @@ fn a_sender_rewrites_batches_after_an_erasure_or_on_a_compacted_topic() {
 }
 
 #[test]
+fn from_the_third_rules_on_an_erasure_is_carried_out_and_answered_behind_the_log_start() {
+    use waybill_types::Rules;
+    let (before, after) = (batch(WRITER).commitment, batch(WRITER).commitment);
+    let rewrite = |first| {
+        let batches = vec![Rewritten { first, last: first + 1, before, after, size_bytes: 1 }];
+        Transaction::Rewrite(Rewrite { erased_through: 0, batches })
+    };
+    let destroy = |last| Transaction::Destroy(Destroy { first: 2, last, kept: None });
+    for (rules, takes) in [(Rules::SECOND, false), (Rules::NEWEST, true)] {
+        let mut exchange = Exchange::new(Config { rules, ..config() }.into());
+        let mut is_taken =
+            |origin, transaction| !matches!(exchange.execute(&call(origin, 10), &transaction), Outcome::Rejected(_));
+        assert!(is_taken(WRITER, Transaction::Send(batch(WRITER))));
+        assert!(is_taken(
+            WRITER,
+            Transaction::Erase(Erase { first: 2, last: 2, reason: "".into(), records_only: true })
+        ));
+        assert!(is_taken(OWNER, Transaction::Advance(Advance { log_start: 3 })));
+        assert_eq!([is_taken(WRITER, rewrite(2)), is_taken(READER, destroy(2))], [takes; 2], "{rules}");
+        assert!(!is_taken(WRITER, rewrite(3)) && !is_taken(READER, destroy(3)) && !is_taken(WITNESS, destroy(2)));
+    }
+}
+
+#[test]
 fn the_owner_erases_what_there_is_once() {
     let mut exchange = exchange();
     let erase = |first, last, reason: &str| {

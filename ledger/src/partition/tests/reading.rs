@@ -103,6 +103,15 @@ fn a_log_is_kept_from_the_first_batch_that_is_young_enough_and_fits() {
     assert_eq!(replica.reader.log_start_by(Retention { time_ms: None, bytes: Some(180_000) }, 0).unwrap(), within);
 }
 
+#[test]
+fn a_batch_without_timestamps_is_as_old_as_its_block() {
+    let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
+    replica.execute(&mut bodies, OWNER, vec![send_at(OWNER, 1, 5), send_at(OWNER, 1, -1), send_at(OWNER, 1, 5)]);
+    let (reader, week) = (&replica.reader, Retention { time_ms: Some(604_800_000), bytes: None });
+    let expires_ms = reader.entry_at(1).unwrap().unwrap().time_ms + 604_800_000;
+    assert_eq!([expires_ms, expires_ms + 1].map(|now_ms| reader.log_start_by(week, now_ms).unwrap()), [1, 3]);
+}
+
 /// One batch is rewritten twice. Claims by another sender, or about a payload that is not current, change nothing.
 #[test]
 fn a_batch_has_the_payload_that_its_sender_named_last() {
@@ -147,8 +156,8 @@ fn a_batch_has_the_payload_that_its_sender_named_last() {
         let kept = |bytes| reader.log_start_by(Retention { time_ms: None, bytes: Some(bytes) }, 0).unwrap();
         assert_eq!([280, 279, 240, 239, 100, 0].map(kept), [0, 0, 3, 3, 6, 7], "{when}");
         let (named, next) = reader.rewritten_since(0).unwrap();
-        assert_eq!(named, [0, 3, 5].into(), "{when}");
-        assert_eq!(reader.rewritten_since(after_first + 2).unwrap().0, [3].into(), "{when}");
+        assert_eq!(named, [(0, 2), (3, 2), (5, 1)].into(), "{when}");
+        assert_eq!(reader.rewritten_since(after_first + 2).unwrap().0, [(3, 1)].into(), "{when}");
         assert!(reader.rewritten_since(next).unwrap().0.is_empty(), "{when}");
     };
     check(&replica.reader, "in memory");

@@ -2,7 +2,7 @@
 //! as is everything on a topic that we do not pull ahead.
 
 use super::Checker;
-use crate::delivery::announcing::first_unacknowledged;
+use crate::delivery::unsigned::first_unacknowledged;
 use crate::holds;
 use crate::payloads::{at_once, canonical};
 use futures_util::stream::FuturesUnordered;

@@ -14,7 +14,7 @@ use waybill_ledger::contract::{Grant, authorise_sender};
 use waybill_ledger::partition::Entry;
 use waybill_protocol::batch::{Canonical, HEADER_BYTES, WholeRecord, WholeRecords};
 use waybill_tasks::spawn_blocking;
-use waybill_types::{NodeId, Offset};
+use waybill_types::{Height, NodeId, Offset};
 
 /// Keys that the cleaner holds at a time, in 25 to 45 MB. Kafka's takes 128 MB.
 pub(super) const KEYS_MAX: usize = 800_000;
@@ -39,6 +39,8 @@ pub(super) struct Opened {
     pub entry: Arc<Entry>,
     /// `None` if it is unavailable now, or we may not read it.
     pub batch: Option<Canonical>,
+    /// Whether the payload that the ledger names is gone from all our nodes. `batch` is then an earlier one, if any.
+    pub is_lost: bool,
 }
 
 impl Opened {
@@ -73,6 +75,8 @@ pub(super) struct Batches<'a, Wanted> {
     wanted: Wanted,
     /// Connectors that did not answer in time: they are not asked again.
     away: HashSet<NodeId>,
+    /// If set, a rewrite of these batches ends when there is an erasure after this block.
+    pub erased_through: Option<Height>,
 }
 
 impl<'a> Log<'a> {
@@ -82,7 +86,7 @@ impl<'a> Log<'a> {
         offsets: Range<Offset>,
         wanted: Wanted,
     ) -> Batches<'a, Wanted> {
-        Batches { log: self, left: offsets, wanted, away: HashSet::new() }
+        Batches { log: self, left: offsets, wanted, away: HashSet::new(), erased_through: None }
     }
 
     /// All batches in which our consumers may find records. That includes a partner's emptied batches, of which we may
@@ -100,14 +104,9 @@ impl<'a> Log<'a> {
     }
 
     /// Whether reading a partner's batch needs no pull.
-    async fn has_copy(self, entry: &Entry) -> bool {
-        let former = entry.former().iter().map(|version| version.commitment).collect::<Vec<_>>();
-        for payload in former.into_iter().chain([entry.send.commitment]) {
-            if self.connector.has(&entry.sender, payload).await == Ok(true) {
-                return true;
-            }
-        }
-        false
+    async fn has_copy(self, entry: &Arc<Entry>) -> bool {
+        let holdings = self.connector.holdings(std::slice::from_ref(entry)).await;
+        holdings.is_ok_and(|holdings| holdings[0].has_current || holdings[0].former.is_some())
     }
 
     /// None if our organisation may not have the batch.
@@ -164,12 +163,18 @@ impl<Wanted: Fn(&Entry) -> bool> Batches<'_, Wanted> {
             }
         }
         let payloads = self.log.connector.payloads(&grants, Instant::now() + TIMEOUT).await;
-        let mut opened: Vec<_> = entries.into_iter().map(|entry| Opened { entry, batch: None }).collect();
+        let mut opened: Vec<_> =
+            entries.into_iter().map(|entry| Opened { entry, batch: None, is_lost: false }).collect();
         for (place, payload) in places.into_iter().zip(payloads) {
-            let Opened { entry, batch } = &mut opened[place];
+            let Opened { entry, batch, is_lost } = &mut opened[place];
             if matches!(payload, Err(DeliverError::Late { .. })) && !self.log.connector.holds(entry) {
                 self.away.insert(entry.send.connector);
             }
+            *is_lost = entry.sender == *self.log.node.org()
+                && payload.as_ref().map_or_else(
+                    |error| self.log.connector.is_lost(error),
+                    |it| it.commitment() != entry.send.commitment,
+                );
             *batch = payload.ok().and_then(|payload| canonical(&payload).ok());
         }
         opened

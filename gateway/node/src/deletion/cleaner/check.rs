@@ -3,10 +3,12 @@
 //!
 //! A new payload must be our copy minus some records. For each key it is enough to justify the last removed record,
 //! since that also justifies the earlier ones. A removal is justified if:
-//! - the sender has erased the record; or
+//! - the sender has erased the record, or it is before the log start; or
 //! - its transaction is aborted; or
 //! - the log has a later committed record with the same key; or
-//! - it is an expired tombstone, and the log has no earlier record with that key.
+//! - it is an expired tombstone, and the log has no earlier record with that key; or
+//! - the later record may be one that this node can no longer see: it was erased after the rewrite, or its batch was rewritten before
+//!   this node had a copy.
 
 use super::batches::{KEYS_MAX, KeyId, Opened, offset_of};
 use std::collections::{BTreeMap, HashMap};
@@ -14,7 +16,7 @@ use std::sync::Arc;
 use waybill_ledger::contract::Erasures;
 use waybill_ledger::partition::Entry;
 use waybill_protocol::batch::{Canonical, WholeRecords, taken_out};
-use waybill_types::Offset;
+use waybill_types::{Height, Offset};
 
 /// Batches that are checked with one walk over the log.
 const BATCHES_MAX: usize = 65_536;
@@ -33,6 +35,8 @@ pub(super) enum Verdict {
 #[derive(Default)]
 pub(super) struct Check {
     pub erasures: Erasures,
+    /// Erasures before this offset are dropped.
+    pub log_start: Offset,
     /// Tombstones ordered by this time have expired. `None` if the topic is not compacted now.
     expired_ms: Option<u64>,
     batches: BTreeMap<Offset, (Arc<Entry>, Verdict)>,
@@ -40,6 +44,8 @@ pub(super) struct Check {
     open: HashMap<KeyId, Removed>,
     /// A batch of the log could not be read.
     has_gaps: bool,
+    /// The last offset of a batch from which records were removed that this node has never seen.
+    unseen_until: Offset,
 }
 
 /// The last removed record of a key.
@@ -49,25 +55,41 @@ struct Removed {
     is_tombstone: bool,
     /// Records of the key that were read in the log, less those that are removed.
     surviving: i32,
+    /// The sender knew of the erasures up to this block when it removed the record.
+    erased_through: Height,
 }
 
 impl Check {
-    pub fn new(erasures: Erasures, expired_ms: Option<u64>) -> Self {
-        Check { erasures, expired_ms, ..Check::default() }
+    pub fn new(erasures: Erasures, expired_ms: Option<u64>, unseen_until: Offset) -> Self {
+        Check { erasures, expired_ms, unseen_until, ..Check::default() }
     }
 
     pub fn is_full(&self) -> bool {
         self.open.len() >= KEYS_MAX || self.batches.len() >= BATCHES_MAX
     }
 
-    /// Compares our copy of a batch with its new payload. `pair` is `None` if either is not a valid batch.
-    pub fn compare(&mut self, entry: Arc<Entry>, pair: Option<(Canonical, Canonical)>) {
-        let noted = pair.and_then(|(former, current)| self.note_removed(&entry, &former, &current));
+    /// Compares our copy of a batch, which is at `place` among its replaced payloads, with the new one.
+    /// `pair` is `None` if either is not a valid batch.
+    pub fn compare(&mut self, entry: Arc<Entry>, place: usize, pair: Option<(Canonical, Canonical)>) {
+        let erased_through = entry.former().get(place + 1).copied().unwrap_or(entry.version()).erased_through;
+        let noted = pair.and_then(|(former, current)| self.note_removed(&entry, erased_through, &former, &current));
         self.batches.insert(entry.base_offset, (entry, noted.map_or(Verdict::Refuse, |()| Verdict::Accept)));
     }
 
-    fn note_removed(&mut self, entry: &Entry, former: &Canonical, current: &Canonical) -> Option<()> {
-        let is_erased = |offset_delta| self.erasures.covers_record(entry, offset_delta);
+    fn note_removed(
+        &mut self,
+        entry: &Entry,
+        erased_through: Height,
+        former: &Canonical,
+        current: &Canonical,
+    ) -> Option<()> {
+        // A sender that has lost a batch cannot even reproduce its header.
+        if self.erasures.cover_all(entry, self.log_start) && current.is_empty() {
+            return Some(());
+        }
+        let is_covered = |offset_delta| self.erasures.covers_record(entry, offset_delta);
+        let is_erased =
+            |delta: i32| is_covered(delta) || entry.base_offset + Offset::from(delta.max(0)) < self.log_start;
         let has_erasures = self.erasures.newest_in(entry) > 0;
         let removed = taken_out(former, current).ok()??;
         // The contract has allowed a rewrite without erasures only on a compacted topic.
@@ -76,7 +98,7 @@ impl Check {
             removed.iter().all(|record| is_erased(record.offset_delta) || is_compacted && record.key().is_some());
         let keeps_erased = has_erasures
             && !self.erasures.await_rewrite(entry)
-            && WholeRecords::of(current).ok()?.flatten().any(|record| is_erased(record.offset_delta));
+            && WholeRecords::of(current).ok()?.flatten().any(|record| is_covered(record.offset_delta));
         if !may_go || keeps_erased {
             return None;
         }
@@ -95,6 +117,7 @@ impl Check {
                 offset: offset_of(entry, &record),
                 is_tombstone: !record.has_value,
                 surviving: last.surviving - 1,
+                erased_through,
             };
         }
         Some(())
@@ -118,17 +141,24 @@ impl Check {
         !self.open.is_empty()
     }
 
-    /// `others_wait` says that copies of other batches have still to be replaced.
+    /// `others_wait` says that other rewrites have still to be looked at.
     pub fn verdicts(mut self, others_wait: bool) -> impl Iterator<Item = (Arc<Entry>, Verdict)> {
         let mut drop_tombstones = Vec::new();
+        // For each block with an erasure, the highest offset that it or a later one has erased.
+        let mut erased: Vec<_> = self.erasures.iter().map(|erasure| (erasure.height, erasure.last)).collect();
+        erased.sort_unstable();
+        (1..erased.len()).rev().for_each(|at| erased[at - 1].1 = erased[at - 1].1.max(erased[at].1));
         for last in self.open.values() {
+            let erased_until = erased.get(erased.partition_point(|(height, _)| *height <= last.erased_through));
+            let is_hidden = last.offset < self.unseen_until.max(erased_until.map_or(0, |(_, until)| *until));
             let Some((first, (entry, verdict))) = self.batches.range_mut(..=last.offset).next_back() else { continue };
             let is_expired = self.expired_ms.is_none_or(|expired_ms| entry.time_ms <= expired_ms);
             *verdict = (*verdict).max(match (last.is_tombstone, last.surviving > 0) {
+                _ if is_hidden => Verdict::Accept,
                 _ if self.has_gaps => Verdict::Postpone,
                 (true, false) if is_expired => Verdict::Accept,
                 (true, false) => Verdict::Postpone,
-                (true, true) if others_wait => Verdict::Postpone,
+                _ if others_wait => Verdict::Postpone,
                 (true, true) | (false, _) => Verdict::Refuse,
             });
             drop_tombstones.extend(last.is_tombstone.then_some(*first));
@@ -184,19 +214,26 @@ mod tests {
             withheld: None,
             txn: None,
         };
-        Opened { entry: Arc::new(entry), batch: (records != "?").then(|| produced(builder.build()).unwrap()) }
+        Opened {
+            entry: Arc::new(entry),
+            batch: (records != "?").then(|| produced(builder.build()).unwrap()),
+            is_lost: false,
+        }
     }
 
     /// The verdicts on the batches that have a dot, for a removed record, in `after`.
     fn verdicts(before: &str, after: &str, expired_ms: u64, others_wait: bool) -> Vec<Verdict> {
+        verdicts_of(Check::new(Erasures::default(), Some(expired_ms), 0), before, after, others_wait)
+    }
+
+    fn verdicts_of(mut check: Check, before: &str, after: &str, others_wait: bool) -> Vec<Verdict> {
         let log: Vec<_> = before.split(' ').zip(0..).map(|(records, place)| opened(place * 10, records)).collect();
-        let mut check = Check::new(Erasures::default(), Some(expired_ms));
-        for (Opened { entry, batch }, after) in
+        for (Opened { entry, batch, .. }, after) in
             log.iter().zip(after.split(' ')).filter(|(_, after)| after.contains('.'))
         {
             let current =
                 without(batch.as_ref().unwrap(), |record| after.as_bytes()[record.offset_delta as usize] == b'.');
-            check.compare(entry.clone(), batch.clone().zip(current.unwrap()));
+            check.compare(entry.clone(), 0, batch.clone().zip(current.unwrap()));
         }
         let from = check.needs_log_from().unwrap_or(Offset::MAX);
         log.iter().filter(|opened| opened.entry.last_offset() >= from).all(|opened| check.read(opened));
@@ -225,8 +262,35 @@ mod tests {
     }
 
     #[test]
+    fn records_before_the_log_start_may_go() {
+        let verdict = |log_start| verdicts_of(Check { log_start, ..Check::default() }, "abc", "a.c", false);
+        assert_eq!([verdict(1), verdict(2)], [[Refuse], [Accept]]);
+    }
+
+    #[test]
     fn a_tombstone_waits_for_its_time_and_for_copies_that_are_still_to_be_replaced() {
         assert_eq!(verdicts("a A", ". .", ORDERED_MS - 1, false), [Accept, Postpone]);
         assert_eq!(verdicts("a A", "a .", ORDERED_MS, true), [Postpone]);
+    }
+
+    #[test]
+    fn a_removal_is_accepted_if_what_justifies_it_may_be_where_this_node_cannot_look() {
+        use waybill_ledger::contract::Erasure;
+        use waybill_types::Codec;
+        let verdict = |erased: Option<(Offset, Height)>, unseen_until| {
+            let erasure = erased.map(|(first, height)| Erasure { sender: None, first, last: first, height });
+            let erasures = Erasures::from_bytes(&Vec::from_iter(erasure).to_bytes()).unwrap();
+            verdicts_of(Check::new(erasures, Some(ORDERED_MS), unseen_until), "x ab c", "x .b c", false)
+        };
+        assert_eq!(verdict(None, 20), [Accept], "a later batch was rewritten unseen");
+        assert_eq!(verdict(None, 9), [Refuse], "an earlier one explains nothing");
+        assert_eq!(verdict(Some((20, 1)), 0), [Accept], "a later record was erased after the rewrite");
+        assert_eq!(verdict(Some((20, 0)), 0), [Refuse], "before it");
+        assert_eq!(verdict(Some((0, 1)), 0), [Refuse], "an earlier record");
+        assert_eq!(
+            verdicts("ab c", ".b c", ORDERED_MS, true),
+            [Postpone],
+            "a batch that is not looked at yet may explain it"
+        );
     }
 }

@@ -49,22 +49,22 @@ impl Log<'_> {
         if self.batches(0..pass.end, is_ours).next().await?.is_none() {
             return Ok(done);
         }
-        let latest = Latest { offsets: Offsets::new(), erasures: self.replica.reader.erasures(), done };
-        let Latest { offsets, mut done, .. } = self.all_batches(pass.from..pass.end).fold(latest, Latest::add).await?;
+        let latest = Latest { offsets: Offsets::new(), erasures: self.erasures()?, done };
+        let Latest { offsets, mut done, erasures } =
+            self.all_batches(pass.from..pass.end).fold(latest, Latest::add).await?;
         // Expired tombstones are only collected here. They are removed below, after the values that they delete.
         let state = (offsets, Offsets::new());
-        let replaced = self.rewrite(
-            self.batches(0..done.end, is_ours),
-            state,
-            move |(latest, tombstones), key, offset, has_value| {
-                let is_replaced = latest.get(&key).is_some_and(|last| *last > offset);
-                if !is_replaced && !has_value && offset < pass.tombstones_before && tombstones.len() < KEYS_MAX {
-                    tombstones.insert(key, offset);
-                }
-                is_replaced
-            },
-        );
-        let ((_, expired), _) = replaced.await?;
+        let mut ours = self.batches(0..done.end, is_ours);
+        // A record that is erased from now on supersedes nothing, and a reader could no longer see that it had.
+        ours.erased_through = Some(erasures.newest());
+        let replaced = self.rewrite(ours, state, move |(latest, tombstones), key, offset, has_value| {
+            let is_replaced = latest.get(&key).is_some_and(|last| *last > offset);
+            if !is_replaced && !has_value && offset < pass.tombstones_before && tombstones.len() < KEYS_MAX {
+                tombstones.insert(key, offset);
+            }
+            is_replaced
+        });
+        let (_, expired) = replaced.await?;
         let count = expired.len();
         let unneeded = self.unneeded(expired).await?;
         // Some tombstones must stay for now, or did not fit in memory, so a later pass has to return to them.

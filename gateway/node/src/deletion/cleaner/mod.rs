@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Each organisation rewrites only its own batches, so none waits for another. The cleaner runs wherever a connector
-//! does.
+//! does, and the [reconciler](crate::reconcile) calls `replace`.
 //!
 //! | module | does |
 //! |---|---|
@@ -26,8 +26,13 @@ mod rewrite;
 mod schedule;
 
 use crate::policy::settings::{Compaction, compaction};
-use schedule::{Compacted, Retry};
-use std::collections::HashMap;
+use crate::retry::Retry;
+use crate::siblings;
+use parking_lot::Mutex;
+pub(crate) use replace::Replacements;
+use schedule::Compacted;
+use std::collections::{BTreeSet, HashMap};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -35,23 +40,32 @@ use waybill_connector::store::StoreError;
 use waybill_connector::{Connector, KeepError};
 use waybill_consensus::node::{Node, Selection};
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::partition::ReadError;
-use waybill_types::{Height, LedgerId, Offset, Outcome, codec_struct};
+use waybill_ledger::contract::Erasures;
+use waybill_ledger::partition::{ReadError, Reader};
+use waybill_ledger::receipt::SourceError;
+use waybill_types::{Height, LedgerId, NodeId, Offset, Outcome, Rules, codec_struct};
 
-/// How often to check for erasures and other nodes' rewrites.
+/// How often to check for erasures.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The longest pause before another attempt at erased records, and at a pass of compaction.
+const ERASING_RETRY_MAX: Duration = Duration::from_secs(10);
+const COMPACTING_RETRY_MAX: Duration = Duration::from_secs(300);
 
 /// Why a partition is not cleaned now.
 #[derive(Debug, thiserror::Error)]
-enum CleanError {
+pub(crate) enum CleanError {
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error(transparent)]
     Ledger(#[from] ReadError),
     #[error(transparent)]
     Global(#[from] waybill_ledger::global::StoreError),
+    #[error(transparent)]
+    Evidence(#[from] SourceError),
     #[error("a new payload cannot be stored: {0}")]
     Keep(#[from] KeepError),
+    #[error("records were erased during the pass")]
+    Erased,
     #[error("the partition's cluster does not answer")]
     NoQuorum,
     #[error("the partition's contract refuses a rewrite: {0:?}")]
@@ -60,32 +74,53 @@ enum CleanError {
     Interrupted(#[from] waybill_tasks::Failed),
 }
 
-/// Cleans the partitions of this node until it stops. `backoff` is `log.cleaner.backoff.ms`; with `keeps_erased`, copies that have erased
-/// records stay in the stores.
-pub async fn follow(node: Node, connector: Arc<Connector>, backoff: Duration, keeps_erased: bool) {
+/// Batches of ours whose current payloads are lost, while this node has earlier ones. The cleaner puts those on the ledger in their
+/// place. Clones share them.
+#[derive(Clone, Default)]
+pub struct Outdated(Arc<Mutex<HashMap<LedgerId, BTreeSet<Offset>>>>);
+
+impl Outdated {
+    /// Takes the batches' first offsets.
+    pub(crate) fn add(&self, ledger: LedgerId, batches: impl Iterator<Item = Offset>) {
+        batches.for_each(|batch| _ = self.0.lock().entry(ledger).or_default().insert(batch));
+    }
+}
+
+/// Cleans the partitions of this node until it stops. `backoff` is `log.cleaner.backoff.ms`.
+pub async fn follow(node: Node, connector: Arc<Connector>, backoff: Duration, outdated: Outdated) {
     let mut states: HashMap<LedgerId, State> = HashMap::new();
     let mut cleanable = Selection::new(&node, |_, replica| may_need_cleaning(replica));
     loop {
         tokio::time::sleep(LOOK_EVERY.min(backoff)).await;
         states.retain(|ledger, _| node.replica(*ledger).is_some());
         for replica in &cleanable.replicas() {
-            let log = Log { node: &node, connector: &connector, replica, keeps_erased };
+            let log = Log { node: &node, connector: &connector, replica, outdated: &outdated };
             log.clean(states.entry(replica.ledger).or_default(), backoff).await;
         }
     }
 }
 
 fn may_need_cleaning(ReplicaHandle { reader, .. }: &ReplicaHandle) -> bool {
-    reader.is_rewritten() || !reader.erasures().is_empty() || reader.config().is_some_and(|config| config.compacted)
+    reader.is_rewritten()
+        || !reader.erasures().is_empty()
+        || reader.config().is_some_and(|config| config.compacted)
+        || !matches!(deleted_of_first_batch(reader), Ok(None))
+}
+
+/// The offsets before the log start that are in the same batch as it.
+fn deleted_of_first_batch(reader: &Reader) -> Result<Option<RangeInclusive<Offset>>, ReadError> {
+    let log_start = reader.log_start_offset();
+    let first = if log_start > 0 { reader.entry_at(log_start)? } else { None };
+    Ok(first.map(|first| first.base_offset..=log_start - 1).filter(|deleted| !deleted.is_empty()))
 }
 
 /// One partition, and everything needed to clean it.
 #[derive(Clone, Copy)]
-struct Log<'a> {
-    node: &'a Node,
-    connector: &'a Connector,
-    replica: &'a ReplicaHandle,
-    keeps_erased: bool,
+pub(crate) struct Log<'a> {
+    pub node: &'a Node,
+    pub connector: &'a Connector,
+    pub replica: &'a ReplicaHandle,
+    pub outdated: &'a Outdated,
 }
 
 /// The cleaner's in-memory state for a partition.
@@ -97,18 +132,16 @@ struct State {
     failing: Retry,
     erasing: Retry,
     compacting: Retry,
-    replacing: Retry,
 }
 
 /// The cleaner's persistent state for a partition. If it is lost, the work is repeated.
 #[derive(Clone, Default, PartialEq)]
 struct Progress {
     compacted: Compacted,
-    /// Batches named by rewrites before this leaf are either replaced here or listed in `to_replace`.
-    next_leaf: u64,
-    to_replace: Vec<Offset>,
+    /// Our other nodes with connectors. If one leaves, this node may inherit its batches.
+    siblings: Vec<NodeId>,
 }
-codec_struct!(Progress { compacted, next_leaf, to_replace });
+codec_struct!(Progress { compacted, siblings });
 
 impl Log<'_> {
     async fn clean(self, state: &mut State, backoff: Duration) {
@@ -117,27 +150,24 @@ impl Log<'_> {
         }
         let began = Instant::now();
         let cleaned = self.try_clean(state, backoff).await;
-        if let Err(error) = &cleaned {
+        if let Err(error) = &cleaned
+            && !matches!(error, CleanError::Erased)
+        {
             tracing::warn!(ledger = %self.replica.ledger, %error, "a partition cannot be cleaned now");
         }
-        state.failing.note(cleaned.is_ok(), began);
+        state.failing.note(cleaned.is_ok(), began, ERASING_RETRY_MAX);
     }
 
     async fn try_clean(self, state: &mut State, backoff: Duration) -> Result<(), CleanError> {
-        let noted: Progress = self.connector.cleaned(self.replica.ledger)?.unwrap_or_default();
-        let mut progress = noted.clone();
-        // A failure to rewrite our batches, for example on a full disk, must not block the removal of old copies.
-        let rewritten = self.rewrite_own(state, &mut progress.compacted, backoff).await;
-        let (mut batches, next_leaf) = self.replica.reader.rewritten_since(progress.next_leaf)?;
-        if !batches.is_empty() || !progress.to_replace.is_empty() && !state.replacing.is_waiting() {
-            let began = Instant::now();
-            batches.extend(progress.to_replace);
-            progress.to_replace = self.replace(batches).await?;
-            state.replacing.note(progress.to_replace.is_empty(), began);
+        let notes = &self.connector.progress().cleaned;
+        let noted: Progress = notes.read(self.replica.ledger)?.unwrap_or_default();
+        let mut progress = Progress { compacted: noted.compacted.clone(), siblings: siblings::connectors(self.node) };
+        if noted.siblings.iter().any(|sibling| !progress.siblings.contains(sibling)) {
+            progress.compacted.begin_anew();
         }
-        progress.next_leaf = next_leaf;
+        let rewritten = self.rewrite_own(state, &mut progress.compacted, backoff).await;
         if progress != noted {
-            self.connector.note_cleaned(self.replica.ledger, &progress)?;
+            notes.write(self.replica.ledger, &progress)?;
         }
         rewritten
     }
@@ -149,10 +179,16 @@ impl Log<'_> {
         backoff: Duration,
     ) -> Result<(), CleanError> {
         self.finish_rewrite().await?;
+        let outdated = self.outdated.0.lock().remove(&self.replica.ledger);
+        if let Some(outdated) = outdated {
+            // Earlier payloads have records that compaction had removed.
+            compacted.begin_anew();
+            self.rewrite_outdated(outdated).await?;
+        }
         let (reader, began) = (&self.replica.reader, Instant::now());
-        let newest = reader.erasures().newest();
-        if newest > state.erased_through || state.erasing.is_due() {
-            state.erasing.note(self.rewrite_erased().await?, began);
+        let newest = self.erasures()?.newest();
+        if newest != state.erased_through || state.erasing.is_due() {
+            state.erasing.note(self.rewrite_erased().await?, began, ERASING_RETRY_MAX);
             state.erased_through = newest;
         }
         let Some(settings) = self.compaction().filter(|_| state.next_compaction <= Some(began)) else { return Ok(()) };
@@ -160,10 +196,20 @@ impl Log<'_> {
         if let Some(pass) = compacted.due(reader, &settings, retries, self.node.clock().now_ms())? {
             let done = self.compact(pass).await?;
             compacted.note(pass, done, settings.delete_retention_ms, self.node.clock().now_ms());
-            state.compacting.note(done.redo_from.is_none(), began);
+            state.compacting.note(done.redo_from.is_none(), began, COMPACTING_RETRY_MAX);
         }
         state.next_compaction = Some(began + backoff);
         Ok(())
+    }
+
+    /// The erasures that concern batches of the log. The contract drops those before the log start, even if their batch stays.
+    fn erasures(self) -> Result<Erasures, CleanError> {
+        let (reader, ledger) = (&self.replica.reader, self.replica.ledger);
+        let in_force = reader.erasures();
+        let deleted =
+            deleted_of_first_batch(reader)?.filter(|_| reader.rules().is_some_and(Rules::erasures_outlive_the_log));
+        let dropped = deleted.map(|offsets| self.node.global().erasures(ledger, offsets)).transpose()?;
+        Ok(in_force.with(dropped.into_iter().flatten().filter(|erasure| erasure.sender.is_some())))
     }
 
     /// How the topic is compacted, once the partition's contract allows it.

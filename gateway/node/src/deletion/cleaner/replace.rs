@@ -9,102 +9,205 @@ use super::check::{Check, Verdict};
 use super::{CleanError, Log};
 use crate::holds;
 use crate::payloads::{at_once, canonical};
-use std::collections::{BTreeSet, HashSet};
+use crate::retry::Retry;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
-use waybill_connector::DeliverError;
+use waybill_connector::store::Disposal;
+use waybill_connector::{DeliverError, Holding, Lack, Removal};
 use waybill_ledger::contract::Grant;
 use waybill_ledger::findings::{self, Finding, Subject};
 use waybill_ledger::partition::Entry;
 use waybill_tasks::spawn_blocking;
-use waybill_types::{NodeId, Offset};
+use waybill_types::{NodeId, Offset, codec_struct};
+
+/// The longest pause before postponed batches are tried again.
+const RETRY_MAX: Duration = Duration::from_secs(10);
+
+/// How far a partition's rewritten batches are replaced here.
+#[derive(Default)]
+pub(crate) struct Replacements {
+    /// `None` until it is read.
+    cursor: Option<Cursor>,
+    retry: Retry,
+}
+
+/// If this is lost, the work is repeated.
+#[derive(Clone, Default, PartialEq)]
+struct Cursor {
+    /// Batches named by rewrites before this leaf are either replaced here or `waiting`.
+    next_leaf: u64,
+    /// By first offset, with how many of their rewrites were dealt with before.
+    waiting: BTreeMap<Offset, u32>,
+    /// See [`Check::new`]. It lasts for as long as any batch waits.
+    unseen_until: Offset,
+    /// The batches whose earlier copies stay, because their last rewrite has failed the check.
+    refused: BTreeSet<Offset>,
+}
+codec_struct!(Cursor { next_leaf, waiting, unseen_until, refused });
 
 /// One walk over rewritten batches, in the order of their offsets.
 struct Replacing<'a> {
     log: Log<'a>,
+    cursor: &'a Cursor,
+    keeps_erased: bool,
     check: Check,
     /// Connectors that did not answer in time: they are not asked again.
     away: HashSet<NodeId>,
     postponed: Vec<Offset>,
+    refused: Vec<Offset>,
 }
 
+/// A rewritten batch, and what this node has of it.
+type Held = (Arc<Entry>, Holding);
+
 impl Log<'_> {
-    /// Replaces the batches that begin at these offsets. Returns those that have to be tried again.
-    pub(super) async fn replace(self, batches: BTreeSet<Offset>) -> Result<Vec<Offset>, CleanError> {
-        let mut replacing = Replacing { log: self, check: self.check(), away: HashSet::new(), postponed: Vec::new() };
-        for offsets in Vec::from_iter(batches).chunks(ENTRIES_AT_ONCE) {
-            let mut entries = Vec::new();
-            for offset in offsets {
-                let is_rewritten = |entry: &Arc<Entry>| entry.base_offset == *offset && !entry.former().is_empty();
-                entries.extend(
-                    self.replica.reader.entry_at(*offset)?.filter(is_rewritten).filter(|entry| self.is_live(entry)),
-                );
+    /// Replaces our copies of the batches that were rewritten since the last call, and of those that had to wait. True if none is
+    /// left. With `keeps_erased`, copies that have erased records stay in the stores.
+    pub(crate) async fn replace_copies(
+        self,
+        state: &mut Replacements,
+        turns: &Semaphore,
+        keeps_erased: bool,
+    ) -> Result<bool, CleanError> {
+        let (reader, notes) = (&self.replica.reader, &self.connector.progress().replaced);
+        let mut cursor = match &state.cursor {
+            Some(cursor) if cursor.next_leaf >= reader.rewritten_below() && !state.retry.is_due() => {
+                return Ok(cursor.waiting.is_empty());
             }
-            while !entries.is_empty() {
-                let rest = entries.split_off(at_once(&entries));
-                replacing.take(std::mem::replace(&mut entries, rest)).await?;
+            Some(cursor) => cursor.clone(),
+            None if !reader.is_rewritten() => return Ok(true),
+            None => notes.read(self.replica.ledger)?.unwrap_or_default(),
+        };
+        let (_turn, began) = (turns.acquire().await, Instant::now());
+        let (named, next_leaf) = reader.rewritten_since(cursor.next_leaf)?;
+        // A pull of an earlier payload may be about to store it.
+        self.connector.settle().await?;
+        let offsets: BTreeSet<_> = named.keys().chain(cursor.waiting.keys()).copied().collect();
+        let (mut waiting, offsets) = (BTreeMap::new(), Vec::from_iter(offsets));
+        for offsets in offsets.chunks(ENTRIES_AT_ONCE) {
+            for (entry, holding) in self.held(offsets).await? {
+                let new = named.get(&entry.base_offset).copied().unwrap_or(0);
+                let dealt_with = cursor.waiting.get(&entry.base_offset).copied();
+                let dealt_with = dealt_with.unwrap_or((entry.former().len() as u32).saturating_sub(new));
+                // Of our own batches only the current payloads are read.
+                if entry.sender == *self.node.org() || holding.former.is_none_or(|oldest| oldest > dealt_with as usize)
+                {
+                    cursor.unseen_until = cursor.unseen_until.max(entry.last_offset());
+                }
+                waiting.extend(holding.former.map(|_| (entry.base_offset, dealt_with)));
+            }
+        }
+        cursor.next_leaf = next_leaf;
+        let (check, offsets) = (self.check(&cursor), Vec::from_iter(waiting.keys().copied()));
+        let mut replacing = Replacing {
+            log: self,
+            cursor: &cursor,
+            keeps_erased,
+            check,
+            away: HashSet::new(),
+            postponed: Vec::new(),
+            refused: Vec::new(),
+        };
+        for offsets in offsets.chunks(ENTRIES_AT_ONCE) {
+            let mut held = self.held(offsets).await?;
+            while !held.is_empty() {
+                let count = at_once(&held.iter().map(|(entry, _)| entry.clone()).collect::<Vec<_>>());
+                replacing.take(held.drain(..count).collect()).await?;
                 if replacing.check.is_full() {
                     replacing.decide().await?;
                 }
             }
         }
         replacing.decide().await?;
-        Ok(replacing.postponed)
+        let Replacing { postponed, refused, .. } = replacing;
+        let first_batch = reader.entry_at(reader.log_start_offset())?.map_or(Offset::MAX, |first| first.base_offset);
+        cursor.refused.retain(|offset| *offset >= first_batch && !waiting.contains_key(offset));
+        cursor.refused.extend(refused);
+        cursor.waiting = postponed.into_iter().filter_map(|offset| Some((offset, *waiting.get(&offset)?))).collect();
+        let is_done = cursor.waiting.is_empty();
+        if is_done {
+            cursor.unseen_until = 0;
+        }
+        notes.write(self.replica.ledger, &cursor)?;
+        state.retry.note(is_done, began, RETRY_MAX);
+        state.cursor = Some(cursor);
+        Ok(is_done)
     }
 
-    /// Removes the replaced payloads of these batches, but not those that the organisation has to keep.
-    pub(super) async fn remove_former(self, mut batches: Vec<Arc<Entry>>) -> Result<(), CleanError> {
-        let erasures = self.replica.reader.erasures();
-        batches.retain(|entry| !self.keeps_erased || erasures.newest_in(entry) == 0);
-        self.connector.remove_former(&batches).await?;
-        Ok(())
+    /// Those of the rewritten batches whose earlier payloads have been replaced here. A store that has one was put back to an earlier
+    /// state. `None` while a rewrite has yet to be looked at.
+    pub(crate) fn replaced(self, mut batches: Vec<Arc<Entry>>) -> Result<Option<Vec<Arc<Entry>>>, CleanError> {
+        let cursor: Cursor = self.connector.progress().replaced.read(self.replica.ledger)?.unwrap_or_default();
+        batches.retain(|it| !cursor.waiting.contains_key(&it.base_offset) && !cursor.refused.contains(&it.base_offset));
+        Ok((cursor.next_leaf >= self.replica.reader.rewritten_below()).then_some(batches))
     }
 
-    fn check(self) -> Check {
+    /// The live batches that begin at these offsets and are rewritten.
+    async fn held(self, offsets: &[Offset]) -> Result<Vec<Held>, CleanError> {
+        let mut entries = Vec::new();
+        for offset in offsets {
+            let is_rewritten = |entry: &Arc<Entry>| entry.base_offset == *offset && !entry.former().is_empty();
+            entries.extend(
+                self.replica.reader.entry_at(*offset)?.filter(is_rewritten).filter(|entry| self.is_live(entry)),
+            );
+        }
+        let holdings = self.connector.holdings(&entries).await?;
+        Ok(entries.into_iter().zip(holdings).collect())
+    }
+
+    fn check(self, cursor: &Cursor) -> Check {
         let now_ms = self.node.clock().now_ms();
         let expired_ms = self.compaction().map(|settings| now_ms.saturating_sub(settings.delete_retention_ms));
-        Check::new(self.replica.reader.erasures(), expired_ms)
+        Check::new(self.replica.reader.erasures(), expired_ms, cursor.unseen_until)
     }
 }
 
 impl Replacing<'_> {
-    async fn take(&mut self, entries: Vec<Arc<Entry>>) -> Result<(), CleanError> {
+    async fn take(&mut self, held: Vec<Held>) -> Result<(), CleanError> {
         let log = self.log;
-        let (mut own, mut unreadable, mut grants) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut own, mut missing, mut unreadable, mut partners) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         let pulls_ahead = holds::pulls_ahead(log.node, log.replica);
         let is_lazy = holds::pulls_lazily(log.node, log.replica.ledger);
-        for entry in entries {
+        for (entry, holding) in held {
             match log.grant(&entry).filter(|_| pulls_ahead || entry.sender == *log.node.org()) {
                 Some(grant) if entry.sender == *log.node.org() => {
-                    // Each of our nodes keeps a copy of the batches that our other nodes accepted.
-                    log.connector.announce(&grant);
+                    missing.extend((!holding.is_whole()).then_some(grant));
                     own.push(entry);
                 }
                 Some(_) if self.away.contains(&entry.send.connector) => self.postponed.push(entry.base_offset),
-                Some(grant) => grants.push(grant),
+                Some(grant) => partners.push((grant, holding.former.unwrap_or(0))),
                 // We get no replacement, or do not pull one, but erased records must still be removed.
                 None if is_lazy || log.replica.reader.erasures().newest_in(&entry) > 0 => unreadable.push(entry),
                 None => self.postponed.push(entry.base_offset),
             }
         }
-        log.remove_former(unreadable).await?;
+        self.remove_former(unreadable).await?;
+        let outdated =
+            missing.iter().zip(log.connector.obtain(&missing).await).filter(|(_, got)| *got == Err(Lack::Outdated));
+        log.outdated.add(log.replica.ledger, outdated.map(|(grant, _)| grant.entry().base_offset));
         self.accept(own).await?;
-        self.compare(grants).await
+        self.compare(partners).await
     }
 
-    /// Pulls the new payloads of partners' batches, and passes them to the check with our copies.
-    async fn compare(&mut self, grants: Vec<Grant>) -> Result<(), CleanError> {
-        let Log { node, connector, replica, .. } = self.log;
-        let mut pairs = Vec::new();
-        for (grant, replacement) in grants.iter().zip(connector.replacements(&grants, Instant::now() + TIMEOUT).await) {
+    /// Pulls the new payloads of partners' batches, and passes them to the check with our copies. Each comes with our copy's place.
+    async fn compare(&mut self, batches: Vec<(Grant, usize)>) -> Result<(), CleanError> {
+        let Log { connector, replica, .. } = self.log;
+        let (grants, places): (Vec<_>, Vec<_>) = batches.into_iter().unzip();
+        let (mut pairs, replacements) = (Vec::new(), connector.replacements(&grants, Instant::now() + TIMEOUT).await);
+        for ((grant, place), replacement) in grants.iter().zip(places).zip(replacements) {
             let entry = grant.entry();
             match replacement {
                 Ok(Some(pair)) if pair.current.commitment() == entry.send.commitment => {
-                    pairs.push((entry.clone(), pair))
+                    pairs.push((entry.clone(), place, pair))
                 }
-                // The rewrite may have overtaken our first pull.
-                Ok(None) if node.looks_after(replica.ledger) => _ = connector.announce(grant),
-                Ok(None) => {}
+                // Our copy is damaged, or has just gone. The next attempt finds that there is none.
+                Ok(None) => {
+                    self.remove_former(vec![entry.clone()]).await?;
+                    self.postponed.push(entry.base_offset);
+                }
                 failed => {
                     if matches!(failed, Err(DeliverError::Late { .. })) {
                         self.away.insert(entry.send.connector);
@@ -115,10 +218,10 @@ impl Replacing<'_> {
         }
         let mut check = std::mem::take(&mut self.check);
         // Read after the entries: it has every erasure that their rewrites follow.
-        check.erasures = replica.reader.erasures();
+        (check.erasures, check.log_start) = (replica.reader.erasures(), replica.reader.log_start_offset());
         let comparing = spawn_blocking("cleaner", move || {
-            for (entry, pair) in pairs {
-                check.compare(entry, canonical(&pair.former).ok().zip(canonical(&pair.current).ok()));
+            for (entry, place, pair) in pairs {
+                check.compare(entry, place, canonical(&pair.former).ok().zip(canonical(&pair.current).ok()));
             }
             check
         });
@@ -129,17 +232,21 @@ impl Replacing<'_> {
     /// Ends the check of the batches that were compared so far.
     async fn decide(&mut self) -> Result<(), CleanError> {
         let log = self.log;
-        let mut check = std::mem::replace(&mut self.check, log.check());
+        let mut check = std::mem::replace(&mut self.check, log.check(self.cursor));
         if let Some(from) = check.needs_log_from() {
             check = log.all_batches(from..log.replica.reader.high_watermark()).fold(check, Check::read).await?;
         }
         let mut accepted = Vec::new();
-        for (entry, verdict) in check.verdicts(!self.postponed.is_empty()) {
+        // What was erased or rewritten while the log was read may be missing from it.
+        check.erasures = log.replica.reader.erasures();
+        let others_wait = !self.postponed.is_empty() || log.replica.reader.rewritten_below() > self.cursor.next_leaf;
+        for (entry, verdict) in check.verdicts(others_wait) {
             match verdict {
                 Verdict::Accept => accepted.push(entry),
                 Verdict::Postpone => self.postponed.push(entry.base_offset),
                 Verdict::Refuse if !log.is_live(&entry) => {}
                 Verdict::Refuse => {
+                    self.refused.push(entry.base_offset);
                     metrics::counter!("waybill_cleaner_refused_batches_total", "sender" => entry.sender.to_string())
                         .increment(1);
                     tracing::error!(ledger = %entry.ledger, offset = entry.base_offset, sender = %entry.sender,
@@ -156,17 +263,28 @@ impl Replacing<'_> {
     async fn accept(&mut self, entries: Vec<Arc<Entry>>) -> Result<(), CleanError> {
         let mut stored = Vec::new();
         let mut is_stored = true;
-        for entry in entries {
+        let holdings = self.log.connector.holdings(&entries).await?;
+        for (entry, holding) in entries.into_iter().zip(holdings) {
             // In order, so that a tombstone is not removed before the value that it deletes. Earlier copies of our own
-            // batches are never served.
-            is_stored = (is_stored || entry.sender == *self.log.node.org())
-                && self.log.connector.has(&entry.sender, entry.send.commitment).await?;
+            // batches are served only if there is nothing else.
+            is_stored = (is_stored || entry.sender == *self.log.node.org()) && holding.is_whole();
             if is_stored {
                 stored.push(entry);
             } else {
                 self.postponed.push(entry.base_offset);
             }
         }
-        self.log.remove_former(stored).await
+        self.remove_former(stored).await
+    }
+
+    /// Removes the replaced payloads of these batches, but not those that the organisation has to keep.
+    async fn remove_former(&self, batches: Vec<Arc<Entry>>) -> Result<(), CleanError> {
+        let erasures = self.log.replica.reader.erasures();
+        let batches = batches.iter().filter(|entry| !self.keeps_erased || erasures.newest_in(entry) == 0);
+        let former: Vec<_> = batches.flat_map(|entry| Removal::former_of(entry)).collect();
+        if !former.is_empty() {
+            self.log.connector.dispose(&former, &[], Disposal::Remove).await?;
+        }
+        Ok(())
     }
 }

@@ -3,12 +3,14 @@
 use super::batches::{Batches, KeyId, Opened, offset_of};
 use super::{CleanError, Log};
 use bytes::Bytes;
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::timeout;
 use waybill_connector::Removal;
 use waybill_ledger::contract::{BATCHES_PER_REWRITE_MAX, Erasures};
 use waybill_ledger::partition::Entry;
-use waybill_protocol::batch::{Canonical, RecordsError, WholeRecord, taken_out, without};
+use waybill_protocol::batch::{Canonical, RecordsError, WholeRecord, empty, taken_out, without};
 use waybill_tasks::spawn_blocking;
 use waybill_types::transaction::Rewrite;
 use waybill_types::{Offset, Outcome, Transaction};
@@ -17,34 +19,56 @@ use waybill_types::{Offset, Outcome, Transaction};
 const ORDERED_WITHIN: Duration = Duration::from_secs(10);
 
 impl Log<'_> {
-    /// Rewrites our batches that still have erased records. False if some could not be read.
+    /// Rewrites our batches that still have erased records. False while any is left, also if another of our nodes should do it: that
+    /// one may be dismissed first.
     pub(super) async fn rewrite_erased(self) -> Result<bool, CleanError> {
-        let (erasures, mut is_complete) = (self.replica.reader.erasures(), true);
+        let (erasures, is_complete) = (self.erasures()?, AtomicBool::new(true));
+        let stands_in = self.node.looks_after(self.replica.ledger);
         for erasure in erasures.by(Some(self.node.org())) {
-            let is_due = |entry: &Entry| self.connector.holds(entry) && erasures.await_rewrite(entry);
-            let batches = self.batches(erasure.first..erasure.last + 1, is_due);
-            is_complete &= self.rewrite(batches, (), |(), _, _, _| false).await?.1;
+            let is_due = |entry: &Entry| {
+                let awaits = entry.sender == *self.node.org() && erasures.await_rewrite(entry);
+                is_complete.fetch_and(!awaits, Ordering::Relaxed);
+                let holder = entry.send.connector;
+                awaits
+                    && (self.connector.holds(entry)
+                        || stands_in && holder != self.node.id() && !self.node.responds(holder))
+            };
+            self.rewrite(self.batches(erasure.first..erasure.last + 1, is_due), (), |(), _, _, _| false).await?;
         }
-        Ok(is_complete)
+        Ok(is_complete.into_inner())
+    }
+
+    /// Puts our earlier payloads of these batches on the ledger in place of the lost ones, as far as the contract allows a rewrite.
+    pub(super) async fn rewrite_outdated(self, batches: BTreeSet<Offset>) -> Result<(), CleanError> {
+        let (Some(first), Some(last), reader) = (batches.first(), batches.last(), &self.replica.reader) else {
+            return Ok(());
+        };
+        let (is_compacted, erasures) = (reader.config().is_some_and(|config| config.compacted), self.erasures()?);
+        let is_due =
+            |entry: &Entry| batches.contains(&entry.base_offset) && (is_compacted || erasures.newest_in(entry) > 0);
+        self.rewrite(self.batches(*first..last + 1, is_due), (), |(), _, _, _| false).await
     }
 
     /// Removes from these batches the erased records, the aborted ones of a compacted topic, and those selected by
-    /// `goes`. That function gets `state`, a record's key and offset, and whether it has a value. Returns the state,
-    /// and whether all batches could be read.
+    /// `goes`. That function gets `state`, a record's key and offset, and whether it has a value. Returns the state.
     pub(super) async fn rewrite<S: Send + 'static>(
         self,
         mut batches: Batches<'_, impl Fn(&Entry) -> bool>,
         mut state: S,
         goes: impl Fn(&mut S, KeyId, Offset, bool) -> bool + Copy + Send + 'static,
-    ) -> Result<(S, bool), CleanError> {
-        let mut is_complete = true;
+    ) -> Result<S, CleanError> {
         while let Some(opened) = batches.next().await? {
-            is_complete &= opened.iter().all(|opened| opened.batch.is_some());
-            let erasures = self.replica.reader.erasures();
-            let erased_through = erasures.newest();
+            let erasures = self.erasures()?;
+            let (erased_through, log_start) = (erasures.newest(), self.replica.reader.log_start_offset());
+            if batches.erased_through.is_some_and(|seen| seen < erased_through) {
+                return Err(CleanError::Erased);
+            }
             let is_compacted = self.replica.reader.config().is_some_and(|config| config.compacted);
             let thinning = spawn_blocking("cleaner", move || {
-                let thin = |Opened { entry, batch }| {
+                let thin = |Opened { entry, batch, is_lost }| {
+                    // A lost batch can be rewritten once none of its records is wanted.
+                    let is_given_up = is_lost && erasures.cover_all(&entry, log_start);
+                    let batch = batch.or_else(|| empty(entry.send.record_count).ok().filter(|_| is_given_up));
                     let goes = |record: &WholeRecord| {
                         #[cfg(feature = "misbehave")]
                         if crate::misbehave::compacts_too_much() {
@@ -55,7 +79,7 @@ impl Log<'_> {
                                 || goes(&mut state, key, offset_of(&entry, record), record.has_value)
                         })
                     };
-                    let thinned = thinned(&entry, batch?, &erasures, goes).inspect_err(|error| {
+                    let thinned = thinned(&entry, batch?, &erasures, is_lost, goes).inspect_err(|error| {
                         tracing::warn!(ledger = %entry.ledger, offset = entry.base_offset, %error, "a batch cannot be rewritten");
                     });
                     let (header, records) = thinned.ok()??.into_parts();
@@ -70,7 +94,7 @@ impl Log<'_> {
                 self.finish_rewrite().await?;
             }
         }
-        Ok((state, is_complete))
+        Ok(state)
     }
 
     /// Submits the pending rewrite, if any: either the one just begun, or one left by a failure.
@@ -84,19 +108,18 @@ impl Log<'_> {
         }
         let outcome =
             if batches.is_empty() { Outcome::Recorded } else { self.order(Rewrite { batches, ..pending }).await? };
-        let (mut rewritten, mut unused) = (Vec::new(), Vec::new());
+        let (mut rewritten, mut unused) = (0, Vec::new());
         for batch in pending.batches {
             let counts = |entry: &Entry| {
                 self.is_live(entry) && Removal::all_of(entry).any(|payload| payload.commitment == batch.after)
             };
             match self.replica.reader.entry_at(batch.first)?.filter(|entry| counts(entry)) {
-                Some(entry) => rewritten.push(entry),
+                Some(_) => rewritten += 1,
                 None => unused.push(batch.after),
             }
         }
         self.connector.end_rewrite(self.replica.ledger, unused).await?;
-        metrics::counter!("waybill_cleaner_rewritten_batches_total").increment(rewritten.len() as u64);
-        self.remove_former(rewritten).await?;
+        metrics::counter!("waybill_cleaner_rewritten_batches_total").increment(rewritten);
         if outcome == Outcome::Recorded { Ok(()) } else { Err(CleanError::Refused(outcome)) }
     }
 
@@ -112,12 +135,13 @@ fn thinned(
     entry: &Entry,
     batch: Canonical,
     erasures: &Erasures,
+    is_lost: bool,
     mut goes: impl FnMut(&WholeRecord) -> bool,
 ) -> Result<Option<Canonical>, RecordsError> {
     Ok(match without(&batch, |record| erasures.covers_record(entry, record.offset_delta) || goes(record))? {
         // It will replace the only copy, so verify the recompressed batch by reading it back.
         Some(thinned) => taken_out(&batch, &thinned)?.map(|_| thinned),
         // Compaction already removed the erased records, but only a rewrite tells the others so.
-        None => erasures.await_rewrite(entry).then_some(batch),
+        None => (is_lost || erasures.await_rewrite(entry)).then_some(batch),
     })
 }

@@ -4,17 +4,12 @@
 //! `segment.bytes` alone.
 
 use crate::policy::settings::Compaction;
-use std::time::Duration;
-use tokio::time::Instant;
 use waybill_ledger::partition::{ReadError, Reader};
-use waybill_tasks::Backoff;
 use waybill_types::transaction::Retention;
 use waybill_types::{Offset, codec_struct};
 
 /// About how many passes are remembered within `delete.retention.ms`. A tombstone may stay longer by that fraction.
 const PASSES_REMEMBERED: u64 = 8;
-const RETRY_MIN: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(300);
 
 /// How far a partition is compacted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -77,6 +72,11 @@ impl Compacted {
         Ok(is_due.then_some(Pass { from, end: if is_dirty { end } else { dirty }, tombstones_before }))
     }
 
+    /// Makes the next pass go over the whole log: this node has batches to compact that earlier passes did not see.
+    pub fn begin_anew(&mut self) {
+        self.redo_from = Some(0);
+    }
+
     /// Records a finished pass.
     pub fn note(&mut self, pass: Pass, done: Done, delete_retention_ms: u64, now_ms: u64) {
         (self.end, self.redo_from, self.tombstones_before) = (done.end, done.redo_from, pass.tombstones_before);
@@ -96,35 +96,6 @@ impl Compacted {
     /// How far the partition was compacted at a time.
     fn compacted_by(&self, time_ms: u64) -> Offset {
         self.passes.iter().rev().find(|(_, at_ms)| *at_ms <= time_ms).map_or(0, |(end, _)| *end)
-    }
-}
-
-/// When to retry work that could not be finished, for example while a partner is down.
-#[derive(Debug, Default)]
-pub(super) struct Retry {
-    at: Option<Instant>,
-    backoff: Option<Backoff>,
-}
-
-impl Retry {
-    /// Records an attempt. The pause grows with each failure, and is at least as long as the attempt took.
-    pub fn note(&mut self, finished: bool, began: Instant) {
-        if finished {
-            *self = Retry::default();
-        } else {
-            let backoff = self.backoff.get_or_insert_with(|| Backoff::new(RETRY_MIN, RETRY_MAX));
-            self.at = Some(Instant::now() + backoff.whole_pause().max(began.elapsed()));
-        }
-    }
-
-    /// Whether the last attempt failed and its pause is still running.
-    pub fn is_waiting(&self) -> bool {
-        self.at.is_some_and(|at| Instant::now() < at)
-    }
-
-    /// Whether the last attempt failed and its pause is over.
-    pub fn is_due(&self) -> bool {
-        self.at.is_some() && !self.is_waiting()
     }
 }
 

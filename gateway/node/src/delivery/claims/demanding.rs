@@ -42,12 +42,14 @@ impl Watch {
         if holds::pulls_lazily(&self.node, ledger) {
             return self.await_demanded(now_ms).await;
         }
-        let offsets = self.connector.awaited(ledger)?.max(reader.log_start_offset())..reader.high_watermark();
+        let offsets =
+            self.connector.progress().awaited.read::<Offset>(ledger)?.unwrap_or(0).max(reader.log_start_offset())
+                ..reader.high_watermark();
         if offsets.is_empty() {
             return Ok(Next::AfterABlock);
         }
         let (missing, next) = self.find_missing(offsets.clone(), now_ms).await?;
-        self.connector.note_awaited(ledger, next)?;
+        self.connector.progress().awaited.write(ledger, &next)?;
         let Some((first, _)) = missing.first() else {
             return Ok(if next > offsets.start { Next::AtOnce } else { Next::Soon });
         };
@@ -145,11 +147,11 @@ impl Watch {
             let (outcome, ledger, reader) = (outcome?, self.replica.ledger, &self.replica.reader);
             // Once a topic is no longer `key-on-receipt`, a receipt bars the claim for a missing key. Repeating it would fill the ledger.
             if outcome == Outcome::Rejected(Rejection::AlreadyReceived)
-                && first == self.connector.awaited(ledger)?
+                && first == self.connector.progress().awaited.read::<Offset>(ledger)?.unwrap_or(0)
                 && reader.receives(first)?.contains_key(self.node.org())
                 && let Some(entry) = reader.entry_at(first)?
             {
-                self.connector.note_awaited(ledger, entry.last_offset() + 1)?;
+                self.connector.progress().awaited.write(ledger, &(entry.last_offset() + 1))?;
             }
             if outcome == Outcome::Recorded {
                 counter!("waybill_claims_made_total").increment(1);

@@ -25,8 +25,10 @@ impl Watch {
     /// Checks the receipts and claims in the next unchecked blocks, and saves the progress.
     pub(super) async fn check_receipts(&self) -> Result<Next, WatchError> {
         let (ledger, reader) = (self.replica.ledger, &self.replica.reader);
-        let (checked, executed) =
-            (self.connector.checked(ledger)?.max(reader.skipped_height()), reader.executed_height());
+        let (checked, executed) = (
+            self.connector.progress().checked.read::<u64>(ledger)?.unwrap_or(0).max(reader.skipped_height()),
+            reader.executed_height(),
+        );
         let Some(config) = reader.config().filter(|_| checked < executed) else { return Ok(Next::AfterABlock) };
         let (terms, last) = (reader.terms(), executed.min(checked + BLOCKS_AT_ONCE));
         for height in (checked + 1..=last).filter(|height| terms.rules_at(*height, config.rules).evidence_is_checked())
@@ -57,7 +59,7 @@ impl Watch {
                 }
             }
         }
-        self.connector.note_checked(ledger, last)?;
+        self.connector.progress().checked.write(ledger, &last)?;
         Ok(if last < executed { Next::AtOnce } else { Next::AfterABlock })
     }
 

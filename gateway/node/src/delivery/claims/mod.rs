@@ -9,6 +9,7 @@ pub mod skip;
 
 pub use asked::Unserved;
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -18,7 +19,8 @@ use waybill_connector::{Connector, DeliverError};
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::partition::ReadError;
-use waybill_types::{Outcome, Rules, Transaction};
+use waybill_tasks::Tasks;
+use waybill_types::{LedgerId, Outcome, Rules, Transaction};
 
 /// The minimum interval between checks of a partition. An idle one with nothing missing is not checked at all.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -54,8 +56,21 @@ struct Watch {
     settled: asked::Settled,
 }
 
+/// Watches the deliveries on every partition of this node.
+pub async fn follow(node: Node, connector: Arc<Connector>, tasks: Tasks) {
+    let (mut events, mut followed) = (node.topic_events(), HashSet::new());
+    loop {
+        for replica in events.next().await.replicas(&node) {
+            if replica.ledger != LedgerId::SYSTEM && followed.insert(replica.cluster) {
+                let state = (node.clone(), connector.clone(), replica);
+                tasks.restarting_job("claims", state, |(node, ours, replica)| watch(node, ours, replica));
+            }
+        }
+    }
+}
+
 /// Watches one partition until its replica stops.
-pub(super) async fn follow(node: Node, connector: Arc<Connector>, replica: ReplicaHandle) {
+async fn watch(node: Node, connector: Arc<Connector>, replica: ReplicaHandle) {
     let watch = Watch { node, connector, replica, settled: asked::Settled::default() };
     tokio::join!(watch.repeat(|| watch.check_receipts()), watch.repeat(|| watch.await_batches()));
 }

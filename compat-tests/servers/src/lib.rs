@@ -1,0 +1,19 @@
+//! Real servers for the tests of stores and for the stories. Each listens on 127.0.0.1, and stops when it is dropped.
+//!
+//! All calls block, and panic if the server does not do what it is told.
+
+pub mod postgres;
+pub mod s3;
+
+use std::io::Read;
+use std::net::{TcpListener, TcpStream};
+
+/// The port of a socket that is about to be closed. Closing a connection first leaves the port in TIME_WAIT for a
+/// minute, so the system does not hand it to other tests, but it can still be bound by number.
+pub fn reserved(socket: &TcpListener) -> u16 {
+    let address = socket.local_addr().expect("bound");
+    let mut client = TcpStream::connect(address).expect("a connection");
+    drop(socket.accept().expect("a connection"));
+    assert_eq!(client.read(&mut [0]).expect("its end"), 0);
+    address.port()
+}

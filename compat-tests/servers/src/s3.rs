@@ -1,0 +1,172 @@
+//! An S3 server backed by a directory. It checks signatures, and can stop and restart at the same address.
+//!
+//! Like some servers that speak S3, it has neither conditional writes nor the request that deletes many objects.
+
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper::{Method, Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
+use s3s::Body;
+use s3s::auth::SimpleAuth;
+use s3s::service::{S3Service, S3ServiceBuilder};
+use std::net::{SocketAddr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+use tempfile::TempDir;
+use tokio::sync::{oneshot, watch};
+
+/// The name of the one bucket.
+pub const BUCKET: &str = "payloads";
+
+/// How the server misbehaves.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// It answers 503 to requests with these methods.
+    Refuses(&'static [&'static str]),
+    /// It takes writes and carries them out when the fault is over, also if their clients have gone by then.
+    HoldsWrites,
+}
+
+/// A running server.
+#[derive(Debug)]
+pub struct S3 {
+    root: TempDir,
+    shared: Arc<Shared>,
+    address: SocketAddr,
+    serving: Mutex<Option<(oneshot::Sender<()>, JoinHandle<()>)>>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    /// One request at a time: a listing fails if a file is deleted meanwhile.
+    service: tokio::sync::Mutex<S3Service>,
+    fault: watch::Sender<Option<Fault>>,
+    requests: Mutex<Vec<Method>>,
+}
+
+impl S3 {
+    /// A server with one bucket, at a port of the system's choice.
+    pub fn start() -> Self {
+        let root = tempfile::tempdir().expect("a temporary directory");
+        std::fs::create_dir(root.path().join(BUCKET)).expect("a directory of ours");
+        let mut builder = S3ServiceBuilder::new(s3s_fs::FileSystem::new(root.path()).expect("a directory of ours"));
+        builder.set_auth(SimpleAuth::from_single("acme", "a secret"));
+        let shared =
+            Shared { service: builder.build().into(), fault: watch::Sender::new(None), requests: Mutex::default() };
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let address = listener.local_addr().expect("bound");
+        let s3 = S3 { root, shared: Arc::new(shared), address, serving: Mutex::default() };
+        s3.serve(listener);
+        s3
+    }
+
+    /// Closes all connections and refuses new ones.
+    pub fn go_away(&self) {
+        if let Some((stop, serving)) = self.serving.lock().take() {
+            drop(stop);
+            serving.join().expect("the server's thread");
+        }
+    }
+
+    /// Listens again.
+    pub fn come_back(&self) {
+        self.serve(TcpListener::bind(self.address).expect("the same port"));
+    }
+
+    /// Begins a fault, or with `None` ends it.
+    pub fn set_fault(&self, fault: Option<Fault>) {
+        self.shared.fault.send_replace(fault);
+    }
+
+    /// How many requests with this method have arrived.
+    pub fn requests(&self, method: &str) -> usize {
+        self.shared.requests.lock().iter().filter(|seen| *seen == method).count()
+    }
+
+    /// The environment variables that point a node at this server.
+    pub fn variables(&self) -> [(&'static str, String); 4] {
+        [
+            ("AWS_ENDPOINT_URL", format!("http://{}", self.address)),
+            ("AWS_REGION", "eu-central-1".into()),
+            ("AWS_ACCESS_KEY_ID", "acme".into()),
+            ("AWS_SECRET_ACCESS_KEY", "a secret".into()),
+        ]
+    }
+
+    /// One of them.
+    pub fn environment(&self, variable: &str) -> Option<String> {
+        self.variables().into_iter().find_map(|(name, value)| (name == variable).then_some(value))
+    }
+
+    /// The server's root directory.
+    pub fn root(&self) -> &Path {
+        self.root.path()
+    }
+
+    /// The files behind the objects with this key prefix, in key order.
+    pub fn objects(&self, below: &str) -> Vec<PathBuf> {
+        let mut found = Vec::new();
+        files(&self.root.path().join(BUCKET).join(below), &mut found);
+        found.sort();
+        found
+    }
+
+    fn serve(&self, listener: TcpListener) {
+        let (shared, (stop, stopped)) = (self.shared.clone(), oneshot::channel());
+        listener.set_nonblocking(true).expect("a socket of ours");
+        let serving = thread::spawn(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+            runtime.spawn(accept(shared, listener));
+            let _ = runtime.block_on(stopped);
+        });
+        *self.serving.lock() = Some((stop, serving));
+    }
+}
+
+impl Drop for S3 {
+    fn drop(&mut self) {
+        self.go_away();
+    }
+}
+
+fn files(dir: &Path, found: &mut Vec<PathBuf>) {
+    for path in std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()) {
+        if path.is_dir() {
+            files(&path, found);
+        } else {
+            found.push(path);
+        }
+    }
+}
+
+async fn accept(shared: Arc<Shared>, listener: TcpListener) {
+    let listener = tokio::net::TcpListener::from_std(listener).expect("a socket of ours");
+    loop {
+        let ((socket, _), shared) = (listener.accept().await.expect("a connection"), shared.clone());
+        // A task of its own outlives the connection.
+        let service = service_fn(move |request| tokio::spawn(answer(shared.clone(), request)));
+        tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(socket), service));
+    }
+}
+
+async fn answer(shared: Arc<Shared>, request: Request<Incoming>) -> Response<Body> {
+    let failure = |status| Response::builder().status(status).body(Body::empty()).expect("a response");
+    let (head, body) = request.into_parts();
+    let Ok(body) = body.collect().await else { return failure(StatusCode::BAD_REQUEST) };
+    shared.requests.lock().push(head.method.clone());
+    if head.method == Method::POST || head.method == Method::PUT && head.headers.contains_key("if-none-match") {
+        return failure(StatusCode::NOT_IMPLEMENTED);
+    }
+    let mut fault = shared.fault.subscribe();
+    if matches!(*fault.borrow(), Some(Fault::Refuses(methods)) if methods.contains(&head.method.as_str())) {
+        return failure(StatusCode::SERVICE_UNAVAILABLE);
+    }
+    if head.method == Method::PUT {
+        drop(fault.wait_for(|fault| *fault != Some(Fault::HoldsWrites)).await);
+    }
+    let answer = shared.service.lock().await.call(Request::from_parts(head, body.to_bytes().into())).await;
+    answer.unwrap_or_else(|_| failure(StatusCode::INTERNAL_SERVER_ERROR))
+}

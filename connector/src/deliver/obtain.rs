@@ -1,0 +1,63 @@
+//! Makes batches durable here, with their keys, although no consumer has asked for them.
+
+use super::{Cause, Delivery, Seal};
+use crate::model::{Consignment, DeliverError, Verified};
+use futures_util::future::join_all;
+use std::sync::Arc;
+use tokio::time::Instant;
+
+/// Why a batch is not here.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Lack {
+    /// A store or a node that should have it is unavailable. Trying again soon may help.
+    Unavailable,
+    /// A partner does not serve its batch.
+    Refused,
+    /// None of our nodes has this batch of ours. A partner that has signed for it does not answer.
+    AtPartners,
+    /// Nobody has the current payload of this batch of ours, but this node has an earlier one.
+    Outdated,
+    /// Nobody has this batch of ours, or its key.
+    Lost,
+}
+
+impl Delivery {
+    /// Takes batches of one ledger and one sender. Those that are here are read, and so verified. A partner's are signed for.
+    pub async fn obtain(self: &Arc<Self>, batches: Vec<Consignment>) -> Vec<Result<(), Lack>> {
+        let deadline = Instant::now() + self.pull_deadline;
+        let seal =
+            |batch: &Consignment, payload: Verified| batch.sealing.map(|_| Seal::new(&batch.sender, batch, &payload));
+        let obtained: Vec<Result<Option<Seal>, DeliverError>> = if batches.iter().all(|batch| self.is_ours(batch)) {
+            let payloads = self.read_own(batches.iter().collect(), deadline).await;
+            batches.iter().zip(payloads).map(|(batch, payload)| Ok(seal(batch, payload?))).collect()
+        } else {
+            let flights = batches.iter().zip(self.fetch(batches.clone(), deadline, Cause::Ahead));
+            join_all(flights.map(|(batch, flight)| async move { Ok(seal(batch, flight.end().await?)) })).await
+        };
+        let seals: Vec<_> = obtained.iter().flatten().flatten().cloned().collect();
+        let mut keys = self.keys(&seals, Instant::now() + self.pull_deadline).await.into_iter();
+        let mut with_key = |seal: Option<Seal>| seal.and_then(|_| keys.next()).transpose();
+        let errors: Vec<_> = obtained.into_iter().map(|seal| seal.and_then(&mut with_key).err()).collect();
+        let Ok(holdings) = self.storage.holdings(&batches).await else {
+            return vec![Err(Lack::Unavailable); batches.len()];
+        };
+        let outcome =
+            |((batch, error), holding): ((&Consignment, Option<DeliverError>), crate::storage::Holding)| match error {
+                None if holding.is_whole() => Ok(()),
+                None => Err(Lack::Unavailable),
+                Some(error) if !self.is_ours(batch) => {
+                    Err(if error.is_retriable() { Lack::Unavailable } else { Lack::Refused })
+                }
+                Some(error) if self.awaits_sibling(&error) => Err(Lack::Unavailable),
+                Some(DeliverError::Pull(_)) => Err(Lack::AtPartners),
+                Some(DeliverError::KeyLost)
+                    if !self.receivers(batch).iter().all(|node| self.ledgers.is_reachable(*node)) =>
+                {
+                    Err(Lack::AtPartners)
+                }
+                Some(DeliverError::Outbox(_)) if holding.former.is_some() => Err(Lack::Outdated),
+                Some(_) => Err(Lack::Lost),
+            };
+        batches.iter().zip(errors).zip(holdings).map(outcome).collect()
+    }
+}

@@ -1,0 +1,79 @@
+//! Takes in our own clients' batches: stores each here while it is copied to the organisation's other nodes.
+//!
+//! Every reachable node is sent a copy, but only as many are waited for as the producer needs. A node that misses one pulls it later.
+
+use crate::deliver::Delivery;
+use crate::model::{Acks, KeepError, Verified};
+use crate::proposals::{Proposal, Proposals};
+use crate::pull::courier::Courier;
+use crate::sealing::cipher::DataKey;
+use crate::wire::{Parcel, Route};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::Arc;
+use waybill_types::{LedgerId, NodeId};
+
+#[derive(Debug)]
+pub(crate) struct Intake {
+    delivery: Arc<Delivery>,
+    pub proposals: Proposals,
+    /// Whether the outbox survives the loss of this machine.
+    outlives_the_disk: bool,
+    couriers: Mutex<BTreeMap<NodeId, Arc<Courier>>>,
+}
+
+impl Intake {
+    pub fn new(delivery: Arc<Delivery>, outlives_the_disk: bool) -> Self {
+        Intake { delivery, proposals: Proposals::default(), outlives_the_disk, couriers: Mutex::default() }
+    }
+
+    /// Resolves when the payload and its key are durable here, and on as many other nodes as `acks` asks for.
+    pub async fn keep(
+        &self,
+        ledger: LedgerId,
+        payload: Verified,
+        key: Option<DataKey>,
+        acks: Acks,
+    ) -> Result<Proposal, KeepError> {
+        let Delivery { ledgers, storage, node, .. } = &*self.delivery;
+        let mut others = ledgers.copy_takers();
+        // Keys are always on the local disk.
+        let needed = if self.outlives_the_disk && key.is_none() { 1 } else { acks.nodes_needed(others.len() + 1) };
+        others.retain(|other| ledgers.is_reachable(*other));
+        if others.len() + 1 < needed {
+            return Err(KeepError::TooFewCopies);
+        }
+        let proposal = self.proposals.open(ledger, || ledgers.position(ledger));
+        let label = proposal.label(*node);
+        let parcel = Parcel { payload: payload.clone(), key, label, acks: Acks::One };
+        let couriers = self.couriers(&others);
+        let mut copies: FuturesUnordered<_> = couriers.iter().map(|courier| courier.carry(parcel.clone())).collect();
+        let (mut here, mut is_here, mut missing) =
+            (pin!(storage.keep_proposed(payload, key, label)), false, needed - 1);
+        while !is_here || missing > 0 {
+            if copies.len() < missing {
+                return Err(KeepError::TooFewCopies);
+            }
+            tokio::select! {
+                biased;
+                Some(copied) = copies.next() => match copied {
+                    Ok(()) => missing = missing.saturating_sub(1),
+                    Err(error) => tracing::debug!(%ledger, %error, "a batch was not copied to another node"),
+                },
+                kept = &mut here, if !is_here => is_here = kept.map(|()| true)?,
+            }
+        }
+        Ok(proposal)
+    }
+
+    /// The queues to these nodes. Those to all others end.
+    fn couriers(&self, nodes: &[NodeId]) -> Vec<Arc<Courier>> {
+        let mut couriers = self.couriers.lock();
+        couriers.retain(|node, _| nodes.contains(node));
+        let start = |node| Arc::new(Courier::start(self.delivery.puller.clone(), node, || Route::Copies));
+        nodes.iter().map(|node| couriers.entry(*node).or_insert_with(|| start(*node)).clone()).collect()
+    }
+}

@@ -1,0 +1,123 @@
+//! Every statement of the PostgreSQL store.
+//!
+//! Each is a transaction by itself and leaves no state in its session, so a pooler may give the next one another connection.
+
+/// Creating a table concurrently would fail, so an advisory lock (with an arbitrary number) serialises it. Statements
+/// that are sent together run as one transaction.
+pub const MAKE_PAYLOADS: &str = "
+SELECT pg_advisory_xact_lock(8730914752);
+CREATE TABLE IF NOT EXISTS waybill_payloads (
+    node       integer     NOT NULL,
+    box        text        NOT NULL,
+    commitment bytea       NOT NULL,
+    salt       bytea       NOT NULL,
+    batch      bytea       NOT NULL,
+    kept_at    timestamptz NOT NULL DEFAULT now(),
+    PRIMARY KEY (node, box, commitment)
+);
+COMMENT ON TABLE waybill_payloads IS 'Record batches that Waybill keeps for this organisation. Waybill removes them when their topics'' retention says so.';
+COMMENT ON COLUMN waybill_payloads.node IS 'The number of the node or connector that keeps it';
+COMMENT ON COLUMN waybill_payloads.box IS 'outbox: sent by this organisation; inbox: received from another one; fence: not a batch';
+COMMENT ON COLUMN waybill_payloads.commitment IS 'By what the ledger knows it: SHA-256 over batch and salt';
+COMMENT ON COLUMN waybill_payloads.batch IS 'The record batch, as Kafka''s clients make it';
+";
+
+/// A table of its own, because a new column would need an index, and building that would read all payloads' rows.
+pub const MAKE_LABELS: &str = "
+SELECT pg_advisory_xact_lock(8730914752);
+CREATE TABLE IF NOT EXISTS waybill_labels (
+    node       integer NOT NULL,
+    box        text    NOT NULL,
+    commitment bytea   NOT NULL,
+    label      bytea   NOT NULL,
+    PRIMARY KEY (node, box, commitment),
+    UNIQUE (node, box, label, commitment),
+    FOREIGN KEY (node, box, commitment) REFERENCES waybill_payloads ON UPDATE CASCADE ON DELETE CASCADE
+);
+COMMENT ON TABLE waybill_labels IS 'The partition and origin of each row of waybill_payloads';
+";
+
+pub const HAS_TABLES: &str =
+    "SELECT to_regclass('waybill_payloads') IS NOT NULL, to_regclass('waybill_labels') IS NOT NULL";
+
+pub const MAY_USE_LABELS: &str = "
+SELECT bool_and(has_table_privilege('waybill_labels', privilege)) FROM unnest(ARRAY['SELECT', 'INSERT', 'UPDATE']) privilege";
+
+/// Makes the statement's commit durable. Stricter settings, which also wait for replicas, are left alone.
+macro_rules! durably {
+    () => {
+        "CASE WHEN current_setting('synchronous_commit') = 'off' THEN set_config('synchronous_commit', 'on', true) END"
+    };
+}
+
+/// Replaces the token that writes must show. It waits for those that are running, and later ones with an old token store nothing.
+pub const FENCE: &str = concat!(
+    "INSERT INTO waybill_payloads (node, box, commitment, salt, batch) VALUES ($1, 'fence', $2, $3, '')
+     ON CONFLICT (node, box, commitment) DO UPDATE SET salt = excluded.salt RETURNING ",
+    durably!()
+);
+
+macro_rules! keep {
+    ($more:literal) => {
+        concat!(
+            "WITH fence AS (SELECT ",
+            durably!(),
+            " FROM waybill_payloads WHERE node = $1 AND box = 'fence' AND commitment = $3 AND salt = $4 FOR SHARE)",
+            $more,
+            " INSERT INTO waybill_payloads (node, box, commitment, salt, batch)
+              SELECT $1, $2, given.* FROM fence, unnest($5, $6, $7) given
+              ON CONFLICT (node, box, commitment) DO UPDATE SET salt = excluded.salt, batch = excluded.batch
+              RETURNING octet_length(batch), xmax = 0"
+        )
+    };
+}
+
+pub const KEEP: &str = keep!(
+    ", labelled AS (
+        INSERT INTO waybill_labels (node, box, commitment, label)
+        SELECT $1, $2, given.* FROM fence, unnest($5, $8) given (commitment, label) WHERE label IS NOT NULL
+        ON CONFLICT (node, box, commitment) DO UPDATE SET label = excluded.label
+    )"
+);
+
+pub const KEEP_UNLABELLED: &str = keep!("");
+
+pub const READ: &str =
+    "SELECT commitment, salt, batch FROM waybill_payloads WHERE node = $1 AND box = $2 AND commitment = ANY($3)";
+
+pub const READ_SALT: &str = "SELECT salt FROM waybill_payloads WHERE node = $1 AND box = $2 AND commitment = $3";
+
+pub const FIND: &str = "SELECT commitment FROM waybill_payloads WHERE node = $1 AND box = $2 AND commitment = ANY($3)";
+
+pub const FIND_LABELLED: &str =
+    "SELECT commitment FROM waybill_labels WHERE node = $1 AND box = $2 AND commitment = ANY($3)";
+
+pub const LIST: &str = "
+SELECT label || commitment FROM waybill_labels
+WHERE node = $1 AND box = $2 AND (label, commitment) > ($3, $4) AND label < $5 ORDER BY label, commitment LIMIT $6";
+
+/// `octet_length` reads a value's header, and not the value.
+pub const PAGE: &str = "
+SELECT commitment, octet_length(batch) FROM waybill_payloads
+WHERE node = $1 AND box = $2 AND commitment > $3 ORDER BY commitment LIMIT $4";
+
+pub const REMOVE: &str = concat!(
+    "WITH removed AS (
+        DELETE FROM waybill_payloads WHERE node = $1 AND box = $2 AND commitment = ANY($3) RETURNING octet_length(batch) AS bytes
+    ) SELECT count(*), coalesce(sum(bytes), 0)::bigint, ",
+    durably!(),
+    " FROM removed"
+);
+
+/// Whether this user may vacuum the table, and how often anybody has. For a user who may not, `VACUUM` only warns.
+pub const VACUUMS: &str = "
+SELECT pg_has_role(relowner, 'USAGE')
+       OR pg_has_role((SELECT datdba FROM pg_database WHERE datname = current_database()), 'USAGE')
+       OR CASE WHEN current_setting('server_version_num')::integer >= 170000 THEN has_table_privilege(oid, 'MAINTAIN') ELSE false END,
+       pg_stat_get_vacuum_count(oid) + pg_stat_get_autovacuum_count(oid)
+FROM pg_class WHERE oid = 'waybill_payloads'::regclass";
+
+pub const VACUUM: &str = "VACUUM waybill_payloads";
+
+/// Fails, as any write would, on a server that is read-only.
+pub const PROBE: &str = "DELETE FROM waybill_payloads WHERE false";

@@ -1,0 +1,95 @@
+//! Lost batches: `/v1/losses?format=json` for `waybill payload lost`, and the order of its `--skip`.
+
+use super::call::Call;
+use super::query::only_format;
+use super::reply::{Refused, Reply, json, text};
+use serde::{Deserialize, Serialize};
+use std::fmt::Write;
+use std::sync::Arc;
+use waybill_broker::broker::Broker;
+use waybill_node::reconcile::Reconciler;
+use waybill_node::reconcile::losses::Loss;
+
+/// An operator's order to give up a topic's lost batches.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct GivingUp {
+    /// The topic.
+    pub topic: String,
+    /// Whether to include those that an absent partner may have.
+    pub without_partners: bool,
+}
+
+impl GivingUp {
+    /// The route for listing and giving up.
+    pub const PATH: &str = "/v1/losses";
+}
+
+#[derive(Serialize)]
+struct Lost {
+    topic: String,
+    partition: u32,
+    first: i64,
+    last: i64,
+    batches: u64,
+    /// Whether a partner that does not answer has signed for them.
+    at_partners: bool,
+}
+
+pub(super) async fn order(
+    broker: Arc<Broker>,
+    GivingUp { topic: name, without_partners }: GivingUp,
+) -> Result<String, String> {
+    let found = broker.naming.names().find(&name).ok().filter(|found| found.has_ledgers());
+    let (topic, reconciler) =
+        (found.ok_or_else(|| format!("there is no topic {name}"))?.topic.id, reconciler(&broker)?);
+    let batches = reconciler.give_up(&broker.ledgers, topic, without_partners).await?;
+    let awaited = reconciler.losses().into_iter().filter(|loss| loss.ledger.topic == topic && loss.is_at_partners);
+    let awaited: u64 = awaited.map(|loss| loss.batches).sum();
+    let mut said = format!("{batches} lost batch(es) of {name} are given up: consumers skip them");
+    if awaited > 0 && !without_partners {
+        let _ = write!(
+            said,
+            "\n{awaited} more may come back from a partner that is away: --without-partners gives those up too"
+        );
+    }
+    Ok(said)
+}
+
+pub(super) async fn tell(call: Call) -> Reply {
+    let is_json = only_format(call.query()).map_err(Refused::bad_request)?;
+    let (system, org) = (call.ledgers().system(), &call.ledgers().org);
+    let describe = |Loss { ledger, offsets, batches, is_at_partners: at_partners }| {
+        let topic = system.topic(ledger.topic)?;
+        let topic = if topic.owner == *org { topic.name.clone() } else { format!("{}.{}", topic.owner, topic.name) };
+        Some(Lost {
+            topic,
+            partition: ledger.partition,
+            first: offsets.start,
+            last: offsets.end - 1,
+            batches,
+            at_partners,
+        })
+    };
+    let losses = reconciler(&call.port.broker).map_err(Refused::not_found)?.losses();
+    let mut lost: Vec<_> = losses.into_iter().filter_map(describe).collect();
+    lost.sort_by(|left, right| left.topic.cmp(&right.topic));
+    if is_json { json(&lost) } else { text(table(&lost)) }
+}
+
+fn reconciler(broker: &Broker) -> Result<&Reconciler, &'static str> {
+    broker
+        .reconciler
+        .as_deref()
+        .ok_or("this node stores no payloads: ask one that does, or the organisation's connector, with --node")
+}
+
+fn table(lost: &[Lost]) -> String {
+    let Some(width) = lost.iter().map(|lost| lost.topic.len().max(5)).max() else { return "nothing is lost\n".into() };
+    let mut out = format!("{:<width$}  {:<9} {:<24} {:<8} STATE\n", "TOPIC", "PARTITION", "OFFSETS", "BATCHES");
+    for Lost { topic, partition, first, last, batches, at_partners } in lost {
+        let state = if *at_partners { "a partner that is away may have them" } else { "lost" };
+        let _ = writeln!(out, "{topic:<width$}  {partition:<9} {:<24} {batches:<8} {state}", format!("{first}-{last}"));
+    }
+    out + "Restore a backup, or let consumers go on: waybill payload lost --skip --topic TOPIC\n"
+}

@@ -1,0 +1,144 @@
+//! Keeps an idempotent producer's later batches off a partition until its first one is on it.
+//!
+//! As in Kafka, the contract lets an unknown producer start at any sequence number. If its first batch were refused and its second
+//! taken, the retry of the first would look like a duplicate of something old, and clients would report it as delivered. Kafka's
+//! brokers remember a `lowestSequence` against that. Here the second batch also waits, because the first can still be refused after
+//! it has been submitted.
+
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::hash::{BuildHasher, Hash, RandomState};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::Instant;
+use waybill_protocol::batch::Header;
+
+/// A producer that is silent for this long starts anew. The contract forgets one only much later.
+const FORGET_AFTER: Duration = Duration::from_secs(600);
+/// Beyond this many, those whose first batch is on the ledger are forgotten, which costs each one wait.
+const REMEMBERED_MAX: usize = 1 << 18;
+
+/// The producers that have written through this gateway.
+#[derive(Default)]
+pub struct Starts {
+    hasher: RandomState,
+    known: Mutex<Known>,
+}
+
+#[derive(Default)]
+struct Known {
+    producers: HashMap<u64, Started>,
+    /// At this size the silent ones are forgotten.
+    sweep_at: usize,
+}
+
+struct Started {
+    /// The epoch and sequence number of the earliest batch that it has sent.
+    lowest: (i16, i32),
+    /// Whether that is on the ledger. Closed if it was refused.
+    is_ordered: watch::Receiver<bool>,
+    seen_at: Instant,
+}
+
+/// Where a batch stands among its producer's.
+pub enum Start {
+    /// It may go on: the contract checks its sequence number, or it has none.
+    Free,
+    /// No earlier one is known. Dropping this without sending `true` says that it was refused.
+    First(watch::Sender<bool>),
+    /// It may go on once this is true, or the ledger is found to know the producer.
+    Later(watch::Receiver<bool>, Key),
+}
+
+/// A producer on one partition.
+#[derive(Clone, Copy)]
+pub struct Key(u64);
+
+impl Starts {
+    /// Notes a batch as it arrives, before anything can refuse it. `partition` is how the request names that.
+    pub fn arrive(&self, partition: impl Hash, header: &Header, now: Instant) -> Start {
+        if header.producer_id < 0 {
+            return Start::Free;
+        }
+        let (key, place) =
+            (self.hasher.hash_one((header.producer_id, partition)), (header.producer_epoch, header.base_sequence));
+        let mut known = self.known.lock();
+        if let Some(started) = known.producers.get_mut(&key).filter(|started| now < started.seen_at + FORGET_AFTER) {
+            started.seen_at = now;
+            if *started.is_ordered.borrow() {
+                return Start::Free;
+            }
+            if place.0 == started.lowest.0 && place.1 > started.lowest.1 {
+                return Start::Later(started.is_ordered.clone(), Key(key));
+            }
+            // The contract fences an older epoch, or would once the newer one is there.
+            if place.0 < started.lowest.0 {
+                return Start::Free;
+            }
+        }
+        known.sweep(now);
+        let (first, is_ordered) = watch::channel(false);
+        known.producers.insert(key, Started { lowest: place, is_ordered, seen_at: now });
+        Start::First(first)
+    }
+
+    /// Notes that the ledger knows a producer, whose first batch has gone through another gateway or was only late.
+    pub fn on_known(&self, Key(key): Key) {
+        self.known.lock().producers.entry(key).and_modify(|started| started.is_ordered = watch::channel(true).1);
+    }
+}
+
+impl Known {
+    fn sweep(&mut self, now: Instant) {
+        if self.producers.len() < self.sweep_at {
+            return;
+        }
+        self.producers.retain(|_, started| now < started.seen_at + FORGET_AFTER);
+        if self.producers.len() >= REMEMBERED_MAX {
+            self.producers.retain(|_, started| !*started.is_ordered.borrow());
+        }
+        // Only a flood of refused producers gets here.
+        if self.producers.len() >= REMEMBERED_MAX {
+            self.producers.clear();
+        }
+        self.sweep_at = (2 * self.producers.len()).max(1024);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use waybill_protocol::batch::build::Builder;
+
+    fn arrive(starts: &Starts, partition: i32, epoch: i16, base_sequence: i32, now: Instant) -> Start {
+        let header = Header::read(&Builder::new(0).record(0, None, None).build()).unwrap();
+        starts.arrive(partition, &Header { producer_id: 7, producer_epoch: epoch, base_sequence, ..header }, now)
+    }
+
+    #[test]
+    fn later_batches_wait_for_the_first_until_that_is_ordered() {
+        let (starts, now) = (Starts::default(), Instant::now());
+        let Start::First(refused) = arrive(&starts, 0, 0, 0, now) else { panic!("it is the first") };
+        let Start::Later(second, _) = arrive(&starts, 0, 0, 1, now) else { panic!("it must wait") };
+        drop(refused);
+        assert!(second.has_changed().is_err() && !*second.borrow());
+        assert!(matches!(arrive(&starts, 0, 0, 2, now), Start::Later(..)), "the refusal is remembered");
+        assert!(matches!(arrive(&starts, 1, 0, 2, now), Start::First(_)), "another partition");
+
+        let Start::First(retried) = arrive(&starts, 0, 0, 0, now) else { panic!("the retry is the first") };
+        retried.send_replace(true);
+        assert!(matches!(arrive(&starts, 0, 0, 1, now), Start::Free));
+        assert!(matches!(arrive(&starts, 0, 1, 0, now), Start::Free), "the contract checks a new epoch's start");
+        assert!(matches!(arrive(&starts, 0, 1, 5, now + FORGET_AFTER), Start::First(_)));
+    }
+
+    #[test]
+    fn a_new_epoch_starts_anew_and_the_ledger_can_end_the_wait() {
+        let (starts, now) = (Starts::default(), Instant::now());
+        drop(arrive(&starts, 0, 0, 0, now));
+        assert!(matches!(arrive(&starts, 0, 1, 0, now), Start::First(_)));
+        let Start::Later(_, key) = arrive(&starts, 0, 1, 1, now) else { panic!("it must wait") };
+        starts.on_known(key);
+        assert!(matches!(arrive(&starts, 0, 1, 2, now), Start::Free));
+    }
+}

@@ -1,0 +1,357 @@
+//! Destroys our copies of erased records and confirms that on the ledger, or states there why the organisation keeps them.
+//!
+//! Whole batches are destroyed at once. A batch that loses single records is first replaced by the
+//! [cleaner](crate::deletion::cleaner). A node has carried out an erasure when its earlier writes are settled, the copies from
+//! producers' retries are gone, and the stores show nothing else.
+//!
+//! There is no cursor: after a start every erasure is checked again, since the stores may have been restored from a backup.
+
+use super::removal::LISTED_AT_ONCE;
+use super::source::{AT_ONCE, Source};
+use super::{Reconciler, StepError, Work, orphans};
+use crate::ledgers::order;
+use crate::payloads::{canonical, with_records};
+use crate::siblings;
+use futures_util::future::join_all;
+use std::collections::{HashMap, HashSet};
+use std::future::ready;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+use waybill_connector::Removal;
+use waybill_connector::store::{Disposal, Label, Origin};
+use waybill_consensus::peers::Service;
+use waybill_consensus::replica::ReplicaHandle;
+use waybill_ledger::audit::{self, Copies};
+use waybill_ledger::contract::{ERASURES_MAX, Erasure, authorise_sender, may_read};
+use waybill_ledger::partition::{Entry, Reader};
+use waybill_protocol::batch::{Canonical, WholeRecords};
+use waybill_types::transaction::Destroy;
+use waybill_types::{Codec, Commitment, LedgerId, Offset, Rules, Transaction};
+
+/// How long a store may take to answer.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long another node of our organisation may take to answer.
+const SIBLING_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub(super) struct State {
+    stages: HashMap<Erasure, Stage>,
+    /// How many erasures the partition's contract had at the last look, and the newest's block.
+    in_force: (usize, u64),
+    /// How far the global ledger had come at the last look at it.
+    anchored: Option<i64>,
+    /// Whether this node had a replica at the last look. Without one it can neither check nor answer.
+    is_following: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    Seen,
+    /// The payloads that the ledger names are gone. Some of the batches are ours, so a producer's retries may have left others.
+    Destroyed,
+    CarriedOut,
+    /// Our organisation's answer is on the ledger, or none is due.
+    Answered,
+    /// A sender has named records that are not its own. Confirming that would claim too much.
+    Void,
+}
+
+/// What is to be destroyed together.
+#[derive(Default)]
+struct Doomed {
+    payloads: Vec<Removal>,
+    listed: Vec<Commitment>,
+}
+
+/// Tells the organisation's other nodes, when they ask, which of a ledger's erasures this one has carried out.
+pub(super) fn answer_siblings(reconciler: &Arc<Reconciler>) {
+    let ours = reconciler.clone();
+    reconciler.node.services().register(Service::Erased, move |_, ledger| {
+        ready(
+            LedgerId::from_bytes(&ledger)
+                .ok()
+                .and_then(|ledger| Some(ours.partition(ledger)?.erased.lock().to_bytes())),
+        )
+    });
+}
+
+impl State {
+    pub fn has_any(&self) -> bool {
+        !self.stages.is_empty()
+    }
+
+    fn at(&self, stage: Stage) -> Vec<Erasure> {
+        let mut found: Vec<_> = self.stages.iter().filter(|it| *it.1 == stage).map(|it| it.0.clone()).collect();
+        found.sort_by_key(|erasure| erasure.first);
+        found
+    }
+}
+
+impl Work<'_> {
+    /// Carries out a partition's erasures, and answers for the organisation once all its nodes have. True if nothing is left to do.
+    pub(super) async fn erase(
+        self,
+        source: &Source,
+        state: &mut State,
+        orphans: &mut orphans::State,
+    ) -> Result<bool, StepError> {
+        if source.replica().is_some() && !state.is_following {
+            *state = State::default();
+        }
+        state.is_following = source.replica().is_some();
+        self.learn_of_erasures(source, state)?;
+        if state.stages.values().all(|stage| *stage >= Stage::Answered) {
+            return Ok(true);
+        }
+        let turn = self.all.disposing.acquire().await;
+        let reached = self.destroy_erased(source, state.at(Stage::Seen)).await?;
+        let count = reached.iter().filter(|(_, stage)| matches!(stage, Stage::Destroyed | Stage::CarriedOut)).count();
+        if count > 0 && self.all.keeps_erased.is_none() {
+            tracing::info!(ledger = %self.ledger, erasures = count, "erased payloads are destroyed");
+        }
+        state.stages.extend(reached);
+        let Some(replica) = source.replica() else {
+            state.stages.values_mut().for_each(|stage| *stage = Stage::Answered.max(*stage));
+            return Ok(true);
+        };
+        for erasure in [state.at(Stage::Destroyed), state.at(Stage::CarriedOut)].concat() {
+            if self.is_answered(replica, &erasure)? {
+                state.stages.insert(erasure, Stage::Answered);
+            }
+        }
+        let destroyed = state.at(Stage::Destroyed);
+        if let Some(newest) = destroyed.iter().map(|erasure| erasure.height).max()
+            && self.destroy_orphans(replica, orphans, Some(newest)).await?
+        {
+            // Until now another node's copy of the ordered batch could still arrive.
+            for (erasure, stage) in self.destroy_erased(source, destroyed).await? {
+                state.stages.insert(erasure, if stage == Stage::Destroyed { Stage::CarriedOut } else { stage });
+            }
+        }
+        drop(turn);
+        if self.all.keeps_erased.is_none() {
+            let mut erased = [state.at(Stage::CarriedOut), state.at(Stage::Answered)].concat();
+            erased.truncate(2 * ERASURES_MAX);
+            *self.partition.erased.lock() = erased;
+        }
+        // Every node destroys its own copies, but only one submits the answer.
+        if self.node.looks_after(self.ledger) {
+            for erasure in self.erased_everywhere(state.at(Stage::CarriedOut)).await {
+                let destroy = Destroy { first: erasure.first, last: erasure.last, kept: self.all.keeps_erased.clone() };
+                let Some(outcome) = order(replica, Transaction::Destroy(destroy)).await else { break };
+                tracing::debug!(ledger = %self.ledger, erasure.first, ?outcome, "answered an erasure");
+                state.stages.insert(erasure, Stage::Answered);
+            }
+        }
+        Ok(state.stages.values().all(|stage| *stage >= Stage::Answered))
+    }
+
+    /// The contract forgets an erasure when the log start passes it. The global ledger does not.
+    fn learn_of_erasures(self, source: &Source, state: &mut State) -> Result<(), StepError> {
+        let global = self.node.global();
+        let in_force = source.replica().map(|replica| replica.reader.erasures()).unwrap_or_default();
+        let (mut found, summary) = (Vec::new(), (in_force.iter().count(), in_force.newest()));
+        if std::mem::replace(&mut state.in_force, summary) != summary {
+            found.extend(in_force.iter().cloned());
+        }
+        let (anchored, end) = match source.replica() {
+            Some(_) => (global.deleted_before(self.ledger), global.deleted_before(self.ledger)),
+            None => (-(global.whole_height(self.ledger) as i64), Offset::MAX),
+        };
+        found.iter().for_each(|erasure| _ = state.stages.entry(erasure.clone()).or_insert(Stage::Seen));
+        if state.anchored != Some(anchored) && (source.replica().is_some() || self.may_have_copies()?) {
+            for erasure in global.erasures(self.ledger, 0..=end - 1)? {
+                state.stages.entry(erasure).or_insert(Stage::Seen);
+            }
+            state.anchored = Some(anchored);
+        }
+        Ok(())
+    }
+
+    /// Whether this node has ever followed the ledger, or its organisation has signed for a batch there.
+    fn may_have_copies(self) -> Result<bool, StepError> {
+        Ok(self.node.replica(self.ledger).is_some()
+            || self.connector.progress().filled.read::<super::fill::Cursor>(self.ledger)?.is_some()
+            || self.node.global().last_received(self.ledger, self.node.org())?.is_some())
+    }
+
+    /// Takes erasures as far as they can go now.
+    async fn destroy_erased(self, source: &Source, seen: Vec<Erasure>) -> Result<Vec<(Erasure, Stage)>, StepError> {
+        let (mut doomed, mut reached) = (Doomed::default(), Vec::new());
+        if seen.is_empty() {
+            return Ok(reached);
+        }
+        self.connector.settle().await?;
+        for erasure in seen {
+            let stage = match source.replica() {
+                Some(replica) => self.find_erased(&replica.reader, &erasure, &mut doomed).await?,
+                None => self.find_unfollowed(source, &erasure, &mut doomed).await?,
+            };
+            reached.push((erasure, stage));
+            self.destroy(&mut doomed, AT_ONCE).await?;
+        }
+        self.destroy(&mut doomed, 1).await?;
+        Ok(reached)
+    }
+
+    /// Destroys what has been gathered, if that is at least so much.
+    async fn destroy(self, doomed: &mut Doomed, at_least: usize) -> Result<(), StepError> {
+        if doomed.payloads.len() + doomed.listed.len() >= at_least {
+            let Doomed { payloads, listed } = std::mem::take(doomed);
+            self.connector.dispose(&payloads, &listed, Disposal::Destroy).await?;
+        }
+        Ok(())
+    }
+
+    /// Gathers the payloads that have records of an erasure. Returns the stage that it has reached once those are destroyed.
+    async fn find_erased(self, reader: &Reader, erasure: &Erasure, doomed: &mut Doomed) -> Result<Stage, StepError> {
+        let (log_start, mut is_ours) = (reader.log_start_offset(), false);
+        // Blocks before the log start may be cut off.
+        let checked = erasure.first.max(if erasure.last < log_start {
+            self.node.global().cut_at(self.ledger).next_offset
+        } else {
+            0
+        });
+        if let Some(sender) = &erasure.sender
+            && !reader.are_sent_by(sender, checked..=erasure.last)?
+        {
+            return Ok(Stage::Void);
+        }
+        if self.all.keeps_erased.is_some() {
+            return Ok(Stage::CarriedOut);
+        }
+        let mut rewriting =
+            self.connector.pending_rewrite(self.ledger)?.into_iter().flat_map(|pending| pending.batches);
+        if rewriting.any(|batch| batch.first <= erasure.last && batch.last >= erasure.first) {
+            return Ok(Stage::Seen);
+        }
+        let (mut next, mut stage) = (erasure.first, Stage::CarriedOut);
+        while next <= erasure.last {
+            let mut entries = reader.entries(next, AT_ONCE.min((erasure.last - next + 1) as usize))?;
+            entries.retain(|entry| entry.base_offset <= erasure.last);
+            let offsets = entries.first().map_or(next, |first| first.base_offset.min(next));
+            next = entries.last().map_or(erasure.last, |last| last.last_offset()) + 1;
+            let mut spared = HashSet::new();
+            for entry in entries.iter().filter(|entry| !entry.is_marker()) {
+                is_ours |= entry.sender == *self.node.org();
+                if erasure.sender.is_none() || !super::fill::is_wanted(reader, entry) {
+                    doomed.payloads.extend(Removal::all_of(entry));
+                } else if self.is_replaced(reader, erasure, entry).await? {
+                    doomed.payloads.extend(Removal::former_of(entry));
+                    spared.extend(self.connector.keys_of(entry, entry.send.commitment));
+                } else {
+                    stage = Stage::Seen;
+                }
+            }
+            // A batch that stays may be rewritten again at any time. The cleaner destroys such payloads itself, if they are not used.
+            if spared.is_empty() && stage != Stage::Seen {
+                doomed.listed.extend(self.listed_within(offsets..next).await?);
+            }
+            self.destroy(doomed, AT_ONCE).await?;
+        }
+        Ok(if is_ours { stage.min(Stage::Destroyed) } else { stage })
+    }
+
+    /// The same without a replica. We can neither read the batches nor pull their replacements, so they go whole.
+    async fn find_unfollowed(
+        self,
+        source: &Source,
+        erasure: &Erasure,
+        doomed: &mut Doomed,
+    ) -> Result<Stage, StepError> {
+        let last = self.node.global().sent_at(self.ledger, erasure.last)?;
+        let (mut next, end) = (erasure.first, last.map_or(erasure.last, |batch| *batch.offsets().end()) + 1);
+        // Our own batch may be the only copy of its other records.
+        let goes = |payload: &Removal| {
+            erasure
+                .sender
+                .as_ref()
+                .is_none_or(|sender| *sender == payload.sender && (sender != self.node.org() || source.is_deleted))
+        };
+        while self.all.keeps_erased.is_none()
+            && let Some(page) = source.page(next..end)?
+        {
+            doomed.payloads.extend(page.payloads.into_iter().filter(goes));
+            self.destroy(doomed, AT_ONCE).await?;
+            next = page.next;
+        }
+        Ok(Stage::CarriedOut)
+    }
+
+    /// The keys of all that the stores have of the batches at these offsets.
+    async fn listed_within(self, offsets: Range<Offset>) -> Result<Vec<Commitment>, StepError> {
+        let mut at = Label { ledger: self.ledger, origin: Origin::Ordered { first: offsets.start, last: 0 } }.start();
+        let (mut keys, limit) = (Vec::new(), (4 * (offsets.end - offsets.start) as usize).min(LISTED_AT_ONCE));
+        loop {
+            let listed = self.connector.list(at, limit).await?;
+            let within = listed
+                .iter()
+                .take_while(|it| matches!(it.label.origin, Origin::Ordered { last, .. } if last < offsets.end));
+            let count = within.inspect(|listed| keys.push(listed.key)).count();
+            match listed.last() {
+                Some(last) if count == limit => at = *last,
+                _ => return Ok(keys),
+            }
+        }
+    }
+
+    /// Whether the only copy of a batch that is left here, if any, has no erased record.
+    async fn is_replaced(self, reader: &Reader, erasure: &Erasure, entry: &Arc<Entry>) -> Result<bool, StepError> {
+        if entry.version().erased_through < erasure.height {
+            return Ok(false);
+        }
+        let holding = self.connector.holdings(std::slice::from_ref(entry)).await?[0];
+        if holding.former.is_some() || !holding.has_current {
+            return Ok(holding.former.is_none());
+        }
+        // We sign the confirmation, so we check instead of trusting the sender.
+        let Some(Ok(grant)) = reader.config().map(|config| authorise_sender(&config, self.node.org(), entry)) else {
+            // We may no longer read it, so the copy is of no use.
+            let copy: Vec<_> = Removal::all_of(entry).collect();
+            return Ok(self.connector.dispose(&copy, &[], Disposal::Destroy).await.map(|_| true)?);
+        };
+        let payload = self.connector.payload(&grant, Instant::now() + READ_TIMEOUT).await;
+        let Ok(Ok(batch)) = payload.map(|payload| canonical(&payload)) else { return Ok(false) };
+        let erased = erasure.first - entry.base_offset..=erasure.last - entry.base_offset;
+        let is_clean = move |batch: &Canonical| {
+            let Ok(mut records) = WholeRecords::of(batch) else { return false };
+            records.all(|record| record.is_ok_and(|record| !erased.contains(&record.offset_delta.into())))
+        };
+        Ok(with_records(&batch, is_clean).await.unwrap_or(false))
+    }
+
+    /// Whether the ledger has our organisation's answer, or would not take one.
+    fn is_answered(self, replica: &ReplicaHandle, erasure: &Erasure) -> Result<bool, StepError> {
+        let (reader, org) = (&replica.reader, self.node.org());
+        if erasure.last < reader.log_start_offset() && !reader.rules().is_some_and(Rules::erasures_outlive_the_log) {
+            return Ok(true);
+        }
+        let said = audit::answers(self.node.global(), self.ledger, erasure.first..=erasure.last, 0)?;
+        let ours = if self.all.keeps_erased.is_some() { Copies::Kept } else { Copies::Destroyed };
+        Ok(match said.iter().find(|answer| answer.organisation == org.as_str()) {
+            Some(answer) => answer.copies == ours,
+            // Before the global ledger has the erasure, it does not say who had copies.
+            None if self.node.global().whole_height(self.ledger) < erasure.height => false,
+            // The contract rejects the answer of an organisation that never could read, and others would take that for an attack.
+            None => !reader.config().is_some_and(|config| may_read(&config, org)),
+        })
+    }
+
+    /// Those of our erasures that may be answered: all other nodes of the organisation with stores have carried them out too.
+    async fn erased_everywhere(self, mut erasures: Vec<Erasure>) -> Vec<Erasure> {
+        erasures.retain(|erasure| erasure.height <= self.node.global().whole_height(self.ledger));
+        // An organisation that keeps its copies has nothing to wait for.
+        if erasures.is_empty() || self.all.keeps_erased.is_some() {
+            return erasures;
+        }
+        let ask = |node| self.node.call(node, Service::Erased, self.ledger.to_bytes(), SIBLING_TIMEOUT);
+        for answer in join_all(siblings::connectors(self.node).into_iter().map(ask)).await {
+            let there = answer.ok().and_then(|answer| Vec::<Erasure>::from_bytes(&answer).ok());
+            let there: HashSet<_> = there.into_iter().flatten().collect();
+            erasures.retain(|erasure| there.contains(erasure));
+        }
+        erasures
+    }
+}

@@ -1,0 +1,359 @@
+//! Gets what this node must hold and lacks. Every node with a connector holds all of its organisation's batches. One of them pulls
+//! partners' batches ahead, until the organisation's receipt is on the ledger.
+//!
+//! Each sender has its own [lane](super::lane), so one that is away does not delay the others.
+
+use super::lane::{Attempt, Lane, Open, Outcome};
+use super::source::{AT_ONCE, Source};
+use super::{Filling, Shortfall, StepError, Work};
+use crate::delivery::unsigned;
+use crate::holds;
+use crate::payloads::at_once;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, sleep_until};
+use waybill_connector::Lack;
+use waybill_consensus::replica::ReplicaHandle;
+use waybill_ledger::contract::{authorise_sender, may_read};
+use waybill_ledger::findings::{Check, Finding, Subject};
+use waybill_ledger::partition::{Entry, Reader};
+use waybill_types::{Offset, OrgId};
+
+/// How often a busy ledger is looked at.
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// How long a partner's batches collect while they keep coming. Each pull costs a signature, a sync at both ends and evidence on the
+/// ledger. Consumers do not wait for this: what they ask for is pulled at once.
+const PULL_EVERY: Duration = Duration::from_millis(100);
+/// This much is pulled without waiting, while the sender still has it in memory.
+const PULL_BYTES: u64 = 2 << 20;
+/// The same for our own batches, which are nearly always here already.
+const VERIFY_EVERY: Duration = Duration::from_millis(500);
+/// A copy of a younger batch of ours may be on its way.
+const COPIED_AFTER_MS: u64 = 1_000;
+/// Pages that are under way from one organisation, over all partitions.
+const PAGES_PER_SENDER: usize = 4;
+const NOTE_EVERY: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+/// The durable form of [`Filling`]: `next`, and the start of each lane.
+pub(super) type Cursor = (Offset, BTreeMap<OrgId, Offset>);
+
+/// When a lane may look at fresh offsets.
+struct Pace {
+    fresh_at: Instant,
+    fresh_bytes: u64,
+    is_busy: bool,
+}
+
+impl Work<'_> {
+    /// Never returns.
+    pub(super) async fn keep_filling(self) {
+        let mut wake = self.partition.wake.subscribe();
+        loop {
+            if let Some(replica) = Source::of(self.node, self.ledger).replica()
+                // Boxed, since most ledgers of a large network are not followed here.
+                && let Err(error) = Box::pin(self.fill(replica)).await
+            {
+                tracing::error!(ledger = %self.ledger, %error, "cannot look for missing payloads now");
+                sleep(RETRY_PAUSE).await;
+                continue;
+            }
+            self.all.note_shortfall(self.ledger, Shortfall::default());
+            // The sender is the partition's, which outlives this.
+            let _ = wake.changed().await;
+        }
+    }
+
+    /// Looks again for batches of ours that were here once, in ascending order.
+    pub(super) fn reopen(self, failed: Vec<(Range<Offset>, Lack)>) {
+        if !failed.is_empty() {
+            let mut filling = self.partition.filling.lock();
+            // Later ones have yet to be put into the lane.
+            let failed = failed.into_iter().filter(|(offsets, _)| offsets.end <= filling.next).collect();
+            filling.lanes.entry(self.node.org().clone()).or_default().reopen(failed, Instant::now());
+            self.partition.wake.send_replace(());
+        }
+    }
+
+    /// Returns when this node no longer follows the ledger.
+    async fn fill(self, replica: &ReplicaHandle) -> Result<(), StepError> {
+        let (reader, notes) = (&replica.reader, &self.connector.progress().filled);
+        let (mut progress, mut wake, mut hurry) =
+            (replica.progress(), self.partition.wake.subscribe(), self.all.hurry.subscribe());
+        let mut noted: Cursor = notes.read(self.ledger)?.unwrap_or_default();
+        *self.partition.filling.lock() = Filling::from(&noted);
+        if !holds::pulls_ahead(self.node, replica) {
+            Box::pin(unsigned::sign_for_stored(self.node, self.connector, replica)).await;
+        }
+        let (mut paces, mut running) = (HashMap::<OrgId, Pace>::new(), FuturesUnordered::new());
+        let (mut noted_at, mut erased_through) = (Instant::now(), 0);
+        while Source::of(self.node, self.ledger).replica().is_some() {
+            progress.mark_unchanged();
+            let (now, has_more) = (Instant::now(), self.discover(reader, &mut paces)?);
+            let is_erased = std::mem::replace(&mut erased_through, reader.erasures().newest()) != erased_through;
+            let (mut due_at, cursor) = {
+                let mut filling = self.partition.filling.lock();
+                let mut due_at = has_more.then_some(now);
+                for (sender, lane) in &mut filling.lanes {
+                    let pace = paces.entry(sender.clone()).or_insert_with(Pace::new);
+                    lane.cut(reader.log_start_offset());
+                    if is_erased {
+                        lane.hurry(now);
+                    }
+                    if pace.is_busy || !self.may_get(replica, sender, lane) {
+                        continue;
+                    }
+                    let fresh_at =
+                        if pace.fresh_bytes >= PULL_BYTES && sender != self.node.org() { now } else { pace.fresh_at };
+                    match lane.attempt(now, fresh_at) {
+                        Some(attempt) => {
+                            pace.is_busy = true;
+                            running.push(Box::pin(self.look_at(replica, sender.clone(), attempt, now)));
+                        }
+                        None => due_at = due_at.into_iter().chain(lane.due_at(fresh_at)).min(),
+                    }
+                }
+                self.all.note_shortfall(
+                    self.ledger,
+                    filling.lanes.get(self.node.org()).map(Shortfall::of).unwrap_or_default(),
+                );
+                (due_at, filling.cursor())
+            };
+            if cursor != noted && now >= noted_at + NOTE_EVERY {
+                notes.write(self.ledger, &cursor)?;
+                (noted, noted_at) = (cursor, now);
+            } else if cursor != noted {
+                due_at = due_at.into_iter().chain([noted_at + NOTE_EVERY]).min();
+            }
+            let executed = async {
+                sleep_until(now + LOOK_EVERY).await;
+                progress.changed().await
+            };
+            tokio::select! {
+                Some((sender, attempt, began, outcome)) = running.next() => {
+                    self.on_outcome(&sender, &attempt, outcome?, paces.entry(sender.clone()).or_insert_with(Pace::new), began);
+                }
+                executed = executed => if executed.is_err() { break },
+                _ = wake.changed() => {}
+                _ = hurry.changed() => self.partition.filling.lock().lanes.values_mut().for_each(|lane| lane.hurry(Instant::now())),
+                () = sleep_until(due_at.unwrap_or(now)), if due_at.is_some() => tokio::task::yield_now().await,
+            }
+        }
+        Ok(())
+    }
+
+    /// Puts new batches into their senders' lanes. True if there are more.
+    fn discover(self, reader: &Reader, paces: &mut HashMap<OrgId, Pace>) -> Result<bool, StepError> {
+        let next = self.partition.filling.lock().next.max(reader.log_start_offset());
+        let entries = reader.entries(next, AT_ONCE)?;
+        let mut filling = self.partition.filling.lock();
+        for run in entries.chunk_by(|left, right| left.sender == right.sender) {
+            let (sender, last) = (&run[0].sender, &run[run.len() - 1]);
+            filling.lanes.entry(sender.clone()).or_default().extend(run[0].base_offset..last.last_offset() + 1);
+            let bytes: u64 = run.iter().map(|entry| u64::from(entry.send.size_bytes)).sum();
+            paces.entry(sender.clone()).or_insert_with(Pace::new).fresh_bytes += bytes;
+        }
+        filling.next = entries.last().map_or(next, |last| last.last_offset() + 1);
+        Ok(entries.len() == AT_ONCE)
+    }
+
+    /// Whether a lane can make progress now. Our own batches are wanted also while they are held.
+    fn may_get(self, replica: &ReplicaHandle, sender: &OrgId, lane: &Lane) -> bool {
+        let reader = &replica.reader;
+        sender == self.node.org()
+            || lane.start().is_some_and(|start| start < reader.high_watermark())
+                && reader.config().is_some_and(|config| may_read(&config, self.node.org()))
+                && !reader.awaits_contract()
+                && holds::pulls_ahead(self.node, replica)
+    }
+
+    fn on_outcome(self, sender: &OrgId, attempt: &Attempt, outcome: Outcome, pace: &mut Pace, began: Instant) {
+        let (is_ours, end) = (sender == self.node.org(), outcome.end);
+        let lacking = |lack| outcome.open.iter().filter(move |it| it.1 == Open::Lacking(lack)).map(|it| it.0.start);
+        self.all.outdated.add(self.ledger, lacking(Lack::Outdated));
+        let first_lost = lacking(Lack::Lost).next();
+        let mut filling = self.partition.filling.lock();
+        let lane = filling.lanes.entry(sender.clone()).or_default();
+        lane.note(attempt, outcome, Instant::now());
+        pace.is_busy = false;
+        if !attempt.is_repeated {
+            let has_backlog = (attempt.ranges[0].start + 1..attempt.ranges[0].end).contains(&end);
+            let pause = if is_ours { VERIFY_EVERY } else { PULL_EVERY };
+            (pace.fresh_at, pace.fresh_bytes) = (if has_backlog { began } else { began + pause }, 0);
+        }
+        // Once could be a batch that its holder has just rewritten, or a node that has just joined.
+        let is_news = |offset| lane.runs().any(|run| run.offsets.contains(&offset) && run.attempts == 2);
+        if let Some(offset) = first_lost.filter(|offset| is_news(*offset)) {
+            let batches = Shortfall::of(lane).lost;
+            let finding = Finding::failed(Check::LostPayload, Subject::Topic).on(self.ledger).with("offset", offset);
+            self.node.findings().raise(finding.with("batches", batches).with("node", self.node.id()));
+        }
+    }
+
+    async fn look_at(
+        self,
+        replica: &ReplicaHandle,
+        sender: OrgId,
+        attempt: Attempt,
+        began: Instant,
+    ) -> (OrgId, Attempt, Instant, Result<Outcome, StepError>) {
+        let outcome = self.get_page(replica, &sender, &attempt).await;
+        (sender, attempt, began, outcome)
+    }
+
+    /// Gets the first batches of an attempt, as many as fit into memory together.
+    async fn get_page(self, replica: &ReplicaHandle, sender: &OrgId, attempt: &Attempt) -> Result<Outcome, StepError> {
+        let (reader, is_ours) = (&replica.reader, sender == self.node.org());
+        let (mut entries, mut end) =
+            page(reader, attempt, if is_ours { Offset::MAX } else { reader.high_watermark() })?;
+        entries.retain(|entry| entry.sender == *sender && is_wanted(reader, entry));
+        // For each: what is to be got, and else why it stays open if it does.
+        let mut states = if is_ours {
+            self.sort_own(&entries, attempt).await
+        } else {
+            self.sort_partners(replica, &entries).await?
+        };
+        let mut wanted: Vec<_> =
+            entries.iter().zip(&states).filter(|(_, state)| state.is_none()).map(|it| it.0.clone()).collect();
+        if let Some(next) = wanted.split_off(at_once(&wanted)).first() {
+            end = next.base_offset;
+            entries.retain(|entry| entry.base_offset < end);
+            states.truncate(entries.len());
+        }
+        let mut obtained = self.obtain(reader, &wanted).await.into_iter();
+        let (mut open, mut follows) = (Vec::new(), false);
+        for (entry, state) in entries.iter().zip(states) {
+            let state = state.unwrap_or_else(|| match obtained.next() {
+                Some(Ok(())) => (!is_ours).then_some(Open::Unsigned),
+                failed => Some(Open::Lacking(failed.and_then(Result::err).unwrap_or(Lack::Unavailable))),
+            });
+            let state = state.filter(|_| is_wanted(reader, entry));
+            open.extend(state.map(|state| (entry.base_offset..entry.last_offset() + 1, state, follows)));
+            follows = state.is_some();
+        }
+        Ok(Outcome { end, open })
+    }
+
+    /// `None` for a batch that is to be got. A repeated attempt reads all: one that is here may be damaged.
+    async fn sort_own(self, entries: &[Arc<Entry>], attempt: &Attempt) -> Vec<Option<Option<Open>>> {
+        let holdings = if attempt.is_repeated { None } else { self.connector.holdings(entries).await.ok() };
+        let now_ms = self.node.clock().now_ms();
+        let state = |(place, entry): (usize, &Arc<Entry>)| match holdings.as_ref().map(|holdings| holdings[place]) {
+            Some(holding) if holding.is_whole() => Some(None),
+            _ if attempt.is_repeated => None,
+            Some(_) if now_ms < entry.time_ms + COPIED_AFTER_MS => Some(Some(Open::Arriving)),
+            Some(_) => None,
+            None => Some(Some(Open::Lacking(Lack::Unavailable))),
+        };
+        entries.iter().enumerate().map(state).collect()
+    }
+
+    /// The same for a partner's batches.
+    async fn sort_partners(
+        self,
+        replica: &ReplicaHandle,
+        entries: &[Arc<Entry>],
+    ) -> Result<Vec<Option<Option<Open>>>, StepError> {
+        let (Some(first), Some(last), org) = (entries.first(), entries.last(), self.node.org()) else {
+            return Ok(Vec::new());
+        };
+        let received = self.node.global().received(self.ledger, org, first.base_offset..=last.last_offset())?;
+        let is_received = |entry: &Entry| {
+            let range = received.get(received.partition_point(|range| range.last < entry.base_offset));
+            range.is_some_and(|range| range.first <= entry.base_offset)
+        };
+        // With `key-on-receipt` the key comes after the receipt, and a restart may have come in between.
+        let has_keys = entries.iter().any(|entry| entry.send.sealing().is_some() && is_received(entry));
+        let holdings = if has_keys { self.connector.holdings(entries).await.map(Some) } else { Ok(None) };
+        let (pulls, now_ms) = (self.node.looks_after(self.ledger), self.node.clock().now_ms());
+        let state = |(place, entry): (usize, &Arc<Entry>)| match &holdings {
+            _ if entry.withheld.is_some() => Some(None),
+            Err(_) => Some(Some(Open::Lacking(Lack::Unavailable))),
+            Ok(Some(held)) if is_received(entry) && held[place].has_current && !held[place].has_key => None,
+            _ if is_received(entry) => Some(None),
+            _ if !pulls => Some(Some(Open::Unsigned)),
+            _ if replica.reader.may_fetch(org, entry, now_ms).is_err() => Some(Some(Open::Lacking(Lack::Refused))),
+            _ => None,
+        };
+        Ok(entries.iter().enumerate().map(state).collect())
+    }
+
+    /// See [`Connector::obtain`](waybill_connector::Connector::obtain).
+    pub(super) async fn obtain(self, reader: &Reader, entries: &[Arc<Entry>]) -> Vec<Result<(), Lack>> {
+        let Some(first) = entries.first() else { return Vec::new() };
+        let turns = self
+            .all
+            .pulling
+            .lock()
+            .entry(first.sender.clone())
+            .or_insert_with(|| Arc::new(Semaphore::new(PAGES_PER_SENDER)))
+            .clone();
+        let _turn = turns.acquire().await;
+        // A hold or a revocation may have come during the wait.
+        let is_allowed = first.sender == *self.node.org()
+            || self.node.replica(self.ledger).is_some_and(|it| holds::pulls_ahead(self.node, &it));
+        let grant = |entry| authorise_sender(&*reader.config()?, self.node.org(), entry).ok();
+        let Some(grants) = entries.iter().map(grant).collect::<Option<Vec<_>>>().filter(|_| is_allowed) else {
+            return vec![Err(Lack::Unavailable); entries.len()];
+        };
+        let obtained = self.connector.obtain(&grants).await;
+        if first.sender == *self.node.org() {
+            self.all.note_copied(obtained.iter().flatten().count() as u64);
+        }
+        obtained
+    }
+}
+
+/// The first entries of an attempt that begin before `limit`, and the offset up to which they are all.
+pub(super) fn page(reader: &Reader, attempt: &Attempt, limit: Offset) -> Result<(Vec<Arc<Entry>>, Offset), StepError> {
+    let (mut entries, mut end) = (Vec::new(), attempt.ranges[0].start);
+    for range in &attempt.ranges {
+        let (start, stop) = (range.start.max(reader.log_start_offset()), range.end.min(limit));
+        if entries.len() >= AT_ONCE || range.start >= limit {
+            break;
+        }
+        let count = usize::try_from(stop - start).unwrap_or(0).min(AT_ONCE);
+        let found = reader.entries(start, count)?;
+        // After a start the replica may not have executed again what the cursor has passed.
+        end = found.last().map_or(start, |last| last.last_offset() + 1).min(stop);
+        entries.extend(found.into_iter().filter(|entry| entry.base_offset < stop));
+        if end < range.end {
+            break;
+        }
+    }
+    Ok((entries, end))
+}
+
+/// Whether an entry has a payload that is neither deleted nor erased as a whole.
+pub(super) fn is_wanted(reader: &Reader, entry: &Entry) -> bool {
+    !entry.is_marker()
+        && entry.last_offset() >= reader.log_start_offset()
+        && !reader.erasures().touch(entry.base_offset, entry.last_offset())
+}
+
+impl Pace {
+    fn new() -> Self {
+        Pace { fresh_at: Instant::now(), fresh_bytes: 0, is_busy: false }
+    }
+}
+
+impl Filling {
+    fn cursor(&self) -> Cursor {
+        (self.next, self.lanes.iter().filter_map(|(sender, lane)| Some((sender.clone(), lane.start()?))).collect())
+    }
+}
+
+impl From<&Cursor> for Filling {
+    fn from((next, starts): &Cursor) -> Self {
+        let mut filling = Filling { next: *next, lanes: BTreeMap::new() };
+        starts
+            .iter()
+            .for_each(|(sender, start)| filling.lanes.entry(sender.clone()).or_default().extend(*start..*next));
+        filling
+    }
+}

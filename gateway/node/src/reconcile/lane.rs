@@ -1,0 +1,245 @@
+//! The offsets at which one sender's batches may be missing here, and when to look at each again.
+//!
+//! A batch that fails does not hold up those behind it, and is never dropped: it stays in a run until it is here or no longer wanted.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+use tokio::time::Instant;
+use waybill_connector::Lack;
+use waybill_types::Offset;
+
+/// Beyond this many, runs are joined across the batches between them, which are then read again with each attempt.
+const RUNS_MAX: usize = 4096;
+
+/// Why a batch is still in its lane.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Open {
+    /// It is so new that its copy may be on the way.
+    Arriving,
+    /// It is a partner's, and our receipt is not on the ledger yet.
+    Unsigned,
+    /// An attempt has failed.
+    Lacking(Lack),
+}
+
+impl Open {
+    /// The pause after this many attempts that ended the same way.
+    fn pause(self, attempts: u32) -> Duration {
+        let (first_ms, max_ms) = match self {
+            Open::Arriving => (500, 500),
+            Open::Unsigned => (5_000, 30_000),
+            Open::Lacking(Lack::Unavailable) => (500, 15_000),
+            Open::Lacking(Lack::Refused | Lack::AtPartners | Lack::Outdated | Lack::Lost) => (1_000, 600_000),
+        };
+        Duration::from_millis((first_ms << attempts.saturating_sub(1).min(16)).min(max_ms))
+    }
+}
+
+/// Batches that are open for the same reason.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Run {
+    pub offsets: Range<Offset>,
+    pub batches: u64,
+    pub open: Open,
+    /// How many attempts in a row have ended so.
+    pub attempts: u32,
+    due: Instant,
+}
+
+/// The offsets that one attempt looks at.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Attempt {
+    /// Ascending.
+    pub ranges: Vec<Range<Offset>>,
+    /// Whether these are runs, or else offsets that no attempt has seen.
+    pub is_repeated: bool,
+}
+
+/// What an attempt has found.
+#[derive(Debug, Default)]
+pub(super) struct Outcome {
+    /// It has seen the batches before this offset.
+    pub end: Offset,
+    /// Those that stay open, ascending. Each says whether the attempt's batch before it is in this list too.
+    pub open: Vec<(Range<Offset>, Open, bool)>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Lane {
+    /// No attempt has seen these.
+    fresh: Range<Offset>,
+    /// By their first offsets.
+    runs: BTreeMap<Offset, Run>,
+    /// Fresh offsets and runs take turns.
+    was_repeated: bool,
+}
+
+impl Lane {
+    /// Adds offsets behind all earlier ones.
+    pub fn extend(&mut self, offsets: Range<Offset>) {
+        self.fresh = if self.fresh.is_empty() { offsets } else { self.fresh.start..offsets.end };
+    }
+
+    /// Adds batches that were done and have been found missing, in ascending order.
+    pub fn reopen(&mut self, failed: Vec<(Range<Offset>, Lack)>, now: Instant) {
+        let is_known = |offsets: &Range<Offset>| {
+            self.fresh.contains(&offsets.start)
+                || self.runs.range(..offsets.end).next_back().is_some_and(|(_, run)| run.offsets.end > offsets.start)
+        };
+        let (mut open, mut end) = (Vec::new(), None);
+        for (offsets, lack) in failed.into_iter().filter(|(offsets, _)| !is_known(offsets)) {
+            let follows = end.replace(offsets.end) == Some(offsets.start);
+            open.push((offsets, Open::Lacking(lack), follows));
+        }
+        self.note(&Attempt { ranges: Vec::new(), is_repeated: true }, Outcome { end: 0, open }, now);
+    }
+
+    /// The first offset that is not done.
+    pub fn start(&self) -> Option<Offset> {
+        self.runs.keys().next().copied().into_iter().chain(self.fresh().map(|fresh| fresh.start)).min()
+    }
+
+    pub fn fresh(&self) -> Option<Range<Offset>> {
+        Some(self.fresh.clone()).filter(|fresh| !fresh.is_empty())
+    }
+
+    pub fn runs(&self) -> impl Iterator<Item = &Run> {
+        self.runs.values()
+    }
+
+    /// Forgets what is deleted.
+    pub fn cut(&mut self, log_start: Offset) {
+        self.fresh.start = self.fresh.start.max(log_start);
+        while self.runs.first_key_value().is_some_and(|(_, run)| run.offsets.end <= log_start) {
+            self.runs.pop_first();
+        }
+    }
+
+    /// Makes the runs due that have failed.
+    pub fn hurry(&mut self, now: Instant) {
+        let failed = self.runs.values_mut().filter(|run| matches!(run.open, Open::Lacking(_)));
+        failed.for_each(|run| run.due = run.due.min(now));
+    }
+
+    /// When there is next something to do, if fresh offsets may be looked at from `fresh_at` on.
+    pub fn due_at(&self, fresh_at: Instant) -> Option<Instant> {
+        self.runs().map(|run| run.due).chain(self.fresh().map(|_| fresh_at)).min()
+    }
+
+    /// The next attempt, if one is due. There must be no other until its outcome is [noted](Self::note).
+    pub fn attempt(&mut self, now: Instant, fresh_at: Instant) -> Option<Attempt> {
+        let due: Vec<_> = self.runs().filter(|run| run.due <= now).map(|run| run.offsets.clone()).collect();
+        let fresh = self.fresh().filter(|_| fresh_at <= now && (self.was_repeated || due.is_empty()));
+        self.was_repeated = fresh.is_none();
+        let ranges = fresh.map_or(due, |fresh| vec![fresh]);
+        (!ranges.is_empty()).then_some(Attempt { ranges, is_repeated: self.was_repeated })
+    }
+
+    pub fn note(&mut self, attempt: &Attempt, Outcome { end, open }: Outcome, now: Instant) {
+        let mut before = Vec::new();
+        for range in attempt.ranges.iter().filter(|range| range.start < end) {
+            before.extend(self.take(range.start..range.end.min(end)));
+        }
+        if !attempt.is_repeated {
+            self.fresh.start = self.fresh.start.max(end);
+        }
+        let mut last: Option<Offset> = None;
+        for (offsets, open, follows) in open {
+            let earlier = before.get(before.partition_point(|run| run.offsets.end <= offsets.start));
+            let earlier = earlier.filter(|run| run.offsets.start < offsets.end && run.open == open);
+            let (attempts, is_full) = (earlier.map_or(1, |run| run.attempts + 1), self.runs.len() >= RUNS_MAX);
+            // Never across a run that the attempt has not looked at.
+            let adjacent = self.runs.range_mut(..offsets.start).next_back().filter(|(first, _)| Some(**first) == last);
+            match adjacent {
+                Some((_, run)) if run.open == open && (follows || is_full) => {
+                    (run.offsets.end, run.batches) = (offsets.end, run.batches + 1);
+                }
+                _ => {
+                    last = Some(offsets.start);
+                    self.runs.insert(
+                        offsets.start,
+                        Run { offsets, batches: 1, open, attempts, due: now + open.pause(attempts) },
+                    );
+                }
+            }
+        }
+    }
+
+    /// Takes these offsets out of the runs, and returns the runs that had some.
+    fn take(&mut self, offsets: Range<Offset>) -> Vec<Run> {
+        let overlapping = self.runs.range(..offsets.end).rev().take_while(|(_, run)| run.offsets.end > offsets.start);
+        let mut taken: Vec<_> = overlapping.map(|(_, run)| run.clone()).collect();
+        taken.reverse();
+        for run in &taken {
+            self.runs.remove(&run.offsets.start);
+            let rests = [run.offsets.start..offsets.start, offsets.end..run.offsets.end];
+            for rest in rests.into_iter().filter(|rest| !rest.is_empty()) {
+                // An estimate, until the next attempt counts them.
+                let share = (rest.end - rest.start) as f64 / (run.offsets.end - run.offsets.start) as f64;
+                let batches = (run.batches as f64 * share).ceil() as u64;
+                self.runs.insert(rest.start, Run { offsets: rest, batches, ..run.clone() });
+            }
+        }
+        taken
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    const LOST: Open = Open::Lacking(Lack::Lost);
+
+    /// Runs an attempt that sees up to `page` batches of one offset each. Returns those that are done.
+    fn run(lane: &mut Lane, now: Instant, page: usize, fails: impl Fn(Offset) -> bool) -> Option<Vec<Offset>> {
+        let attempt = lane.attempt(now, now)?;
+        let seen: Vec<_> = attempt.ranges.iter().cloned().flatten().take(page).collect();
+        let failed = seen.iter().enumerate().filter(|(_, offset)| fails(**offset));
+        let open = failed.map(|(at, offset)| (*offset..offset + 1, LOST, at > 0 && fails(seen[at - 1]))).collect();
+        lane.note(&attempt, Outcome { end: seen[seen.len() - 1] + 1, open }, now);
+        Some(seen.into_iter().filter(|offset| !fails(*offset)).collect())
+    }
+
+    #[test]
+    fn what_fails_is_passed_counted_and_tried_again_ever_more_rarely() {
+        let (mut lane, now) = (Lane::default(), Instant::now());
+        lane.extend(5..20);
+        assert_eq!(run(&mut lane, now, 100, |offset| (7..10).contains(&offset)).unwrap().len(), 12);
+        let runs =
+            |lane: &Lane| lane.runs().map(|run| (run.offsets.clone(), run.batches, run.attempts)).collect::<Vec<_>>();
+        assert_eq!((runs(&lane), lane.start()), (vec![(7..10, 3, 1)], Some(7)));
+        assert_eq!(run(&mut lane, now, 100, |_| true), None);
+
+        let later = lane.due_at(now).unwrap();
+        assert_eq!(run(&mut lane, later, 100, |offset| offset != 8), Some(vec![8]));
+        assert_eq!(runs(&lane), [(7..8, 1, 2), (9..10, 1, 2)]);
+        assert_eq!(lane.due_at(now).unwrap() - later, 2 * (later - now));
+        lane.cut(8);
+        lane.hurry(later);
+        assert_eq!(run(&mut lane, later, 100, |_| false), Some(vec![9]));
+        assert_eq!((lane.start(), lane.due_at(now)), (None, None));
+    }
+
+    #[test]
+    fn no_batch_is_ever_dropped_however_many_fail() {
+        let (mut lane, mut now, mut done) = (Lane::default(), Instant::now(), BTreeSet::new());
+        for round in 0..60 {
+            lane.extend(round * 500..(round + 1) * 500);
+            if round % 17 == 16 {
+                done.remove(&(round * 100));
+                lane.reopen(vec![(round * 100..round * 100 + 1, Lack::Lost)], now);
+            }
+            for page in [300, 700] {
+                done.extend(run(&mut lane, now, page, |offset| (offset * 7 + round) % 3 != 0).into_iter().flatten());
+            }
+            let first_missing = (0..).find(|offset| !done.contains(offset));
+            assert!(lane.start() <= first_missing && lane.runs.len() < 2 * RUNS_MAX, "round {round}");
+            now += Duration::from_millis(700);
+        }
+        lane.hurry(now);
+        done.extend(std::iter::from_fn(|| run(&mut lane, now, 1000, |_| false)).flatten());
+        assert_eq!((done.len(), lane.start()), (30_000, None));
+    }
+}

@@ -1,0 +1,125 @@
+//! Our own batches that are lost, and giving them up so that consumers go on behind them.
+//!
+//! Giving up is an erasure. So every organisation's consumers skip the batches, and the ledger says who gave them up and when.
+
+use super::fill::{is_wanted, page};
+use super::lane::{Attempt, Open};
+use super::{Reconciler, StepError, Work};
+use crate::deletion::erase::erase;
+use crate::ledgers::{Ledgers, Partition};
+use crate::payloads::at_once;
+use std::ops::{Range, RangeInclusive};
+use std::time::Duration;
+use tokio::time::Instant;
+use waybill_connector::Lack;
+use waybill_ledger::partition::Reader;
+use waybill_types::{LedgerId, Offset, OrgId, TopicId};
+
+/// What the ledger and its readers are told.
+const REASON: &str = "the sender has lost these records";
+const ORDER_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Consecutive batches that none of our nodes has.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Loss {
+    /// The partition.
+    pub ledger: LedgerId,
+    /// Their offsets. Other senders' batches may lie in between.
+    pub offsets: Range<Offset>,
+    /// How many they are.
+    pub batches: u64,
+    /// Whether a partner that does not answer has signed for them.
+    pub is_at_partners: bool,
+}
+
+impl Reconciler {
+    /// In the order of partitions and offsets.
+    pub fn losses(&self) -> Vec<Loss> {
+        let mut losses: Vec<Loss> = Vec::new();
+        for partition in self.partitions() {
+            let (ledger, filling) = (partition.ledger, partition.filling.lock());
+            for run in filling.lanes.get(self.node.org()).into_iter().flat_map(|lane| lane.runs()) {
+                let Open::Lacking(lack @ (Lack::Lost | Lack::AtPartners)) = run.open else { continue };
+                let is_at_partners = lack == Lack::AtPartners;
+                match losses.last_mut() {
+                    Some(last)
+                        if (last.ledger, last.offsets.end, last.is_at_partners)
+                            == (ledger, run.offsets.start, is_at_partners) =>
+                    {
+                        (last.offsets.end, last.batches) = (run.offsets.end, last.batches + run.batches);
+                    }
+                    _ => {
+                        losses.push(Loss { ledger, offsets: run.offsets.clone(), batches: run.batches, is_at_partners })
+                    }
+                }
+            }
+        }
+        losses
+    }
+
+    /// Erases a topic's lost batches, after looking for each once more. `without_partners` includes those that an absent partner may
+    /// have. Returns how many there were, or a message.
+    pub async fn give_up(&self, ledgers: &Ledgers, topic: TopicId, without_partners: bool) -> Result<u64, String> {
+        let (Some(topic), mut count) = (ledgers.system().topic(topic).cloned(), 0) else { return Ok(0) };
+        let is_hopeless = |lack| lack == Lack::Lost || without_partners && lack == Lack::AtPartners;
+        for loss in self.losses().into_iter().filter(|loss| loss.ledger.topic == topic.id) {
+            let index = loss.ledger.partition as i32;
+            let partition = ledgers
+                .partition(&topic, index)
+                .map_err(|_| format!("this node does not serve partition {index} now"))?;
+            let Some(shared) = self.partition(loss.ledger) else { continue };
+            let lost = self.work(&shared).confirm(&partition.replica.reader, loss.offsets, is_hopeless).await;
+            for (offsets, batches) in lost.map_err(|error| error.to_string())? {
+                for offsets in not_erased(&partition, &ledgers.org, offsets) {
+                    erase(&partition, &ledgers.org, offsets, REASON, Instant::now() + ORDER_TIMEOUT).await?;
+                }
+                count += batches;
+            }
+        }
+        Ok(count)
+    }
+}
+
+impl Work<'_> {
+    /// The ranges of our batches within these offsets that are still hopeless, each with its number of batches.
+    async fn confirm(
+        self,
+        reader: &Reader,
+        mut offsets: Range<Offset>,
+        is_hopeless: impl Fn(Lack) -> bool,
+    ) -> Result<Vec<(Range<Offset>, u64)>, StepError> {
+        let mut lost: Vec<(Range<Offset>, u64)> = Vec::new();
+        loop {
+            let (mut entries, end) =
+                page(reader, &Attempt { ranges: vec![offsets.clone()], is_repeated: true }, Offset::MAX)?;
+            if end <= offsets.start {
+                return Ok(lost);
+            }
+            entries.retain(|entry| entry.sender == *self.node.org() && is_wanted(reader, entry));
+            offsets.start = entries.split_off(at_once(&entries)).first().map_or(end, |next| next.base_offset);
+            for (entry, obtained) in entries.iter().zip(self.obtain(reader, &entries).await) {
+                let end = entry.last_offset() + 1;
+                match lost.last_mut() {
+                    _ if !obtained.is_err_and(&is_hopeless) => {}
+                    Some((last, batches)) if last.end == entry.base_offset => {
+                        (last.end, *batches) = (end, *batches + 1)
+                    }
+                    _ => lost.push((entry.base_offset..end, 1)),
+                }
+            }
+        }
+    }
+}
+
+/// The parts of a range that a new erasure may name.
+fn not_erased(partition: &Partition, org: &OrgId, offsets: Range<Offset>) -> Vec<RangeInclusive<Offset>> {
+    let (reader, mut parts) = (&partition.replica.reader, Vec::new());
+    let mut next = offsets.start.max(reader.log_start_offset());
+    for erasure in reader.erasures().overlapping(Some(org), next, offsets.end - 1) {
+        parts.push(next..=erasure.first - 1);
+        next = erasure.last + 1;
+    }
+    parts.push(next..=offsets.end - 1);
+    parts.retain(|part| !part.is_empty());
+    parts
+}

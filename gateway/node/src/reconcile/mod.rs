@@ -1,0 +1,332 @@
+//! Makes the stores agree with the ledgers, which say what a node must hold and what it must not.
+//!
+//! Each partition has one task, and each step below a durable cursor. Events only wake the task: a step compares its cursor with the
+//! ledger, so one that is missed delays work and never loses it.
+//!
+//! | module | makes the stores |
+//! |---|---|
+//! | `fill`, `lane` | hold our organisation's batches, and the partners' that we pull ahead |
+//! | [`cleaner::replace`](crate::deletion::cleaner) | hold rewritten batches in place of the old ones |
+//! | `removal` | lose what is before the log start, or of a deleted topic |
+//! | `erasures` | lose what is erased, and confirms that |
+//! | `orphans` | lose what was proposed and can never be ordered |
+//! | `scrub` | agree after all, by slowly comparing everything again |
+//!
+//! | module | holds |
+//! |---|---|
+//! | `source` | a partition's ledger, whether this node follows it or not |
+//! | `status` | what is missing or failing, and whether a new node has its payloads |
+//! | [`losses`] | giving up lost batches |
+//! | [`only_copies`] | what would be lost with a node |
+//!
+//! Something is destroyed only on evidence. That no entry names a payload is none: it may be about to be ordered, or this copy of the
+//! ledger may be behind or cut.
+
+mod erasures;
+mod fill;
+mod lane;
+pub mod losses;
+pub mod only_copies;
+mod orphans;
+mod removal;
+mod scrub;
+mod source;
+mod status;
+
+pub use status::{Copying, Shortfall, Status, mark_if_new};
+
+use crate::deletion::cleaner::{self, CleanError, Outdated};
+use crate::retry::Retry;
+use lane::Lane;
+use parking_lot::Mutex;
+use source::Source;
+use std::collections::{BTreeMap, HashMap};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::{Instant, sleep};
+use waybill_connector::store::StoreError;
+use waybill_connector::{Connector, Lack};
+use waybill_consensus::node::Node;
+use waybill_consensus::replica::ReplicaHandle;
+use waybill_ledger::contract::Erasure;
+use waybill_ledger::partition::ReadError;
+use waybill_ledger::receipt::SourceError;
+use waybill_tasks::Tasks;
+use waybill_types::{Height, LedgerId, NodeId, Offset, OrgId};
+
+/// The shortest time between two looks at what a partition must lose.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The longest pause after a failure.
+const RETRY_MAX: Duration = Duration::from_secs(10);
+/// Partitions that are worked on at a time. A peer answers only 16 of our calls at a time, and Raft needs some.
+const DISPOSING_AT_ONCE: usize = 6;
+/// Checking a partner's rewrites takes up to 45 MB, and may wait for the partner.
+const REPLACING_AT_ONCE: usize = 2;
+
+/// Why a step cannot be done now.
+#[derive(Debug, thiserror::Error)]
+enum StepError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Partition(#[from] ReadError),
+    #[error(transparent)]
+    Global(#[from] waybill_ledger::global::StoreError),
+    #[error(transparent)]
+    Evidence(#[from] SourceError),
+    #[error(transparent)]
+    Clean(#[from] CleanError),
+}
+
+/// The reconciler of one node with a connector.
+pub struct Reconciler {
+    node: Node,
+    connector: Arc<Connector>,
+    /// The organisation's reason for keeping erased records, if it does.
+    keeps_erased: Option<String>,
+    /// Where we leave the cleaner the batches that only it can mend.
+    outdated: Outdated,
+    dir: PathBuf,
+    tasks: Tasks,
+    partitions: Mutex<HashMap<LedgerId, Arc<Partition>>>,
+    /// Signals when what has failed may succeed: a node is back, or the network has changed.
+    hurry: watch::Sender<()>,
+    /// The pages of batches that may be under way from each organisation.
+    pulling: Mutex<HashMap<OrgId, Arc<Semaphore>>>,
+    disposing: Semaphore,
+    replacing: Semaphore,
+    status: Mutex<status::Known>,
+}
+
+/// What a partition's task shares with others.
+struct Partition {
+    ledger: LedgerId,
+    /// Signals changes that the replica's progress does not show.
+    wake: watch::Sender<()>,
+    /// What may be missing.
+    filling: Mutex<Filling>,
+    /// The erasures that this node has carried out.
+    erased: Mutex<Vec<Erasure>>,
+    /// Held while this node has a transaction under way that shuts out its abandoned ones.
+    fence: Arc<Semaphore>,
+}
+
+/// The batches before `next` are here, or in their sender's lane.
+#[derive(Default)]
+struct Filling {
+    next: Offset,
+    lanes: BTreeMap<OrgId, Lane>,
+}
+
+/// One partition, and everything needed to reconcile it.
+#[derive(Clone, Copy)]
+struct Work<'a> {
+    all: &'a Reconciler,
+    node: &'a Node,
+    connector: &'a Connector,
+    partition: &'a Partition,
+    ledger: LedgerId,
+}
+
+impl Reconciler {
+    /// `dir` is the node's data directory.
+    pub fn new(
+        node: Node,
+        connector: Arc<Connector>,
+        keeps_erased: Option<String>,
+        dir: PathBuf,
+        tasks: Tasks,
+    ) -> Arc<Self> {
+        Arc::new(Reconciler {
+            node,
+            connector,
+            keeps_erased,
+            outdated: Outdated::default(),
+            status: status::Known::of(&dir).into(),
+            dir,
+            tasks,
+            partitions: Mutex::default(),
+            hurry: watch::Sender::new(()),
+            pulling: Mutex::default(),
+            disposing: Semaphore::new(DISPOSING_AT_ONCE),
+            replacing: Semaphore::new(REPLACING_AT_ONCE),
+        })
+    }
+
+    /// Starts the reconciler's tasks, and answers for a node without one. Either may have proposed batches.
+    pub fn start(reconciler: Option<&Arc<Self>>, node: &Node, tasks: &Tasks) {
+        orphans::answer_siblings(node, reconciler, tasks);
+        let Some(this) = reconciler else { return };
+        erasures::answer_siblings(this);
+        only_copies::answer_others(this);
+        tasks.restarting("reconciling", this.clone(), Self::follow);
+        tasks.restarting("scrub", this.clone(), scrub::follow);
+        tasks.restarting("stores", this.clone(), status::watch_stores);
+        tasks.restarting_job("copying", this.clone(), status::await_payloads);
+    }
+
+    /// The batches of ours whose current payloads are lost while earlier ones are here.
+    pub fn outdated(&self) -> Outdated {
+        self.outdated.clone()
+    }
+
+    /// Keeps one task for each ledger, and passes on the events that these do not watch themselves.
+    async fn follow(self: Arc<Self>) {
+        let (node, global) = (&self.node, self.node.global());
+        let (mut events, mut siblings, mut system) = (node.topic_events(), node.siblings(), node.system_changed());
+        let (mut online, mut applied, mut heights) = (Vec::new(), None, HashMap::<LedgerId, Height>::new());
+        let mut looks = tokio::time::interval(LOOK_EVERY);
+        looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        system.mark_changed();
+        loop {
+            tokio::select! {
+                changed = events.next() => changed.replicas(node).iter().for_each(|replica| self.wake(replica.ledger)),
+                Ok(()) = siblings.changed() => self.hurry.send_replace(()),
+                Ok(()) = system.changed() => {
+                    let deleted = global.deleted_topics();
+                    deleted.iter().flat_map(|known| known.topic.ledgers()).for_each(|ledger| self.wake(ledger));
+                    self.hurry.send_replace(());
+                }
+                _ = looks.tick() => {
+                    self.reopen_missed();
+                    let before = std::mem::replace(&mut online, node.contacts().iter().map(|it| it.node).collect::<Vec<NodeId>>());
+                    if online.iter().any(|peer| !before.contains(peer)) {
+                        self.hurry.send_replace(());
+                    }
+                    if std::mem::replace(&mut applied, global.applied()) != applied {
+                        let changed = global.ledgers().into_iter().filter(|(ledger, at)| heights.insert(*ledger, *at) != Some(*at));
+                        changed.for_each(|(ledger, _)| self.wake(ledger));
+                    }
+                }
+            }
+        }
+    }
+
+    fn reopen_missed(&self) {
+        for missed in self.connector.take_missed().chunk_by(|left, right| left.0 == right.0) {
+            let failed = missed.iter().map(|(_, first, last)| (*first..last + 1, Lack::Unavailable)).collect();
+            if let Some(partition) = self.partition(missed[0].0) {
+                self.work(&partition).reopen(failed);
+            }
+        }
+    }
+
+    fn wake(self: &Arc<Self>, ledger: LedgerId) {
+        if ledger == LedgerId::SYSTEM {
+            return;
+        }
+        let start = || {
+            let (wake, filling, erased) = Default::default();
+            let partition = Arc::new(Partition { ledger, wake, filling, erased, fence: Arc::new(Semaphore::new(1)) });
+            self.tasks.restarting_job(
+                "reconciling",
+                (self.clone(), partition.clone()),
+                |(all, partition)| async move {
+                    let work = all.work(&partition);
+                    tokio::select! {
+                        () = work.keep_filling() => {}
+                        () = work.keep_disposing() => {}
+                    }
+                    all.note_shortfall(partition.ledger, Shortfall::default());
+                    *partition.filling.lock() = Filling::default();
+                },
+            );
+            partition
+        };
+        self.partitions.lock().entry(ledger).or_insert_with(start).wake.send_replace(());
+    }
+
+    fn partition(&self, ledger: LedgerId) -> Option<Arc<Partition>> {
+        self.partitions.lock().get(&ledger).cloned()
+    }
+
+    /// In the order of their ledgers.
+    fn partitions(&self) -> Vec<Arc<Partition>> {
+        let mut all: Vec<_> = self.partitions.lock().values().cloned().collect();
+        all.sort_by_key(|partition| partition.ledger);
+        all
+    }
+
+    fn work<'a>(&'a self, partition: &'a Partition) -> Work<'a> {
+        Work { all: self, node: &self.node, connector: &self.connector, partition, ledger: partition.ledger }
+    }
+}
+
+/// The state of the steps that take payloads away.
+#[derive(Default)]
+struct Steps {
+    replacing: cleaner::Replacements,
+    erasing: erasures::State,
+    removing: removal::State,
+    orphans: orphans::State,
+    /// The last attempt at each, in the order of [`Work::dispose`].
+    attempts: [Retry; 4],
+}
+
+impl<'a> Work<'a> {
+    /// Returns when the topic is deleted, and nothing of the partition is left.
+    async fn keep_disposing(self) {
+        let (mut wake, mut hurry, mut steps) =
+            (self.partition.wake.subscribe(), self.all.hurry.subscribe(), Steps::default());
+        loop {
+            sleep(LOOK_EVERY).await;
+            wake.mark_unchanged();
+            if hurry.has_changed().unwrap_or(false) {
+                hurry.mark_unchanged();
+                steps.attempts.iter_mut().for_each(Retry::hurry);
+            }
+            let source = Source::of(self.node, self.ledger);
+            let progress = source.replica().map(|replica| replica.progress());
+            // Boxed, since a node has thousands of idle partitions.
+            if !Box::pin(self.dispose(&source, &mut steps)).await {
+                continue;
+            }
+            if source.is_deleted {
+                return;
+            }
+            tokio::select! {
+                _ = wake.changed() => {}
+                Some(Ok(())) = async { Some(progress?.changed().await) } => {}
+            }
+        }
+    }
+
+    /// One attempt at each step that is due. True if nothing is left to do until the ledger changes. A step that fails does not hold
+    /// up the others.
+    async fn dispose(self, source: &Source, steps: &mut Steps) -> bool {
+        let Steps { replacing, erasing, removing, orphans, attempts: [first, second, third, fourth] } = steps;
+        let is_done = [
+            self.attempt("replace rewritten batches", first, self.replace(source, replacing)).await,
+            self.attempt("carry out erasures", second, self.erase(source, erasing, orphans)).await,
+            self.attempt("remove deleted batches", third, self.remove(source, removing, erasing.has_any())).await,
+            self.attempt("destroy unused payloads", fourth, self.look_for_orphans(source, orphans)).await,
+        ];
+        is_done == [true; 4]
+    }
+
+    async fn attempt(self, what: &str, last: &mut Retry, step: impl Future<Output = Result<bool, StepError>>) -> bool {
+        if last.is_waiting() {
+            return false;
+        }
+        let began = Instant::now();
+        let outcome = step.await;
+        if let Err(error) = &outcome
+            && !last.has_failed()
+        {
+            tracing::warn!(ledger = %self.ledger, %error, "cannot {what} now, and will try again");
+        }
+        last.note(outcome.is_ok(), began, RETRY_MAX);
+        outcome.unwrap_or(false)
+    }
+
+    async fn replace(self, source: &Source, state: &mut cleaner::Replacements) -> Result<bool, StepError> {
+        let Some(replica) = source.replica() else { return Ok(true) };
+        Ok(self.log(replica).replace_copies(state, &self.all.replacing, self.all.keeps_erased.is_some()).await?)
+    }
+
+    fn log(self, replica: &'a ReplicaHandle) -> cleaner::Log<'a> {
+        cleaner::Log { node: self.node, connector: self.connector, replica, outdated: &self.all.outdated }
+    }
+}

@@ -1,0 +1,265 @@
+//! Destroys the payloads that were stored for a `Send` that can never execute any more: it was refused, a duplicate, or lost with a
+//! process. They hold the same records as the producer's retry, which may be erased one day.
+//!
+//! Only the node that proposed a batch knows whether it is still under way, so it is asked: see [`Proposals`]. The cursor has a height
+//! for each such node.
+
+use super::removal::LISTED_AT_ONCE;
+use super::source::{AT_ONCE, Source};
+use super::{Reconciler, StepError, Work};
+use crate::siblings;
+use std::collections::{BTreeSet, HashMap};
+use std::future::ready;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout};
+use waybill_connector::store::{Disposal, Label, Labelled, Origin};
+use waybill_connector::{Decided, Proposals};
+use waybill_consensus::node::Node;
+use waybill_consensus::peers::Service;
+use waybill_consensus::replica::ReplicaHandle;
+use waybill_ledger::partition::ReadError;
+use waybill_tasks::Tasks;
+use waybill_types::transaction::Advance;
+use waybill_types::{Codec, Commitment, Height, LedgerId, NodeId, Offset, Transaction, codec_struct};
+
+/// How often a partition that is written to is searched.
+const LOOK_EVERY: Duration = Duration::from_secs(30);
+/// The same while this node knows of unused payloads. Each destruction rewrites a segment, so they are gathered.
+const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(3);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Default)]
+pub(super) struct State {
+    /// The last search, and the height that the ledger had then.
+    looked: Option<(Instant, Height)>,
+    /// Whether that has left something undecided, or more has been left unused since.
+    has_undecided: bool,
+    has_unused: bool,
+}
+
+/// What a node says of its proposals on one ledger.
+#[derive(Clone, Copy)]
+struct Verdict {
+    /// Those that began below this height are on the ledger by `executed`, or never will be.
+    decided_below: Height,
+    executed: Height,
+}
+codec_struct!(Verdict { decided_below, executed });
+
+/// Answers the organisation's other nodes. One without a connector may have had one before, and has nothing open.
+pub(super) fn answer_siblings(node: &Node, reconciler: Option<&Arc<Reconciler>>, tasks: &Tasks) {
+    let proposals = reconciler.map(|it| it.connector.proposals().clone()).unwrap_or_default();
+    let (ours, reconciler, tasks, fence) =
+        (node.clone(), reconciler.cloned(), tasks.clone(), Arc::new(Semaphore::new(1)));
+    node.services().register(Service::Proposals, move |_, request| {
+        let answer = <(LedgerId, bool)>::from_bytes(&request).ok().and_then(|(ledger, insists)| {
+            let fence = reconciler.as_ref().map_or(Some(fence.clone()), |it| Some(it.partition(ledger)?.fence.clone()));
+            verdict(&ours.replica(ledger)?, &proposals, fence.filter(|_| insists), &tasks)
+        });
+        ready(answer.map(|verdict| verdict.to_bytes()))
+    });
+}
+
+/// `None` while abandoned proposals may still execute. With a `fence`, a transaction that changes nothing is submitted to end that.
+fn verdict(
+    replica: &ReplicaHandle,
+    proposals: &Proposals,
+    fence: Option<Arc<Semaphore>>,
+    tasks: &Tasks,
+) -> Option<Verdict> {
+    let reader = &replica.reader;
+    if let Some(decided_below) = proposals.decided_below(replica.ledger, || reader.executed_height()) {
+        return Some(Verdict { decided_below, executed: reader.executed_height() });
+    }
+    let turn = fence?.try_acquire_owned().ok()?;
+    let proposal = proposals.open(replica.ledger, || (reader.executed_height(), reader.log_end_offset()));
+    let executed = replica.submit(Transaction::Advance(Advance { log_start: 0 })).ok()?;
+    tasks.job("fence", async move {
+        if executed.await.is_ok() {
+            proposal.executed(true);
+        }
+        drop(turn);
+    });
+    None
+}
+
+impl Work<'_> {
+    /// True if nothing is left until the ledger changes.
+    pub(super) async fn look_for_orphans(self, source: &Source, state: &mut State) -> Result<bool, StepError> {
+        let Some(replica) = source.replica() else { return Ok(true) };
+        state.has_unused |= self.connector.proposals().take_unused(self.ledger);
+        if let Some((at, height)) = state.looked {
+            if height == replica.reader.executed_height() && !state.has_undecided && !state.has_unused {
+                return Ok(true);
+            }
+            if at.elapsed() < if state.has_unused { LOOK_AGAIN_AFTER } else { LOOK_EVERY } {
+                return Ok(false);
+            }
+        }
+        let _turn = self.all.disposing.acquire().await;
+        self.destroy_orphans(replica, state, None).await?;
+        Ok(!state.has_undecided)
+    }
+
+    /// One search from the cursor. With `all_below`, every node of ours is asked, so that none of its copies can come later, and the
+    /// result says whether all that was proposed below that height is decided.
+    pub(super) async fn destroy_orphans(
+        self,
+        replica: &ReplicaHandle,
+        state: &mut State,
+        all_below: Option<Height>,
+    ) -> Result<bool, StepError> {
+        let (notes, height) = (&self.connector.progress().decided, replica.reader.executed_height());
+        let mut decided: Decided = notes.read(self.ledger)?.unwrap_or_default();
+        let mut origins = self.origins(&decided).await?;
+        if all_below.is_some() {
+            let labelling =
+                siblings::connectors(self.node).into_iter().filter(|it| !siblings::is_outdated(self.node, *it));
+            origins.extend(labelling.chain([self.node.id()]));
+        }
+        let mut undecided = BTreeSet::new();
+        for origin in &origins {
+            let below = decided.entry(*origin).or_default();
+            let (now_below, is_complete) = self.search(replica, *origin, *below, all_below.is_some()).await?;
+            undecided.extend((!is_complete).then_some(*origin));
+            if std::mem::replace(below, now_below) != now_below {
+                notes.write(self.ledger, &decided)?;
+            }
+        }
+        // Under load the newest are always undecided. That is no reason to hurry.
+        let is_idle = height == replica.reader.executed_height();
+        let has_unused =
+            state.has_unused && undecided.contains(&self.node.id()) && (is_idle || !self.has_verdict(replica));
+        *state = State { looked: Some((Instant::now(), height)), has_undecided: !undecided.is_empty(), has_unused };
+        Ok(all_below.is_none_or(|wanted| origins.iter().all(|origin| decided[origin] >= wanted.max(1))))
+    }
+
+    fn has_verdict(self, replica: &ReplicaHandle) -> bool {
+        verdict(replica, self.connector.proposals(), None, &self.all.tasks).is_some()
+    }
+
+    /// The nodes that have proposed payloads here at or above their heights.
+    pub(super) async fn origins(self, from: &Decided) -> Result<BTreeSet<NodeId>, StepError> {
+        let (mut origins, mut next) = (BTreeSet::new(), Some(NodeId(0)));
+        while let Some(node) = next {
+            let first = self.connector.list(self.start(node, from.get(&node).copied().unwrap_or(0)), 1).await?.pop();
+            let Some(Origin::Proposed { node: found, .. }) = first.map(|listed| listed.label.origin) else { break };
+            origins.extend((found == node).then_some(node));
+            next = if found == node { node.0.checked_add(1).map(NodeId) } else { Some(found) };
+        }
+        Ok(origins)
+    }
+
+    fn start(self, node: NodeId, after: Height) -> Labelled {
+        Label { ledger: self.ledger, origin: Origin::Proposed { node, after, from: 0 } }.start()
+    }
+
+    /// Destroys one node's orphans from a height on. Returns the height below which none is left, and whether that is all.
+    pub(super) async fn search(
+        self,
+        replica: &ReplicaHandle,
+        origin: NodeId,
+        from: Height,
+        insists: bool,
+    ) -> Result<(Height, bool), StepError> {
+        let below = self.ask(replica, origin, insists).await;
+        if let Some(below) = below {
+            self.connector.close_proposals(self.ledger, origin, below)?;
+            self.connector.settle().await?;
+        }
+        let mut at = self.start(origin, from);
+        loop {
+            let listed = self.connector.list(at, LISTED_AT_ONCE).await?;
+            let mut page: Vec<_> = listed.iter().filter_map(|listed| Proposed::by(origin, listed)).collect();
+            let has_later = page.extract_if(.., |it| below.is_some_and(|below| it.after >= below)).count() > 0;
+            let is_last = page.len() < LISTED_AT_ONCE;
+            let mut unnamed = self.unnamed(replica, origin, page).await?;
+            if !unnamed.is_empty() {
+                // Only a verdict from after the listing covers them for certain: a node that restarts may go back a few blocks.
+                let Some(now_below) = self.ask(replica, origin, true).await.filter(|_| below.is_some()) else {
+                    return Ok((from, false));
+                };
+                unnamed = self.unnamed(replica, origin, unnamed).await?;
+                if unnamed.iter().any(|it| it.after >= now_below) {
+                    return Ok((from, false));
+                }
+                let keys: Vec<_> = unnamed.iter().map(|it| it.key).collect();
+                let removed = self.connector.dispose(&[], &keys, Disposal::Destroy).await?;
+                metrics::counter!("waybill_connector_orphans_destroyed_total").increment(removed.payloads);
+                tracing::debug!(ledger = %self.ledger, %origin, removed.payloads, "destroyed payloads that were never ordered");
+            }
+            match listed.last() {
+                Some(last) if !is_last => at = *last,
+                _ => return Ok((below.unwrap_or(from).max(from), !has_later)),
+            }
+        }
+    }
+
+    /// The height below which a node's proposals are decided on our own replica. `None` if that is not known now.
+    async fn ask(self, replica: &ReplicaHandle, origin: NodeId, insists: bool) -> Option<Height> {
+        // A node that has left can submit nothing. If it is admitted again, that is in a later block.
+        let (executed, terms) = (replica.reader.executed_height(), replica.reader.terms());
+        if terms.iter().any(|term| term.left.contains(&origin)) && !terms.origins(&[]).contains_key(&origin) {
+            return Some(executed + 1);
+        }
+        let Verdict { decided_below, executed } = if origin == self.node.id() {
+            verdict(
+                replica,
+                self.connector.proposals(),
+                insists.then(|| self.partition.fence.clone()),
+                &self.all.tasks,
+            )?
+        } else {
+            let request = (self.ledger, insists).to_bytes();
+            Verdict::from_bytes(&self.node.call(origin, Service::Proposals, request, ANSWER_TIMEOUT).await.ok()?)
+                .ok()?
+        };
+        let mut progress = replica.progress();
+        timeout(ANSWER_TIMEOUT, progress.wait_for(|progress| progress.executed >= executed)).await.ok()?.ok()?;
+        Some(decided_below)
+    }
+
+    /// Those of the payloads that no entry from the log's cut to its end names.
+    async fn unnamed(
+        self,
+        replica: &ReplicaHandle,
+        origin: NodeId,
+        page: Vec<Proposed>,
+    ) -> Result<Vec<Proposed>, StepError> {
+        let (reader, Some(mut next)) = (&replica.reader, page.iter().map(|it| it.from).min()) else { return Ok(page) };
+        let (mut unnamed, end): (HashMap<_, _>, _) =
+            (page.into_iter().map(|it| (it.key, it)).collect(), reader.log_end_offset());
+        while next < end && !unnamed.is_empty() {
+            let entries = reader.entries(next, AT_ONCE)?;
+            match entries.first() {
+                // Only what is deleted may be missing.
+                Some(first) if first.base_offset <= next.max(reader.log_start_offset()) => {}
+                None if reader.log_start_offset() >= end => break,
+                _ => return Err(ReadError::Corrupt("a run of batches").into()),
+            }
+            for entry in entries.iter().filter(|entry| entry.origin == origin) {
+                let sent = entry.former().first().map_or(entry.send.commitment, |version| version.commitment);
+                self.connector.keys_of(entry, sent).for_each(|key| _ = unnamed.remove(&key));
+            }
+            next = entries[entries.len() - 1].last_offset() + 1;
+            tokio::task::yield_now().await;
+        }
+        Ok(unnamed.into_values().collect())
+    }
+}
+
+/// A payload or data key that was stored before its batch was ordered.
+struct Proposed {
+    key: Commitment,
+    after: Height,
+    from: Offset,
+}
+
+impl Proposed {
+    fn by(origin: NodeId, listed: &Labelled) -> Option<Self> {
+        let Origin::Proposed { node, after, from } = listed.label.origin else { return None };
+        (node == origin).then_some(Proposed { key: listed.key, after, from })
+    }
+}

@@ -1,0 +1,113 @@
+//! Removes the payloads that no ledger retains: those before a partition's log start, and those of deleted topics.
+//!
+//! That happens after the topic's `file.delete.delay.ms`: consumers and partners may be reading them. Their bytes go when that is
+//! cheap, unless some of the records were erased, or may have been without this node hearing of it.
+
+use super::source::Source;
+use super::{StepError, Work};
+use crate::policy::settings::delete_delay;
+use std::ops::Range;
+use std::time::Duration;
+use tokio::time::Instant;
+use waybill_connector::store::{Disposal, Label, Labelled, Origin};
+use waybill_types::Offset;
+
+/// Payloads that are listed together.
+pub(super) const LISTED_AT_ONCE: usize = 16_384;
+
+#[derive(Default)]
+pub(super) struct State {
+    /// The offset up to which payloads are removed next, and when we learned of it. Later deletions wait for the next round.
+    due: Option<(Offset, Instant)>,
+    /// What the cursor says.
+    removed_before: Option<Offset>,
+}
+
+impl Work<'_> {
+    /// True if nothing is left to remove. `has_erasures` says that this node has seen some on the partition.
+    pub(super) async fn remove(
+        self,
+        source: &Source,
+        state: &mut State,
+        has_erasures: bool,
+    ) -> Result<bool, StepError> {
+        let (notes, deleted_before) = (&self.connector.progress().removed, source.deleted_before());
+        let next = match state.removed_before {
+            Some(next) => next,
+            None => *state.removed_before.insert(notes.read(self.ledger)?.unwrap_or(0)),
+        };
+        if next >= deleted_before && !source.is_deleted {
+            return Ok(true);
+        }
+        // A deleted topic's delay begins anew, since all of it goes.
+        let wanted = if source.is_deleted { Offset::MAX } else { deleted_before };
+        state.due.take_if(|(end, _)| source.is_deleted && *end != wanted);
+        let (end, since) = *state.due.get_or_insert((wanted, Instant::now()));
+        if since.elapsed() < self.delay() {
+            return Ok(false);
+        }
+        let _turn = self.all.disposing.acquire().await;
+        if source.is_deleted
+            && let Some(pending) = self.connector.pending_rewrite(self.ledger)?
+        {
+            self.connector.end_rewrite(self.ledger, pending.batches.iter().map(|batch| batch.after).collect()).await?;
+        }
+        self.connector.settle().await?;
+        let offsets = next..end.min(wanted);
+        let is_erased = source.is_deleted && has_erasures || self.may_be_erased(source, &offsets)?;
+        // Destroying a page at a time would copy the later pages again and again, so all are removed first.
+        for disposal in [Disposal::Remove].into_iter().chain(is_erased.then_some(Disposal::Destroy)) {
+            // The batch in which the log begins stays whole.
+            let mut at = offsets.start;
+            while let Some(page) = source.page(at..offsets.end)? {
+                let removed = self.connector.dispose(&page.payloads, &[], disposal).await?;
+                tracing::debug!(ledger = %self.ledger, before = page.next, removed.payloads, removed.bytes, "payloads removed");
+                at = page.next;
+            }
+        }
+        self.destroy_listed(source, offsets.clone()).await?;
+        let next = offsets.end.min(deleted_before).max(next);
+        notes.write(self.ledger, &next)?;
+        *state = State { due: None, removed_before: Some(next) };
+        Ok(offsets.end == wanted)
+    }
+
+    /// Destroys the payloads at these deleted offsets that only their labels tell of: our copy of the ledger is cut there, or ends
+    /// before them. Of a deleted topic, those that were never ordered too.
+    pub(super) async fn destroy_listed(self, source: &Source, offsets: Range<Offset>) -> Result<(), StepError> {
+        let is_within = |listed: &Labelled| match listed.label.origin {
+            _ if source.is_deleted => true,
+            Origin::Ordered { last, .. } => last < offsets.end,
+            Origin::Proposed { .. } => false,
+        };
+        let first = if source.is_deleted { 0 } else { offsets.start };
+        let start = Label { ledger: self.ledger, origin: Origin::Ordered { first, last: 0 } }.start();
+        // Most of the time there is none, and a page would be read for nothing.
+        let mut limit = 1;
+        loop {
+            let listed = self.connector.list(start, limit).await?;
+            let keys: Vec<_> = listed.iter().take_while(|listed| is_within(listed)).map(|listed| listed.key).collect();
+            if keys.is_empty() {
+                return Ok(());
+            }
+            if std::mem::replace(&mut limit, LISTED_AT_ONCE) > 1 {
+                self.connector.dispose(&[], &keys, Disposal::Destroy).await?;
+            }
+        }
+    }
+
+    /// False only if the global ledger has all blocks up to the deletion of these offsets, and none of them erases any.
+    fn may_be_erased(self, source: &Source, offsets: &Range<Offset>) -> Result<bool, StepError> {
+        let global = self.node.global();
+        Ok(offsets.start < source.cut_before()?
+            || global.deleted_before(self.ledger) < offsets.end && !source.is_deleted
+            || !global.erasures(self.ledger, offsets.start..=offsets.end - 1)?.is_empty())
+    }
+
+    /// The topic's current deletion delay or, once the topic is deleted, the one that it was created with.
+    fn delay(self) -> Duration {
+        let (global, id) = (self.node.global(), self.ledger.topic);
+        let current = global.system().topic(id).map(|topic| delete_delay(&topic.policy.settings));
+        current.or_else(|| Some(delete_delay(&global.topic_by_id(id)?.topic.policy.settings))).unwrap_or_default()
+    }
+}

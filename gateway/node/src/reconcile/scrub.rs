@@ -1,0 +1,186 @@
+//! Compares everything again, slowly and without the cursors. That finds what no ledger announces: damage, lost objects, and stores
+//! that were put back to an earlier state.
+
+use super::fill::is_wanted;
+use super::source::{AT_ONCE, Source};
+use super::{Reconciler, StepError, Work};
+use crate::payloads::at_once;
+use bytes::Bytes;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use waybill_connector::store::Disposal;
+use waybill_connector::{Decided, Holding, Removal};
+use waybill_consensus::replica::ReplicaHandle;
+use waybill_ledger::partition::Entry;
+use waybill_types::Offset;
+
+/// After each step the scrub rests this many times as long, so it takes at most 2 % of the stores' time.
+const REST: u32 = 49;
+/// The pause between a start and the first pass, in which the node catches up.
+const FIRST_AFTER: Duration = Duration::from_secs(10);
+/// The pause between two passes.
+const EVERY: Duration = Duration::from_secs(24 * 3600);
+/// The same after a failure.
+const RETRY_PAUSE: Duration = Duration::from_secs(300);
+/// How often the scrub looks whether all of a partition's rewrites have been seen.
+const REPLACED_POLL: Duration = Duration::from_millis(300);
+
+/// The time that the scrub has worked since it last rested.
+struct Pace(Instant);
+
+impl Pace {
+    async fn rest(&mut self) {
+        sleep(self.0.elapsed() * REST).await;
+        self.0 = Instant::now();
+    }
+}
+
+pub(super) async fn follow(all: Arc<Reconciler>) {
+    sleep(FIRST_AFTER).await;
+    // The indexes alone show what a backup lacks, long before all payloads are read.
+    let mut reads = false;
+    loop {
+        let pass = scrub(&all, reads && !all.connector.stores().any(|(_, store)| store.charges_for_reads())).await;
+        if let Err(error) = &pass {
+            tracing::warn!(%error, "the scrub of the stores has failed, and will begin again");
+        }
+        match pass {
+            Ok(()) if !reads => reads = true,
+            Ok(()) => sleep(EVERY).await,
+            Err(_) => sleep(RETRY_PAUSE).await,
+        }
+    }
+}
+
+/// Without `reads`, a payload that the index has counts as intact.
+async fn scrub(all: &Reconciler, reads: bool) -> Result<(), StepError> {
+    let (mut pace, mut partitions, mut named) = (Pace(Instant::now()), all.partitions(), 0);
+    // A node that restarts often must not always scrub the same ones.
+    let first = all.node.clock().now_ms() as usize % partitions.len().max(1);
+    partitions.rotate_left(first);
+    for partition in partitions {
+        named += all.work(&partition).scrub(reads, &mut pace).await?;
+    }
+    // Counted last, so that what retention has removed meanwhile makes the result too low and not too high.
+    let mut unlabelled = 0;
+    for (_, store) in all.connector.stores() {
+        let mut next = Some(Bytes::new());
+        while let Some(from) = next {
+            let census = store.census(from).await?;
+            (unlabelled, next) = (unlabelled + census.unlabelled, census.next);
+            pace.rest().await;
+        }
+    }
+    let unnamed = unlabelled.saturating_sub(named);
+    if unnamed > 0 {
+        tracing::warn!(
+            payloads = unnamed,
+            "the stores have payloads or keys from an earlier release that no ledger here names; they \
+            are never served, and are not destroyed because nothing says what they are"
+        );
+    }
+    metrics::gauge!("waybill_connector_unnamed_payloads").set(unnamed as f64);
+    metrics::counter!("waybill_connector_scrubs_total").increment(1);
+    Ok(())
+}
+
+impl Work<'_> {
+    /// Returns how many payloads and keys without labels the ledger accounts for.
+    async fn scrub(self, reads: bool, pace: &mut Pace) -> Result<u64, StepError> {
+        let source = Source::of(self.node, self.ledger);
+        let removed_before =
+            self.connector.progress().removed.read(self.ledger)?.unwrap_or(0).min(source.deleted_before());
+        let (mut next, mut named) = (0, 0);
+        while let Some(page) = source.page(next..i64::MAX)? {
+            // A page may hold deleted batches and others.
+            let gone = if next < removed_before { source.page(next..removed_before)? } else { None };
+            let (payloads, end) = gone.as_ref().map_or((&page.payloads, page.next), |gone| (&gone.payloads, gone.next));
+            let (found, unlabelled) = self.connector.find(payloads).await?;
+            match (gone.is_some(), source.replica()) {
+                (true, _) if !found.is_empty() => _ = self.connector.dispose(&found, &[], Disposal::Destroy).await?,
+                (true, _) => {}
+                (false, replica) => {
+                    named += unlabelled;
+                    if let Some(replica) = replica {
+                        self.verify(replica, next..end, reads, pace).await?;
+                    }
+                }
+            }
+            next = end;
+            pace.rest().await;
+        }
+        if !source.is_deleted {
+            self.destroy_listed(&source, 0..removed_before).await?;
+        }
+        if let Some(replica) = source.replica() {
+            for origin in self.origins(&Decided::new()).await? {
+                self.search(replica, origin, 0, false).await?;
+                pace.rest().await;
+            }
+        }
+        Ok(named)
+    }
+
+    /// Destroys what is erased or replaced at these offsets, and has come back.
+    async fn weed(self, replica: &ReplicaHandle, held: &[(Arc<Entry>, Holding)]) -> Result<(), StepError> {
+        let (reader, keeps_erased) = (&replica.reader, self.all.keeps_erased.is_some());
+        let (erasures, mut doomed, mut partners) = (reader.erasures(), Vec::new(), Vec::new());
+        for (entry, holding) in held {
+            if erasures.touch(entry.base_offset, entry.last_offset()) {
+                let is_back = !keeps_erased && (holding.has_current || holding.former.is_some());
+                doomed.extend(Removal::all_of(entry).filter(|_| is_back));
+            } else if holding.former.is_some() && !(keeps_erased && erasures.newest_in(entry) > 0) {
+                if entry.sender != *self.node.org() {
+                    partners.push(entry.clone());
+                } else if holding.is_whole() {
+                    doomed.extend(Removal::former_of(entry));
+                }
+            }
+        }
+        while !partners.is_empty() && Source::of(self.node, self.ledger).replica().is_some() {
+            match self.log(replica).replaced(partners.clone())? {
+                Some(replaced) => {
+                    doomed.extend(replaced.iter().flat_map(|entry| Removal::former_of(entry)));
+                    break;
+                }
+                None => sleep(REPLACED_POLL).await,
+            }
+        }
+        if !doomed.is_empty() {
+            self.connector.dispose(&doomed, &[], Disposal::Destroy).await?;
+        }
+        Ok(())
+    }
+
+    /// Weeds these offsets, and reads our own batches there, which restores those that are damaged or missing.
+    async fn verify(
+        self,
+        replica: &ReplicaHandle,
+        offsets: Range<Offset>,
+        reads: bool,
+        pace: &mut Pace,
+    ) -> Result<(), StepError> {
+        let (reader, org) = (&replica.reader, self.node.org());
+        let mut entries = reader.entries(offsets.start, AT_ONCE)?;
+        entries.retain(|entry| entry.base_offset < offsets.end && !entry.is_marker());
+        let holdings = self.connector.holdings(&entries).await?;
+        let mut held: Vec<_> = entries.into_iter().zip(holdings).collect();
+        pace.rest().await;
+        self.weed(replica, &held).await?;
+        pace.0 = Instant::now();
+        held.retain(|(entry, holding)| {
+            entry.sender == *org && is_wanted(reader, entry) && (reads || !holding.is_whole())
+        });
+        let mut left: Vec<_> = held.into_iter().map(|(entry, _)| entry).collect();
+        while !left.is_empty() {
+            let page: Vec<_> = left.drain(..at_once(&left)).collect();
+            let failed =
+                page.iter().zip(self.obtain(reader, &page).await).filter_map(|(entry, got)| Some((entry, got.err()?)));
+            self.reopen(failed.map(|(entry, lack)| (entry.base_offset..entry.last_offset() + 1, lack)).collect());
+            pace.rest().await;
+        }
+        Ok(())
+    }
+}

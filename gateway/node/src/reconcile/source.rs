@@ -1,0 +1,72 @@
+//! A partition's ledger at one moment: our replica or, where we no longer follow it, the global ledger's copy. That covers deleted
+//! topics, and those that we may no longer read.
+
+use super::StepError;
+use std::ops::Range;
+use std::sync::Arc;
+use waybill_connector::Removal;
+use waybill_consensus::node::Node;
+use waybill_consensus::replica::ReplicaHandle;
+use waybill_ledger::global::GlobalLedger;
+use waybill_types::{LedgerId, Offset};
+
+/// Batches that are looked up together.
+pub(super) const AT_ONCE: usize = 1024;
+
+pub(super) struct Source {
+    global: Arc<GlobalLedger>,
+    ledger: LedgerId,
+    followed: Option<ReplicaHandle>,
+    pub is_deleted: bool,
+}
+
+/// Every payload that some consecutive batches have had.
+pub(super) struct Page {
+    pub payloads: Vec<Removal>,
+    /// The offset after the last of them.
+    pub next: Offset,
+}
+
+impl Source {
+    pub fn of(node: &Node, ledger: LedgerId) -> Self {
+        let (global, is_deleted) = (node.global().clone(), node.global().system().is_deleted(ledger.topic));
+        let followed = node.replica(ledger).filter(|replica| {
+            let progress = *replica.progress().borrow();
+            (progress.member || progress.learner) && !progress.halted && !is_deleted
+        });
+        Source { global, ledger, followed, is_deleted }
+    }
+
+    /// Our replica, if it keeps up with the ledger.
+    pub fn replica(&self) -> Option<&ReplicaHandle> {
+        self.followed.as_ref()
+    }
+
+    /// The log start or, if the topic is deleted, the log's end.
+    pub fn deleted_before(&self) -> Offset {
+        self.replica()
+            .map_or_else(|| self.global.deleted_before(self.ledger), |replica| replica.reader.log_start_offset())
+    }
+
+    /// The offset before which this node lacks blocks, and so may not know of erasures.
+    pub fn cut_before(&self) -> Result<Offset, StepError> {
+        let skipped = self.replica().map(|replica| replica.reader.cut()).transpose()?.flatten();
+        Ok(self.global.cut_at(self.ledger).next_offset.max(skipped.map_or(0, |cut| cut.next_offset())))
+    }
+
+    /// The first batches that end within these offsets. `None` if there are none.
+    pub fn page(&self, offsets: Range<Offset>) -> Result<Option<Page>, StepError> {
+        if let Some(replica) = self.replica() {
+            let mut entries = replica.reader.entries(offsets.start, AT_ONCE)?;
+            entries.retain(|entry| entry.last_offset() < offsets.end);
+            let payloads =
+                entries.iter().filter(|entry| !entry.is_marker()).flat_map(|entry| Removal::all_of(entry)).collect();
+            return Ok(entries.last().map(|last| Page { payloads, next: last.last_offset() + 1 }));
+        }
+        let mut batches = self.global.row_sent_from(self.ledger, offsets.start, AT_ONCE)?;
+        batches.retain(|batch| *batch.offsets().end() < offsets.end);
+        let payloads = self.global.payloads_of(self.ledger, &batches)?.into_iter();
+        let payloads = payloads.map(|(sender, commitment)| Removal { sender, commitment }).collect();
+        Ok(batches.last().map(|last| Page { payloads, next: last.offsets().end() + 1 }))
+    }
+}

@@ -1,0 +1,202 @@
+//! What operators should know of a node's payloads: whether a new node has them, which are missing, and which stores fail.
+
+use super::Reconciler;
+use super::lane::{Lane, Open};
+use futures_util::future::join_all;
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fs, io};
+use tokio::time::{sleep, timeout};
+use waybill_connector::Lack;
+use waybill_ledger::files::{self, Readers};
+use waybill_ledger::journal::Journal;
+use waybill_types::{LedgerId, Offset};
+
+/// In the data directory of a node that has never had all of its organisation's payloads.
+const NEW_FILE: &str = "new";
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
+const CHECK_EVERY: Duration = Duration::from_secs(5);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The state of a node's payloads.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Status {
+    /// Set until a new node has its organisation's payloads.
+    pub copying: Option<Copying>,
+    /// Over all partitions.
+    pub shortfall: Shortfall,
+    /// The stores that fail, each with its error.
+    pub failing: Vec<(&'static str, String)>,
+}
+
+/// How far a new node has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Copying {
+    /// Batches that it has got since its start.
+    pub batches: u64,
+    /// How many offsets it has yet to go through. `None` until it has the ledgers.
+    pub offsets_left: Option<u64>,
+}
+
+/// How many of its organisation's batches a node lacks, by what may be hoped for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Shortfall {
+    /// Another of our nodes may have them, and does not answer, or our own store fails.
+    pub awaited: u64,
+    /// None of our nodes has them. A partner that does not answer may.
+    pub at_partners: u64,
+    /// Nobody has them.
+    pub lost: u64,
+}
+
+#[derive(Default)]
+pub(super) struct Known {
+    copying: Option<Copying>,
+    shortfalls: BTreeMap<LedgerId, Shortfall>,
+    failing: Vec<(&'static str, String)>,
+}
+
+/// Notes that a node is new if it has no journal yet. To be called before that is created.
+pub fn mark_if_new(dir: &Path) -> io::Result<()> {
+    if !matches!(Journal::first_segment_in(&crate::data_dir::journal(dir)), Ok(Some(_))) {
+        fs::create_dir_all(dir)?;
+        files::replace(
+            &dir.join(NEW_FILE),
+            b"This node is not ready until it has its organisation's payloads.\n",
+            Readers::All,
+        )?;
+    }
+    Ok(())
+}
+
+impl Known {
+    pub fn of(dir: &Path) -> Self {
+        Known { copying: dir.join(NEW_FILE).exists().then(Copying::default), ..Known::default() }
+    }
+}
+
+impl Shortfall {
+    /// One failure alone does not count: it may have met a batch that was just being rewritten.
+    pub(super) fn of(lane: &Lane) -> Self {
+        let mut shortfall = Shortfall::default();
+        for run in lane.runs() {
+            match run.open {
+                Open::Lacking(Lack::Lost) if run.attempts > 1 => shortfall.lost += run.batches,
+                Open::Lacking(Lack::AtPartners) => shortfall.at_partners += run.batches,
+                Open::Lacking(Lack::Unavailable) if run.attempts > 1 => shortfall.awaited += run.batches,
+                _ => {}
+            }
+        }
+        shortfall
+    }
+}
+
+impl Reconciler {
+    /// Reads only memory.
+    pub fn status(&self) -> Status {
+        let (known, mut shortfall) = (self.status.lock(), Shortfall::default());
+        for one in known.shortfalls.values() {
+            shortfall.awaited += one.awaited;
+            shortfall.at_partners += one.at_partners;
+            shortfall.lost += one.lost;
+        }
+        Status { copying: known.copying, shortfall, failing: known.failing.clone() }
+    }
+
+    pub(super) fn note_shortfall(&self, ledger: LedgerId, shortfall: Shortfall) {
+        let shortfalls = &mut self.status.lock().shortfalls;
+        _ = if shortfall == Shortfall::default() {
+            shortfalls.remove(&ledger)
+        } else {
+            shortfalls.insert(ledger, shortfall)
+        };
+    }
+
+    pub(super) fn note_copied(&self, batches: u64) {
+        self.status.lock().copying.iter_mut().for_each(|copying| copying.batches += batches);
+    }
+
+    /// Where each log ends that may have batches of ours. `None` until this node has all that the network had at the time of the call.
+    async fn log_ends(&self) -> Option<Vec<(LedgerId, Offset)>> {
+        let (node, global) = (&self.node, self.node.global());
+        let committed = node.global_committed(LEADER_TIMEOUT).await?;
+        while node.global_status().current().applied_index.unwrap_or(0) < committed {
+            sleep(LOOK_EVERY).await;
+        }
+        let system = global.system();
+        system.roster().member(node.id())?;
+        let ours = system.topics().filter(|topic| topic.parties().any(|org| org == node.org()));
+        let mut ends = Vec::new();
+        for ledger in
+            ours.flat_map(|topic| topic.ledgers()).filter(|ledger| global.height(*ledger) > 1).collect::<Vec<_>>()
+        {
+            let height = global.height(ledger);
+            timeout(LEADER_TIMEOUT, node.replica(ledger)?.progress().wait_for(|it| it.executed >= height || it.halted))
+                .await
+                .ok()?
+                .ok()?;
+            ends.push((ledger, node.replica(ledger)?.reader.log_end_offset()));
+        }
+        Some(ends)
+    }
+
+    /// How many offsets before `end` may have batches that another of our nodes can still give us.
+    fn offsets_left(&self, ledger: LedgerId, end: Offset) -> u64 {
+        if super::Source::of(&self.node, ledger).replica().is_none() {
+            return 0;
+        }
+        let Some(partition) = self.partition(ledger) else { return end.unsigned_abs() };
+        let filling = partition.filling.lock();
+        let lane = filling.lanes.get(self.node.org());
+        let is_awaited = |open, attempts| match open {
+            Open::Lacking(Lack::Lost) => attempts < 2,
+            open => matches!(open, Open::Arriving | Open::Lacking(Lack::Unavailable)),
+        };
+        let runs = lane.into_iter().flat_map(Lane::runs).filter(|run| is_awaited(run.open, run.attempts));
+        let ranges = runs
+            .map(|run| run.offsets.clone())
+            .chain(lane.and_then(Lane::fresh))
+            .chain(std::iter::once(filling.next..end));
+        ranges.map(|range| (range.end.min(end) - range.start).max(0).unsigned_abs()).sum()
+    }
+}
+
+/// Returns when a new node has all that its organisation had sent at its start, as far as that can be had from its other nodes.
+pub(super) async fn await_payloads(all: Arc<Reconciler>) {
+    let mut ends = None;
+    while all.status.lock().copying.is_some() {
+        if ends.is_none() {
+            ends = all.log_ends().await;
+        }
+        let offsets_left =
+            ends.as_ref().map(|ends| ends.iter().map(|(ledger, end)| all.offsets_left(*ledger, *end)).sum());
+        if offsets_left == Some(0) {
+            if let Err(error) = fs::remove_file(all.dir.join(NEW_FILE)) {
+                tracing::warn!(%error, dir = %all.dir.display(), "the next start will take this node for a new one again");
+            }
+            all.status.lock().copying = None;
+            return;
+        }
+        all.status.lock().copying.iter_mut().for_each(|copying| copying.offsets_left = offsets_left);
+        sleep(LOOK_EVERY).await;
+    }
+}
+
+/// Keeps the list of failing stores current, for ever.
+pub(super) async fn watch_stores(all: Arc<Reconciler>) {
+    loop {
+        let checks = all.connector.stores().map(|(name, store)| async move {
+            let checked = timeout(CHECK_TIMEOUT, store.check()).await;
+            let error = checked
+                .map_or(Some("it does not answer".to_owned()), |checked| checked.err().map(|error| error.to_string()));
+            metrics::gauge!("waybill_connector_store_failing", "store" => name).set(u8::from(error.is_some()));
+            Some((name, error?))
+        });
+        let failing = join_all(checks).await.into_iter().flatten().collect();
+        all.status.lock().failing = failing;
+        sleep(CHECK_EVERY).await;
+    }
+}

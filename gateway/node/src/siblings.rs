@@ -1,0 +1,60 @@
+//! The organisation's other nodes, as far as payloads are concerned: which store some, and which release they run.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use waybill_consensus::node::Node;
+use waybill_ledger::files::{self, Readers};
+use waybill_types::NodeId;
+
+/// In the data directory of a node that has seen all of its organisation's nodes upgraded.
+const UPGRADED_FILE: &str = "upgraded";
+
+/// Those that have a connector.
+pub fn connectors(node: &Node) -> Vec<NodeId> {
+    let roster = node.roster();
+    let others = roster.nodes_of(node.org()).iter().filter(|other| other.id != node.id());
+    others.filter(|other| other.connector_address.is_some()).map(|other| other.id).collect()
+}
+
+/// Whether a node is known to run a release that takes no copies.
+pub fn is_outdated(node: &Node, other: NodeId) -> bool {
+    node.links().about(other).is_some_and(|about| !about.rules.know_copies())
+}
+
+/// Says whether `acks=all` waits for copies. That begins when all of the organisation's nodes are upgraded, whatever its partners run.
+#[derive(Clone)]
+pub struct CopyRule {
+    node: Node,
+    /// After a restart we do not know the release of a node that is down.
+    file: Arc<(PathBuf, AtomicBool)>,
+}
+
+impl CopyRule {
+    /// `dir` is the node's data directory.
+    pub fn new(node: Node, dir: &Path) -> Self {
+        let file = dir.join(UPGRADED_FILE);
+        let exists = AtomicBool::new(file.exists());
+        CopyRule { node, file: Arc::new((file, exists)) }
+    }
+
+    /// Whether the rule has begun.
+    pub fn is_in_force(&self) -> bool {
+        let (node, (file, exists)) = (&self.node, &*self.file);
+        if node.global().system().rules().know_copies() {
+            return true;
+        }
+        let roster = node.roster();
+        let others = || roster.nodes_of(node.org()).iter().map(|other| other.id).filter(|other| *other != node.id());
+        if others().any(|other| is_outdated(node, other)) {
+            return false;
+        }
+        if others().all(|other| node.links().about(other).is_some())
+            && !exists.swap(true, Ordering::Relaxed)
+            && let Err(error) = files::replace(file, b"All nodes of this organisation take copies.\n", Readers::All)
+        {
+            tracing::warn!(%error, file = %file.display(), "after a restart, acks=all will wait for copies only once all nodes are up");
+        }
+        exists.load(Ordering::Relaxed)
+    }
+}
