@@ -24,6 +24,9 @@ COPY waybill /waybill
 FROM ${BINARY} AS binary
 
 FROM debian:trixie-slim
+# No bucket can be used without the certificate authorities.
+RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates \
+    && rm -rf /var/lib/apt/lists/*
 # For all that a node keeps: a new volume mounted there belongs to the node's user.
 RUN useradd --uid 10001 --home-dir /var/lib/waybill --no-create-home --shell /usr/sbin/nologin waybill \
     && install --directory --owner waybill /var/lib/waybill

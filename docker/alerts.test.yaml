@@ -65,6 +65,42 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: 'waybill_missing_batches{instance="acme", job="waybill", state="lost"}'
+        values: 0 0 3
+    alert_rule_test:
+      - {alertname: WaybillBatchesLost, eval_time: 1m, exp_alerts: []}
+      - alertname: WaybillBatchesLost
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill, state: lost}
+            exp_annotations: {summary: "3 batches that the organisation of acme has sent are lost: `waybill payload lost` lists them"}
+
+  - interval: 1m
+    input_series:
+      - series: 'waybill_problem{instance="acme", job="waybill", kind="payloads-missing"}'
+        values: 0 1x15
+    alert_rule_test:
+      - {alertname: WaybillBatchesMissing, eval_time: 5m, exp_alerts: []}
+      - alertname: WaybillBatchesMissing
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill, kind: payloads-missing}
+            exp_annotations: {summary: "acme lacks batches of its organisation, and whoever may have them does not answer"}
+
+  - interval: 1m
+    input_series:
+      - series: 'waybill_connector_store_failing{instance="acme", job="waybill", store="outbox"}'
+        values: 0 1 0 1x3
+    alert_rule_test:
+      - {alertname: WaybillStoreFailing, eval_time: 2m, exp_alerts: []}
+      - alertname: WaybillStoreFailing
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill, store: outbox}
+            exp_annotations: {summary: "The outbox of acme does not work: its /readyz says why"}
+
+  - interval: 1m
+    input_series:
       - series: 'waybill_connector_lost_keys_total{instance="acme", job="waybill", node="2"}'
         values: _ _ 1x20 2
     alert_rule_test:

@@ -22,6 +22,20 @@ groups:
         expr: waybill_connector_lost_payloads_total > 0 or increase(waybill_connector_corrupt_payloads_total[10m]) > 0
         annotations:
           summary: "{{ $labels.instance }} cannot serve payloads that it has kept"
+      - alert: WaybillBatchesLost
+        expr: waybill_missing_batches{state="lost"} > 0
+        annotations:
+          summary: "{{ $value }} batches that the organisation of {{ $labels.instance }} has sent are lost: `waybill payload lost` lists them"
+      - alert: WaybillBatchesMissing
+        expr: waybill_problem{kind="payloads-missing"} == 1
+        for: 10m
+        annotations:
+          summary: "{{ $labels.instance }} lacks batches of its organisation, and whoever may have them does not answer"
+      - alert: WaybillStoreFailing
+        expr: waybill_connector_store_failing == 1
+        for: 1m
+        annotations:
+          summary: "The {{ $labels.store }} of {{ $labels.instance }} does not work: its /readyz says why"
       - alert: WaybillKeyLost
         expr: increase(waybill_connector_lost_keys_total[10m]) > 0 or (waybill_connector_lost_keys_total > 0 unless waybill_connector_lost_keys_total offset 10m)
         annotations:

@@ -48,20 +48,25 @@ const BOOT: &str = r#"
 pub const RELEASE: &str = "trixie";
 
 /// A root of Debian as an archive, made on first use. It has systemd, and `adduser`, without which no service is installed.
+/// What else Waybill depends on is downloaded and not installed, so that apt can install it without a network.
 pub fn root() -> &'static Path {
     static ROOT: OnceLock<PathBuf> = OnceLock::new();
     ROOT.get_or_init(|| {
         command::require(&["unshare", "--net", "true"], "root");
         command::require(&["ip", "-V"], "iproute2");
         command::require(&["debootstrap", "--version"], "debootstrap");
+        command::require(&["dpkg-scanpackages", "--version"], "dpkg-dev");
         let folder = binary::target_directory().join("debian");
         fs::create_dir_all(&folder).expect("a folder in target/");
-        let archive = folder.join(RELEASE).with_extension("tar");
+        let archive = folder.join(format!("{RELEASE}-with-downloads.tar"));
         if !archive.exists() {
             // In memory: packages are installed with a sync for each file. Without what slim images leave out as well.
             let script = r#"mount -t tmpfs debian "$1"
                 debootstrap --force-check-gpg --variant=minbase --include=adduser,systemd "$3" "$1"
                 rm -rf "$1"/usr/share/doc "$1"/usr/share/man "$1"/usr/share/locale "$1"/var/cache/apt "$1"/var/lib/apt/lists/*
+                mkdir "$1/downloads"
+                (cd "$1/downloads" && apt-get download ca-certificates openssl procps libproc2-0 libncursesw6 && dpkg-scanpackages . >Packages)
+                echo 'deb [trusted=yes] file:/downloads ./' >"$1/etc/apt/sources.list"
                 tar -C "$1" --one-file-system -cf "$2.part" .
                 mv "$2.part" "$2""#;
             let place = TempDir::new().expect("a temporary directory");

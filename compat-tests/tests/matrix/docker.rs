@@ -42,6 +42,8 @@ fn four_organisations_in_containers_exchange_records() {
     daemon.docker(&["load", "--input", image[0].to_str().expect("a plain path")]);
     let user = daemon.docker(&["image", "inspect", "--format", "{{.Config.User}}", "waybill"]).text();
     assert!(user.trim().parse::<u32>().is_ok_and(|user| user > 0), "the image's user is {user}");
+    let authorities = "/etc/ssl/certs/ca-certificates.crt";
+    daemon.docker(&["run", "--rm", "--network", "none", "--entrypoint", "test", "waybill", "-s", authorities]);
 
     daemon.start_services();
     eventually("all services are healthy", LIMIT, || {

@@ -51,7 +51,7 @@ fn it_is_installed_and_upgraded_while_its_node_runs() {
     let machine = Machine::start();
     let install = |version: usize| {
         let package = fs::read(&packages[version][0]).expect("a package");
-        machine.run_with("cat >/tmp/waybill.deb; apt-get install -y /tmp/waybill.deb", &package);
+        machine.run_with("cat >/tmp/waybill.deb; apt-get update; apt-get install -y /tmp/waybill.deb", &package);
     };
     install(0);
     let state = "systemctl is-enabled waybill-node waybill-connector || systemctl is-active waybill-node || true";
@@ -69,6 +69,8 @@ fn it_is_installed_and_upgraded_while_its_node_runs() {
     machine.run(CONFIGURE);
     machine.run("systemctl enable --now waybill-node");
     expect_exchange(&machine, "127.0.0.1:9092", "127.0.0.1:9092");
+    machine.run("systemctl reload waybill-node; test -s /etc/ssl/certs/ca-certificates.crt");
+    assert_eq!(machine.run("systemctl show --property StartLimitIntervalUSec --value waybill-node"), "0\n");
     let process = "systemctl show --property MainPID waybill-node";
     let before = machine.run(process);
     install(1);
