@@ -25,7 +25,7 @@ full:
     #!/usr/bin/env bash
     set -u
     cargo build --release || exit
-    WAYBILL_BIN="$PWD/target/release/waybill" WAYBILL_COMPAT_FULL=1 cargo test --workspace --no-fail-fast -- --include-ignored
+    WAYBILL_BIN="$PWD/target/release/waybill" WAYBILL_COMPAT_FULL=1 cargo test --workspace --no-fail-fast -- --include-ignored --skip checker::full_run::
     tested=$?
     cargo run -p waybill-compat-tests --features programs --bin compatibility-results && exit $tested
 
@@ -40,6 +40,10 @@ one crate *words:
 # The stories that real clients tell, with their output, ignored or not: `just story clients::kcat`.
 story *words:
     cargo test --workspace --test stories -- --include-ignored --nocapture {{words}}
+
+# The checker's workload under faults, round after round, from a seed: `just torture 10 42`. WAYBILL_BIN names another binary.
+torture minutes="60" seed="100":
+    WAYBILL_TORTURE_MINUTES={{minutes}} WAYBILL_TORTURE_SEED={{seed}} cargo test --workspace --test stories -- --ignored --nocapture checker::full_run::
 
 # Builds a copy of the checkout with the newest dependencies, as `cargo install` without `--locked` does, and runs the main job on it.
 latest:

@@ -3,6 +3,7 @@
 //! A story that needs more than Rust and a C compiler, or that takes long, is ignored with the reason. `-- --ignored` runs those.
 
 mod builds;
+mod checker;
 mod clients;
 mod failures;
 mod matrix;

@@ -1,0 +1,105 @@
+//! What each fault does. Its time passes whatever the nodes do, and it ends with all nodes ready.
+
+use std::thread::{self, sleep};
+use std::time::Duration;
+
+use waybill_compat_tests::wire::set_read_acl;
+use waybill_test_servers::s3;
+
+use super::cluster::{Cluster, Server};
+use super::plan::{ACME, Fault, Nodes, Store};
+use super::workload::Workload;
+
+/// The age of a backup when it is needed.
+const BACKUP_AGE: Duration = Duration::from_secs(6);
+
+pub fn inflict(fault: &Fault, cluster: &mut Cluster<'_>, workload: &Workload<'_>) {
+    let servers = cluster.servers.clone();
+    match *fault {
+        Fault::Kill(ref nodes) => stop_for(cluster, nodes, || workload.on_fault()),
+        Fault::Pause(Nodes { site, ref slots }, lasts) => {
+            slots.iter().for_each(|slot| cluster.process(site, *slot).hang());
+            workload.on_fault();
+            sleep(lasts);
+            slots.iter().for_each(|slot| cluster.process(site, *slot).wake());
+        }
+        Fault::Absence(ref nodes, lasts, doomed) => stop_for(cluster, nodes, || {
+            workload.on_fault();
+            workload.doom(doomed);
+            sleep(lasts);
+        }),
+        Fault::LostDisks(Nodes { site, ref slots }) => {
+            for slot in slots {
+                workload.on_fault();
+                cluster.replace(site, *slot, None);
+            }
+        }
+        Fault::Restore { site } => {
+            // What was sent after the backup would be lost.
+            let _quiet = workload.pause_writers(site);
+            let is_disk = cluster.plan.sites[site].store == Store::Disk;
+            if is_disk {
+                cluster.take(site, 0).terminate();
+                let backup = cluster.back_up(site, 0);
+                cluster.spawn(site, 0);
+                cluster.wait_until_ready();
+                sleep(BACKUP_AGE);
+                cluster.replace(site, 0, Some(backup));
+            } else {
+                // The store is newer than any backup, so it needs the newest keys.
+                sleep(BACKUP_AGE / 2);
+                cluster.process(site, 0).hang();
+                let backup = cluster.back_up(site, 0);
+                cluster.replace(site, 0, Some(backup));
+            }
+        }
+        Fault::StoreFails { site, lasts, kills } => {
+            match &servers[site] {
+                Server::Bucket(bucket) => bucket.set_fault(Some(s3::Fault::Refuses(&["GET", "HEAD", "PUT", "DELETE"]))),
+                Server::Database(postgres) => postgres.go_away(),
+                Server::None => unreachable!("no plan has this"),
+            }
+            outage(cluster, workload, site, lasts, kills);
+            match &servers[site] {
+                Server::Bucket(bucket) => bucket.set_fault(None),
+                Server::Database(postgres) => postgres.come_back(),
+                Server::None => {}
+            }
+        }
+        Fault::StoreStalls { site, lasts, kills } => match &servers[site] {
+            Server::Bucket(bucket) => {
+                bucket.set_fault(Some(s3::Fault::HoldsWrites));
+                outage(cluster, workload, site, lasts, kills);
+                bucket.set_fault(None);
+            }
+            Server::Database(postgres) => thread::scope(|scope| {
+                let seconds = lasts.as_secs_f32();
+                scope.spawn(move || {
+                    postgres.run(&format!("LOCK waybill_payloads IN SHARE MODE; SELECT pg_sleep({seconds})"))
+                });
+                outage(cluster, workload, site, lasts, kills);
+            }),
+            Server::None => unreachable!("no plan has this"),
+        },
+        Fault::Revocation(topics, lasts) => {
+            let acme = cluster.organisations.kafka(cluster.nodes[ACME][0]);
+            topics.iter().for_each(|topic| set_read_acl(&acme, "Org:globex", topic, false));
+            sleep(lasts);
+            topics.iter().for_each(|topic| set_read_acl(&acme, "Org:globex", topic, true));
+        }
+    }
+    cluster.wait_until_ready();
+}
+
+fn stop_for(cluster: &mut Cluster<'_>, Nodes { site, slots }: &Nodes, meanwhile: impl FnOnce()) {
+    slots.iter().for_each(|slot| cluster.take(*site, *slot).kill());
+    meanwhile();
+    slots.iter().for_each(|slot| cluster.spawn(*site, *slot));
+}
+
+fn outage(cluster: &mut Cluster<'_>, workload: &Workload<'_>, site: usize, lasts: Duration, kills: Option<usize>) {
+    workload.on_fault();
+    sleep(lasts / 2);
+    stop_for(cluster, &Nodes { site, slots: kills.into_iter().collect() }, || {});
+    sleep(lasts / 2);
+}

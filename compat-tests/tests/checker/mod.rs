@@ -1,0 +1,124 @@
+//! One seeded workload under faults, in the manner of Jepsen, and a verdict on what is left: acknowledged means kept, and erased
+//! means gone.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `plan` | what a seed decides: nodes, stores, topics and faults |
+//! | `cluster` | the processes and the servers of their stores |
+//! | `faults` | what each fault does to them |
+//! | `workload` | writers and erasures |
+//! | `history` | what they did, and the rules for what a consumer may then read |
+//! | `reading` | a consumer that stays with one node |
+//! | `verdict` | the checks at the end |
+//!
+//! A seed repeats a round's plan, and not its timing. No plan loses a record that the manual does not promise to keep.
+
+mod cluster;
+mod faults;
+mod history;
+mod plan;
+mod reading;
+mod verdict;
+mod workload;
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Instant;
+use std::{env, fs, thread};
+
+use waybill_compat_tests::{binary, turn};
+
+use cluster::Cluster;
+use history::{Finding, Kind};
+use plan::Plan;
+use workload::Workload;
+
+/// What rounds have done and found.
+#[derive(Default)]
+struct Report {
+    counts: BTreeMap<String, usize>,
+    findings: Vec<(u64, Finding)>,
+}
+
+impl Report {
+    fn run(&mut self, seed: u64) {
+        let plan = Plan::new(seed);
+        println!("round {seed}: {:?}", plan.sites);
+        let (organisations, mut findings) = (cluster::found(&plan), Vec::new());
+        let round = catch_unwind(AssertUnwindSafe(|| {
+            let (mut cluster, started) = (Cluster::start(&plan, &organisations), Instant::now());
+            let workload = Workload::prepare(&plan, &organisations);
+            thread::scope(|scope| {
+                let _running = workload.start(scope);
+                for (pause, fault) in &plan.faults {
+                    thread::sleep(*pause);
+                    println!("round {seed}, {:.0?}: {fault:?}", started.elapsed());
+                    faults::inflict(fault, &mut cluster, &workload);
+                    self.count(format!("faults: {}", fault.name()), 1);
+                }
+            });
+            let history = workload.into_history();
+            history.counts().into_iter().for_each(|(what, count)| self.count(what.into(), count));
+            verdict::judge(&cluster, &history, &mut findings);
+            println!("round {seed}, {:.0?}: {} findings", started.elapsed(), findings.len());
+        }));
+        if let Err(panic) = round {
+            findings.push(Kind::Stuck.at(panic.downcast_ref::<String>().map_or("a panic", String::as_str)));
+        }
+        if !findings.is_empty() {
+            let logs = binary::target_directory().join("checker").join(seed.to_string());
+            fs::create_dir_all(&logs).expect("a directory of ours");
+            for node in plan.nodes() {
+                // A successor that never started has none.
+                let _ = fs::copy(organisations.log(node), logs.join(format!("{node}.log")));
+            }
+            findings.iter().for_each(|Finding { kind, detail }| println!("round {seed}: {kind:?}: {detail}"));
+            println!("round {seed}: the nodes' logs are in {}", logs.display());
+        }
+        self.count("rounds".into(), 1);
+        self.findings.extend(findings.into_iter().map(|finding| (seed, finding)));
+    }
+
+    fn count(&mut self, what: String, more: usize) {
+        *self.counts.entry(what).or_default() += more;
+    }
+
+    fn expect_no_findings(&self) {
+        self.counts.iter().for_each(|(what, count)| println!("{count:>8}  {what}"));
+        let mut seeds = BTreeMap::<Kind, Vec<u64>>::new();
+        self.findings.iter().for_each(|(seed, finding)| seeds.entry(finding.kind).or_default().push(*seed));
+        let mut told = String::new();
+        for (kind, mut seeds) in seeds {
+            seeds.dedup();
+            let _ = write!(told, "\n{kind:?} in the rounds {seeds:?}");
+        }
+        assert!(told.is_empty(), "{told}");
+    }
+}
+
+/// Between them they have one and three nodes on disks, a bucket and a database. Side by side they would overload two processors.
+#[test]
+#[ignore = "takes four minutes, and needs a PostgreSQL server's programs (Debian: postgresql)"]
+fn acknowledged_means_kept_and_erased_means_gone_in_two_rounds() {
+    let (_turn, mut report) = (turn::take(), Report::default());
+    (0..2).for_each(|seed| report.run(seed));
+    report.expect_no_findings();
+}
+
+mod full_run {
+    use super::*;
+
+    /// No round begins after the time is over.
+    #[test]
+    #[ignore = "takes an hour: `just torture`"]
+    fn rounds_follow_each_other() {
+        let number = |name, default| env::var(name).map_or(default, |text| text.parse().expect("a whole number"));
+        let (minutes, first) = (number("WAYBILL_TORTURE_MINUTES", 60), number("WAYBILL_TORTURE_SEED", 100));
+        let (mut report, started) = (Report::default(), Instant::now());
+        for seed in (first..).take_while(|seed| *seed == first || started.elapsed().as_secs() < 60 * minutes) {
+            report.run(seed);
+        }
+        report.expect_no_findings();
+    }
+}

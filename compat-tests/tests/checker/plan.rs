@@ -1,0 +1,259 @@
+//! What a seed decides.
+
+use std::time::Duration;
+
+/// Owns most topics.
+pub const ACME: usize = 0;
+/// Reads them, and owns a few.
+pub const GLOBEX: usize = 1;
+/// Topics that are deleted during a round, one in each absence.
+pub const BRIEF: [&str; 2] = ["brief-1", "brief-2"];
+
+/// SplitMix64.
+pub struct Random(pub u64);
+
+impl Random {
+    pub fn below(&mut self, end: usize) -> usize {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        (mixed ^ (mixed >> 31)) as usize % end
+    }
+
+    pub fn millis(&mut self, from: u64, to: u64) -> Duration {
+        Duration::from_millis(from + self.below((to - from) as usize) as u64)
+    }
+
+    fn shuffle<T>(&mut self, items: &mut [T]) {
+        (1..items.len()).for_each(|at| items.swap(at, self.below(at + 1)));
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Store {
+    Disk,
+    Bucket,
+    /// With `payload.bucket.wait`.
+    AwaitedBucket,
+    Database,
+}
+
+/// An organisation that trades.
+#[derive(Debug)]
+pub struct Site {
+    pub name: &'static str,
+    /// Its first nodes. A successor takes its predecessor's slot here, and its ports.
+    pub nodes: &'static [&'static str],
+    pub store: Store,
+}
+
+/// Some of a site's nodes.
+#[derive(Clone, Debug)]
+pub struct Nodes {
+    pub site: usize,
+    pub slots: Vec<usize>,
+}
+
+#[derive(Clone, Debug)]
+pub enum Fault {
+    /// SIGKILL, and a start at once.
+    Kill(Nodes),
+    /// SIGSTOP.
+    Pause(Nodes, Duration),
+    /// Long enough for tombstones and retention to expire. A topic is erased from and deleted meanwhile.
+    Absence(Nodes, Duration, &'static str),
+    /// These nodes lose their disks, each as soon as the successor of the one before is ready.
+    LostDisks(Nodes),
+    /// A site's only node loses its disk, and its successor gets a backup. Erasures and compaction have gone on since that was taken.
+    Restore { site: usize },
+    /// The bucket answers 503, or the database crashes. `kills` names a node that starts during the outage.
+    StoreFails { site: usize, lasts: Duration, kills: Option<usize> },
+    /// The store takes writes, and carries them out when their time limits may be over.
+    StoreStalls { site: usize, lasts: Duration, kills: Option<usize> },
+    /// Globex may not read these topics for a while.
+    Revocation(&'static [&'static str], Duration),
+}
+
+impl Fault {
+    pub fn name(&self) -> &'static str {
+        match self {
+            Fault::Kill(..) => "kills",
+            Fault::Pause(..) => "pauses",
+            Fault::Absence(..) => "long absences",
+            Fault::LostDisks(..) => "series of lost disks",
+            Fault::Restore { .. } => "restores",
+            Fault::StoreFails { .. } => "failing stores",
+            Fault::StoreStalls { .. } => "stalling stores",
+            Fault::Revocation(..) => "revocations",
+        }
+    }
+}
+
+/// How a topic is written to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Writer {
+    /// Idempotent, with few keys and some tombstones.
+    Steady,
+    /// Each transaction writes to two partitions, and some are aborted.
+    Transactional,
+    /// A new idempotent producer for each fault, whose first batches meet it.
+    Newcomer,
+    /// A few records before the first fault.
+    Once,
+}
+
+/// What moves a topic's log start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Deletion {
+    Never,
+    /// Retention, after a few seconds.
+    ByAge,
+    /// DeleteRecords, to just behind each erased record.
+    BehindErasures,
+}
+
+#[derive(Clone, Debug)]
+pub struct Topic {
+    pub name: &'static str,
+    pub site: usize,
+    pub writer: Writer,
+    pub is_compacted: bool,
+    pub deletion: Deletion,
+    pub sealing: &'static str,
+}
+
+impl Topic {
+    /// Whether only its owner may read it. `default.readers` leaves such names out.
+    pub fn is_private(&self) -> bool {
+        self.name.starts_with('_')
+    }
+
+    pub fn partitions(&self) -> i32 {
+        if self.writer == Writer::Transactional { 2 } else { 1 }
+    }
+}
+
+pub struct Plan {
+    pub seed: u64,
+    pub sites: [Site; 2],
+    pub topics: Vec<Topic>,
+    /// Each with the quiet time before it.
+    pub faults: Vec<(Duration, Fault)>,
+    /// In the order in which they join: name, organisation, and the first node of the slot.
+    pub successors: Vec<(&'static str, &'static str, &'static str)>,
+}
+
+impl Plan {
+    /// 64 consecutive seeds have every pair of sites, and each round has every kind of fault that its sites allow.
+    pub fn new(seed: u64) -> Self {
+        use Store::*;
+        const SHAPES: [(usize, Store); 8] = [
+            (3, Disk),
+            (1, Disk),
+            (1, AwaitedBucket),
+            (3, Database),
+            (3, Bucket),
+            (1, Database),
+            (3, AwaitedBucket),
+            (1, Bucket),
+        ];
+        let site = |nodes: &'static [&'static str], shape: u64| {
+            let (count, store) = SHAPES[shape as usize % SHAPES.len()];
+            Site { name: nodes[0], nodes: &nodes[..count], store }
+        };
+        let sites =
+            [site(&["acme", "acme-2", "acme-3"], seed), site(&["globex", "globex-2", "globex-3"], seed + 2 + seed / 8)];
+        let mut random = Random(seed);
+        let (topics, mut faults) = (topics(seed, &mut random), faults(&sites, seed, &mut random));
+        random.shuffle(&mut faults);
+        let replaced = faults.iter().flat_map(|fault| match fault {
+            Fault::LostDisks(Nodes { site, slots }) => slots.iter().map(|slot| (*site, *slot)).collect(),
+            Fault::Restore { site } => vec![(*site, 0)],
+            _ => Vec::new(),
+        });
+        let successor = |(site, slot): (usize, usize)| {
+            let first = sites[site].nodes[slot];
+            (&*format!("{first}-new").leak(), sites[site].name, first)
+        };
+        let successors = replaced.map(successor).collect();
+        let faults = faults.into_iter().map(|fault| (random.millis(1_500, 3_500), fault)).collect();
+        Plan { seed, sites, topics, faults, successors }
+    }
+
+    /// The first nodes with their organisations.
+    pub fn founders(&self) -> Vec<(&'static str, &'static str)> {
+        let traders = self.sites.iter().flat_map(|site| site.nodes.iter().map(|node| (*node, site.name)));
+        traders.chain(["notary", "observer"].map(|name| (name, name))).collect()
+    }
+
+    pub fn nodes(&self) -> impl Iterator<Item = &'static str> {
+        self.founders().into_iter().map(|founder| founder.0).chain(self.successors.iter().map(|successor| successor.0))
+    }
+}
+
+fn topics(seed: u64, random: &mut Random) -> Vec<Topic> {
+    let plain = |name, site, writer| Topic {
+        name,
+        site,
+        writer,
+        is_compacted: false,
+        deletion: Deletion::Never,
+        sealing: "none",
+    };
+    let sealing = ["key-on-receipt", "key-on-pull"][seed as usize % 2];
+    let mut topics = vec![
+        plain("orders", ACME, Writer::Steady),
+        plain("payments", ACME, Writer::Transactional),
+        plain("first-orders", ACME, Writer::Newcomer),
+        Topic { deletion: Deletion::BehindErasures, ..plain("trimmed", ACME, Writer::Newcomer) },
+        Topic { is_compacted: true, ..plain("stock", ACME, Writer::Steady) },
+        Topic { sealing, is_compacted: random.below(3) > 0, ..plain("secrets", ACME, Writer::Steady) },
+        Topic { deletion: Deletion::ByAge, ..plain("ticks", ACME, Writer::Steady) },
+        plain("_notes", GLOBEX, Writer::Newcomer),
+        Topic { is_compacted: random.below(2) > 0, ..plain("replies", GLOBEX, Writer::Steady) },
+    ];
+    topics.extend(BRIEF.map(|name| plain(name, ACME, Writer::Once)));
+    topics
+}
+
+fn faults(sites: &[Site; 2], seed: u64, random: &mut Random) -> Vec<Fault> {
+    let some = |random: &mut Random, site: usize, at_least: usize| {
+        let mut slots: Vec<_> = (0..sites[site].nodes.len()).collect();
+        random.shuffle(&mut slots);
+        slots.truncate(at_least + random.below(4 - at_least));
+        Nodes { site, slots }
+    };
+    let mut faults = vec![
+        Fault::Kill(some(random, ACME, 1)),
+        Fault::Kill(some(random, GLOBEX, 1)),
+        Fault::Pause(some(random, ACME, 2), random.millis(2_500, 5_000)),
+        Fault::Absence(some(random, GLOBEX, 1), random.millis(12_000, 18_000), BRIEF[0]),
+        Fault::Revocation(&["stock", "secrets", "orders"], random.millis(4_000, 8_000)),
+    ];
+    // The rounds of CI have the lowest seeds, and leave out what takes long.
+    let is_long = seed > 1;
+    if is_long {
+        faults.push(Fault::Pause(some(random, GLOBEX, 1), random.millis(2_500, 14_000)));
+        faults.push(Fault::Absence(some(random, ACME, 1), random.millis(8_000, 16_000), BRIEF[1]));
+    }
+    for (site, Site { nodes, store, .. }) in sites.iter().enumerate() {
+        match (nodes.len(), store) {
+            // Segments that are not full would be lost.
+            (1, Store::Bucket) => {}
+            (1, _) => faults.push(Fault::Restore { site }),
+            _ => faults.push(Fault::LostDisks(some(random, site, if site == ACME { 3 } else { 1 }))),
+        }
+        if *store != Store::Disk {
+            let [first, second] = [(); 2].map(|()| (random.below(2) > 0).then(|| random.below(nodes.len())));
+            faults.push(Fault::StoreFails { site, lasts: random.millis(600, 6_000), kills: first });
+            // Requests to a bucket time out after 20 s, and statements after 30 s.
+            let lasts = if is_long && random.below(2) > 0 {
+                random.millis(31_000, 33_000)
+            } else {
+                random.millis(3_000, 6_000)
+            };
+            faults.push(Fault::StoreStalls { site, lasts, kills: second });
+        }
+    }
+    faults
+}

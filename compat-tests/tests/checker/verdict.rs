@@ -1,0 +1,157 @@
+//! The checks at the end of a round, when all nodes run and nothing is written any more.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+use waybill_compat_tests::wait::LIMIT;
+use waybill_compat_tests::{alerts, http};
+
+use super::cluster::{Cluster, markers_below};
+use super::history::{Erasure, Finding, History, Kind, Log, Outcome, marker};
+use super::plan::Fault;
+use super::reading::read;
+
+pub fn judge(cluster: &Cluster<'_>, history: &History, findings: &mut Vec<Finding>) {
+    // Before the consumers, whose reads could make up for what a node has not done by itself.
+    let signed = confirmations(cluster, history, findings);
+    search_stores(cluster, history, &signed, findings);
+    let deadline = Instant::now() + LIMIT;
+    for (site, slot) in cluster.slots() {
+        for log in history.0.iter().filter(|log| !log.is_deleted && (log.topic.site == site || !log.topic.is_private()))
+        {
+            consume(cluster, cluster.nodes[site][slot], log, deadline, findings);
+        }
+    }
+    search_stores(cluster, history, &BTreeSet::new(), findings);
+    read_alerts_and_logs(cluster, findings);
+}
+
+/// Repeats a check until it finds nothing. Returns what it finds after the time limit.
+fn patiently(mut check: impl FnMut() -> Vec<Finding>) -> Vec<Finding> {
+    let started = Instant::now();
+    loop {
+        let findings = check();
+        if findings.is_empty() || started.elapsed() > LIMIT {
+            return findings;
+        }
+        sleep(Duration::from_millis(500));
+    }
+}
+
+fn consume(cluster: &Cluster<'_>, node: &str, log: &Log, deadline: Instant, findings: &mut Vec<Finding>) {
+    let (name, mut seen, mut log_start) = (log.topic.name, Vec::new(), 0);
+    for partition in 0..log.topic.partitions() {
+        let kept = log.writes.iter().filter(|write| write.partition == partition && write.outcome == Outcome::Kept);
+        let end = kept.filter_map(|write| write.offset).max().map_or(0, |last| last + 1);
+        match read(&cluster.organisations.kafka(node), name, partition, end, deadline) {
+            Ok((more, start)) => (log_start, ()) = (start, seen.extend(more)),
+            Err(reason) => {
+                return findings.push(Kind::Unreadable.at(format!("{name}/{partition} at {node}: {reason}")));
+            }
+        }
+    }
+    for (kind, numbers) in log.judge(&seen, log_start) {
+        let first: Vec<_> = numbers.iter().take(3).map(|number| (number, log.writes.get(*number))).collect();
+        findings.push(kind.at(format!("{} records of {name} at {node}, first {first:?}", numbers.len())));
+    }
+}
+
+/// Waits until no organisation owes an answer. Returns each organisation with the markers that it has signed for.
+fn confirmations(cluster: &Cluster<'_>, history: &History, findings: &mut Vec<Finding>) -> BTreeSet<(String, String)> {
+    let mut signed = BTreeSet::new();
+    findings.extend(patiently(|| {
+        let mut owed = BTreeMap::<(&str, String), Vec<i64>>::new();
+        for log in history.0.iter().filter(|log| !log.is_deleted) {
+            let (name, node) = (log.topic.name, cluster.organisations.http(cluster.nodes[log.topic.site][0]));
+            let listed = http::get(&node, &format!("/v1/erasures/{name}?format=json"));
+            let listed: Vec<Value> = listed.and_then(|(_, json)| serde_json::from_str(&json).ok()).unwrap_or_default();
+            for (number, write) in log.writes.iter().enumerate().filter(|(_, write)| write.erasure == Erasure::Ordered)
+            {
+                let offset = write.offset.expect("erased by its offset");
+                let erasure = listed.iter().find(|it| it["partition"] == write.partition && it["first"] == offset);
+                let answers =
+                    erasure.and_then(|erasure| erasure["copies"].as_array()).filter(|answers| !answers.is_empty());
+                if answers.is_none() {
+                    owed.entry((name, "the list of erasures".into())).or_default().push(offset);
+                }
+                for answer in answers.into_iter().flatten() {
+                    let organisation = answer["organisation"].as_str().expect("a name").to_owned();
+                    if answer["copies"] == "destroyed" {
+                        signed.insert((organisation, marker(name, number)));
+                    } else {
+                        owed.entry((name, organisation)).or_default().push(offset);
+                    }
+                }
+            }
+        }
+        owed.into_iter()
+            .map(|((topic, who), offsets)| Kind::Unconfirmed.at(format!("{who}: {topic} at {offsets:?}")))
+            .collect()
+    }));
+    signed
+}
+
+/// What is `signed` for must be gone at once, except after a restore. The rest must go in time.
+fn search_stores(
+    cluster: &Cluster<'_>,
+    history: &History,
+    signed: &BTreeSet<(String, String)>,
+    findings: &mut Vec<Finding>,
+) {
+    if findings.iter().any(|finding| finding.kind == Kind::ErasedButStored) {
+        return;
+    }
+    let markers_of = |is_meant: fn(&Log, Erasure) -> bool| -> BTreeSet<_> {
+        let writes = history.0.iter().flat_map(|log| log.writes.iter().enumerate().map(move |write| (log, write)));
+        writes
+            .filter(|(log, (_, it))| is_meant(log, it.erasure))
+            .map(|(log, (number, _))| marker(log.topic.name, number))
+            .collect()
+    };
+    let erased = markers_of(|_, erasure| erasure == Erasure::Ordered);
+    let sealed = markers_of(|log, _| log.topic.sealing != "none");
+    let among = |kind: Kind, found: &BTreeSet<(String, String)>, is_meant: &dyn Fn(&String) -> bool| {
+        let found: Vec<_> = found.iter().filter(|(marker, _)| is_meant(marker)).collect();
+        (!found.is_empty())
+            .then(|| kind.at(format!("{} copies, first {:?}", found.len(), &found[..found.len().min(3)])))
+    };
+    let last = cluster.plan.faults.last().map(|(_, fault)| fault);
+    for (site, name) in cluster.plan.sites.iter().map(|site| site.name).enumerate() {
+        let found = cluster.markers(site);
+        assert!(!found.is_empty(), "the search finds none of {name}'s records");
+        findings.extend(among(Kind::Unsealed, &found, &|marker| sealed.contains(marker)));
+        if !matches!(last, Some(Fault::Restore { site: restored }) if *restored == site) {
+            findings.extend(among(Kind::SignedButStored, &found, &|marker| {
+                signed.contains(&(name.into(), marker.clone()))
+            }));
+        }
+    }
+    findings.extend(patiently(|| {
+        let witnesses = ["notary", "observer"].map(|name| markers_below(&cluster.organisations.path().join(name)));
+        let found = (0..2).flat_map(|site| cluster.markers(site)).chain(witnesses.concat()).collect();
+        among(Kind::ErasedButStored, &found, &|marker| erased.contains(marker)).into_iter().collect()
+    }));
+}
+
+fn read_alerts_and_logs(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
+    let is_revoked = |topic: &Value| {
+        let mut faults = cluster.plan.faults.iter();
+        faults
+            .any(|(_, fault)| matches!(fault, Fault::Revocation(topics, _) if topics.iter().any(|name| topic == name)))
+    };
+    for node in [cluster.nodes[0][0], cluster.nodes[1][0], "notary", "observer"] {
+        // The manual announces a denied pull when access is revoked during one.
+        let is_due = |alert: &Value| alert["kind"] == "denied-pull" && is_revoked(&alert["topic"]);
+        let alerts = alerts::list(&cluster.organisations.http(node)).into_iter().filter(|alert| !is_due(alert));
+        findings.extend(alerts.map(|alert| Kind::Accused.at(format!("at {node}: {alert}"))));
+    }
+    for node in cluster.plan.nodes() {
+        let log = fs::read_to_string(cluster.organisations.log(node)).expect("a log");
+        findings.extend(
+            log.lines().find(|line| line.contains("panic")).map(|line| Kind::Panic.at(format!("at {node}: {line}"))),
+        );
+    }
+}

@@ -1,0 +1,322 @@
+//! The writers, which are librdkafka, and the operators who erase records and delete topics.
+
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Mutex, MutexGuard, RwLock, RwLockWriteGuard};
+use std::thread::{Scope, sleep};
+use std::time::{Duration, Instant};
+
+use rdkafka::error::KafkaError;
+use rdkafka::message::{Header, OwnedHeaders};
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
+use rdkafka::types::RDKafkaErrorCode;
+use serde_json::json;
+use waybill_compat_tests::http;
+use waybill_compat_tests::librdkafka::{self, Deliveries, create_topic, try_delete_records, try_delete_topics};
+use waybill_compat_tests::organisations::Organisations;
+use waybill_compat_tests::transactions::retrying;
+use waybill_compat_tests::wait::{LIMIT, eventually};
+use waybill_compat_tests::wire::set_read_acl;
+
+use super::history::{Erasure, History, Log, Outcome, Write, marker};
+use super::plan::{Deletion, Plan, Random, Topic, Writer};
+
+const KEYS: usize = 12;
+/// How long a writer waits for a record. Longer than any fault.
+const PATIENCE: Duration = Duration::from_secs(150);
+
+pub struct Workload<'round> {
+    plan: &'round Plan,
+    organisations: &'round Organisations,
+    /// In the order of the plan's topics.
+    logs: Vec<Mutex<Log>>,
+    /// For each site. A writer holds it while it has records under way.
+    writing: [RwLock<()>; 2],
+    faults: AtomicUsize,
+    doomed: Mutex<Vec<&'static str>>,
+    is_over: AtomicBool,
+}
+
+/// Ends the workload when it is dropped.
+pub struct Running<'a>(&'a AtomicBool);
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// One topic's writer.
+struct Pen<'a> {
+    all: &'a Workload<'a>,
+    topic: &'a Topic,
+    log: &'a Mutex<Log>,
+    random: Random,
+}
+
+fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
+    shared.lock().expect("no panic under this lock")
+}
+
+impl<'round> Workload<'round> {
+    /// Creates the topics, and lets the other site read them.
+    pub fn prepare(plan: &'round Plan, organisations: &'round Organisations) -> Self {
+        for topic in &plan.topics {
+            let mut settings =
+                vec![("waybill.sealing", topic.sealing), ("file.delete.delay.ms", "0"), ("min.insync.replicas", "2")];
+            if topic.is_compacted {
+                settings.extend([
+                    ("cleanup.policy", "compact"),
+                    ("max.compaction.lag.ms", "2000"),
+                    ("delete.retention.ms", "1000"),
+                ]);
+            }
+            settings.extend((topic.deletion == Deletion::ByAge).then_some(("retention.ms", "5000")));
+            let broker = organisations.kafka(plan.sites[topic.site].name);
+            create_topic(&broker, topic.name, topic.partitions(), &settings).expect("a new topic");
+            if !topic.is_private() {
+                set_read_acl(&broker, &format!("Org:{}", plan.sites[1 - topic.site].name), topic.name, true);
+            }
+        }
+        let log = |topic: &Topic| Mutex::new(Log { topic: topic.clone(), writes: Vec::new(), is_deleted: false });
+        let (writing, faults, doomed, is_over) = Default::default();
+        let workload = Workload {
+            plan,
+            organisations,
+            logs: plan.topics.iter().map(log).collect(),
+            writing,
+            faults,
+            doomed,
+            is_over,
+        };
+        workload
+            .pens()
+            .filter(|pen| pen.topic.writer == Writer::Once)
+            .for_each(|mut pen| pen.write(&pen.producer(&[]), 3));
+        workload
+    }
+
+    pub fn start<'scope>(&'scope self, scope: &'scope Scope<'scope, '_>) -> Running<'scope> {
+        for pen in self.pens() {
+            scope.spawn(move || match pen.topic.writer {
+                Writer::Steady => pen.write_steadily(),
+                Writer::Transactional => pen.write_transactions(),
+                Writer::Newcomer => pen.write_during_faults(),
+                Writer::Once => {}
+            });
+        }
+        scope.spawn(|| self.keep_erasing());
+        scope.spawn(|| self.delete_doomed());
+        Running(&self.is_over)
+    }
+
+    /// Says that a fault has just begun.
+    pub fn on_fault(&self) {
+        self.faults.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Has one of a topic's records erased, and then the topic deleted, as soon as that is possible.
+    pub fn doom(&self, topic: &'static str) {
+        lock(&self.doomed).push(topic);
+    }
+
+    /// Waits until a site's writers have nothing under way, and holds them up.
+    pub fn pause_writers(&self, site: usize) -> RwLockWriteGuard<'_, ()> {
+        self.writing[site].write().expect("no writer has panicked")
+    }
+
+    pub fn into_history(self) -> History {
+        History(self.logs.into_iter().map(|log| log.into_inner().expect("no panic under this lock")).collect())
+    }
+
+    fn pens(&self) -> impl Iterator<Item = Pen<'_>> {
+        let topics = (1..).zip(self.plan.topics.iter().zip(&self.logs));
+        topics.map(|(number, (topic, log))| Pen {
+            all: self,
+            topic,
+            log,
+            random: Random(self.plan.seed ^ number << 32),
+        })
+    }
+
+    fn goes_on(&self) -> bool {
+        !self.is_over.load(Ordering::Relaxed)
+    }
+
+    fn brokers(&self, site: usize) -> String {
+        let brokers: Vec<_> = self.plan.sites[site].nodes.iter().map(|node| self.organisations.kafka(node)).collect();
+        brokers.join(",")
+    }
+
+    fn keep_erasing(&self) {
+        let mut random = Random(!self.plan.seed);
+        while self.goes_on() {
+            sleep(random.millis(300, 1_200));
+            let at = random.below(self.logs.len());
+            if self.plan.topics[at].writer != Writer::Once {
+                self.erase_one(&self.logs[at], &mut random);
+            }
+        }
+    }
+
+    /// Erases one of the newest records, through any of its owner's nodes. True if the order was taken.
+    fn erase_one(&self, log: &Mutex<Log>, random: &mut Random) -> bool {
+        let (node, number, order) = {
+            let Log { topic, writes, .. } = &mut *lock(log);
+            let is_open =
+                |it: &Write| it.outcome == Outcome::Kept && !it.is_tombstone && it.erasure != Erasure::Ordered;
+            let newest = writes.iter_mut().enumerate().rev().filter(|(_, it)| is_open(it) && it.offset.is_some());
+            let Some((number, write)) = newest.take(1 + random.below(12)).last() else { return false };
+            write.erasure = Erasure::Tried;
+            let (nodes, Write { partition, offset, .. }) = (self.plan.sites[topic.site].nodes, write);
+            let order = json!({"topic": topic.name, "partition": partition, "first": offset, "last": offset, "reason": "asked for"});
+            (nodes[random.below(nodes.len())], number, order)
+        };
+        let answer = http::post(&self.organisations.http(node), "/v1/erasures", &order.to_string());
+        let is_taken = answer.is_some_and(|(status, _)| status == 200);
+        if is_taken {
+            let (topic, offset) = {
+                let log = &mut *lock(log);
+                log.writes[number].erasure = Erasure::Ordered;
+                (log.topic.clone(), log.writes[number].offset)
+            };
+            if let Some(offset) = offset.filter(|_| topic.deletion == Deletion::BehindErasures) {
+                // The log start that consumers are told says whether it has worked.
+                let _ = try_delete_records(&self.brokers(topic.site), topic.name, offset + 1, Duration::from_secs(3));
+            }
+        }
+        is_taken
+    }
+
+    fn delete_doomed(&self) {
+        let mut random = Random(self.plan.seed.rotate_left(17));
+        while self.goes_on() || !lock(&self.doomed).is_empty() {
+            let Some(name) = lock(&self.doomed).pop() else {
+                sleep(Duration::from_millis(50));
+                continue;
+            };
+            let at = self.plan.topics.iter().position(|topic| topic.name == name).expect("a topic of the plan");
+            eventually("a record is erased", PATIENCE, || self.erase_one(&self.logs[at], &mut random).then_some(()));
+            eventually("its topic is deleted", PATIENCE, || {
+                match try_delete_topics(&self.brokers(self.plan.topics[at].site), &[name]).ok()?.remove(0) {
+                    Ok(_) | Err((_, RDKafkaErrorCode::UnknownTopicOrPartition)) => Some(()),
+                    Err(_) => None,
+                }
+            });
+            lock(&self.logs[at]).is_deleted = true;
+        }
+    }
+}
+
+impl Pen<'_> {
+    fn producer(&self, more: &[(&str, &str)]) -> BaseProducer<Deliveries> {
+        let usual =
+            [("enable.idempotence", "true"), ("log_level", "0"), ("topic.metadata.refresh.interval.ms", "3000")];
+        librdkafka::producer(&self.all.brokers(self.topic.site), &[&usual, more].concat())
+    }
+
+    fn write_steadily(mut self) {
+        let mut producer = self.producer(&[]);
+        while self.all.goes_on() {
+            self.write(&producer, 4);
+            if producer.client().fatal_error().is_some() || self.random.below(8) == 0 {
+                producer = self.producer(&[]);
+            }
+        }
+    }
+
+    fn write_during_faults(mut self) {
+        while self.all.goes_on() {
+            let (producer, faults) = (self.producer(&[]), self.all.faults.load(Ordering::Relaxed));
+            // So that it connects, and gets its producer id.
+            let _ = producer.client().fetch_metadata(Some(self.topic.name), Duration::from_secs(2));
+            while self.all.goes_on() && self.all.faults.load(Ordering::Relaxed) == faults {
+                producer.poll(Duration::from_millis(10));
+            }
+            self.write(&producer, 8);
+        }
+    }
+
+    /// Sends this many batches without waiting for any, and then waits for all.
+    fn write(&mut self, producer: &BaseProducer<Deliveries>, batches: usize) {
+        let _writing = self.all.writing[self.topic.site].read();
+        let numbers = self.send(producer, batches, false);
+        producer.flush(PATIENCE).unwrap_or_else(|error| panic!("{} takes no records: {error}", self.topic.name));
+        self.note(producer, numbers, Outcome::Kept);
+    }
+
+    fn write_transactions(mut self) {
+        while self.all.goes_on() {
+            let _writing = self.all.writing[self.topic.site].read();
+            let producer = self.producer(&[("transactional.id", "till"), ("transaction.timeout.ms", "300000")]);
+            eventually("a transactional id", LIMIT, || retrying(|limit| producer.init_transactions(limit)).ok());
+            for _ in 0..3 {
+                if !self.all.goes_on() || !self.transact(&producer) {
+                    break;
+                }
+            }
+        }
+        // Ends what an error may have left open.
+        retrying(|limit| self.producer(&[("transactional.id", "till")]).init_transactions(limit))
+            .expect("a producer id");
+    }
+
+    /// False if the producer cannot go on.
+    fn transact(&mut self, producer: &BaseProducer<Deliveries>) -> bool {
+        producer.begin_transaction().expect("no open transaction");
+        let (numbers, commits) = (self.send(producer, 3, true), self.random.below(4) > 0);
+        let _ = producer.flush(PATIENCE);
+        let ended =
+            retrying(
+                |limit| if commits { producer.commit_transaction(limit) } else { producer.abort_transaction(limit) },
+            );
+        let outcome = match &ended {
+            _ if !commits => Outcome::Aborted,
+            Ok(()) => Outcome::Kept,
+            Err(_) => Outcome::Unknown,
+        };
+        self.note(producer, numbers, outcome);
+        ended.is_ok()
+    }
+
+    fn send(&mut self, producer: &BaseProducer<Deliveries>, batches: usize, is_transaction: bool) -> Range<usize> {
+        let first = lock(self.log).writes.len();
+        for batch in 0..batches as i32 {
+            for _ in 0..1 + self.random.below(4) {
+                let write = Write {
+                    partition: batch % self.topic.partitions(),
+                    key: format!("key {}", self.random.below(KEYS)),
+                    is_tombstone: self.topic.is_compacted && self.random.below(3) == 0,
+                    transaction: is_transaction.then_some(first),
+                    outcome: Outcome::Unknown,
+                    offset: None,
+                    erasure: Erasure::None,
+                };
+                let writes = &mut lock(self.log).writes;
+                let (number, value) = (writes.len(), marker(self.topic.name, writes.len()));
+                let headers = OwnedHeaders::new().insert(Header { key: "number", value: Some(&number.to_string()) });
+                let mut record =
+                    BaseRecord::with_opaque_to(self.topic.name, number).partition(write.partition).headers(headers);
+                (record.key, record.payload) = (Some(&write.key), (!write.is_tombstone).then_some(&value));
+                // A producer that has failed takes none. It stays without an acknowledgement.
+                let _: Result<(), (KafkaError, _)> = producer.send(record);
+                writes.push(write);
+            }
+            let until = Instant::now() + self.random.millis(150, 650);
+            while let Some(left) = until.checked_duration_since(Instant::now()) {
+                producer.poll(left.max(Duration::from_millis(5)));
+            }
+        }
+        first..lock(self.log).writes.len()
+    }
+
+    /// `outcome` is that of the records that were acknowledged.
+    fn note(&self, producer: &BaseProducer<Deliveries>, numbers: Range<usize>, outcome: Outcome) {
+        let writes = &mut lock(self.log).writes;
+        for number in numbers {
+            let (write, offset) = (&mut writes[number], producer.context().offset(number));
+            write.offset = offset.filter(|offset| *offset >= 0);
+            write.outcome = if offset.is_some() || write.transaction.is_some() { outcome } else { Outcome::Unknown };
+        }
+    }
+}
