@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::thread::sleep;
+use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -18,13 +18,20 @@ pub fn judge(cluster: &Cluster<'_>, history: &History, findings: &mut Vec<Findin
     // Before the consumers, whose reads could make up for what a node has not done by itself.
     let signed = confirmations(cluster, history, findings);
     search_stores(cluster, history, &signed, findings);
-    let deadline = Instant::now() + LIMIT;
-    for (site, slot) in cluster.slots() {
-        for log in history.0.iter().filter(|log| !log.is_deleted && (log.topic.site == site || !log.topic.is_private()))
-        {
-            consume(cluster, cluster.nodes[site][slot], log, deadline, findings);
+    // Side by side, since a node sends consumers to a partition's leader for a while before it serves them itself.
+    thread::scope(|scope| {
+        let mut consumers = Vec::new();
+        for (site, slot) in cluster.slots() {
+            let (node, broker) = (cluster.nodes[site][slot], cluster.organisations.kafka(cluster.nodes[site][slot]));
+            for log in
+                history.0.iter().filter(|log| !log.is_deleted && (log.topic.site == site || !log.topic.is_private()))
+            {
+                let broker = broker.clone();
+                consumers.push(scope.spawn(move || consume(node, &broker, log)));
+            }
         }
-    }
+        findings.extend(consumers.into_iter().flat_map(|consumer| consumer.join().expect("a consumer")));
+    });
     search_stores(cluster, history, &BTreeSet::new(), findings);
     read_alerts_and_logs(cluster, findings);
 }
@@ -41,22 +48,23 @@ fn patiently(mut check: impl FnMut() -> Vec<Finding>) -> Vec<Finding> {
     }
 }
 
-fn consume(cluster: &Cluster<'_>, node: &str, log: &Log, deadline: Instant, findings: &mut Vec<Finding>) {
+fn consume(node: &str, broker: &str, log: &Log) -> Vec<Finding> {
     let (name, mut seen, mut log_start) = (log.topic.name, Vec::new(), 0);
     for partition in 0..log.topic.partitions() {
         let kept = log.writes.iter().filter(|write| write.partition == partition && write.outcome == Outcome::Kept);
         let end = kept.filter_map(|write| write.offset).max().map_or(0, |last| last + 1);
-        match read(&cluster.organisations.kafka(node), name, partition, end, deadline) {
+        match read(broker, name, partition, end, Instant::now() + LIMIT) {
             Ok((more, start)) => (log_start, ()) = (start, seen.extend(more)),
             Err(reason) => {
-                return findings.push(Kind::Unreadable.at(format!("{name}/{partition} at {node}: {reason}")));
+                return vec![Kind::Unreadable.at(format!("{name}/{partition} at {node}: {reason}"))];
             }
         }
     }
-    for (kind, numbers) in log.judge(&seen, log_start) {
+    let describe = |(kind, numbers): (Kind, BTreeSet<usize>)| {
         let first: Vec<_> = numbers.iter().take(3).map(|number| (number, log.writes.get(*number))).collect();
-        findings.push(kind.at(format!("{} records of {name} at {node}, first {first:?}", numbers.len())));
-    }
+        kind.at(format!("{} records of {name} at {node}, first {first:?}", numbers.len()))
+    };
+    log.judge(&seen, log_start).into_iter().map(describe).collect()
 }
 
 /// Waits until no organisation owes an answer. Returns each organisation with the markers that it has signed for.

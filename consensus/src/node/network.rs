@@ -49,6 +49,13 @@ impl Network {
         directory: Arc<Directory>,
         replicas: Arc<Replicas>,
     ) -> Self {
+        let ledgered = global.system().roster().clone();
+        let roster = if only_dismisses_siblings(&ledgered, &roster, &identity) {
+            directory.update(&ledgered.parts().cloned().collect::<Vec<_>>());
+            ledgered
+        } else {
+            roster
+        };
         Network {
             id: genesis.network_id(),
             generations: Generations::new(&roster, &identity.org),
@@ -134,7 +141,9 @@ impl Network {
     pub(super) fn adopt_roster(&self, roster: Roster) {
         {
             let mut told = self.told.lock();
-            if roster.revision() <= told.revision() {
+            if roster.revision() <= told.revision()
+                || only_dismisses_siblings(self.system().roster(), &roster, &self.identity)
+            {
                 return;
             }
             *told = Arc::new(roster);
@@ -241,6 +250,16 @@ fn own_group(roster: &Roster, org: &OrgId) -> (Vec<BTreeSet<u64>>, u16) {
 
 fn raft_ids<'a>(nodes: impl Iterator<Item = &'a NodeId>) -> BTreeSet<u64> {
     nodes.map(|node| u64::from(node.0)).collect()
+}
+
+/// Whether the one change that a file has beyond the ledger dismisses other nodes of our organisation, and leaves this one alone. It
+/// may have been refused because they have the only copy of some batches, and we can learn from the ledger if it is in force.
+fn only_dismisses_siblings(ledgered: &Roster, told: &Roster, identity: &Identity) -> bool {
+    let (Some(before), Some(after)) = (ledgered.part(&identity.org), told.part(&identity.org)) else { return false };
+    told.revision() == ledgered.revision() + 1
+        && before.org == after.org
+        && ledgered.node(identity.node).is_some_and(|ours| after.nodes.contains(ours))
+        && before.nodes.iter().any(|node| told.node(node.id).is_none())
 }
 
 /// The keys of these members that the roster has since replaced.

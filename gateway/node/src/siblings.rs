@@ -55,6 +55,19 @@ impl CopyRule {
         {
             tracing::warn!(%error, file = %file.display(), "after a restart, acks=all will wait for copies only once all nodes are up");
         }
-        exists.load(Ordering::Relaxed)
+        // A new node may never have met one that is down. The majority that it has met can take the copies.
+        let upgraded = 1 + others().filter(|other| node.links().about(*other).is_some()).count();
+        exists.load(Ordering::Relaxed) || 2 * upgraded > 1 + others().count()
+    }
+
+    /// Notes the beginning when it comes, also if no producer does. Never returns.
+    pub async fn follow(self) {
+        let mut releases = self.node.links().about_changed();
+        loop {
+            self.is_in_force();
+            if releases.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+        }
     }
 }

@@ -85,7 +85,7 @@ impl Medium {
     }
 
     /// Whether a segment is anywhere.
-    fn has_segment(&self, segment: u64) -> bool {
+    pub fn has_segment(&self, segment: u64) -> bool {
         self.journal.has_segment(segment) || self.index.object(segment).is_some()
     }
 

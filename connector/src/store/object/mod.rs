@@ -176,9 +176,20 @@ impl ObjectStore {
         let in_doubt_until = recent.as_ref().and_then(|recent| recent.in_doubt_until());
         sleep_until(in_doubt_until.unwrap_or_else(Instant::now)).await;
         let alone = self.moving.one_at_a_time.lock().await;
-        let destroyed = disk.on_medium(move |medium| medium.destroy(&commitments, in_doubt_until.is_some())).await?;
+        let (recent, is_in_doubt) = (recent.clone(), in_doubt_until.is_some());
+        let destroy = move |medium: &Arc<Medium>| {
+            let destroyed = medium.destroy(&commitments, is_in_doubt)?;
+            if is_in_doubt || !destroyed.segments.is_empty() {
+                return Ok((destroyed, true));
+            }
+            match recent.is_some_and(|recent| recent.outlives_a_segment(|segment| medium.has_segment(segment))) {
+                true => Ok((medium.destroy(&[], true)?, true)),
+                false => Ok((destroyed, false)),
+            }
+        };
+        let (destroyed, has_more) = disk.on_medium(destroy).await?;
         drop(alone);
-        if destroyed.segments.is_empty() && in_doubt_until.is_none() {
+        if !has_more {
             return Ok(destroyed.removed);
         }
         self.moving.forget_copies_up_to(destroyed.newest).await?;

@@ -199,7 +199,9 @@ impl Moving {
     async fn move_next(&self) -> Result<bool, StoreError> {
         self.compare(None).await?;
         let _alone = self.one_at_a_time.lock().await;
-        let Some(segment) = self.disk.medium().index.to_move(&self.unmovable.lock()) else { return Ok(false) };
+        let next = self.disk.medium().index.to_move(&self.unmovable.lock());
+        // Mostly dead segments are reclaimed instead of moved, and have copies too.
+        let Some(segment) = next else { return self.forget_spent_copies().await.map(|()| false) };
         let bucket = self.bucket.clone();
         let image = self.disk.on_medium(move |medium| {
             Ok(medium.begin_move(segment, || bucket.begin_upload(segment)).then(|| medium.journal.image(segment)))
@@ -218,13 +220,18 @@ impl Moving {
         };
         self.bucket.end_upload(segment, moved.is_ok());
         moved?;
-        let first_here = self.measure();
-        if let Some(recent) = &self.recent {
-            recent.forget_before(&self.bucket, first_here.unwrap_or(u64::MAX)).await?;
-        }
+        self.forget_spent_copies().await?;
         // Reclaim what had to wait while the bucket was unavailable.
         self.disk.reclaim();
         Ok(true)
+    }
+
+    async fn forget_spent_copies(&self) -> Result<(), StoreError> {
+        // Read first: a segment that begins meanwhile is only here too.
+        let newest = *self.disk.medium().journal.segment_numbers().end();
+        let first_here = self.measure().map_or(newest, |first| first.min(newest));
+        let Some(recent) = &self.recent else { return Ok(()) };
+        recent.forget_before(&self.bucket, first_here).await
     }
 
     async fn upload(&self, segment: u64, image: Image) -> Result<(), StoreError> {

@@ -61,7 +61,8 @@ struct Waiting {
 #[derive(Debug)]
 pub(super) struct Copy {
     name: String,
-    /// The newest segment that one of its payloads went to.
+    /// The oldest and the newest segment that one of its payloads went to.
+    first_segment: AtomicU64,
     segment: AtomicU64,
     /// Set if its write has failed, or an earlier process made it: it may hold payloads that never reached the disk. Deleting it
     /// before this time might not be final.
@@ -70,11 +71,13 @@ pub(super) struct Copy {
 
 impl Copy {
     fn new(name: String, segment: u64, in_doubt_until: Option<Instant>) -> Arc<Self> {
-        Arc::new(Copy { name, segment: AtomicU64::new(segment), in_doubt_until })
+        let first_segment = AtomicU64::new(u64::MAX);
+        Arc::new(Copy { name, first_segment, segment: AtomicU64::new(segment), in_doubt_until })
     }
 
     /// Records that one of its payloads was written to this segment.
     pub fn went_to(&self, segment: u64) {
+        self.first_segment.fetch_min(segment, Ordering::AcqRel);
         self.segment.fetch_max(segment, Ordering::AcqRel);
     }
 }
@@ -110,6 +113,16 @@ impl Recent {
         self.written.lock().iter().filter_map(|copy| copy.in_doubt_until).max()
     }
 
+    /// Whether a copy has payloads of a segment that is gone. No index knows of those that were removed.
+    pub fn outlives_a_segment(&self, exists: impl Fn(u64) -> bool) -> bool {
+        let segments = |copy: &Arc<Copy>| {
+            let newest = copy.segment.load(Ordering::Acquire);
+            copy.first_segment.load(Ordering::Acquire).min(newest).max(1)..=newest
+        };
+        let segments: Vec<_> = self.written.lock().iter().map(segments).collect();
+        !segments.into_iter().flatten().all(exists)
+    }
+
     /// Resolves when the payload is in the bucket.
     pub async fn copy(&self, record: Record) -> Result<Arc<Copy>, StoreError> {
         let bytes = record.size_bytes().clamp(1, self.room_bytes) as u32;
@@ -129,6 +142,8 @@ impl Recent {
         let name = format!("{}-again-{:08x}", self.prefix, self.again.fetch_add(1, Ordering::Relaxed));
         let parts = records.into_iter().flat_map(|(labelled, record)| frame(labelled, vec![record]));
         let (copied, copy) = write(bucket, name, parts.collect(), newest).await;
+        // They are a few megabytes, and may have begun in the segment before.
+        copy.went_to(newest.saturating_sub(1));
         self.written.lock().push(copy);
         copied
     }

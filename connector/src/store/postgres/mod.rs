@@ -349,10 +349,12 @@ impl Shared {
     async fn remove(&self, commitments: &[Commitment]) -> Result<Removed, StoreError> {
         let mut removed = Removed::default();
         for commitments in commitments.chunks(REMOVED_AT_ONCE) {
-            for row in self.ask_about(sql::REMOVE, commitments).await.inspect_err(|_| self.vacuum.on_deleted())? {
+            for row in
+                self.ask_about(sql::REMOVE, commitments).await.inspect_err(|_| self.vacuum.on_deleted(commitments))?
+            {
                 let (payloads, bytes) = (row.get::<_, i64>(0).unsigned_abs(), row.get::<_, i64>(1).unsigned_abs());
                 if payloads > 0 {
-                    self.vacuum.on_deleted();
+                    self.vacuum.on_deleted(commitments);
                 }
                 removed = removed + Removed { payloads, bytes };
                 let less = |used: u64| Some(used.saturating_sub(bytes));
@@ -420,7 +422,7 @@ impl Store for PostgresStore {
     fn destroy(&self, commitments: Vec<Commitment>) -> Pending<'_, Result<Removed, StoreError>> {
         Box::pin(async move {
             let removed = self.shared.remove(&commitments).await?;
-            self.shared.vacuum.run(removed.payloads > 0).await?;
+            self.shared.vacuum.run(&commitments).await?;
             Ok(removed)
         })
     }

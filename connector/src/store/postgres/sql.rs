@@ -109,13 +109,29 @@ pub const REMOVE: &str = concat!(
     " FROM removed"
 );
 
-/// Whether this user may vacuum the table, and how often anybody has. For a user who may not, `VACUUM` only warns.
+/// Whether this user may vacuum the table, how often anybody has, the same for the table of its long values, and the id of the next
+/// transaction. For a user who may not, `VACUUM` only warns.
 pub const VACUUMS: &str = "
 SELECT pg_has_role(relowner, 'USAGE')
        OR pg_has_role((SELECT datdba FROM pg_database WHERE datname = current_database()), 'USAGE')
        OR CASE WHEN current_setting('server_version_num')::integer >= 170000 THEN has_table_privilege(oid, 'MAINTAIN') ELSE false END,
-       pg_stat_get_vacuum_count(oid) + pg_stat_get_autovacuum_count(oid)
+       pg_stat_get_vacuum_count(oid) + pg_stat_get_autovacuum_count(oid),
+       pg_stat_get_vacuum_count(reltoastrelid) + pg_stat_get_autovacuum_count(reltoastrelid),
+       txid_snapshot_xmax(txid_current_snapshot())
 FROM pg_class WHERE oid = 'waybill_payloads'::regclass";
+
+/// Whether anybody may still see rows that were deleted before transaction `$1`. `VACUUM` keeps those. With `$2`, vacuums that are
+/// running count too: they keep them as well.
+pub const HAS_OLDER_SNAPSHOTS: &str = "
+SELECT EXISTS (
+    SELECT FROM (
+        SELECT unnest(ARRAY[backend_xmin, backend_xid]) FROM pg_stat_activity
+        WHERE (datname IS NULL OR datname = current_database()) AND ($2 OR pid NOT IN (SELECT pid FROM pg_stat_progress_vacuum))
+        UNION ALL SELECT xmin FROM pg_replication_slots
+        UNION ALL SELECT transaction FROM pg_prepared_xacts WHERE database = current_database()
+    ) held (oldest)
+    WHERE age(oldest) > age(($1 % 4294967296)::text::xid)
+)";
 
 pub const VACUUM: &str = "VACUUM waybill_payloads";
 

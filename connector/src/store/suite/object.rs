@@ -482,3 +482,17 @@ async fn object_a_copy_that_an_earlier_process_was_uploading_is_destroyed_too() 
     until_destroyed(&store, &late).await;
     assert!(!is_below(&[killed.path(), s3.root()], &late));
 }
+
+#[tokio::test]
+async fn object_copies_go_also_if_their_segment_is_reclaimed_instead_of_moved() {
+    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
+    let store = open(dir.path(), &ObjectOptions { wait_for_bucket: true, ..options(&s3) }).await;
+    let mut records = Vec::new();
+    while records.first().is_none_or(|first| is_below(&[dir.path()], first)) {
+        records.push(record(records.len() as u32, 9000));
+        store.keep(records[records.len() - 1].clone()).await.unwrap();
+        store.remove(vec![records[records.len() - 1].commitment]).await.unwrap();
+    }
+    store.destroy(vec![records[0].commitment]).await.unwrap();
+    assert!(!is_below(&[s3.root()], &records[0]) && moved(&s3).is_empty());
+}

@@ -181,6 +181,27 @@ async fn postgres_a_user_who_may_not_vacuum_destroys_nothing_until_somebody_has(
     postgres.run("VACUUM waybill_payloads");
     eventually("it is destroyed", async || store.destroy(vec![record.commitment]).await.is_ok()).await;
     store.check().await.unwrap();
+    store.keep(labelled(2, 10)).await.unwrap();
+    store.remove(vec![labelled(2, 10).commitment]).await.unwrap();
+    store.destroy(vec![record.commitment]).await.expect("what retention removes later does not matter");
+    assert!(store.destroy(vec![labelled(2, 10).commitment]).await.is_err());
+}
+
+#[tokio::test]
+#[ignore = "needs a PostgreSQL server's programs (Debian: postgresql)"]
+async fn postgres_a_destruction_waits_for_those_who_still_see_the_row() {
+    let postgres = Postgres::start();
+    let (store, record) = (open(&postgres.address()).await, labelled(1, 10));
+    store.keep(record.clone()).await.unwrap();
+    let (dump, connection) = tokio_postgres::connect(&postgres.address(), tokio_postgres::NoTls).await.unwrap();
+    tokio::spawn(connection);
+    dump.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").await.unwrap();
+    let refused = store.destroy(vec![record.commitment]).await.unwrap_err();
+    assert!(refused.to_string().contains("an older transaction"), "{refused}");
+    assert_eq!(store.check().await, Err(refused));
+    dump.batch_execute("COMMIT; CREATE EXTENSION pgstattuple").await.unwrap();
+    store.destroy(vec![record.commitment]).await.unwrap();
+    assert_eq!(postgres.number("SELECT dead_tuple_count FROM pgstattuple('waybill_payloads')"), 0);
 }
 
 /// Passes one connection on, until the client sends `held`. Returns those bytes, and the connection to the server.

@@ -107,7 +107,8 @@ pub async fn begin(
             let index = data.index;
             let header = data.records.as_deref().and_then(|records| Header::read(records).ok());
             let named_as = (&topic.name, topic.topic_id, index);
-            let start = header.map_or(Start::Free, |header| exchange.starts.arrive(named_as, &header, arrived_at));
+            let id = known.as_ref().ok().map(|known| known.topic.id);
+            let start = header.map_or(Start::Free, |header| exchange.starts.arrive(named_as, id, &header, arrived_at));
             let taken = match &known {
                 Ok(topic) => take(&session, exchange, &mut txn, topic, request.acks, data, (start, arrived_at)).await,
                 Err(Failure { refusal, reason }) => {

@@ -167,6 +167,7 @@ impl Broker {
         let context =
             NetworkContext { identity, directory, network: genesis.network_id(), tasks: consensus.tasks().clone() };
         let copy_rule = CopyRule::new(consensus.clone(), &dir);
+        tasks.restarting("copy-rule", copy_rule.clone(), CopyRule::follow);
         let (evidence, options) =
             (Arc::new(EvidenceLedgers(consensus.clone(), copy_rule.clone())), settings.payloads.clone());
         let mut embedded = None;

@@ -12,6 +12,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use waybill_protocol::batch::Header;
+use waybill_types::TopicId;
 
 /// A producer that is silent for this long starts anew. The contract forgets one only much later.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
@@ -37,6 +38,8 @@ struct Started {
     lowest: (i16, i32),
     /// Whether that is on the ledger. Closed if it was refused.
     is_ordered: watch::Receiver<bool>,
+    /// The topic that the name last stood for. A new one of the same name does not know the producer.
+    topic: Option<TopicId>,
     seen_at: Instant,
 }
 
@@ -55,16 +58,20 @@ pub enum Start {
 pub struct Key(u64);
 
 impl Starts {
-    /// Notes a batch as it arrives, before anything can refuse it. `partition` is how the request names that.
-    pub fn arrive(&self, partition: impl Hash, header: &Header, now: Instant) -> Start {
+    /// Notes a batch as it arrives, before anything can refuse it. `partition` is how the request names that, and `topic` what
+    /// the name stands for now.
+    pub fn arrive(&self, partition: impl Hash, topic: Option<TopicId>, header: &Header, now: Instant) -> Start {
         if header.producer_id < 0 {
             return Start::Free;
         }
         let (key, place) =
             (self.hasher.hash_one((header.producer_id, partition)), (header.producer_epoch, header.base_sequence));
         let mut known = self.known.lock();
-        if let Some(started) = known.producers.get_mut(&key).filter(|started| now < started.seen_at + FORGET_AFTER) {
-            started.seen_at = now;
+        let applies = |started: &&mut Started| {
+            now < started.seen_at + FORGET_AFTER && (started.topic == topic || !*started.is_ordered.borrow())
+        };
+        if let Some(started) = known.producers.get_mut(&key).filter(applies) {
+            (started.seen_at, started.topic) = (now, topic);
             if *started.is_ordered.borrow() {
                 return Start::Free;
             }
@@ -78,7 +85,7 @@ impl Starts {
         }
         known.sweep(now);
         let (first, is_ordered) = watch::channel(false);
-        known.producers.insert(key, Started { lowest: place, is_ordered, seen_at: now });
+        known.producers.insert(key, Started { lowest: place, is_ordered, topic, seen_at: now });
         Start::First(first)
     }
 
@@ -110,9 +117,13 @@ mod tests {
     use super::*;
     use waybill_protocol::batch::build::Builder;
 
-    fn arrive(starts: &Starts, partition: i32, epoch: i16, base_sequence: i32, now: Instant) -> Start {
+    fn header(epoch: i16, base_sequence: i32) -> Header {
         let header = Header::read(&Builder::new(0).record(0, None, None).build()).unwrap();
-        starts.arrive(partition, &Header { producer_id: 7, producer_epoch: epoch, base_sequence, ..header }, now)
+        Header { producer_id: 7, producer_epoch: epoch, base_sequence, ..header }
+    }
+
+    fn arrive(starts: &Starts, partition: i32, epoch: i16, base_sequence: i32, now: Instant) -> Start {
+        starts.arrive(partition, None, &header(epoch, base_sequence), now)
     }
 
     #[test]
@@ -130,6 +141,19 @@ mod tests {
         assert!(matches!(arrive(&starts, 0, 0, 1, now), Start::Free));
         assert!(matches!(arrive(&starts, 0, 1, 0, now), Start::Free), "the contract checks a new epoch's start");
         assert!(matches!(arrive(&starts, 0, 1, 5, now + FORGET_AFTER), Start::First(_)));
+    }
+
+    #[test]
+    fn a_new_topic_of_the_same_name_starts_anew() {
+        let (starts, now) = (Starts::default(), Instant::now());
+        let arrive = |topic: Option<u8>, sequence| {
+            starts.arrive(0, topic.map(|id| TopicId([id; 16])), &header(0, sequence), now)
+        };
+        let Start::First(first) = arrive(Some(1), 0) else { panic!("it is the first") };
+        first.send_replace(true);
+        assert!(matches!(arrive(Some(1), 1), Start::Free));
+        assert!(matches!(arrive(None, 2), Start::First(_)), "between the two topics");
+        assert!(matches!(arrive(Some(2), 3), Start::Later(..)));
     }
 
     #[test]

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_connector::Removal;
-use waybill_connector::store::{Disposal, Label, Origin};
+use waybill_connector::store::{Disposal, Label, Origin, StoreError};
 use waybill_consensus::peers::Service;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::audit::{self, Copies};
@@ -63,6 +63,8 @@ enum Stage {
 struct Doomed {
     payloads: Vec<Removal>,
     listed: Vec<Commitment>,
+    /// Why an earlier part is not destroyed yet. The rest is still removed, so that a database needs one `VACUUM` for all.
+    failure: Option<StoreError>,
 }
 
 /// Tells the organisation's other nodes, when they ask, which of a ledger's erasures this one has carried out.
@@ -193,14 +195,17 @@ impl Work<'_> {
             self.destroy(&mut doomed, AT_ONCE).await?;
         }
         self.destroy(&mut doomed, 1).await?;
-        Ok(reached)
+        doomed.failure.map_or(Ok(reached), |error| Err(error.into()))
     }
 
     /// Destroys what has been gathered, if that is at least so much.
     async fn destroy(self, doomed: &mut Doomed, at_least: usize) -> Result<(), StepError> {
         if doomed.payloads.len() + doomed.listed.len() >= at_least {
-            let Doomed { payloads, listed } = std::mem::take(doomed);
-            self.connector.dispose(&payloads, &listed, Disposal::Destroy).await?;
+            let (payloads, listed) = (std::mem::take(&mut doomed.payloads), std::mem::take(&mut doomed.listed));
+            match doomed.failure {
+                Some(_) => _ = self.connector.dispose(&payloads, &listed, Disposal::Remove).await?,
+                None => doomed.failure = self.connector.dispose(&payloads, &listed, Disposal::Destroy).await.err(),
+            }
         }
         Ok(())
     }
