@@ -5,13 +5,13 @@
 
 use super::fill::{is_wanted, page};
 use super::lane::{Attempt, Lane, Open};
-use super::{Reconciler, Source, StepError};
+use super::{Partition, Reconciler, Source, StepError};
 use crate::siblings;
 use futures_util::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use waybill_connector::Lack;
 use waybill_consensus::node::Node;
 use waybill_consensus::peers::Service;
@@ -23,8 +23,8 @@ use waybill_types::{Codec, LedgerId, NodeId, Offset, codec_struct};
 const COUNT_FOR: Duration = Duration::from_secs(5);
 const SIBLING_TIMEOUT: Duration = Duration::from_secs(2);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-/// The copies of a younger batch are on their way, if any node that stays is up.
-const COPIED_AFTER_MS: u64 = 2_000;
+/// The pause between noting where the logs end and counting, in which the copies arrive that are on their way.
+const COPIED_AFTER: Duration = Duration::from_millis(500);
 
 /// How many batches only the leaving nodes have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -88,11 +88,13 @@ impl Reconciler {
         let is_leaving = leaving.contains(&node.id());
         let mut others = siblings::connectors(node);
         others.retain(|other| !leaving.contains(other) && node.responds(*other));
-        for partition in self.partitions() {
-            let Some(reader) = Source::of(node, partition.ledger).replica().map(|replica| replica.reader.clone())
-            else {
-                continue;
-            };
+        let with_end = |partition: Arc<Partition>| {
+            let reader = Source::of(node, partition.ledger).replica()?.reader.clone();
+            Some((partition, reader.log_end_offset(), reader))
+        };
+        let partitions: Vec<_> = self.partitions().into_iter().filter_map(with_end).collect();
+        sleep(COPIED_AFTER).await;
+        for (partition, log_end, reader) in partitions {
             let mut ranges = Vec::new();
             {
                 let filling = partition.filling.lock();
@@ -107,10 +109,9 @@ impl Reconciler {
                 let unseen =
                     if is_leaving { 0 } else { lane.and_then(Lane::fresh).map_or(filling.next, |fresh| fresh.start) };
                 ranges.retain(|range| range.end <= unseen);
-                ranges.push(unseen..reader.log_end_offset());
+                ranges.push(unseen..log_end);
+                ranges.retain(|range| range.start < log_end);
             }
-            let is_alone = is_leaving && others.is_empty();
-            let young_ms = if is_alone { u64::MAX } else { node.clock().now_ms().saturating_sub(COPIED_AFTER_MS) };
             while let Some(next) = ranges.first().map(|range| range.start) {
                 if Instant::now() >= until {
                     return Ok(OnlyCopies { batches, is_exact: false });
@@ -119,9 +120,7 @@ impl Reconciler {
                     page(&reader, &Attempt { ranges: ranges.clone(), is_repeated: true }, Offset::MAX)?;
                 ranges.iter_mut().for_each(|range| range.start = range.start.max(end));
                 ranges.retain(|range| !range.is_empty() && end > next);
-                entries.retain(|entry| {
-                    entry.sender == *node.org() && is_wanted(&reader, entry) && entry.time_ms < young_ms
-                });
+                entries.retain(|entry| entry.sender == *node.org() && is_wanted(&reader, entry));
                 let mut here = self.has_each(&entries).await?.into_iter();
                 entries.retain(|_| here.next() == Some(is_leaving));
                 for other in &others {
