@@ -12,7 +12,7 @@ use crate::starts::History;
 
 /// What is printed after a mistake.
 pub const USAGE: &str = "usage: bench [--seconds N] [--short] [--only WORD,...] [--json FILE]
-             [--against kafka|PATH [--rounds N] [--plot FILE]] [--starts GB:BATCHES,...] [--soak GB]
+             [--against kafka|PATH [--rounds N] [--plot FILE] [--three-nodes]] [--starts GB:BATCHES,...] [--soak GB]
              [--balance [--pause-ms N]] [--sizing]";
 
 const WARM_UP_MAX: Duration = Duration::from_secs(3);
@@ -22,6 +22,8 @@ const WARM_UP_MAX: Duration = Duration::from_secs(3);
 pub struct Options {
     /// What Waybill is compared with.
     pub against: Option<Other>,
+    /// Whether the sender has three nodes.
+    pub three_nodes: bool,
     /// Fewer and shorter measurements.
     pub short: bool,
     /// Words of the names that are wanted; all are if it is empty.
@@ -53,6 +55,7 @@ impl Options {
                 "--against" => options.against = Some(parsed(&flag, &value()?)?),
                 "--balance" => options.balance = true,
                 "--pause-ms" => options.pause = Some(Duration::from_millis(parsed(&flag, &value()?)?)),
+                "--three-nodes" => options.three_nodes = true,
                 "--short" => options.short = true,
                 "--seconds" => {
                     let length = Duration::try_from_secs_f64(parsed(&flag, &value()?)?).ok();
@@ -71,6 +74,9 @@ impl Options {
         }
         if options.against.is_none() && (options.plot.is_some() || options.rounds.is_some()) {
             return Err("--plot and --rounds need --against".into());
+        }
+        if options.three_nodes && !matches!(options.against, Some(Other::Build(_))) {
+            return Err("--three-nodes needs --against with another build".into());
         }
         if !options.balance && options.pause.is_some() {
             return Err("--pause-ms needs --balance".into());

@@ -64,8 +64,7 @@ impl Organisations {
 
     /// The same, and acme can lose any one of its nodes.
     pub fn with_three_nodes_at_acme() -> Self {
-        let further = ACME_NODES.map(|name| (name, "acme"));
-        Self::with_nodes(&[&ORGANISATIONS.map(|name| (name, name))[..], &further[1..]].concat())
+        Self::with_nodes(&three_at_acme())
     }
 
     /// A network with these nodes, each paired with its organisation. An organisation's first node has the
@@ -120,9 +119,13 @@ impl Organisations {
 
     /// The same four, whose keys and network a program of another release has made.
     pub fn made_by(program: &Path) -> Self {
-        let places = free_ports(&ORGANISATIONS.map(|name| (name, name)), &[]);
-        let mut organisations = Self::apart(places, false, program);
-        organisations.found(ORGANISATIONS.len());
+        Self::with_nodes_made_by(&ORGANISATIONS.map(|name| (name, name)), program)
+    }
+
+    /// The same with these nodes.
+    pub fn with_nodes_made_by(nodes: &[(&'static str, &'static str)], program: &Path) -> Self {
+        let mut organisations = Self::apart(free_ports(nodes, &[]), false, program);
+        organisations.found(nodes.len());
         organisations.program = binary::waybill().to_owned();
         organisations
     }
@@ -470,6 +473,11 @@ impl Place {
     fn quoted(&self) -> String {
         format!("\"{}\"", self.organisation)
     }
+}
+
+/// The nodes of [`Organisations::with_three_nodes_at_acme`], each with its organisation.
+pub fn three_at_acme() -> Vec<(&'static str, &'static str)> {
+    [&ORGANISATIONS.map(|name| (name, name))[..], &ACME_NODES.map(|name| (name, "acme"))[1..]].concat()
 }
 
 /// Ports that were free a moment ago. They go into the genesis, so the processes cannot choose their own.

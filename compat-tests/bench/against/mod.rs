@@ -6,6 +6,7 @@
 //!
 //! `--short` has two rounds of one second, no single Kafka broker and, unless `--only` chooses, fewer workloads. It also gives
 //! Java's compiler less time, so figures to publish come from the long form. `--plot FILE` draws the ratios.
+//! With `--three-nodes`, the sender has three nodes in both builds.
 
 mod disk;
 mod java;
@@ -14,6 +15,7 @@ mod measure;
 pub mod plot;
 mod results;
 mod system;
+mod three_nodes;
 mod waybill;
 mod workloads;
 
@@ -32,6 +34,7 @@ use kafka::Kafka;
 use measure::Turn;
 use results::Results;
 use system::System;
+use three_nodes::ThreeNodes;
 use waybill::Waybill;
 use workloads::{Work, Workload};
 
@@ -61,10 +64,18 @@ pub fn compare(other: &Other, options: &Options) -> Result<Results, String> {
     if matches!(other, Other::Kafka) || workloads.iter().any(|workload| matches!(workload.work, Work::Java)) {
         java::install()?;
     }
-    let (data, other_data);
+    let (data, other_data, networks);
     data = Data::run_by(binary::waybill());
     let mut systems: Vec<Box<dyn System>> = vec![Box::new(Waybill::new("waybill", &data))];
     match other {
+        Other::Build(other) if options.three_nodes => {
+            networks = [("waybill", binary::waybill()), ("other", other)]
+                .map(|(name, binary)| (name, binary, ThreeNodes::found(binary)));
+            systems = networks
+                .iter()
+                .map(|(name, binary, network)| Box::new(ThreeNodes::new(name, binary, network)) as _)
+                .collect();
+        }
         Other::Build(binary) => {
             other_data = Data::run_by(binary);
             systems.push(Box::new(Waybill::new("other", &other_data)));

@@ -3,6 +3,7 @@
 //! All calls block, and panic if the server does not do what it is told.
 
 pub mod postgres;
+#[cfg(feature = "s3")]
 pub mod s3;
 
 use std::io::Read;

@@ -9,7 +9,6 @@ use waybill_compat_tests::wire::{self, Producer, Wire};
 use waybill_compat_tests::{alerts, http};
 
 const NOT_ENOUGH_REPLICAS: i16 = 19;
-const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
 
 #[test]
 fn too_few_copies_stop_a_producer_and_a_dismissal() {
@@ -55,7 +54,8 @@ fn too_few_copies_stop_a_producer_and_a_dismissal() {
     );
 
     nodes.extend([second, third].map(|name| organisations.spawn(name)));
-    until(OUT_OF_ORDER_SEQUENCE_NUMBER, "orders", numbered(1), "second");
+    until(0, "careful", Producer::NONE, "on three again");
+    assert_eq!(produce("orders", -1, numbered(1), "second"), NOT_ENOUGH_REPLICAS, "before the first");
     until(0, "orders", numbered(0), "first");
     until(0, "orders", numbered(1), "second");
     eventually("the others have their copies", LIMIT, || sync().status.success().then_some(()));

@@ -13,7 +13,7 @@
 use crate::access::{Authorised, Session};
 use crate::exchange::Exchange;
 use crate::exchange::publish::{Publication, acknowledge};
-use crate::exchange::starts::Start;
+use crate::exchange::starts::{Fate, Start};
 use crate::leaders::{self, Traffic};
 use crate::observe::detector::Signal;
 use crate::session::{ConnectionError, Context};
@@ -108,13 +108,19 @@ pub async fn begin(
             let header = data.records.as_deref().and_then(|records| Header::read(records).ok());
             let named_as = (&topic.name, topic.topic_id, index);
             let id = known.as_ref().ok().map(|known| known.topic.id);
-            let start = header.map_or(Start::Free, |header| exchange.starts.arrive(named_as, id, &header, arrived_at));
+            let mut start =
+                header.map_or(Start::Free, |header| exchange.starts.arrive(named_as, id, &header, arrived_at));
             let taken = match &known {
-                Ok(topic) => take(&session, exchange, &mut txn, topic, request.acks, data, (start, arrived_at)).await,
+                Ok(topic) => {
+                    take(&session, exchange, &mut txn, topic, request.acks, data, (&mut start, arrived_at)).await
+                }
                 Err(Failure { refusal, reason }) => {
                     Err(Refused { refusal: *refusal, reason: reason.clone(), faults: Vec::new() })
                 }
             };
+            if let (Start::First(fate), Err(refused)) = (start, &taken) {
+                fate.send_replace(Fate::of(&Err::<(), _>(refused.refusal)));
+            }
             partitions.push((index, taken));
         }
         answers.push((TopicProduceResponse::default().with_name(topic.name).with_topic_id(topic.topic_id), partitions));
@@ -216,7 +222,7 @@ async fn take(
     topic: &Authorised<NamedTopic>,
     acks: i16,
     data: PartitionProduceData,
-    (start, arrived_at): (Start, Instant),
+    (start, arrived_at): (&mut Start, Instant),
 ) -> Result<Taken, Refused> {
     let (context, org) = (&session.context, &exchange.ledgers.org);
     let partition = exchange.partition(topic, data.index)?;
@@ -259,7 +265,7 @@ async fn take(
         Some(batch::Producer { id, epoch, .. }) => Some(txn.number(session, ProducerEpoch { id, epoch }).await?),
         None => return Err(Refused::because(Refusal::InvalidRecord, "a transactional batch needs a producer id")),
     };
-    if let (Start::Later(first, key), Some(producer)) = (&start, facts.producer) {
+    if let (Start::Later(first, key), Some(producer)) = (&*start, facts.producer) {
         Box::pin(await_first(&partition, first.clone(), (producer.id, org), arrived_at + FIRST_BATCH_TIMEOUT)).await?;
         exchange.starts.on_known(*key);
     }
@@ -284,8 +290,8 @@ async fn take(
     let after = partition.replica.reader.executed_height();
     let acks = if acks == -1 { Acks::All(min_insync(&partition.topic.policy.settings)) } else { Acks::One };
     let mut publication = exchange.publisher(&partition)?.publish(canonical, acks, txn_number, declaration, room)?;
-    if let Start::First(is_ordered) = start {
-        publication = publication.telling(is_ordered, &exchange.tasks);
+    if let Start::First(fate) = std::mem::replace(start, Start::Free) {
+        publication = publication.telling(fate, &exchange.tasks);
     }
     Ok(Taken { publication, partition, after })
 }
@@ -293,11 +299,11 @@ async fn take(
 /// Waits until the ledger knows a producer: see [`starts`](crate::exchange::starts).
 async fn await_first(
     partition: &Partition,
-    mut is_ordered: watch::Receiver<bool>,
+    mut fate: watch::Receiver<Fate>,
     (id, org): (i64, &OrgId),
     deadline: Instant,
 ) -> Result<(), Refused> {
-    match tokio::time::timeout_at(deadline, is_ordered.wait_for(|is_ordered| *is_ordered)).await {
+    match tokio::time::timeout_at(deadline, fate.wait_for(|fate| *fate == Fate::Ordered)).await {
         Ok(Ok(_)) => Ok(()),
         // Its retry may have gone to another gateway.
         Ok(Err(_))
@@ -305,10 +311,7 @@ async fn await_first(
         {
             Ok(())
         }
-        Ok(Err(_)) => {
-            Err(Refused::because(Refusal::OutOfOrderSequence, "an earlier batch of this producer was refused"))
-        }
-        Err(_) => Err(Refused::because(Refusal::QuorumUnavailable, "the producer's first batch is not ordered yet")),
+        _ => Err(Refused::because(Refusal::QuorumUnavailable, "the producer's first batch is not ordered yet")),
     }
 }
 

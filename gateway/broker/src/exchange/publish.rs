@@ -4,6 +4,7 @@
 //! One task per partition that is written to. Batches are stored concurrently (their syncs are shared) and submitted in
 //! the order in which their requests arrived, which is what an idempotent producer's sequence numbers rely on.
 
+use super::starts::Fate;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
@@ -91,12 +92,13 @@ impl Publisher {
 }
 
 impl Publication {
-    /// Sets `is_ordered` as soon as the batch is on the ledger, also while nobody waits for it.
-    pub fn telling(self, is_ordered: watch::Sender<bool>, tasks: &Tasks) -> Self {
+    /// Sends the batch's fate as soon as it is known, also while nobody waits for it.
+    pub fn telling(self, fate: watch::Sender<Fate>, tasks: &Tasks) -> Self {
         let (tell, submitted) = oneshot::channel();
         tasks.job("first-batch", async move {
             let executed = self.executed().await;
-            is_ordered.send_replace(executed.as_ref().is_ok_and(|(executed, _)| acknowledge(executed.outcome).is_ok()));
+            let answer = executed.as_ref().map_err(|refusal| *refusal).and_then(|(it, _)| acknowledge(it.outcome));
+            fate.send_replace(Fate::of(&answer));
             let as_submitted =
                 |(executed, commitment)| (Box::pin(std::future::ready(Ok(executed))) as Submitted, commitment);
             // The waiter may have given up.

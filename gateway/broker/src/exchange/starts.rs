@@ -3,7 +3,8 @@
 //! As in Kafka, the contract lets an unknown producer start at any sequence number. If its first batch were refused and its second
 //! taken, the retry of the first would look like a duplicate of something old, and clients would report it as delivered. Kafka's
 //! brokers remember a `lowestSequence` against that. Here the second batch also waits, because the first can still be refused after
-//! it has been submitted.
+//! it has been submitted. If it is, the second gets an error that clients retry: after OUT_OF_ORDER_SEQUENCE_NUMBER librdkafka would
+//! abort its transaction.
 
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -12,10 +13,13 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use waybill_protocol::batch::Header;
+use waybill_protocol::error::Refusal;
 use waybill_types::TopicId;
 
 /// A producer that is silent for this long starts anew. The contract forgets one only much later.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
+/// A producer that has not repeated a refused first batch for this long has given it up. Not all clients then begin a new epoch.
+const GIVEN_UP_AFTER: Duration = Duration::from_secs(60);
 /// Beyond this many, those whose first batch is on the ledger are forgotten, which costs each one wait.
 const REMEMBERED_MAX: usize = 1 << 18;
 
@@ -36,21 +40,45 @@ struct Known {
 struct Started {
     /// The epoch and sequence number of the earliest batch that it has sent.
     lowest: (i16, i32),
-    /// Whether that is on the ledger. Closed if it was refused.
-    is_ordered: watch::Receiver<bool>,
+    /// The sequence number after that batch.
+    next: i32,
+    /// Closed once it is decided.
+    fate: watch::Receiver<Fate>,
     /// The topic that the name last stood for. A new one of the same name does not know the producer.
     topic: Option<TopicId>,
     seen_at: Instant,
+}
+
+/// What has become of a producer's first batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fate {
+    /// It is under way, or was refused and will come again.
+    Open,
+    /// It is on the ledger.
+    Ordered,
+    /// It was refused for good, so the producer's next batch is its first.
+    Rejected,
+}
+
+impl Fate {
+    /// The fate of a batch that gets this answer.
+    pub fn of<T>(answer: &Result<T, Refusal>) -> Self {
+        match answer {
+            Ok(_) => Fate::Ordered,
+            Err(refusal) if refusal.kafka().is_retriable() => Fate::Open,
+            Err(_) => Fate::Rejected,
+        }
+    }
 }
 
 /// Where a batch stands among its producer's.
 pub enum Start {
     /// It may go on: the contract checks its sequence number, or it has none.
     Free,
-    /// No earlier one is known. Dropping this without sending `true` says that it was refused.
-    First(watch::Sender<bool>),
-    /// It may go on once this is true, or the ledger is found to know the producer.
-    Later(watch::Receiver<bool>, Key),
+    /// No earlier one is known. Whoever has this sends its fate, or drops it to leave that open.
+    First(watch::Sender<Fate>),
+    /// It may go on once the first is ordered, or the ledger is found to know the producer.
+    Later(watch::Receiver<Fate>, Key),
 }
 
 /// A producer on one partition.
@@ -67,16 +95,16 @@ impl Starts {
         let (key, place) =
             (self.hasher.hash_one((header.producer_id, partition)), (header.producer_epoch, header.base_sequence));
         let mut known = self.known.lock();
-        let applies = |started: &&mut Started| {
-            now < started.seen_at + FORGET_AFTER && (started.topic == topic || !*started.is_ordered.borrow())
-        };
-        if let Some(started) = known.producers.get_mut(&key).filter(applies) {
-            (started.seen_at, started.topic) = (now, topic);
-            if *started.is_ordered.borrow() {
+        if let Some(started) = known.producers.get_mut(&key).filter(|started| started.applies(topic, now)) {
+            started.topic = topic;
+            let fate = *started.fate.borrow();
+            if fate == Fate::Ordered {
+                started.seen_at = now;
                 return Start::Free;
             }
-            if place.0 == started.lowest.0 && place.1 > started.lowest.1 {
-                return Start::Later(started.is_ordered.clone(), Key(key));
+            let lowest = if fate == Fate::Rejected { started.next } else { started.lowest.1 };
+            if place.0 == started.lowest.0 && place.1 > lowest {
+                return Start::Later(started.fate.clone(), Key(key));
             }
             // The contract fences an older epoch, or would once the newer one is there.
             if place.0 < started.lowest.0 {
@@ -84,14 +112,24 @@ impl Starts {
             }
         }
         known.sweep(now);
-        let (first, is_ordered) = watch::channel(false);
-        known.producers.insert(key, Started { lowest: place, is_ordered, topic, seen_at: now });
+        let ((first, fate), next) = (watch::channel(Fate::Open), place.1.saturating_add(header.record_count));
+        known.producers.insert(key, Started { lowest: place, next, fate, topic, seen_at: now });
         Start::First(first)
     }
 
     /// Notes that the ledger knows a producer, whose first batch has gone through another gateway or was only late.
     pub fn on_known(&self, Key(key): Key) {
-        self.known.lock().producers.entry(key).and_modify(|started| started.is_ordered = watch::channel(true).1);
+        self.known.lock().producers.entry(key).and_modify(|started| started.fate = watch::channel(Fate::Ordered).1);
+    }
+}
+
+impl Started {
+    fn applies(&self, topic: Option<TopicId>, now: Instant) -> bool {
+        let fate = *self.fate.borrow();
+        match fate {
+            Fate::Ordered => self.topic == topic && now < self.seen_at + FORGET_AFTER,
+            _ => self.fate.has_changed().is_ok() || now < self.seen_at + GIVEN_UP_AFTER,
+        }
     }
 }
 
@@ -102,7 +140,7 @@ impl Known {
         }
         self.producers.retain(|_, started| now < started.seen_at + FORGET_AFTER);
         if self.producers.len() >= REMEMBERED_MAX {
-            self.producers.retain(|_, started| !*started.is_ordered.borrow());
+            self.producers.retain(|_, started| *started.fate.borrow() != Fate::Ordered);
         }
         // Only a flood of refused producers gets here.
         if self.producers.len() >= REMEMBERED_MAX {
@@ -132,15 +170,26 @@ mod tests {
         let Start::First(refused) = arrive(&starts, 0, 0, 0, now) else { panic!("it is the first") };
         let Start::Later(second, _) = arrive(&starts, 0, 0, 1, now) else { panic!("it must wait") };
         drop(refused);
-        assert!(second.has_changed().is_err() && !*second.borrow());
+        assert!(second.has_changed().is_err() && *second.borrow() == Fate::Open);
         assert!(matches!(arrive(&starts, 0, 0, 2, now), Start::Later(..)), "the refusal is remembered");
         assert!(matches!(arrive(&starts, 1, 0, 2, now), Start::First(_)), "another partition");
 
         let Start::First(retried) = arrive(&starts, 0, 0, 0, now) else { panic!("the retry is the first") };
-        retried.send_replace(true);
+        retried.send_replace(Fate::Ordered);
         assert!(matches!(arrive(&starts, 0, 0, 1, now), Start::Free));
         assert!(matches!(arrive(&starts, 0, 1, 0, now), Start::Free), "the contract checks a new epoch's start");
         assert!(matches!(arrive(&starts, 0, 1, 5, now + FORGET_AFTER), Start::First(_)));
+    }
+
+    #[test]
+    fn the_next_batch_is_the_first_when_that_will_not_come_again() {
+        let (starts, now) = (Starts::default(), Instant::now());
+        let Start::First(first) = arrive(&starts, 0, 0, 0, now) else { panic!("it is the first") };
+        first.send_replace(Fate::of(&Err::<(), _>(Refusal::BatchTooLarge)));
+        assert!(matches!(arrive(&starts, 0, 0, 2, now), Start::Later(..)));
+        assert!(matches!(arrive(&starts, 0, 0, 1, now), Start::First(_)));
+        assert!(matches!(arrive(&starts, 0, 0, 2, now + GIVEN_UP_AFTER / 2), Start::Later(..)));
+        assert!(matches!(arrive(&starts, 0, 0, 2, now + GIVEN_UP_AFTER), Start::First(_)));
     }
 
     #[test]
@@ -150,7 +199,7 @@ mod tests {
             starts.arrive(0, topic.map(|id| TopicId([id; 16])), &header(0, sequence), now)
         };
         let Start::First(first) = arrive(Some(1), 0) else { panic!("it is the first") };
-        first.send_replace(true);
+        first.send_replace(Fate::Ordered);
         assert!(matches!(arrive(Some(1), 1), Start::Free));
         assert!(matches!(arrive(None, 2), Start::First(_)), "between the two topics");
         assert!(matches!(arrive(Some(2), 3), Start::Later(..)));
