@@ -3,7 +3,7 @@
 //!
 //! Each sender has its own [lane](super::lane), so one that is away does not delay the others.
 
-use super::lane::{Attempt, Lane, Open, Outcome};
+use super::lane::{Attempt, Kind, Lane, Open, Outcome};
 use super::source::{AT_ONCE, Source};
 use super::{Filling, Shortfall, StepError, Work};
 use crate::delivery::unsigned;
@@ -29,7 +29,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// How long a partner's batches collect while they keep coming. Each pull costs a signature, a sync at both ends and evidence on the
 /// ledger. Consumers do not wait for this: what they ask for is pulled at once.
 const PULL_EVERY: Duration = Duration::from_millis(100);
-/// This much is pulled without waiting, while the sender still has it in memory.
+/// This much is pulled without waiting, also for earlier pulls, while the sender still has it in memory.
 const PULL_BYTES: u64 = 2 << 20;
 /// The same for our own batches, which are nearly always here already.
 const VERIFY_EVERY: Duration = Duration::from_millis(500);
@@ -47,7 +47,9 @@ pub(super) type Cursor = (Offset, BTreeMap<OrgId, Offset>);
 struct Pace {
     fresh_at: Instant,
     fresh_bytes: u64,
-    is_busy: bool,
+    /// The attempt that is under way, besides the reserved ones.
+    busy: Option<Kind>,
+    reserved: usize,
 }
 
 impl Work<'_> {
@@ -105,14 +107,25 @@ impl Work<'_> {
                     if is_erased {
                         lane.hurry(now);
                     }
-                    if pace.is_busy || !self.may_get(replica, sender, lane) {
+                    if !self.may_get(replica, sender, lane) {
                         continue;
                     }
-                    let fresh_at =
-                        if pace.fresh_bytes >= PULL_BYTES && sender != self.node.org() { now } else { pace.fresh_at };
+                    let is_eager = sender != self.node.org()
+                        && pace.fresh_bytes >= PULL_BYTES
+                        && pace.reserved < PAGES_PER_SENDER - 1
+                        && pace.busy != Some(Kind::Fresh)
+                        && lane.fresh().is_some_and(|fresh| fresh.end <= reader.high_watermark());
+                    if is_eager && let Some(attempt) = lane.reserve(now) {
+                        (pace.reserved, pace.fresh_bytes, pace.fresh_at) = (pace.reserved + 1, 0, now + PULL_EVERY);
+                        running.push(Box::pin(self.look_at(replica, sender.clone(), attempt, now)));
+                    }
+                    if pace.busy.is_some() {
+                        continue;
+                    }
+                    let fresh_at = pace.fresh_at;
                     match lane.attempt(now, fresh_at) {
                         Some(attempt) => {
-                            pace.is_busy = true;
+                            pace.busy = Some(attempt.kind);
                             running.push(Box::pin(self.look_at(replica, sender.clone(), attempt, now)));
                         }
                         None => due_at = due_at.into_iter().chain(lane.due_at(fresh_at)).min(),
@@ -180,8 +193,11 @@ impl Work<'_> {
         let mut filling = self.partition.filling.lock();
         let lane = filling.lanes.entry(sender.clone()).or_default();
         lane.note(attempt, outcome, Instant::now());
-        pace.is_busy = false;
-        if !attempt.is_repeated {
+        match attempt.kind {
+            Kind::Reserved => pace.reserved -= 1,
+            Kind::Fresh | Kind::Repeated => pace.busy = None,
+        }
+        if attempt.kind == Kind::Fresh {
             let has_backlog = (attempt.ranges[0].start + 1..attempt.ranges[0].end).contains(&end);
             let pause = if is_ours { VERIFY_EVERY } else { PULL_EVERY };
             (pace.fresh_at, pace.fresh_bytes) = (if has_backlog { began } else { began + pause }, 0);
@@ -241,11 +257,11 @@ impl Work<'_> {
 
     /// `None` for a batch that is to be got. A repeated attempt reads all: one that is here may be damaged.
     async fn sort_own(self, entries: &[Arc<Entry>], attempt: &Attempt) -> Vec<Option<Option<Open>>> {
-        let holdings = if attempt.is_repeated { None } else { self.connector.holdings(entries).await.ok() };
+        let holdings = if attempt.kind == Kind::Repeated { None } else { self.connector.holdings(entries).await.ok() };
         let now_ms = self.node.clock().now_ms();
         let state = |(place, entry): (usize, &Arc<Entry>)| match holdings.as_ref().map(|holdings| holdings[place]) {
             Some(holding) if holding.is_whole() => Some(None),
-            _ if attempt.is_repeated => None,
+            _ if attempt.kind == Kind::Repeated => None,
             Some(_) if now_ms < entry.time_ms + COPIED_AFTER_MS => Some(Some(Open::Arriving)),
             Some(_) => None,
             None => Some(Some(Open::Lacking(Lack::Unavailable))),
@@ -338,7 +354,7 @@ pub(super) fn is_wanted(reader: &Reader, entry: &Entry) -> bool {
 
 impl Pace {
     fn new() -> Self {
-        Pace { fresh_at: Instant::now(), fresh_bytes: 0, is_busy: false }
+        Pace { fresh_at: Instant::now(), fresh_bytes: 0, busy: None, reserved: 0 }
     }
 }
 

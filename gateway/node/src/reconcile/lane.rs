@@ -17,6 +17,8 @@ const RUNS_MAX: usize = 4096;
 pub(super) enum Open {
     /// It is so new that its copy may be on the way.
     Arriving,
+    /// An attempt is under way beside others.
+    Reserved,
     /// It is a partner's, and our receipt is not on the ledger yet.
     Unsigned,
     /// An attempt has failed.
@@ -28,6 +30,7 @@ impl Open {
     fn pause(self, attempts: u32) -> Duration {
         let (first_ms, max_ms) = match self {
             Open::Arriving => (500, 500),
+            Open::Reserved => (u32::MAX.into(), u64::MAX),
             Open::Unsigned => (5_000, 30_000),
             Open::Lacking(Lack::Unavailable) => (500, 15_000),
             Open::Lacking(Lack::Refused | Lack::AtPartners | Lack::Outdated | Lack::Lost) => (1_000, 600_000),
@@ -52,8 +55,18 @@ pub(super) struct Run {
 pub(super) struct Attempt {
     /// Ascending.
     pub ranges: Vec<Range<Offset>>,
-    /// Whether these are runs, or else offsets that no attempt has seen.
-    pub is_repeated: bool,
+    pub kind: Kind,
+}
+
+/// Which offsets an attempt has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// Those that no attempt has seen.
+    Fresh,
+    /// The same, set aside so that later ones need not wait for them.
+    Reserved,
+    /// Runs that are due.
+    Repeated,
 }
 
 /// What an attempt has found.
@@ -92,7 +105,7 @@ impl Lane {
             let follows = end.replace(offsets.end) == Some(offsets.start);
             open.push((offsets, Open::Lacking(lack), follows));
         }
-        self.note(&Attempt { ranges: Vec::new(), is_repeated: true }, Outcome { end: 0, open }, now);
+        self.note(&Attempt { ranges: Vec::new(), kind: Kind::Repeated }, Outcome { end: 0, open }, now);
     }
 
     /// The first offset that is not done.
@@ -133,7 +146,19 @@ impl Lane {
         let fresh = self.fresh().filter(|_| fresh_at <= now && (self.was_repeated || due.is_empty()));
         self.was_repeated = fresh.is_none();
         let ranges = fresh.map_or(due, |fresh| vec![fresh]);
-        (!ranges.is_empty()).then_some(Attempt { ranges, is_repeated: self.was_repeated })
+        let kind = if self.was_repeated { Kind::Repeated } else { Kind::Fresh };
+        (!ranges.is_empty()).then_some(Attempt { ranges, kind })
+    }
+
+    /// An attempt at all fresh offsets that may run beside any other but a [`Kind::Fresh`] one.
+    pub fn reserve(&mut self, now: Instant) -> Option<Attempt> {
+        let (offsets, open) = (self.fresh()?, Open::Reserved);
+        self.fresh.start = offsets.end;
+        self.runs.insert(
+            offsets.start,
+            Run { offsets: offsets.clone(), batches: 1, open, attempts: 0, due: now + open.pause(0) },
+        );
+        Some(Attempt { ranges: vec![offsets], kind: Kind::Reserved })
     }
 
     pub fn note(&mut self, attempt: &Attempt, Outcome { end, open }: Outcome, now: Instant) {
@@ -141,8 +166,13 @@ impl Lane {
         for range in attempt.ranges.iter().filter(|range| range.start < end) {
             before.extend(self.take(range.start..range.end.min(end)));
         }
-        if !attempt.is_repeated {
-            self.fresh.start = self.fresh.start.max(end);
+        match attempt.kind {
+            Kind::Fresh => self.fresh.start = self.fresh.start.max(end),
+            Kind::Reserved => {
+                let unseen = self.runs.range_mut(attempt.ranges[0].clone());
+                unseen.for_each(|(_, run)| (run.open, run.due) = (Open::Arriving, now));
+            }
+            Kind::Repeated => {}
         }
         let mut last: Option<Offset> = None;
         for (offsets, open, follows) in open {
@@ -220,6 +250,20 @@ mod tests {
         lane.hurry(later);
         assert_eq!(run(&mut lane, later, 100, |_| false), Some(vec![9]));
         assert_eq!((lane.start(), lane.due_at(now)), (None, None));
+    }
+
+    #[test]
+    fn reserved_offsets_may_end_in_any_order_and_what_was_not_seen_is_due() {
+        let (mut lane, now) = (Lane::default(), Instant::now());
+        let [first, second] = [0..10, 10..20].map(|offsets| {
+            lane.extend(offsets);
+            lane.reserve(now).unwrap()
+        });
+        lane.note(&second, Outcome { end: 20, open: Vec::new() }, now);
+        assert_eq!((lane.start(), lane.attempt(now, now)), (Some(0), None));
+        lane.note(&first, Outcome { end: 8, open: Vec::new() }, now);
+        assert_eq!(run(&mut lane, now, 100, |_| false), Some(vec![8, 9]));
+        assert_eq!(lane.start(), None);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! Giving up is an erasure. So every organisation's consumers skip the batches, and the ledger says who gave them up and when.
 
 use super::fill::{is_wanted, page};
-use super::lane::{Attempt, Open};
+use super::lane::{Attempt, Kind, Open};
 use super::{Reconciler, StepError, Work};
 use crate::deletion::erase::erase;
 use crate::ledgers::{Ledgers, Partition};
@@ -91,7 +91,7 @@ impl Work<'_> {
         let mut lost: Vec<(Range<Offset>, u64)> = Vec::new();
         loop {
             let (mut entries, end) =
-                page(reader, &Attempt { ranges: vec![offsets.clone()], is_repeated: true }, Offset::MAX)?;
+                page(reader, &Attempt { ranges: vec![offsets.clone()], kind: Kind::Repeated }, Offset::MAX)?;
             if end <= offsets.start {
                 return Ok(lost);
             }

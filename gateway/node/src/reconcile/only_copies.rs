@@ -4,7 +4,7 @@
 //! that it has. Partners' copies do not count: partners may drop them at any time.
 
 use super::fill::{is_wanted, page};
-use super::lane::{Attempt, Lane, Open};
+use super::lane::{Attempt, Kind, Lane, Open};
 use super::{Partition, Reconciler, Source, StepError};
 use crate::siblings;
 use futures_util::future::join_all;
@@ -117,7 +117,7 @@ impl Reconciler {
                     return Ok(OnlyCopies { batches, is_exact: false });
                 }
                 let (mut entries, end) =
-                    page(&reader, &Attempt { ranges: ranges.clone(), is_repeated: true }, Offset::MAX)?;
+                    page(&reader, &Attempt { ranges: ranges.clone(), kind: Kind::Repeated }, Offset::MAX)?;
                 ranges.iter_mut().for_each(|range| range.start = range.start.max(end));
                 ranges.retain(|range| !range.is_empty() && end > next);
                 entries.retain(|entry| entry.sender == *node.org() && is_wanted(&reader, entry));

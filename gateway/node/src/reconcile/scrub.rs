@@ -174,8 +174,8 @@ impl Work<'_> {
             entry.sender == *org && is_wanted(reader, entry) && (reads || !holding.is_whole())
         });
         let mut left: Vec<_> = held.into_iter().map(|(entry, _)| entry).collect();
-        while !left.is_empty() {
-            let page: Vec<_> = left.drain(..at_once(&left)).collect();
+        while !left.is_empty() && Source::of(self.node, self.ledger).replica().is_some() {
+            let page: Vec<_> = left.drain(..at_once(&left)).filter(|entry| is_wanted(reader, entry)).collect();
             let failed =
                 page.iter().zip(self.obtain(reader, &page).await).filter_map(|(entry, got)| Some((entry, got.err()?)));
             self.reopen(failed.map(|(entry, lack)| (entry.base_offset..entry.last_offset() + 1, lack)).collect());
