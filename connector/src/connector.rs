@@ -14,7 +14,7 @@ use crate::evidence::{BATCHES_PER_RECEIVE_MAX, Evidence, Reporter};
 use crate::inbox::{self, Inbox};
 use crate::intake::Intake;
 use crate::model::{
-    Consignment, DeliverError, KeepError, Keeping, Labelled, NetworkContext, NodeLedgers, Permissions, Removal,
+    Acks, Consignment, DeliverError, KeepError, Keeping, Labelled, NetworkContext, NodeLedgers, Permissions, Removal,
     Verified,
 };
 use crate::options::Options;
@@ -139,6 +139,11 @@ impl Connector {
             stored.proposal = Some(self.intake.keep(keeping.ledger, payload, key, keeping.acks).await?);
             Ok(stored)
         })
+    }
+
+    /// Whether so many of our nodes are down that `acks=all` is refused on every topic.
+    pub fn lacks_takers(&self) -> bool {
+        self.intake.takers(Acks::All(1), false).is_err()
     }
 
     /// The batches that this connector has stored and its node may still submit.

@@ -39,13 +39,7 @@ impl Intake {
         acks: Acks,
     ) -> Result<Proposal, KeepError> {
         let Delivery { ledgers, storage, node, .. } = &*self.delivery;
-        let mut others = ledgers.copy_takers();
-        // Keys are always on the local disk.
-        let needed = if self.outlives_the_disk && key.is_none() { 1 } else { acks.nodes_needed(others.len() + 1) };
-        others.retain(|other| ledgers.is_reachable(*other));
-        if others.len() + 1 < needed {
-            return Err(KeepError::TooFewCopies);
-        }
+        let (others, needed) = self.takers(acks, key.is_some())?;
         let proposal = self.proposals.open(ledger, || ledgers.position(ledger));
         let label = proposal.label(*node);
         let parcel = Parcel { payload: payload.clone(), key, label, acks: Acks::One };
@@ -67,6 +61,16 @@ impl Intake {
             }
         }
         Ok(proposal)
+    }
+
+    /// The other nodes that can take a copy now, and how many nodes must have one.
+    pub fn takers(&self, acks: Acks, is_sealed: bool) -> Result<(Vec<NodeId>, usize), KeepError> {
+        let ledgers = &self.delivery.ledgers;
+        let mut others = ledgers.copy_takers();
+        // Keys are always on the local disk.
+        let needed = if self.outlives_the_disk && !is_sealed { 1 } else { acks.nodes_needed(others.len() + 1) };
+        others.retain(|other| ledgers.is_reachable(*other));
+        if others.len() + 1 < needed { Err(KeepError::TooFewCopies) } else { Ok((others, needed)) }
     }
 
     /// The queues to these nodes. Those to all others end.

@@ -37,6 +37,7 @@ fn too_few_copies_stop_a_producer_and_a_dismissal() {
 
     take(&mut nodes, second).terminate();
     assert_eq!(produce("orders", -1, numbered(0), "first"), NOT_ENOUGH_REPLICAS);
+    assert!(http::get(&organisations.http(first), "/readyz").expect("an answer").1.contains("acks=all are refused"));
     for _ in 0..3 {
         assert_eq!(produce("orders", 1, Producer::NONE, "on one"), 0);
     }
@@ -47,7 +48,8 @@ fn too_few_copies_stop_a_producer_and_a_dismissal() {
         || organisations.try_waybill(&["network", "sync", "genesis.json", "--node", &organisations.http("globex")]);
     let refused = sync();
     assert!(
-        !refused.status.success() && refused.stderr.contains("5 batch(es)"),
+        !refused.status.success()
+            && refused.stderr.contains("5 batch(es) of the organisation (node 5 and 6 did not answer"),
         "{}{}",
         refused.text(),
         refused.stderr

@@ -23,7 +23,7 @@ pub(super) struct LostArguments {
     #[arg(long, requires = "topic")]
     skip: bool,
     /// The topic, for --skip.
-    #[arg(long, requires = "skip")]
+    #[arg(long)]
     topic: Option<String>,
     /// Also give up those that a partner which is away may still have.
     #[arg(long, requires = "skip")]
@@ -66,7 +66,13 @@ pub(super) fn run(command: PayloadCommand) -> Result<(), Reason> {
     }
 }
 
-fn lost(LostArguments { topic, without_partners, json, node, .. }: LostArguments) -> Result<(), Reason> {
+fn lost(LostArguments { skip, topic, without_partners, json, node }: LostArguments) -> Result<(), Reason> {
+    if topic.is_some() && !skip {
+        return Err(
+            "the list has all topics: leave out --topic, which names the one whose batches --skip gives up for good"
+                .into(),
+        );
+    }
     let (address, runtime) = (node.address(Preferred::Trader)?, runtime()?);
     let Some(topic) = topic else {
         let path = format!("{}?format={}", GivingUp::PATH, if json { "json" } else { "table" });

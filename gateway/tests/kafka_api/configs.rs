@@ -73,8 +73,7 @@ fn a_setting_without_effect_is_marked_after_its_default() {
     let mut client = acme_with(creatable(name).with_configs(vec![config("flush.ms", "2")]));
     let described = configs(&mut client, TOPIC, name, Some(&["flush.ms"]));
     let synonyms = described[0].synonyms.iter().map(|synonym| (synonym.name.as_str(), synonym.value.as_deref()));
-    let expected =
-        [("flush.ms", Some("2")), ("flush.ms", Some("9223372036854775807")), ("waybill.effect", Some("none"))];
+    let expected = [("flush.ms", Some("2")), ("log.flush.interval.ms", Some("0")), ("waybill.effect", Some("none"))];
     assert_eq!(synonyms.collect::<Vec<_>>(), expected);
 }
 

@@ -26,6 +26,7 @@ mod room;
 use super::{
     Census, Kept, Labelled, Pending, Presence, Reading, Record, Removed, Store, StoreError, closed, unavailable,
 };
+use crate::model::Writes;
 use bytes::{BufMut, Bytes, BytesMut};
 use elsewhere::Found;
 use index::Key;
@@ -116,6 +117,8 @@ pub struct DiskStore {
     lost_payloads: u64,
     /// The most recent reclaim task.
     reclaiming: Mutex<Option<Job<()>>>,
+    /// Each flush of the index keeps its directory locked.
+    flushes: Writes,
 }
 
 impl DiskStore {
@@ -137,7 +140,8 @@ impl DiskStore {
         let queue = Arc::new(Semaphore::new(queue_bytes_limit));
         let medium = Arc::new(medium);
         let reserve = Reserve::new(dir, options.reserved_bytes);
-        Ok(DiskStore { medium, queue, queue_bytes_limit, reserve, lost_payloads, reclaiming: Mutex::default() })
+        let (reclaiming, flushes) = Default::default();
+        Ok(DiskStore { medium, queue, queue_bytes_limit, reserve, lost_payloads, reclaiming, flushes })
     }
 
     /// How many stored payloads were found missing when the store was opened.
@@ -195,8 +199,11 @@ impl DiskStore {
     /// Flushes the index on a blocking thread once enough of it is in memory.
     fn flush_index(&self) {
         if self.medium.index.claim_flush() {
-            let medium = self.medium.clone();
-            spawn_blocking("payload-store", move || medium.flush_index());
+            let (medium, flush) = (self.medium.clone(), self.flushes.begin());
+            spawn_blocking("payload-store", move || {
+                medium.flush_index();
+                drop((medium, flush));
+            });
         }
     }
 
@@ -364,6 +371,7 @@ impl Store for DiskStore {
             if let Some(reclaiming) = reclaiming {
                 let _ = tokio::time::timeout(RECLAIMING_ENDS_WITHIN, reclaiming).await;
             }
+            self.flushes.earlier().await;
             let _ = spawn_blocking("payload-store", move || medium.flush_index()).await;
         })
     }

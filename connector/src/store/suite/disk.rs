@@ -72,7 +72,7 @@ async fn disk_a_lost_or_foreign_index_is_rebuilt_from_the_segments() {
     for of_other in [None, Some(index(other.path()))] {
         fs::remove_dir_all(index(dir.path())).unwrap();
         if let Some(of_other) = of_other {
-            copy_tree(&of_other, &index(dir.path()));
+            copy_tree(&of_other, &index(dir.path())).unwrap();
         }
         let store = open(dir.path());
         for record in &records {
@@ -169,7 +169,7 @@ async fn disk_beside_the_index_of_another_store_its_own_payloads_are_there_and_t
         store.close().await;
     }
     fs::remove_dir_all(index(ours.path())).unwrap();
-    copy_tree(&index(theirs.path()), &index(ours.path()));
+    copy_tree(&index(theirs.path()), &index(ours.path())).unwrap();
     let (own, _) = records.split_at(100);
     let is_own = |record: &Record| own.iter().any(|own| own.commitment == record.commitment);
     opens_with_losses(ours.path(), &records, |record| !is_own(record)).await;

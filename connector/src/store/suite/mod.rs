@@ -9,10 +9,10 @@ mod postgres;
 use super::memory::MemoryStore;
 use super::{Label, Labelled, Origin, Presence, Reading, Record, Removed, Store, StoreError};
 use bytes::Bytes;
-use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use std::{fs, io};
 use waybill_tasks::Tasks;
 use waybill_types::{Commitment, LedgerId, NodeId, Salt, TopicId};
 
@@ -240,20 +240,25 @@ async fn keep_all(store: &dyn Store, numbers: std::ops::Range<u32>) -> Vec<Recor
     records
 }
 
-/// Copying an open store's files simulates what a killed process leaves behind.
+/// Copying an open store's files simulates what a killed process leaves behind. The copy is repeated if files come or go meanwhile.
 fn copy_of(dir: &Path) -> tempfile::TempDir {
-    let copy = tempfile::tempdir().unwrap();
-    copy_tree(dir, copy.path());
-    copy
+    loop {
+        let (copy, before) = (tempfile::tempdir().unwrap(), files_below(dir));
+        let copied = copy_tree(dir, copy.path());
+        if files_below(dir) == before && !copied.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+            return copied.map(|()| copy).unwrap();
+        }
+    }
 }
 
-fn copy_tree(from: &Path, to: &Path) {
-    fs::create_dir_all(to).unwrap();
-    for entry in fs::read_dir(from).unwrap() {
-        let path = entry.unwrap().path();
+fn copy_tree(from: &Path, to: &Path) -> io::Result<()> {
+    fs::create_dir_all(to)?;
+    for entry in fs::read_dir(from)? {
+        let path = entry?.path();
         let target = to.join(path.file_name().unwrap());
-        if path.is_dir() { copy_tree(&path, &target) } else { fs::copy(&path, &target).map(|_| ()).unwrap() }
+        if path.is_dir() { copy_tree(&path, &target)? } else { fs::copy(&path, &target).map(drop)? }
     }
+    Ok(())
 }
 
 /// Waits until the condition holds.

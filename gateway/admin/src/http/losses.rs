@@ -8,7 +8,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 use waybill_broker::broker::Broker;
 use waybill_node::reconcile::Reconciler;
-use waybill_node::reconcile::losses::Loss;
+use waybill_node::reconcile::losses::{Lack, Loss};
 
 /// An operator's order to give up a topic's lost batches.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -32,8 +32,8 @@ struct Lost {
     first: i64,
     last: i64,
     batches: u64,
-    /// Whether a partner that does not answer has signed for them.
-    at_partners: bool,
+    /// As in the metric `waybill_missing_batches`.
+    state: &'static str,
 }
 
 pub(super) async fn order(
@@ -44,14 +44,23 @@ pub(super) async fn order(
     let (topic, reconciler) =
         (found.ok_or_else(|| format!("there is no topic {name}"))?.topic.id, reconciler(&broker)?);
     let batches = reconciler.give_up(&broker.ledgers, topic, without_partners).await?;
-    let awaited = reconciler.losses().into_iter().filter(|loss| loss.ledger.topic == topic && loss.is_at_partners);
-    let awaited: u64 = awaited.map(|loss| loss.batches).sum();
-    let mut said = format!("{batches} lost batch(es) of {name} are given up: consumers skip them");
-    if awaited > 0 && !without_partners {
-        let _ = write!(
-            said,
-            "\n{awaited} more may come back from a partner that is away: --without-partners gives those up too"
-        );
+    let mut said = match batches {
+        0 => format!("nothing is given up: no batch that this organisation has sent to {name} is known to be lost"),
+        _ => format!("{batches} lost batch(es) of {name} are given up: consumers skip them"),
+    };
+    let losses = reconciler.losses();
+    for (lack, advice) in [
+        (Lack::AtPartners, "may come back from a partner that is away: --without-partners gives those up too"),
+        (
+            Lack::Unavailable,
+            "wait for a store or another of our nodes: bring it back, or dismiss a node that is gone for good",
+        ),
+    ] {
+        let left: u64 =
+            losses.iter().filter(|it| it.ledger.topic == topic && it.lack == lack).map(|it| it.batches).sum();
+        if left > 0 && !(without_partners && lack == Lack::AtPartners) {
+            let _ = write!(said, "\n{left} batch(es) {advice}");
+        }
     }
     Ok(said)
 }
@@ -59,7 +68,7 @@ pub(super) async fn order(
 pub(super) async fn tell(call: Call) -> Reply {
     let is_json = only_format(call.query()).map_err(Refused::bad_request)?;
     let (system, org) = (call.ledgers().system(), &call.ledgers().org);
-    let describe = |Loss { ledger, offsets, batches, is_at_partners: at_partners }| {
+    let describe = |Loss { ledger, offsets, batches, lack }| {
         let topic = system.topic(ledger.topic)?;
         let topic = if topic.owner == *org { topic.name.clone() } else { format!("{}.{}", topic.owner, topic.name) };
         Some(Lost {
@@ -68,7 +77,11 @@ pub(super) async fn tell(call: Call) -> Reply {
             first: offsets.start,
             last: offsets.end - 1,
             batches,
-            at_partners,
+            state: match lack {
+                Lack::Lost => "lost",
+                Lack::AtPartners => "at-partners",
+                _ => "awaited",
+            },
         })
     };
     let losses = reconciler(&call.port.broker).map_err(Refused::not_found)?.losses();
@@ -87,9 +100,13 @@ fn reconciler(broker: &Broker) -> Result<&Reconciler, &'static str> {
 fn table(lost: &[Lost]) -> String {
     let Some(width) = lost.iter().map(|lost| lost.topic.len().max(5)).max() else { return "nothing is lost\n".into() };
     let mut out = format!("{:<width$}  {:<9} {:<24} {:<8} STATE\n", "TOPIC", "PARTITION", "OFFSETS", "BATCHES");
-    for Lost { topic, partition, first, last, batches, at_partners } in lost {
-        let state = if *at_partners { "a partner that is away may have them" } else { "lost" };
+    for Lost { topic, partition, first, last, batches, state } in lost {
+        let state = match *state {
+            "at-partners" => "a partner that is away may have them",
+            "awaited" => "they wait for a store, or for another of our nodes",
+            state => state,
+        };
         let _ = writeln!(out, "{topic:<width$}  {partition:<9} {:<24} {batches:<8} {state}", format!("{first}-{last}"));
     }
-    out + "Restore a backup, or let consumers go on: waybill payload lost --skip --topic TOPIC\n"
+    out + "Restore a backup (for a sealed topic, of its keys too), or let consumers go on: waybill payload lost --skip --topic TOPIC\n"
 }

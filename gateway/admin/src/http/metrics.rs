@@ -60,8 +60,9 @@ fn readiness(page: &mut Page, broker: &Broker) {
         {
             missing.add(&[("state", &state)], batches);
         }
-        page.metric("waybill_copying_offsets_left")
-            .add(&[], copying.and_then(|copying| copying.offsets_left).unwrap_or(0));
+        if let Some(left) = copying.map_or(Some(0), |copying| copying.offsets_left) {
+            page.metric("waybill_copying_offsets_left").add(&[], left);
+        }
     }
 }
 

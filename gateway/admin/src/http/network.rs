@@ -11,7 +11,7 @@ use waybill_node::ledgers::Ledgers;
 use waybill_node::reconcile::only_copies;
 use waybill_tasks::spawn_blocking;
 use waybill_types::transaction::SystemChange;
-use waybill_types::{NetworkChange, Outcome, Rejection};
+use waybill_types::{NetworkChange, NodeId, Outcome, Rejection};
 
 const BODY_BYTES_MAX: usize = 16 << 20;
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -68,17 +68,22 @@ async fn apply(broker: &Broker, change: NetworkChange, is_forced: bool) -> Resul
 }
 
 async fn check_nothing_is_lost(broker: &Broker, change: &NetworkChange) -> Result<(), String> {
-    let (leaving, count) =
+    let (leaving, silent, count) =
         only_copies::count(&broker.ledgers.consensus, broker.reconciler.as_deref(), &change.part).await;
     if count.batches == 0 {
         return Ok(());
     }
-    let (nodes, at_least) =
-        (leaving.iter().map(ToString::to_string).collect::<Vec<_>>(), if count.is_exact { "" } else { "at least " });
+    let named = |nodes: &[NodeId]| nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ");
+    let at_least = if count.is_exact { "" } else { "at least " };
+    let silent = if silent.is_empty() {
+        String::new()
+    } else {
+        format!(" (node {} did not answer, and may have some)", named(&silent))
+    };
     Err(format!(
-        "it dismisses node {}, and none of the nodes that stay has {at_least}{} batch(es) of the organisation: let them copy these \
-         first, or add --force if they are in a backup or may be lost",
-        nodes.join(" and "),
+        "it dismisses node {}, and no node that stays is known to have {at_least}{} batch(es) of the organisation{silent}: let them \
+         copy these first, or add --force if they are in a backup or may be lost",
+        named(&leaving),
         count.batches
     ))
 }

@@ -52,6 +52,8 @@ pub enum Kind {
     PartitionsHalted,
     /// Tasks have failed within the last minute.
     TasksFailed,
+    /// Too few of its organisation's nodes are up for `acks=all`.
+    TooFewCopies,
     /// A store of payloads does not work.
     StoreFailing,
     /// It lacks batches of its organisation, and whoever may have them does not answer.
@@ -126,6 +128,12 @@ impl Problem {
             None => "it is fetching the ledgers first".into(),
         };
         Self::new(Kind::Copying, format!("this node is new, and is copying its organisation's payloads: {progress}"))
+    }
+
+    pub(super) fn too_few_copies() -> Self {
+        let text =
+            "most of this organisation's nodes that store payloads are down: producers with acks=all are refused";
+        Self::new(Kind::TooFewCopies, text.to_owned())
     }
 
     pub(super) fn stores_failing(stores: &[(&str, String)]) -> Self {

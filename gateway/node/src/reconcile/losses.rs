@@ -11,7 +11,7 @@ use crate::payloads::at_once;
 use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_connector::Lack;
+pub use waybill_connector::Lack;
 use waybill_ledger::partition::Reader;
 use waybill_types::{LedgerId, Offset, OrgId, TopicId};
 
@@ -19,7 +19,7 @@ use waybill_types::{LedgerId, Offset, OrgId, TopicId};
 const REASON: &str = "the sender has lost these records";
 const ORDER_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Consecutive batches that none of our nodes has.
+/// Consecutive batches of ours that this node cannot get.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loss {
     /// The partition.
@@ -28,8 +28,8 @@ pub struct Loss {
     pub offsets: Range<Offset>,
     /// How many they are.
     pub batches: u64,
-    /// Whether a partner that does not answer has signed for them.
-    pub is_at_partners: bool,
+    /// Who may have them: [`Lack::Unavailable`] for another of our nodes.
+    pub lack: Lack,
 }
 
 impl Reconciler {
@@ -39,18 +39,16 @@ impl Reconciler {
         for partition in self.partitions() {
             let (ledger, filling) = (partition.ledger, partition.filling.lock());
             for run in filling.lanes.get(self.node.org()).into_iter().flat_map(|lane| lane.runs()) {
-                let Open::Lacking(lack @ (Lack::Lost | Lack::AtPartners)) = run.open else { continue };
-                let is_at_partners = lack == Lack::AtPartners;
+                let lack = match run.open {
+                    Open::Lacking(lack @ (Lack::Lost | Lack::AtPartners)) => lack,
+                    Open::Lacking(Lack::Unavailable) if run.attempts > 1 => Lack::Unavailable,
+                    _ => continue,
+                };
                 match losses.last_mut() {
-                    Some(last)
-                        if (last.ledger, last.offsets.end, last.is_at_partners)
-                            == (ledger, run.offsets.start, is_at_partners) =>
-                    {
+                    Some(last) if (last.ledger, last.offsets.end, last.lack) == (ledger, run.offsets.start, lack) => {
                         (last.offsets.end, last.batches) = (run.offsets.end, last.batches + run.batches);
                     }
-                    _ => {
-                        losses.push(Loss { ledger, offsets: run.offsets.clone(), batches: run.batches, is_at_partners })
-                    }
+                    _ => losses.push(Loss { ledger, offsets: run.offsets.clone(), batches: run.batches, lack }),
                 }
             }
         }
@@ -62,7 +60,9 @@ impl Reconciler {
     pub async fn give_up(&self, ledgers: &Ledgers, topic: TopicId, without_partners: bool) -> Result<u64, String> {
         let (Some(topic), mut count) = (ledgers.system().topic(topic).cloned(), 0) else { return Ok(0) };
         let is_hopeless = |lack| lack == Lack::Lost || without_partners && lack == Lack::AtPartners;
-        for loss in self.losses().into_iter().filter(|loss| loss.ledger.topic == topic.id) {
+        for loss in
+            self.losses().into_iter().filter(|loss| loss.ledger.topic == topic.id && loss.lack != Lack::Unavailable)
+        {
             let index = loss.ledger.partition as i32;
             let partition = ledgers
                 .partition(&topic, index)

@@ -36,10 +36,15 @@ pub struct OnlyCopies {
 }
 codec_struct!(OnlyCopies { batches, is_exact });
 
-/// What would be lost if an organisation had these nodes, and with which of its present ones. `ours` is this node's reconciler.
+/// For an organisation's next nodes: those of its present ones that leave, those that stay and do not answer, and what would be lost.
+/// `ours` is this node's reconciler.
 ///
 /// Nodes that do not answer are left out. If none does, as after the loss of an organisation's only disk, the count is 0.
-pub async fn count(node: &Node, ours: Option<&Reconciler>, next: &OrganisationNodes) -> (Vec<NodeId>, OnlyCopies) {
+pub async fn count(
+    node: &Node,
+    ours: Option<&Reconciler>,
+    next: &OrganisationNodes,
+) -> (Vec<NodeId>, Vec<NodeId>, OnlyCopies) {
     let roster = node.roster();
     let connectors: Vec<_> =
         roster.nodes_of(&next.org.id).iter().filter(|it| it.connector_address.is_some()).map(|it| it.id).collect();
@@ -47,7 +52,7 @@ pub async fn count(node: &Node, ours: Option<&Reconciler>, next: &OrganisationNo
     let leaving: Vec<_> = connectors.iter().copied().filter(|id| !stays(id)).collect();
     // An organisation that leaves takes its batches with it.
     if leaving.is_empty() || next.nodes.is_empty() {
-        return (leaving, OnlyCopies::default());
+        return (leaving, Vec::new(), OnlyCopies::default());
     }
     let ask = async |id: NodeId| match ours.filter(|_| id == node.id()) {
         Some(ours) => ours.only_copies(&leaving).await.ok(),
@@ -56,8 +61,14 @@ pub async fn count(node: &Node, ours: Option<&Reconciler>, next: &OrganisationNo
                 .ok()
         }
     };
-    let most = join_all(connectors.into_iter().map(ask)).await.into_iter().flatten().max();
-    (leaving, most.unwrap_or_default())
+    let answers = join_all(connectors.iter().copied().map(ask)).await;
+    let silent = connectors
+        .iter()
+        .zip(&answers)
+        .filter(|(id, answer)| stays(id) && answer.is_none())
+        .map(|(id, _)| *id)
+        .collect();
+    (leaving, silent, answers.into_iter().flatten().max().unwrap_or_default())
 }
 
 /// Any node may submit a change, so any may ask. One count at a time bounds what that costs.

@@ -30,6 +30,8 @@ pub struct Status {
     pub shortfall: Shortfall,
     /// The stores that fail, each with its error.
     pub failing: Vec<(&'static str, String)>,
+    /// Whether too few of our nodes are up for `acks=all`.
+    pub lacks_takers: bool,
 }
 
 /// How far a new node has come.
@@ -97,13 +99,14 @@ impl Shortfall {
 impl Reconciler {
     /// Reads only memory.
     pub fn status(&self) -> Status {
+        let lacks_takers = self.connector.lacks_takers();
         let (known, mut shortfall) = (self.status.lock(), Shortfall::default());
         for one in known.shortfalls.values() {
             shortfall.awaited += one.awaited;
             shortfall.at_partners += one.at_partners;
             shortfall.lost += one.lost;
         }
-        Status { copying: known.copying, shortfall, failing: known.failing.clone() }
+        Status { copying: known.copying, shortfall, failing: known.failing.clone(), lacks_takers }
     }
 
     pub(super) fn note_shortfall(&self, ledger: LedgerId, shortfall: Shortfall) {
