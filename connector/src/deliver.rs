@@ -102,7 +102,34 @@ impl Delivery {
     /// Several batches, in the order asked for, and opened if they are sealed.
     pub async fn granted(self: &Arc<Self>, grants: &[Grant], deadline: Instant) -> Vec<Result<Verified, DeliverError>> {
         let payloads = self.payloads(grants.iter().map(|grant| self.consignment(grant)).collect(), deadline).await;
-        self.unseal(grants, payloads, |grant| self.consignment(grant), deadline).await
+        let mut payloads = self.unseal(grants, payloads, |grant| self.consignment(grant), deadline).await;
+        for (grant, payload) in grants.iter().zip(&mut payloads) {
+            if matches!(payload, Err(DeliverError::KeyLost))
+                && let Some(earlier) = self.open_earlier(grant, deadline).await
+            {
+                *payload = earlier;
+            }
+        }
+        payloads
+    }
+
+    /// The newest earlier payload of a batch of ours that is here and has a key. A rewrite is not copied before it is ordered, so its
+    /// key can be lost with one disk while a bucket or a database keeps its payload.
+    async fn open_earlier(
+        self: &Arc<Self>,
+        grant: &Grant,
+        deadline: Instant,
+    ) -> Option<Result<Verified, DeliverError>> {
+        let batch = Some(self.consignment(grant)).filter(|batch| !self.has_absent_receiver(batch))?;
+        for earlier in batch.payloads().rev().skip(1).collect::<Vec<_>>() {
+            let Some(Ok(payload)) = self.read_here(vec![(&batch, earlier)]).await.pop() else { continue };
+            let opened =
+                self.unseal(std::slice::from_ref(grant), vec![Ok(payload)], |_| batch.clone(), deadline).await.pop()?;
+            if !matches!(opened, Err(DeliverError::KeyLost)) {
+                return Some(opened);
+            }
+        }
+        None
     }
 
     /// The inbox lookup for one of a batch's payloads.

@@ -45,6 +45,8 @@ pub struct Holding {
     pub has_key: bool,
     /// The oldest of the replaced payloads that it has, by its place among them.
     pub former: Option<usize>,
+    /// Whether it has one of those together with its key, if it needs one.
+    pub can_read_former: bool,
 }
 
 impl Holding {
@@ -171,15 +173,21 @@ impl Storage {
         }
         let empty = |batch: &Consignment| Holding { has_key: batch.sealing.is_none(), ..Holding::default() };
         let mut holdings: Vec<_> = batches.iter().map(empty).collect();
+        let mut formers = BTreeSet::new();
         for ((store, wanted), has_keys) in self.stores().into_iter().zip(wanted).zip([false, false, true]) {
             let found =
                 if wanted.is_empty() { Vec::new() } else { store.find(wanted.iter().map(|it| it.0).collect()).await? };
             for ((_, place, version), _) in wanted.into_iter().zip(found).filter(|(_, it)| *it != Presence::Absent) {
                 let holding = &mut holdings[place];
                 match (has_keys, version == batches[place].revision()) {
-                    (true, is_current) => holding.has_key |= is_current,
+                    (true, true) => holding.has_key = true,
+                    (true, false) => holding.can_read_former |= formers.contains(&(place, version)),
                     (false, true) => holding.has_current = true,
-                    (false, false) => holding.former = Some(holding.former.map_or(version, |older| older.min(version))),
+                    (false, false) => {
+                        holding.former = Some(holding.former.map_or(version, |older| older.min(version)));
+                        holding.can_read_former |= batches[place].sealing.is_none();
+                        formers.insert((place, version));
+                    }
                 }
             }
         }

@@ -15,7 +15,7 @@ pub enum Lack {
     Refused,
     /// None of our nodes has this batch of ours. A partner that has signed for it does not answer.
     AtPartners,
-    /// Nobody has the current payload of this batch of ours, but this node has an earlier one.
+    /// Nobody has the current payload of this batch of ours, or its key, but this node has an earlier one.
     Outdated,
     /// Nobody has this batch of ours, or its key.
     Lost,
@@ -50,11 +50,8 @@ impl Delivery {
                 }
                 Some(error) if self.awaits_sibling(&error) => Err(Lack::Unavailable),
                 Some(DeliverError::Pull(_)) => Err(Lack::AtPartners),
-                Some(DeliverError::KeyLost)
-                    if !self.receivers(batch).iter().all(|node| self.ledgers.is_reachable(*node)) =>
-                {
-                    Err(Lack::AtPartners)
-                }
+                Some(DeliverError::KeyLost) if self.has_absent_receiver(batch) => Err(Lack::AtPartners),
+                Some(DeliverError::KeyLost) if holding.can_read_former => Err(Lack::Outdated),
                 Some(DeliverError::Outbox(_)) if holding.former.is_some() => Err(Lack::Outdated),
                 Some(_) => Err(Lack::Lost),
             };

@@ -62,6 +62,11 @@ impl Delivery {
         partners.flat_map(|org| self.puller.context.directory.connectors_of(org)).collect()
     }
 
+    /// Whether one of those does not respond.
+    pub(super) fn has_absent_receiver(&self, batch: &Consignment) -> bool {
+        !self.receivers(batch).into_iter().all(|node| self.ledgers.is_reachable(node))
+    }
+
     /// Whether an error leaves open that one of our other nodes has the payload.
     pub(crate) fn awaits_sibling(&self, error: &DeliverError) -> bool {
         match error {

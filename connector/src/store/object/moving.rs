@@ -127,8 +127,12 @@ impl Moving {
     pub async fn take_over(&self, names: Vec<String>) -> Result<(), StoreError> {
         let journal = self.disk.medium().journal.id();
         let (own, foreign) = names.into_iter().partition::<Vec<_>, _>(|name| recent::belongs_to(name, journal));
-        for name in foreign {
-            self.import(&name).await?;
+        let mut payloads = 0;
+        for name in &foreign {
+            payloads += self.import(name).await?;
+        }
+        if !foreign.is_empty() {
+            tracing::info!(store = self.name, payloads, "recovered payloads of a lost disk from the bucket");
         }
         match &self.recent {
             Some(recent) => recent.adopt(own),
@@ -142,8 +146,8 @@ impl Moving {
         Ok(())
     }
 
-    /// Imports a recent copy that belongs to a lost journal.
-    async fn import(&self, name: &str) -> Result<(), StoreError> {
+    /// Imports a recent copy that belongs to a lost journal. Returns how many of its payloads were new.
+    async fn import(&self, name: &str) -> Result<u64, StoreError> {
         let mut taken = 0;
         for record in recent::payloads(self.bucket.read_recent(name).await?.unwrap_or_default()) {
             let located = self.disk.locate(vec![record.commitment]).await.pop().transpose()?;
@@ -153,8 +157,7 @@ impl Moving {
             }
         }
         self.bucket.delete_recent(name).await?;
-        tracing::info!(store = self.name, payloads = taken, "recovered payloads of a lost disk from the bucket");
-        Ok(())
+        Ok(taken)
     }
 
     /// Waits until all segments up to this one are moved, then deletes their recent copies.

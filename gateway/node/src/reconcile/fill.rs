@@ -7,8 +7,8 @@ use super::lane::{Attempt, Kind, Lane, Open, Outcome};
 use super::source::{AT_ONCE, Source};
 use super::{Filling, Shortfall, StepError, Work};
 use crate::delivery::unsigned;
-use crate::holds;
 use crate::payloads::at_once;
+use crate::{holds, siblings};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::collections::{BTreeMap, HashMap};
@@ -317,11 +317,25 @@ impl Work<'_> {
         let Some(grants) = entries.iter().map(grant).collect::<Option<Vec<_>>>().filter(|_| is_allowed) else {
             return vec![Err(Lack::Unavailable); entries.len()];
         };
-        let obtained = self.connector.obtain(&grants).await;
+        let mut obtained = self.connector.obtain(&grants).await;
         if first.sender == *self.node.org() {
             self.all.note_copied(obtained.iter().flatten().count() as u64);
+            self.await_reissues(entries, &mut obtained).await;
         }
         obtained
+    }
+
+    /// A batch is not lost while another of our nodes can read an earlier payload: that one puts it on the ledger again.
+    async fn await_reissues(self, entries: &[Arc<Entry>], obtained: &mut [Result<(), Lack>]) {
+        for sibling in siblings::connectors(self.node).into_iter().filter(|it| !siblings::is_outdated(self.node, *it)) {
+            let lost = entries
+                .iter()
+                .zip(&mut *obtained)
+                .filter(|(entry, got)| **got == Err(Lack::Lost) && !entry.former().is_empty());
+            let (lost, outcomes): (Vec<_>, Vec<_>) = lost.map(|(entry, got)| (entry.clone(), got)).unzip();
+            let mut held = self.all.held_by(sibling, self.ledger, &lost).await.into_iter();
+            outcomes.into_iter().filter(|_| held.next() != Some(false)).for_each(|got| *got = Err(Lack::Unavailable));
+        }
     }
 }
 

@@ -146,17 +146,11 @@ impl Reconciler {
 
     /// Whether each batch can be read here. An earlier payload has all the records of the current one.
     async fn has_each(&self, entries: &[Arc<Entry>]) -> Result<Vec<bool>, StepError> {
-        Ok(self
-            .connector
-            .holdings(entries)
-            .await?
-            .iter()
-            .map(|held| held.is_whole() || held.former.is_some())
-            .collect())
+        Ok(self.connector.holdings(entries).await?.iter().map(|held| held.is_whole() || held.can_read_former).collect())
     }
 
     /// The same for another node, as far as it says. Releases up to 0.2 say nothing, and are taken to have their copies.
-    async fn held_by(&self, other: NodeId, ledger: LedgerId, entries: &[Arc<Entry>]) -> Vec<bool> {
+    pub(super) async fn held_by(&self, other: NodeId, ledger: LedgerId, entries: &[Arc<Entry>]) -> Vec<bool> {
         if entries.is_empty() || siblings::is_outdated(&self.node, other) {
             return vec![true; entries.len()];
         }

@@ -156,6 +156,8 @@ impl Reconciler {
         let lane = filling.lanes.get(self.node.org());
         let is_awaited = |open, attempts| match open {
             Open::Lacking(Lack::Lost) => attempts < 2,
+            // The cleaner replaces the batch within seconds, if it can.
+            Open::Lacking(Lack::Outdated) => attempts < 5,
             open => matches!(open, Open::Arriving | Open::Lacking(Lack::Unavailable)),
         };
         let runs = lane.into_iter().flat_map(Lane::runs).filter(|run| is_awaited(run.open, run.attempts));
