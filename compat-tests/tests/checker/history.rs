@@ -38,7 +38,7 @@ pub enum Kind {
     Accused,
     /// A node has panicked.
     Panic,
-    /// The round could not go on.
+    /// A writer, or the whole round, could not go on.
     Stuck,
 }
 
@@ -97,6 +97,8 @@ pub struct Log {
     pub topic: Topic,
     pub writes: Vec<Write>,
     pub is_deleted: bool,
+    /// Whether its writer has given up.
+    pub is_stuck: bool,
 }
 
 pub struct History(pub Vec<Log>);
@@ -212,6 +214,10 @@ fn each_broken_promise_is_found_and_nothing_else() {
         };
         let seen: Vec<_> = numbers.iter().map(|&number| Seen { partition: 0, offset: number as i64, number }).collect();
         let expected = expected.map(|(kind, number)| (kind, [number].into())).into_iter().collect();
-        assert_eq!(Log { topic, writes: writes.clone(), is_deleted: false }.judge(&seen, 0), expected, "{numbers:?}");
+        assert_eq!(
+            Log { topic, writes: writes.clone(), is_deleted: false, is_stuck: false }.judge(&seen, 0),
+            expected,
+            "{numbers:?}"
+        );
     }
 }

@@ -15,6 +15,8 @@ use super::plan::Fault;
 use super::reading::read;
 
 pub fn judge(cluster: &Cluster<'_>, history: &History, findings: &mut Vec<Finding>) {
+    let stuck = history.0.iter().filter(|log| log.is_stuck);
+    findings.extend(stuck.map(|log| Kind::Stuck.at(format!("{} takes no records", log.topic.name))));
     // Before the consumers, whose reads could make up for what a node has not done by itself.
     let signed = confirmations(cluster, history, findings);
     search_stores(cluster, history, &signed, findings);

@@ -78,7 +78,9 @@ impl<'round> Workload<'round> {
                 set_read_acl(&broker, &format!("Org:{}", plan.sites[1 - topic.site].name), topic.name, true);
             }
         }
-        let log = |topic: &Topic| Mutex::new(Log { topic: topic.clone(), writes: Vec::new(), is_deleted: false });
+        let log = |topic: &Topic| {
+            Mutex::new(Log { topic: topic.clone(), writes: Vec::new(), is_deleted: false, is_stuck: false })
+        };
         let (writing, faults, doomed, is_over) = Default::default();
         let workload = Workload {
             plan,
@@ -219,6 +221,10 @@ impl Pen<'_> {
         let mut producer = self.producer(&[]);
         while self.all.goes_on() {
             self.write(&producer, 4);
+            // Its records could still overtake those of the next one.
+            if lock(self.log).is_stuck {
+                return;
+            }
             if producer.client().fatal_error().is_some() || self.random.below(8) == 0 {
                 producer = self.producer(&[]);
             }
@@ -226,7 +232,7 @@ impl Pen<'_> {
     }
 
     fn write_during_faults(mut self) {
-        while self.all.goes_on() {
+        while self.all.goes_on() && !lock(self.log).is_stuck {
             let (producer, faults) = (self.producer(&[]), self.all.faults.load(Ordering::Relaxed));
             // So that it connects, and gets its producer id.
             let _ = producer.client().fetch_metadata(Some(self.topic.name), Duration::from_secs(2));
@@ -241,7 +247,8 @@ impl Pen<'_> {
     fn write(&mut self, producer: &BaseProducer<Deliveries>, batches: usize) {
         let _writing = self.all.writing[self.topic.site].read();
         let numbers = self.send(producer, batches, false);
-        producer.flush(PATIENCE).unwrap_or_else(|error| panic!("{} takes no records: {error}", self.topic.name));
+        let is_stuck = producer.flush(PATIENCE).is_err();
+        lock(self.log).is_stuck |= is_stuck;
         self.note(producer, numbers, Outcome::Kept);
     }
 

@@ -131,6 +131,8 @@ pub struct Status {
     pub id: u64,
     /// Whether it is currently a voter, according to its log.
     pub member: bool,
+    /// Whether the last change of the members is complete and applied here. Until then the earlier ones are needed too.
+    pub is_settled: bool,
     /// The leader, as far as this member knows.
     pub leader: Option<u64>,
     /// The term of its vote.
@@ -155,6 +157,8 @@ impl Status {
         Self {
             id: metrics.id,
             member: View::of(&metrics).votes(),
+            is_settled: metrics.membership_config.membership().get_joint_config().len() == 1
+                && *metrics.membership_config.log_id() <= metrics.last_applied,
             leader: leader_of(&metrics),
             term: metrics.current_term,
             last_index: metrics.last_log_index,

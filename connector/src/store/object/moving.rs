@@ -11,6 +11,8 @@ use super::bucket::{Bucket, Contents};
 use super::recent::{self, Recent};
 use crate::store::disk::{DiskStore, Located};
 use crate::store::{Record, StoreError, unavailable};
+use futures_util::future::try_join_all;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use metrics::{Gauge, gauge};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -25,6 +27,8 @@ const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// How long to wait for a segment to be moved, so that its recent copies can be deleted.
 const COPIES_GO_WITHIN: Duration = Duration::from_secs(30);
+/// Copies of a lost disk that are imported at a time. Each has up to 8 MiB, and most have one batch.
+const IMPORTS_AT_ONCE: usize = 16;
 const LOOK_AT_COPIES_EVERY: Duration = Duration::from_millis(100);
 
 /// State shared by the store and the task that moves segments.
@@ -127,10 +131,8 @@ impl Moving {
     pub async fn take_over(&self, names: Vec<String>) -> Result<(), StoreError> {
         let journal = self.disk.medium().journal.id();
         let (own, foreign) = names.into_iter().partition::<Vec<_>, _>(|name| recent::belongs_to(name, journal));
-        let mut payloads = 0;
-        for name in &foreign {
-            payloads += self.import(name).await?;
-        }
+        let imports = stream::iter(foreign.clone()).map(|name| async move { self.import(&name).await });
+        let payloads: u64 = imports.buffer_unordered(IMPORTS_AT_ONCE).try_collect::<Vec<_>>().await?.iter().sum();
         if !foreign.is_empty() {
             tracing::info!(store = self.name, payloads, "recovered payloads of a lost disk from the bucket");
         }
@@ -148,14 +150,13 @@ impl Moving {
 
     /// Imports a recent copy that belongs to a lost journal. Returns how many of its payloads were new.
     async fn import(&self, name: &str) -> Result<u64, StoreError> {
-        let mut taken = 0;
-        for record in recent::payloads(self.bucket.read_recent(name).await?.unwrap_or_default()) {
-            let located = self.disk.locate(vec![record.commitment]).await.pop().transpose()?;
-            if matches!(located, None | Some(Located::Nowhere)) {
-                self.keep(record).await?;
-                taken += 1;
-            }
+        let records = recent::payloads(self.bucket.read_recent(name).await?.unwrap_or_default());
+        let located = self.disk.locate(records.iter().map(|record| record.commitment).collect()).await;
+        let mut keeping = Vec::new();
+        for (record, located) in records.into_iter().zip(located) {
+            keeping.extend(matches!(located?, Located::Nowhere).then(|| self.keep(record)));
         }
+        let taken = try_join_all(keeping).await?.len() as u64;
         self.bucket.delete_recent(name).await?;
         Ok(taken)
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use std::{fs, io};
 use tokio::time::{sleep, timeout};
 use waybill_connector::Lack;
+use waybill_consensus::node::Node;
 use waybill_ledger::files::{self, Readers};
 use waybill_ledger::journal::Journal;
 use waybill_types::{LedgerId, Offset};
@@ -18,6 +19,8 @@ use waybill_types::{LedgerId, Offset};
 const NEW_FILE: &str = "new";
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
+/// An organisation that has lost its majority cannot give a new node a vote, and that node should still serve.
+const VOTE_TIMEOUT: Duration = Duration::from_secs(60);
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -179,6 +182,7 @@ pub(super) async fn await_payloads(all: Arc<Reconciler>) {
         let offsets_left =
             ends.as_ref().map(|ends| ends.iter().map(|(ledger, end)| all.offsets_left(*ledger, *end)).sum());
         if offsets_left == Some(0) {
+            await_vote(&all.node).await;
             if let Err(error) = fs::remove_file(all.dir.join(NEW_FILE)) {
                 tracing::warn!(%error, dir = %all.dir.display(), "the next start will take this node for a new one again");
             }
@@ -187,6 +191,24 @@ pub(super) async fn await_payloads(all: Arc<Reconciler>) {
         }
         all.status.lock().copying.iter_mut().for_each(|copying| copying.offsets_left = offsets_left);
         sleep(LOOK_EVERY).await;
+    }
+}
+
+/// Once a new node is ready the next one may be replaced, and the organisation's ledger then needs this one's vote.
+async fn await_vote(node: &Node) {
+    let votes = || {
+        let status = node.organisation_status().current();
+        status.member && status.is_settled
+    };
+    let waiting = async {
+        while !votes() {
+            sleep(LOOK_EVERY).await;
+        }
+    };
+    if timeout(VOTE_TIMEOUT, waiting).await.is_err() {
+        tracing::warn!(
+            "this new node has no vote on its organisation's ledger yet: replace no other node until it has"
+        );
     }
 }
 
