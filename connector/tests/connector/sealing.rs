@@ -180,12 +180,13 @@ async fn a_copy_whose_key_was_replaced_first_gives_way_to_the_rewritten_batch() 
 async fn a_rewrite_whose_key_is_lost_gives_way_to_the_earlier_payload() {
     let pair @ Pair { sender, .. } = &Pair::new();
     let sent = pair.send(0, KeyOnPull).await;
-    pair.publish(sender).await;
     let keyless = sender.connector.keep(vec![BATCH.to_uppercase().into()], PLAIN).await.unwrap();
     let mut rewritten = entry(&sender.org, 0, Send { attributes: sent.send.attributes, ..metadata(&keyless, 1) });
     rewritten.versions = Some([sent.version(), rewritten.version()].into());
     pair.append(&Arc::new(rewritten));
-    assert_eq!(read(sender, 0, soon()).await.unwrap(), BATCH);
+    // A node submits its own key when it first has to ask for one.
+    let (read, ()) = tokio::join!(read(sender, 0, soon()), pair.publish(sender));
+    assert_eq!(read.unwrap(), BATCH);
     assert_eq!(sender.connector.obtain(&[sender.grant(0)]).await, [Err(waybill_connector::Lack::Outdated)]);
 }
 
