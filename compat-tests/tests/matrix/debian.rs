@@ -48,7 +48,8 @@ const BOOT: &str = r#"
 pub const RELEASE: &str = "trixie";
 
 /// A root of Debian as an archive, made on first use. It has systemd, and `adduser`, without which no service is installed.
-/// What else Waybill depends on is downloaded and not installed, so that apt can install it without a network.
+/// What else Waybill depends on is downloaded and not installed, so that apt can install it without a network. It comes from
+/// the root's own sources, since this machine may run another release.
 pub fn root() -> &'static Path {
     static ROOT: OnceLock<PathBuf> = OnceLock::new();
     ROOT.get_or_init(|| {
@@ -63,9 +64,10 @@ pub fn root() -> &'static Path {
             // In memory: packages are installed with a sync for each file. Without what slim images leave out as well.
             let script = r#"mount -t tmpfs debian "$1"
                 debootstrap --force-check-gpg --variant=minbase --include=adduser,systemd "$3" "$1"
-                rm -rf "$1"/usr/share/doc "$1"/usr/share/man "$1"/usr/share/locale "$1"/var/cache/apt "$1"/var/lib/apt/lists/*
                 mkdir "$1/downloads"
-                (cd "$1/downloads" && apt-get download ca-certificates openssl procps libproc2-0 libncursesw6 && dpkg-scanpackages . >Packages)
+                apt-get -o Dir="$1" update
+                (cd "$1/downloads" && apt-get -o Dir="$1" download ca-certificates openssl procps libproc2-0 libncursesw6 && dpkg-scanpackages . >Packages)
+                rm -rf "$1"/usr/share/doc "$1"/usr/share/man "$1"/usr/share/locale "$1"/var/cache/apt "$1"/var/lib/apt/lists/*
                 echo 'deb [trusted=yes] file:/downloads ./' >"$1/etc/apt/sources.list"
                 tar -C "$1" --one-file-system -cf "$2.part" .
                 mv "$2.part" "$2""#;
