@@ -12,7 +12,7 @@ use std::thread;
 use std::time::Duration;
 
 use tempfile::TempDir;
-pub use waybill_test_servers::reserved;
+pub use waybill_test_servers::{free_port, reserved};
 
 use crate::internet::{self, Internet};
 use crate::network::{ORGANISATIONS, STOP_LIMIT};

@@ -1,7 +1,6 @@
 //! Debian's Prometheus and `promtool`, unpacked below `target/` on first use. Installing the package would start a service.
 
 use std::fs::{self, File};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -10,7 +9,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::command::{self, Finished};
-use crate::organisations::reserved;
+use crate::organisations::free_port;
 use crate::wait::{LIMIT, eventually};
 use crate::{binary, http, process};
 
@@ -32,7 +31,7 @@ impl Prometheus {
     /// Scrapes these instances, each a name and an address, as the job `waybill`, and evaluates these rules. Both happen twice a second.
     pub fn start(instances: &[(&str, String)], rules: &str) -> Self {
         let folder = tempfile::Builder::new().prefix("waybill-prometheus-").tempdir().expect("a temporary directory");
-        let address = format!("127.0.0.1:{}", reserved(&TcpListener::bind("127.0.0.1:0").expect("a free port")));
+        let address = format!("127.0.0.1:{}", free_port());
         let target = |(name, address): &(&str, String)| json!({"targets": [address], "labels": {"instance": name}});
         // JSON is YAML.
         let config = json!({

@@ -85,7 +85,7 @@ impl Connector {
         let storage = Storage::new(org, (outbox, inbox, keyring), ledgers.clone(), decided);
         let delivery = Delivery::new(&context, storage, evidence, ledgers, &options);
         let intake = Arc::new(Intake::new(delivery.clone(), options.store.outlives_the_disk()));
-        // Nothing is skipped any more, but dashboards may still ask for this.
+        // Always 0. It is exported for dashboards that were written against release 0.2.
         metrics::counter!("waybill_connector_prefetch_skipped_total").increment(0);
         let (port, reporting) =
             (Port::new(&context, delivery.clone(), intake.clone(), options.serve), context.tasks.group());

@@ -2,7 +2,6 @@
 //! Kafka's default of leaving flushes to the operating system.
 
 use std::fs;
-use std::net::TcpListener;
 use std::path::Path;
 use std::time::Duration;
 
@@ -11,7 +10,7 @@ use tempfile::TempDir;
 use waybill_compat_tests::client::JAVA_OPTIONS;
 use waybill_compat_tests::command;
 use waybill_compat_tests::librdkafka::config;
-use waybill_compat_tests::organisations::reserved;
+use waybill_compat_tests::organisations::free_port;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
 use super::java::{self, Jvm};
@@ -43,7 +42,7 @@ impl System for Kafka {
     }
 
     fn start(&mut self) {
-        let free = |_| format!("127.0.0.1:{}", reserved(&TcpListener::bind("127.0.0.1:0").expect("a free port")));
+        let free = |_| format!("127.0.0.1:{}", free_port());
         let addresses: Vec<_> = (0..2 * self.size).map(free).collect();
         let (listeners, controllers) = addresses.split_at(self.size);
         self.bootstrap = listeners.join(",");

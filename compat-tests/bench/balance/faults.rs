@@ -9,7 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, setpriority_process};
-use waybill_compat_tests::organisations::{Organisations, reserved};
+use waybill_compat_tests::organisations::{Organisations, free_port};
 
 /// What distance adds to a round trip.
 const DELAY: Duration = Duration::from_millis(100);
@@ -49,7 +49,7 @@ impl Distance {
     pub fn before(organisations: &Organisations, name: &str) -> Self {
         let (is_far, [_, peers, connectors, _]) = (Arc::new(AtomicBool::new(false)), organisations.addresses(name));
         let behind = [peers, connectors].map(|address| {
-            let behind = format!("127.0.0.1:{}", reserved(&TcpListener::bind("127.0.0.1:0").expect("a free port")));
+            let behind = format!("127.0.0.1:{}", free_port());
             let (listener, target, is_far) =
                 (TcpListener::bind(address).expect("its port"), behind.clone(), is_far.clone());
             // A connection that cannot be forwarded is closed, as the node's own port would refuse it.

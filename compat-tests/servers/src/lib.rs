@@ -18,3 +18,8 @@ pub fn reserved(socket: &TcpListener) -> u16 {
     assert_eq!(client.read(&mut [0]).expect("its end"), 0);
     address.port()
 }
+
+/// A [`reserved`] port, for a server that must know its port before it starts.
+pub fn free_port() -> u16 {
+    reserved(&TcpListener::bind("127.0.0.1:0").expect("a free port"))
+}

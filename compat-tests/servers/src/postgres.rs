@@ -1,9 +1,8 @@
 //! A PostgreSQL server, and PgBouncer in front of one. Both refuse to run as root: then they run as `nobody`.
 
-use crate::reserved;
+use crate::free_port;
 use parking_lot::Mutex;
 use std::fs;
-use std::net::TcpListener;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -141,11 +140,6 @@ impl Drop for Bouncer {
 
 fn address(port: u16) -> String {
     format!("postgresql://{USER}@127.0.0.1:{port}/postgres")
-}
-
-/// Neither server can choose a port itself.
-fn free_port() -> u16 {
-    reserved(&TcpListener::bind("127.0.0.1:0").expect("a free port"))
 }
 
 /// One of the programs: where Debian has them, or on the path.

@@ -11,7 +11,7 @@
 //! | `reading` | a consumer that stays with one node |
 //! | `verdict` | the checks at the end |
 //!
-//! A seed repeats a round's plan, and not its timing. No plan loses a record that the manual does not promise to keep.
+//! A seed repeats a round's plan, and not its timing. A plan has only faults after which the manual promises to keep every record.
 
 mod cluster;
 mod faults;
@@ -99,7 +99,7 @@ impl Report {
 
 /// Between them they have one and three nodes on disks, a bucket and a database. Side by side they would overload two processors.
 #[test]
-#[ignore = "takes four minutes, and needs a PostgreSQL server's programs (Debian: postgresql)"]
+#[ignore = "takes up to twelve minutes, and needs a PostgreSQL server's programs (Debian: postgresql)"]
 fn acknowledged_means_kept_and_erased_means_gone_in_two_rounds() {
     let (_turn, mut report) = (turn::take(), Report::default());
     (0..2).for_each(|seed| report.run(seed));

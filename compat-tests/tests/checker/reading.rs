@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use waybill_compat_tests::wire::{Fetched, Fields, Wire, committed_fetch_request, fetched_partition, split};
+use waybill_compat_tests::wire::{
+    Fetched, Fields, Wire, api, committed_fetch_request, fetched_partition, request, split,
+};
 
 use super::history::Seen;
 
@@ -50,7 +52,7 @@ fn list_start(broker: &str, topic: &str, partition: i32) -> Option<i64> {
     let (one, name) = (1_i32.to_be_bytes(), [&(topic.len() as i16).to_be_bytes(), topic.as_bytes()].concat());
     let body =
         [&(-1_i32).to_be_bytes(), &one, &name[..], &one, &partition.to_be_bytes(), &(-2_i64).to_be_bytes()].concat();
-    let response = Wire::ask(broker, &waybill_compat_tests::wire::request(2, 1, 1, &body));
+    let response = Wire::ask(broker, &request(api::LIST_OFFSETS, 1, 1, &body));
     let mut fields = Fields(&response[4 + 4 + name.len() + 4 + 4..]);
     let (error, _timestamp, offset) = (fields.i16(), fields.i64(), fields.i64());
     (error == 0).then_some(offset)

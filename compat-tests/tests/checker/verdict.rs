@@ -56,7 +56,10 @@ fn consume(node: &str, broker: &str, log: &Log) -> Vec<Finding> {
         let kept = log.writes.iter().filter(|write| write.partition == partition && write.outcome == Outcome::Kept);
         let end = kept.filter_map(|write| write.offset).max().map_or(0, |last| last + 1);
         match read(broker, name, partition, end, Instant::now() + LIMIT) {
-            Ok((more, start)) => (log_start, ()) = (start, seen.extend(more)),
+            Ok((more, start)) => {
+                seen.extend(more);
+                log_start = start;
+            }
             Err(reason) => {
                 return vec![Kind::Unreadable.at(format!("{name}/{partition} at {node}: {reason}"))];
             }

@@ -20,6 +20,7 @@ use waybill_compat_tests::wire::set_read_acl;
 
 use super::history::{Erasure, History, Log, Outcome, Write, marker};
 use super::plan::{Deletion, Plan, Random, Topic, Writer};
+use crate::failures::load::StopOnDrop;
 
 const KEYS: usize = 12;
 /// How long a writer waits for a record. Longer than any fault.
@@ -37,17 +38,8 @@ pub struct Workload<'round> {
     is_over: AtomicBool,
 }
 
-/// Ends the workload when it is dropped.
-pub struct Running<'a>(&'a AtomicBool);
-
-impl Drop for Running<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 /// One topic's writer.
-struct Pen<'a> {
+struct Sender<'a> {
     all: &'a Workload<'a>,
     topic: &'a Topic,
     log: &'a Mutex<Log>,
@@ -92,24 +84,24 @@ impl<'round> Workload<'round> {
             is_over,
         };
         workload
-            .pens()
-            .filter(|pen| pen.topic.writer == Writer::Once)
-            .for_each(|mut pen| pen.write(&pen.producer(&[]), 3));
+            .senders()
+            .filter(|sender| sender.topic.writer == Writer::Once)
+            .for_each(|mut sender| sender.write(&sender.producer(&[]), 3));
         workload
     }
 
-    pub fn start<'scope>(&'scope self, scope: &'scope Scope<'scope, '_>) -> Running<'scope> {
-        for pen in self.pens() {
-            scope.spawn(move || match pen.topic.writer {
-                Writer::Steady => pen.write_steadily(),
-                Writer::Transactional => pen.write_transactions(),
-                Writer::Newcomer => pen.write_during_faults(),
+    pub fn start<'scope>(&'scope self, scope: &'scope Scope<'scope, '_>) -> StopOnDrop<'scope> {
+        for sender in self.senders() {
+            scope.spawn(move || match sender.topic.writer {
+                Writer::Steady => sender.write_steadily(),
+                Writer::Transactional => sender.write_transactions(),
+                Writer::Newcomer => sender.write_during_faults(),
                 Writer::Once => {}
             });
         }
         scope.spawn(|| self.keep_erasing());
         scope.spawn(|| self.delete_doomed());
-        Running(&self.is_over)
+        StopOnDrop(&self.is_over)
     }
 
     /// Says that a fault has just begun.
@@ -131,9 +123,9 @@ impl<'round> Workload<'round> {
         History(self.logs.into_iter().map(|log| log.into_inner().expect("no panic under this lock")).collect())
     }
 
-    fn pens(&self) -> impl Iterator<Item = Pen<'_>> {
+    fn senders(&self) -> impl Iterator<Item = Sender<'_>> {
         let topics = (1..).zip(self.plan.topics.iter().zip(&self.logs));
-        topics.map(|(number, (topic, log))| Pen {
+        topics.map(|(number, (topic, log))| Sender {
             all: self,
             topic,
             log,
@@ -210,7 +202,7 @@ impl<'round> Workload<'round> {
     }
 }
 
-impl Pen<'_> {
+impl Sender<'_> {
     fn producer(&self, more: &[(&str, &str)]) -> BaseProducer<Deliveries> {
         let usual =
             [("enable.idempotence", "true"), ("log_level", "0"), ("topic.metadata.refresh.interval.ms", "3000")];

@@ -18,7 +18,7 @@ mod health;
 mod joining;
 mod killed;
 mod leaders;
-mod load;
+pub mod load;
 mod machines;
 mod misbehaving;
 mod network;

@@ -2,7 +2,6 @@
 //! organisation that has no replica of what it reads.
 
 use std::fs;
-use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
@@ -12,7 +11,7 @@ use rdkafka::producer::Producer;
 use rdkafka::{ClientContext, Message};
 use waybill_compat_tests::librdkafka::{self, Record, config, create_topic, produce, read_all, texts};
 use waybill_compat_tests::login::Login;
-use waybill_compat_tests::organisations::{ACME_NODES, Organisations, Process, reserved, take};
+use waybill_compat_tests::organisations::{ACME_NODES, Organisations, Process, free_port, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire;
 use waybill_compat_tests::{http, turn};
@@ -75,7 +74,7 @@ fn read_in_group(brokers: &str, goal: &AtomicUsize, read: &AtomicUsize) -> usize
 fn a_gateway_enforces_acls_users_and_quotas_as_soon_as_it_has_acknowledged_them() {
     let organisations = Organisations::with_nodes(&NODES[..6]);
     let with_log_in = ACME_NODES.map(|name| {
-        let listener = format!("127.0.0.1:{}", reserved(&TcpListener::bind("127.0.0.1:0").expect("a port")));
+        let listener = format!("127.0.0.1:{}", free_port());
         let config = fs::read_to_string(organisations.config(name)).expect("its configuration");
         let config = config.replace("PLAINTEXT://", &format!("SASL_PLAINTEXT://{listener},PLAINTEXT://"));
         fs::write(organisations.config(name), config).expect("a file of ours");

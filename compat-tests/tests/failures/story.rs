@@ -2,7 +2,6 @@
 //! revokes. Initech reads the same partition all the while.
 
 use std::fs;
-use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -12,12 +11,13 @@ use waybill_compat_tests::browser::Browser;
 use waybill_compat_tests::events::Receiver;
 use waybill_compat_tests::http;
 use waybill_compat_tests::librdkafka::{create_topic, keyed, produce};
-use waybill_compat_tests::organisations::{Organisations, Process, reserved};
+use waybill_compat_tests::organisations::{Organisations, Process, free_port};
 use waybill_compat_tests::turn;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire::{self, Producer, Wire};
 
 use crate::failures::detector::import_office_hours;
+use crate::failures::load::StopOnDrop;
 
 const NODES: [(&str, &str); 4] = [("acme", "acme"), ("globex", "globex"), ("initech", "initech"), ("notary", "notary")];
 const SECRET: &str = "whsec_MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=";
@@ -51,7 +51,7 @@ fn a_partner_that_copies_a_topic_at_night_is_noticed_held_and_revoked() {
     thread::scope(|scope| {
         let (organisations, read, is_over) = (&organisations, &story.read, &is_over);
         scope.spawn(move || initech_reads_along(organisations, read, is_over));
-        let _ends = SetOnDrop(is_over);
+        let _ends = StopOnDrop(is_over);
         for step in [Story::globex_copies_and_is_noticed, Story::the_operator_holds_it, Story::the_operator_revokes] {
             step(&story);
             story.initech_is_served();
@@ -70,7 +70,7 @@ fn configure_acme(organisations: &Organisations, webhook: &Receiver) -> String {
     let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
     fs::write(beside("keystore.pem"), made.signing_key.serialize_pem() + &made.cert.pem()).expect("a file of ours");
     fs::write(beside("webhook.secret"), SECRET).expect("a file of ours");
-    let web = format!("127.0.0.1:{}", reserved(&TcpListener::bind("127.0.0.1:0").expect("a port")));
+    let web = format!("127.0.0.1:{}", free_port());
     organisations.configure(
         "acme",
         &format!("web.listener = '{web}'\nssl.keystore.location = 'keystore.pem'\nsuper.users = 'User:root'"),
@@ -97,15 +97,6 @@ fn initech_reads_along(organisations: &Organisations, read: &AtomicUsize, is_ove
         read.fetch_add(1, Ordering::Relaxed);
         // Paces the orders; nothing is waited for.
         thread::sleep(Duration::from_millis(200));
-    }
-}
-
-/// Also ends initech's thread when a step fails.
-struct SetOnDrop<'a>(&'a AtomicBool);
-
-impl Drop for SetOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
     }
 }
 

@@ -23,7 +23,6 @@ mod topics;
 mod transactions;
 
 use std::fs;
-use std::net::TcpListener;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -33,7 +32,7 @@ use waybill_compat_tests::client::{Installed, JAVA_OPTIONS, Toolchain, pinned_ka
 use waybill_compat_tests::command::{self, Finished};
 use waybill_compat_tests::librdkafka::{Record, produce};
 use waybill_compat_tests::network::{Network, Secured};
-use waybill_compat_tests::organisations::reserved;
+use waybill_compat_tests::organisations::free_port;
 use waybill_compat_tests::wait::LIMIT;
 
 use super::{results, shared};
@@ -258,9 +257,4 @@ fn produce_numbers(broker: &str, topic: &str, partitions: usize, range: Range<us
         ..Record::default()
     };
     produce(broker, topic, &[("enable.idempotence", "true")], &range.map(record).collect::<Vec<_>>());
-}
-
-/// For a server that must know its port before it starts.
-fn free_port() -> u16 {
-    reserved(&TcpListener::bind("127.0.0.1:0").expect("a free port"))
 }

@@ -17,6 +17,11 @@ pub fn connectors(node: &Node) -> Vec<NodeId> {
     others.filter(|other| other.connector_address.is_some()).map(|other| other.id).collect()
 }
 
+/// Those of the [`connectors`] that are not [outdated](is_outdated).
+pub fn upgraded_connectors(node: &Node) -> impl Iterator<Item = NodeId> {
+    connectors(node).into_iter().filter(|other| !is_outdated(node, *other))
+}
+
 /// Whether a node is known to run a release that takes no copies.
 pub fn is_outdated(node: &Node, other: NodeId) -> bool {
     node.links().about(other).is_some_and(|about| !about.rules.know_copies())
@@ -60,7 +65,7 @@ impl CopyRule {
         exists.load(Ordering::Relaxed) || 2 * upgraded > 1 + others().count()
     }
 
-    /// Notes the beginning when it comes, also if no producer does. Never returns.
+    /// Writes the file as soon as all nodes are upgraded, even if nobody produces. Never returns.
     pub async fn follow(self) {
         let mut releases = self.node.links().about_changed();
         loop {

@@ -114,6 +114,13 @@ impl Reader {
         self.shared.overlay.read().erasures.clone()
     }
 
+    /// Whether an entry is a batch that is neither deleted nor erased as a whole.
+    pub fn is_live(&self, entry: &Entry) -> bool {
+        !entry.is_marker()
+            && entry.last_offset() >= self.log_start_offset()
+            && !self.erasures().touch(entry.base_offset, entry.last_offset())
+    }
+
     /// When and why something was erased.
     pub fn reason_of(&self, erasure: &Erasure) -> Result<(u64, String), ReadError> {
         let row = self.row(erasure.height)?.ok_or(ReadError::Corrupt("the block of an erasure"))?;

@@ -2,13 +2,13 @@
 
 use std::fs;
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::sync::Arc;
 
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use waybill_compat_tests::browser::Browser;
 use waybill_compat_tests::librdkafka::{commit, create_topic};
-use waybill_compat_tests::organisations::{Organisations, reserved};
+use waybill_compat_tests::organisations::{Organisations, free_port};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire;
 
@@ -210,7 +210,7 @@ impl Door {
         let made = rcgen::generate_simple_self_signed(["127.0.0.1", "console.acme.example"].map(String::from)).unwrap();
         let keystore = made.signing_key.serialize_pem() + &made.cert.pem();
         fs::write(organisations.config("acme").with_file_name("keystore.pem"), keystore).unwrap();
-        let address = format!("127.0.0.1:{}", reserved(&TcpListener::bind("127.0.0.1:0").unwrap()));
+        let address = format!("127.0.0.1:{}", free_port());
         organisations
             .configure("acme", "ssl.keystore.location = 'keystore.pem'\nsuper.users = 'User:root;User:ANONYMOUS'");
         organisations.configure("acme", &format!("web.listener = '{address}'\nweb.hosts = 'proxy.example'"));

@@ -97,7 +97,7 @@ const LOST_NAMED_MAX: usize = 16;
 /// Rows in one step of a [census](Index::census).
 const CENSUS_ROWS: usize = 8192;
 
-/// A payload that is about to be removed.
+/// What the index has of one payload.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::store) struct Indexed {
     pub key: Key,

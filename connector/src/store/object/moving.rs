@@ -110,14 +110,12 @@ impl Moving {
     pub async fn compare(&self, listed: Option<Contents>) -> Result<(), StoreError> {
         let compare = || async {
             let medium = self.disk.medium();
-            let is_known =
-                |segment: &u64| medium.index.object(*segment).is_some() || medium.journal.has_segment(*segment);
             let Contents { segments, recent } = match listed {
                 Some(listed) => listed,
                 None => self.bucket.list().await?,
             };
             // Segments of a lost disk may have the same numbers.
-            if let Some(segment) = segments.into_keys().find(|segment| !is_known(segment)) {
+            if let Some(segment) = segments.into_keys().find(|segment| !medium.has_segment(*segment)) {
                 return Err(unavailable(format!(
                     "the bucket has a segment {segment} that this store does not know: restart it"
                 )));

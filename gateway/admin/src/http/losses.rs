@@ -32,8 +32,16 @@ struct Lost {
     first: i64,
     last: i64,
     batches: u64,
-    /// As in the metric `waybill_missing_batches`.
-    state: &'static str,
+    state: State,
+}
+
+/// Named as in the metric `waybill_missing_batches`.
+#[derive(Serialize)]
+#[serde(rename_all = "kebab-case")]
+enum State {
+    Lost,
+    AtPartners,
+    Awaited,
 }
 
 pub(super) async fn order(
@@ -78,9 +86,9 @@ pub(super) async fn tell(call: Call) -> Reply {
             last: offsets.end - 1,
             batches,
             state: match lack {
-                Lack::Lost => "lost",
-                Lack::AtPartners => "at-partners",
-                _ => "awaited",
+                Lack::Lost => State::Lost,
+                Lack::AtPartners => State::AtPartners,
+                _ => State::Awaited,
             },
         })
     };
@@ -101,10 +109,10 @@ fn table(lost: &[Lost]) -> String {
     let Some(width) = lost.iter().map(|lost| lost.topic.len().max(5)).max() else { return "nothing is lost\n".into() };
     let mut out = format!("{:<width$}  {:<9} {:<24} {:<8} STATE\n", "TOPIC", "PARTITION", "OFFSETS", "BATCHES");
     for Lost { topic, partition, first, last, batches, state } in lost {
-        let state = match *state {
-            "at-partners" => "a partner that is away may have them",
-            "awaited" => "they wait for a store, or for another of our nodes",
-            state => state,
+        let state = match state {
+            State::AtPartners => "a partner that is away may have them",
+            State::Awaited => "they wait for a store, or for another of our nodes",
+            State::Lost => "lost",
         };
         let _ = writeln!(out, "{topic:<width$}  {partition:<9} {:<24} {batches:<8} {state}", format!("{first}-{last}"));
     }

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use waybill_broker::broker::Broker;
 use waybill_ledger::genesis::{is_same_change, parse_changes, render_changes};
 use waybill_node::ledgers::Ledgers;
-use waybill_node::reconcile::only_copies;
+use waybill_node::reconcile::only_copies::{self, Dismissal};
 use waybill_tasks::spawn_blocking;
 use waybill_types::transaction::SystemChange;
 use waybill_types::{NetworkChange, NodeId, Outcome, Rejection};
@@ -68,7 +68,7 @@ async fn apply(broker: &Broker, change: NetworkChange, is_forced: bool) -> Resul
 }
 
 async fn check_nothing_is_lost(broker: &Broker, change: &NetworkChange) -> Result<(), String> {
-    let (leaving, silent, count) =
+    let Dismissal { leaving, silent, count } =
         only_copies::count(&broker.ledgers.consensus, broker.reconciler.as_deref(), &change.part).await;
     if count.batches == 0 {
         return Ok(());

@@ -160,7 +160,7 @@ async fn alter_topic(
     if validate_only {
         return Ok(());
     }
-    // The request sets it if the result has it also where the topic had not.
+    // Whether the request itself sets `min.insync.replicas` shows when it is applied to a topic without it.
     let without: Vec<_> = before.into_iter().filter(|(name, _)| name != settings::MIN_INSYNC).collect();
     let is_meant =
         topics.copy_rule.is_in_force() && wanted(&without)?.iter().any(|(name, _)| name == settings::MIN_INSYNC);

@@ -73,9 +73,8 @@ impl NodeLedgers for EvidenceLedgers {
     }
 
     fn copy_takers(&self) -> Vec<NodeId> {
-        Some(siblings::connectors(&self.0))
-            .filter(|others| !others.is_empty() && self.1.is_in_force())
-            .unwrap_or_default()
+        let others = siblings::connectors(&self.0);
+        if others.is_empty() || self.1.is_in_force() { others } else { Vec::new() }
     }
 
     fn lacks_labels(&self, node: NodeId) -> bool {

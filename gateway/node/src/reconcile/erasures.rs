@@ -28,7 +28,7 @@ use waybill_ledger::contract::{ERASURES_MAX, Erasure, authorise_sender, may_read
 use waybill_ledger::partition::{Entry, Reader};
 use waybill_protocol::batch::{Canonical, WholeRecords};
 use waybill_types::transaction::Destroy;
-use waybill_types::{Codec, Commitment, LedgerId, Offset, Rules, Transaction};
+use waybill_types::{Codec, Commitment, Height, LedgerId, Offset, Rules, Transaction};
 
 /// How long a store may take to answer.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,9 +41,17 @@ pub(super) struct State {
     /// How many erasures the partition's contract had at the last look, and the newest's block.
     in_force: (usize, u64),
     /// How far the global ledger had come at the last look at it.
-    anchored: Option<i64>,
+    anchored: Option<Anchored>,
     /// Whether this node had a replica at the last look. Without one it can neither check nor answer.
     is_following: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Anchored {
+    /// With a replica, which has the erasures from the log start on.
+    LogStart(Offset),
+    /// Without one.
+    Height(Height),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,7 +68,7 @@ enum Stage {
 
 /// What is to be destroyed together.
 #[derive(Default)]
-struct Doomed {
+struct Pending {
     payloads: Vec<Removal>,
     listed: Vec<Commitment>,
     /// Why an earlier part is not destroyed yet. The rest is still removed, so that a database needs one `VACUUM` for all.
@@ -82,6 +90,12 @@ pub(super) fn answer_siblings(reconciler: &Arc<Reconciler>) {
 impl State {
     pub fn has_any(&self) -> bool {
         !self.stages.is_empty()
+    }
+
+    fn see(&mut self, erasures: impl IntoIterator<Item = Erasure>) {
+        for erasure in erasures {
+            self.stages.entry(erasure).or_insert(Stage::Seen);
+        }
     }
 
     fn at(&self, stage: Stage) -> Vec<Erasure> {
@@ -154,19 +168,18 @@ impl Work<'_> {
     fn learn_of_erasures(self, source: &Source, state: &mut State) -> Result<(), StepError> {
         let global = self.node.global();
         let in_force = source.replica().map(|replica| replica.reader.erasures()).unwrap_or_default();
-        let (mut found, summary) = (Vec::new(), (in_force.iter().count(), in_force.newest()));
+        let summary = (in_force.iter().count(), in_force.newest());
         if std::mem::replace(&mut state.in_force, summary) != summary {
-            found.extend(in_force.iter().cloned());
+            state.see(in_force.iter().cloned());
         }
-        let (anchored, end) = match source.replica() {
-            Some(_) => (global.deleted_before(self.ledger), global.deleted_before(self.ledger)),
-            None => (-(global.whole_height(self.ledger) as i64), Offset::MAX),
+        let (anchored, end) = if source.replica().is_some() {
+            let end = global.deleted_before(self.ledger);
+            (Anchored::LogStart(end), end)
+        } else {
+            (Anchored::Height(global.whole_height(self.ledger)), Offset::MAX)
         };
-        found.iter().for_each(|erasure| _ = state.stages.entry(erasure.clone()).or_insert(Stage::Seen));
         if state.anchored != Some(anchored) && (source.replica().is_some() || self.may_have_copies()?) {
-            for erasure in global.erasures(self.ledger, 0..=end - 1)? {
-                state.stages.entry(erasure).or_insert(Stage::Seen);
-            }
+            state.see(global.erasures(self.ledger, 0..=end - 1)?);
             state.anchored = Some(anchored);
         }
         Ok(())
@@ -181,37 +194,37 @@ impl Work<'_> {
 
     /// Takes erasures as far as they can go now.
     async fn destroy_erased(self, source: &Source, seen: Vec<Erasure>) -> Result<Vec<(Erasure, Stage)>, StepError> {
-        let (mut doomed, mut reached) = (Doomed::default(), Vec::new());
+        let (mut pending, mut reached) = (Pending::default(), Vec::new());
         if seen.is_empty() {
             return Ok(reached);
         }
         self.connector.settle().await?;
         for erasure in seen {
             let stage = match source.replica() {
-                Some(replica) => self.find_erased(&replica.reader, &erasure, &mut doomed).await?,
-                None => self.find_unfollowed(source, &erasure, &mut doomed).await?,
+                Some(replica) => self.find_erased(&replica.reader, &erasure, &mut pending).await?,
+                None => self.find_unfollowed(source, &erasure, &mut pending).await?,
             };
             reached.push((erasure, stage));
-            self.destroy(&mut doomed, AT_ONCE).await?;
+            self.destroy(&mut pending, AT_ONCE).await?;
         }
-        self.destroy(&mut doomed, 1).await?;
-        doomed.failure.map_or(Ok(reached), |error| Err(error.into()))
+        self.destroy(&mut pending, 1).await?;
+        pending.failure.map_or(Ok(reached), |error| Err(error.into()))
     }
 
     /// Destroys what has been gathered, if that is at least so much.
-    async fn destroy(self, doomed: &mut Doomed, at_least: usize) -> Result<(), StepError> {
-        if doomed.payloads.len() + doomed.listed.len() >= at_least {
-            let (payloads, listed) = (std::mem::take(&mut doomed.payloads), std::mem::take(&mut doomed.listed));
-            match doomed.failure {
+    async fn destroy(self, pending: &mut Pending, at_least: usize) -> Result<(), StepError> {
+        if pending.payloads.len() + pending.listed.len() >= at_least {
+            let (payloads, listed) = (std::mem::take(&mut pending.payloads), std::mem::take(&mut pending.listed));
+            match pending.failure {
                 Some(_) => _ = self.connector.dispose(&payloads, &listed, Disposal::Remove).await?,
-                None => doomed.failure = self.connector.dispose(&payloads, &listed, Disposal::Destroy).await.err(),
+                None => pending.failure = self.connector.dispose(&payloads, &listed, Disposal::Destroy).await.err(),
             }
         }
         Ok(())
     }
 
     /// Gathers the payloads that have records of an erasure. Returns the stage that it has reached once those are destroyed.
-    async fn find_erased(self, reader: &Reader, erasure: &Erasure, doomed: &mut Doomed) -> Result<Stage, StepError> {
+    async fn find_erased(self, reader: &Reader, erasure: &Erasure, pending: &mut Pending) -> Result<Stage, StepError> {
         let (log_start, mut is_ours) = (reader.log_start_offset(), false);
         // Blocks before the log start may be cut off.
         let checked = erasure.first.max(if erasure.last < log_start {
@@ -241,10 +254,10 @@ impl Work<'_> {
             let mut spared = HashSet::new();
             for entry in entries.iter().filter(|entry| !entry.is_marker()) {
                 is_ours |= entry.sender == *self.node.org();
-                if erasure.sender.is_none() || !super::fill::is_wanted(reader, entry) {
-                    doomed.payloads.extend(Removal::all_of(entry));
+                if erasure.sender.is_none() || !reader.is_live(entry) {
+                    pending.payloads.extend(Removal::all_of(entry));
                 } else if self.is_replaced(reader, erasure, entry).await? {
-                    doomed.payloads.extend(Removal::former_of(entry));
+                    pending.payloads.extend(Removal::former_of(entry));
                     spared.extend(self.connector.keys_of(entry, entry.send.commitment));
                 } else {
                     stage = Stage::Seen;
@@ -252,9 +265,9 @@ impl Work<'_> {
             }
             // A batch that stays may be rewritten again at any time. The cleaner destroys such payloads itself, if they are not used.
             if spared.is_empty() && stage != Stage::Seen {
-                doomed.listed.extend(self.listed_within(offsets..next).await?);
+                pending.listed.extend(self.listed_within(offsets..next).await?);
             }
-            self.destroy(doomed, AT_ONCE).await?;
+            self.destroy(pending, AT_ONCE).await?;
         }
         Ok(if is_ours { stage.min(Stage::Destroyed) } else { stage })
     }
@@ -264,7 +277,7 @@ impl Work<'_> {
         self,
         source: &Source,
         erasure: &Erasure,
-        doomed: &mut Doomed,
+        pending: &mut Pending,
     ) -> Result<Stage, StepError> {
         let last = self.node.global().sent_at(self.ledger, erasure.last)?;
         let (mut next, end) = (erasure.first, last.map_or(erasure.last, |batch| *batch.offsets().end()) + 1);
@@ -278,8 +291,8 @@ impl Work<'_> {
         while self.all.keeps_erased.is_none()
             && let Some(page) = source.page(next..end)?
         {
-            doomed.payloads.extend(page.payloads.into_iter().filter(goes));
-            self.destroy(doomed, AT_ONCE).await?;
+            pending.payloads.extend(page.payloads.into_iter().filter(goes));
+            self.destroy(pending, AT_ONCE).await?;
             next = page.next;
         }
         Ok(Stage::CarriedOut)

@@ -29,9 +29,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// How long a partner's batches collect while they keep coming. Each pull costs a signature, a sync at both ends and evidence on the
 /// ledger. Consumers do not wait for this: what they ask for is pulled at once.
 const PULL_EVERY: Duration = Duration::from_millis(100);
-/// This much is pulled without waiting, also for earlier pulls, while the sender still has it in memory.
+/// This much is pulled at once, even beside earlier pulls, while the sender still has it in memory.
 const PULL_BYTES: u64 = 2 << 20;
-/// The same for our own batches, which are nearly always here already.
+/// How long our own batches collect before they are looked for. Nearly all are here already.
 const VERIFY_EVERY: Duration = Duration::from_millis(500);
 /// A copy of a younger batch of ours may be on its way.
 const COPIED_AFTER_MS: u64 = 1_000;
@@ -42,6 +42,15 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// The durable form of [`Filling`]: `next`, and the start of each lane.
 pub(super) type Cursor = (Offset, BTreeMap<OrgId, Offset>);
+
+/// What an attempt does with a batch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Need {
+    Nothing,
+    Get,
+    /// It stays in its lane for this reason.
+    Wait(Open),
+}
 
 /// When a lane may look at fresh offsets.
 struct Pace {
@@ -227,54 +236,53 @@ impl Work<'_> {
         let (reader, is_ours) = (&replica.reader, sender == self.node.org());
         let (mut entries, mut end) =
             page(reader, attempt, if is_ours { Offset::MAX } else { reader.high_watermark() })?;
-        entries.retain(|entry| entry.sender == *sender && is_wanted(reader, entry));
-        // For each: what is to be got, and else why it stays open if it does.
-        let mut states = if is_ours {
+        entries.retain(|entry| entry.sender == *sender && reader.is_live(entry));
+        let mut needs = if is_ours {
             self.sort_own(&entries, attempt).await
         } else {
             self.sort_partners(replica, &entries).await?
         };
         let mut wanted: Vec<_> =
-            entries.iter().zip(&states).filter(|(_, state)| state.is_none()).map(|it| it.0.clone()).collect();
+            entries.iter().zip(&needs).filter(|(_, need)| **need == Need::Get).map(|it| it.0.clone()).collect();
         if let Some(next) = wanted.split_off(at_once(&wanted)).first() {
             end = next.base_offset;
             entries.retain(|entry| entry.base_offset < end);
-            states.truncate(entries.len());
+            needs.truncate(entries.len());
         }
         let mut obtained = self.obtain(reader, &wanted).await.into_iter();
         let (mut open, mut follows) = (Vec::new(), false);
-        for (entry, state) in entries.iter().zip(states) {
-            let state = state.unwrap_or_else(|| match obtained.next() {
-                Some(Ok(())) => (!is_ours).then_some(Open::Unsigned),
-                failed => Some(Open::Lacking(failed.and_then(Result::err).unwrap_or(Lack::Unavailable))),
-            });
-            let state = state.filter(|_| is_wanted(reader, entry));
+        for (entry, need) in entries.iter().zip(needs) {
+            let state = match need {
+                Need::Nothing => None,
+                Need::Wait(open) => Some(open),
+                Need::Get => match obtained.next().unwrap_or(Err(Lack::Unavailable)) {
+                    Ok(()) => (!is_ours).then_some(Open::Unsigned),
+                    Err(lack) => Some(Open::Lacking(lack)),
+                },
+            };
+            let state = state.filter(|_| reader.is_live(entry));
             open.extend(state.map(|state| (entry.base_offset..entry.last_offset() + 1, state, follows)));
             follows = state.is_some();
         }
         Ok(Outcome { end, open })
     }
 
-    /// `None` for a batch that is to be got. A repeated attempt reads all: one that is here may be damaged.
-    async fn sort_own(self, entries: &[Arc<Entry>], attempt: &Attempt) -> Vec<Option<Option<Open>>> {
+    /// What each of our batches needs. A repeated attempt reads all: one that is here may be damaged.
+    async fn sort_own(self, entries: &[Arc<Entry>], attempt: &Attempt) -> Vec<Need> {
         let holdings = if attempt.kind == Kind::Repeated { None } else { self.connector.holdings(entries).await.ok() };
         let now_ms = self.node.clock().now_ms();
-        let state = |(place, entry): (usize, &Arc<Entry>)| match holdings.as_ref().map(|holdings| holdings[place]) {
-            Some(holding) if holding.is_whole() => Some(None),
-            _ if attempt.kind == Kind::Repeated => None,
-            Some(_) if now_ms < entry.time_ms + COPIED_AFTER_MS => Some(Some(Open::Arriving)),
-            Some(_) => None,
-            None => Some(Some(Open::Lacking(Lack::Unavailable))),
+        let need = |(place, entry): (usize, &Arc<Entry>)| match holdings.as_ref().map(|holdings| holdings[place]) {
+            Some(holding) if holding.is_whole() => Need::Nothing,
+            _ if attempt.kind == Kind::Repeated => Need::Get,
+            Some(_) if now_ms < entry.time_ms + COPIED_AFTER_MS => Need::Wait(Open::Arriving),
+            Some(_) => Need::Get,
+            None => Need::Wait(Open::Lacking(Lack::Unavailable)),
         };
-        entries.iter().enumerate().map(state).collect()
+        entries.iter().enumerate().map(need).collect()
     }
 
     /// The same for a partner's batches.
-    async fn sort_partners(
-        self,
-        replica: &ReplicaHandle,
-        entries: &[Arc<Entry>],
-    ) -> Result<Vec<Option<Option<Open>>>, StepError> {
+    async fn sort_partners(self, replica: &ReplicaHandle, entries: &[Arc<Entry>]) -> Result<Vec<Need>, StepError> {
         let (Some(first), Some(last), org) = (entries.first(), entries.last(), self.node.org()) else {
             return Ok(Vec::new());
         };
@@ -287,16 +295,16 @@ impl Work<'_> {
         let has_keys = entries.iter().any(|entry| entry.send.sealing().is_some() && is_received(entry));
         let holdings = if has_keys { self.connector.holdings(entries).await.map(Some) } else { Ok(None) };
         let (pulls, now_ms) = (self.node.looks_after(self.ledger), self.node.clock().now_ms());
-        let state = |(place, entry): (usize, &Arc<Entry>)| match &holdings {
-            _ if entry.withheld.is_some() => Some(None),
-            Err(_) => Some(Some(Open::Lacking(Lack::Unavailable))),
-            Ok(Some(held)) if is_received(entry) && held[place].has_current && !held[place].has_key => None,
-            _ if is_received(entry) => Some(None),
-            _ if !pulls => Some(Some(Open::Unsigned)),
-            _ if replica.reader.may_fetch(org, entry, now_ms).is_err() => Some(Some(Open::Lacking(Lack::Refused))),
-            _ => None,
+        let need = |(place, entry): (usize, &Arc<Entry>)| match &holdings {
+            _ if entry.withheld.is_some() => Need::Nothing,
+            Err(_) => Need::Wait(Open::Lacking(Lack::Unavailable)),
+            Ok(Some(held)) if is_received(entry) && held[place].has_current && !held[place].has_key => Need::Get,
+            _ if is_received(entry) => Need::Nothing,
+            _ if !pulls => Need::Wait(Open::Unsigned),
+            _ if replica.reader.may_fetch(org, entry, now_ms).is_err() => Need::Wait(Open::Lacking(Lack::Refused)),
+            _ => Need::Get,
         };
-        Ok(entries.iter().enumerate().map(state).collect())
+        Ok(entries.iter().enumerate().map(need).collect())
     }
 
     /// See [`Connector::obtain`](waybill_connector::Connector::obtain).
@@ -327,7 +335,7 @@ impl Work<'_> {
 
     /// A batch is not lost while another of our nodes can read an earlier payload: that one puts it on the ledger again.
     async fn await_reissues(self, entries: &[Arc<Entry>], obtained: &mut [Result<(), Lack>]) {
-        for sibling in siblings::connectors(self.node).into_iter().filter(|it| !siblings::is_outdated(self.node, *it)) {
+        for sibling in siblings::upgraded_connectors(self.node) {
             let lost = entries
                 .iter()
                 .zip(&mut *obtained)
@@ -357,13 +365,6 @@ pub(super) fn page(reader: &Reader, attempt: &Attempt, limit: Offset) -> Result<
         }
     }
     Ok((entries, end))
-}
-
-/// Whether an entry has a payload that is neither deleted nor erased as a whole.
-pub(super) fn is_wanted(reader: &Reader, entry: &Entry) -> bool {
-    !entry.is_marker()
-        && entry.last_offset() >= reader.log_start_offset()
-        && !reader.erasures().touch(entry.base_offset, entry.last_offset())
 }
 
 impl Pace {

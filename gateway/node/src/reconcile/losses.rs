@@ -2,7 +2,7 @@
 //!
 //! Giving up is an erasure. So every organisation's consumers skip the batches, and the ledger says who gave them up and when.
 
-use super::fill::{is_wanted, page};
+use super::fill::page;
 use super::lane::{Attempt, Kind, Open};
 use super::{Reconciler, StepError, Work};
 use crate::deletion::erase::erase;
@@ -59,7 +59,7 @@ impl Reconciler {
     /// have. Returns how many there were, or a message.
     pub async fn give_up(&self, ledgers: &Ledgers, topic: TopicId, without_partners: bool) -> Result<u64, String> {
         let (Some(topic), mut count) = (ledgers.system().topic(topic).cloned(), 0) else { return Ok(0) };
-        let is_hopeless = |lack| lack == Lack::Lost || without_partners && lack == Lack::AtPartners;
+        let is_lost = |lack| lack == Lack::Lost || without_partners && lack == Lack::AtPartners;
         for loss in
             self.losses().into_iter().filter(|loss| loss.ledger.topic == topic.id && loss.lack != Lack::Unavailable)
         {
@@ -68,7 +68,7 @@ impl Reconciler {
                 .partition(&topic, index)
                 .map_err(|_| format!("this node does not serve partition {index} now"))?;
             let Some(shared) = self.partition(loss.ledger) else { continue };
-            let lost = self.work(&shared).confirm(&partition.replica.reader, loss.offsets, is_hopeless).await;
+            let lost = self.work(&shared).confirm(&partition.replica.reader, loss.offsets, is_lost).await;
             for (offsets, batches) in lost.map_err(|error| error.to_string())? {
                 for offsets in not_erased(&partition, &ledgers.org, offsets) {
                     erase(&partition, &ledgers.org, offsets, REASON, Instant::now() + ORDER_TIMEOUT).await?;
@@ -81,12 +81,12 @@ impl Reconciler {
 }
 
 impl Work<'_> {
-    /// The ranges of our batches within these offsets that are still hopeless, each with its number of batches.
+    /// The ranges of our batches within these offsets that are still lost, each with its number of batches.
     async fn confirm(
         self,
         reader: &Reader,
         mut offsets: Range<Offset>,
-        is_hopeless: impl Fn(Lack) -> bool,
+        is_lost: impl Fn(Lack) -> bool,
     ) -> Result<Vec<(Range<Offset>, u64)>, StepError> {
         let mut lost: Vec<(Range<Offset>, u64)> = Vec::new();
         loop {
@@ -95,12 +95,12 @@ impl Work<'_> {
             if end <= offsets.start {
                 return Ok(lost);
             }
-            entries.retain(|entry| entry.sender == *self.node.org() && is_wanted(reader, entry));
+            entries.retain(|entry| entry.sender == *self.node.org() && reader.is_live(entry));
             offsets.start = entries.split_off(at_once(&entries)).first().map_or(end, |next| next.base_offset);
             for (entry, obtained) in entries.iter().zip(self.obtain(reader, &entries).await) {
                 let end = entry.last_offset() + 1;
                 match lost.last_mut() {
-                    _ if !obtained.is_err_and(&is_hopeless) => {}
+                    _ if !obtained.is_err_and(&is_lost) => {}
                     Some((last, batches)) if last.end == entry.base_offset => {
                         (last.end, *batches) = (end, *batches + 1)
                     }

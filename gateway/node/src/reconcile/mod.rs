@@ -296,12 +296,12 @@ impl<'a> Work<'a> {
     /// One attempt at each step that is due. True if nothing is left to do until the ledger changes. A step that fails does not hold
     /// up the others.
     async fn dispose(self, source: &Source, steps: &mut Steps) -> bool {
-        let Steps { replacing, erasing, removing, orphans, attempts: [first, second, third, fourth] } = steps;
+        let Steps { replacing, erasing, removing, orphans, attempts: [replaced, erased, removed, searched] } = steps;
         let is_done = [
-            self.attempt("replace rewritten batches", first, self.replace(source, replacing)).await,
-            self.attempt("carry out erasures", second, self.erase(source, erasing, orphans)).await,
-            self.attempt("remove deleted batches", third, self.remove(source, removing, erasing.has_any())).await,
-            self.attempt("destroy unused payloads", fourth, self.look_for_orphans(source, orphans)).await,
+            self.attempt("replace rewritten batches", replaced, self.replace(source, replacing)).await,
+            self.attempt("carry out erasures", erased, self.erase(source, erasing, orphans)).await,
+            self.attempt("remove deleted batches", removed, self.remove(source, removing, erasing.has_any())).await,
+            self.attempt("destroy unused payloads", searched, self.look_for_orphans(source, orphans)).await,
         ];
         is_done == [true; 4]
     }

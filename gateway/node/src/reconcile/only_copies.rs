@@ -3,7 +3,7 @@
 //! Each of its nodes counts by what it knows. One that stays starts from the batches that it lacks, and one that leaves from those
 //! that it has. Partners' copies do not count: partners may drop them at any time.
 
-use super::fill::{is_wanted, page};
+use super::fill::page;
 use super::lane::{Attempt, Kind, Lane, Open};
 use super::{Partition, Reconciler, Source, StepError};
 use crate::siblings;
@@ -23,7 +23,7 @@ use waybill_types::{Codec, LedgerId, NodeId, Offset, codec_struct};
 const COUNT_FOR: Duration = Duration::from_secs(5);
 const SIBLING_TIMEOUT: Duration = Duration::from_secs(2);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause between noting where the logs end and counting, in which the copies arrive that are on their way.
+/// The pause between noting where the logs end and counting, in which copies that are under way arrive.
 const COPIED_AFTER: Duration = Duration::from_millis(500);
 
 /// How many batches only the leaving nodes have.
@@ -36,15 +36,21 @@ pub struct OnlyCopies {
 }
 codec_struct!(OnlyCopies { batches, is_exact });
 
-/// For an organisation's next nodes: those of its present ones that leave, those that stay and do not answer, and what would be lost.
-/// `ours` is this node's reconciler.
+/// What a change of an organisation's nodes would cost.
+#[derive(Debug, Default)]
+pub struct Dismissal {
+    /// The nodes that would no longer store payloads.
+    pub leaving: Vec<NodeId>,
+    /// Those that stay and did not answer.
+    pub silent: Vec<NodeId>,
+    /// What would be lost.
+    pub count: OnlyCopies,
+}
+
+/// Asks an organisation's nodes what it would lose by changing them to `next`. `ours` is this node's reconciler.
 ///
 /// Nodes that do not answer are left out. If none does, as after the loss of an organisation's only disk, the count is 0.
-pub async fn count(
-    node: &Node,
-    ours: Option<&Reconciler>,
-    next: &OrganisationNodes,
-) -> (Vec<NodeId>, Vec<NodeId>, OnlyCopies) {
+pub async fn count(node: &Node, ours: Option<&Reconciler>, next: &OrganisationNodes) -> Dismissal {
     let roster = node.roster();
     let connectors: Vec<_> =
         roster.nodes_of(&next.org.id).iter().filter(|it| it.connector_address.is_some()).map(|it| it.id).collect();
@@ -52,7 +58,7 @@ pub async fn count(
     let leaving: Vec<_> = connectors.iter().copied().filter(|id| !stays(id)).collect();
     // An organisation that leaves takes its batches with it.
     if leaving.is_empty() || next.nodes.is_empty() {
-        return (leaving, Vec::new(), OnlyCopies::default());
+        return Dismissal { leaving, ..Dismissal::default() };
     }
     let ask = async |id: NodeId| match ours.filter(|_| id == node.id()) {
         Some(ours) => ours.only_copies(&leaving).await.ok(),
@@ -68,7 +74,7 @@ pub async fn count(
         .filter(|(id, answer)| stays(id) && answer.is_none())
         .map(|(id, _)| *id)
         .collect();
-    (leaving, silent, answers.into_iter().flatten().max().unwrap_or_default())
+    Dismissal { leaving, silent, count: answers.into_iter().flatten().max().unwrap_or_default() }
 }
 
 /// Any node may submit a change, so any may ask. One count at a time bounds what that costs.
@@ -131,7 +137,7 @@ impl Reconciler {
                     page(&reader, &Attempt { ranges: ranges.clone(), kind: Kind::Repeated }, Offset::MAX)?;
                 ranges.iter_mut().for_each(|range| range.start = range.start.max(end));
                 ranges.retain(|range| !range.is_empty() && end > next);
-                entries.retain(|entry| entry.sender == *node.org() && is_wanted(&reader, entry));
+                entries.retain(|entry| entry.sender == *node.org() && reader.is_live(entry));
                 let mut here = self.has_each(&entries).await?.into_iter();
                 entries.retain(|_| here.next() == Some(is_leaving));
                 for other in &others {

@@ -115,9 +115,7 @@ impl Work<'_> {
         let mut decided: Decided = notes.read(self.ledger)?.unwrap_or_default();
         let mut origins = self.origins(&decided).await?;
         if all_below.is_some() {
-            let labelling =
-                siblings::connectors(self.node).into_iter().filter(|it| !siblings::is_outdated(self.node, *it));
-            origins.extend(labelling.chain([self.node.id()]));
+            origins.extend(siblings::upgraded_connectors(self.node).chain([self.node.id()]));
         }
         let mut undecided = BTreeSet::new();
         for origin in &origins {

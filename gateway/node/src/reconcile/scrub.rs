@@ -1,7 +1,6 @@
 //! Compares everything again, slowly and without the cursors. That finds what no ledger announces: damage, lost objects, and stores
 //! that were put back to an earlier state.
 
-use super::fill::is_wanted;
 use super::source::{AT_ONCE, Source};
 use super::{Reconciler, StepError, Work};
 use crate::payloads::at_once;
@@ -124,37 +123,37 @@ impl Work<'_> {
     }
 
     /// Destroys what is erased or replaced at these offsets, and has come back.
-    async fn weed(self, replica: &ReplicaHandle, held: &[(Arc<Entry>, Holding)]) -> Result<(), StepError> {
+    async fn destroy_stale(self, replica: &ReplicaHandle, held: &[(Arc<Entry>, Holding)]) -> Result<(), StepError> {
         let (reader, keeps_erased) = (&replica.reader, self.all.keeps_erased.is_some());
-        let (erasures, mut doomed, mut partners) = (reader.erasures(), Vec::new(), Vec::new());
+        let (erasures, mut stale, mut partners) = (reader.erasures(), Vec::new(), Vec::new());
         for (entry, holding) in held {
             if erasures.touch(entry.base_offset, entry.last_offset()) {
                 let is_back = !keeps_erased && (holding.has_current || holding.former.is_some());
-                doomed.extend(Removal::all_of(entry).filter(|_| is_back));
+                stale.extend(Removal::all_of(entry).filter(|_| is_back));
             } else if holding.former.is_some() && !(keeps_erased && erasures.newest_in(entry) > 0) {
                 if entry.sender != *self.node.org() {
                     partners.push(entry.clone());
                 } else if holding.is_whole() {
-                    doomed.extend(Removal::former_of(entry));
+                    stale.extend(Removal::former_of(entry));
                 }
             }
         }
         while !partners.is_empty() && Source::of(self.node, self.ledger).replica().is_some() {
             match self.log(replica).replaced(partners.clone())? {
                 Some(replaced) => {
-                    doomed.extend(replaced.iter().flat_map(|entry| Removal::former_of(entry)));
+                    stale.extend(replaced.iter().flat_map(|entry| Removal::former_of(entry)));
                     break;
                 }
                 None => sleep(REPLACED_POLL).await,
             }
         }
-        if !doomed.is_empty() {
-            self.connector.dispose(&doomed, &[], Disposal::Destroy).await?;
+        if !stale.is_empty() {
+            self.connector.dispose(&stale, &[], Disposal::Destroy).await?;
         }
         Ok(())
     }
 
-    /// Weeds these offsets, and reads our own batches there, which restores those that are damaged or missing.
+    /// Destroys stale payloads at these offsets, and reads our own batches there, which restores those that are damaged or missing.
     async fn verify(
         self,
         replica: &ReplicaHandle,
@@ -168,14 +167,12 @@ impl Work<'_> {
         let holdings = self.connector.holdings(&entries).await?;
         let mut held: Vec<_> = entries.into_iter().zip(holdings).collect();
         pace.rest().await;
-        self.weed(replica, &held).await?;
+        self.destroy_stale(replica, &held).await?;
         pace.0 = Instant::now();
-        held.retain(|(entry, holding)| {
-            entry.sender == *org && is_wanted(reader, entry) && (reads || !holding.is_whole())
-        });
+        held.retain(|(entry, holding)| entry.sender == *org && reader.is_live(entry) && (reads || !holding.is_whole()));
         let mut left: Vec<_> = held.into_iter().map(|(entry, _)| entry).collect();
         while !left.is_empty() && Source::of(self.node, self.ledger).replica().is_some() {
-            let page: Vec<_> = left.drain(..at_once(&left)).filter(|entry| is_wanted(reader, entry)).collect();
+            let page: Vec<_> = left.drain(..at_once(&left)).filter(|entry| reader.is_live(entry)).collect();
             let failed =
                 page.iter().zip(self.obtain(reader, &page).await).filter_map(|(entry, got)| Some((entry, got.err()?)));
             self.reopen(failed.map(|(entry, lack)| (entry.base_offset..entry.last_offset() + 1, lack)).collect());

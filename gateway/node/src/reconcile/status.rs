@@ -46,7 +46,7 @@ pub struct Copying {
     pub offsets_left: Option<u64>,
 }
 
-/// How many of its organisation's batches a node lacks, by what may be hoped for.
+/// How many of its organisation's batches a node lacks, by who may still have them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Shortfall {
     /// Another of our nodes may have them, and does not answer, or our own store fails.

@@ -80,7 +80,7 @@ pub(super) struct Batches<'a, Wanted> {
 }
 
 impl<'a> Log<'a> {
-    /// The batches that have some of these offsets, are [live](Self::is_live), and are wanted.
+    /// The batches that have some of these offsets, are [live](waybill_ledger::partition::Reader::is_live), and are wanted.
     pub(super) fn batches<Wanted: Fn(&Entry) -> bool>(
         self,
         offsets: Range<Offset>,
@@ -93,14 +93,6 @@ impl<'a> Log<'a> {
     /// still have an earlier copy.
     pub(super) fn all_batches(self, offsets: Range<Offset>) -> Batches<'a, impl Fn(&Entry) -> bool> {
         self.batches(offsets, move |entry| has_records(entry) || entry.sender != *self.node.org())
-    }
-
-    /// Whether an entry is a batch that is neither deleted nor erased as a whole.
-    pub(super) fn is_live(self, entry: &Entry) -> bool {
-        let reader = &self.replica.reader;
-        !entry.is_marker()
-            && entry.last_offset() >= reader.log_start_offset()
-            && !reader.erasures().touch(entry.base_offset, entry.last_offset())
     }
 
     /// Whether reading a partner's batch needs no pull.
@@ -123,8 +115,9 @@ impl<Wanted: Fn(&Entry) -> bool> Batches<'_, Wanted> {
             let mut entries = reader.entries(self.left.start.max(reader.log_start_offset()), ENTRIES_AT_ONCE)?;
             let Some(last) = entries.last() else { break };
             self.left.start = last.last_offset() + 1;
-            entries
-                .retain(|entry| entry.base_offset < self.left.end && self.log.is_live(entry) && (self.wanted)(entry));
+            entries.retain(|entry| {
+                entry.base_offset < self.left.end && self.log.replica.reader.is_live(entry) && (self.wanted)(entry)
+            });
             if let Some(next) = entries.split_off(at_once(&entries)).first() {
                 self.left.start = next.base_offset;
             }

@@ -151,7 +151,11 @@ impl Log<'_> {
         for offset in offsets {
             let is_rewritten = |entry: &Arc<Entry>| entry.base_offset == *offset && !entry.former().is_empty();
             entries.extend(
-                self.replica.reader.entry_at(*offset)?.filter(is_rewritten).filter(|entry| self.is_live(entry)),
+                self.replica
+                    .reader
+                    .entry_at(*offset)?
+                    .filter(is_rewritten)
+                    .filter(|entry| self.replica.reader.is_live(entry)),
             );
         }
         let holdings = self.connector.holdings(&entries).await?;
@@ -244,7 +248,7 @@ impl Replacing<'_> {
             match verdict {
                 Verdict::Accept => accepted.push(entry),
                 Verdict::Postpone => self.postponed.push(entry.base_offset),
-                Verdict::Refuse if !log.is_live(&entry) => {}
+                Verdict::Refuse if !log.replica.reader.is_live(&entry) => {}
                 Verdict::Refuse => {
                     self.refused.push(entry.base_offset);
                     metrics::counter!("waybill_cleaner_refused_batches_total", "sender" => entry.sender.to_string())

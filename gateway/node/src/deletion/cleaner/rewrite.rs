@@ -111,7 +111,8 @@ impl Log<'_> {
         let (mut rewritten, mut unused) = (0, Vec::new());
         for batch in pending.batches {
             let counts = |entry: &Entry| {
-                self.is_live(entry) && Removal::all_of(entry).any(|payload| payload.commitment == batch.after)
+                self.replica.reader.is_live(entry)
+                    && Removal::all_of(entry).any(|payload| payload.commitment == batch.after)
             };
             match self.replica.reader.entry_at(batch.first)?.filter(|entry| counts(entry)) {
                 Some(_) => rewritten += 1,
