@@ -8,6 +8,7 @@ use rdkafka::{Offset, TopicPartitionList};
 use waybill_compat_tests::librdkafka::{self, Record, produce_texts, read_all, texts};
 use waybill_compat_tests::network::{Data, Network};
 use waybill_compat_tests::wait::{LIMIT, eventually};
+use waybill_compat_tests::wire::set_read_acl;
 use waybill_compat_tests::{http, transactions};
 
 const READERS: [&str; 2] = ["acme", "globex"];
@@ -34,11 +35,15 @@ fn only_the_others_are_read(network: &Network<'_>) {
 
 /// The erasure's status, once both have said that they have no copies.
 fn confirmed(network: &Network<'_>) -> String {
-    let status = ["payload", "erase", "--topic", "orders", "--status", "--node", network.http("globex")];
+    confirmed_by(network, "orders", &READERS)
+}
+
+fn confirmed_by(network: &Network<'_>, topic: &str, organisations: &[&str]) -> String {
+    let status = ["payload", "erase", "--topic", topic, "--status", "--node", network.http("globex")];
     let has_answered = |status: &str, org| status.contains(&format!("{org} has destroyed its copies"));
-    eventually("both have answered", LIMIT, || {
+    eventually("all have answered", LIMIT, || {
         let status = network.ask(&status).expect_success("payload erase --status").text();
-        READERS.into_iter().all(|org| has_answered(&status, org)).then_some(status)
+        organisations.iter().all(|org| has_answered(&status, org)).then_some(status)
     })
 }
 
@@ -92,5 +97,23 @@ fn an_erasure_across_a_transactions_marker_is_confirmed() {
     network.ask(&erase("1-3", "asked for")).expect_success("payload erase");
     confirmed(&network);
     only_the_others_are_read(&network);
+    network.terminate();
+}
+
+#[test]
+fn a_partner_that_may_read_only_after_an_erasure_confirms_it_too() {
+    let data = Data::new();
+    let network = data.start();
+    // `default.readers` leaves such names out.
+    let (acme, topic) = (network.kafka("acme"), "_orders");
+    librdkafka::produce_together(acme, topic, &[], &["one", "two", "three", "four"].map(librdkafka::text));
+    let order = erase("1-2", "asked for").map(|word| if word == "orders" { topic } else { word });
+    network.ask(&order).expect_success("payload erase");
+    assert!(!confirmed_by(&network, topic, &["acme"]).contains("globex"));
+
+    // Its receipt will cover the whole batch, and so the erased offsets.
+    set_read_acl(acme, "Org:globex", topic, true);
+    confirmed_by(&network, topic, &READERS);
+    assert_eq!(texts(&read_all(network.kafka("globex"), topic, &[0], 2)), ["one", "four"]);
     network.terminate();
 }

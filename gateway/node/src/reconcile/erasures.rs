@@ -42,8 +42,21 @@ pub(super) struct State {
     in_force: (usize, u64),
     /// How far the global ledger had come at the last look at it.
     anchored: Option<Anchored>,
-    /// Whether this node had a replica at the last look. Without one it can neither check nor answer.
-    is_following: bool,
+    /// At the last look. When it rises, an answer may be due where none was.
+    standing: Standing,
+}
+
+/// What this node can say about a partition's erasures.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Standing {
+    /// Without a replica it can neither check nor answer.
+    #[default]
+    NotFollowing,
+    /// The contract rejects the answer of an organisation that never could read, and others would take that for an attack.
+    Bystander,
+    /// Its receipts may still be on their way to the ledger.
+    FormerReader,
+    Reader,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -60,7 +73,7 @@ enum Stage {
     /// The payloads that the ledger names are gone. Some of the batches are ours, so a producer's retries may have left others.
     Destroyed,
     CarriedOut,
-    /// Our organisation's answer is on the ledger, or none is due.
+    /// Our organisation's answer is on the ledger, or none is due at our standing.
     Answered,
     /// A sender has named records that are not its own. Confirming that would claim too much.
     Void,
@@ -113,10 +126,11 @@ impl Work<'_> {
         state: &mut State,
         orphans: &mut orphans::State,
     ) -> Result<bool, StepError> {
-        if source.replica().is_some() && !state.is_following {
+        let standing = self.standing(source)?;
+        if standing > state.standing {
             *state = State::default();
         }
-        state.is_following = source.replica().is_some();
+        state.standing = standing;
         self.learn_of_erasures(source, state)?;
         if state.stages.values().all(|stage| *stage >= Stage::Answered) {
             return Ok(true);
@@ -133,7 +147,7 @@ impl Work<'_> {
             return Ok(true);
         };
         for erasure in [state.at(Stage::Destroyed), state.at(Stage::CarriedOut)].concat() {
-            if self.is_answered(replica, &erasure)? {
+            if self.is_answered(replica, &erasure, standing)? {
                 state.stages.insert(erasure, Stage::Answered);
             }
         }
@@ -162,6 +176,17 @@ impl Work<'_> {
             }
         }
         Ok(state.stages.values().all(|stage| *stage >= Stage::Answered))
+    }
+
+    fn standing(self, source: &Source) -> Result<Standing, StepError> {
+        let (Some(replica), org) = (source.replica(), self.node.org()) else { return Ok(Standing::NotFollowing) };
+        Ok(if replica.reader.config().is_some_and(|config| may_read(&config, org)) {
+            Standing::Reader
+        } else if self.node.global().last_received(self.ledger, org)?.is_some() {
+            Standing::FormerReader
+        } else {
+            Standing::Bystander
+        })
     }
 
     /// The contract forgets an erasure when the log start passes it. The global ledger does not.
@@ -341,7 +366,7 @@ impl Work<'_> {
     }
 
     /// Whether the ledger has our organisation's answer, or would not take one.
-    fn is_answered(self, replica: &ReplicaHandle, erasure: &Erasure) -> Result<bool, StepError> {
+    fn is_answered(self, replica: &ReplicaHandle, erasure: &Erasure, standing: Standing) -> Result<bool, StepError> {
         let (reader, org) = (&replica.reader, self.node.org());
         if erasure.last < reader.log_start_offset() && !reader.rules().is_some_and(Rules::erasures_outlive_the_log) {
             return Ok(true);
@@ -352,8 +377,7 @@ impl Work<'_> {
             Some(answer) => answer.copies == ours,
             // Before the global ledger has the erasure, it does not say who had copies.
             None if self.node.global().whole_height(self.ledger) < erasure.height => false,
-            // The contract rejects the answer of an organisation that never could read, and others would take that for an attack.
-            None => !reader.config().is_some_and(|config| may_read(&config, org)),
+            None => standing == Standing::Bystander,
         })
     }
 
