@@ -56,6 +56,8 @@ pub(super) struct Ports {
     /// The first organisation's Kafka port, or 0 if the system chooses.
     first: u16,
     nodes: Vec<NodePorts>,
+    /// Open until all ports are chosen, since the system may hand out a closed port again.
+    reserved: Vec<Sockets>,
 }
 
 impl Ports {
@@ -65,11 +67,12 @@ impl Ports {
     pub(super) fn load(data_dir: &Path, first: u16) -> Self {
         let saved = fs::read_to_string(data_dir.join(Self::FILE)).ok();
         let nodes = saved.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default();
-        Ports { first, nodes }
+        Ports { first, nodes, reserved: Vec::new() }
     }
 
-    /// Saves the chosen ports.
-    pub(super) fn save(&self, data_dir: &Path) -> Result<(), DevError> {
+    /// Saves the chosen ports, and closes the reserved ones.
+    pub(super) fn save(self, data_dir: &Path) -> Result<(), DevError> {
+        drop(self.reserved);
         let path = data_dir.join(Self::FILE);
         let text = serde_json::to_string(&self.nodes).map_err(|error| file_error(&path, io::Error::other(error)))?;
         // Another process may be reading it.
@@ -138,10 +141,13 @@ impl Ports {
         Ok(sockets)
     }
 
-    /// Chooses a node's ports, if that is not done yet, without keeping them open. For a node that is off or belongs to
-    /// another process.
+    /// Chooses a node's ports, if that is not done yet. For a node that is off or belongs to another process.
     pub(super) async fn reserve(&mut self, index: usize) -> Result<(), DevError> {
-        if self.of(index).peers == 0 { self.bind(index, true, false).await.map(drop) } else { Ok(()) }
+        if self.of(index).peers == 0 {
+            let sockets = self.bind(index, true, false).await?;
+            self.reserved.push(sockets);
+        }
+        Ok(())
     }
 }
 
@@ -165,4 +171,21 @@ pub(super) fn with_ipv6(socket: TcpListener) -> Vec<TcpListener> {
 
 async fn bind(port: u16) -> Result<TcpListener, DevError> {
     TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.map_err(|source| DevError::Port { port, source })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    #[tokio::test]
+    async fn no_two_nodes_get_the_same_port() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut ports = Ports::load(dir.path(), 0);
+        for index in 0..100 {
+            ports.reserve(index).await.unwrap();
+        }
+        let chosen = ports.nodes.iter().flat_map(|node| [node.kafka, node.http, node.peers, node.connector]);
+        assert_eq!(chosen.collect::<BTreeSet<_>>().len(), 400);
+    }
 }
