@@ -43,7 +43,8 @@ story *words:
 
 # The checker's workload under faults, round after round, from a seed: `just torture 10 42`. WAYBILL_BIN names another binary.
 torture minutes="60" seed="100":
-    WAYBILL_TORTURE_MINUTES={{minutes}} WAYBILL_TORTURE_SEED={{seed}} cargo test --workspace --test stories -- --ignored --nocapture checker::full_run::
+    [ -n "${WAYBILL_BIN:-}" ] || cargo build --release
+    WAYBILL_BIN="${WAYBILL_BIN:-$PWD/target/release/waybill}" WAYBILL_TORTURE_MINUTES={{minutes}} WAYBILL_TORTURE_SEED={{seed}} cargo test --workspace --test stories -- --ignored --nocapture checker::full_run::
 
 # Builds a copy of the checkout with the newest dependencies, as `cargo install` without `--locked` does, and runs the main job on it.
 latest:

@@ -97,12 +97,12 @@ impl Report {
     }
 }
 
-/// Between them they have one and three nodes on disks, a bucket and a database. Side by side they would overload two processors.
+/// Its sites have three nodes on disks, and one with a bucket.
 #[test]
-#[ignore = "takes up to twelve minutes, and needs a PostgreSQL server's programs (Debian: postgresql)"]
-fn acknowledged_means_kept_and_erased_means_gone_in_two_rounds() {
+#[ignore = "slow: takes about five minutes"]
+fn acknowledged_means_kept_and_erased_means_gone() {
     let (_turn, mut report) = (turn::take(), Report::default());
-    (0..2).for_each(|seed| report.run(seed));
+    report.run(0);
     report.expect_no_findings();
 }
 
@@ -111,7 +111,7 @@ mod full_run {
 
     /// No round begins after the time is over.
     #[test]
-    #[ignore = "takes an hour: `just torture`"]
+    #[ignore = "takes an hour, and needs a PostgreSQL server's programs (Debian: postgresql): `just torture`"]
     fn rounds_follow_each_other() {
         let number = |name, default| env::var(name).map_or(default, |text| text.parse().expect("a whole number"));
         let (minutes, first) = (number("WAYBILL_TORTURE_MINUTES", 60), number("WAYBILL_TORTURE_SEED", 100));

@@ -230,8 +230,8 @@ fn faults(sites: &[Site; 2], seed: u64, random: &mut Random) -> Vec<Fault> {
         Fault::Absence(some(random, GLOBEX, 1), random.millis(12_000, 18_000), BRIEF[0]),
         Fault::Revocation(&["stock", "secrets", "orders"], random.millis(4_000, 8_000)),
     ];
-    // The rounds of CI have the lowest seeds, and leave out what takes long.
-    let is_long = seed > 1;
+    // CI's round leaves out what takes long.
+    let is_long = seed > 0;
     if is_long {
         faults.push(Fault::Pause(some(random, GLOBEX, 1), random.millis(2_500, 14_000)));
         faults.push(Fault::Absence(some(random, ACME, 1), random.millis(8_000, 16_000), BRIEF[1]));
