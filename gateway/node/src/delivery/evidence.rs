@@ -1,5 +1,6 @@
 //! The connector's evidence on the node's ledgers.
 
+use super::denials::{self, Denial};
 use super::{Deleted, retrieves};
 use crate::siblings::{self, CopyRule};
 use std::collections::BTreeMap;
@@ -9,7 +10,7 @@ use waybill_connector::{BatchCopy, Fate, NodeLedgers};
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::SubmitError;
 use waybill_ledger::contract::RefuseReason;
-use waybill_ledger::findings::{Check, Finding, Findings, Subject};
+use waybill_ledger::findings::Findings;
 use waybill_ledger::partition::Reader;
 use waybill_types::sealing::SealingKey;
 use waybill_types::{Commitment, Height, LedgerId, NodeId, Offset, OrgId, Rules, Transaction};
@@ -25,23 +26,28 @@ pub struct EvidenceLedgers(pub Node, pub CopyRule);
 impl NodeLedgers for EvidenceLedgers {
     fn report(&self, transactions: Vec<(LedgerId, Transaction)>) -> Pending<'_, ()> {
         Box::pin(async move {
-            let mut served = BTreeMap::<_, Vec<_>>::new();
+            let (mut served, mut denials) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
             for (ledger, transaction) in transactions {
                 if let Transaction::Retrieve(retrieve) = transaction {
                     served.entry(ledger).or_default().push(retrieve);
                     continue;
                 }
-                if let Transaction::Refuse(refuse) = &transaction
-                    && refuse.reason == RefuseReason::NotAReader as u16
-                {
-                    let finding = Finding::failed(Check::DeniedPull, Subject::Partner(refuse.to.clone()));
-                    self.0.findings().raise(finding.on(ledger).with("offset", refuse.offset));
-                }
                 let Some(replica) = self.0.replica(ledger) else { continue };
                 // The outcome is not awaited. The receipt will show it.
-                while let Err(SubmitError::Busy) = replica.submit(transaction.clone()) {
-                    tokio::time::sleep(BUSY_PAUSE).await;
+                let executed = loop {
+                    match replica.submit(transaction.clone()) {
+                        Err(SubmitError::Busy) => tokio::time::sleep(BUSY_PAUSE).await,
+                        submitted => break submitted.ok(),
+                    }
+                };
+                if let Transaction::Refuse(refuse) = transaction
+                    && refuse.reason == RefuseReason::NotAReader as u16
+                {
+                    denials.push(Denial { replica, refuse, executed });
                 }
+            }
+            if !denials.is_empty() {
+                self.0.tasks().job("denials", denials::raise(self.0.clone(), denials));
             }
             for (ledger, served) in served {
                 let Some(replica) = self.0.replica(ledger) else { continue };
