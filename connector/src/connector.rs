@@ -141,9 +141,9 @@ impl Connector {
         })
     }
 
-    /// Whether so many of our nodes are down that `acks=all` is refused on every topic.
-    pub fn lacks_takers(&self) -> bool {
-        self.intake.takers(Acks::All(1), false).is_err()
+    /// Whether so many of our nodes are down that `acks=all` is refused on a topic with this `min.insync.replicas`.
+    pub fn lacks_takers(&self, min_insync: u8) -> bool {
+        self.intake.takers(Acks::All(min_insync), false).is_err()
     }
 
     /// The batches that this connector has stored and its node may still submit.

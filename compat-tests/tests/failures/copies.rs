@@ -32,12 +32,14 @@ fn too_few_copies_stop_a_producer_and_a_dismissal() {
 
     take(&mut nodes, third).terminate();
     assert_eq!(produce("careful", -1, Producer::NONE, "on two"), NOT_ENOUGH_REPLICAS);
+    let problems = || http::get(&organisations.http(first), "/readyz").expect("an answer").1;
+    assert!(problems().contains("1 topic(s) have a min.insync.replicas above"), "{}", problems());
     alter_topic(&acme, "careful", &[("min.insync.replicas", "2")]);
     until(0, "careful", Producer::NONE, "on two");
 
     take(&mut nodes, second).terminate();
     assert_eq!(produce("orders", -1, numbered(0), "first"), NOT_ENOUGH_REPLICAS);
-    assert!(http::get(&organisations.http(first), "/readyz").expect("an answer").1.contains("acks=all are refused"));
+    assert!(problems().contains("are down: producers with acks=all are refused"));
     for _ in 0..3 {
         assert_eq!(produce("orders", 1, Producer::NONE, "on one"), 0);
     }

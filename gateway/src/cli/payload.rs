@@ -68,10 +68,7 @@ pub(super) fn run(command: PayloadCommand) -> Result<(), Reason> {
 
 fn lost(LostArguments { skip, topic, without_partners, json, node }: LostArguments) -> Result<(), Reason> {
     if topic.is_some() && !skip {
-        return Err(
-            "the list has all topics: leave out --topic, which names the one whose batches --skip gives up for good"
-                .into(),
-        );
+        return Err("--topic is only for --skip. To list what is lost in all topics, leave it out".into());
     }
     let (address, runtime) = (node.address(Preferred::Trader)?, runtime()?);
     let Some(topic) = topic else {

@@ -49,8 +49,8 @@ pub(super) async fn order(
     GivingUp { topic: name, without_partners }: GivingUp,
 ) -> Result<String, String> {
     let found = broker.naming.names().find(&name).ok().filter(|found| found.has_ledgers());
-    let (topic, reconciler) =
-        (found.ok_or_else(|| format!("there is no topic {name}"))?.topic.id, reconciler(&broker)?);
+    let reconciler = reconciler(&broker)?;
+    let topic = found.ok_or_else(|| format!("there is no topic {name}"))?.topic.id;
     let batches = reconciler.give_up(&broker.ledgers, topic, without_partners).await?;
     let mut said = match batches {
         0 => format!("nothing is given up: no batch that this organisation has sent to {name} is known to be lost"),

@@ -81,8 +81,8 @@ async fn check_nothing_is_lost(broker: &Broker, change: &NetworkChange) -> Resul
         format!(" (node {} did not answer, and may have some)", named(&silent))
     };
     Err(format!(
-        "it dismisses node {}, and no node that stays is known to have {at_least}{} batch(es) of the organisation{silent}: let them \
-         copy these first, or add --force if they are in a backup or may be lost",
+        "it dismisses node {}, and no node that stays is known to have {at_least}{} batch(es) of the organisation{silent}: let another node \
+         copy these first (a new node must join by an earlier change), or add --force if they are in a backup or may be lost",
         named(&leaving),
         count.batches
     ))

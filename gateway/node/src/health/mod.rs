@@ -73,7 +73,7 @@ impl Monitor {
         let others = peers.iter().filter(|peer| !peer.is_self);
         let wrong_clocks: Vec<_> =
             others.filter_map(against_median).filter(|(_, offset_ms)| is_off(*offset_ms)).collect();
-        let Status { copying, shortfall, failing, lacks_takers } =
+        let Status { copying, shortfall, failing, refusing } =
             self.reconciler.as_ref().map(|it| it.status()).unwrap_or_default();
         let faults = [
             peers.iter().all(|peer| !peer.is_self).then(Problem::left),
@@ -91,7 +91,7 @@ impl Monitor {
             (!wrong_clocks.is_empty()).then(|| Problem::peer_clocks(&wrong_clocks)),
             (halted_partitions > 0).then(|| Problem::partitions_halted(halted_partitions)),
             (!failed.is_empty()).then(|| Problem::tasks_failed(&failed)),
-            lacks_takers.then(Problem::too_few_copies),
+            refusing.map(Problem::too_few_copies),
             // An organisation's nodes often share a bucket or a database.
             (!failing.is_empty()).then(|| Problem::stores_failing(&failing)),
             (shortfall.awaited + shortfall.at_partners > 0).then(|| Problem::payloads_missing(shortfall)),

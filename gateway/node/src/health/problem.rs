@@ -1,7 +1,7 @@
 //! What can be wrong, and how `/readyz`, the log and the web page say it.
 
 use super::Peer;
-use crate::reconcile::{Copying, Shortfall};
+use crate::reconcile::{Copying, Refusing, Shortfall};
 use std::fmt;
 
 /// The result of a check.
@@ -130,10 +130,16 @@ impl Problem {
         Self::new(Kind::Copying, format!("this node is new, and is copying its organisation's payloads: {progress}"))
     }
 
-    pub(super) fn too_few_copies() -> Self {
-        let text =
-            "most of this organisation's nodes that store payloads are down: producers with acks=all are refused";
-        Self::new(Kind::TooFewCopies, text.to_owned())
+    pub(super) fn too_few_copies(refusing: Refusing) -> Self {
+        let cause = match refusing {
+            Refusing::Everywhere => "most of this organisation's nodes that store payloads are down".to_owned(),
+            Refusing::Topics(count) => {
+                format!(
+                    "{count} topic(s) have a min.insync.replicas above the number of this organisation's nodes that are up"
+                )
+            }
+        };
+        Self::new(Kind::TooFewCopies, format!("{cause}: producers with acks=all are refused"))
     }
 
     pub(super) fn stores_failing(stores: &[(&str, String)]) -> Self {

@@ -33,7 +33,7 @@ mod scrub;
 mod source;
 mod status;
 
-pub use status::{Copying, Shortfall, Status, mark_if_new};
+pub use status::{Copying, Refusing, Shortfall, Status, mark_if_new};
 
 use crate::deletion::cleaner::{self, CleanError, Outdated};
 use crate::retry::Retry;

@@ -2,6 +2,7 @@
 
 use super::Reconciler;
 use super::lane::{Lane, Open};
+use crate::policy::settings::min_insync;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,6 +14,7 @@ use waybill_connector::Lack;
 use waybill_consensus::node::Node;
 use waybill_ledger::files::{self, Readers};
 use waybill_ledger::journal::Journal;
+use waybill_types::access::PartnerOperation;
 use waybill_types::{LedgerId, Offset};
 
 /// In the data directory of a node that has never had all of its organisation's payloads.
@@ -33,8 +35,17 @@ pub struct Status {
     pub shortfall: Shortfall,
     /// The stores that fail, each with its error.
     pub failing: Vec<(&'static str, String)>,
-    /// Whether too few of our nodes are up for `acks=all`.
-    pub lacks_takers: bool,
+    /// Where too few of our nodes are up for `acks=all`.
+    pub refusing: Option<Refusing>,
+}
+
+/// The topics on which `acks=all` is refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refusing {
+    /// There is no majority.
+    Everywhere,
+    /// This many, whose `min.insync.replicas` asks for more than a majority.
+    Topics(usize),
 }
 
 /// How far a new node has come.
@@ -102,14 +113,25 @@ impl Shortfall {
 impl Reconciler {
     /// Reads only memory.
     pub fn status(&self) -> Status {
-        let lacks_takers = self.connector.lacks_takers();
+        let refusing = self.refusing();
         let (known, mut shortfall) = (self.status.lock(), Shortfall::default());
         for one in known.shortfalls.values() {
             shortfall.awaited += one.awaited;
             shortfall.at_partners += one.at_partners;
             shortfall.lost += one.lost;
         }
-        Status { copying: known.copying, shortfall, failing: known.failing.clone(), lacks_takers }
+        Status { copying: known.copying, shortfall, failing: known.failing.clone(), refusing }
+    }
+
+    fn refusing(&self) -> Option<Refusing> {
+        if self.connector.lacks_takers(1) {
+            return Some(Refusing::Everywhere);
+        }
+        let (system, now_ms) = (self.node.global().system(), self.node.clock().now_ms());
+        let ours = system.topics().filter(|topic| topic.allows(self.node.org(), PartnerOperation::Write, now_ms));
+        let minimums = ours.map(|topic| min_insync(&topic.policy.settings));
+        let count = minimums.filter(|min| *min > 1 && self.connector.lacks_takers(*min)).count();
+        (count > 0).then_some(Refusing::Topics(count))
     }
 
     pub(super) fn note_shortfall(&self, ledger: LedgerId, shortfall: Shortfall) {
