@@ -81,6 +81,12 @@ impl S3 {
         self.shared.fault.send_replace(fault);
     }
 
+    /// Waits until the requests that have arrived are carried out, except those that a fault holds.
+    pub fn settle(&self) {
+        // The lock is fair.
+        drop(self.shared.service.blocking_lock());
+    }
+
     /// How many requests with this method have arrived.
     pub fn requests(&self, method: &str) -> usize {
         self.shared.requests.lock().iter().filter(|seen| *seen == method).count()

@@ -115,6 +115,8 @@ impl<'round> Cluster<'round> {
         match &self.servers[site] {
             Server::None => {}
             Server::Bucket(s3) => {
+                // The lost node's last upload must move too.
+                s3.settle();
                 for network in fs::read_dir(s3.root().join(BUCKET).join("all")).into_iter().flatten().flatten() {
                     let [from, to] = [from, to].map(|number| network.path().join(format!("node-{number}")));
                     assert!(!from.exists() || fs::rename(from, to).is_ok());
