@@ -102,6 +102,11 @@ impl Entry {
         self.base_offset.saturating_add(i64::from(self.send.record_count)).saturating_sub(1)
     }
 
+    /// Whether none of its records has a timestamp. Gateways up to 0.2 pass on the 0 that librdkafka gives as the largest of none.
+    pub fn lacks_timestamps(&self) -> bool {
+        self.max_timestamp_ms() < 0 || self.max_timestamp_ms() == 0 && self.send.base_timestamp_ms < 0
+    }
+
     /// The largest timestamp of its records as consumers see them, in milliseconds since 1970.
     pub fn max_timestamp_ms(&self) -> i64 {
         if self.log_append_time { i64::try_from(self.time_ms).unwrap_or(i64::MAX) } else { self.send.max_timestamp_ms }

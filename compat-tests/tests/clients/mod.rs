@@ -10,5 +10,6 @@ mod holds;
 mod kcat;
 mod rdkafka;
 mod receipts;
+mod retention;
 mod web;
 mod wire;

@@ -273,7 +273,7 @@ impl Reader {
         let mut next = young.map_or(end, |entry| entry.base_offset);
         while next < end {
             let entries = self.entries_as_sent(next, (end - next).min(1024) as usize)?;
-            if let Some(found) = entries.iter().find(|entry| entry.max_timestamp_ms() < 0) {
+            if let Some(found) = entries.iter().find(|entry| entry.lacks_timestamps()) {
                 return Ok(found.base_offset.min(end));
             }
             next = entries.last().map_or(end, |last| last.last_offset() + 1);

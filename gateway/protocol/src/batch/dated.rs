@@ -8,9 +8,10 @@ use super::records::{Records, RecordsError};
 use super::{Canonical, Header};
 
 impl Header {
-    /// Whether the header's latest timestamp is plausible: set, and not before the first record's.
+    /// Whether the header's latest timestamp is plausible: not before the first record's, which must have one. For records without
+    /// timestamps librdkafka writes 0.
     pub const fn has_max_timestamp(&self) -> bool {
-        self.max_timestamp_ms >= 0 && self.max_timestamp_ms >= self.base_timestamp_ms
+        self.base_timestamp_ms >= 0 && self.max_timestamp_ms >= self.base_timestamp_ms
     }
 }
 
@@ -62,9 +63,12 @@ mod tests {
             produced(batch).expect("a batch").header().has_max_timestamp()
         };
         assert_eq!([-1, 0, 999, 1_000, 1_020, 5_000].map(with), [false, false, false, true, true, true]);
-        let untimed = produced(Builder::new(-1).record(-1, None, None).build()).expect("a batch");
-        assert!(!untimed.header().has_max_timestamp());
-        assert_eq!(max_timestamp_ms(&untimed).expect("readable"), -1);
+        for claimed_ms in [-1, 0] {
+            let untimed = Builder::new(-1).record(-1, None, None).header(|header| header.max_timestamp_ms = claimed_ms);
+            let untimed = produced(untimed.build()).expect("a batch");
+            assert!(!untimed.header().has_max_timestamp());
+            assert_eq!(max_timestamp_ms(&untimed).expect("readable"), -1);
+        }
     }
 
     #[test]

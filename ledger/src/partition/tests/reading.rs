@@ -105,11 +105,16 @@ fn a_log_is_kept_from_the_first_batch_that_is_young_enough_and_fits() {
 
 #[test]
 fn a_batch_without_timestamps_is_as_old_as_its_block() {
-    let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
-    replica.execute(&mut bodies, OWNER, vec![send_at(OWNER, 1, 5), send_at(OWNER, 1, -1), send_at(OWNER, 1, 5)]);
-    let (reader, week) = (&replica.reader, Retention { time_ms: Some(604_800_000), bytes: None });
-    let expires_ms = reader.entry_at(1).unwrap().unwrap().time_ms + 604_800_000;
-    assert_eq!([expires_ms, expires_ms + 1].map(|now_ms| reader.log_start_by(week, now_ms).unwrap()), [1, 3]);
+    for largest_ms in [-1, 0] {
+        let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
+        let mut untimed = send_at(OWNER, 1, largest_ms);
+        let Transaction::Send(send) = &mut untimed else { unreachable!() };
+        send.base_timestamp_ms = -1;
+        replica.execute(&mut bodies, OWNER, vec![send_at(OWNER, 1, 0), untimed, send_at(OWNER, 1, 5)]);
+        let (reader, week) = (&replica.reader, Retention { time_ms: Some(604_800_000), bytes: None });
+        let expires_ms = reader.entry_at(1).unwrap().unwrap().time_ms + 604_800_000;
+        assert_eq!([expires_ms, expires_ms + 1].map(|now_ms| reader.log_start_by(week, now_ms).unwrap()), [1, 3]);
+    }
 }
 
 /// One batch is rewritten twice. Claims by another sender, or about a payload that is not current, change nothing.
