@@ -42,6 +42,8 @@ pub(super) struct Check {
     batches: BTreeMap<Offset, (Arc<Entry>, Verdict)>,
     /// The keys whose last removed record is not justified yet.
     open: HashMap<KeyId, Removed>,
+    /// [`Removed::surviving`] of the keys that an erased record has taken out of `open`. A later removal goes on from there.
+    closed: HashMap<KeyId, i32>,
     /// A batch of the log could not be read.
     has_gaps: bool,
     /// The last offset of a batch from which records were removed that this node has never seen.
@@ -49,7 +51,6 @@ pub(super) struct Check {
 }
 
 /// The last removed record of a key.
-#[derive(Default)]
 struct Removed {
     offset: Offset,
     is_tombstone: bool,
@@ -65,7 +66,7 @@ impl Check {
     }
 
     pub fn is_full(&self) -> bool {
-        self.open.len() >= KEYS_MAX || self.batches.len() >= BATCHES_MAX
+        self.open.len() + self.closed.len() >= KEYS_MAX || self.batches.len() >= BATCHES_MAX
     }
 
     /// Compares our copy of a batch, which is at `place` among its replaced payloads, with the new one.
@@ -109,16 +110,12 @@ impl Check {
         for record in removed {
             let Some(key) = KeyId::of(&record) else { continue };
             if is_erased(record.offset_delta) {
-                self.open.remove(&key);
+                self.closed.extend(self.open.remove(&key).map(|last| (key, last.surviving)));
                 continue;
             }
-            let last = self.open.entry(key).or_default();
-            *last = Removed {
-                offset: offset_of(entry, &record),
-                is_tombstone: !record.has_value,
-                surviving: last.surviving - 1,
-                erased_through,
-            };
+            let before = self.open.get(&key).map(|last| last.surviving).or_else(|| self.closed.remove(&key));
+            let (offset, surviving) = (offset_of(entry, &record), before.unwrap_or(0) - 1);
+            self.open.insert(key, Removed { offset, is_tombstone: !record.has_value, surviving, erased_through });
         }
         Some(())
     }
@@ -176,6 +173,7 @@ impl Check {
 mod tests {
     use super::Verdict::{Accept, Postpone, Refuse};
     use super::*;
+    use waybill_ledger::contract::Erasure;
     use waybill_protocol::batch::build::Builder;
     use waybill_protocol::batch::{produced, without};
     use waybill_types::transaction::Send;
@@ -274,8 +272,18 @@ mod tests {
     }
 
     #[test]
+    fn an_erased_value_between_a_removed_one_and_their_tombstone_changes_nothing() {
+        let erasure = Erasure { sender: OrgId::new("acme").ok(), first: 10, last: 10, height: 0 };
+        let verdict = |after| {
+            let check = Check::new(Erasures::default().with([erasure.clone()]), Some(ORDERED_MS), 0);
+            verdicts_of(check, "a a A", after, false)
+        };
+        assert_eq!(verdict(". . ."), [Accept, Accept, Accept]);
+        assert_eq!(verdict("a . ."), [Accept, Refuse]);
+    }
+
+    #[test]
     fn a_removal_is_accepted_if_what_justifies_it_may_be_where_this_node_cannot_look() {
-        use waybill_ledger::contract::Erasure;
         use waybill_types::Codec;
         let verdict = |erased: Option<(Offset, Height)>, unseen_until| {
             let erasure = erased.map(|(first, height)| Erasure { sender: None, first, last: first, height });
