@@ -13,7 +13,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use tokio::sync::Notify;
 use waybill_pbft::View;
-use waybill_types::{Epoch, NodeId};
+use waybill_types::{Epoch, Height, NodeId};
 
 /// The capacity that an empty queue keeps. Small, because there are thousands of mostly idle replicas.
 const KEPT_MAX: usize = 32;
@@ -31,6 +31,8 @@ pub(super) enum Arrived {
     Placed(Placement),
     /// The journal's segments before this one are to be removed.
     LeaveSegmentsBefore(u64),
+    /// The global ledger has blocks up to this height.
+    Anchored(Height),
     /// A peer has fallen silent. If it is the primary, its timeout is now shorter.
     PeerFellSilent,
     /// A node, which may be ours, gives up its view.
@@ -55,6 +57,7 @@ struct Queues {
     last: Option<NodeId>,
     placed: Option<Placement>,
     leave_segments_before: Option<u64>,
+    anchored: Option<Height>,
     peer_fell_silent: bool,
     handed_over: Option<Arrived>,
     closed: bool,
@@ -92,6 +95,11 @@ impl Inbox {
     /// from them.
     pub(crate) fn leave_segments_before(&self, segment: u64) {
         self.change(|queues| queues.leave_segments_before = Some(segment));
+    }
+
+    /// Reports how far the global ledger has this one.
+    pub(crate) fn anchored(&self, height: Height) {
+        self.change(|queues| queues.anchored = Some(height));
     }
 
     /// Reports that a peer has fallen silent.
@@ -138,6 +146,9 @@ impl InboxReader {
         if let Some(segment) = queues.leave_segments_before.take() {
             return Some(Arrived::LeaveSegmentsBefore(segment));
         }
+        if let Some(height) = queues.anchored.take() {
+            return Some(Arrived::Anchored(height));
+        }
         if std::mem::take(&mut queues.peer_fell_silent) {
             return Some(Arrived::PeerFellSilent);
         }
@@ -161,6 +172,7 @@ impl InboxReader {
         let has_some = || {
             let queues = self.0.queues.lock();
             queues.placed.is_some()
+                || queues.anchored.is_some()
                 || queues.peer_fell_silent
                 || queues.handed_over.is_some()
                 || queues.leave_segments_before.is_some()

@@ -183,6 +183,11 @@ impl ReplicaHandle {
         members.members.get(usize::from(index)).map(|primary| primary.node)
     }
 
+    /// Has the replica fetch what it lacks of the blocks up to this height, which the global ledger has.
+    pub fn catch_up_to(&self, height: Height) {
+        self.inbox.anchored(height);
+    }
+
     /// Whether a node is or was one of the ledger's replicas, or learns from them.
     pub fn concerns(&self, node: NodeId) -> bool {
         self.members.borrow().concern(node)

@@ -23,6 +23,7 @@ impl Task {
                 Some(Arrived::Connected(node)) => self.on_connected(node),
                 Some(Arrived::Placed(placement)) => self.on_placed(placement),
                 Some(Arrived::LeaveSegmentsBefore(segment)) => self.leave_segments_before(segment),
+                Some(Arrived::Anchored(height)) => self.on_anchored(height),
                 Some(Arrived::PeerFellSilent) => self.voting.fit_timeout(self.clock.now_ms()),
                 Some(Arrived::HandedOver(from, epoch, view)) => self.voting.on_handed_over(from, epoch, view),
                 None => break,

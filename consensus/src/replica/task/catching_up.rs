@@ -44,6 +44,15 @@ impl Task {
         }
     }
 
+    /// Fetches certified blocks that we lack. On an idle ledger no vote shows that they exist.
+    pub(super) fn on_anchored(&mut self, height: Height) {
+        if self.voting.is_member() && self.reached() < height {
+            self.bring_forward(height, self.participants.others());
+        } else {
+            self.catch_up();
+        }
+    }
+
     /// The last executed block of the state in which we vote.
     pub(super) fn reached(&self) -> Height {
         self.ahead.as_ref().map_or(self.execution.height(), Ahead::height)

@@ -18,6 +18,8 @@ pub(super) const CONTACT_TIME: Duration = Duration::from_secs(3);
 const TOLERATED: Duration = Duration::from_secs(10);
 /// A leader that names an index and then sends nothing for this long may be lying, and must not keep us unready.
 const LEADER_STALL_MAX: Duration = Duration::from_secs(30);
+/// Replicas that are still behind after this time are told to fetch their blocks, again and again.
+const REMIND_EVERY: Duration = Duration::from_secs(5);
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
 const PEERS_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -101,12 +103,18 @@ async fn catch_up(node: &Node, leader_timeout: Duration) {
             }
         }
     }
-    let mut wanted = node.global().ledgers();
+    let (mut wanted, mut reminded_at) = (node.global().ledgers(), Instant::now());
     loop {
         let peers = online(node);
         wanted.retain(|(ledger, height)| can_get_more(node, *ledger, *height, &peers));
-        if wanted.is_empty() {
-            return;
+        let Some((first, height)) = wanted.first() else { return };
+        if reminded_at.elapsed() >= REMIND_EVERY {
+            reminded_at = Instant::now();
+            let progress = node.replica(*first).map(|replica| *replica.progress().borrow());
+            tracing::info!(ledgers = wanted.len(), %first, height, ?progress, "still catching up");
+            for (ledger, height) in &wanted {
+                node.replica(*ledger).inspect(|replica| replica.catch_up_to(*height));
+            }
         }
         sleep(PROGRESS_INTERVAL).await;
     }

@@ -352,6 +352,14 @@ impl<'a> Cluster<'a> {
         }
     }
 
+    /// Ends a site's isolation without anybody's noticing, and tells it how far the global ledger is.
+    pub(super) fn heal_silently(&mut self, anchored: Height) {
+        let (_runtime, site) = (self.runtime.enter(), self.isolated.take().unwrap());
+        let running = self.sites[site].running.as_mut().unwrap();
+        running.handle.catch_up_to(anchored);
+        running.task.on_arrivals(&running.channels.inbox);
+    }
+
     fn reconnect(&mut self, at: usize, peer: usize) {
         if let Some(running) = &mut self.sites[at].running {
             running.task.voting.tell(Input::Reconnected { peer: peer as ReplicaIndex });

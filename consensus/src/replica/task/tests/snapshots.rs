@@ -20,6 +20,18 @@ fn go_ahead(cluster: &mut Cluster<'_>, behind: usize) {
 }
 
 #[test]
+fn a_replica_of_an_idle_ledger_fetches_what_the_global_ledger_has() {
+    let stage = Stage::new();
+    let mut cluster = Cluster::start(&stage, 0, None);
+    cluster.run_until("the first block", Cluster::agrees);
+    let primary = usize::from(stage.config(0).primary(0));
+    miss(&mut cluster, (primary + 1) % SITES, 3);
+    cluster.run_until("a certificate", |cluster| cluster.is_certified(primary));
+    cluster.heal_silently(cluster.height(primary));
+    cluster.run_until("it has the blocks", Cluster::agrees);
+}
+
+#[test]
 fn a_replica_far_behind_votes_from_a_snapshot_while_its_ledger_follows() {
     let stage = Stage::new();
     let mut cluster = Cluster::start(&stage, 0, None);
