@@ -23,10 +23,11 @@ use crate::epochs::wanted_rules;
 use crate::global::{Covered, GlobalLedger, SentBatch, StoreError};
 use crate::receipt::{Level, reconcile, refusal};
 use serde::Serialize;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use waybill_types::{LedgerId, Offset, Rules};
+use waybill_types::{LedgerId, Offset, OrgId, Rules};
 
 /// How many separate reports about one batch are examined, per organisation and level. Normal use stays below this.
 /// Beyond it, the row says `partly`.
@@ -218,7 +219,8 @@ pub fn query<'a>(global: &'a GlobalLedger, query: &Query) -> Result<Rows<'a>, Au
             all.filter(|ledger| query.partition.is_none_or(|only| only == ledger.partition)).collect()
         }
     };
-    Ok(Rows { global, system, ledgers: ledgers.into(), next_offset: *query.offsets.start(), asked: query.clone() })
+    let (next_offset, asked) = (*query.offsets.start(), query.clone());
+    Ok(Rows { global, system, ledgers: ledgers.into(), next_offset, asked, has_evidence: HashMap::new() })
 }
 
 /// The ledgers of a topic, or that of one of its partitions.
@@ -240,6 +242,8 @@ pub struct Rows<'a> {
     /// The ledgers left to report on. The first is in progress.
     ledgers: VecDeque<LedgerId>,
     next_offset: Offset,
+    /// For the ledger in progress, by sender, organisation and level. Most have none, which saves a lookup for each batch.
+    has_evidence: HashMap<(OrgId, OrgId, Level), bool>,
 }
 
 impl Iterator for Rows<'_> {
@@ -261,6 +265,7 @@ impl Rows<'_> {
             let batch = self.global.sent_from(ledger, self.next_offset)?;
             let Some(batch) = batch.filter(|batch| self.reaches(ledger, batch)) else {
                 self.ledgers.pop_front();
+                self.has_evidence.clear();
                 self.next_offset = *self.asked.offsets.start();
                 continue;
             };
@@ -292,12 +297,19 @@ impl Rows<'_> {
         begun.filter_map(|epoch| wanted_rules(&epoch.term.left)).chain(first).all(|rules| rules == Rules::FIRST)
     }
 
-    fn row(&self, ledger: LedgerId, batch: &SentBatch) -> Result<Row, AuditError> {
+    fn row(&mut self, ledger: LedgerId, batch: &SentBatch) -> Result<Row, AuditError> {
         // Release 0.1 showed the recorded times, and an upgrade must not change an audit.
         let reconciles_times = !self.is_under_first_rules(ledger, batch);
         let mut organisations = BTreeMap::new();
         for org in self.system.roster().organisations_ever() {
-            let event = |level| -> Result<Option<Event>, AuditError> {
+            let mut event = |level| -> Result<Option<Event>, AuditError> {
+                let has_evidence = match self.has_evidence.entry((batch.sender.clone(), org.clone(), level)) {
+                    Entry::Occupied(known) => *known.get(),
+                    Entry::Vacant(new) => *new.insert(self.global.has_evidence(ledger, &batch.sender, level, org)?),
+                };
+                if !has_evidence {
+                    return Ok(None);
+                }
                 let reports = self.global.covered(ledger, batch, level, org, REPORTS_PER_BATCH_MAX)?;
                 Ok(summary(batch, level, &reports))
             };

@@ -271,10 +271,32 @@ impl GlobalLedger {
         org: &OrgId,
         ranges_max: usize,
     ) -> Result<Vec<Covered>, StoreError> {
-        let said_by = |by| self.ranges(ledger, Track { level, org, by }, batch.offsets(), ranges_max);
-        let found = said_by(level.is_senders_word().then_some(&batch.sender))?;
+        self.evidence(ledger, (&batch.sender, batch.offsets()), level, org, ranges_max)
+    }
+
+    /// Whether [`covered`](Self::covered) can find anything for any batch of this sender.
+    pub fn has_evidence(
+        &self,
+        ledger: LedgerId,
+        sender: &OrgId,
+        level: Level,
+        org: &OrgId,
+    ) -> Result<bool, StoreError> {
+        Ok(!self.evidence(ledger, (sender, 0..=Offset::MAX), level, org, 1)?.is_empty())
+    }
+
+    fn evidence(
+        &self,
+        ledger: LedgerId,
+        (sender, offsets): (&OrgId, RangeInclusive<Offset>),
+        level: Level,
+        org: &OrgId,
+        ranges_max: usize,
+    ) -> Result<Vec<Covered>, StoreError> {
+        let said_by = |by| self.ranges(ledger, Track { level, org, by }, offsets.clone(), ranges_max);
+        let found = said_by(level.is_senders_word().then_some(sender))?;
         // The owner erases whole batches, a sender its own records.
-        if found.is_empty() && level == Level::Erased && *org == batch.sender { said_by(Some(org)) } else { Ok(found) }
+        if found.is_empty() && level == Level::Erased && org == sender { said_by(Some(org)) } else { Ok(found) }
     }
 
     /// The leaves that record how a batch's transaction ended. Empty while it is open; two if a commit contradicts the
