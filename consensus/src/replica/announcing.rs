@@ -5,6 +5,7 @@ use crate::events::EventSender;
 use crate::peers::Peers;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -13,7 +14,7 @@ use waybill_pbft::answer_straggler;
 use waybill_pbft::message::Message;
 use waybill_types::{Certificate, Epoch, Height, LedgerId, NodeId, Offset};
 
-/// Nodes that are still in an earlier epoch get at most one answer in this time.
+/// A node that is still in an earlier epoch gets at most one answer in this time, unless it has moved on to a later epoch.
 const STRAGGLER_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Sends certificates to those who need them.
@@ -21,7 +22,7 @@ pub(super) struct Announcing {
     anchor: mpsc::UnboundedSender<LedgerId>,
     peers: Peers,
     reader: Reader,
-    straggler_answered_at: Instant,
+    stragglers: Stragglers,
     events: EventSender,
     announced: Mutex<Outline>,
 }
@@ -38,6 +39,26 @@ struct Outline {
     is_rewritten: bool,
 }
 
+/// Limits the answers to nodes in earlier epochs. A replica of an idle ledger asks only once in each epoch, so a first question must
+/// always be answered.
+#[derive(Default)]
+struct Stragglers {
+    /// For each node, the latest epoch that it got an answer about, and the time of its last answer.
+    answered: BTreeMap<NodeId, (Epoch, Instant)>,
+}
+
+impl Stragglers {
+    fn is_due(&self, node: NodeId, epoch: Epoch) -> bool {
+        self.answered.get(&node).is_none_or(|(latest, at)| epoch > *latest || at.elapsed() >= STRAGGLER_INTERVAL)
+    }
+
+    fn note_answer(&mut self, node: NodeId, epoch: Epoch) {
+        self.answered.retain(|_, (_, at)| at.elapsed() < STRAGGLER_INTERVAL);
+        let latest = self.answered.get(&node).map_or(epoch, |(latest, _)| epoch.max(*latest));
+        self.answered.insert(node, (latest, Instant::now()));
+    }
+}
+
 impl Announcing {
     pub(super) fn new(
         anchor: mpsc::UnboundedSender<LedgerId>,
@@ -45,7 +66,7 @@ impl Announcing {
         peers: Peers,
         reader: Reader,
     ) -> Self {
-        Announcing { anchor, peers, reader, straggler_answered_at: Instant::now(), events, announced: Mutex::default() }
+        Announcing { anchor, peers, reader, stragglers: Stragglers::default(), events, announced: Mutex::default() }
     }
 
     /// Tells our node if the replica has changed by more than new entries.
@@ -85,13 +106,32 @@ impl Announcing {
 
     /// Answers a message of an earlier epoch with the certificate of that epoch's end.
     pub(super) fn answer_straggler(&mut self, from: NodeId, epoch: Epoch, message: &Bytes) {
-        if self.straggler_answered_at.elapsed() < STRAGGLER_INTERVAL {
+        if !self.stragglers.is_due(from, epoch) {
             return;
         }
         let Ok(Some(last)) = self.reader.last_of_epoch(epoch) else { return };
         if let Some(answer) = answer_straggler(message, &last) {
-            self.straggler_answered_at = Instant::now();
+            self.stragglers.note_answer(from, epoch);
             self.peers.send(from, self.reader.cluster(), answer);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn each_straggler_is_answered_once_about_each_epoch_however_fast_it_moves_on() {
+        let (mut stragglers, one, other) = (Stragglers::default(), NodeId(1), NodeId(2));
+        for epoch in 1..=3 {
+            for node in [one, other] {
+                assert!(stragglers.is_due(node, epoch), "{node:?} in epoch {epoch}");
+                stragglers.note_answer(node, epoch);
+            }
+        }
+        assert!((1..=3).all(|epoch| !stragglers.is_due(one, epoch)), "a repeated question");
+        tokio::time::advance(STRAGGLER_INTERVAL).await;
+        assert!(stragglers.is_due(one, 1));
     }
 }

@@ -1,4 +1,4 @@
-//! A replica that is very far behind votes again before it has the blocks that it has missed.
+//! A replica that has missed blocks fetches them. If it is very far behind, it votes again before it has them.
 
 use super::cluster::{Cluster, SITES, Stage};
 

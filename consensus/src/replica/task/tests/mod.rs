@@ -26,11 +26,11 @@
 //! - all four ledgers are the same block for block (their tips are), under certificates;
 //! - the replica takes new transactions.
 
+mod catching_up;
 mod cluster;
 mod failing;
 mod group_commit;
 mod moments;
-mod snapshots;
 mod wasting;
 
 use cluster::{Cluster, SITES, Stage};
