@@ -39,7 +39,11 @@ pub fn story(test: &str, story: impl FnOnce(&Internet)) {
     again.args(["--map-root-user", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]);
     again.arg(std::env::current_exe().expect("a running test")).args(["--ignored", "--exact", test, "--nocapture"]);
     again.env(INSIDE, "yes").env("WAYBILL_BIN", binary::waybill());
-    let ended = command::run(&mut again, b"", STORY_LIMIT).expect_success(test);
+    let ended = command::run(&mut again, b"", STORY_LIMIT);
+    // Reports often show only the first line of a failure.
+    let reason: Vec<&str> = ended.stderr.lines().skip_while(|line| !line.contains("panicked at")).take(2).collect();
+    let reason = reason.join(" ");
+    let ended = ended.expect_success(&reason);
     print!("{}", ended.text());
     assert!(ended.text().contains("test result: ok. 1 passed"), "no test is called {test}");
 }
