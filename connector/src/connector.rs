@@ -146,6 +146,11 @@ impl Connector {
         self.intake.takers(Acks::All(min_insync), false).is_err()
     }
 
+    /// Whether every node that takes copies is reachable.
+    pub fn reaches_all_takers(&self) -> bool {
+        self.intake.reaches_all_takers()
+    }
+
     /// The batches that this connector has stored and its node may still submit.
     pub fn proposals(&self) -> &Proposals {
         &self.intake.proposals

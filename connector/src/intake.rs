@@ -73,6 +73,11 @@ impl Intake {
         if others.len() + 1 < needed { Err(KeepError::TooFewCopies) } else { Ok((others, needed)) }
     }
 
+    pub fn reaches_all_takers(&self) -> bool {
+        let ledgers = &self.delivery.ledgers;
+        ledgers.copy_takers().into_iter().all(|taker| ledgers.is_reachable(taker))
+    }
+
     /// The queues to these nodes. Those to all others end.
     fn couriers(&self, nodes: &[NodeId]) -> Vec<Arc<Courier>> {
         let mut couriers = self.couriers.lock();

@@ -97,7 +97,7 @@ impl Inbox {
         self.change(|queues| queues.leave_segments_before = Some(segment));
     }
 
-    /// Reports how far the global ledger has this one.
+    /// Reports the height up to which the global ledger has this ledger's blocks.
     pub(crate) fn anchored(&self, height: Height) {
         self.change(|queues| queues.anchored = Some(height));
     }

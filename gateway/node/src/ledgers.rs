@@ -15,8 +15,8 @@ use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::transaction::{Config, SystemChange};
 use waybill_types::{Codec, LedgerId, NodeId, OrgId, Outcome, Transaction};
 
-/// How long [`order`] waits for an outcome.
-const ORDERED_WITHIN: Duration = Duration::from_secs(10);
+/// How long to wait for the outcome of a transaction on a partition's ledger.
+pub(crate) const ORDERED_WITHIN: Duration = Duration::from_secs(10);
 const ORGANISATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a request waits, after a start, for the organisation's ledger to load.
 const LOADING_TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,9 +1,9 @@
 //! Alerts about partners that have tried to pull what they may not read.
 //!
 //! A partner may learn of its new permission before this node does. Our `Refuse` is ordered behind all that the partner had seen
-//! of the partition, so a denial is judged once that is executed here.
+//! of the partition, so a denial is judged once that is executed here, or by what this node knows if that takes too long.
 
-use std::time::Duration;
+use crate::ledgers::ORDERED_WITHIN;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 use waybill_consensus::node::Node;
@@ -11,9 +11,6 @@ use waybill_consensus::replica::{Executed, ReplicaHandle};
 use waybill_ledger::contract::may_read;
 use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_types::transaction::Refuse;
-
-/// After this time a denial is judged by what this node knows.
-const EXECUTED_WITHIN: Duration = Duration::from_secs(10);
 
 /// A pull that was refused because its organisation is no reader.
 pub(super) struct Denial {
@@ -24,7 +21,7 @@ pub(super) struct Denial {
 }
 
 pub(super) async fn raise(node: Node, denials: Vec<Denial>) {
-    let deadline = Instant::now() + EXECUTED_WITHIN;
+    let deadline = Instant::now() + ORDERED_WITHIN;
     for Denial { replica, refuse, executed } in denials {
         if let Some(executed) = executed {
             let _ = timeout_at(deadline, executed).await;

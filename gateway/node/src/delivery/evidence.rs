@@ -33,7 +33,7 @@ impl NodeLedgers for EvidenceLedgers {
                     continue;
                 }
                 let Some(replica) = self.0.replica(ledger) else { continue };
-                // The outcome is not awaited. The receipt will show it.
+                // Only a denial waits for the outcome. Receipts show the others.
                 let executed = loop {
                     match replica.submit(transaction.clone()) {
                         Err(SubmitError::Busy) => tokio::time::sleep(BUSY_PAUSE).await,

@@ -124,6 +124,9 @@ impl Reconciler {
     }
 
     fn refusing(&self) -> Option<Refusing> {
+        if self.connector.reaches_all_takers() {
+            return None;
+        }
         if self.connector.lacks_takers(1) {
             return Some(Refusing::Everywhere);
         }

@@ -42,7 +42,7 @@ pub(super) struct Check {
     batches: BTreeMap<Offset, (Arc<Entry>, Verdict)>,
     /// The keys whose last removed record is not justified yet.
     open: HashMap<KeyId, Removed>,
-    /// [`Removed::surviving`] of the keys that an erased record has taken out of `open`. A later removal goes on from there.
+    /// Keys that left `open` at an erased record, with their [`Removed::surviving`]. The count resumes at the key's next removal.
     closed: HashMap<KeyId, i32>,
     /// A batch of the log could not be read.
     has_gaps: bool,

@@ -149,14 +149,9 @@ impl Log<'_> {
     async fn held(self, offsets: &[Offset]) -> Result<Vec<Held>, CleanError> {
         let mut entries = Vec::new();
         for offset in offsets {
-            let is_rewritten = |entry: &Arc<Entry>| entry.base_offset == *offset && !entry.former().is_empty();
-            entries.extend(
-                self.replica
-                    .reader
-                    .entry_at(*offset)?
-                    .filter(is_rewritten)
-                    .filter(|entry| self.replica.reader.is_live(entry)),
-            );
+            let reader = &self.replica.reader;
+            let entry = reader.entry_at(*offset)?.filter(|entry| entry.base_offset == *offset);
+            entries.extend(entry.filter(|entry| !entry.former().is_empty() && reader.is_live(entry)));
         }
         let holdings = self.connector.holdings(&entries).await?;
         Ok(entries.into_iter().zip(holdings).collect())

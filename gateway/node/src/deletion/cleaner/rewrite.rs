@@ -2,11 +2,10 @@
 
 use super::batches::{Batches, KeyId, Opened, offset_of};
 use super::{CleanError, Log};
+use crate::ledgers::order;
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
-use tokio::time::timeout;
 use waybill_connector::Removal;
 use waybill_ledger::contract::{BATCHES_PER_REWRITE_MAX, Erasures};
 use waybill_ledger::partition::Entry;
@@ -14,9 +13,6 @@ use waybill_protocol::batch::{Canonical, RecordsError, WholeRecord, empty, taken
 use waybill_tasks::spawn_blocking;
 use waybill_types::transaction::Rewrite;
 use waybill_types::{Offset, Outcome, Transaction};
-
-/// How long to wait for a transaction before resubmitting it. It is harmless if both get ordered.
-const ORDERED_WITHIN: Duration = Duration::from_secs(10);
 
 impl Log<'_> {
     /// Rewrites our batches that still have erased records. False while any is left, also if another of our nodes should do it: that
@@ -124,10 +120,9 @@ impl Log<'_> {
         if outcome == Outcome::Recorded { Ok(()) } else { Err(CleanError::Refused(outcome)) }
     }
 
+    /// The caller tries again after an error. It is harmless if both get ordered.
     async fn order(self, rewrite: Rewrite) -> Result<Outcome, CleanError> {
-        let executed = self.replica.submit(Transaction::Rewrite(rewrite)).map_err(|_| CleanError::NoQuorum)?;
-        let executed = timeout(ORDERED_WITHIN, executed).await.ok().and_then(Result::ok);
-        Ok(executed.ok_or(CleanError::NoQuorum)?.outcome)
+        order(self.replica, Transaction::Rewrite(rewrite)).await.ok_or(CleanError::NoQuorum)
     }
 }
 
