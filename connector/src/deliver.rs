@@ -257,7 +257,7 @@ impl Delivery {
         let mut groups: BTreeMap<(NodeId, LedgerId), Vec<(Consignment, FlightGuard)>> = BTreeMap::new();
         let mut waiting = Vec::with_capacity(batches.len());
         for batch in batches {
-            let (wait, flight) = self.flights.join(batch.ledger, batch.first);
+            let (wait, flight) = self.flights.join(batch.ledger, batch.first, batch.revision());
             waiting.push(wait);
             if let Some(flight) = flight {
                 groups.entry((batch.connector, batch.ledger)).or_default().push((batch, flight));

@@ -8,7 +8,8 @@ use tokio::sync::watch;
 use waybill_types::{LedgerId, Offset};
 
 type Outcome = Result<Verified, DeliverError>;
-type Key = (LedgerId, Offset);
+/// With the batch's revision: a caller that knows of a rewrite must not get the payload from before it.
+type Key = (LedgerId, Offset, usize);
 
 /// The batches that are being fetched.
 #[derive(Clone, Debug, Default)]
@@ -28,8 +29,8 @@ pub(crate) struct Waiting(watch::Receiver<Option<Outcome>>);
 
 impl Flights {
     /// Joins the batch's flight. The first caller also gets the guard, and must do the fetch.
-    pub fn join(&self, ledger: LedgerId, offset: Offset) -> (Waiting, Option<FlightGuard>) {
-        let key = (ledger, offset);
+    pub fn join(&self, ledger: LedgerId, offset: Offset, revision: usize) -> (Waiting, Option<FlightGuard>) {
+        let key = (ledger, offset, revision);
         match self.0.entry(key) {
             Entry::Occupied(flight) => (Waiting(flight.get().clone()), None),
             Entry::Vacant(place) => {
@@ -80,20 +81,21 @@ mod tests {
     #[tokio::test]
     async fn many_wait_for_one_and_a_flight_that_is_given_up_leaves_nobody_waiting() {
         let flights = Flights::default();
-        let (first, landing) = flights.join(LedgerId::SYSTEM, 1);
-        let (second, none) = flights.join(LedgerId::SYSTEM, 1);
+        let (first, landing) = flights.join(LedgerId::SYSTEM, 1, 0);
+        let (second, none) = flights.join(LedgerId::SYSTEM, 1, 0);
         assert!(none.is_none());
-        assert!(flights.join(LedgerId::SYSTEM, 2).1.is_some(), "another batch");
+        assert!(flights.join(LedgerId::SYSTEM, 2, 0).1.is_some(), "another batch");
+        assert!(flights.join(LedgerId::SYSTEM, 1, 1).1.is_some(), "the same batch after a rewrite");
         let payload = Payload::hash(vec![Bytes::from_static(b"x")], Salt([0; 32])).await.into_own();
         let landing = landing.unwrap();
         landing.resolve(Ok(payload));
-        let (late, none) = flights.join(LedgerId::SYSTEM, 1);
+        let (late, none) = flights.join(LedgerId::SYSTEM, 1, 0);
         assert!(none.is_none(), "not landed yet");
         drop(landing);
         for waiting in [first, second, late] {
             assert!(waiting.outcome().await.is_ok());
         }
-        let (waiting, landing) = flights.join(LedgerId::SYSTEM, 1);
+        let (waiting, landing) = flights.join(LedgerId::SYSTEM, 1, 0);
         drop(landing.unwrap());
         assert_eq!(waiting.outcome().await.unwrap_err(), DeliverError::ShuttingDown);
         assert!(flights.0.is_empty());

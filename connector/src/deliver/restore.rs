@@ -34,7 +34,7 @@ impl Delivery {
         let mut ledgers: BTreeMap<LedgerId, Vec<Wanted>> = BTreeMap::new();
         let mut waiting = Vec::with_capacity(missing.len());
         for (batch, error) in missing {
-            let (wait, flight) = self.flights.join(batch.ledger, batch.first);
+            let (wait, flight) = self.flights.join(batch.ledger, batch.first, batch.revision());
             waiting.push(wait);
             if let Some(flight) = flight {
                 let wanted = Wanted { sources: self.siblings(&batch), batch, error: error.into(), flight };
