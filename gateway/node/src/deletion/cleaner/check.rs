@@ -150,14 +150,21 @@ impl Check {
             let is_hidden = last.offset < self.unseen_until.max(erased_until.map_or(0, |(_, until)| *until));
             let Some((first, (entry, verdict))) = self.batches.range_mut(..=last.offset).next_back() else { continue };
             let is_expired = self.expired_ms.is_none_or(|expired_ms| entry.time_ms <= expired_ms);
-            *verdict = (*verdict).max(match (last.is_tombstone, last.surviving > 0) {
+            let of_key = match (last.is_tombstone, last.surviving > 0) {
+                // The tombstone justifies the removal of an earlier value, which may be among the rewrites that wait.
+                (true, has_earlier) if others_wait && (has_earlier || self.has_gaps) => Verdict::Postpone,
                 _ if is_hidden => Verdict::Accept,
                 _ if self.has_gaps => Verdict::Postpone,
                 (true, false) if is_expired => Verdict::Accept,
                 (true, false) => Verdict::Postpone,
                 _ if others_wait => Verdict::Postpone,
                 (true, true) | (false, _) => Verdict::Refuse,
-            });
+            };
+            if of_key == Verdict::Refuse && *verdict != Verdict::Refuse {
+                tracing::warn!(ledger = %entry.ledger, offset = last.offset, tombstone = last.is_tombstone,
+                    "a rewrite has removed the last record of a key");
+            }
+            *verdict = (*verdict).max(of_key);
             drop_tombstones.extend(last.is_tombstone.then_some(*first));
         }
         // A copy that we keep may hold a value that a later tombstone deletes, so that tombstone must stay too.
@@ -300,5 +307,18 @@ mod tests {
             [Postpone],
             "a batch that is not looked at yet may explain it"
         );
+    }
+
+    #[test]
+    fn a_tombstone_stays_until_the_values_before_it_are_checked_even_if_its_successor_may_be_hidden() {
+        let hidden = || Check::new(Erasures::default(), Some(ORDERED_MS), Offset::MAX);
+        for (before, after, others_wait, expected) in [
+            ("a A", "a .", true, Postpone),
+            ("? A", "? .", true, Postpone),
+            ("b A", "b .", true, Accept),
+            ("a A", "a .", false, Accept),
+        ] {
+            assert_eq!(verdicts_of(hidden(), before, after, others_wait), [expected], "{before} -> {after}");
+        }
     }
 }

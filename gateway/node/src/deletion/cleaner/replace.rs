@@ -41,7 +41,7 @@ struct Cursor {
     next_leaf: u64,
     /// By first offset, with how many of their rewrites were dealt with before.
     waiting: BTreeMap<Offset, u32>,
-    /// See [`Check::new`]. It lasts for as long as any batch waits.
+    /// See [`Check::new`]. It lasts until no rewrite is left to check.
     unseen_until: Offset,
     /// The batches whose earlier copies stay, because their last rewrite has failed the check.
     refused: BTreeSet<Offset>,
@@ -128,7 +128,8 @@ impl Log<'_> {
         cursor.refused.extend(refused);
         cursor.waiting = postponed.into_iter().filter_map(|offset| Some((offset, *waiting.get(&offset)?))).collect();
         let is_done = cursor.waiting.is_empty();
-        if is_done {
+        // The entries were read with any rewrites that came during this walk. The other batches of those are still to be checked.
+        if is_done && reader.rewritten_below() <= cursor.next_leaf {
             cursor.unseen_until = 0;
         }
         notes.write(self.replica.ledger, &cursor)?;
