@@ -5,7 +5,7 @@ use waybill_ledger::partition::Applied;
 use waybill_pbft::Evidence;
 use waybill_types::{LedgerId, NodeId, Outcome, Rejection};
 
-/// For this long after a partition's configuration has changed, honest nodes may still submit what the old one allowed.
+/// For this long after a partition's configuration or epoch has changed, honest nodes may still submit what the old one allowed.
 const SETTLING_MS: u64 = 30_000;
 
 /// Turns what a replica sees into findings.
@@ -16,11 +16,13 @@ pub(super) struct Checks {
     findings: Findings,
     /// In the ledger's time.
     settled_at_ms: u64,
+    /// The same for the last change of epoch, which may have removed the signer of a request or changed the form of reports.
+    epoch_settled_at_ms: u64,
 }
 
 impl Checks {
     pub(super) fn new(ledger: LedgerId, node: NodeId, findings: Findings) -> Self {
-        Checks { ledger, node, findings, settled_at_ms: 0 }
+        Checks { ledger, node, findings, settled_at_ms: 0, epoch_settled_at_ms: 0 }
     }
 
     pub(super) fn on_block(&mut self, applied: &Applied) {
@@ -38,10 +40,13 @@ impl Checks {
             let check = match rejection {
                 Rejection::NotAuthorised if is_settled => Check::DeniedTransaction,
                 Rejection::ContractChanged | Rejection::NotSealed if is_settled => Check::WrongContract,
-                Rejection::NotRequested => Check::UnrequestedDelivery,
+                Rejection::NotRequested if time_ms >= self.epoch_settled_at_ms => Check::UnrequestedDelivery,
                 _ => continue,
             };
             self.findings.raise(self.failed(check, Subject::Node(envelope.origin)).with("block", height));
+        }
+        if applied.next_membership.is_some() {
+            self.epoch_settled_at_ms = time_ms + SETTLING_MS;
         }
     }
 
@@ -69,7 +74,7 @@ mod tests {
     use super::*;
     use waybill_ledger::partition::ExecutedEnvelope;
     use waybill_types::envelope::EnvelopeHeader;
-    use waybill_types::{ClusterId, Digest, Header, TopicId};
+    use waybill_types::{ClusterId, Digest, Header, Membership, TopicId};
 
     const LEDGER: LedgerId = LedgerId { topic: TopicId([7; 16]), partition: 0 };
 
@@ -123,6 +128,18 @@ mod tests {
             let expected =
                 expected.map(|check| Finding::failed(check, Subject::Node(NodeId(3))).on(LEDGER).with("block", 2));
             assert_eq!(findings.take().pop().map(|(finding, _)| finding), expected);
+        }
+    }
+
+    #[test]
+    fn a_report_that_was_under_way_when_an_epoch_ended_is_no_finding() {
+        let findings = Findings::default();
+        let mut checks = Checks::new(LEDGER, NodeId(1), findings.clone());
+        let next_membership = Some(Membership { epoch: 2, members: Vec::new() }.into());
+        checks.on_block(&Applied { next_membership, ..block(0, false, Rejection::OutOfOrderSequence) });
+        for (time_ms, count) in [(SETTLING_MS - 1, 0), (SETTLING_MS, 1)] {
+            checks.on_block(&block(time_ms, false, Rejection::NotRequested));
+            assert_eq!(findings.take().len(), count, "at {time_ms} ms");
         }
     }
 }

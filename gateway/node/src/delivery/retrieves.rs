@@ -1,20 +1,21 @@
 //! Puts what the connector has served on a ledger, in the form that the ledger's rules demand.
 
 use std::time::Duration;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{sleep, timeout};
 use waybill_consensus::node::Node;
-use waybill_consensus::replica::{ReplicaHandle, SubmitError};
+use waybill_consensus::replica::{Executed, ReplicaHandle, SubmitError};
 use waybill_ledger::partition::Reader;
 use waybill_types::request::Request;
 use waybill_types::transaction::Retrieve;
-use waybill_types::{Offset, OrgId, Outcome, Rejection, Rules, Transaction};
+use waybill_types::{Member, Offset, OrgId, Outcome, PublicKey, Rejection, Rules, Transaction};
 
 /// How many markers and batches of other senders one `Retrieve` may span between two of our batches.
 const GAP_ENTRIES_MAX: usize = 16;
-/// A ledger rejects a request whose key it has not admitted yet, and a digest that arrives just after its rules have changed. Such
-/// reports are repeated after these pauses.
-const RETRY_PAUSES_S: [u64; 3] = [1, 10, 60];
+/// A ledger rejects a report that arrives just after its rules have changed. It is submitted this many times.
+const ATTEMPTS: usize = 3;
+/// Between two attempts, and two looks at a signer that the ledger has yet to admit.
+const PAUSE: Duration = Duration::from_secs(1);
 /// How long a report's outcome is followed, retries included.
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -26,16 +27,78 @@ pub fn records_requests(reader: &Reader) -> bool {
     reader.rules().is_some_and(Rules::evidence_is_checked)
 }
 
-/// Submits the reports of one ledger.
+/// Submits the reports of one ledger. Each waits until the ledger can verify its request, since a rejection raises an alert
+/// against this node.
 pub async fn report(node: &Node, replica: ReplicaHandle, mut served: Vec<Retrieve>) {
     if records_requests(&replica.reader) {
         served = join(served, |after, before| sent_none_between(&replica.reader, node.org(), after, before));
     }
     for retrieve in served {
-        let (connector, replica) = (node.id(), replica.clone());
-        let submit = move || {
-            let (reader, mut retrieve) = (&replica.reader, retrieve.clone());
-            if let Some(signed) = retrieve.signed_request(reader.network(), replica.ledger, connector) {
+        let report = Report { node: node.clone(), replica: replica.clone(), retrieve };
+        let (permit, mut submitted) = (FOLLOWED.try_acquire().ok(), None);
+        match report.signer() {
+            Signer::Gone => continue,
+            Signer::Awaited if permit.is_some() => {}
+            Signer::Awaited | Signer::Known => submitted = report.submit().await,
+        }
+        let Some(permit) = permit else { continue };
+        node.tasks().job(
+            "retrieve",
+            timeout(FOLLOW_TIMEOUT, async move {
+                let _permit = permit;
+                report.follow(submitted).await
+            }),
+        );
+    }
+}
+
+/// A `Retrieve` on its way to a ledger.
+struct Report {
+    node: Node,
+    replica: ReplicaHandle,
+    retrieve: Retrieve,
+}
+
+/// Whether a ledger has the key of the node that signed a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Signer {
+    Known,
+    /// The network has admitted the node or its new key. The ledger follows with its next epoch.
+    Awaited,
+    /// It was dismissed, and the ledger has no key of it.
+    Gone,
+}
+
+impl Signer {
+    fn of(in_network: Option<PublicKey>, on_ledger: &[PublicKey]) -> Self {
+        match in_network {
+            Some(key) if !on_ledger.contains(&key) => Signer::Awaited,
+            None if on_ledger.is_empty() => Signer::Gone,
+            _ => Signer::Known,
+        }
+    }
+}
+
+impl Report {
+    fn signer(&self) -> Signer {
+        let reader = &self.replica.reader;
+        let config = reader.config().filter(|_| records_requests(reader));
+        let (Some(config), Request::Signed(request)) = (config, &self.retrieve.request) else { return Signer::Known };
+        let in_network = self.node.global().system().roster().member(request.signer).map(|member| member.key);
+        let key = |member: &Member| (member.node == request.signer).then_some(member.key);
+        let mut on_ledger: Vec<_> = config.origins.iter().filter_map(key).collect();
+        // The terms are a copy, and seldom needed.
+        if Signer::of(in_network, &on_ledger) != Signer::Known {
+            on_ledger.extend(reader.terms().later_members().filter_map(key));
+        }
+        Signer::of(in_network, &on_ledger)
+    }
+
+    /// `None` if the replica has stopped.
+    async fn submit(&self) -> Option<oneshot::Receiver<Executed>> {
+        loop {
+            let (reader, mut retrieve) = (&self.replica.reader, self.retrieve.clone());
+            if let Some(signed) = retrieve.signed_request(reader.network(), self.replica.ledger, self.node.id()) {
                 if records_requests(reader) {
                     // A request may name only the first offset of its last batch.
                     retrieve.last = retrieve.last.min(signed.request.last);
@@ -43,31 +106,34 @@ pub async fn report(node: &Node, replica: ReplicaHandle, mut served: Vec<Retriev
                     retrieve.request = Request::Digest(signed.digest());
                 }
             }
-            replica.submit(Transaction::Retrieve(retrieve))
-        };
-        let mut submitted = submit();
-        while matches!(submitted, Err(SubmitError::Busy)) {
-            sleep(super::evidence::BUSY_PAUSE).await;
-            submitted = submit();
+            match self.replica.submit(Transaction::Retrieve(retrieve)) {
+                Err(SubmitError::Busy) => sleep(super::evidence::BUSY_PAUSE).await,
+                submitted => return submitted.ok(),
+            }
         }
-        let Ok(permit) = FOLLOWED.try_acquire() else { continue };
-        node.tasks().job(
-            "retrieve",
-            timeout(FOLLOW_TIMEOUT, async move {
-                let _permit = permit;
-                for pause_s in RETRY_PAUSES_S {
-                    let Ok(executed) = submitted else { return };
-                    if !executed
-                        .await
-                        .is_ok_and(|executed| executed.outcome == Outcome::Rejected(Rejection::NotRequested))
-                    {
-                        return;
-                    }
-                    sleep(Duration::from_secs(pause_s)).await;
-                    submitted = submit();
-                }
-            }),
-        );
+    }
+
+    async fn submit_when_known(&self) -> Option<oneshot::Receiver<Executed>> {
+        loop {
+            sleep(PAUSE).await;
+            match self.signer() {
+                Signer::Known => return self.submit().await,
+                Signer::Awaited => {}
+                Signer::Gone => return None,
+            }
+        }
+    }
+
+    async fn follow(self, mut submitted: Option<oneshot::Receiver<Executed>>) {
+        for _ in 0..ATTEMPTS {
+            if submitted.is_none() {
+                submitted = self.submit_when_known().await;
+            }
+            let Some(executed) = submitted.take() else { return };
+            if !executed.await.is_ok_and(|executed| executed.outcome == Outcome::Rejected(Rejection::NotRequested)) {
+                return;
+            }
+        }
     }
 }
 
@@ -106,6 +172,16 @@ mod tests {
         let asked =
             CompactRequest { signer: NodeId(2), first: asked_from, last, time_ms: 0, nonce: [0; 16], signature };
         Retrieve { receiver: OrgId::new(receiver).unwrap(), first, last, request: Request::Signed(Box::new(asked)) }
+    }
+
+    #[test]
+    fn a_report_waits_until_the_ledger_has_the_key_of_its_request() {
+        let [old, new] = [1, 2].map(|byte| PublicKey([byte; 32]));
+        assert_eq!(Signer::of(Some(new), &[]), Signer::Awaited, "a new node");
+        assert_eq!(Signer::of(Some(new), &[old]), Signer::Awaited, "a new key");
+        assert_eq!(Signer::of(Some(new), &[old, new]), Signer::Known);
+        assert_eq!(Signer::of(None, &[old]), Signer::Known, "dismissed, and still on the ledger");
+        assert_eq!(Signer::of(None, &[]), Signer::Gone);
     }
 
     #[test]
