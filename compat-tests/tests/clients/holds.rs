@@ -66,6 +66,8 @@ impl Story<'_> {
         // Globex has a copy of offset 0 alone. Offset 1 replaces it, and globex compacts its own offset 2 away.
         librdkafka::produce(acme, "state", &[], &[keyed("a", Some("old"))]);
         assert_eq!(texts(&read_all(globex, "state", &[0], 1)), ["old"]);
+        // The consumer's last fetch waits 50 ms for offset 1, and would pull it. This one outlasts it.
+        Wire::ask(globex, &wire::fetch_request(1, "state", 0, 1, 250));
         librdkafka::produce(acme, "state", &[], &[keyed("a", Some("new"))]);
         for value in ["first", "second"] {
             librdkafka::produce(globex, "state", &[], &[keyed("b", Some(value))]);

@@ -94,6 +94,7 @@ impl Notes {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::time::{Duration, Instant};
     use waybill_types::TopicId;
 
     #[test]
@@ -103,7 +104,16 @@ mod tests {
         let progress = Progress::open(dir.path()).unwrap();
         progress.removed.write(ledger(1), &77_i64).unwrap();
         drop(progress);
-        let progress = Progress::open(dir.path()).unwrap();
+        // sled's background threads may hold the lock a little longer.
+        let deadline = Instant::now() + Duration::from_secs(30);
+        let progress = loop {
+            match Progress::open(dir.path()) {
+                Err(error) if error.to_string().contains("could not acquire lock") && Instant::now() < deadline => {
+                    std::thread::sleep(Duration::from_millis(10));
+                }
+                opened => break opened.unwrap(),
+            }
+        };
         assert_eq!([0, 1].map(|partition| progress.removed.read(ledger(partition)).unwrap()), [None, Some(77_i64)]);
     }
 }
