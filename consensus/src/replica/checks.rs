@@ -16,7 +16,7 @@ pub(super) struct Checks {
     findings: Findings,
     /// In the ledger's time.
     settled_at_ms: u64,
-    /// The same for the last change of epoch, which may have removed the signer of a request or changed the form of reports.
+    /// Until then, honest reports may be rejected: the new epoch may lack their request's signer, or have other rules.
     epoch_settled_at_ms: u64,
 }
 

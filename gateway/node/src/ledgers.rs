@@ -4,10 +4,11 @@ use super::introduction;
 use crate::listener::{Address, Listener};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 use waybill_consensus::node::Node;
 use waybill_consensus::raft::StatusWatch;
-use waybill_consensus::replica::{ReplicaHandle, SubmitError};
+use waybill_consensus::replica::{Executed, ReplicaHandle, SubmitError};
 use waybill_ledger::contract::{SystemState, Topic};
 use waybill_ledger::organisation::{Answer, Command, Organisation};
 use waybill_ledger::partition::ReadError;
@@ -17,6 +18,8 @@ use waybill_types::{Codec, LedgerId, NodeId, OrgId, Outcome, Transaction};
 
 /// How long to wait for the outcome of a transaction on a partition's ledger.
 pub(crate) const ORDERED_WITHIN: Duration = Duration::from_secs(10);
+/// The pause before another attempt when a replica's queue is full.
+const BUSY_PAUSE: Duration = Duration::from_millis(50);
 const ORGANISATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a request waits, after a start, for the organisation's ledger to load.
 const LOADING_TIMEOUT: Duration = Duration::from_secs(2);
@@ -212,6 +215,20 @@ impl Changes {
     pub async fn next(&mut self) {
         if self.0.changed().await.is_none() {
             std::future::pending().await
+        }
+    }
+}
+
+/// Submits a transaction, waiting while the replica's queue is full. Each attempt builds it anew, since the ledger's rules may have
+/// changed. `None` if the replica refuses it for another reason.
+pub(crate) async fn submit_when_ready(
+    replica: &ReplicaHandle,
+    transaction: impl Fn() -> Transaction,
+) -> Option<oneshot::Receiver<Executed>> {
+    loop {
+        match replica.submit(transaction()) {
+            Err(SubmitError::Busy) => tokio::time::sleep(BUSY_PAUSE).await,
+            submitted => return submitted.ok(),
         }
     }
 }

@@ -242,7 +242,8 @@ pub struct Rows<'a> {
     /// The ledgers left to report on. The first is in progress.
     ledgers: VecDeque<LedgerId>,
     next_offset: Offset,
-    /// For the ledger in progress, by sender, organisation and level. Most have none, which saves a lookup for each batch.
+    /// Caches [`GlobalLedger::has_evidence`] for the current ledger, by sender, organisation and level. Most levels have no
+    /// evidence, and then need no lookup per batch.
     has_evidence: HashMap<(OrgId, OrgId, Level), bool>,
 }
 

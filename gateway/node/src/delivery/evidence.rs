@@ -2,21 +2,18 @@
 
 use super::denials::{self, Denial};
 use super::{Deleted, retrieves};
+use crate::ledgers::submit_when_ready;
 use crate::siblings::{self, CopyRule};
 use std::collections::BTreeMap;
-use std::time::Duration;
 use waybill_connector::store::Pending;
 use waybill_connector::{BatchCopy, Fate, NodeLedgers};
 use waybill_consensus::node::Node;
-use waybill_consensus::replica::SubmitError;
 use waybill_ledger::contract::RefuseReason;
 use waybill_ledger::findings::Findings;
 use waybill_ledger::partition::Reader;
 use waybill_types::sealing::SealingKey;
 use waybill_types::{Commitment, Height, LedgerId, NodeId, Offset, OrgId, Rules, Transaction};
 
-/// The pause before retrying a report whose partition's queue was full.
-pub(super) const BUSY_PAUSE: Duration = Duration::from_millis(50);
 /// By this age a batch has been copied to the other nodes of its sender.
 const COPIED_AFTER_MS: u64 = 2_000;
 
@@ -34,12 +31,7 @@ impl NodeLedgers for EvidenceLedgers {
                 }
                 let Some(replica) = self.0.replica(ledger) else { continue };
                 // Only a denial waits for the outcome. Receipts show the others.
-                let executed = loop {
-                    match replica.submit(transaction.clone()) {
-                        Err(SubmitError::Busy) => tokio::time::sleep(BUSY_PAUSE).await,
-                        submitted => break submitted.ok(),
-                    }
-                };
+                let executed = submit_when_ready(&replica, || transaction.clone()).await;
                 if let Transaction::Refuse(refuse) = transaction
                     && refuse.reason == RefuseReason::NotAReader as u16
                 {

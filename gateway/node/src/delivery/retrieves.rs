@@ -1,10 +1,11 @@
 //! Puts what the connector has served on a ledger, in the form that the ledger's rules demand.
 
+use crate::ledgers::submit_when_ready;
 use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{sleep, timeout};
 use waybill_consensus::node::Node;
-use waybill_consensus::replica::{Executed, ReplicaHandle, SubmitError};
+use waybill_consensus::replica::{Executed, ReplicaHandle};
 use waybill_ledger::partition::Reader;
 use waybill_types::request::Request;
 use waybill_types::transaction::Retrieve;
@@ -12,9 +13,9 @@ use waybill_types::{Member, Offset, OrgId, Outcome, PublicKey, Rejection, Rules,
 
 /// How many markers and batches of other senders one `Retrieve` may span between two of our batches.
 const GAP_ENTRIES_MAX: usize = 16;
-/// A ledger rejects a report that arrives just after its rules have changed. It is submitted this many times.
+/// How many times a report is submitted at most. A ledger rejects one that arrives just after its rules have changed.
 const ATTEMPTS: usize = 3;
-/// Between two attempts, and two looks at a signer that the ledger has yet to admit.
+/// The pause before a retry, and between checks for a signer's key.
 const PAUSE: Duration = Duration::from_secs(1);
 /// How long a report's outcome is followed, retries included.
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(120);
@@ -87,30 +88,29 @@ impl Report {
         let in_network = self.node.global().system().roster().member(request.signer).map(|member| member.key);
         let key = |member: &Member| (member.node == request.signer).then_some(member.key);
         let mut on_ledger: Vec<_> = config.origins.iter().filter_map(key).collect();
-        // The terms are a copy, and seldom needed.
+        // `terms` clones every epoch, so avoid it in the common case.
         if Signer::of(in_network, &on_ledger) != Signer::Known {
             on_ledger.extend(reader.terms().later_members().filter_map(key));
         }
         Signer::of(in_network, &on_ledger)
     }
 
-    /// `None` if the replica has stopped.
-    async fn submit(&self) -> Option<oneshot::Receiver<Executed>> {
-        loop {
-            let (reader, mut retrieve) = (&self.replica.reader, self.retrieve.clone());
-            if let Some(signed) = retrieve.signed_request(reader.network(), self.replica.ledger, self.node.id()) {
-                if records_requests(reader) {
-                    // A request may name only the first offset of its last batch.
-                    retrieve.last = retrieve.last.min(signed.request.last);
-                } else {
-                    retrieve.request = Request::Digest(signed.digest());
-                }
-            }
-            match self.replica.submit(Transaction::Retrieve(retrieve)) {
-                Err(SubmitError::Busy) => sleep(super::evidence::BUSY_PAUSE).await,
-                submitted => return submitted.ok(),
+    /// The report in the form that the ledger's current rules demand.
+    fn transaction(&self) -> Transaction {
+        let (reader, mut retrieve) = (&self.replica.reader, self.retrieve.clone());
+        if let Some(signed) = retrieve.signed_request(reader.network(), self.replica.ledger, self.node.id()) {
+            if records_requests(reader) {
+                // A request may name only the first offset of its last batch.
+                retrieve.last = retrieve.last.min(signed.request.last);
+            } else {
+                retrieve.request = Request::Digest(signed.digest());
             }
         }
+        Transaction::Retrieve(retrieve)
+    }
+
+    async fn submit(&self) -> Option<oneshot::Receiver<Executed>> {
+        submit_when_ready(&self.replica, || self.transaction()).await
     }
 
     async fn submit_when_known(&self) -> Option<oneshot::Receiver<Executed>> {

@@ -128,7 +128,7 @@ impl Log<'_> {
         cursor.refused.extend(refused);
         cursor.waiting = postponed.into_iter().filter_map(|offset| Some((offset, *waiting.get(&offset)?))).collect();
         let is_done = cursor.waiting.is_empty();
-        // The entries were read with any rewrites that came during this walk. The other batches of those are still to be checked.
+        // A rewrite that arrived during this walk may be only partly checked, and the rest still needs `unseen_until`.
         if is_done && reader.rewritten_below() <= cursor.next_leaf {
             cursor.unseen_until = 0;
         }

@@ -120,7 +120,7 @@ impl Log<'_> {
         if outcome == Outcome::Recorded { Ok(()) } else { Err(CleanError::Refused(outcome)) }
     }
 
-    /// The caller tries again after an error. It is harmless if both get ordered.
+    /// The caller resubmits after an error. It is harmless if the rewrite is ordered twice.
     async fn order(self, rewrite: Rewrite) -> Result<Outcome, CleanError> {
         order(self.replica, Transaction::Rewrite(rewrite)).await.ok_or(CleanError::NoQuorum)
     }
