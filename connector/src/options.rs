@@ -27,7 +27,8 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Self {
         Options {
-            batch_bytes_limit: 64 << 20,
+            // More than fits in a Kafka request, also when it is sealed.
+            batch_bytes_limit: 101 << 20,
             cache_bytes_limit: 16 << 20,
             store: Choice::default(),
             disk: DiskOptions::default(),

@@ -74,7 +74,7 @@ impl Node {
         let mut page = None;
         if let (Some(address), Some(keystore)) = (&config.web.listener, prepared.tls.clone()) {
             let socket = bind("web.listener", address).await?;
-            page = Some((address, WebListener { socket, keystore, hosts: config.web.hosts.clone() }));
+            page = Some((address, WebListener { socket, keystore, hosts: config.process.web_hosts.clone() }));
         }
         let node = Self::start_process(&config.process, prepared, settings, doors, metrics).await?;
         if let Some((address, listener)) = page {
@@ -123,7 +123,8 @@ impl Node {
         let certificates = Arc::new(Certificates::new(file, consensus, identity, directory, tls));
         let serving = broker.tasks();
         // Serve health checks before the node has joined. `/readyz` reports that it has not.
-        http::serve(broker.clone(), metrics, http_listener, &serving);
+        let hosts = config.web_hosts.iter().cloned().chain([config.http_listener.host.to_ascii_lowercase()]).collect();
+        http::serve(broker.clone(), metrics, http_listener, hosts, &serving);
         serving.restarting("certificates", certificates.clone(), Certificates::watch);
         Ok(Node { broker, doors, certificates, serving })
     }

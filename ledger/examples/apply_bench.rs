@@ -324,6 +324,7 @@ fn config(nodes: u32) -> Config {
         compacted: false,
         conditions: Default::default(),
         held_partners: Default::default(),
+        timestamp_after_ms_max: None,
         founding: None,
     }
 }

@@ -167,6 +167,7 @@ impl Genesis {
             compacted: false,
             conditions: Default::default(),
             held_partners: Default::default(),
+            timestamp_after_ms_max: None,
             founding: Some(self.founding()),
         });
         Body { proposed_time_ms: self.created_ms, checkpoint: true, config, envelopes: Vec::new() }

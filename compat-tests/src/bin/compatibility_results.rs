@@ -2,7 +2,7 @@
 //! in `target/compat/results/`. It is part of `just full`. To run it alone:
 //! `cargo run -p waybill-compat-tests --features programs --bin compatibility-results`.
 
-use std::fmt::Write as _;
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -53,9 +53,11 @@ impl Outcome {
         self.name.trim_start_matches(MATRIX)
     }
 
-    /// Whether this story was run.
-    fn tells(&self, story: &str) -> bool {
-        self.passed.iter().any(|passed| passed == story) || self.not_passed.iter().any(|(failed, _)| failed == story)
+    /// How this story ended, if it was run.
+    fn verdict(&self, story: &str) -> Option<String> {
+        let failure = self.not_passed.iter().find(|(failed, _)| failed == story);
+        let passes = self.passed.iter().any(|passed| passed == story).then(|| "passes".into());
+        passes.or(failure.map(|(_, reason)| format!("**fails**: {reason}")))
     }
 }
 
@@ -86,83 +88,80 @@ fn outcome(file: &Path) -> Result<Outcome, String> {
 }
 
 fn document(results: &[Outcome]) -> String {
-    let (clients, suites): (Vec<&Outcome>, Vec<&Outcome>) =
+    let (matrix, suites): (Vec<&Outcome>, Vec<&Outcome>) =
         results.iter().partition(|result| result.name.starts_with(MATRIX));
-    let mut text = format!(
+    let (clients, applications): (Vec<&Outcome>, Vec<&Outcome>) =
+        matrix.into_iter().partition(|client| client.verdict(STORIES[0].0).is_some());
+    format!(
         "# Kafka clients against Waybill\n\n\
-         Written on {date} at commit {commit} from what the last run of each left; `just full` runs them all. Not to be edited.\n\n\
-         With {versions}.\n\n\
+         `just full` wrote this page on {date} at commit {commit}. Do not edit it. [Differences from Kafka](clients.md) has what \
+         applications may notice.\n\n\
          ## Clients\n\
-         Each produces at one organisation and consumes at the other, as its own language's program; what is asserted is in\n\
-         `compat-tests/tests/matrix/`. A dash stands for what the client itself does not offer.\n\n",
-        date = today(),
-        commit = said(&["git", "rev-parse", "--short=12", "HEAD"]),
-        versions = toolchains(),
-    );
-    text.push_str(&table(&clients));
-    for other in clients.iter().filter(|client| !client.tells(STORIES[0].0)) {
-        // Writing to a string does not fail.
-        let _ = writeln!(text, "\n**{}** {}:", other.client(), other.version);
-        for story in &other.passed {
-            let _ = writeln!(text, "- {}", story.replace('_', " "));
-        }
-        for (story, reason) in &other.not_passed {
-            let _ = writeln!(text, "- **does not pass**: {} ({})", story.replace('_', " "), one_line(reason));
-        }
-    }
-    text.push_str(
-        "\n## The clients' own test suites\n\
+         Each client produces at one organisation and consumes at another (`compat-tests/tests/matrix/`). A dash means that the client \
+         lacks the feature.\n\n{}\n\
+         ## Tools and applications\n{}\n\
+         ## The clients' own test suites\n\
          The tests are unchanged, and a skipped test counts as not passed. A test that is listed as passing gets a second try if it fails.\n\
          They run against one organisation of `waybill dev`. The rdkafka tests that hard-code an address or broker 0 run against a network\n\
-         of one node, and some librdkafka tests have [their own setup](../compat-tests/librdkafka/README.md#setup-per-test).\n",
-    );
+         of one node, and some librdkafka tests have [their own setup](../compat-tests/librdkafka/README.md#setup-per-test).\n\n{}\n\
+         These do not pass:\n\n{}\n\
+         ## Toolchains\n{}",
+        client_table(&clients),
+        application_table(&applications),
+        suite_table(&suites),
+        failure_table(&suites),
+        toolchain_table(),
+        date = today(),
+        commit = said(&["git", "rev-parse", "--short=12", "HEAD"]),
+    )
+}
+
+fn client_table(clients: &[&Outcome]) -> String {
+    let headings = ["client", "version"].into_iter().chain(STORIES.map(|(_, heading)| heading));
+    let rows = clients.iter().map(|client| {
+        let verdicts = STORIES.map(|(story, _)| client.verdict(story).unwrap_or_else(|| "-".into()));
+        [client.client().to_owned(), client.version.clone()].into_iter().chain(verdicts).collect()
+    });
+    table(&headings.collect::<Vec<_>>(), rows)
+}
+
+fn application_table(applications: &[&Outcome]) -> String {
+    let rows = applications.iter().flat_map(|application| {
+        let stories = application.passed.iter().chain(application.not_passed.iter().map(|(story, _)| story));
+        stories.map(|story| {
+            let with = format!("{} {}", application.client(), application.version);
+            vec![story.replace('_', " "), with, application.verdict(story).unwrap_or_default()]
+        })
+    });
+    table(&["test", "with", "result"], rows)
+}
+
+fn suite_table(suites: &[&Outcome]) -> String {
+    let rows = suites.iter().map(|suite| {
+        let passed = format!("{} of {}", suite.passed.len(), suite.passed.len() + suite.not_passed.len());
+        vec![suite.name.clone(), suite.version.clone(), suite.form.clone(), passed]
+    });
+    table(&["suite", "version", "form", "pass"], rows)
+}
+
+/// Suites that fail a test for the same reason share a row.
+fn failure_table(suites: &[&Outcome]) -> String {
+    let mut failures: BTreeMap<&(String, String), Vec<&str>> = BTreeMap::new();
     for suite in suites {
-        let (passed, all) = (suite.passed.len(), suite.passed.len() + suite.not_passed.len());
-        let _ = write!(
-            text,
-            "\n### {} {} ({} form): {passed} of {all} pass\nThey pass: {}.\n",
-            suite.name,
-            suite.version,
-            suite.form,
-            suite.passed.join(", ")
-        );
-        if !suite.not_passed.is_empty() {
-            text.push_str("\n| not passed | why |\n|---|---|\n");
-        }
-        for (name, reason) in &suite.not_passed {
-            let _ = writeln!(text, "| {name} | {} |", one_line(reason).replace('|', "\\|"));
-        }
+        suite.not_passed.iter().for_each(|failure| failures.entry(failure).or_default().push(&suite.name));
     }
-    text
+    let rows = failures.into_iter().map(|((test, why), suites)| vec![suites.join(", "), test.clone(), why.clone()]);
+    table(&["suite", "test", "why"], rows)
 }
 
-/// One table row per client that runs the common stories.
-fn table(clients: &[&Outcome]) -> String {
-    let mut text = String::from("| client | version |");
-    text.extend(STORIES.iter().map(|(_, heading)| format!(" {heading} |")));
-    text.push_str("\n|---|---|");
-    text.push_str(&"---|".repeat(STORIES.len()));
-    text.push('\n');
-    for client in clients.iter().filter(|client| client.tells(STORIES[0].0)) {
-        let _ = write!(text, "| {} | {} |", client.client(), client.version);
-        for (story, _) in STORIES {
-            let mark = match (client.passed.iter().any(|passed| passed == story), client.tells(story)) {
-                (true, _) => "passes",
-                (false, true) => "**fails**",
-                (false, false) => "-",
-            };
-            let _ = write!(text, " {mark} |");
-        }
-        text.push('\n');
-    }
-    text
+fn table(headings: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+    let cell = |text: &String| text.split_whitespace().collect::<Vec<_>>().join(" ").replace('|', "\\|");
+    let line = |row: Vec<String>| format!("| {} |\n", row.iter().map(cell).collect::<Vec<_>>().join(" | "));
+    let body: String = rows.into_iter().map(line).collect();
+    format!("| {} |\n{}|\n{body}", headings.join(" | "), "|---".repeat(headings.len()))
 }
 
-fn one_line(text: &str) -> String {
-    text.lines().map(str::trim).collect::<Vec<_>>().join(" ")
-}
-
-fn toolchains() -> String {
+fn toolchain_table() -> String {
     let asked = [
         &["rustc", "--version"][..],
         &["python3", "--version"],
@@ -170,8 +169,7 @@ fn toolchains() -> String {
         &["go", "version"],
         &["javac", "-version"],
     ];
-    let named = asked.iter().map(|words| format!("{}: {}", words[0], said(words)));
-    named.collect::<Vec<_>>().join("; ")
+    table(&["program", "version"], asked.map(|words| vec![words[0].to_owned(), said(words)]))
 }
 
 /// A command's first line.

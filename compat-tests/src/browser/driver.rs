@@ -20,8 +20,8 @@ const ARGUMENTS: [&str; 14] = [
     "--lang=en-US",
     "--window-size=1280,900",
     "--remote-debugging-pipe",
-    // No traffic beyond loopback: every other name and address fails without a look-up.
-    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost",
+    // No traffic beyond loopback: names below .example lead there, and every other fails without a look-up.
+    "--host-resolver-rules=MAP *.example 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost",
     "--no-proxy-server",
     "--disable-quic",
     "--disable-background-networking",

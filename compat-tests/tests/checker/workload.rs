@@ -64,6 +64,8 @@ impl<'round> Workload<'round> {
                 ]);
             }
             settings.extend((topic.deletion == Deletion::ByAge).then_some(("retention.ms", "5000")));
+            // On other topics it would hide the values from the search of the disks.
+            settings.extend((topic.sealing != "none").then_some(("compression.type", "lz4")));
             let broker = organisations.kafka(plan.sites[topic.site].name);
             create_topic(&broker, topic.name, topic.partitions(), &settings).expect("a new topic");
             if !topic.is_private() {

@@ -22,6 +22,7 @@ pub mod load;
 mod machines;
 mod misbehaving;
 mod network;
+mod no_quorum;
 mod one_stopped;
 mod operators;
 mod organisations;

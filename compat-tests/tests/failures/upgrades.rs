@@ -5,18 +5,38 @@ use std::fs;
 
 use serde_json::Value;
 use waybill_compat_tests::command::Finished;
-use waybill_compat_tests::librdkafka::{create_topic, try_produce};
+use waybill_compat_tests::librdkafka::{create_topic, text, try_produce, try_produce_record};
 use waybill_compat_tests::network::ORGANISATIONS;
 use waybill_compat_tests::organisations::{Organisations, take};
 use waybill_compat_tests::release::{self, Release};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{binary, http, turn};
+use waybill_compat_tests::{binary, http, turn, wire};
 
 use crate::failures::exchange::{over, under_load};
 use crate::failures::organisations::MISCONFIGURED;
+use waybill_compat_tests::records::Record;
 
 /// The rules of the program under test.
 const NEWEST: &str = "0.3";
+
+/// Settings that every release accepts, and that take effect with rules 0.3.
+const LOOSENED: [(&str, &str); 3] = [
+    ("compression.type", "gzip"),
+    ("max.message.bytes", "100000000"),
+    ("message.timestamp.after.max.ms", "9223372036854775807"),
+];
+
+/// Which of [`LOOSENED`] the topic `loosened` obeys.
+fn in_effect(broker: &str) -> [bool; 3] {
+    let is_taken =
+        |record| try_produce_record(broker, "loosened", &[("message.max.bytes", "100000000")], &record).is_ok();
+    let (_, offset) = wire::produce_batch(broker, "loosened", 0, &wire::record_batch(wire::Producer::NONE, &["x"]));
+    [
+        wire::fetch_batches(broker, "loosened", 0, offset).is_ok_and(|batches| wire::codecs(&batches) == [1]),
+        is_taken(text(&"x".repeat(65 << 20))),
+        is_taken(Record { timestamp_ms: i64::MAX / 2, ..text("later") }),
+    ]
+}
 
 /// What a node says of the network's rules.
 fn rules(organisations: &Organisations, name: &str) -> Value {
@@ -136,6 +156,8 @@ fn upgrade_under_load(release: Release) {
                 assert_eq!(rules(&organisations, asked)["in_force"], release.rules);
             }
             if waiting.len() == 1 {
+                create_topic(&organisations.kafka("acme"), "loosened", 1, &LOOSENED).expect("a new topic");
+                assert_eq!(in_effect(&organisations.kafka("acme")), [false; 3], "{waiting:?} could not follow");
                 let refused = go_ahead(&organisations, "acme", "4").stderr;
                 assert!(refused.contains("node 4 is there: its organisation has to upgrade it"), "{refused}");
             }
@@ -149,6 +171,9 @@ fn upgrade_under_load(release: Release) {
         }
         exchange.during("newer rules come into force", || come_into_force(&organisations, &ORGANISATIONS, NEWEST));
         exchange.is_read("by the newer rules");
+    });
+    eventually("the settings take effect", LIMIT, || {
+        (in_effect(&organisations.kafka("acme")) == [true; 3]).then_some(())
     });
     let told = fs::read_to_string(organisations.log("acme")).expect("a log");
     assert!(told.contains(&format!("rules {NEWEST} need these nodes to be upgraded")), "{told}");

@@ -5,6 +5,7 @@
 
 mod apicurio;
 mod cluster;
+mod comparison;
 mod configs;
 mod connect;
 mod console;
@@ -77,6 +78,7 @@ stories! {
     kafka_configs_makes_users_who_can_log_in: configs::makes_users_who_can_log_in,
     kafka_configs_sets_the_session_timeout_of_a_group: configs::sets_the_session_timeout_of_a_group,
     kafka_transactions_shows_and_terminates_an_open_one: transactions::shows_and_terminates_an_open_one,
+    settings_quotas_patterns_and_batches_get_the_answers_of_kafka: comparison::kafka_answers_the_same,
     perf_tests_move_megabytes_across: perf::move_megabytes_across,
     cluster_tools_see_one_cluster: cluster::see_one_cluster,
 }

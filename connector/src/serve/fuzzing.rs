@@ -232,6 +232,7 @@ impl Permissions for View {
             compacted: false,
             conditions: Default::default(),
             held_partners: Default::default(),
+            timestamp_after_ms_max: None,
             founding: None,
         };
         authorise(&config, reader, entry).map_err(|_| Refusal::Denied)

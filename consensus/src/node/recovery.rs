@@ -299,10 +299,8 @@ impl Shortener {
             journal.visit(segment, &mut |mut visited| recovery.visit(&applied, &mut visited))?;
         }
         recovery.forget_before(first);
-        for deleted in self.network.global().deleted_topics() {
-            for ledger in deleted.topic.ledgers() {
-                recovery.ledgers.remove(&stream_of(ledger));
-            }
+        for ledger in self.network.global().deleted_ledgers(None) {
+            recovery.ledgers.remove(&stream_of(ledger));
         }
         let Some(note) = recovery.note(id) else { return Ok(()) };
         notes.replace(&note, org, id)?;

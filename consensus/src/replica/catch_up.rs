@@ -452,6 +452,7 @@ mod tests {
             compacted: false,
             conditions: Default::default(),
             held_partners: Default::default(),
+            timestamp_after_ms_max: None,
             founding: None,
         };
         let first = Body { config: Some(config), ..Body::default() }.to_bytes();

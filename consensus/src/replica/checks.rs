@@ -101,7 +101,7 @@ mod tests {
                 tree_root: zero,
             },
             outcomes: vec![Outcome::Rejected(rejection)],
-            envelopes: vec![ExecutedEnvelope { header: envelope, outcomes: 0..1, wasted_bytes: 0 }],
+            envelopes: vec![ExecutedEnvelope { header: envelope, outcomes: 0..1, wasted_bytes: 0, overhead_bytes: 0 }],
             skipped: Vec::new(),
             entries: Vec::new(),
             contradicted: Vec::new(),

@@ -26,6 +26,11 @@ impl Execution {
         Execution { partition, reader, waker, flushing: false }
     }
 
+    /// How many organisations may read, with the owner.
+    pub(super) fn readers(&self) -> usize {
+        1 + self.reader.config().map_or(0, |config| config.readers.len())
+    }
+
     pub(super) fn ledger(&self) -> &Partition {
         &self.partition
     }

@@ -24,6 +24,7 @@
 //! | `fetching` | asks other nodes for blocks and snapshots | whether a fetch is under way, when to ask again, and whom first |
 //! | `announcing` | sends certificates to the anchor, learners and stragglers | the channel to the anchor |
 //! | `accusations` | submits proofs against dishonest replicas | which replicas were accused |
+//! | `overhead` | bounds accepted transactions that append nothing | each origin's credit |
 //! | `participants` | knows the ledger's nodes | past, present and future replicas, and learners |
 //!
 //! | module | purpose |
@@ -46,6 +47,7 @@ mod events;
 mod execution;
 mod fetching;
 mod inbox;
+mod overhead;
 mod participants;
 mod recorder;
 mod records;

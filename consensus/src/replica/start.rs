@@ -6,6 +6,7 @@ use super::checks::Checks;
 use super::execution::Execution;
 use super::fetching::Fetching;
 use super::inbox::Inbox;
+use super::overhead::Overhead;
 use super::participants::Participants;
 use super::recorder::Recorder;
 use super::records::{JournalBodies, Recovered};
@@ -146,6 +147,7 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
         announcing: Announcing::new(parts.stable, parts.events, peers, reader.clone()),
         accusations: Accusations::new(ledger, submissions.clone(), parts.tasks.clone()),
         checks: Checks::new(ledger, me, parts.findings),
+        overhead: Overhead::new((reader.log_end_offset() - reader.log_start_offset()).unsigned_abs()),
         clock,
         progress,
         outputs,

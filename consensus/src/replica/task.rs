@@ -24,6 +24,7 @@ use super::checks::Checks;
 use super::execution::Execution;
 use super::fetching::Fetching;
 use super::inbox::InboxReader;
+use super::overhead::Overhead;
 use super::participants::Participants;
 use super::recorder::Recorder;
 use super::relaying::Relaying;
@@ -68,6 +69,7 @@ pub(super) struct Task {
     pub(super) announcing: Announcing,
     pub(super) accusations: Accusations,
     pub(super) checks: Checks,
+    pub(super) overhead: Overhead,
     pub(super) clock: Clock,
     pub(super) progress: watch::Sender<Progress>,
     /// The core's outputs from startup. Empty between turns.

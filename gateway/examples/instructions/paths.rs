@@ -44,7 +44,7 @@ fn frame() -> Path {
 /// Checks a batch and its records.
 fn batch() -> Path {
     let (records, rules) = (records(), RecordRules { keyed: true, timestamps_ms: None });
-    Box::new(move || assert!(rules.faults(&batch::produced(records.clone()).unwrap()).unwrap().is_empty()))
+    Box::new(move || assert!(rules.check(&batch::produced(records.clone()).unwrap()).unwrap().faults.is_empty()))
 }
 
 fn commitment() -> Path {
@@ -71,6 +71,7 @@ fn fetch() -> Path {
             Canonical::from_stored(stored.clone()).unwrap().stamp(entry.base_offset, 1)
         });
         let partition = FetchedPartition {
+            aborted: None,
             index: 0,
             refusal: None,
             ends: encode::Ends { log_start_offset: 0, last_stable_offset: high_watermark, high_watermark },

@@ -1,7 +1,9 @@
 //! This crate's fuzz target. Only built with the `fuzzing` feature, and not part of the API.
 
 use crate::batch::build::{Builder, Compress, every_codec};
-use crate::batch::{Canonical, RecordsError, edited, first_at_or_after, inspect, taken_out, without};
+use crate::batch::{
+    Canonical, RecordRules, RecordsError, edited, first_at_or_after, inspect, renumbered, taken_out, without,
+};
 use bytes::Bytes;
 use waybill_types::fuzzing::Target;
 
@@ -12,7 +14,7 @@ pub const TARGETS: [Target; 1] = [BATCHES];
 /// records terminates and finds none before that time or outside the batch, that removing records gives a valid
 /// rewrite, and that decompression memory is bounded by the largest accepted window.
 const BATCHES: Target =
-    Target { name: "gateway_batches", run: run_batch, seeds: batch_seeds, memory_bytes: (64 << 20, 64) };
+    Target { name: "gateway_batches", run: run_batch, seeds: batch_seeds, memory_bytes: (512 << 20, 64) };
 
 fn run_batch(input: &[u8]) -> bool {
     let Some((time, batch)) = input.split_first_chunk() else { return false };
@@ -28,7 +30,13 @@ fn run_batch(input: &[u8]) -> bool {
     if let Ok(swapped) = swapped {
         assert!(inspect::<RecordsError>(&swapped, |_, _| Ok(())).is_ok(), "an edited batch can be read");
     }
-    let Ok(found) = first_at_or_after(&batch, time_ms) else { return false };
+    if let Ok(checked) = RecordRules::default().check(&batch)
+        && let Ok(numbered) = renumbered(&batch)
+    {
+        let again = RecordRules::default().check(&numbered).expect("a renumbered batch can be read");
+        assert!(again.is_numbered && again.max_timestamp_ms == checked.max_timestamp_ms);
+    }
+    let Ok(found) = first_at_or_after(&batch, time_ms, 0) else { return false };
     let places = 0..=batch.header().last_offset_delta;
     assert!(found.is_none_or(|found| found.timestamp_ms >= time_ms && places.contains(&found.offset_delta)));
     true

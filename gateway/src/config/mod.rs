@@ -361,7 +361,7 @@ mod tests {
         let told = parse("web.listener = \"0.0.0.0:9097\"\nweb.hosts = \"a.example:9097\"").unwrap_err();
         assert!(told.contains("node.toml:1: ssl.keystore.location is missing: web.listener is HTTPS"), "{told}");
         assert!(told.contains("a.example:9097 is not a host name"), "{told}");
-        assert_eq!(parse("web.hosts = \"A.example, [::1]\"").unwrap().web.hosts, ["a.example", "::1"]);
+        assert_eq!(parse("web.hosts = \"A.example, [::1]\"").unwrap().process.web_hosts, ["a.example", "::1"]);
     }
 
     #[test]

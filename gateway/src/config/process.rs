@@ -34,6 +34,8 @@ pub struct ProcessConfig {
     pub connector_listener: Address,
     /// Health, metrics, receipts and audits.
     pub http_listener: Address,
+    /// The host names under which browsers may ask, in lower case.
+    pub web_hosts: Vec<String>,
     /// Where payloads are kept, if the process has a connector.
     pub(super) payload_store: Choice,
     /// The reason for keeping copies of erased records, if they are kept.
@@ -81,6 +83,7 @@ impl ProcessConfig {
         let peer_listener = values.read("peer.listener", "0.0.0.0:9094", address);
         let connector_listener = values.read("connector.listener", "0.0.0.0:9095", address);
         let http_listener = values.read("http.listener", "127.0.0.1:9096", address);
+        let web_hosts = super::web::hosts(values);
         let payload_store = payload::read(values);
         let keeps_erased = values.read("payload.keep.erased", "", payload::reason);
         let backoff_ms = values.read("log.cleaner.backoff.ms", "15000", |text| number(text, 1..=WEEK_MS));
@@ -95,6 +98,7 @@ impl ProcessConfig {
             peer_listener: peer_listener?,
             connector_listener: connector_listener?,
             http_listener: http_listener?,
+            web_hosts: web_hosts?,
             payload_store: payload_store?,
             keeps_erased: keeps_erased?,
             cleaner_backoff: Duration::from_millis(backoff_ms?.unsigned_abs()),

@@ -4,24 +4,26 @@ use super::values::{Values, address, list};
 use rustls::pki_types::ServerName;
 use waybill_node::listener::Address;
 
-/// `web.listener` and `web.hosts`.
+/// `web.listener`.
 #[derive(Clone, Debug)]
 pub struct WebConfig {
     /// Where the page is served with a sign-in, if anywhere.
     pub listener: Option<Address>,
-    /// Host names that it answers to besides those in its certificate, in lower case.
-    pub hosts: Vec<String>,
 }
 
 /// None if a setting is wrong: `values` knows which.
 pub(super) fn read(values: &mut Values, lacks_keystore: bool) -> Option<WebConfig> {
     let listener = values.read("web.listener", "", |text| (!text.is_empty()).then(|| address(text)).transpose());
-    let hosts = values.read("web.hosts", "", |text| list(text).map(host).collect());
     if lacks_keystore && matches!(listener, Some(Some(_))) {
         let what = "is missing: web.listener is HTTPS, and needs a PEM file with a key and its certificates";
         values.mistaken("ssl.keystore.location", "web.listener", what.into());
     }
-    Some(WebConfig { listener: listener?, hosts: hosts? })
+    Some(WebConfig { listener: listener? })
+}
+
+/// `web.hosts`, which also applies to the HTTP port.
+pub(super) fn hosts(values: &mut Values) -> Option<Vec<String>> {
+    values.read("web.hosts", "", |text| list(text).map(host).collect())
 }
 
 fn host(text: &str) -> Result<String, String> {

@@ -306,7 +306,7 @@ impl Dev {
         // Serve health checks before the network has formed. `/readyz` reports that it has not.
         for node in &mut nodes {
             for listener in node.http.take().into_iter().flat_map(ports::with_ipv6) {
-                http::serve(node.broker.clone(), metrics.clone(), listener, &serving);
+                http::serve(node.broker.clone(), metrics.clone(), listener, Vec::new(), &serving);
             }
         }
         wait_until_ready(&nodes).await?;

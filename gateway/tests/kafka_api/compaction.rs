@@ -4,7 +4,6 @@ use crate::client::Client;
 use crate::permissions::{ALLOW, READ, WRITE, add, creation};
 use crate::requests::*;
 use bytes::Bytes;
-use std::time::{Duration, Instant};
 use waybill_protocol::batch::build::{Builder, gzip};
 use waybill_protocol::batch::{self, Codec, WholeRecords};
 
@@ -65,18 +64,14 @@ pub fn of_each_key_the_last_record_is_kept([owner, partner]: &mut [Client; 2]) -
     let tombstone = keyed(&[("f", None)]).build();
     assert_eq!(append(owner, NAME, tombstone.clone()), 9);
     // The fourth and the fifth offset are gone with their whole batch, which is still passed.
-    let expected = [(2, "c"), (5, "d"), (7, "e"), (8, "a")].map(|(offset, key)| (offset, key.to_owned()));
+    // The last tombstone stays, for an application that waits for the record before the end.
+    let expected = [(2, "c"), (5, "d"), (7, "e"), (8, "a"), (9, "f")].map(|(offset, key)| (offset, key.to_owned()));
     for client in [owner, partner] {
         eventually("the last record of each key is left", || consumed(client) == (expected.to_vec(), 10));
         // However little is asked for, an empty batch does not come alone.
         let at_the_gap = fetch_request(NAME, vec![fetch_partition(0, 3).with_partition_max_bytes(1)]);
         let batches = batch::split(fetched(client, 12, &at_the_gap).records.expect("batches"));
         assert_eq!(batches.map(|batch| batch.expect("a batch").is_empty()).collect::<Vec<_>>(), [true, false]);
-        // At the end it does, but not before the wait is over.
-        let (at_the_end, asked) =
-            (fetch_request(NAME, vec![fetch_partition(0, 9)]).with_max_wait_ms(300), Instant::now());
-        assert_eq!(fetched(client, 12, &at_the_end).records.expect("a batch").len(), batch::HEADER_BYTES);
-        assert!(asked.elapsed() > Duration::from_millis(300));
     }
     let kept = |batch: Bytes, offsets: &[i32]| {
         let whole = batch::produced(batch).expect("a batch");
@@ -84,7 +79,7 @@ pub fn of_each_key_the_last_record_is_kept([owner, partner]: &mut [Client; 2]) -
         left.as_ref().unwrap_or(&whole).facts().size_bytes
     };
     let last = keyed(&[("a", written)]).build();
-    let sizes = [kept(first, &[2]), kept(second, &[]), kept(third, &[1]), kept(last, &[0]), kept(tombstone, &[])];
+    let sizes = [kept(first, &[2]), kept(second, &[]), kept(third, &[1]), kept(last, &[0]), kept(tombstone, &[0])];
     // Behind each batch are its salt and its commitment.
     sizes.iter().map(|size_bytes| u64::from(*size_bytes) + 64).sum()
 }

@@ -34,7 +34,8 @@ fn a_topic_shows_every_key_and_what_it_was_given() {
     let mut client = acme_with(creatable(name).with_configs(given));
     let all = configs(&mut client, TOPIC, name, None);
     let keys: Vec<_> = all.iter().map(|config| config.name.to_string()).collect();
-    assert_eq!(keys, TOPIC_SETTINGS.map(|setting| setting.name.to_string()));
+    let public = || TOPIC_SETTINGS.iter().filter(|setting| !setting.name.starts_with("internal."));
+    assert_eq!(keys, public().map(|setting| setting.name).collect::<Vec<_>>());
     let of = |name: &str| all.iter().find(|config| config.name.as_str() == name).expect("a key");
     let synonyms = |name: &str| {
         let synonyms = of(name).synonyms.iter();
@@ -46,7 +47,7 @@ fn a_topic_shows_every_key_and_what_it_was_given() {
     assert_eq!((retention.value.as_deref(), retention.config_source), (Some("5000"), FROM_TOPIC));
     let documentation = retention.documentation.as_ref().expect("a description");
     assert!(documentation.contains("How long a batch is kept"), "{}", documentation.as_str());
-    let expected = [entry("retention.ms", "5000", FROM_TOPIC), entry("log.retention.ms", "-1", DEFAULT)];
+    let expected = [entry("retention.ms", "5000", FROM_TOPIC)];
     assert_eq!(synonyms("retention.ms"), expected);
     assert!(all.iter().all(|config| !config.is_sensitive));
     let fixed = |name: &str| name.starts_with("waybill.");
@@ -54,7 +55,7 @@ fn a_topic_shows_every_key_and_what_it_was_given() {
         all.iter().all(|config| config.read_only == fixed(&config.name)),
         "MirrorMaker takes along what Kafka knows"
     );
-    for setting in TOPIC_SETTINGS {
+    for setting in public() {
         let shown = of(setting.name);
         assert_eq!(shown.config_type, setting.kind as i8, "{}", setting.name);
         assert_eq!(shown.documentation.as_deref(), Some(setting.documentation), "{}", setting.name);

@@ -87,6 +87,20 @@ fn batches_whose_clients_leave_the_latest_time_to_the_broker_are_found_as_others
 }
 
 #[test]
+fn no_search_finds_a_record_before_the_log_start() {
+    let name = "offsets-deleted";
+    let mut client = acme_with_topic(name);
+    append(&mut client, name, builder(0).compress(Codec::Gzip, gzip).build());
+    for (start, timestamp, expected) in
+        [(2, 0, (2, 1_005)), (2, 1_006, (3, 1_020)), (4, 0, (4, 1_015)), (4, 1_016, (-1, -1))]
+    {
+        assert_eq!(client.ask(2, &delete_records_request(name, 0, start)).topics[0].partitions[0].error_code, 0);
+        let found = listed(&mut client, 8, &list_offsets_request(name, 0, timestamp));
+        assert_eq!((found.offset, found.timestamp), expected, "{timestamp} from {start}");
+    }
+}
+
+#[test]
 fn an_empty_partition_has_ends_and_no_times() {
     let name = "offsets-empty";
     let mut client = acme_with_topic(name);

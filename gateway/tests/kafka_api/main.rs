@@ -41,6 +41,7 @@
 //! | leader, controller and coordinator are in `brokers` | `table::topics::metadata`, `table::cluster::find_coordinator`, `table::cluster::describe_cluster` |
 //! | brokers have the addresses of the listener that was asked | [`security`]`::login::who_asks_at_a_listener_is_told_its_addresses` |
 //! | every key with source and synonyms | [`configs`], unit `topics::settings::the_keys_are_those_of_kafka_4`, `table::topics::describe_configs` |
+//! | no request costs much more than its size | [`limits`] |
 //! | unknown topics, auto-creation | `table::topics::metadata_creates`, [`metadata`]`::a_topic_that_many_ask_for_at_once_is_one_to_all_clients_of_an_organisation` |
 //! | sessions last; bare tokens after handshake 0, SaslAuthenticate after 1 | [`security`]`::login`, `table::security` |
 
@@ -56,6 +57,7 @@ mod groups;
 mod http;
 mod idempotence;
 mod idle;
+mod limits;
 mod list_offsets;
 mod metadata;
 mod names;

@@ -1,14 +1,15 @@
 //! Produce beyond its versions: the topic's own limit, what only brokers may claim, order over partitions.
 
 use crate::client::Client;
-use crate::network::acme;
+use crate::network::{acme, globex};
 use crate::requests::*;
 use crate::table::zstd;
 use kafka_protocol::messages::ProduceRequest;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use std::time::{SystemTime, UNIX_EPOCH};
-use waybill_protocol::batch::Codec;
 use waybill_protocol::batch::build::Builder;
+use waybill_protocol::batch::{self, Canonical, Codec, WholeRecords};
+use waybill_protocol::wire::frame::REQUEST_BYTES_MAX;
 
 #[test]
 fn the_limit_of_a_topic_is_exact() {
@@ -96,6 +97,8 @@ fn times_beyond_a_topics_bounds_are_refused_and_the_records_named() {
     assert_eq!(create(&mut client, creatable(name)).error_code, 0);
     assert_eq!(append(&mut client, name, at(&[-now_ms, 3_000_000])), 0);
     assert_eq!(produce(&mut client, name, at(&[4_000_000])).error_code, code::INVALID_TIMESTAMP);
+    set_config(&mut client, name, "message.timestamp.after.max.ms", &i64::MAX.to_string());
+    assert_eq!(append(&mut client, name, at(&[400_000_000_000])), 2);
     // Where the ledger's time is the records', their own does not count.
     let name = "produce-no-times";
     let append_time = [bounds, vec![config("message.timestamp.type", "LogAppendTime")]].concat();
@@ -113,7 +116,6 @@ fn what_only_brokers_may_write_is_refused() {
     let with = |attributes: i16| batch_from(1, &["x"]).header(|header| header.attributes = attributes).build();
     for (what, records, expected) in [
         ("control", with(CONTROL), code::INVALID_RECORD),
-        ("append time", with(LOG_APPEND_TIME), code::INVALID_TIMESTAMP),
         ("transactional without an id", with(TRANSACTIONAL), code::INVALID_RECORD),
         ("unknown codec", with(7), code::UNSUPPORTED_COMPRESSION_TYPE),
         ("no records", Builder::new(1).build(), code::INVALID_RECORD),
@@ -132,7 +134,58 @@ fn what_only_brokers_may_write_is_refused() {
         assert_eq!(refused.error_code, expected, "{what}");
         assert!(refused.error_message.is_some(), "{what}");
     }
-    assert_eq!(listed(&mut client, 8, &list_offsets_request(name, 0, -1)).offset, 0);
+    assert_eq!(append(&mut client, name, with(LOG_APPEND_TIME)), 0);
+    assert_eq!(records_from(&mut client, name, 0), at_offset(0, &with(0)), "Kafka clears the bit");
+}
+
+#[test]
+fn a_topic_stores_batches_in_its_own_codec_and_partners_get_the_same() {
+    let (plain, partner) = (batch_from(1, &["some", "values"]), &mut Client::connect(globex()));
+    let keys = |batch: &Canonical| {
+        let records = WholeRecords::of(batch).expect("readable");
+        records.map(|record| record.expect("readable").key().map(<[u8]>::to_vec)).collect::<Vec<_>>()
+    };
+    for (setting, codec) in [
+        ("uncompressed", Codec::None),
+        ("gzip", Codec::Gzip),
+        ("snappy", Codec::Snappy),
+        ("lz4", Codec::Lz4),
+        ("zstd", Codec::Zstd),
+    ] {
+        let name = &format!("produce-in-{setting}");
+        let owner = &mut acme_with(creatable(name).with_configs(vec![config("compression.type", setting)]));
+        wait_until_known(partner, name);
+        for sent in [plain.clone().build(), plain.clone().compress(Codec::Zstd, zstd).build()] {
+            let offset = append(owner, name, sent.clone());
+            let stored = records_from(owner, name, offset);
+            let (read, given) =
+                (batch::produced(stored.clone()).expect("whole"), batch::produced(sent.clone()).expect("whole"));
+            assert_eq!((read.facts().codec, keys(&read)), (codec, keys(&given)));
+            assert_eq!(stored == at_offset(offset, &sent), given.facts().codec == codec);
+            let waiting = fetch_request(name, vec![fetch_partition(0, offset)]).with_max_wait_ms(30_000);
+            assert_eq!(fetched(partner, 12, &waiting).records, Some(stored));
+        }
+    }
+}
+
+#[test]
+#[ignore = "slow: moves batches of 100 MiB"]
+fn the_largest_request_reaches_a_partner_and_a_larger_one_is_told_the_limit() {
+    let of_bytes = |bytes: usize| batch_from(1, &[&"x".repeat(bytes)]).build();
+    let (largest, partner) = (of_bytes(REQUEST_BYTES_MAX - 300), &mut Client::connect(globex()));
+    for sealing in ["none", "key-on-receipt"] {
+        let name = &format!("produce-largest-{sealing}");
+        let settings = vec![config("max.message.bytes", "2000000000"), config("waybill.sealing", sealing)];
+        let owner = &mut acme_with(creatable(name).with_configs(settings));
+        let refused = produce(owner, name, of_bytes(REQUEST_BYTES_MAX));
+        assert_eq!(refused.error_code, code::MESSAGE_TOO_LARGE);
+        assert!(refused.error_message.is_some_and(|reason| reason.contains(&REQUEST_BYTES_MAX.to_string())));
+
+        assert_eq!(append(owner, name, largest.clone()), 0);
+        wait_until_known(partner, name);
+        let waiting = fetch_request(name, vec![fetch_partition(0, 0)]).with_max_wait_ms(1_000);
+        eventually("the partner has it", || fetched(partner, 12, &waiting).records == Some(at_offset(0, &largest)));
+    }
 }
 
 #[test]

@@ -32,6 +32,7 @@ fn what_a_topic_does_not_keep_goes_everywhere() {
     let mut clients = [acme, globex].map(|endpoint| Client::connect(endpoint.kafka));
 
     let batch = batch(&["something to keep for a while"]);
+    a_node_that_has_just_started_deletes_nothing_beyond_the_end(&mut clients[0]);
     a_partition_keeps_as_many_bytes_as_its_topic_says(&mut clients, &batch);
     a_partition_keeps_nothing_longer_than_its_topic_says(&mut clients, &batch);
     only_what_is_ordered_is_kept(&mut clients);
@@ -74,6 +75,13 @@ fn wait_for_first_offset(clients: &mut Clients, name: &str, offset: i64) {
     for client in clients {
         eventually("the log begins later", || listed(client, 7, &list_offsets_request(name, 0, -2)).offset == offset);
     }
+}
+
+fn a_node_that_has_just_started_deletes_nothing_beyond_the_end(owner: &mut Client) {
+    let name = "retention-beyond";
+    assert_eq!(create(owner, creatable(name)).error_code, 0);
+    let answer = owner.ask(2, &delete_records_request(name, 0, 1));
+    assert_eq!(answer.topics[0].partitions[0].error_code, code::OFFSET_OUT_OF_RANGE);
 }
 
 fn a_partition_keeps_as_many_bytes_as_its_topic_says(clients: &mut Clients, batch: &Bytes) {

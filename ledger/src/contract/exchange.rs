@@ -336,7 +336,8 @@ impl Exchange {
         if !(known && counted && sequenced && fits && size_bytes > 0) {
             return Err(Rejection::Invalid);
         }
-        let latest_ms = i64::try_from(call.time_ms.saturating_add(TIMESTAMP_AFTER_MAX_MS)).unwrap_or(i64::MAX);
+        let after_ms = self.config.timestamp_after_ms_max.unwrap_or(TIMESTAMP_AFTER_MAX_MS);
+        let latest_ms = i64::try_from(call.time_ms.saturating_add(after_ms)).unwrap_or(i64::MAX);
         // With `LogAppendTime` the batch's own timestamps are ignored.
         if send.max_timestamp_ms > latest_ms && !self.config.log_append_time {
             return Err(Rejection::InvalidTimestamp);

@@ -1,5 +1,6 @@
 //! The topic settings that the ledgers enforce. Gateways handle all others.
 
+use super::TIMESTAMP_AFTER_MAX_MS;
 use waybill_types::conditions::{Binding, Conditions, Runtime, Sealing};
 use waybill_types::hex;
 use waybill_types::transaction::Retention;
@@ -25,6 +26,8 @@ pub struct Settings {
     pub batch_bytes_limit: u32,
     /// Kafka's `message.timestamp.type=LogAppendTime`.
     pub log_append_time: bool,
+    /// Kafka's `message.timestamp.after.max.ms`, if it is more than the default.
+    pub timestamp_after_ms_max: Option<u64>,
     /// Kafka's `retention.ms` and `retention.bytes`, if `cleanup.policy` has `delete`.
     pub retention: Option<Retention>,
     /// Whether `cleanup.policy` has `compact`.
@@ -38,6 +41,7 @@ impl Default for Settings {
         Settings {
             batch_bytes_limit: BATCH_BYTES_LIMIT_DEFAULT,
             log_append_time: false,
+            timestamp_after_ms_max: None,
             retention: None,
             compacted: false,
             visibility: Visibility::Network,
@@ -84,6 +88,9 @@ impl Settings {
                 // Release 0.1 accepts any value here and all replicas must agree, so only gateways validate it. -1
                 // means no limit.
                 "retention.ms" => retention.time_ms = value.parse().ok(),
+                "message.timestamp.after.max.ms" => {
+                    parsed.timestamp_after_ms_max = value.parse().ok().filter(|ms| *ms > TIMESTAMP_AFTER_MAX_MS);
+                }
                 "retention.bytes" => retention.bytes = value.parse().ok(),
                 "cleanup.policy" => {
                     let has = |policy| value.split(',').any(|given| given.trim() == policy);
@@ -97,10 +104,13 @@ impl Settings {
     }
 
     /// The limits that any replica may enforce on the owner's behalf. They exclude the size of a compacted partition,
-    /// which the contract does not know.
+    /// which the contract does not know. It goes by when batches were appended, so it waits longer if their timestamps may be
+    /// further ahead.
     pub fn retention_for_replicas(&self) -> Option<Retention> {
+        let ahead_ms = self.timestamp_after_ms_max.map_or(0, |after_ms| after_ms - TIMESTAMP_AFTER_MAX_MS);
+        let time_ms = |kept: Retention| kept.time_ms.map(|ms| ms.max(ms.saturating_add(ahead_ms).min(i64::MAX as u64)));
         let bytes = |kept: Retention| kept.bytes.filter(|_| !self.compacted);
-        let kept = self.retention.map(|kept| Retention { bytes: bytes(kept), ..kept });
+        let kept = self.retention.map(|kept| Retention { time_ms: time_ms(kept), bytes: bytes(kept) });
         kept.filter(|kept| kept.time_ms.is_some() || kept.bytes.is_some())
     }
 }

@@ -83,6 +83,15 @@ impl<K: ShardKey + Clone, V: Clone> Sharded<K, V> {
         self.shards.iter().flat_map(|shard| shard.map.iter())
     }
 
+    /// The keys that an earlier state of this map lacks. Shards that have not changed are not searched.
+    pub fn added_since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a K> {
+        let is_shared = |number, shard: &Shard<K, V>| {
+            earlier.shards.get(number).is_some_and(|it: &Shard<K, V>| Arc::ptr_eq(&it.map, &shard.map))
+        };
+        let changed = self.shards.iter().enumerate().filter(move |(number, shard)| !is_shared(*number, shard));
+        changed.flat_map(|(_, shard)| shard.map.keys()).filter(|key| !earlier.contains_key(*key))
+    }
+
     /// The shard for this key, which is marked as changed.
     pub fn shard_mut<Q: ShardKey + ?Sized>(&mut self, key: &Q) -> &mut BTreeMap<K, V>
     where

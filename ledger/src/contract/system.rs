@@ -46,8 +46,13 @@ pub const DELETED_TOPICS_PER_ORGANISATION_MAX: usize = 100_000;
 pub const REPLICAS_MAX: usize = 10;
 /// How many settings a topic can be given.
 pub const SETTINGS_MAX: usize = 100;
-/// The longest name and the longest value of a setting, in bytes.
+/// The longest name of a setting, in bytes, and before rules 0.3 the longest value.
 pub const SETTING_BYTES_MAX: usize = 4096;
+
+/// The longest value of a setting, in bytes. A list of throttled replicas can be as long as Kafka's strings.
+pub fn setting_bytes_max(rules: Rules) -> usize {
+    if rules.know_all_settings() { i16::MAX as usize } else { SETTING_BYTES_MAX }
+}
 
 /// Set in the encoded number of topics if sealing keys follow it. Without any, the state is encoded as under rules 0.1.
 const SEALING_KEYS_FOLLOW: u32 = 0x8000_0000;
@@ -214,6 +219,12 @@ impl SystemState {
     /// The topic with this id.
     pub fn topic(&self, id: TopicId) -> Option<&Arc<Topic>> {
         self.topics.by_id.get(&id).map(|living| &living.topic)
+    }
+
+    /// The topics that were deleted after an earlier state, or all.
+    pub fn deleted_since(&self, earlier: Option<&SystemState>) -> Vec<TopicId> {
+        let none = Sharded::default();
+        self.topics.deleted.added_since(earlier.map_or(&none, |it| &it.topics.deleted)).copied().collect()
     }
 
     /// Whether a topic with this id has been deleted.
@@ -460,7 +471,7 @@ impl SystemState {
             && id_is_new
             && self.known_and_distinct(&create.readers)
             && self.known_and_distinct(&create.writers)
-            && check_settings(&create.settings)
+            && check_settings(&create.settings, self.rules)
             && self.has_contract_of(org, &create.settings)
             && (1..=PARTITIONS_PER_TOPIC_MAX).contains(&create.partitions.len())
             && create.partitions.iter().all(|placement| self.check_placement(placement))
@@ -534,7 +545,7 @@ impl SystemState {
             .is_ok_and(|settings| settings.visibility == topic.visibility());
         let settings = change.applied_to(&topic.policy.settings);
         let valid = stays
-            && check_settings(&settings)
+            && check_settings(&settings, self.rules)
             && self.has_contract_of(org, &settings)
             && !change.changes.is_empty()
             && self.access.has_room(org, topic.id, &settings);
@@ -756,11 +767,13 @@ fn founding_of(config: &Config) -> Founding {
     config.founding.clone().unwrap_or(Founding { parts: Vec::new(), approval_percent: 50 })
 }
 
-fn check_settings(settings: &[(String, String)]) -> bool {
+fn check_settings(settings: &[(String, String)], rules: Rules) -> bool {
     let names: BTreeSet<_> = settings.iter().map(|(name, _)| name).collect();
     settings.len() <= SETTINGS_MAX
         && names.len() == settings.len()
-        && settings.iter().all(|(name, value)| name.len() <= SETTING_BYTES_MAX && value.len() <= SETTING_BYTES_MAX)
+        && settings
+            .iter()
+            .all(|(name, value)| name.len() <= SETTING_BYTES_MAX && value.len() <= setting_bytes_max(rules))
         && Settings::parse(settings).is_ok()
 }
 

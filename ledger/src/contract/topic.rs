@@ -138,7 +138,9 @@ impl Topic {
             && self.partner_holds.is_empty()
             && in_force.version == 1
             && !self.policy.settings.iter().any(|(name, _)| {
-                name.starts_with("retention.") || name == "cleanup.policy" || name.starts_with("waybill.")
+                ["retention.", "cleanup.policy", "message.timestamp.after.", "waybill."]
+                    .iter()
+                    .any(|it| name.starts_with(it))
             })
             && self.beginnings.iter().all(|beginning| beginning.policy.is_none())
         {
@@ -148,7 +150,8 @@ impl Topic {
             orgs.iter().filter(|org| self.allows(org, operation, now_ms)).cloned().collect()
         };
         // The contract has checked the settings before it accepted them.
-        let settings = Settings::parse(&self.policy.settings).unwrap_or_default();
+        let mut settings = Settings::parse(&self.policy.settings).unwrap_or_default();
+        settings.timestamp_after_ms_max.take_if(|_| !rules.timestamps_can_be_loosened());
         let readers = still(&self.policy.readers, PartnerOperation::Read);
         let writers = still(&self.policy.writers, PartnerOperation::Write);
         let held = self
@@ -160,6 +163,7 @@ impl Topic {
             writers,
             batch_bytes_limit: settings.batch_bytes_limit,
             log_append_time: settings.log_append_time,
+            timestamp_after_ms_max: settings.timestamp_after_ms_max,
             retention: settings.retention_for_replicas().filter(|_| rules.logs_can_be_cut()),
             compacted: settings.compacted && rules.batches_can_be_rewritten(),
             conditions: conditions(&self.policy.settings, rules),
@@ -236,6 +240,7 @@ impl Topic {
                 compacted: false,
                 conditions: conditions(&policy.settings, rules),
                 held_partners: Default::default(),
+                timestamp_after_ms_max: None,
                 founding: None,
             }),
             envelopes: Vec::new(),

@@ -41,6 +41,7 @@ impl GlobalLedger {
             Some(command) => self.decide(&command, &mut stage, &mut change)?,
             None => Err(Rejected { height: 0, reason: Reason::Malformed, detail: "not a command".into() }),
         };
+        self.damage.lock().take().map_or(Ok(()), Err)?;
         let ledger_known = change.ledger.is_some();
         let mut elsewhere = self.rejected_elsewhere();
         if let (Err(rejected), false) = (&answer, ledger_known) {
@@ -79,12 +80,12 @@ impl GlobalLedger {
         {
             let mut memory = self.memory.write();
             if let Some(row) = change.ledger {
-                memory.ledgers.insert(row.tip.ledger, Arc::new(row));
+                memory.know_ledger(row);
             }
-            change.topics.into_iter().for_each(|topic| memory.know(topic));
+            memory.topics.extend(change.topics.into_iter().map(|known| (known.topic.id, known)));
             change.epochs.into_iter().for_each(|epoch| memory.know_epoch(epoch));
             if let Some(system) = change.system {
-                memory.system = system;
+                memory.know_system(system);
             }
             if index.is_some() {
                 memory.applied = index;
@@ -140,7 +141,7 @@ impl GlobalLedger {
     /// A ledger's row and epochs, according to the genesis and the blocks stored here.
     pub(super) fn known(&self, ledger: LedgerId) -> Option<(LedgerRow, Terms)> {
         let terms = self.terms_of(ledger)?;
-        if let Some(row) = self.memory.read().ledgers.get(&ledger) {
+        if let Some(row) = self.row(ledger) {
             return Some((row.as_ref().clone(), terms));
         }
         let cluster = if ledger == LedgerId::SYSTEM {

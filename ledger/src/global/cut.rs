@@ -54,9 +54,8 @@ pub enum CutError {
 impl GlobalLedger {
     /// The offset before which a ledger's batches are deleted: its log start or, if the topic is deleted, its end.
     pub fn deleted_before(&self, ledger: LedgerId) -> Offset {
-        let memory = self.memory.read();
-        match memory.ledgers.get(&ledger) {
-            Some(row) if memory.system.is_deleted(ledger.topic) => row.tip.next_offset,
+        match self.row(ledger) {
+            Some(row) if self.system().is_deleted(ledger.topic) => row.tip.next_offset,
             Some(row) => row.log_start.map_or(0, |(offset, _)| offset).max(row.cut.next_offset),
             None => 0,
         }
@@ -64,7 +63,7 @@ impl GlobalLedger {
 
     /// Where this node has cut a ledger, or the ledger's start if it has not.
     pub fn cut_at(&self, ledger: LedgerId) -> Boundary {
-        self.memory.read().ledgers.get(&ledger).map(|row| row.cut).unwrap_or_default()
+        self.row(ledger).map(|row| row.cut).unwrap_or_default()
     }
 
     /// A ledger's cut.

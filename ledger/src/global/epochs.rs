@@ -1,11 +1,11 @@
 //! The current and past replicas of each ledger, from the reconfigurations in its blocks.
 
+use super::GlobalLedger;
 use super::keys::Key;
 use super::stage::Stage;
-use super::{GlobalLedger, Memory};
 use crate::epochs::{Term, Terms, decided};
 use std::sync::Arc;
-use waybill_types::{Epoch, Height, Leaf, LedgerId, Membership, NodeId, codec_struct};
+use waybill_types::{Epoch, Leaf, LedgerId, Membership, NodeId, codec_struct};
 
 /// An epoch of a ledger other than its first.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,11 +48,6 @@ impl GlobalLedger {
         Terms::with_later(Arc::new(first), later)
     }
 
-    /// A ledger's epochs after the first, in order.
-    pub fn epochs_of(&self, ledger: LedgerId) -> Vec<Arc<KnownEpoch>> {
-        self.memory.read().epochs.get(&ledger).cloned().unwrap_or_default()
-    }
-
     /// The ledgers whose current epoch came from a reconfiguration and has this node as a replica. Their topics'
     /// placements may not list it.
     pub fn ledgers_joined_by(&self, node: NodeId) -> Vec<LedgerId> {
@@ -64,8 +59,7 @@ impl GlobalLedger {
 
     /// Where an epoch of a ledger began.
     pub(super) fn epoch_of(&self, ledger: LedgerId, epoch: Epoch) -> Option<Arc<KnownEpoch>> {
-        let memory = self.memory.read();
-        memory.epochs.get(&ledger)?.iter().find(|known| known.term.membership.epoch == epoch).cloned()
+        self.epochs_of(ledger).into_iter().find(|known| known.term.membership.epoch == epoch)
     }
 
     /// A ledger's first replicas, according to the genesis and the system ledger as stored here.
@@ -75,15 +69,5 @@ impl GlobalLedger {
         }
         let known = self.topic_by_id(ledger.topic)?;
         known.topic.first_membership(ledger.partition, self.system().founders())
-    }
-}
-
-impl Memory {
-    pub(super) fn know_epoch(&mut self, known: Arc<KnownEpoch>) {
-        let epochs = self.epochs.entry(known.ledger).or_default();
-        let base = |known: &Arc<KnownEpoch>| -> Height { known.term.base };
-        if epochs.last().is_none_or(|last| base(last) < base(&known)) {
-            epochs.push(known);
-        }
     }
 }

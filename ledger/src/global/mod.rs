@@ -25,6 +25,7 @@ mod epochs;
 mod equivocations;
 mod hashes;
 mod keys;
+mod memory;
 mod parties;
 mod rows;
 mod sift;
@@ -54,16 +55,16 @@ use crate::partition::{BlockRow, ReadError, Tip};
 use crate::table::TableError;
 use bytes::Bytes;
 use keys::Key;
+use memory::Memory;
 use parking_lot::{Mutex, RwLock};
 use rows::LedgerRow;
 use stage::Stage;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use waybill_types::hex;
 use waybill_types::transaction::SystemChange;
 use waybill_types::{
     Block, Certificate, Codec, DecodeError, Header, Height, Leaf, LedgerId, NetworkChange, NetworkId, Outcome, Rules,
-    TopicId, Transaction,
+    Transaction,
 };
 
 /// Called with the system state after each change to it, and after each reconfiguration of a ledger.
@@ -124,23 +125,10 @@ pub struct GlobalLedger {
     /// contains.
     cutting: Mutex<()>,
     memory: RwLock<Memory>,
+    /// Why a row of a deleted topic could not be read.
+    damage: Mutex<Option<StoreError>>,
     watchers: Mutex<Vec<Watcher>>,
     findings: Findings,
-}
-
-/// Frequently read state. All of it is also in the archive.
-#[derive(Debug)]
-struct Memory {
-    applied: Option<Bytes>,
-    ledgers: BTreeMap<LedgerId, Arc<LedgerRow>>,
-    /// Includes deleted topics, whose blocks may still arrive and must stay provable.
-    topics: BTreeMap<TopicId, Arc<KnownTopic>>,
-    /// The topic that has a name, or had it last.
-    names: BTreeMap<String, TopicId>,
-    system: Arc<SystemState>,
-    /// The epochs after the first, in order, for the ledgers that have any.
-    epochs: BTreeMap<LedgerId, Vec<Arc<KnownEpoch>>>,
-    rejected_elsewhere: u64,
 }
 
 impl GlobalLedger {
@@ -161,13 +149,12 @@ impl GlobalLedger {
             applied: stage.get(&Key::Applied)?,
             ledgers: BTreeMap::new(),
             topics: BTreeMap::new(),
-            names: BTreeMap::new(),
             system: Arc::new(SystemState::new(Arc::new(config))),
             epochs: BTreeMap::new(),
             rejected_elsewhere: stage.get(&Key::RejectedElsewhere)?.unwrap_or(0),
         };
         for row in stage.rows::<LedgerRow>(keys::LEDGER)? {
-            memory.ledgers.insert(row.tip.ledger, Arc::new(row));
+            memory.know_ledger(row);
         }
         // Read the epochs first, ordered by ledger and number: under newer rules the other rows may mean something
         // else.
@@ -178,7 +165,7 @@ impl GlobalLedger {
             memory.know_epoch(Arc::new(epoch));
         }
         for topic in stage.rows::<KnownTopic>(keys::TOPIC)? {
-            memory.know(Arc::new(topic));
+            memory.topics.insert(topic.topic.id, Arc::new(topic));
         }
         let ledger = GlobalLedger {
             archive,
@@ -187,11 +174,12 @@ impl GlobalLedger {
             writer: Mutex::new(()),
             cutting: Mutex::new(()),
             memory: RwLock::new(memory),
+            damage: Mutex::new(None),
             watchers: Mutex::new(Vec::new()),
             findings: Findings::default(),
         };
         let system = ledger.replay_system()?;
-        ledger.memory.write().system = Arc::new(system);
+        ledger.memory.write().know_system(Arc::new(system));
         Ok(ledger)
     }
 
@@ -235,18 +223,17 @@ impl GlobalLedger {
 
     /// The tip of a ledger's whole blocks, or `None` if none are stored.
     pub fn head(&self, ledger: LedgerId) -> Option<Tip> {
-        let memory = self.memory.read();
-        let row = memory.ledgers.get(&ledger)?;
+        let row = self.row(ledger)?;
         (row.tip.height > 0).then(|| row.tip.clone())
     }
 
     /// A ledger's latest known height, or 0 before its first block. For a parties-only ledger the blocks may be
     /// missing: see [`whole_height`](Self::whole_height).
     pub fn height(&self, ledger: LedgerId) -> Height {
-        self.memory.read().ledgers.get(&ledger).map_or(0, |row| row.end().height)
+        self.row(ledger).map_or(0, |row| row.end().height)
     }
 
-    /// Every ledger that has blocks here, with its height.
+    /// Every ledger that has blocks here and is not [deleted](Self::deleted_ledgers), with its height.
     pub fn ledgers(&self) -> Vec<(LedgerId, Height)> {
         let memory = self.memory.read();
         let heights = memory.ledgers.values().map(|row| (row.tip.ledger, row.end().height));
@@ -255,7 +242,7 @@ impl GlobalLedger {
 
     /// How many commands about this ledger were rejected.
     pub fn rejected(&self, ledger: LedgerId) -> u64 {
-        self.memory.read().ledgers.get(&ledger).map_or(0, |row| row.rejected)
+        self.row(ledger).map_or(0, |row| row.rejected)
     }
 
     /// How many commands for unknown ledgers were rejected.
@@ -280,33 +267,6 @@ impl GlobalLedger {
         let mut watchers = self.watchers.lock();
         watcher(&self.system());
         watchers.push(watcher);
-    }
-
-    /// The topic that has this name, or had it last. If several organisations use the name, pass `acme.orders` or the
-    /// topic's id instead.
-    pub fn topic(&self, name: &str) -> Option<Arc<KnownTopic>> {
-        let memory = self.memory.read();
-        let living = memory.system.topic_named(name).map(|topic| topic.id);
-        if let Some(id) = living.or_else(|| memory.names.get(name).copied()) {
-            return memory.topics.get(&id).cloned();
-        }
-        let of_owner = name.split_once('.').and_then(|(owner, name)| {
-            let known =
-                memory.topics.values().filter(|known| known.topic.owner.as_str() == owner && known.topic.name == name);
-            known.max_by_key(|known| known.leaf_index)
-        });
-        of_owner.or_else(|| memory.topics.get(&TopicId(hex::decode_array(name)?))).cloned()
-    }
-
-    /// Looks up a topic, even if it has been deleted.
-    pub fn topic_by_id(&self, id: TopicId) -> Option<Arc<KnownTopic>> {
-        self.memory.read().topics.get(&id).cloned()
-    }
-
-    /// The topics that were deleted.
-    pub fn deleted_topics(&self) -> Vec<Arc<KnownTopic>> {
-        let memory = self.memory.read();
-        memory.topics.values().filter(|known| memory.system.is_deleted(known.topic.id)).cloned().collect()
     }
 
     /// A block's header, even if the block itself is not stored.
@@ -392,16 +352,6 @@ impl GlobalLedger {
 
 fn check_rules(rules: Rules) -> Result<(), StoreError> {
     if rules.are_known() { Ok(()) } else { Err(StoreError::NewerRules(rules)) }
-}
-
-impl Memory {
-    fn know(&mut self, topic: Arc<KnownTopic>) {
-        let named = self.names.get(&topic.topic.name).and_then(|id| self.topics.get(id));
-        if named.is_none_or(|named| named.leaf_index < topic.leaf_index) {
-            self.names.insert(topic.topic.name.clone(), topic.topic.id);
-        }
-        self.topics.insert(topic.topic.id, topic);
-    }
 }
 
 #[cfg(test)]

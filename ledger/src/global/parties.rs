@@ -39,7 +39,7 @@ impl GlobalLedger {
 
     /// The height of a ledger's last whole block here. Headers may extend beyond it.
     pub fn whole_height(&self, ledger: LedgerId) -> Height {
-        self.memory.read().ledgers.get(&ledger).map_or(0, |row| row.tip.height)
+        self.row(ledger).map_or(0, |row| row.tip.height)
     }
 
     /// Adds the blocks that follow the last whole one and whose headers are already stored. This is a local operation

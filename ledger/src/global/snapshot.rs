@@ -23,7 +23,6 @@ use crate::contract::Visibility;
 use crate::partition::Cut;
 use bytes::Bytes;
 use std::io::{self, Read, Write};
-use std::sync::Arc;
 use waybill_types::digest::Hasher;
 use waybill_types::{
     Block, Certificate, Codec, DecodeError, Digest, Header, Height, LedgerId, NetworkId, codec_struct,
@@ -108,7 +107,7 @@ impl GlobalLedger {
     /// to.
     pub fn write_snapshot(&self, out: &mut dyn Write) -> Result<Option<Bytes>, SnapshotError> {
         let _no_cuts = self.cutting.lock();
-        let (begin, parts) = self.outline();
+        let (begin, parts) = self.outline()?;
         let applied = begin.applied.clone();
         let mut out = FrameWriter { out, hasher: snapshot_hasher() };
         out.frame(kind::BEGIN, &begin)?;
@@ -148,15 +147,13 @@ impl GlobalLedger {
     }
 
     /// Captures what the snapshot will contain. Blocks never change, so they can be read later.
-    fn outline(&self) -> (Begin, Vec<LedgerHeading>) {
+    fn outline(&self) -> Result<(Begin, Vec<LedgerHeading>), StoreError> {
+        let _between_commands = self.writer.lock();
+        let rows = Stage::new(&self.archive).each(super::keys::LEDGER);
+        let part =
+            |row: LedgerRow| LedgerHeading { ledger: row.tip.ledger, height: row.end().height, rejected: row.rejected };
+        let mut parts: Vec<LedgerHeading> = rows.map(|row| row.map(part)).collect::<Result<_, _>>()?;
         let memory = self.memory.read();
-        let rows = memory.ledgers.values();
-        let part = |row: &LedgerRow| LedgerHeading {
-            ledger: row.tip.ledger,
-            height: row.end().height,
-            rejected: row.rejected,
-        };
-        let mut parts: Vec<LedgerHeading> = rows.map(|row| part(row)).collect();
         parts.sort_by_key(|part| (part.ledger != LedgerId::SYSTEM, part.ledger));
         let begin = Begin {
             magic: MAGIC,
@@ -165,7 +162,7 @@ impl GlobalLedger {
             rejected_elsewhere: memory.rejected_elsewhere,
             ledgers: parts.len() as u32,
         };
-        (begin, parts)
+        Ok((begin, parts))
     }
 
     fn write_ledger(&self, part: &LedgerHeading, out: &mut FrameWriter<'_>) -> Result<(), SnapshotError> {
@@ -257,13 +254,14 @@ impl GlobalLedger {
 
     fn finish_install(&self, begin: Begin, parts: &[LedgerHeading]) -> Result<Option<Bytes>, SnapshotError> {
         let mut stage = Stage::new(&self.archive);
+        let counted = parts
+            .iter()
+            .filter_map(|part| Some(LedgerRow { rejected: part.rejected, ..(*self.row(part.ledger)?).clone() }));
+        let counted: Vec<_> = counted.collect();
         let mut memory = self.memory.write();
-        for part in parts {
-            let Some(row) = memory.ledgers.get_mut(&part.ledger) else { continue };
-            let mut counted = row.as_ref().clone();
-            counted.rejected = part.rejected;
-            stage.put(&Key::Ledger(part.ledger), &counted);
-            *row = Arc::new(counted);
+        for row in counted {
+            stage.put(&Key::Ledger(row.tip.ledger), &row);
+            memory.know_ledger(row);
         }
         if memory.rejected_elsewhere != begin.rejected_elsewhere {
             stage.put(&Key::RejectedElsewhere, &begin.rejected_elsewhere);

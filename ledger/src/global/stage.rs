@@ -74,11 +74,15 @@ impl<'a> Stage<'a> {
 
     /// All stored rows whose keys start with this byte.
     pub(super) fn rows<T: Codec>(&self, kind: u8) -> Result<Vec<T>, StoreError> {
-        let rows = self.archive.scan(&[kind]).map(|row| {
+        self.each(kind).collect()
+    }
+
+    /// The same, read as the iterator advances.
+    pub(super) fn each<T: Codec>(&self, kind: u8) -> impl Iterator<Item = Result<T, StoreError>> + use<'a, T> {
+        self.archive.scan(&[kind]).map(|row| {
             let (key, row) = row?;
             decode(&key, &row)
-        });
-        rows.collect()
+        })
     }
 }
 

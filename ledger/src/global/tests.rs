@@ -16,7 +16,7 @@ use crate::receipt::{Deliveries, LedgerSource, Level, export};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use waybill_types::membership::Membership;
 use waybill_types::transaction::SystemChange;
-use waybill_types::{Body, ClusterId, Digest, Outcome, Transaction};
+use waybill_types::{Body, ClusterId, Digest, Outcome, TopicId, Transaction};
 
 fn open(archive: &Archive, genesis: &Genesis) -> GlobalLedger {
     GlobalLedger::open(archive.clone(), Arc::new(genesis.clone())).unwrap()
@@ -234,8 +234,15 @@ fn a_topics_blocks_are_taken_after_its_deletion_too() {
     orders.execute(START_MS + 6_500, vec![(2, vec![commit(16)])]);
     orders.certify(&[0, 1, 3]);
     assert_eq!(apply(&global, 4, &whole(&orders)), Answer::Anchored(5));
+    let is_only_in_the_archive = |global: &GlobalLedger| {
+        assert_eq!((global.row(ORDERS_0).is_some(), global.deleted_ledgers(None)), (true, vec![ORDERS_0]));
+        let memory = global.memory.read();
+        assert!(!memory.topics.contains_key(&ORDERS) && !memory.ledgers.contains_key(&ORDERS_0));
+    };
+    is_only_in_the_archive(&global);
     drop(global);
     let global = open(&archive, &genesis);
+    is_only_in_the_archive(&global);
     assert_eq!(global.topic("orders").unwrap().topic.id, new_id, "the name is the newer topic's");
     assert_eq!(global.topic_by_id(ORDERS).unwrap().topic.name, "orders");
     assert!(global.system().topic(ORDERS).is_none());

@@ -178,7 +178,13 @@ struct Entry {
 impl Entry {
     fn is_about(&self, actor: &Actor) -> bool {
         (self.principal == actor.principal || self.principal == "User:*")
-            && (self.host == ACL_WILDCARD || self.host == actor.host)
+            && (self.host == ACL_WILDCARD || self.host == actor.host || self.is_at_ipv6(actor.host))
+    }
+
+    /// An IPv6 address has many spellings. Kafka's is `0:0:0:0:0:0:0:1`, with a zone after `%` if the address has one.
+    fn is_at_ipv6(&self, host: &str) -> bool {
+        let address = |text: &str| text.split('%').next()?.parse::<std::net::Ipv6Addr>().ok();
+        host.contains(':') && address(host).is_some_and(|host| address(&self.host) == Some(host))
     }
 
     fn denies(&self, actor: &Actor, operation: AclOperation) -> bool {
@@ -354,6 +360,15 @@ mod tests {
             assert_eq!(decide(&acls, user, operation, topic), verdict, "{user} {operation:?} {topic}");
         }
         assert_eq!(decide(&super::Acls::default(), "User:alice", Read, "orders"), NoRule);
+    }
+
+    #[test]
+    fn an_ipv6_host_matches_however_it_is_spelled() {
+        for (host, verdict) in [("0:0:0:0:0:0:0:1", Allowed), ("::1", Allowed), ("::2", Denied), ("0.0.0.1", Denied)] {
+            let acls = acls(vec![Acl { host: host.into(), ..rule(Literal, "t", "User:bob", Read, true) }]);
+            let actor = Actor { principal: "User:bob", host: "0:0:0:0:0:0:0:1" };
+            assert_eq!(acls.decide(&actor, Read, ResourceKind::Topic, "t"), verdict, "{host}");
+        }
     }
 
     #[test]

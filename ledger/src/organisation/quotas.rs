@@ -1,4 +1,5 @@
-//! Byte-rate quotas for users and clients (KIP-13, KIP-546). The ledger stores them, and each gateway enforces them.
+//! Quotas for users and clients (KIP-13, KIP-546). The ledger stores them, and each gateway enforces the byte rates. The others
+//! have no effect, and need rules 0.3.
 
 use super::command::{Answer, Refusal};
 use std::collections::BTreeMap;
@@ -17,12 +18,29 @@ pub enum QuotaKey {
     ProducerByteRate = 1,
     /// Kafka's `consumer_byte_rate`: bytes per second fetched from one gateway.
     ConsumerByteRate = 2,
+    /// Kafka's `request_percentage`.
+    RequestPercentage = 3,
+    /// Kafka's `controller_mutation_rate`.
+    ControllerMutationRate = 4,
+    /// Kafka's `connection_creation_rate`. It applies to an address, which stands in the place of the user.
+    ConnectionCreationRate = 5,
 }
 codec_enum!(QuotaKey as u8);
 
 impl QuotaKey {
     /// All variants.
-    pub const ALL: [QuotaKey; 2] = [QuotaKey::ProducerByteRate, QuotaKey::ConsumerByteRate];
+    pub const ALL: [QuotaKey; 5] = [
+        QuotaKey::ProducerByteRate,
+        QuotaKey::ConsumerByteRate,
+        QuotaKey::RequestPercentage,
+        QuotaKey::ControllerMutationRate,
+        QuotaKey::ConnectionCreationRate,
+    ];
+
+    /// Whether gateways enforce it.
+    pub fn is_byte_rate(self) -> bool {
+        matches!(self, QuotaKey::ProducerByteRate | QuotaKey::ConsumerByteRate)
+    }
 }
 
 /// What a quota applies to: a user, a client id, or a combination of both.
@@ -43,7 +61,7 @@ pub struct QuotaChange {
     pub entity: QuotaEntity,
     /// The rate to limit.
     pub key: QuotaKey,
-    /// Bytes per second. `None` removes the quota.
+    /// Bytes per second, or for other keys the bits of a double. `None` removes the quota.
     pub limit: Option<u64>,
 }
 codec_struct!(QuotaChange { entity, key, limit });

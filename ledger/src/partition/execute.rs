@@ -53,6 +53,8 @@ pub struct ExecutedEnvelope {
     pub outcomes: Range<usize>,
     /// The size of its transactions that an honest node would not have sent: see [`Applied::wasted`].
     pub wasted_bytes: u64,
+    /// The size of its other transactions that appended nothing: evidence, changes, and what clients got wrong.
+    pub overhead_bytes: u64,
 }
 
 impl Applied {
@@ -259,13 +261,21 @@ impl Execution for Executing<'_> {
             self.executed.config_changed = true;
             return;
         };
-        let wasted_bytes = if is_waste(leaf.outcome) { leaf.transaction.to_bytes().len() as u64 } else { 0 };
+        let (wasted_bytes, overhead_bytes) = match leaf.outcome {
+            Outcome::Appended { .. } => (0, 0),
+            outcome if is_waste(outcome) => (leaf.transaction.to_bytes().len() as u64, 0),
+            _ => (0, leaf.transaction.to_bytes().len() as u64),
+        };
         match self.executed.envelopes.last_mut() {
             Some(envelope) if index > 0 => {
                 envelope.outcomes.end = place + 1;
                 envelope.wasted_bytes += wasted_bytes;
+                envelope.overhead_bytes += overhead_bytes;
             }
-            _ => self.executed.envelopes.push(ExecutedEnvelope { header, outcomes: place..place + 1, wasted_bytes }),
+            _ => {
+                let outcomes = place..place + 1;
+                self.executed.envelopes.push(ExecutedEnvelope { header, outcomes, wasted_bytes, overhead_bytes });
+            }
         }
         self.note(leaf_index, leaf, &header);
     }

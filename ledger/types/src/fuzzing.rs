@@ -437,6 +437,7 @@ pub fn sample_transactions() -> Vec<Transaction> {
             reason: String::from("a planned export"),
         })),
         Transaction::Config(Config { held_partners: [(org("globex"), HoldScope::Both)].into(), ..sample_config() }),
+        Transaction::Config(Config { timestamp_after_ms_max: Some(7_200_000), ..sample_config() }),
     ]
 }
 
@@ -496,6 +497,7 @@ fn sample_config() -> Config {
         compacted: false,
         conditions: Default::default(),
         held_partners: Default::default(),
+        timestamp_after_ms_max: None,
         founding: None,
     }
 }

@@ -134,6 +134,7 @@ mod tests {
             compacted: false,
             conditions: Default::default(),
             held_partners: [(OrgId::new("globex").unwrap(), HoldScope::Writes)].into(),
+            timestamp_after_ms_max: None,
             founding: None,
         };
         let (bytes, end) = (config.to_bytes(), b"\x08\0\0\0\x01\0\0\0\x06globex\x02\0");

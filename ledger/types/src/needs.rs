@@ -24,6 +24,7 @@ impl Rules {
             Transaction::System(SystemChange::InstallContract(_))
             | Transaction::LoadContract(_)
             | Transaction::Decide(_) => true,
+            Transaction::Config(config) if config.timestamp_after_ms_max.is_some() => return Rules::THIRD,
             Transaction::Config(config) => {
                 config.rules != Rules::FIRST
                     || config.retention.is_some()

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | 0.1 | the baseline that every release supports |
 //! | 0.2 | topic names per organisation; changes to a topic's access rules and settings, after which a former reader can still confirm earlier deliveries; retention, erasure and compaction; cutting ledgers; throttling of origins whose transactions are rejected; delayed checkpoints; Kafka transactions and KIP-848 groups; contracts, events, sealing and delivery deadlines; signed requests in `Retrieve`, and disputes; holds on partners; work avoids slow nodes; a ledger's first block names its initial rules |
-//! | 0.3 | an erasure can be confirmed after the log start has passed it; every node takes copies of its organisation's batches |
+//! | 0.3 | an erasure can be confirmed after the log start has passed it; every node takes copies of its organisation's batches; batches of 100 MiB, topics' own codecs, and timestamps more than an hour ahead; quotas without effect; settings of up to 32,767 bytes; throttling of origins whose accepted transactions append nothing |
 //!
 //! # How a ledger switches to newer rules
 //! Its replicas [vote](crate::Reconfiguration) for an epoch with newer rules, as they do for a change of members, and
@@ -42,7 +42,7 @@ impl Rules {
     /// All rules that this build supports, in ascending order.
     const KNOWN: [Rules; 3] = [Rules::FIRST, Rules::SECOND, Rules::THIRD];
 
-    const THIRD: Rules = Rules { major: 0, minor: 3 };
+    pub(crate) const THIRD: Rules = Rules { major: 0, minor: 3 };
 
     /// Two organisations may own topics of the same name.
     pub fn names_belong_to_organisations(self) -> bool {
@@ -145,6 +145,26 @@ impl Rules {
 
     /// Nodes take copies of their organisation's batches before these are ordered.
     pub fn know_copies(self) -> bool {
+        self >= Rules::THIRD
+    }
+
+    /// Every connector pulls batches of 100 MiB and reads zstd windows of 128 MiB, and gateways obey `compression.type`.
+    pub fn know_large_batches(self) -> bool {
+        self >= Rules::THIRD
+    }
+
+    /// A partition's configuration can allow timestamps that are more than an hour ahead.
+    pub fn timestamps_can_be_loosened(self) -> bool {
+        self >= Rules::THIRD
+    }
+
+    /// A topic's settings can be as long as in Kafka, and organisations' ledgers keep quotas that have no effect.
+    pub fn know_all_settings(self) -> bool {
+        self >= Rules::THIRD
+    }
+
+    /// A primary may also throttle an origin for accepted transactions that append nothing.
+    pub fn bound_overhead(self) -> bool {
         self >= Rules::THIRD
     }
 

@@ -353,6 +353,8 @@ pub struct Config {
     pub conditions: Conditions,
     /// The partners on which the owner has placed a hold. The first configuration has none.
     pub held_partners: BTreeMap<OrgId, HoldScope>,
+    /// Kafka's `message.timestamp.after.max.ms`, if it is more than the default. The first configuration has none.
+    pub timestamp_after_ms_max: Option<u64>,
     /// The network's founding organisations. Only set on the system ledger.
     pub founding: Option<Founding>,
 }
@@ -366,6 +368,7 @@ impl Config {
     const COMPACTED: u8 = 2;
     const CONDITIONS_FOLLOW: u8 = 4;
     const HELD_PARTNERS_FOLLOW: u8 = 8;
+    const TIMESTAMP_BOUND_FOLLOWS: u8 = 16;
 
     /// Whether a hold pauses this operation of an organisation.
     pub fn is_held(&self, org: &OrgId, operation: PartnerOperation) -> bool {
@@ -392,13 +395,17 @@ impl Codec for Config {
             flag(self.log_append_time, Self::LOG_APPEND_TIME)
                 | flag(self.compacted, Self::COMPACTED)
                 | flag(!self.conditions.is_empty(), Self::CONDITIONS_FOLLOW)
-                | flag(!self.held_partners.is_empty(), Self::HELD_PARTNERS_FOLLOW),
+                | flag(!self.held_partners.is_empty(), Self::HELD_PARTNERS_FOLLOW)
+                | flag(self.timestamp_after_ms_max.is_some(), Self::TIMESTAMP_BOUND_FOLLOWS),
         );
         if !self.conditions.is_empty() {
             self.conditions.encode(out);
         }
         if !self.held_partners.is_empty() {
             self.held_partners.encode(out);
+        }
+        if let Some(after_ms) = self.timestamp_after_ms_max {
+            after_ms.encode(out);
         }
         self.founding.encode(out);
     }
@@ -413,9 +420,7 @@ impl Codec for Config {
             return Err(DecodeError::Invalid("a retention without a limit must be left out"));
         }
         let flags = u8::decode(input)?;
-        if flags & !(Self::LOG_APPEND_TIME | Self::COMPACTED | Self::CONDITIONS_FOLLOW | Self::HELD_PARTNERS_FOLLOW)
-            != 0
-        {
+        if flags >= Self::TIMESTAMP_BOUND_FOLLOWS << 1 {
             return Err(DecodeError::Invalid("a configuration has unknown flags"));
         }
         let conditions = (flags & Self::CONDITIONS_FOLLOW != 0).then(|| Conditions::decode(input)).transpose()?;
@@ -441,6 +446,9 @@ impl Codec for Config {
             compacted: flags & Self::COMPACTED != 0,
             conditions: conditions.unwrap_or_default(),
             held_partners: held_partners.unwrap_or_default(),
+            timestamp_after_ms_max: (flags & Self::TIMESTAMP_BOUND_FOLLOWS != 0)
+                .then(|| u64::decode(input))
+                .transpose()?,
             founding: Codec::decode(input)?,
         })
     }

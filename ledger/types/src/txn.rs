@@ -17,6 +17,13 @@ pub struct TxnId {
 }
 codec_struct!(TxnId { org, producer_id, number });
 
+impl TxnId {
+    /// The id of no transaction. Asking whether that has expired changes nothing, but makes a block.
+    pub fn none_of(org: OrgId) -> Self {
+        TxnId { org, producer_id: -1, number: 0 }
+    }
+}
+
 /// How a transaction ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {

@@ -44,6 +44,29 @@ fn the_doors_let_in_only_whom_they_should() {
     sessions_end(&door, &kafka);
 }
 
+/// To the browser, a site that has pointed its name at the port is the origin of whatever the port answers.
+#[test]
+#[ignore = "needs Chromium"]
+fn a_web_site_cannot_read_the_http_port_under_its_own_name() {
+    let organisations = Organisations::new();
+    organisations.configure("acme", "web.hosts = 'node.acme.example'");
+    let (_nodes, browser) = (organisations.start(), Browser::start());
+    let port = organisations.http("acme").rsplit_once(':').expect("a port").1.to_owned();
+    for (host, expected) in [("site.example", 403), ("node.acme.example", 200), ("localhost", 200), ("127.0.0.1", 200)]
+    {
+        browser.open(&format!("http://{host}:{port}/livez"));
+        for (path, headers) in
+            [("/v1/access", "{}"), ("/metrics", "{}"), ("/v1/network", "{'User-Agent': 'curl/8.14.1'}")]
+        {
+            let asked =
+                browser.run(&format!("return fetch('{path}', {{headers: {headers}}}).then(answer => answer.status)"));
+            assert_eq!(asked, expected, "{path} at {host}");
+        }
+        let refusal = browser.run("return fetch('/events').then(answer => answer.status == 403 ? answer.text() : '')");
+        assert_eq!(refusal.as_str().expect("text").contains("web.hosts"), expected == 403, "/events at {host}");
+    }
+}
+
 fn the_http_port_is_read_only_and_otherwise_unchanged(organisations: &Organisations) {
     let page = plain(organisations, "GET /ui/access", "");
     assert!(

@@ -1,22 +1,17 @@
 //! MirrorMaker 2.
 
 use std::fs;
-use std::net::TcpStream;
-use std::path::Path;
 
-use rdkafka::TopicPartitionList;
-use rdkafka::consumer::{BaseConsumer, Consumer};
-use waybill_compat_tests::command;
 use waybill_compat_tests::librdkafka::{
-    alter_topic, commit, committed, config, create_topic, produce, read_all, texts, topic_setting,
+    alter_topic, commit, committed, create_topic, produce, read_all, texts, topic_setting,
 };
 use waybill_compat_tests::network::{Data, Network};
 use waybill_compat_tests::organisations::Organisations;
 use waybill_compat_tests::records::Record;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
-use super::service::Service;
-use super::{Tools, free_port, numbers, produce_numbers};
+use super::service::{Service, start_kafka};
+use super::{Tools, numbers, produce_numbers};
 
 const MIRROR_MAKER: &str = "org.apache.kafka.connect.mirror.MirrorMaker";
 
@@ -128,33 +123,4 @@ pub fn follows_kafka_through_two_networks(tools: &Tools, network: &Network<'_>) 
         has_retention(&mut mirror, broker, &later, "1800000");
         assert_eq!(texts(&read_all(broker, &later, &[0], 7)), numbers(0..7), "{later}");
     }
-}
-
-/// A single broker of Apache Kafka, and its listener.
-fn start_kafka(tools: &Tools, folder: &Path) -> (Service, String) {
-    let [listener, controller] = [free_port(), free_port()].map(|port| format!("127.0.0.1:{port}"));
-    let settings = format!(
-        "process.roles=broker,controller\n\
-         node.id=1\n\
-         controller.quorum.voters=1@{controller}\n\
-         controller.listener.names=CONTROLLER\n\
-         listeners=PLAINTEXT://{listener},CONTROLLER://{controller}\n\
-         log.dirs={}\n\
-         offsets.topic.replication.factor=1\n\
-         offsets.topic.num.partitions=1\n",
-        folder.join("kafka").display()
-    );
-    let file = folder.join("format.properties");
-    fs::write(&file, &settings).expect("a file of settings");
-    let format = ["kafka.tools.StorageTool", "format", "--cluster-id", "d2F5YmlsbC1taXJyb3ItMQ", "--config"];
-    command::run(tools.java().args(format).arg(file), b"", LIMIT).expect_success("formatting Kafka's storage");
-    let mut broker = Service::start(tools, "kafka.Kafka", folder, "kafka", &settings);
-    broker.wait_for("Kafka listens", |_| TcpStream::connect(&listener).ok());
-    let consumer: BaseConsumer = config(&listener, &[("group.id", "probe")]).create().expect("a consumer");
-    let mut partitions = TopicPartitionList::new();
-    partitions.add_partition("probe", 0);
-    broker.wait_for("Kafka's group coordinator has loaded", |_| {
-        consumer.committed_offsets(partitions.clone(), LIMIT).ok()
-    });
-    (broker, listener)
 }

@@ -1,13 +1,17 @@
-//! Java programs that run until they are stopped, such as Connect's worker and MirrorMaker.
+//! Java programs that run until they are stopped, such as Connect's worker, MirrorMaker and Kafka itself.
 
 use std::fs::{self, File};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use waybill_compat_tests::process;
+use rdkafka::TopicPartitionList;
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use waybill_compat_tests::librdkafka::config;
 use waybill_compat_tests::wait::{LIMIT, eventually};
+use waybill_compat_tests::{command, process};
 
-use super::Tools;
+use super::{Tools, free_port};
 
 /// A running program. Killed when dropped; its log is shown if the story fails.
 #[derive(Debug)]
@@ -67,4 +71,36 @@ impl Drop for Service {
     fn drop(&mut self) {
         process::clean_up(&mut self.child, &self.log);
     }
+}
+
+/// A single broker of Apache Kafka, and its listener.
+pub fn start_kafka(tools: &Tools, folder: &Path) -> (Service, String) {
+    let [listener, controller] = [free_port(), free_port()].map(|port| format!("127.0.0.1:{port}"));
+    let settings = format!(
+        "process.roles=broker,controller\n\
+         node.id=1\n\
+         controller.quorum.voters=1@{controller}\n\
+         controller.listener.names=CONTROLLER\n\
+         listeners=PLAINTEXT://{listener},CONTROLLER://{controller}\n\
+         log.dirs={}\n\
+         transaction.state.log.replication.factor=1\n\
+         transaction.state.log.min.isr=1\n\
+         transaction.state.log.num.partitions=1\n\
+         offsets.topic.replication.factor=1\n\
+         offsets.topic.num.partitions=1\n",
+        folder.join("kafka").display()
+    );
+    let file = folder.join("format.properties");
+    fs::write(&file, &settings).expect("a file of settings");
+    let format = ["kafka.tools.StorageTool", "format", "--cluster-id", "d2F5YmlsbC1taXJyb3ItMQ", "--config"];
+    command::run(tools.java().args(format).arg(file), b"", LIMIT).expect_success("formatting Kafka's storage");
+    let mut broker = Service::start(tools, "kafka.Kafka", folder, "kafka", &settings);
+    broker.wait_for("Kafka listens", |_| TcpStream::connect(&listener).ok());
+    let consumer: BaseConsumer = config(&listener, &[("group.id", "probe")]).create().expect("a consumer");
+    let mut partitions = TopicPartitionList::new();
+    partitions.add_partition("probe", 0);
+    broker.wait_for("Kafka's group coordinator has loaded", |_| {
+        consumer.committed_offsets(partitions.clone(), LIMIT).ok()
+    });
+    (broker, listener)
 }

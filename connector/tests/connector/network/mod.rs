@@ -225,6 +225,7 @@ impl View {
             compacted: false,
             conditions: Default::default(),
             held_partners: Default::default(),
+            timestamp_after_ms_max: None,
             founding: None,
         };
         authorise(&config, org, &entry).map_err(|_| Refusal::Denied)

@@ -55,6 +55,7 @@ pub(crate) fn newer_transaction() -> Transaction {
         compacted: false,
         conditions: Default::default(),
         held_partners: Default::default(),
+        timestamp_after_ms_max: None,
         founding: None,
     })
 }

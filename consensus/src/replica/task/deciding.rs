@@ -65,7 +65,13 @@ impl Task {
         }
         if let Some(applied) = self.apply(height, body) {
             // Not done for fetched blocks: those are old, and the other replicas have already throttled their origins.
-            let wasted = applied.wasted();
+            let mut wasted = applied.wasted();
+            for envelope in applied.envelopes.iter().filter(|envelope| envelope.overhead_bytes > 0) {
+                let charged = self.overhead.spend(envelope.header.origin, envelope.overhead_bytes);
+                if charged > 0 && self.voting.config().rules.bound_overhead() {
+                    *wasted.entry(envelope.header.origin).or_default() += charged;
+                }
+            }
             if !wasted.is_empty() {
                 self.voting.tell(Input::Rejected(wasted));
             }
@@ -95,6 +101,9 @@ impl Task {
         let applied = self.or_halt(applied)?;
         self.submitting.on_applied(&applied);
         self.checks.on_block(&applied);
+        if !applied.entries.is_empty() {
+            self.overhead.earn(applied.entries.len(), self.execution.readers());
+        }
         if applied.config_changed && self.ahead.is_none() {
             self.voting.tell(Input::SetOrigins(self.execution.ledger().origins()));
         }

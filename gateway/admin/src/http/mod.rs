@@ -9,6 +9,7 @@
 mod access;
 mod alerts;
 mod audit;
+mod browsers;
 mod call;
 mod contracts;
 mod delivery;
@@ -60,19 +61,22 @@ struct Port {
     broker: Arc<Broker>,
     metrics: PrometheusHandle,
     site: Arc<Site>,
+    /// The names under which browsers may ask.
+    hosts: Vec<String>,
     /// A permit for each stream of events.
     streams: Arc<Semaphore>,
     tasks: Tasks,
 }
 
-/// Starts serving. When `tasks` stops, the socket and all its connections are closed at once.
-pub fn serve(broker: Arc<Broker>, metrics: PrometheusHandle, listener: TcpListener, tasks: &Tasks) {
+/// Starts serving. When `tasks` stops, the socket and all its connections are closed at once. Browsers may ask by address,
+/// as localhost, or under one of `hosts`, which are in lower case.
+pub fn serve(broker: Arc<Broker>, metrics: PrometheusHandle, listener: TcpListener, hosts: Vec<String>, tasks: &Tasks) {
     tasks.essential("metrics-upkeep", self::metrics::aggregate(metrics.clone()));
     let (site, streams) = (Site::new(broker.clone()), Arc::new(Semaphore::new(events::STREAMS_MAX)));
     let server = Server {
         name: "http",
         connection_name: "http-connection",
-        router: router(Arc::new(Port { broker, metrics, site, streams, tasks: tasks.clone() })),
+        router: router(Arc::new(Port { broker, metrics, site, hosts, streams, tasks: tasks.clone() })),
         tls: None,
         connections_max: CONNECTIONS_MAX,
         connections_per_host_max: CONNECTIONS_MAX,
@@ -106,6 +110,9 @@ fn router(port: Arc<Port>) -> Router {
 /// Every request passes here, with or without a route.
 async fn answer(route: Option<&Route>, call: Call) -> Reply {
     let is_post = call.head.method == Method::POST;
+    if browsers::may_be_rebound(&call.head.headers, &call.port.hosts) {
+        return Err(Refused::forbidden("a browser must use the node's IP address, localhost, or a name in web.hosts"));
+    }
     // Browsers send `Origin`, and no web page may act as an operator.
     if is_post && call.head.headers.contains_key(ORIGIN) {
         return Err(Refused::forbidden("this is not for web pages: use the command line"));

@@ -37,6 +37,7 @@ mod sessions;
 mod viewer;
 mod widgets;
 
+pub(crate) use request::host;
 pub(crate) use server::{Connection, Server};
 
 use axum::http::{StatusCode, Uri};

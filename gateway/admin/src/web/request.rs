@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 /// The `Host` header.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Host {
+pub(crate) struct Host {
     /// In lower case, without a port or the brackets of an IPv6 address.
     pub name: String,
     authority: Authority,
@@ -22,7 +22,7 @@ impl Host {
 }
 
 /// None unless there is exactly one well-formed `Host`.
-pub(super) fn host(headers: &HeaderMap) -> Option<Host> {
+pub(crate) fn host(headers: &HeaderMap) -> Option<Host> {
     let mut all = headers.get_all(HOST).iter();
     let (Some(only), None) = (all.next(), all.next()) else { return None };
     let authority = Authority::try_from(only.as_bytes()).ok().filter(|authority| !authority.as_str().contains('@'))?;

@@ -1,13 +1,16 @@
-//! AlterClientQuotas, versions 0 and 1 (KIP-546): the byte rates of users and clients. `kafka-configs` sets them.
+//! AlterClientQuotas, versions 0 and 1 (KIP-546): the quotas of users, clients and addresses. `kafka-configs` sets them.
 //!
-//! Quotas on request, connection and topic mutation rates are refused, because nothing here would enforce them.
+//! Only byte rates are enforced. The others are kept and described, because operators such as Strimzi name them in every request.
 
-use super::describe_client_quotas::{CLIENT_ID, IP, USER, key_name};
+use super::describe_client_quotas::{CLIENT_ID, IP, USER, is_of_ip, key_name};
+use super::together::repeated;
 use crate::access::Session;
-use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use kafka_protocol::messages::alter_client_quotas_request::{EntityData, OpData};
 use kafka_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse, alter_client_quotas_response};
+use rustls::pki_types::ServerName;
 use waybill_ledger::organisation::{AclOperation, Answer, Command, QuotaChange, QuotaEntity, QuotaKey};
 use waybill_node::ledgers::Ledgers;
+use waybill_node::policy::settings::NEEDS_THIRD_RULES;
 use waybill_protocol::error::{Failure, Refusal};
 
 type Refused = (Refusal, String);
@@ -19,10 +22,17 @@ pub async fn handle(
     request: AlterClientQuotasRequest,
 ) -> AlterClientQuotasResponse {
     let mut entries = Vec::with_capacity(request.entries.len());
+    let repeated_entities = repeated(request.entries.iter().filter_map(|entry| entity(&entry.entity).ok()));
+    let know_all = ledgers.system().rules().know_all_settings();
     for entry in request.entries {
         let permitted = session.cluster(AclOperation::AlterConfigs).map_err(Failure::into_parts);
-        let altered = match permitted.and_then(|()| changes(&entry)) {
-            Ok(changes) if !request.validate_only => alter(ledgers, changes).await,
+        let altered = match permitted.and_then(|()| entity(&entry.entity)).and_then(|entity| {
+            if repeated_entities.contains(&entity) {
+                return Err((Refusal::InvalidRequest, "the request names this entity more than once".into()));
+            }
+            changes(entity, &entry.ops, know_all)
+        }) {
+            Ok(changes) if !request.validate_only && !changes.is_empty() => alter(ledgers, changes).await,
             checked => checked.map(drop),
         };
         let (code, reason) = match altered {
@@ -45,6 +55,9 @@ pub async fn handle(
 }
 
 async fn alter(ledgers: &Ledgers, changes: Vec<QuotaChange>) -> Result<(), Refused> {
+    for change in changes.iter().filter(|change| !change.key.is_byte_rate() && change.limit.is_some()) {
+        tracing::warn!(quota = key_name(change.key), "a client sets a quota that has no effect here");
+    }
     match ledgers.write_organisation(Command::AlterQuotas(changes)).await {
         Ok(Answer::QuotasAltered(_)) => Ok(()),
         Ok(Answer::Refused(refusal)) => Err((Refusal::InvalidRequest, refusal.to_string())),
@@ -53,19 +66,50 @@ async fn alter(ledgers: &Ledgers, changes: Vec<QuotaChange>) -> Result<(), Refus
     }
 }
 
-fn changes(entry: &EntryData) -> Result<Vec<QuotaChange>, Refused> {
-    let entity = entity(&entry.entity)?;
-    entry.ops.iter().map(|op| change(entity.clone(), op)).collect()
+/// An entity as the ledger has it, and whether it is an address.
+type Entity = (QuotaEntity, bool);
+
+/// Without `know_all`, the organisation's ledger can have only byte rates.
+fn changes((entity, is_ip): Entity, ops: &[OpData], know_all: bool) -> Result<Vec<QuotaChange>, Refused> {
+    let invalid = |reason| Err((Refusal::InvalidRequest, reason));
+    if !repeated(ops.iter().map(|op| &op.key)).is_empty() {
+        return invalid("a quota is changed twice".into());
+    }
+    let keys = || QuotaKey::ALL.into_iter().filter(|key| is_of_ip(*key) == is_ip);
+    let mut changes = Vec::new();
+    for op in ops {
+        let name = op.key.as_str();
+        match keys().find(|key| key_name(*key) == name) {
+            Some(key) if key.is_byte_rate() || know_all => {
+                let limit = (!op.remove).then(|| limit(key, op.value)).transpose()?;
+                changes.push(QuotaChange { entity: entity.clone(), key, limit });
+            }
+            // There is nothing to remove.
+            _ if op.remove => {}
+            Some(_) => return invalid(format!("{name} has no effect here, and setting it {NEEDS_THIRD_RULES}")),
+            None => {
+                return invalid(format!(
+                    "{name} is not one of {}",
+                    keys().map(key_name).collect::<Vec<_>>().join(", ")
+                ));
+            }
+        }
+    }
+    Ok(changes)
 }
 
-fn entity(parts: &[EntityData]) -> Result<QuotaEntity, Refused> {
+fn entity(parts: &[EntityData]) -> Result<Entity, Refused> {
     let invalid = |reason: &str| Err((Refusal::InvalidRequest, reason.to_owned()));
     let mut entity = QuotaEntity { user: None, client_id: None };
+    let is_ip = parts.iter().any(|part| part.entity_type.as_str() == IP);
     for part in parts {
         let named = match part.entity_type.as_str() {
-            USER => &mut entity.user,
+            IP if parts.len() > 1 => return invalid("an ip cannot be combined with a user or a client-id"),
+            IP if part.entity_name.as_deref().is_some_and(|name| ServerName::try_from(name).is_err()) => {
+                return invalid("an ip must be an address or a host name");
+            }
+            USER | IP => &mut entity.user,
             CLIENT_ID => &mut entity.client_id,
-            IP => return invalid("quotas per IP address are not supported"),
             other => return invalid(&format!("Unhandled client quota entity type: {other}")),
         };
         if part.entity_name.as_ref().is_some_and(|name| name.is_empty()) {
@@ -75,20 +119,20 @@ fn entity(parts: &[EntityData]) -> Result<QuotaEntity, Refused> {
             return invalid(&format!("Invalid client quota entity, duplicate entity {}", part.entity_type.as_str()));
         }
     }
-    if parts.is_empty() { invalid("Invalid empty client quota entity") } else { Ok(entity) }
+    if parts.is_empty() { invalid("Invalid empty client quota entity") } else { Ok((entity, is_ip)) }
 }
 
-fn change(entity: QuotaEntity, op: &OpData) -> Result<QuotaChange, Refused> {
-    /// Above this a double cannot represent every integer.
-    const LIMIT_MAX: f64 = (1_u64 << 53) as f64;
-    let name = op.key.as_str();
-    let Some(key) = QuotaKey::ALL.into_iter().find(|key| key_name(*key) == name) else {
-        let known = QuotaKey::ALL.map(key_name).join(" and ");
-        return Err((Refusal::InvalidRequest, format!("{name} is not supported: the supported quotas are {known}")));
-    };
-    let is_limit = (1.0..=LIMIT_MAX).contains(&op.value) && op.value.fract() == 0.0;
-    if !op.remove && !is_limit {
-        return Err((Refusal::InvalidRequest, format!("{name} must be a whole number of bytes a second above 0")));
+/// A value as the ledger has it.
+fn limit(key: QuotaKey, value: f64) -> Result<u64, Refused> {
+    /// Kafka takes a number for whole if it is this close above one.
+    const FRACTION_MAX: f64 = 1e-6;
+    let whole_max =
+        if is_of_ip(key) { Some(f64::from(i32::MAX)) } else { key.is_byte_rate().then_some(i64::MAX as f64) };
+    match whole_max {
+        Some(most) if !(1.0..=most).contains(&value) || value.fract() > FRACTION_MAX => {
+            Err((Refusal::InvalidRequest, format!("{} must be a whole number from 1 to {most}", key_name(key))))
+        }
+        None if value <= 0.0 => Err((Refusal::InvalidRequest, format!("{} must be above 0", key_name(key)))),
+        _ => Ok(if key.is_byte_rate() { value as u64 } else { value.to_bits() }),
     }
-    Ok(QuotaChange { entity, key, limit: (!op.remove).then_some(op.value as u64) })
 }

@@ -6,6 +6,7 @@
 
 use crate::access::Session;
 use crate::api::describe_configs::{BROKER, GROUP, TOPIC, WITHOUT_EFFECT, broker_resource};
+use crate::api::together::repeated;
 use crate::topics::Topics;
 use kafka_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, GroupId, IncrementalAlterConfigsRequest,
@@ -15,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_ledger::contract;
+use waybill_ledger::contract::system::SETTINGS_MAX;
 use waybill_ledger::organisation::{AclOperation, Answer, Command, Configure, Configured};
 use waybill_node::policy::settings;
 use waybill_protocol::error::{Failure, Refusal};
@@ -32,15 +34,17 @@ type Settings = Vec<(String, String)>;
 /// AlterConfigs: replaces all of the resource's settings.
 pub async fn replace(session: &Session, topics: &Topics, request: AlterConfigsRequest) -> AlterConfigsResponse {
     let mut responses = Vec::with_capacity(request.resources.len());
+    let repeated = repeated(request.resources.iter().map(|it| (it.resource_type, it.resource_name.clone())));
     for resource in request.resources {
         let given: Vec<_> =
-            resource.configs.iter().map(|config| (config.name.to_string(), config.value.as_deref())).collect();
-        let wanted = |_: &[(String, String)]| {
-            let all = given.iter().map(|(name, value)| Some((name.clone(), (*value)?.to_owned())));
-            all.collect::<Option<Settings>>().ok_or_else(|| invalid("a setting has no value"))
-        };
+            resource.configs.iter().map(|config| (config.name.as_str(), SET, config.value.as_deref())).collect();
+        let wanted = |_: &[(String, String)]| changed(&[], &given);
         let place = (resource.resource_type, resource.resource_name.as_str());
-        let (code, reason) = parts(alter(session, topics, place, wanted, request.validate_only).await);
+        let (code, reason) =
+            parts(match repeated.contains(&(resource.resource_type, resource.resource_name.clone())) {
+                true => Err(named_twice()),
+                false => alter(session, topics, place, wanted, request.validate_only).await,
+            });
         responses.push(
             alter_configs_response::AlterConfigsResourceResponse::default()
                 .with_error_code(code)
@@ -59,13 +63,18 @@ pub async fn change(
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
     let mut responses = Vec::with_capacity(request.resources.len());
+    let repeated = repeated(request.resources.iter().map(|it| (it.resource_type, it.resource_name.clone())));
     for resource in request.resources {
         let changes = resource.configs.iter();
         let changes: Vec<_> =
             changes.map(|config| (config.name.as_str(), config.config_operation, config.value.as_deref())).collect();
         let place = (resource.resource_type, resource.resource_name.as_str());
         let wanted = |now: &[(String, String)]| changed(now, &changes);
-        let (code, reason) = parts(alter(session, topics, place, wanted, request.validate_only).await);
+        let (code, reason) =
+            parts(match repeated.contains(&(resource.resource_type, resource.resource_name.clone())) {
+                true => Err(named_twice()),
+                false => alter(session, topics, place, wanted, request.validate_only).await,
+            });
         responses.push(
             incremental_alter_configs_response::AlterConfigsResourceResponse::default()
                 .with_error_code(code)
@@ -79,6 +88,10 @@ pub async fn change(
 
 fn parts(altered: Result<(), Failure>) -> (i16, Option<String>) {
     altered.map_or_else(|Failure { refusal, reason }| (refusal.code(), reason), |()| (0, None))
+}
+
+fn named_twice() -> Failure {
+    Failure::new(Refusal::InvalidRequest, "the request names this resource more than once")
 }
 
 fn invalid(reason: impl ToString) -> Failure {
@@ -150,7 +163,8 @@ async fn alter_topic(
     let topic = session.topic(name, AclOperation::AlterConfigs)?;
     let before = settings::visible(&topic.topic.policy.settings);
     let settings = wanted(&before)?;
-    settings::check(settings.iter().map(|(name, value)| (name.as_str(), Some(value.as_str())))).map_err(invalid)?;
+    let given = settings.iter().map(|(name, value)| (name.as_str(), Some(value.as_str())));
+    let settings = settings::check(given, topics.ledgers.system().rules()).map_err(invalid)?;
     topics.check_conditions(&settings)?;
     let is_for =
         |settings: &[(String, String)]| contract::Settings::parse(settings).map(|settings| settings.visibility);
@@ -171,6 +185,9 @@ async fn alter_topic(
 
 /// Applies incremental changes to settings. As in Kafka, only the result is checked for unknown names.
 fn changed(now: &[(String, String)], changes: &[(&str, i8, Option<&str>)]) -> Result<Settings, Failure> {
+    if changes.iter().filter(|(_, operation, _)| *operation != DELETE).count() > SETTINGS_MAX {
+        return Err(invalid(format!("more than {SETTINGS_MAX} settings are given")));
+    }
     let mut settings = now.to_vec();
     let mut named = BTreeSet::new();
     for (name, operation, value) in changes {
@@ -186,14 +203,14 @@ fn changed(now: &[(String, String)], changes: &[(&str, i8, Option<&str>)]) -> Re
                 let setting = settings::topic_setting(name).filter(|setting| setting.kind == settings::Kind::List);
                 let setting =
                     setting.ok_or_else(|| invalid(format!("{name} is not a list: it can only be set or deleted")))?;
-                let items = |text: &str| -> Vec<String> {
-                    text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(Into::into).collect()
-                };
-                let mut list = items(known.map_or(setting.default, |at| settings[at].1.as_str()));
-                let given = items(given()?);
-                list.retain(|item| !given.contains(item));
-                if *operation == APPEND {
-                    list.extend(given);
+                let mut list = settings::items(known.map_or(setting.default, |at| settings[at].1.as_str()));
+                list.retain(|item| !item.is_empty());
+                for item in settings::items(given()?).into_iter().filter(|item| !item.is_empty()) {
+                    match list.iter().position(|known| *known == item) {
+                        None if *operation == APPEND => list.push(item),
+                        Some(at) if *operation == SUBTRACT => _ = list.remove(at),
+                        _ => {}
+                    }
                 }
                 Some(list.join(","))
             }

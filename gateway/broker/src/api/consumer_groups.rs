@@ -3,6 +3,7 @@
 //! The group logic is in [`waybill_groups::consumer`].
 
 use crate::access::Session;
+use crate::api::together::once;
 use crate::api::{operations, random_id};
 use crate::groups::coordinator::Coordinator;
 use kafka_protocol::messages::{
@@ -110,7 +111,7 @@ fn beat_of(session: &Session, request: ConsumerGroupHeartbeatRequest) -> Result<
         instance_id: request.instance_id.map(text),
         rack: request.rack_id.map(text),
         client_id: session.context.client_id.to_string(),
-        client_host: format!("/{}", session.context.address.ip()),
+        client_host: session.context.client_host(),
         rebalance_timeout_ms: u32::try_from(request.rebalance_timeout_ms).ok(),
         names: request.subscribed_topic_names.map(|names| names.into_iter().map(|name| text(name.0)).collect()),
         pattern: request.subscribed_topic_regex.map(text),
@@ -138,7 +139,7 @@ pub async fn describe(
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
     let mut response = ConsumerGroupDescribeResponse::default();
-    for name in request.group_ids {
+    for name in once(request.group_ids, Clone::clone) {
         let group = match described_group(session, groups, &name).await {
             Ok(group) if request.include_authorized_operations => {
                 group.with_authorized_operations(operations::on_group(session, &name))

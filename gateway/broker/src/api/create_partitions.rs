@@ -16,11 +16,14 @@ use waybill_protocol::error::{Failure, Refusal};
 pub async fn handle(session: &Session, topics: &Topics, request: CreatePartitionsRequest) -> CreatePartitionsResponse {
     let timeout = topics::clamp_timeout(request.timeout_ms);
     let wanted = distinct(request.topics, |topic| topic.name.clone());
+    let total = &topics::check_total(wanted.iter().map(|(topic, _)| topic.count));
     let results = together(wanted, |(topic, is_repeated)| async move {
         let outcome = if is_repeated {
             Err(Failure::new(Refusal::InvalidRequest, "Duplicate topic name."))
+        } else if total.is_err() {
+            total.clone()
         } else {
-            add_partitions(session, topics, &topic, request.validate_only, timeout).await
+            Box::pin(add_partitions(session, topics, &topic, request.validate_only, timeout)).await
         };
         let result = CreatePartitionsTopicResult::default().with_name(topic.name).with_error_message(None);
         match outcome {

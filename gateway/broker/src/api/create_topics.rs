@@ -8,34 +8,70 @@ use crate::access::Session;
 use crate::api::describe_configs::topic_settings;
 use crate::api::together::{distinct, together};
 use crate::topics::{self, Topics};
+use kafka_protocol::messages::CreateTopicsRequest;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
-use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use std::time::Duration;
+use uuid::Uuid;
 use waybill_node::policy::{NewTopic, placement, settings};
 use waybill_protocol::error::{Failure, Refusal};
+use waybill_protocol::wire::response::{EncodeError, Response};
+use waybill_protocol::wire::versions::Api;
 
 /// Creates the topics, or only validates the request. A topic that is named more than once gets a single error.
-pub async fn handle(session: &Session, topics: &Topics, request: CreateTopicsRequest) -> CreateTopicsResponse {
+pub async fn handle(session: &Session, topics: &Topics, request: CreateTopicsRequest) -> Result<Response, EncodeError> {
     let timeout = topics::clamp_timeout(request.timeout_ms);
     let wanted = distinct(request.topics, |topic| topic.name.clone());
-    let results = together(wanted, |(topic, is_repeated)| async move {
-        let outcome = if is_repeated {
-            Err(Failure::new(Refusal::InvalidRequest, "Duplicate topic name."))
-        } else {
-            create(session, topics, &topic, request.validate_only, timeout).await
+    let counts = wanted.iter().map(|(topic, _)| match topic.num_partitions {
+        -1 if topic.assignments.is_empty() => topics.settings.default_partitions,
+        given => given,
+    });
+    let total = &topics::check_total(counts);
+    let outcomes = together(wanted, |(topic, is_repeated)| async move {
+        let outcome = match total {
+            _ if is_repeated => Err(Failure::new(Refusal::InvalidRequest, "Duplicate topic name.")),
+            Err(failure) => Err(failure.clone()),
+            Ok(()) => Box::pin(create(session, topics, &topic, request.validate_only, timeout)).await,
         };
-        let result = outcome.unwrap_or_else(|failure| {
-            CreatableTopicResult::default()
+        (topic.name, outcome)
+    });
+    let results = outcomes.await.into_iter().map(|(name, outcome)| {
+        let result = CreatableTopicResult::default().with_name(name);
+        match outcome {
+            Ok(created) => result
+                .with_error_message(None)
+                .with_topic_id(created.id)
+                .with_num_partitions(created.partitions as i32)
+                .with_replication_factor(created.replicas as i16)
+                .with_configs(Some(configs(&created.settings, topics))),
+            Err(failure) => result
                 .with_error_code(failure.refusal.code())
                 .with_error_message(failure.reason.map(Into::into))
                 .with_num_partitions(-1)
                 .with_replication_factor(-1)
-                .with_configs(None)
-        });
-        result.with_name(topic.name)
+                .with_configs(None),
+        }
     });
-    CreateTopicsResponse::default().with_topics(results.await)
+    session.context.answer_each(Api::CreateTopics, results)
+}
+
+/// What the response says of a topic.
+struct Created {
+    id: Uuid,
+    partitions: usize,
+    replicas: usize,
+    settings: Vec<(String, String)>,
+}
+
+fn configs(given: &[(String, String)], topics: &Topics) -> Vec<CreatableTopicConfigs> {
+    let configs = topic_settings(given, topics.ledgers.system().rules()).map(|setting| {
+        CreatableTopicConfigs::default()
+            .with_name(setting.name.into())
+            .with_value(Some(setting.value.into()))
+            .with_read_only(setting.read_only)
+            .with_config_source(setting.source as i8)
+    });
+    configs.collect()
 }
 
 async fn create(
@@ -44,7 +80,7 @@ async fn create(
     topic: &CreatableTopic,
     validate_only: bool,
     timeout: Duration,
-) -> Result<CreatableTopicResult, Failure> {
+) -> Result<Created, Failure> {
     let chosen = !topic.assignments.is_empty();
     if chosen && (topic.num_partitions, topic.replication_factor) != (-1, -1) {
         let reason = "an assignment says how many partitions and replicas there are: leave both numbers at -1";
@@ -54,35 +90,27 @@ async fn create(
     let assignments = assignments
         .map(|assignment| (assignment.partition_index, assignment.broker_ids.iter().map(|id| id.0).collect()));
     let given = topic.configs.iter().map(|config| (config.name.as_str(), config.value.as_deref()));
-    settings::check(given.clone())
+    let settings = settings::check(given, topics.ledgers.system().rules())
         .map_err(|reason| Failure { refusal: Refusal::InvalidConfig, reason: Some(reason) })?;
     let new = NewTopic {
         name: topic.name.to_string(),
         partitions: topic.num_partitions,
         replication_factor: topic.replication_factor,
         assigned: if chosen { Some(placement::assigned(&topics.ledgers, 0, assignments)?) } else { None },
-        settings: given.filter_map(|(name, value)| Some((name.to_string(), value?.to_string()))).collect(),
+        settings,
     };
     let new = session.new_topic(new)?;
-    let configs = topic_settings(&new.settings).map(|setting| {
-        CreatableTopicConfigs::default()
-            .with_name(setting.name.into())
-            .with_value(Some(setting.value.to_string().into()))
-            .with_read_only(setting.read_only)
-            .with_config_source(setting.source as i8)
-    });
-    let configs = configs.collect();
     let (id, partitions) = if validate_only {
         let planned = topics.plan(&new)?;
-        (uuid::Uuid::nil(), planned.partitions)
+        (Uuid::nil(), planned.partitions)
     } else {
         let created = topics.create(&new, timeout).await?;
-        (uuid::Uuid::from_bytes(created.id.0), created.partitions.clone())
+        (Uuid::from_bytes(created.id.0), created.partitions.clone())
     };
-    Ok(CreatableTopicResult::default()
-        .with_error_message(None)
-        .with_topic_id(id)
-        .with_num_partitions(partitions.len() as i32)
-        .with_replication_factor(partitions.first().map_or(0, |replicas| replicas.len() as i16))
-        .with_configs(Some(configs)))
+    Ok(Created {
+        id,
+        partitions: partitions.len(),
+        replicas: partitions.first().map_or(0, Vec::len),
+        settings: new.settings.clone(),
+    })
 }

@@ -2,9 +2,9 @@
 //! topic's owner may do this.
 
 use crate::access::{Authorised, Session};
+use crate::api::together::{partitions_once, together};
 use crate::exchange::Exchange;
 use crate::topics;
-use futures_util::future::join_all;
 use kafka_protocol::messages::delete_records_request::DeleteRecordsPartition;
 use kafka_protocol::messages::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
@@ -20,13 +20,18 @@ use waybill_types::Offset;
 const NONE: Offset = -1;
 
 /// Truncates all partitions concurrently, and returns their new log start offsets.
-pub async fn handle(session: &Session, exchange: &Exchange, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
+pub async fn handle(
+    session: &Session,
+    exchange: &Exchange,
+    mut request: DeleteRecordsRequest,
+) -> DeleteRecordsResponse {
+    partitions_once(&mut request.topics, |topic| (&topic.name, &mut topic.partitions), |it| it.partition_index);
     let deadline = Instant::now() + topics::clamp_timeout(request.timeout_ms);
-    let topics = request.topics.into_iter().map(|topic| async move {
+    let topics = together(request.topics, |topic| async move {
         let known = &shortenable(session, exchange, &topic.name);
-        let partitions = topic.partitions.into_iter().map(|wanted| async move {
+        let partitions = together(topic.partitions, |wanted| async move {
             let shortened = match known {
-                Ok(topic) => shorten(exchange, topic, &wanted, deadline).await,
+                Ok(topic) => Box::pin(shorten(exchange, topic, &wanted, deadline)).await,
                 Err(failure) => Err(failure.refusal),
             };
             DeleteRecordsPartitionResult::default()
@@ -34,10 +39,10 @@ pub async fn handle(session: &Session, exchange: &Exchange, request: DeleteRecor
                 .with_low_watermark(shortened.unwrap_or(NONE))
                 .with_error_code(shortened.map_or_else(Refusal::code, |_| 0))
         });
-        let partitions = join_all(partitions).await;
+        let partitions = partitions.await;
         DeleteRecordsTopicResult::default().with_name(topic.name).with_partitions(partitions)
     });
-    DeleteRecordsResponse::default().with_topics(join_all(topics).await)
+    DeleteRecordsResponse::default().with_topics(topics.await)
 }
 
 fn shortenable(session: &Session, exchange: &Exchange, name: &str) -> Result<Authorised<NamedTopic>, Failure> {
@@ -64,10 +69,8 @@ async fn shorten(
     let reader = &partition.replica.reader;
     let high_watermark = reader.high_watermark();
     let log_start = if wanted.offset == NONE { high_watermark } else { wanted.offset };
-    if log_start > high_watermark && !exchange.is_settled(&partition) {
-        return Err(Refusal::GatewayBehind);
-    }
-    if !(0..=high_watermark).contains(&log_start) {
+    // A node that may be behind leaves it to the contract to say where the log ends.
+    if log_start < 0 || log_start > high_watermark && !exchange.may_trail(&partition) {
         return Err(Refusal::OffsetOutOfRange);
     }
     if log_start > reader.log_start_offset() {

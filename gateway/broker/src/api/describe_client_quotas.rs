@@ -1,4 +1,4 @@
-//! DescribeClientQuotas, versions 0 and 1 (KIP-546): the byte rates of users and clients. `kafka-configs` asks for a
+//! DescribeClientQuotas, versions 0 and 1 (KIP-546): the quotas of users, clients and addresses. `kafka-configs` asks for a
 //! user's quotas and credentials together, and shows neither unless both requests succeed.
 
 use crate::access::Session;
@@ -25,6 +25,9 @@ pub(super) fn key_name(key: QuotaKey) -> &'static str {
     match key {
         QuotaKey::ProducerByteRate => "producer_byte_rate",
         QuotaKey::ConsumerByteRate => "consumer_byte_rate",
+        QuotaKey::RequestPercentage => "request_percentage",
+        QuotaKey::ControllerMutationRate => "controller_mutation_rate",
+        QuotaKey::ConnectionCreationRate => "connection_creation_rate",
     }
 }
 
@@ -48,43 +51,52 @@ pub fn handle(
     }
 }
 
-/// One entry per matching entity that has quotas.
-fn found(quotas: &[(QuotaEntity, QuotaKey, u64)], request: &DescribeClientQuotasRequest) -> Vec<EntryData> {
-    let of_each = quotas.chunk_by(|(one, ..), (next, ..)| one == next);
-    let found = of_each.filter(|quotas| passes(&quotas[0].0, request));
-    found.map(|quotas| EntryData::default().with_entity(parts(&quotas[0].0)).with_values(values(quotas))).collect()
+/// Whether a quota is that of an address.
+pub(super) fn is_of_ip(key: QuotaKey) -> bool {
+    key == QuotaKey::ConnectionCreationRate
 }
 
-fn parts(entity: &QuotaEntity) -> Vec<EntityData> {
-    let parts = [(USER, &entity.user), (CLIENT_ID, &entity.client_id)].into_iter();
-    let parts = parts.filter_map(|(kind, name)| {
-        let part = EntityData::default().with_entity_type(StrBytes::from_static_str(kind));
-        name.as_ref().map(|name| part.with_entity_name(name.clone().map(StrBytes::from_string)))
+/// An entity's parts by their types. A part without a name is the default.
+type Parts<'a> = Vec<(&'static str, &'a Option<String>)>;
+
+/// One entry per matching entity that has quotas.
+fn found(quotas: &[(QuotaEntity, QuotaKey, u64)], request: &DescribeClientQuotasRequest) -> Vec<EntryData> {
+    let of_each = quotas.chunk_by(|one, next| one.0 == next.0 && is_of_ip(one.1) == is_of_ip(next.1));
+    let found = of_each.filter_map(|quotas| {
+        let (entity, key, _) = &quotas[0];
+        let parts = [(if is_of_ip(*key) { IP } else { USER }, &entity.user), (CLIENT_ID, &entity.client_id)];
+        let parts: Parts = parts.into_iter().filter_map(|(kind, name)| Some((kind, name.as_ref()?))).collect();
+        passes(&parts, request).then(|| EntryData::default().with_entity(encoded(&parts)).with_values(values(quotas)))
     });
-    parts.collect()
+    found.collect()
+}
+
+fn encoded(parts: &Parts) -> Vec<EntityData> {
+    let part = |(kind, name): &(&'static str, &Option<String>)| {
+        EntityData::default().with_entity_type((*kind).into()).with_entity_name((*name).clone().map(Into::into))
+    };
+    parts.iter().map(part).collect()
 }
 
 fn values(quotas: &[(QuotaEntity, QuotaKey, u64)]) -> Vec<ValueData> {
     let value = |(_, key, limit): &(_, QuotaKey, u64)| {
-        ValueData::default().with_key(StrBytes::from_static_str(key_name(*key))).with_value(*limit as f64)
+        let value = if key.is_byte_rate() { *limit as f64 } else { f64::from_bits(*limit) };
+        ValueData::default().with_key(key_name(*key).into()).with_value(value)
     };
     quotas.iter().map(value).collect()
 }
 
 /// Whether the entity matches every component of the filter and, if that is strict, has no others.
-fn passes(entity: &QuotaEntity, request: &DescribeClientQuotasRequest) -> bool {
-    let asked = |kind: &str| request.components.iter().find(|component| component.entity_type.as_str() == kind);
-    let fits = |(kind, name): (&str, &Option<Option<String>>)| match (asked(kind), name) {
-        (None, None) => true,
-        (None, Some(_)) => !request.strict,
-        (Some(_), None) => false,
-        (Some(component), Some(name)) => match component.match_type {
+fn passes(parts: &Parts, request: &DescribeClientQuotasRequest) -> bool {
+    let fits = |component: &ComponentData| {
+        let mut of_type = parts.iter().filter(|(kind, _)| *kind == component.entity_type.as_str());
+        of_type.any(|(_, name)| match component.match_type {
             MATCH_EXACT => component._match.as_deref() == name.as_deref(),
             MATCH_DEFAULT => name.is_none(),
             _ => true,
-        },
+        })
     };
-    asked(IP).is_none() && [(USER, &entity.user), (CLIENT_ID, &entity.client_id)].into_iter().all(fits)
+    request.components.iter().all(fits) && (!request.strict || request.components.len() == parts.len())
 }
 
 fn check(components: &[ComponentData]) -> Result<(), Refused> {

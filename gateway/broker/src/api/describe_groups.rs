@@ -2,6 +2,7 @@
 
 use crate::access::Session;
 use crate::api::operations;
+use crate::api::together::once;
 use crate::groups::coordinator::Coordinator;
 use crate::session::Context;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
@@ -21,7 +22,7 @@ pub async fn handle(session: &Session, groups: &Coordinator, request: DescribeGr
     let context = &session.context;
     let asked = request.include_authorized_operations && context.version >= OPERATIONS_SINCE;
     let mut answers = Vec::with_capacity(request.groups.len());
-    for name in request.groups {
+    for name in once(request.groups, Clone::clone) {
         let found = match session.group(&name, AclOperation::Describe) {
             Ok(group) => groups.describe(&group).await,
             Err(refusal) => Err(refusal),

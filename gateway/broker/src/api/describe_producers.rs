@@ -1,6 +1,7 @@
 //! DescribeProducers, version 0 (KIP-664): the idempotent producers of partitions, partners' among them, and their open transactions.
 
 use crate::access::{Authorised, Session};
+use crate::api::together::partitions_once;
 use crate::exchange::{Exchange, deliver};
 use kafka_protocol::messages::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};
 use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse, ProducerId};
@@ -10,7 +11,12 @@ use waybill_node::names::NamedTopic;
 use waybill_protocol::error::Refusal;
 
 /// Answers for each partition.
-pub fn handle(session: &Session, exchange: &Exchange, request: DescribeProducersRequest) -> DescribeProducersResponse {
+pub fn handle(
+    session: &Session,
+    exchange: &Exchange,
+    mut request: DescribeProducersRequest,
+) -> DescribeProducersResponse {
+    partitions_once(&mut request.topics, |topic| (&topic.name, &mut topic.partition_indexes), |index| *index);
     let topics = request.topics.into_iter().map(|topic| {
         let known = session.topic(&topic.name, AclOperation::Read);
         let partitions = topic.partition_indexes.into_iter().map(|index| {

@@ -4,6 +4,7 @@
 //! address.
 
 use crate::access::Session;
+use crate::api::together::partitions_once;
 use kafka_protocol::messages::describe_quorum_response::{PartitionData, ReplicaState, TopicData};
 use kafka_protocol::messages::{BrokerId, DescribeQuorumRequest, DescribeQuorumResponse};
 use waybill_ledger::organisation::AclOperation;
@@ -14,10 +15,11 @@ use waybill_protocol::error::Refusal;
 const METADATA_LOG: (&str, i32) = ("__cluster_metadata", 0);
 
 /// Answers for each partition.
-pub fn handle(session: &Session, ledgers: &Ledgers, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
+pub fn handle(session: &Session, ledgers: &Ledgers, mut request: DescribeQuorumRequest) -> DescribeQuorumResponse {
     if let Err(failure) = session.cluster(AclOperation::Describe) {
         return DescribeQuorumResponse::default().with_error_code(failure.refusal.code());
     }
+    partitions_once(&mut request.topics, |topic| (&topic.topic_name, &mut topic.partitions), |it| it.partition_index);
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|asked| {
             let quorum = match (topic.topic_name.as_str(), asked.partition_index) {

@@ -1,6 +1,7 @@
 //! DescribeTransactions, version 0, and ListTransactions, versions 0 to 2 (KIP-664): the organisation's own transactional ids.
 
 use crate::access::Session;
+use crate::api::together::once;
 use crate::groups::coordinator::Coordinator;
 use crate::txns::TxnCoordinator;
 use kafka_protocol::messages::describe_transactions_response::{TopicData, TransactionState as Described};
@@ -46,7 +47,7 @@ pub async fn describe(
     request: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {
     let mut states = Vec::with_capacity(request.transactional_ids.len());
-    for id in request.transactional_ids {
+    for id in once(request.transactional_ids, Clone::clone) {
         let found = async { txns.describe(&session.txn_id(&id, AclOperation::Describe)?).await };
         let state = match found.await {
             Ok(txn) => described(session, &txn),

@@ -78,7 +78,7 @@ async fn join(session: &Session, groups: &Coordinator, request: JoinGroupRequest
         instance_id: request.group_instance_id.as_ref().map(ToString::to_string),
         client_id: context.client_id.to_string(),
         // Kafka's form, which its tools print.
-        client_host: format!("/{}", context.address.ip()),
+        client_host: context.client_host(),
         session_timeout_ms: request.session_timeout_ms,
         rebalance_timeout_ms: request.rebalance_timeout_ms,
         protocol_type: request.protocol_type.to_string(),

@@ -1,12 +1,14 @@
-//! ListOffsets, versions 1 to 8: the earliest offset (-2), the latest (-1), that of the largest timestamp (-3), or the
+//! ListOffsets, versions 1 to 10: the earliest offset (-2), the latest (-1), that of the largest timestamp (-3), or the
 //! first *record* at or after a time. The ledger finds the batch by its largest timestamp, and the batch's records are
 //! then read.
 
 use crate::access::Session;
+use crate::api::together::repeated;
 use crate::exchange::deliver::Isolation;
 use crate::exchange::{Exchange, deliver};
 use crate::observe::events::{self, Events};
 use crate::session::Context;
+use crate::topics;
 use crate::txns::markers;
 use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
 use kafka_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
@@ -30,8 +32,10 @@ const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
 /// Kafka's earliest local offset, which for us equals the earliest.
 const EARLIEST_LOCAL: i64 = -4;
+/// The last offset in tiered storage, of which we have none.
+const LATEST_TIERED: i64 = -5;
 
-/// How long one request waits for the payloads in which it searches for timestamps.
+/// How long one request waits for the payloads in which it searches for timestamps, unless it says (KIP-1075).
 const PAYLOAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The first version whose response has a leader epoch. `kafka-protocol` refuses to encode one earlier.
@@ -46,13 +50,20 @@ pub async fn handle(
 ) -> ListOffsetsResponse {
     let context = &session.context;
     let isolation = Isolation::of(request.isolation_level);
-    let deadline = Instant::now() + PAYLOAD_TIMEOUT;
+    let timeout = if request.timeout_ms > 0 { topics::clamp_timeout(request.timeout_ms) } else { PAYLOAD_TIMEOUT };
+    let deadline = Instant::now() + timeout;
+    let named = request.topics.iter();
+    let repeated =
+        repeated(named.flat_map(|topic| topic.partitions.iter().map(|it| (topic.name.clone(), it.partition_index))));
     let mut answers = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let known = session.topic(&topic.name, AclOperation::Describe);
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for wanted in &topic.partitions {
             let found = match &known {
+                Ok(_) if repeated.contains(&(topic.name.clone(), wanted.partition_index)) => {
+                    Err(Refusal::InvalidRequest)
+                }
                 Ok(topic) if topic.is_awaited() => of_awaited(topic, wanted),
                 Ok(topic) if topic.is_events() => of_events(events, wanted, context.version).await,
                 Ok(topic) => match exchange.partition(topic, wanted.partition_index) {
@@ -103,6 +114,7 @@ async fn of_events(events: &Events, wanted: &ListOffsetsPartition, version: i16)
         match wanted.timestamp {
             LATEST => Some((log.end(), -1)),
             EARLIEST | EARLIEST_LOCAL => Some((log.start(), -1)),
+            LATEST_TIERED => None,
             MAX_TIMESTAMP => times.max_by_key(|(offset, time_ms)| (*time_ms, -offset)),
             timestamp => times.find(|(_, time_ms)| *time_ms >= timestamp),
         }
@@ -123,7 +135,7 @@ async fn find(
     let epoch = partition.leader_epoch();
     let config = partition.config()?;
     // A client with only write access may see where the log starts and ends, but nothing about its content.
-    let of_content = !matches!(wanted.timestamp, LATEST | EARLIEST | EARLIEST_LOCAL);
+    let of_content = !matches!(wanted.timestamp, LATEST | EARLIEST | EARLIEST_LOCAL | LATEST_TIERED);
     if of_content && !partition.topic.allows(&ledgers.org, PartnerOperation::Read, ledgers.now_ms()) {
         return Err(Refusal::TopicDenied);
     }
@@ -145,6 +157,7 @@ async fn find(
     let found = match wanted.timestamp {
         LATEST => Some((isolation.end(reader), -1)),
         EARLIEST | EARLIEST_LOCAL => Some((reader.log_start_offset(), -1)),
+        LATEST_TIERED => None,
         MAX_TIMESTAMP => {
             let Some(timestamp) = reader.max_timestamp_ms() else { return Ok((-1, -1, -1)) };
             let Some(entry) = by_time(timestamp)? else { return Ok((-1, -1, -1)) };
@@ -166,6 +179,7 @@ fn is_known(timestamp: i64, version: i16) -> bool {
         0.. | LATEST | EARLIEST => true,
         MAX_TIMESTAMP => version >= 7,
         EARLIEST_LOCAL => version >= 8,
+        LATEST_TIERED => version >= 9,
         _ => false,
     }
 }
@@ -201,26 +215,30 @@ async fn locate(
     deadline: Instant,
 ) -> Result<Option<(i64, i64)>, Refusal> {
     let erasures = partition.replica.reader.erasures();
-    if entry.withheld.is_some() || erasures.touch(entry.base_offset, entry.last_offset()) {
+    // The log may start inside the batch.
+    let first = entry.base_offset.max(partition.replica.reader.log_start_offset());
+    if first > entry.last_offset() || entry.withheld.is_some() || erasures.touch(entry.base_offset, entry.last_offset())
+    {
         return Ok(None);
     }
     if entry.log_append_time || entry.is_marker() {
-        return Ok(Some((entry.base_offset, entry.max_timestamp_ms())));
+        return Ok(Some((first, entry.max_timestamp_ms())));
     }
     let batch = deliver::payload(exchange, partition, entry, deadline).await?;
     if batch.is_empty() {
         return Ok(None);
     }
-    Ok(match with_records(&batch, move |batch| batch::first_at_or_after(batch, timestamp_ms)).await? {
+    let deleted = (first - entry.base_offset) as i32;
+    Ok(match with_records(&batch, move |batch| batch::first_at_or_after(batch, timestamp_ms, deleted)).await? {
         Ok(Some(Found { offset_delta, timestamp_ms })) => {
             Some((entry.base_offset + i64::from(offset_delta), timestamp_ms))
         }
-        Ok(None) if !entry.former().is_empty() || erasures.await_rewrite(entry) => None,
+        Ok(None) if deleted > 0 || !entry.former().is_empty() || erasures.await_rewrite(entry) => None,
         // The header claims a later time than any record has, so the batch's end is the best answer.
         Ok(None) => Some((entry.last_offset(), entry.max_timestamp_ms())),
         Err(error) => {
             tracing::warn!(ledger = %entry.ledger, offset = entry.base_offset, %error, "records cannot be read");
-            Some((entry.base_offset, entry.max_timestamp_ms()))
+            Some((first, entry.max_timestamp_ms()))
         }
     })
 }

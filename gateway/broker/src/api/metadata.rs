@@ -5,6 +5,7 @@
 //! created yet, because consumers and producers send the same request. The first Produce creates it.
 
 use crate::access::{Authorised, Session};
+use crate::api::together::once;
 use crate::api::{brokers, operations};
 use crate::topics::Topics;
 use kafka_protocol::messages::metadata_response::{
@@ -56,7 +57,7 @@ pub async fn handle(
         Some(wanted) => {
             let may_create = request.allow_auto_topic_creation && topics.settings.auto_create_topics;
             let mut answers = Vec::with_capacity(wanted.len());
-            for topic in wanted {
+            for topic in once(wanted, |topic| (topic.name.clone().unwrap_or_default(), topic.topic_id)) {
                 answers.push(match (topic.name, topic.topic_id) {
                     (Some(name), id) if id.is_nil() => match named(session, topics, &name, may_create).await {
                         Ok(topic) => describe(&topic),

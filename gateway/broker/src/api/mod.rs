@@ -39,7 +39,7 @@ mod offset_delete;
 mod offset_for_leader_epoch;
 mod offsets;
 mod operations;
-mod produce;
+pub mod produce;
 pub(crate) mod sasl_authenticate;
 pub(crate) mod sasl_handshake;
 mod together;
@@ -132,7 +132,7 @@ async fn handle(
         Request::Metadata(request) => {
             context.answer(api, &metadata::handle(session, topics, &broker.health, request).await)
         }
-        Request::CreateTopics(request) => context.answer(api, &create_topics::handle(session, topics, request).await),
+        Request::CreateTopics(request) => create_topics::handle(session, topics, request).await,
         Request::CreatePartitions(request) => {
             context.answer(api, &create_partitions::handle(session, topics, request).await)
         }
@@ -177,9 +177,7 @@ async fn handle(
         Request::DescribeAcls(request) => context.answer(api, &describe_acls::handle(session, request)),
         Request::CreateAcls(request) => context.answer(api, &create_acls::handle(session, request).await),
         Request::DeleteAcls(request) => context.answer(api, &delete_acls::handle(session, request).await),
-        Request::DescribeConfigs(request) => {
-            context.answer(api, &describe_configs::handle(session, (ledgers, settings), &request))
-        }
+        Request::DescribeConfigs(request) => describe_configs::handle(session, (ledgers, settings), request),
         Request::AlterConfigs(request) => context.answer(api, &alter_configs::replace(session, topics, request).await),
         Request::IncrementalAlterConfigs(request) => {
             context.answer(api, &alter_configs::change(session, topics, request).await)

@@ -3,6 +3,7 @@
 
 use crate::access::Session;
 use crate::api::groups::code;
+use crate::api::together::{once, partitions_once};
 use crate::groups::commits::Commits;
 use crate::groups::coordinator::{Coordinator, NO_TOKEN};
 use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
@@ -229,7 +230,7 @@ fn stored(session: &Session, ledger: &Organisation, request: OffsetFetchRequest)
         );
         return OffsetFetchResponse::default().with_topics(topics.collect());
     }
-    let groups = request.groups.into_iter().map(|group| {
+    let groups = once(request.groups, |group| group.group_id.clone()).into_iter().map(|group| {
         if let Err(refusal) = session.group(&group.group_id, AclOperation::Describe) {
             return OffsetFetchResponseGroup::default().with_group_id(group.group_id).with_error_code(refusal.code());
         }
@@ -276,7 +277,8 @@ fn positions(
         },
         None => none(index, None),
     };
-    if let Some(wanted) = wanted {
+    if let Some(mut wanted) = wanted {
+        partitions_once(&mut wanted, |(name, indexes)| (name, indexes), |index| *index);
         let read = |(name, indexes): (TopicName, Vec<i32>)| {
             let topic = session.topic(&name, AclOperation::Describe);
             // Report a denial as an error. Told that it has no position, the group would start over when access

@@ -2,7 +2,7 @@
 //! ledger.
 
 use futures_util::stream::{self, StreamExt};
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
 
 /// The most changes of one request that run concurrently.
@@ -18,4 +18,40 @@ pub(super) fn distinct<T, K: Hash + Eq>(items: Vec<T>, key: impl Fn(&T) -> K) ->
     let mut counts: HashMap<K, usize> = HashMap::new();
     items.iter().for_each(|item| *counts.entry(key(item)).or_default() += 1);
     items.into_iter().filter_map(|item| counts.remove(&key(&item)).map(|count| (item, count > 1))).collect()
+}
+
+/// The first item with each key. What a request names again is answered once, or a few bytes could ask for any amount.
+pub(super) fn once<T, K: Hash + Eq>(mut items: Vec<T>, key: impl Fn(&T) -> K) -> Vec<T> {
+    let mut seen = HashSet::new();
+    items.retain(|item| seen.insert(key(item)));
+    items
+}
+
+/// Removes each partition that an earlier entry of the request has named.
+pub(super) fn partitions_once<T, P>(
+    topics: &mut [T],
+    parts: impl Fn(&mut T) -> (&str, &mut Vec<P>),
+    index: impl Fn(&P) -> i32,
+) {
+    let mut seen = HashMap::<&str, HashSet<i32>>::new();
+    for (name, partitions) in topics.iter_mut().map(parts) {
+        let seen = seen.entry(name).or_default();
+        partitions.retain(|partition| seen.insert(index(partition)));
+    }
+}
+
+/// The keys that occur more than once.
+pub(super) fn repeated<K: Hash + Eq>(keys: impl Iterator<Item = K>) -> HashSet<K> {
+    let mut seen = HashSet::new();
+    keys.filter_map(|key| seen.replace(key)).collect()
+}
+
+/// Tells whether a request names a partition of a topic. No list means all.
+pub(super) fn is_named<'a>(
+    topics: Option<impl Iterator<Item = (&'a str, &'a Vec<i32>)>>,
+) -> impl Fn(&str, i32) -> bool {
+    let mut named = HashMap::<String, HashSet<i32>>::new();
+    let are_all = topics.is_none();
+    topics.into_iter().flatten().for_each(|(name, indexes)| named.entry(name.to_owned()).or_default().extend(indexes));
+    move |name, index| are_all || named.get(name).is_some_and(|indexes| indexes.contains(&index))
 }

@@ -37,6 +37,7 @@ use waybill_node::payloads::{Embedded, Payloads, Separate};
 use waybill_node::reconcile::{self, Reconciler};
 use waybill_node::siblings::CopyRule;
 use waybill_node::{data_dir, introduction};
+use waybill_protocol::wire::frame::Budget;
 use waybill_tasks::{BoxFuture, Tasks};
 
 /// The minimum interval between certificates while blocks keep coming. Each costs signatures at every replica and a
@@ -125,6 +126,8 @@ pub struct Broker {
     pub health: Monitor,
     /// Makes the stores agree with the ledgers. `None` without a connector in this process.
     pub reconciler: Option<Arc<Reconciler>>,
+    /// The memory for requests with many elements, while they are answered.
+    pub(crate) decoding: Arc<Budget>,
     group_key: GroupKey,
     tasks: Tasks,
 }
@@ -205,6 +208,7 @@ impl Broker {
             topics: Topics { ledgers: ledgers.clone(), naming: naming.clone(), settings: settings.clone(), copy_rule },
             events: Arc::new(Events { naming: naming.clone(), settings: settings.events.clone() }),
             users: Arc::new(Users::new(consensus.organisation().clone(), &secret)),
+            decoding: Budget::new(settings.queued_requests_bytes_max),
             quotas: Quotas::new(ledgers.clone()),
             producer_ids: ProducerIds::new(ledgers.clone()),
             alerts: Alerts::new(ledgers.clone()),

@@ -2,6 +2,7 @@
 //! consumer.
 
 use super::Exchange;
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
@@ -28,8 +29,7 @@ const ENTRIES_AT_ONCE: usize = 256;
 pub enum Isolation {
     /// All batches.
     ReadUncommitted,
-    /// No batches of open or aborted transactions. The gateway omits aborted batches itself, because consumers would
-    /// identify them by producer id alone, which a partner can also use.
+    /// No batches of open transactions, and a [list](waybill_protocol::fetch::aborted) of the aborted ones.
     ReadCommitted,
 }
 
@@ -46,22 +46,19 @@ impl Isolation {
             Isolation::ReadCommitted => reader.last_stable_offset(),
         }
     }
+}
 
-    /// An entry's size in a response, according to the ledger.
-    pub fn served_bytes(self, entry: &Entry, erasures: &Erasures) -> usize {
-        match entry {
-            _ if entry.is_marker() => Stamped::MARKER_BYTES,
-            _ if self.gets_payload(entry, erasures) => entry.send.plain_bytes() as usize,
-            _ => HEADER_BYTES,
-        }
+/// An entry's size in a response, according to the ledger.
+pub fn served_bytes(entry: &Entry, erasures: &Erasures) -> usize {
+    match entry {
+        _ if entry.is_marker() => Stamped::MARKER_BYTES,
+        _ if has_records(entry, erasures) => entry.send.plain_bytes() as usize,
+        _ => HEADER_BYTES,
     }
+}
 
-    fn gets_payload(self, entry: &Entry, erasures: &Erasures) -> bool {
-        !entry.is_marker()
-            && entry.withheld.is_none()
-            && (self == Isolation::ReadUncommitted || entry.is_committed())
-            && !erasures.touch(entry.base_offset, entry.last_offset())
-    }
+fn has_records(entry: &Entry, erasures: &Erasures) -> bool {
+    !entry.is_marker() && entry.withheld.is_none() && !erasures.touch(entry.base_offset, entry.last_offset())
 }
 
 /// The part of a partition to read for a consumer.
@@ -92,6 +89,14 @@ pub async fn read(
     let is_compacted = partition.config()?.compacted;
     // Where the last batch begins, if it is an empty one.
     let mut empty_from = None;
+    // The consumer drops such a batch, so it is served empty if we cannot have it, or would pull it only for that.
+    let is_unwanted = |entry: &Entry| isolation == Isolation::ReadCommitted && entry.is_aborted();
+    let is_left_out = |entry: &Entry| {
+        let org = &exchange.ledgers.org;
+        is_unwanted(entry)
+            && (partition.topic.is_lazy() && entry.sender != *org
+                || reader.may_fetch(org, entry, exchange.ledgers.now_ms()).is_err())
+    };
     loop {
         if first_whole && !batches.iter().any(Stamped::has_records) && Instant::now() < deadline {
             bytes = 0;
@@ -105,11 +110,13 @@ pub async fn read(
         let mut asked_bytes = bytes;
         let fitting = entries.iter().take_while(|entry| {
             let is_first = asked_bytes == 0;
-            asked_bytes += isolation.served_bytes(entry, &erasures);
+            asked_bytes += served_bytes(entry, &erasures);
             entry.base_offset < offsets.end && (is_first || asked_bytes <= bytes_max)
         });
         let later = entries.split_off(fitting.count().min(at_once(&entries)));
-        let has_payload = |entry: &Entry| isolation.gets_payload(entry, &erasures);
+        let left_out: BTreeSet<_> =
+            entries.iter().chain(&later).filter(|entry| is_left_out(entry)).map(|entry| entry.base_offset).collect();
+        let has_payload = |entry: &Entry| has_records(entry, &erasures) && !left_out.contains(&entry.base_offset);
         let mut asked = entries.iter().enumerate().filter(|(_, entry)| has_payload(entry));
         match asked.find_map(|(place, entry)| Some((place, may_fetch(exchange, partition, entry).err()?))) {
             Some((0, refusal)) if batches.is_empty() => return Err(refusal),
@@ -125,6 +132,7 @@ pub async fn read(
             let payload = has_payload(entry).then(|| payloads.next().unwrap_or(Err(Refusal::Internal)));
             let payload = match payload.transpose() {
                 Ok(payload) => payload.filter(|batch| !batch.is_empty()),
+                Err(_) if is_unwanted(entry) => None,
                 Err(refusal) if batches.is_empty() => return Err(refusal),
                 Err(_) => return Ok(batches),
             };
@@ -139,7 +147,8 @@ pub async fn read(
             if bytes > bytes_max && batches.len() > usize::from(empty_from.is_some()) {
                 return Ok(batches);
             }
-            if let Some(batch) = stamped {
+            if let Some(mut batch) = stamped {
+                batch.aborted_from = entry.txn.filter(|_| entry.is_aborted()).map(|txn| txn.first_offset);
                 batches.push(batch);
                 empty_from = None;
                 continue;

@@ -1,8 +1,10 @@
 //! The data paths. Produced batches are stored by the connector and announced on their partition's ledger
 //! ([`publish`]). Fetched batches are pulled from their sender and verified against the ledger ([`deliver`]).
+//! [`quorums`] tells when a partition cannot order a batch.
 
 pub mod deliver;
 pub mod publish;
+pub mod quorums;
 pub mod starts;
 
 use crate::access::Authorised;
@@ -26,6 +28,8 @@ use waybill_types::LedgerId;
 /// After running this long, a node is assumed to have caught up with what it acknowledged before: see
 /// [`Exchange::is_settled`].
 const SETTLED_AFTER: Duration = Duration::from_secs(10);
+/// How long the queues of a deleted topic stay.
+const FORGET_AFTER: Duration = Duration::from_secs(5);
 
 /// A node has spare capacity while fewer Produce requests than this are in flight, …
 const PIPELINE_REQUESTS: usize = 4096;
@@ -40,6 +44,8 @@ pub struct Exchange {
     pub redirects: Redirects,
     /// The producers whose first batches are not on the ledger yet.
     pub starts: starts::Starts,
+    /// The partitions that cannot order anything now.
+    pub quorums: Arc<quorums::Quorums>,
     /// None for a witness.
     connector: Option<Arc<dyn Payloads>>,
     checker: Arc<Checker>,
@@ -68,6 +74,7 @@ impl Exchange {
         Exchange {
             tasks,
             redirects: Redirects::new(ledgers.clone()),
+            quorums: Arc::new(quorums::Quorums::new(ledgers.consensus.clone())),
             starts: starts::Starts::default(),
             ledgers,
             connector,
@@ -107,11 +114,6 @@ impl Exchange {
         if let Some(publisher) = self.publishers.get(&ledger).filter(|publisher| publisher.is_open()) {
             return Ok(publisher.clone());
         }
-        // Drop the queues of deleted topics only occasionally, since the scan is linear.
-        if self.publishers.len().is_power_of_two() {
-            let system = self.ledgers.system();
-            self.publishers.retain(|ledger, _| system.topic(ledger.topic).is_some());
-        }
         let start =
             || Publisher::start(&self.tasks, connector.clone(), partition.replica.clone(), self.not_stored.clone());
         let mut publisher = self.publishers.entry(ledger).or_insert_with(start);
@@ -119,6 +121,18 @@ impl Exchange {
             *publisher = start();
         }
         Ok(publisher.clone())
+    }
+
+    /// Drops the queues of deleted topics, and the replicas that these keep in memory, until the node stops.
+    pub async fn forget_deleted_topics(&self) {
+        let mut changes = self.ledgers.consensus.system_changed();
+        while changes.changed().await.is_ok() {
+            // The scan is linear, so changes collect.
+            tokio::time::sleep(FORGET_AFTER).await;
+            changes.mark_unchanged();
+            let system = self.ledgers.system();
+            self.publishers.retain(|ledger, _| !system.is_deleted(ledger.topic));
+        }
     }
 
     /// Waits until the node's memory budget has room for a batch.

@@ -22,7 +22,7 @@ use crate::security::sasl::{AuthenticationError, Dialogue};
 use crate::server::authenticate;
 use crate::session::Context;
 use waybill_ledger::organisation::QuotaKey;
-use waybill_protocol::wire::frame::RequestHeader;
+use waybill_protocol::wire::frame::{FrameError, REQUEST_BYTES_MAX, RequestHeader, Share};
 use waybill_protocol::wire::request::{DecodeError, Request};
 use waybill_protocol::wire::response::Response;
 use waybill_protocol::wire::versions::Api;
@@ -40,12 +40,18 @@ pub const REQUEST_SECONDS: &str = "waybill_kafka_request_total_time_seconds";
 const IN_FLIGHT_MAX: usize = 64;
 /// Spare capacity is not used once the oldest request has waited this long, since further ones could time out here.
 const BACKLOG_MAX: Duration = Duration::from_secs(5);
+/// A request with more elements in its arrays than this waits for its share of the node's memory, …
+const FREE_ELEMENTS_MAX: usize = 4096;
+/// … which is this much for each.
+const ELEMENT_BYTES: usize = 512;
 
 type InFlight = FuturesOrdered<Pin<Box<dyn Future<Output = Result<Option<Response>, ConnectionError>> + Send>>>;
 
 struct Connection<R, W> {
     broker: Arc<Broker>,
     incoming: Incoming<R>,
+    /// The memory for decoded requests and their responses.
+    decoding: Share,
     writer: W,
     caller: Caller,
     /// On SASL listeners, the dialogue for re-authentication.
@@ -107,6 +113,11 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
                 frame = unless_idle(idle_max, self.incoming.next()),
                     if has_room && muted_until.is_none() =>
                 {
+                    if let Err(ConnectionError::Frame(error @ FrameError::Oversized { claimed, .. })) = frame {
+                        self.drain(&mut in_flight).await?;
+                        Box::pin(self.refuse_oversized(claimed)).await?.ok_or(error)?;
+                        continue;
+                    }
                     // The frame holds its share of the budget until the request is answered, or its batches have their
                     // own.
                     let Some((frame, _place)) = frame? else { return self.drain(&mut in_flight).await };
@@ -127,6 +138,13 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
         let since = Instant::now();
         let (header, body) = RequestHeader::read(&frame)?;
         let mut context = Context::new(&header, &self.caller);
+        let elements = if body.len() > FREE_ELEMENTS_MAX { Request::elements(&header, &body) } else { 0 };
+        let _place = if elements > FREE_ELEMENTS_MAX {
+            self.drain(in_flight).await?;
+            Some(Box::pin(self.decoding.room_for(elements * ELEMENT_BYTES)).await)
+        } else {
+            None
+        };
         let request = match Request::decode(&header, body) {
             Ok(request) => request,
             Err(DecodeError::UnsupportedVersion { api: Api::ApiVersions, .. }) => {
@@ -176,6 +194,23 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
             }
         }
         Ok(())
+    }
+
+    /// Answers a Produce request that is too large. `None` if the frame is anything else.
+    async fn refuse_oversized(&mut self, bytes: usize) -> Result<Option<()>, ConnectionError> {
+        let reading =
+            tokio::time::timeout(self.broker.settings.connection_idle_max, self.incoming.oversized_produce(bytes));
+        let frame = tokio::select! {
+            frame = reading => frame.map_err(|_| ConnectionError::Idle)?,
+            () = self.stop.stopping() => None,
+        };
+        let Some(frame) = frame else { return Ok(None) };
+        let (header, body) = RequestHeader::read(&frame)?;
+        let Request::Produce(request) = Request::decode(&header, body)? else { return Ok(None) };
+        tracing::warn!(client = %self.caller.address, bytes, limit = REQUEST_BYTES_MAX, "a Produce request is too large");
+        let context = Context::new(&header, &self.caller);
+        let response = api::produce::refuse_oversized(context, &self.broker.exchange, request, bytes).await?;
+        self.write(Vec::from_iter(response)).await.map(Some)
     }
 
     fn mute(&mut self, throttle_time: Duration) {

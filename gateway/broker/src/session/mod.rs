@@ -83,6 +83,23 @@ impl Context {
     pub fn answer<T: Encodable>(&self, api: Api, body: &T) -> Result<Response, EncodeError> {
         Response::encode(api, self.version, self.correlation_id, body)
     }
+
+    /// Encodes a response that has [one array](Response::encode_each).
+    pub fn answer_each<T: Encodable>(
+        &self,
+        api: Api,
+        results: impl ExactSizeIterator<Item = T>,
+    ) -> Result<Response, EncodeError> {
+        Response::encode_each(api, self.version, self.correlation_id, results)
+    }
+
+    /// The client's address as Kafka shows it for a group's member, with all eight groups of an IPv6 address.
+    pub fn client_host(&self) -> String {
+        match self.address.ip().to_canonical() {
+            IpAddr::V4(address) => format!("/{address}"),
+            IpAddr::V6(address) => format!("/{}", address.segments().map(|group| format!("{group:x}")).join(":")),
+        }
+    }
 }
 
 /// The name that the Java client gives in ApiVersions (KIP-511).

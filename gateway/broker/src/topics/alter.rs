@@ -204,7 +204,7 @@ impl Topics {
             }
             _ => {}
         }
-        settings::warn_of_no_effect(&topic.name, now, &settings);
+        settings::warn_of_no_effect(&topic.name, now, &settings, self.ledgers.system().rules());
         let in_force = || {
             let topic = self.ledgers.system().topic(change.topic).cloned()?;
             let set = |(name, value): &(String, Option<String>)| {

@@ -21,8 +21,6 @@ impl Topics {
     /// Plans the transaction that creates this topic: validated, placed, and with a fresh id.
     pub fn plan(&self, new: &NewTopic) -> Result<CreateTopic, Failure> {
         self.check_new_name(&new.name)?;
-        settings::check(new.settings.iter().map(|(name, value)| (name.as_str(), Some(value.as_str()))))
-            .map_err(|reason| Failure::new(Refusal::InvalidConfig, reason))?;
         self.check_conditions(&new.settings)?;
         let chosen = new.assigned.as_ref().map(|assigned| i32::try_from(assigned.len()).unwrap_or(i32::MAX));
         let partitions = match new.partitions {
@@ -161,7 +159,7 @@ impl Topics {
         // The name is no longer awaited. Otherwise it would reappear as an empty topic when this one is deleted.
         self.naming.free_name(&topic.name).await?;
         tracing::info!(topic = %topic.name, id = %topic.id, partitions = topic.partitions.len(), "topic created");
-        settings::warn_of_no_effect(&topic.name, &[], &topic.policy.settings);
+        settings::warn_of_no_effect(&topic.name, &[], &topic.policy.settings, self.ledgers.system().rules());
         Ok(topic)
     }
 

@@ -8,8 +8,11 @@ pub mod install;
 use crate::settings::Settings;
 use std::sync::Arc;
 use std::time::Duration;
+use waybill_ledger::contract::system::PARTITIONS_PER_ORGANISATION_MAX;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::names::Naming;
+use waybill_node::policy::PARTITIONS_MAX;
+use waybill_protocol::error::{Failure, Refusal};
 
 /// Changes the organisation's topics.
 pub struct Topics {
@@ -26,4 +29,16 @@ pub struct Topics {
 /// Clamps a client's time-out for topic changes to between one second and two minutes.
 pub fn clamp_timeout(timeout_ms: i32) -> Duration {
     Duration::from_millis(timeout_ms.clamp(1_000, 120_000) as u64)
+}
+
+/// Refuses a request whose topics have more partitions than an organisation may. Each would be planned before the ledger refused it.
+pub fn check_total(counts: impl Iterator<Item = i32>) -> Result<(), Failure> {
+    // A count that is too high by itself is refused for its topic alone.
+    let total: usize = counts.map(|count| if (1..=PARTITIONS_MAX).contains(&count) { count as usize } else { 1 }).sum();
+    if total <= PARTITIONS_PER_ORGANISATION_MAX {
+        return Ok(());
+    }
+    let reason =
+        format!("the request has {total} partitions, and an organisation may have {PARTITIONS_PER_ORGANISATION_MAX}");
+    Err(Failure::new(Refusal::InvalidPartitions, reason))
 }

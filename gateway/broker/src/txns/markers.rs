@@ -51,8 +51,7 @@ pub async fn catch_up(ledgers: &Ledgers, replica: &ReplicaHandle) -> bool {
     let may_have_some = super::are_in_use(ledgers)
         && reader.rules().is_some_and(Rules::know_txns)
         && reader.config().is_some_and(|config| may_write(&config, org) && may_read(&config, org));
-    // No producer has this id, so the transaction is a no-op. It acts as a barrier: it executes after everything
-    // decided before.
-    let question = Transaction::Expired(TxnId { org: org.clone(), producer_id: -1, number: 0 });
+    // A barrier: it executes after everything decided before.
+    let question = Transaction::Expired(TxnId::none_of(org.clone()));
     !may_have_some || order(replica, question).await.is_some()
 }

@@ -64,9 +64,9 @@ impl ConsumerGroup {
         Some(group)
     }
 
-    /// Whether it can go on [as a classic group](State::as_classic): all members are classic ones, in the same generation.
+    /// Whether it can go on [as a classic group](State::as_classic): no member of the consumer protocol is left.
     pub fn can_downgrade(&self) -> bool {
-        self.state.members.values().all(|member| member.classic.is_some()) && self.state.is_stable()
+        self.state.members.values().all(|member| member.classic.is_some())
     }
 
     /// JoinGroup, which here does not wait for other members.

@@ -61,6 +61,8 @@ pub struct Group {
     limits: Limits,
     state: State,
     generation: i32,
+    /// The generation with which the group came from the consumer protocol, where each member had an epoch of its own.
+    downgraded_in: Option<i32>,
     /// "consumer", "connect", ...; remembered when the last member has left.
     protocol_type: Option<String>,
     /// The protocol chosen for this generation.
@@ -92,6 +94,7 @@ impl Group {
             limits,
             state: State::Empty,
             generation: 0,
+            downgraded_in: None,
             protocol_type: None,
             protocol: None,
             leader: None,
@@ -125,6 +128,7 @@ impl Group {
     pub fn downgraded(limits: Limits, now_ms: u64, metadata: GroupMetadata) -> Self {
         let mut group = Self::restore(limits, now_ms, metadata);
         if !group.members.is_empty() {
+            group.downgraded_in = Some(group.generation);
             group.rebalance(now_ms);
         }
         group
@@ -225,7 +229,14 @@ impl Group {
     /// Like `check_identity`, and also checks the generation.
     fn check_generation(&self, identity: &Identity) -> Result<(), GroupError> {
         self.check_identity(&identity.member_id, identity.instance_id.as_deref())?;
-        if identity.generation == self.generation { Ok(()) } else { Err(GroupError::IllegalGeneration) }
+        // Such a member still reads its partitions, and commits before it joins again.
+        let has_earlier_epoch =
+            self.downgraded_in == Some(self.generation) && (1..self.generation).contains(&identity.generation);
+        if identity.generation == self.generation || has_earlier_epoch {
+            Ok(())
+        } else {
+            Err(GroupError::IllegalGeneration)
+        }
     }
 
     fn is_leader(&self, member_id: &str) -> bool {

@@ -16,7 +16,7 @@ use ring::hmac;
 use std::time::Duration;
 use tokio::time::timeout;
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::contract::{NoticeKind, conditions};
+use waybill_ledger::contract::{NoticeKind, Settings, conditions};
 use waybill_protocol::error::Refusal;
 use waybill_sandbox::Module;
 use waybill_types::conditions::Declaration;
@@ -25,15 +25,22 @@ use waybill_types::{Commitment, Digest, Height, Rules};
 /// How long a request waits for a pending block.
 const BLOCK_WITHIN: Duration = Duration::from_secs(2);
 
-/// Whether a partition has applied the conditions that its topic's owner set. Until then, no batch may bypass them.
-pub fn has_conditions(partition: &Partition) -> bool {
-    let (reader, wanted) = (&partition.replica.reader, conditions(&partition.topic.policy.settings, Rules::NEWEST));
-    reader.config().is_some_and(|config| config.conditions == wanted) && !reader.awaits_contract()
+/// Whether a partition has applied the settings by which its contract judges a batch. Until then, a batch could bypass a
+/// condition, or be refused by a limit that the owner has raised.
+pub fn has_settings(partition: &Partition) -> bool {
+    let (reader, given) = (&partition.replica.reader, &partition.topic.policy.settings);
+    let (Some(config), Ok(wanted)) = (reader.config(), Settings::parse(given)) else { return false };
+    let has_times = config.timestamp_after_ms_max == wanted.timestamp_after_ms_max
+        || !reader.rules().is_some_and(Rules::timestamps_can_be_loosened);
+    config.conditions == conditions(given, Rules::NEWEST)
+        && (config.batch_bytes_limit, config.log_append_time) == (wanted.batch_bytes_limit, wanted.log_append_time)
+        && has_times
+        && !reader.awaits_contract()
 }
 
-/// Waits a moment for [`has_conditions`].
-pub async fn await_conditions(partition: &Partition) -> bool {
-    soon(&partition.replica, || has_conditions(partition).then_some(())).await.is_some()
+/// Waits a moment for [`has_settings`].
+pub async fn await_settings(partition: &Partition) -> bool {
+    soon(&partition.replica, || has_settings(partition).then_some(())).await.is_some()
 }
 
 /// The declaration that goes on the ledger with a batch from this user.

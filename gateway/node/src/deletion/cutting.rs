@@ -32,7 +32,8 @@ pub async fn follow(
     }
     loop {
         let time_ms = node.clock().now_ms().saturating_sub(retention.as_millis() as u64);
-        for (ledger, _) in node.global().ledgers() {
+        let living = node.global().ledgers().into_iter().map(|(ledger, _)| ledger);
+        for ledger in living.chain(node.global().deleted_ledgers(None)) {
             if node.global().deleted_before(ledger) > 0
                 && let Err(error) = cut(&node, connector.as_deref(), ledger, time_ms, events_limit).await
             {

@@ -47,6 +47,7 @@ impl Network {
             compacted: false,
             conditions: Default::default(),
             held_partners: Default::default(),
+            timestamp_after_ms_max: None,
             founding: Some(Founding { parts: parts.collect(), approval_percent: 50 }),
             origins: members.collect(),
             rules: Rules::NEWEST,

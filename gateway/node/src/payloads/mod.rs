@@ -5,7 +5,7 @@ mod records;
 mod separate;
 
 pub use embedded::Embedded;
-pub use records::with_records;
+pub use records::{with_records, with_records_at_length};
 pub use separate::Separate;
 
 use bytes::Bytes;

@@ -9,7 +9,7 @@ use waybill_tasks::spawn_blocking;
 
 /// An uncompressed batch up to this size takes microseconds, and is read inline.
 const AT_ONCE_BYTES_MAX: u32 = 64 * 1024;
-/// Limits concurrent decompression to one batch per processor, with a minimum. Each may need tens of megabytes for the
+/// Limits concurrent decompression to one batch per processor, with a minimum. Each may need 128 MiB for the
 /// codec's window.
 static LOOKING: LazyLock<Semaphore> = LazyLock::new(|| {
     const AT_LEAST: usize = 4;
@@ -25,6 +25,14 @@ pub async fn with_records<T: Send + 'static>(
     if facts.codec == Codec::None && facts.size_bytes <= AT_ONCE_BYTES_MAX {
         return Ok(look(batch));
     }
+    with_records_at_length(batch, look).await
+}
+
+/// The same, for work that is slow also on a small batch.
+pub async fn with_records_at_length<T: Send + 'static>(
+    batch: &Canonical,
+    look: impl FnOnce(&Canonical) -> T + Send + 'static,
+) -> Result<T, Refusal> {
     let turn = LOOKING.acquire().await.map_err(|_| Refusal::Internal)?;
     let batch = batch.clone();
     let looking = move || {

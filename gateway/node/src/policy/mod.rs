@@ -24,7 +24,7 @@ pub struct NewTopic {
     pub replication_factor: i16,
     /// The replicas of each partition, if the client has chosen them.
     pub assigned: Option<Vec<Vec<NodeId>>>,
-    /// Kafka's topic settings.
+    /// Kafka's topic settings, as [`settings::check`] has returned them.
     pub settings: Vec<(String, String)>,
 }
 

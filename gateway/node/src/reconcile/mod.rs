@@ -113,6 +113,13 @@ struct Partition {
     fence: Arc<Semaphore>,
 }
 
+impl Partition {
+    fn new(ledger: LedgerId) -> Arc<Self> {
+        let (wake, filling, erased) = Default::default();
+        Arc::new(Partition { ledger, wake, filling, erased, fence: Arc::new(Semaphore::new(1)) })
+    }
+}
+
 /// The batches before `next` are here, or in their sender's lane.
 #[derive(Default)]
 struct Filling {
@@ -172,21 +179,25 @@ impl Reconciler {
         self.outdated.clone()
     }
 
-    /// Keeps one task for each ledger, and passes on the events that these do not watch themselves.
+    /// Keeps one task for each ledger until nothing is left of it, and passes on the events that these do not watch themselves.
     async fn follow(self: Arc<Self>) {
         let (node, global) = (&self.node, self.node.global());
         let (mut events, mut siblings, mut system) = (node.topic_events(), node.siblings(), node.system_changed());
         let (mut online, mut applied, mut heights) = (Vec::new(), None, HashMap::<LedgerId, Height>::new());
         let mut looks = tokio::time::interval(LOOK_EVERY);
         looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut known = None;
         system.mark_changed();
         loop {
             tokio::select! {
                 changed = events.next() => changed.replicas(node).iter().for_each(|replica| self.wake(replica.ledger)),
                 Ok(()) = siblings.changed() => self.hurry.send_replace(()),
                 Ok(()) = system.changed() => {
-                    let deleted = global.deleted_topics();
-                    deleted.iter().flat_map(|known| known.topic.ledgers()).for_each(|ledger| self.wake(ledger));
+                    let before = known.replace(global.system());
+                    for ledger in global.deleted_ledgers(before.as_deref()) {
+                        heights.remove(&ledger);
+                        self.wake(ledger);
+                    }
                     self.hurry.send_replace(());
                 }
                 _ = looks.tick() => {
@@ -218,8 +229,7 @@ impl Reconciler {
             return;
         }
         let start = || {
-            let (wake, filling, erased) = Default::default();
-            let partition = Arc::new(Partition { ledger, wake, filling, erased, fence: Arc::new(Semaphore::new(1)) });
+            let partition = Partition::new(ledger);
             self.tasks.restarting_job(
                 "reconciling",
                 (self.clone(), partition.clone()),
@@ -230,7 +240,7 @@ impl Reconciler {
                         () = work.keep_disposing() => {}
                     }
                     all.note_shortfall(partition.ledger, Shortfall::default());
-                    *partition.filling.lock() = Filling::default();
+                    all.partitions.lock().remove(&partition.ledger);
                 },
             );
             partition

@@ -2,9 +2,10 @@
 //! that were put back to an earlier state.
 
 use super::source::{AT_ONCE, Source};
-use super::{Reconciler, StepError, Work};
+use super::{Partition, Reconciler, StepError, Work};
 use crate::payloads::at_once;
 use bytes::Bytes;
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,11 +56,14 @@ pub(super) async fn follow(all: Arc<Reconciler>) {
 
 /// Without `reads`, a payload that the index has counts as intact.
 async fn scrub(all: &Reconciler, reads: bool) -> Result<(), StepError> {
-    let (mut pace, mut partitions, mut named) = (Pace(Instant::now()), all.partitions(), 0);
+    let (mut pace, mut named) = (Pace(Instant::now()), 0);
+    let running = all.partitions().into_iter().map(|partition| partition.ledger);
+    let mut ledgers = Vec::from_iter(running.chain(all.node.global().deleted_ledgers(None)).collect::<BTreeSet<_>>());
     // A node that restarts often must not always scrub the same ones.
-    let first = all.node.clock().now_ms() as usize % partitions.len().max(1);
-    partitions.rotate_left(first);
-    for partition in partitions {
+    let first = all.node.clock().now_ms() as usize % ledgers.len().max(1);
+    ledgers.rotate_left(first);
+    for ledger in ledgers {
+        let partition = all.partition(ledger).unwrap_or_else(|| Partition::new(ledger));
         named += all.work(&partition).scrub(reads, &mut pace).await?;
     }
     // Counted last, so that what retention has removed meanwhile makes the result too low and not too high.

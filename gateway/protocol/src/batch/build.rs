@@ -3,7 +3,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use crc32c::crc32c;
 
-use super::compress;
+use super::compress::compress;
 use super::header::{CHECKED_FROM, Codec, HEADER_BYTES, Header, LENGTH_END};
 use super::records::put_varlong;
 
@@ -97,12 +97,12 @@ impl Builder {
 
 /// In gzip's format.
 pub fn gzip(plain: &[u8]) -> Vec<u8> {
-    compress::gzip(plain).expect("compresses")
+    compress(Codec::Gzip, plain).expect("compresses")
 }
 
 /// As an LZ4 frame.
 pub fn lz4(plain: &[u8]) -> Vec<u8> {
-    compress::lz4(plain).expect("compresses")
+    compress(Codec::Lz4, plain).expect("compresses")
 }
 
 fn snappy_raw(plain: &[u8]) -> Vec<u8> {
@@ -110,7 +110,11 @@ fn snappy_raw(plain: &[u8]) -> Vec<u8> {
 }
 
 fn snappy_java(plain: &[u8]) -> Vec<u8> {
-    compress::snappy_java(plain).expect("compresses")
+    compress(Codec::Snappy, plain).expect("compresses")
+}
+
+fn zstd(plain: &[u8]) -> Vec<u8> {
+    compress(Codec::Zstd, plain).expect("compresses")
 }
 
 /// Every codec with its compression function. Snappy appears twice, once per framing.
@@ -121,6 +125,6 @@ pub fn every_codec() -> [(Codec, Compress); 6] {
         (Codec::Snappy, snappy_raw),
         (Codec::Snappy, snappy_java),
         (Codec::Lz4, lz4),
-        (Codec::Zstd, compress::zstd),
+        (Codec::Zstd, zstd),
     ]
 }

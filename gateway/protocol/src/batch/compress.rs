@@ -1,49 +1,101 @@
-//! Compresses the records of a rewritten batch, with each of Kafka's four codecs.
+//! Compresses records with each of Kafka's four codecs, as its clients can read them.
 
 use super::decompress::SNAPPY_JAVA_MAGIC;
 use super::header::Codec;
-use std::io::{self, Write};
+use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
+use std::io::{self, Read, Write};
 
 /// How much snappy-java compresses at a time.
-const SNAPPY_BLOCK_BYTES: usize = 32 * 1024;
+const SNAPPY_BLOCK_BYTES: u64 = 32 * 1024;
 
-/// Compresses records as Kafka's clients can read them.
+/// A codec, and how hard it tries.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Compression {
+    /// The codec.
+    pub codec: Codec,
+    /// From 1 to 9; `None` for the default. Our other encoders have one level each.
+    pub gzip_level: Option<u32>,
+}
+
+/// Compresses at the default level.
 pub(super) fn compress(codec: Codec, plain: &[u8]) -> io::Result<Vec<u8>> {
-    match codec {
-        Codec::None => Ok(plain.to_vec()),
-        Codec::Gzip => gzip(plain),
-        Codec::Snappy => snappy_java(plain),
-        Codec::Lz4 => lz4(plain),
-        Codec::Zstd => Ok(zstd(plain)),
+    let mut out = Vec::new();
+    Compression { codec, gzip_level: None }.write(plain, &mut out)?;
+    Ok(out)
+}
+
+impl Compression {
+    pub(super) fn write(self, mut plain: impl Read, mut out: impl Write) -> io::Result<()> {
+        match self.codec {
+            Codec::None => io::copy(&mut plain, &mut out).map(drop),
+            Codec::Gzip => {
+                let level = self.gzip_level.map_or_else(flate2::Compression::default, flate2::Compression::new);
+                let mut encoder = flate2::write::GzEncoder::new(out, level);
+                io::copy(&mut plain, &mut encoder)?;
+                encoder.finish().map(drop)
+            }
+            Codec::Snappy => snappy_java(plain, out),
+            Codec::Lz4 => {
+                // Kafka's Java client reads no frame whose blocks depend on each other.
+                let frame = FrameInfo::new().block_mode(BlockMode::Independent).block_size(BlockSize::Max64KB);
+                let mut encoder = FrameEncoder::with_frame_info(frame, out);
+                io::copy(&mut plain, &mut encoder)?;
+                encoder.finish().map(drop).map_err(io::Error::other)
+            }
+            Codec::Zstd => {
+                let (mut plain, mut out) = (Unfailing::new(plain), Unfailing::new(out));
+                ruzstd::encoding::compress(&mut plain, &mut out, ruzstd::encoding::CompressionLevel::Fastest);
+                plain.error.or(out.error).map_or(Ok(()), Err)
+            }
+        }
     }
-}
-
-pub(super) fn gzip(plain: &[u8]) -> io::Result<Vec<u8>> {
-    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
-    encoder.write_all(plain)?;
-    encoder.finish()
-}
-
-/// Kafka's Java client reads no frame whose blocks depend on each other.
-pub(super) fn lz4(plain: &[u8]) -> io::Result<Vec<u8>> {
-    let frame = lz4_flex::frame::FrameInfo::new().block_mode(lz4_flex::frame::BlockMode::Independent);
-    let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(frame, Vec::new());
-    encoder.write_all(plain)?;
-    encoder.finish().map_err(io::Error::other)
-}
-
-pub(super) fn zstd(plain: &[u8]) -> Vec<u8> {
-    ruzstd::encoding::compress_to_vec(plain, ruzstd::encoding::CompressionLevel::Fastest)
 }
 
 /// Uses snappy-java's framing: a magic, two version numbers, then length-prefixed blocks.
-pub(super) fn snappy_java(plain: &[u8]) -> io::Result<Vec<u8>> {
-    let mut framed = SNAPPY_JAVA_MAGIC.to_vec();
-    framed.extend([0, 0, 0, 1, 0, 0, 0, 1]);
-    for block in plain.chunks(SNAPPY_BLOCK_BYTES) {
-        let block = snap::raw::Encoder::new().compress_vec(block).map_err(io::Error::other)?;
-        framed.extend((block.len() as u32).to_be_bytes());
-        framed.extend(block);
+fn snappy_java(mut plain: impl Read, mut out: impl Write) -> io::Result<()> {
+    out.write_all(SNAPPY_JAVA_MAGIC)?;
+    out.write_all(&[0, 0, 0, 1, 0, 0, 0, 1])?;
+    let (mut block, mut encoder) = (Vec::new(), snap::raw::Encoder::new());
+    while plain.by_ref().take(SNAPPY_BLOCK_BYTES).read_to_end(&mut block)? > 0 {
+        let compressed = encoder.compress_vec(&block).map_err(io::Error::other)?;
+        out.write_all(&(compressed.len() as u32).to_be_bytes())?;
+        out.write_all(&compressed)?;
+        block.clear();
     }
-    Ok(framed)
+    Ok(())
+}
+
+/// Keeps a stream's error from the zstd encoder, which would panic.
+struct Unfailing<T> {
+    inner: T,
+    error: Option<io::Error>,
+}
+
+impl<T> Unfailing<T> {
+    fn new(inner: T) -> Self {
+        Unfailing { inner, error: None }
+    }
+
+    fn attempt(&mut self, step: impl FnOnce(&mut T) -> io::Result<usize>) -> Option<usize> {
+        if self.error.is_some() {
+            return None;
+        }
+        step(&mut self.inner).map_err(|error| self.error = Some(error)).ok()
+    }
+}
+
+impl<T: Read> Read for Unfailing<T> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        Ok(self.attempt(|inner| inner.read(out)).unwrap_or(0))
+    }
+}
+
+impl<T: Write> Write for Unfailing<T> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        Ok(self.attempt(|inner| inner.write(bytes)).unwrap_or(bytes.len()))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }

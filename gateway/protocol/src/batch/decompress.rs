@@ -4,10 +4,11 @@
 //! allocation. [`Limited`] ends a stream that expands too far.
 
 use ruzstd::decoding::{FrameDecoder, StreamingDecoder};
-use std::io::{self, Read};
+use std::io::{self, BufReader, Read};
 
+use super::Canonical;
 use super::header::Codec;
-use super::records::DECOMPRESSED_BYTES_LIMIT;
+use super::records::HELD_BYTES_MAX;
 use crate::wire::frame::ReadError;
 use crate::wire::frame::reader::Reader;
 
@@ -15,43 +16,65 @@ use crate::wire::frame::reader::Reader;
 pub(super) const SNAPPY_JAVA_MAGIC: &[u8] = b"\x82SNAPPY\0";
 const SNAPPY_JAVA_HEADER_BYTES: usize = 16;
 
-/// The largest accepted zstd window. Up to level 19 the encoder uses at most 8 MiB, or the whole of a small batch.
-const ZSTD_WINDOW_BYTES_LIMIT: u64 = 32 * 1024 * 1024;
+/// The largest zstd window, which level 22 uses. Kafka's decoder has the same limit.
+pub const ZSTD_WINDOW_BYTES_MAX: u64 = 128 << 20;
 
 /// What each zstd frame begins with.
 const ZSTD_MAGIC: [u8; 4] = 0xFD2F_B528_u32.to_le_bytes();
+/// The lowest of the sixteen magic numbers of zstd frames that hold no data (RFC 8878, 3.1.2).
+const ZSTD_SKIPPABLE: u32 = 0x184D_2A50;
+
+/// What each LZ4 frame begins with, and the flag after it that says that its blocks are independent.
+const LZ4_MAGIC: [u8; 4] = 0x184D_2204_u32.to_le_bytes();
+const LZ4_INDEPENDENT: u8 = 0x20;
 
 /// No snappy block expands more than this: its densest element makes 64 bytes out of 3.
 const SNAPPY_RATIO_MAX: u64 = 22;
 
-/// The decompressed bytes.
-pub(super) fn reader<'a>(codec: Codec, compressed: &'a [u8]) -> io::Result<Box<dyn Read + 'a>> {
-    Ok(match codec {
+/// A batch's decompressed records.
+pub(super) type Plain<'a> = BufReader<Limited<Box<dyn Read + 'a>>>;
+
+/// Fails beyond `bytes_max` decompressed bytes.
+pub(super) fn reader(codec: Codec, compressed: &[u8], bytes_max: u64) -> Plain<'_> {
+    let inner: Box<dyn Read> = match codec {
         Codec::None => Box::new(compressed),
-        Codec::Gzip => Box::new(io::BufReader::new(flate2::read::MultiGzDecoder::new(compressed))),
+        Codec::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(compressed)),
         Codec::Snappy => Box::new(SnappyBlocks::new(compressed)),
-        Codec::Lz4 => Box::new(io::BufReader::new(lz4_flex::frame::FrameDecoder::new(compressed))),
-        Codec::Zstd => Box::new(io::BufReader::new(ZstdFrames::new(compressed)?)),
-    })
+        Codec::Lz4 => Box::new(lz4_flex::frame::FrameDecoder::new(compressed)),
+        Codec::Zstd => Box::new(ZstdFrames { frame: None, rest: compressed }),
+    };
+    BufReader::new(Limited { inner, bytes: 0, bytes_max })
+}
+
+/// Refuses what we could decompress, but Kafka's Java consumer could not.
+pub(super) fn check_framing(codec: Codec, compressed: &[u8]) -> io::Result<()> {
+    let flags = compressed.strip_prefix(&LZ4_MAGIC).and_then(<[u8]>::first);
+    if codec == Codec::Lz4 && flags.is_none_or(|flags| flags & LZ4_INDEPENDENT == 0) {
+        return Err(io::Error::other("not an LZ4 frame of independent blocks"));
+    }
+    Ok(())
+}
+
+impl Canonical {
+    /// The window of its first zstd frame, which a reader keeps in memory. 0 with other codecs.
+    pub fn window_bytes(&self) -> u64 {
+        if self.facts.codec == Codec::Zstd { zstd_window(&mut Reader::new(&self.records)).unwrap_or(0) } else { 0 }
+    }
 }
 
 /// A reader that fails beyond its limit. With `Read::take` that would look like the end of the stream.
 pub(super) struct Limited<R> {
     inner: R,
-    bytes_left: u64,
-}
-
-impl<R: Read> Limited<R> {
-    pub(super) fn new(inner: R, bytes_limit: u64) -> Self {
-        Self { inner, bytes_left: bytes_limit }
-    }
+    /// How many have been read.
+    pub bytes: u64,
+    bytes_max: u64,
 }
 
 impl<R: Read> Read for Limited<R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         let read = self.inner.read(out)?;
-        self.bytes_left = self.bytes_left.checked_sub(read as u64).ok_or_else(beyond_limit)?;
-        Ok(read)
+        self.bytes += read as u64;
+        if self.bytes > self.bytes_max { Err(beyond_limit(self.bytes_max)) } else { Ok(read) }
     }
 }
 
@@ -59,15 +82,15 @@ impl<R: Read> Read for Limited<R> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(super) enum BeyondLimit {
     /// The decompressed records are too large.
-    #[error("decompresses beyond the limit of {DECOMPRESSED_BYTES_LIMIT} bytes")]
-    Bytes,
+    #[error("decompresses beyond the limit of {0} bytes")]
+    Bytes(u64),
     /// A zstd frame's window is too large.
-    #[error("zstd window of {0} bytes")]
+    #[error("zstd window of {0} bytes, the limit is {ZSTD_WINDOW_BYTES_MAX}")]
     Window(u64),
 }
 
-fn beyond_limit() -> io::Error {
-    io::Error::other(BeyondLimit::Bytes)
+pub(super) fn beyond_limit(bytes_max: u64) -> io::Error {
+    io::Error::other(BeyondLimit::Bytes(bytes_max))
 }
 
 /// One raw snappy block, or the blocks of snappy-java, decompressed one at a time.
@@ -96,8 +119,8 @@ impl<'a> SnappyBlocks<'a> {
         if claimed > SNAPPY_RATIO_MAX * block.len() as u64 {
             return Err(io::Error::other("a snappy block claims more than it can hold"));
         }
-        if claimed > DECOMPRESSED_BYTES_LIMIT {
-            return Err(beyond_limit());
+        if claimed > HELD_BYTES_MAX {
+            return Err(beyond_limit(HELD_BYTES_MAX));
         }
         snap::raw::Decoder::new().decompress_vec(block).map_err(io::Error::other)
     }
@@ -116,28 +139,44 @@ impl Read for SnappyBlocks<'_> {
 }
 
 /// Reads consecutive zstd frames. A producer that flushes periodically may write several.
-struct ZstdFrames<'a>(ZstdFrame<'a>);
-
-type ZstdFrame<'a> = StreamingDecoder<&'a [u8], FrameDecoder>;
-
-impl<'a> ZstdFrames<'a> {
-    fn new(compressed: &'a [u8]) -> io::Result<Self> {
-        check_zstd_window(compressed)?;
-        Ok(Self(StreamingDecoder::new(compressed).map_err(io::Error::other)?))
-    }
+struct ZstdFrames<'a> {
+    frame: Option<StreamingDecoder<&'a [u8], FrameDecoder>>,
+    /// What is left, while no frame is being read.
+    rest: &'a [u8],
 }
 
 impl Read for ZstdFrames<'_> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         loop {
-            let read = self.0.read(out)?;
-            let rest: &[u8] = self.0.get_ref();
-            if read > 0 || out.is_empty() || rest.is_empty() {
-                return Ok(read);
+            if let Some(frame) = &mut self.frame {
+                let read = frame.read(out)?;
+                if read > 0 || out.is_empty() {
+                    return Ok(read);
+                }
+                let stated = frame.decoder.get_checksum_from_data();
+                if stated.is_some() && stated != frame.decoder.get_calculated_checksum() {
+                    return Err(io::Error::other("a zstd frame's checksum is wrong"));
+                }
+                (self.rest, self.frame) = (frame.get_ref(), None);
             }
-            *self = Self::new(rest)?;
+            if self.rest.is_empty() {
+                return Ok(0);
+            }
+            if let Some(rest) = behind_skippable(self.rest) {
+                self.rest = rest;
+                continue;
+            }
+            check_zstd_window(self.rest)?;
+            self.frame = Some(StreamingDecoder::new(self.rest).map_err(io::Error::other)?);
         }
     }
+}
+
+/// What follows a skippable zstd frame. `None` if the bytes begin with anything else.
+fn behind_skippable(frames: &[u8]) -> Option<&[u8]> {
+    let (magic, rest) = frames.split_first_chunk()?;
+    let (size, rest) = rest.split_first_chunk().filter(|_| u32::from_le_bytes(*magic) & !0xf == ZSTD_SKIPPABLE)?;
+    rest.get(u32::from_le_bytes(*size) as usize..)
 }
 
 /// Limits the frame's window, because the decoder keeps that much output in memory.
@@ -146,7 +185,7 @@ fn check_zstd_window(frame: &[u8]) -> io::Result<()> {
         return Err(io::Error::other("not a zstd frame"));
     }
     let window = zstd_window(&mut Reader::new(frame)).map_err(io::Error::other)?;
-    if window > ZSTD_WINDOW_BYTES_LIMIT {
+    if window > ZSTD_WINDOW_BYTES_MAX {
         return Err(io::Error::other(BeyondLimit::Window(window)));
     }
     Ok(())

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use waybill_sandbox::{HEADERS_MAX, Record};
 
 use super::compress::compress;
-use super::decompress::BeyondLimit;
-use super::records::{DECOMPRESSED_BYTES_LIMIT, RecordsError, put_varlong, read_varlong};
+use super::decompress::beyond_limit;
+use super::records::{HELD_BYTES_MAX, RecordsError, put_varlong, read_varlong};
 use super::thin::{WholeRecords, sealed};
 use super::{Canonical, Header};
 
@@ -33,8 +33,8 @@ pub fn edited<E: From<RecordsError>>(
         edit(index, &mut record)?;
         is_changed |= record != original;
         write(&mut plain, head, &record);
-        if plain.len() as u64 > DECOMPRESSED_BYTES_LIMIT {
-            return Err(unreadable(batch, io::Error::other(BeyondLimit::Bytes)).into());
+        if plain.len() as u64 > HELD_BYTES_MAX {
+            return Err(unreadable(batch, beyond_limit(HELD_BYTES_MAX)).into());
         }
         Ok(())
     })?;

@@ -141,6 +141,19 @@ impl Header {
         self.attributes & CONTROL_BIT != 0
     }
 
+    pub(super) const fn with_codec(self, codec: Codec) -> Self {
+        Self { attributes: self.attributes & !CODEC_MASK | codec.id(), ..self }
+    }
+
+    pub(super) const fn with_create_time(self) -> Self {
+        Self { attributes: self.attributes & !LOG_APPEND_TIME_BIT, ..self }
+    }
+
+    pub(super) const fn in_txn_of(self, producer_id: i64) -> Self {
+        let producer_epoch = if self.producer_epoch < 0 { 0 } else { self.producer_epoch };
+        Self { attributes: self.attributes | TRANSACTIONAL_BIT, producer_id, producer_epoch, ..self }
+    }
+
     pub(super) const fn set_log_append_time(&mut self, time_ms: i64) {
         self.attributes |= LOG_APPEND_TIME_BIT;
         self.max_timestamp_ms = time_ms;

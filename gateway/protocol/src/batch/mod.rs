@@ -1,4 +1,5 @@
-//! Record batches: validated, made canonical and stamped with offsets. They stay compressed as the producer sent them.
+//! Record batches: validated, made canonical and stamped with offsets. They stay compressed as the producer sent them,
+//! unless the topic names a codec.
 //!
 //! Apart from its 61-byte header, a batch is opaque to everyone but producer and consumer. [`produced`] turns what a
 //! producer sent into a [`Canonical`] batch: its checksum is verified, Kafka's rules are checked, and its base offset
@@ -12,16 +13,16 @@
 //! Records are read only in these places, all with bounds:
 //! - [`first_at_or_after`], for ListOffsets by timestamp;
 //! - [`RecordRules`], to check that they are readable and meet the topic's rules;
-//! - [`max_timestamp_ms`], for clients that leave this header field to the broker;
+//! - [`recompressed`] and [`renumbered`], for the few batches that are not stored as they came;
 //! - [`without`], for compaction;
 //! - [`inspect`] and [`edited`], for contracts.
 
 pub mod build;
 mod compress;
-mod dated;
 mod decompress;
 mod edit;
 mod header;
+mod recode;
 mod records;
 mod rules;
 mod search;
@@ -34,11 +35,13 @@ use thiserror::Error;
 
 use header::{CHECKED_FROM, LENGTH_END};
 
-pub use dated::max_timestamp_ms;
+pub use compress::Compression;
+pub use decompress::ZSTD_WINDOW_BYTES_MAX;
 pub use edit::{edited, inspect};
 pub use header::{Codec, HEADER_BYTES, Header};
-pub use records::{DECOMPRESSED_BYTES_LIMIT, RecordsError};
-pub use rules::{FAULTS_NAMED_MAX, Fault, FaultKind, RecordRules};
+pub use recode::{recompressed, renumbered};
+pub use records::{DECOMPRESSED_BYTES_MAX, HELD_BYTES_MAX, RecordsError};
+pub use rules::{Checked, FAULTS_NAMED_MAX, Fault, FaultKind, RecordRules};
 pub use search::{Found, first_at_or_after};
 pub use stamp::Stamped;
 pub use thin::{WholeRecord, WholeRecords, empty, taken_out, without};
@@ -94,9 +97,6 @@ pub enum BatchError {
         /// The first sequence number.
         sequence: i32,
     },
-    /// Only brokers may set the timestamp type to LogAppendTime.
-    #[error("timestamp type LogAppendTime from a client")]
-    TimestampType,
 }
 
 /// What the ledger and the contracts need to know of a batch.
@@ -252,9 +252,6 @@ impl Canonical {
         }
         if self.header.is_control() {
             return Err(BatchError::Control);
-        }
-        if self.header.is_log_append_time() {
-            return Err(BatchError::TimestampType);
         }
         if (id >= 0 && sequence < 0) || (id < 0 && self.header.is_transactional()) {
             return Err(BatchError::Sequence { id, sequence });

@@ -1,16 +1,18 @@
 //! Streams a batch's records, within bounds, for checks that need more than the header.
 
-use std::io::{self, Read};
+use std::io::{self, BufRead, Read};
 
 use bytes::BufMut;
 use thiserror::Error;
 
-use super::decompress::{BeyondLimit, Limited, reader};
+use super::decompress::{BeyondLimit, Plain, beyond_limit, reader};
 use super::header::Codec;
 use super::{BatchError, Canonical};
 
-/// The most that is decompressed of one batch: as much as the largest request can hold without compression.
-pub const DECOMPRESSED_BYTES_LIMIT: u64 = 128 * 1024 * 1024;
+/// The most that is decompressed of one batch, to check or search it. That takes time, but no memory.
+pub const DECOMPRESSED_BYTES_MAX: u64 = 1 << 30;
+/// The same where records are held in memory: for compaction, erasure and contracts.
+pub const HELD_BYTES_MAX: u64 = 128 << 20;
 
 /// The parsed part of a record. Its key, value and headers are skipped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -62,7 +64,7 @@ pub(super) struct Records<'a> {
 enum Source<'a> {
     /// Uncompressed records, which can be skipped without reading them.
     Plain(&'a [u8]),
-    Compressed(Limited<Box<dyn Read + 'a>>),
+    Compressed(Plain<'a>),
 }
 
 impl<'a> Records<'a> {
@@ -72,20 +74,19 @@ impl<'a> Records<'a> {
         let from = if codec == Codec::None {
             Source::Plain(&batch.records)
         } else {
-            let plain = reader(codec, &batch.records).map_err(|reason| RecordsError::Unreadable { codec, reason })?;
-            Source::Compressed(Limited::new(plain, DECOMPRESSED_BYTES_LIMIT))
+            Source::Compressed(reader(codec, &batch.records, DECOMPRESSED_BYTES_MAX))
         };
         Ok(Self { from, codec, base_timestamp_ms: header.base_timestamp_ms, left: header.record_count })
     }
 
-    /// Checks that nothing follows the last record.
-    pub(super) fn check_end(mut self) -> Result<(), RecordsError> {
-        let behind = match &mut self.from {
-            Source::Plain(rest) => Ok(rest.len()),
-            Source::Compressed(from) => from.read(&mut [0]),
+    /// Checks that nothing follows the last record. Returns how many bytes were decompressed, if any.
+    pub(super) fn check_end(mut self) -> Result<Option<u64>, RecordsError> {
+        let end = match &mut self.from {
+            Source::Plain(rest) => Ok((rest.len(), None)),
+            Source::Compressed(from) => from.read(&mut [0]).map(|behind| (behind, Some(from.get_ref().bytes))),
         };
-        match behind {
-            Ok(0) => Ok(()),
+        match end {
+            Ok((0, bytes)) => Ok(bytes),
             Ok(_) => Err(self.unreadable(io::Error::other("bytes after the last record"))),
             Err(reason) => Err(self.unreadable(reason)),
         }
@@ -114,40 +115,67 @@ impl Iterator for Records<'_> {
 
 impl Source<'_> {
     fn read_record(&mut self, base_timestamp_ms: i64) -> io::Result<Record> {
-        match self {
+        let (record, left) = match self {
             Source::Plain(rest) => {
-                let length = usize::try_from(read_length(rest)?).unwrap_or(usize::MAX);
-                read_head(&mut rest.split_off(..length).ok_or(io::ErrorKind::UnexpectedEof)?, base_timestamp_ms)
+                let length = read_length(rest)?;
+                let mut body = rest.split_off(..length).ok_or_else(too_short)?;
+                (read_body(&mut body, base_timestamp_ms)?, body.len() as u64)
             }
             Source::Compressed(from) => {
-                let length = read_length(from)?;
-                let mut rest = from.take(length);
-                let record = read_head(&mut rest, base_timestamp_ms)?;
-                io::copy(&mut rest, &mut io::sink())?;
-                if rest.limit() > 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(record) }
+                let length = read_length(from)? as u64;
+                if length > DECOMPRESSED_BYTES_MAX {
+                    return Err(beyond_limit(DECOMPRESSED_BYTES_MAX));
+                }
+                let mut body = from.take(length);
+                (read_body(&mut body, base_timestamp_ms)?, body.limit())
             }
-        }
+        };
+        if left == 0 { Ok(record) } else { Err(io::Error::other("a record is longer than its key, value and headers")) }
     }
 }
 
-fn read_length(from: &mut impl Read) -> io::Result<u64> {
-    let length = read_varlong(from)?;
-    u64::try_from(length).map_err(|_| io::Error::other(format!("record of {length} bytes")))
+/// Reads what follows a record's length, as Kafka's `DefaultRecord` does.
+fn read_body(body: &mut impl BufRead, base_timestamp_ms: i64) -> io::Result<Record> {
+    let _attributes = read_byte(body)?;
+    let timestamp_ms = base_timestamp_ms.saturating_add(read_varlong(body)?);
+    let offset_delta = read_varint(body)?;
+    let has_key = skip_part(body)?;
+    skip_part(body)?;
+    let headers = read_varint(body)?;
+    if headers < 0 {
+        return Err(io::Error::other(format!("a record with {headers} headers")));
+    }
+    for _ in 0..headers {
+        if !skip_part(body)? {
+            return Err(io::Error::other("a header without a name"));
+        }
+        skip_part(body)?;
+    }
+    Ok(Record { offset_delta, timestamp_ms, has_key })
 }
 
-/// Reads the fields between a record's length and its key.
-fn read_head(record: &mut impl Read, base_timestamp_ms: i64) -> io::Result<Record> {
-    let mut attributes = [0];
-    record.read_exact(&mut attributes)?;
-    let timestamp_delta = read_varlong(record)?;
-    let offset_delta = read_varlong(record)?;
-    let key_bytes = read_varlong(record)?;
-    Ok(Record {
-        offset_delta: i32::try_from(offset_delta)
-            .map_err(|_| io::Error::other(format!("record with offset delta {offset_delta}")))?,
-        timestamp_ms: base_timestamp_ms.saturating_add(timestamp_delta),
-        has_key: key_bytes >= 0,
-    })
+/// Skips a key or a value. False if it is null, which any negative length means.
+fn skip_part(from: &mut impl BufRead) -> io::Result<bool> {
+    let Ok(mut left) = usize::try_from(read_varint(from)?) else { return Ok(false) };
+    while left > 0 {
+        let step = from.fill_buf()?.len().min(left);
+        if step == 0 {
+            return Err(too_short());
+        }
+        from.consume(step);
+        left -= step;
+    }
+    Ok(true)
+}
+
+fn read_length(from: &mut impl BufRead) -> io::Result<usize> {
+    let length = read_varint(from)?;
+    usize::try_from(length).map_err(|_| io::Error::other(format!("a record of {length} bytes")))
+}
+
+#[cold]
+fn too_short() -> io::Error {
+    io::Error::new(io::ErrorKind::UnexpectedEof, "a record ends before its lengths and counts say")
 }
 
 pub(super) fn put_varlong(out: &mut impl BufMut, value: i64) {
@@ -159,15 +187,32 @@ pub(super) fn put_varlong(out: &mut impl BufMut, value: i64) {
     out.put_u8(rest as u8);
 }
 
-pub(super) fn read_varlong(from: &mut impl Read) -> io::Result<i64> {
-    let mut value: u64 = 0;
-    for shift in (0..64).step_by(7) {
-        let mut byte = [0];
-        from.read_exact(&mut byte)?;
-        value |= u64::from(byte[0] & 0x7f) << shift;
-        if byte[0] < 0x80 {
+pub(super) fn read_varlong(from: &mut impl BufRead) -> io::Result<i64> {
+    read_zigzag(from, i64::BITS)
+}
+
+/// Clients differ in what they make of more than 32 bits, so these are refused.
+fn read_varint(from: &mut impl BufRead) -> io::Result<i32> {
+    i32::try_from(read_zigzag(from, i32::BITS)?).map_err(io::Error::other)
+}
+
+#[inline(always)]
+fn read_zigzag(from: &mut impl BufRead, bits: u32) -> io::Result<i64> {
+    let (mut value, mut shift) = (0_u64, 0);
+    while shift < bits {
+        let byte = read_byte(from)?;
+        value |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
             return Ok((value >> 1).cast_signed() ^ -(value & 1).cast_signed());
         }
+        shift += 7;
     }
     Err(io::Error::other("variable-length integer without an end"))
+}
+
+#[inline(always)]
+fn read_byte(from: &mut impl BufRead) -> io::Result<u8> {
+    let Some(&byte) = from.fill_buf()?.first() else { return Err(too_short()) };
+    from.consume(1);
+    Ok(byte)
 }

@@ -1,9 +1,10 @@
-//! A topic's rules for individual records, which the header alone cannot answer (Kafka's `LogValidator`).
+//! Checks a producer's records: that consumers can read them, and that they meet the topic's rules (Kafka's `LogValidator`).
 
 use std::ops::RangeInclusive;
 
+use super::Canonical;
+use super::decompress::check_framing;
 use super::records::{Records, RecordsError};
-use super::{Canonical, Header};
 
 /// How many records are named when a batch is refused. The rest of the batch is refused with them anyway.
 pub const FAULTS_NAMED_MAX: usize = 1_000;
@@ -40,22 +41,30 @@ pub struct Fault {
     pub kind: FaultKind,
 }
 
-impl RecordRules {
-    /// Whether the records must be read. The header may be enough.
-    pub fn need_records(&self, header: &Header) -> bool {
-        let late = |times: &RangeInclusive<i64>| {
-            // Only a lower bound needs every record. The latest time is in the header, if the client set it.
-            *times.start() > i64::MIN || header.max_timestamp_ms > *times.end() || !header.has_max_timestamp()
-        };
-        self.keyed || self.timestamps_ms.as_ref().is_some_and(late)
-    }
+/// What reading all records of a batch has shown.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Checked {
+    /// The first records that break a rule, in order.
+    pub faults: Vec<Fault>,
+    /// The latest timestamp, or -1. Some clients leave it to the broker to find.
+    pub max_timestamp_ms: i64,
+    /// Whether each record's offset is its place in the batch.
+    pub is_numbered: bool,
+    /// The size of the records without compression.
+    pub plain_bytes: u64,
+}
 
-    /// The first records that break a rule, in order; none if all is well.
-    pub fn faults(&self, batch: &Canonical) -> Result<Vec<Fault>, RecordsError> {
-        let mut faults = Vec::new();
+impl RecordRules {
+    /// Reads every record.
+    pub fn check(&self, batch: &Canonical) -> Result<Checked, RecordsError> {
+        let codec = batch.facts.codec;
+        check_framing(codec, &batch.records).map_err(|reason| RecordsError::Unreadable { codec, reason })?;
+        let (mut faults, mut max_timestamp_ms, mut is_numbered) = (Vec::new(), NO_TIMESTAMP, true);
         let mut records = Records::of(batch)?;
         for (index, record) in (0..).zip(&mut records) {
             let record = record?;
+            max_timestamp_ms = max_timestamp_ms.max(record.timestamp_ms);
+            is_numbered &= record.offset_delta == index;
             let kind = if self.keyed && !record.has_key {
                 FaultKind::NoKey
             } else if !self.allows_time(record.timestamp_ms) {
@@ -63,13 +72,12 @@ impl RecordRules {
             } else {
                 continue;
             };
-            faults.push(Fault { index, kind });
-            if faults.len() == FAULTS_NAMED_MAX {
-                return Ok(faults);
+            if faults.len() < FAULTS_NAMED_MAX {
+                faults.push(Fault { index, kind });
             }
         }
-        records.check_end()?;
-        Ok(faults)
+        let plain_bytes = records.check_end()?.unwrap_or(batch.records.len() as u64);
+        Ok(Checked { faults, max_timestamp_ms, is_numbered, plain_bytes })
     }
 
     fn allows_time(&self, time_ms: i64) -> bool {
@@ -79,7 +87,7 @@ impl RecordRules {
 
 #[cfg(test)]
 mod tests {
-    use super::super::build::Builder;
+    use super::super::build::{Builder, every_codec};
     use super::super::header::Codec;
     use super::super::produced;
     use super::*;
@@ -104,7 +112,7 @@ mod tests {
     fn records_without_a_key_are_named_and_an_empty_key_is_one() {
         for batch in [mixed(), mixed().compress(Codec::Gzip, gzip)] {
             let batch = produced(batch.build()).expect("a batch");
-            let faults = KEYED.faults(&batch).expect("readable");
+            let faults = KEYED.check(&batch).expect("readable").faults;
             assert_eq!(faults, [1, 3].map(|index| Fault { index, kind: FaultKind::NoKey }));
         }
     }
@@ -113,7 +121,7 @@ mod tests {
     fn records_out_of_time_are_named_and_those_without_a_time_are_not() {
         let rules = RecordRules { keyed: false, timestamps_ms: Some(1_001..=1_002) };
         let batch = produced(mixed().record(NO_TIMESTAMP, None, None).build()).expect("a batch");
-        let faults = rules.faults(&batch).expect("readable");
+        let faults = rules.check(&batch).expect("readable").faults;
         assert_eq!(
             faults,
             [(0, 1_000), (3, 1_003)].map(|(index, time)| Fault { index, kind: FaultKind::Timestamp(time) })
@@ -125,42 +133,74 @@ mod tests {
         let zstd = |plain: &[u8]| ruzstd::encoding::compress_to_vec(plain, ruzstd::encoding::CompressionLevel::Fastest);
         let in_two = |plain: &[u8]| [zstd(&plain[..9]), zstd(&plain[9..])].concat();
         let batch = produced(mixed().compress(Codec::Zstd, in_two).build()).expect("a batch");
-        assert_eq!(KEYED.faults(&batch).expect("readable").len(), 2);
+        assert_eq!(KEYED.check(&batch).expect("readable").faults.len(), 2);
         for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
             let noise = produced(mixed().compress(codec, |_| vec![0xff; 90]).build()).expect("well formed");
-            let error = RecordRules::default().faults(&noise).expect_err("unreadable");
+            let error = RecordRules::default().check(&noise).expect_err("unreadable");
             assert!(!error.is_beyond_limit(), "{codec:?}: {error}");
         }
     }
 
     #[test]
-    fn a_batch_is_looked_into_only_where_its_header_is_not_enough() {
-        let header = *produced(mixed().build()).expect("a batch").header();
-        let times = |times| RecordRules { keyed: false, timestamps_ms: Some(times) };
-        assert!(!RecordRules::default().need_records(&header));
-        assert!(KEYED.need_records(&header));
-        assert!(!times(i64::MIN..=1_003).need_records(&header));
-        assert!(times(i64::MIN..=1_002).need_records(&header));
-        assert!(times(0..=1_003).need_records(&header));
-        let undated = Header { max_timestamp_ms: -1, ..header };
-        assert!(times(i64::MIN..=1_003).need_records(&undated), "it hides no record that is too late");
+    fn the_records_say_what_the_header_does_not() {
+        for (codec, compress) in every_codec() {
+            let undated = mixed().header(|header| header.max_timestamp_ms = -1).compress(codec, compress);
+            let checked = RecordRules::default().check(&produced(undated.build()).expect("a batch")).expect("readable");
+            let expected = Checked { faults: Vec::new(), max_timestamp_ms: 1_003, is_numbered: true, plain_bytes: 41 };
+            assert_eq!(checked, expected, "{codec:?}");
+        }
+    }
+
+    #[test]
+    fn a_record_whose_lengths_or_counts_are_false_is_refused_in_every_codec() {
+        // After its length: attributes, timestamp, offset, key, value, headers. Numbers are doubled, and 1 is -1.
+        let good: [&[u8]; 3] = [&[0, 0, 0, 1, 2, b'v', 0], &[0, 0, 0, 3, 5, 0], &[0, 0, 0, 1, 1, 2, 2, 0xff, 1]];
+        let bad: [&[u8]; 8] = [
+            &[0, 0, 0, 1, 2, b'v', 2],
+            &[0, 0, 0, 1, 2, b'v', 1],
+            &[0, 0, 0, 1, 8, b'v', 0],
+            &[0, 0, 0, 1, 0, 0, 0],
+            &[0, 0, 0, 20, 2, b'v', 0],
+            &[0, 0, 0, 1, 1, 2, 1, 1],
+            &[0, 0, 0, 1, 1, 2, 2, b'h', 4, b'v'],
+            &[0, 0, 0, 0x80, 0x80, 0x80, 0x80, 0x80, 0, 1, 0],
+        ];
+        for (codec, compress) in every_codec() {
+            let is_read = |body: &[u8]| {
+                let record = |_: &[u8]| compress(&[&[body.len() as u8 * 2], body].concat());
+                let batch = produced(Builder::new(0).record(0, None, None).compress(codec, record).build());
+                RecordRules::default().check(&batch.expect("a good header")).is_ok()
+            };
+            assert_eq!((good.map(is_read), bad.map(is_read)), ([true; 3], [false; 8]), "{codec:?}");
+        }
+    }
+
+    #[test]
+    fn zstd_is_read_with_the_windows_that_kafka_reads() {
+        // A skippable frame, and one with a window of 2^exponent bytes and a single raw block.
+        let window = |exponent: u8| {
+            let frames = |plain: &[u8]| {
+                let skipped = [0x5a, 0x2a, 0x4d, 0x18, 1, 0, 0, 0, 9];
+                let block = ((plain.len() as u32) << 3 | 1).to_le_bytes();
+                [&skipped[..], &[0x28, 0xb5, 0x2f, 0xfd, 0, (exponent - 10) << 3], &block[..3], plain].concat()
+            };
+            KEYED.check(&produced(mixed().compress(Codec::Zstd, frames).build()).expect("a batch"))
+        };
+        assert_eq!(window(27).expect("readable").faults.len(), 2);
+        assert!(window(28).expect_err("too large").is_beyond_limit());
     }
 
     #[test]
     fn not_all_of_a_million_faults_are_named() {
         let builder = (0..FAULTS_NAMED_MAX + 5).fold(Builder::new(0), |builder, _| builder.record(1, None, None));
-        let faults = KEYED.faults(&produced(builder.build()).expect("a batch")).expect("readable");
+        let faults = KEYED.check(&produced(builder.build()).expect("a batch")).expect("readable").faults;
         assert_eq!(faults.len(), FAULTS_NAMED_MAX);
     }
 
     #[test]
     fn what_cannot_be_read_is_an_error_and_no_bomb_is_unfolded() {
-        let bomb = |_: &[u8]| {
-            // One record that claims 200 MB, of zeros: its key is empty.
-            let mut plain = vec![0; 200_000_000];
-            plain[..5].copy_from_slice(&[0x80, 0x88, 0xde, 0xbe, 0x01]);
-            gzip(&plain)
-        };
+        // A record that claims 1.5 GiB.
+        let bomb = |_: &[u8]| gzip(&[0x80, 0x80, 0x80, 0x80, 0x0c, 0, 0, 0]);
         let keyed = || Builder::new(0).record(5, Some(b"key"), None);
         let cut = |plain: &[u8]| plain[..plain.len() - 1].to_vec();
         let longer = |plain: &[u8]| [plain, b"more"].concat();
@@ -170,7 +210,7 @@ mod tests {
             (keyed().compress(Codec::None, cut), "end"),
             (keyed().compress(Codec::None, longer), "after the last record"),
         ] {
-            let error = KEYED.faults(&produced(batch.build()).expect("well formed")).expect_err("unreadable");
+            let error = KEYED.check(&produced(batch.build()).expect("well formed")).expect_err("unreadable");
             assert!(error.to_string().contains(said), "{said}: {error}");
         }
     }

@@ -12,24 +12,25 @@ pub struct Found {
     pub timestamp_ms: i64,
 }
 
-/// The first record with a timestamp at or after `timestamp_ms`, if the batch has one.
+/// The first record from `first_delta` on with a timestamp at or after `timestamp_ms`, if the batch has one.
 ///
-/// Decompresses as a stream and stops at the record. Where the records cannot be read, the batch's first offset is a
-/// safe answer: no record at or after the time lies before it.
-pub fn first_at_or_after(batch: &Canonical, timestamp_ms: i64) -> Result<Option<Found>, RecordsError> {
+/// Decompresses as a stream and stops at the record. Where the records cannot be read, `first_delta` is a safe answer:
+/// no such record lies before it.
+pub fn first_at_or_after(
+    batch: &Canonical,
+    timestamp_ms: i64,
+    first_delta: i32,
+) -> Result<Option<Found>, RecordsError> {
     let header = batch.header();
-    let late_enough = header.max_timestamp_ms >= timestamp_ms;
     if header.is_log_append_time() {
-        return Ok(late_enough.then_some(Found { offset_delta: 0, timestamp_ms: header.max_timestamp_ms }));
-    }
-    if !late_enough && header.has_max_timestamp() {
-        return Ok(None);
+        let found = Found { offset_delta: first_delta, timestamp_ms: header.max_timestamp_ms };
+        return Ok((found.timestamp_ms >= timestamp_ms).then_some(found));
     }
     for record in Records::of(batch)? {
         let Record { offset_delta, timestamp_ms: time_ms, .. } = record?;
-        if time_ms >= timestamp_ms {
-            // The producer may have lied, so clamp the offset to the batch.
-            let offset_delta = offset_delta.min(header.last_offset_delta).max(0);
+        // The sender may have lied, so clamp the offset to the batch.
+        let offset_delta = offset_delta.min(header.last_offset_delta).max(0);
+        if time_ms >= timestamp_ms && offset_delta >= first_delta {
             return Ok(Some(Found { offset_delta, timestamp_ms: time_ms }));
         }
     }
@@ -60,7 +61,9 @@ mod tests {
         for (codec, compress) in every_codec() {
             let batch = batch(builder().compress(codec, compress));
             let at = |time| {
-                first_at_or_after(&batch, time).expect("readable").map(|found| (found.offset_delta, found.timestamp_ms))
+                first_at_or_after(&batch, time, 0)
+                    .expect("readable")
+                    .map(|found| (found.offset_delta, found.timestamp_ms))
             };
             assert_eq!(at(i64::MIN), Some((0, 1_000)), "{codec:?}");
             assert_eq!(at(1_000), Some((0, 1_000)), "{codec:?}");
@@ -85,7 +88,7 @@ mod tests {
                 builder.record(1_000 + n * n, Some(key.as_bytes()), Some(value.as_bytes()))
             });
             let batch = batch(sixty.compress(codec, |_| golden.to_vec()));
-            let found = first_at_or_after(&batch, 1_000 + 58 * 58 + 1).expect("readable");
+            let found = first_at_or_after(&batch, 1_000 + 58 * 58 + 1, 0).expect("readable");
             assert_eq!(found, Some(Found { offset_delta: 59, timestamp_ms: 1_000 + 59 * 59 }), "{codec:?}");
         }
     }
@@ -94,28 +97,31 @@ mod tests {
     fn records_under_the_brokers_time_are_all_at_that_time() {
         let stamped = batch(builder()).stamp_with_log_append_time(0, 0, 9_000).to_bytes();
         let batch = Canonical::from_stored(stamped).expect("a batch");
-        let found = first_at_or_after(&batch, 8_999).expect("readable").expect("found");
+        let found = first_at_or_after(&batch, 8_999, 0).expect("readable").expect("found");
         assert_eq!(found, Found { offset_delta: 0, timestamp_ms: 9_000 });
-        assert_eq!(first_at_or_after(&batch, 9_001).expect("readable"), None);
+        assert_eq!(first_at_or_after(&batch, 9_001, 0).expect("readable"), None);
+    }
+
+    #[test]
+    fn records_before_the_log_start_are_passed() {
+        let from =
+            |delta| first_at_or_after(&batch(builder()), 1_010, delta).expect("readable").map(|it| it.offset_delta);
+        assert_eq!([0, 1, 2, 5, 6].map(from), [Some(1), Some(1), Some(3), Some(5), None]);
     }
 
     #[test]
     fn a_maximum_that_no_record_has_finds_nothing() {
         let batch = batch(builder().header(|header| header.max_timestamp_ms = 99_999));
-        assert_eq!(first_at_or_after(&batch, 50_000).expect("readable"), None);
+        assert_eq!(first_at_or_after(&batch, 50_000, 0).expect("readable"), None);
     }
 
     #[test]
     fn a_bomb_is_cut_off_at_the_limit() {
         for (codec, compress) in [(Codec::Gzip, gzip as Compress), (Codec::Lz4, lz4)] {
-            // One record that claims 200 MB, of zeros.
-            let bomb = |_: &[u8]| {
-                let mut plain = vec![0; 200_000_000];
-                plain[..5].copy_from_slice(&[0x80, 0x88, 0xde, 0xbe, 0x01]);
-                compress(&plain)
-            };
+            // A record that claims 1.5 GiB.
+            let bomb = |_: &[u8]| compress(&[0x80, 0x80, 0x80, 0x80, 0x0c, 0, 0, 0]);
             let bomb = batch(Builder::new(0).record(5, None, None).compress(codec, bomb));
-            let error = first_at_or_after(&bomb, 1).expect_err("too much");
+            let error = first_at_or_after(&bomb, 1, 0).expect_err("too much");
             assert!(error.to_string().contains("limit"), "{error}");
         }
     }
@@ -125,7 +131,7 @@ mod tests {
         // Magic, no single segment, window descriptor of 2^(10 + 30) bytes.
         let frame = |_: &[u8]| vec![0x28, 0xb5, 0x2f, 0xfd, 0x00, 0xf0, 0x01, 0x00, 0x00];
         let batch = batch(Builder::new(0).record(5, None, None).compress(Codec::Zstd, frame));
-        let error = first_at_or_after(&batch, 1).expect_err("refused");
+        let error = first_at_or_after(&batch, 1, 0).expect_err("refused");
         assert!(error.to_string().contains("window"), "{error}");
     }
 
@@ -133,7 +139,7 @@ mod tests {
     fn a_snappy_block_that_claims_too_much_is_refused_before_it_is_allocated() {
         let block = |_: &[u8]| vec![0xff, 0xff, 0xff, 0xff, 0x0f, 0x00];
         let batch = batch(Builder::new(0).record(5, None, None).compress(Codec::Snappy, block));
-        assert!(first_at_or_after(&batch, 1).expect_err("refused").to_string().contains("more than it can hold"));
+        assert!(first_at_or_after(&batch, 1, 0).expect_err("refused").to_string().contains("more than it can hold"));
     }
 
     #[test]
@@ -145,7 +151,7 @@ mod tests {
                 let at = super::super::HEADER_BYTES + seed * 7919 % (bytes.len() - super::super::HEADER_BYTES);
                 bytes[at] ^= 1 << (seed % 8);
                 let batch = Canonical::from_stored(Bytes::from(bytes)).expect("well formed");
-                let _ = first_at_or_after(&batch, 1_020);
+                let _ = first_at_or_after(&batch, 1_020, 0);
             }
             let cut = builder().compress(codec, |plain| {
                 let mut compressed = compress(plain);
@@ -153,7 +159,7 @@ mod tests {
                 compressed
             });
             let cut = Canonical::from_stored(cut.build()).expect("well formed");
-            assert!(first_at_or_after(&cut, 1_020).is_err(), "{codec:?}");
+            assert!(first_at_or_after(&cut, 1_020, 0).is_err(), "{codec:?}");
         }
     }
 }

@@ -13,11 +13,13 @@ use super::header::{CHECKED_FROM, HEADER_BYTES, Header, LENGTH_END};
 pub struct Stamped {
     header: [u8; HEADER_BYTES],
     records: Bytes,
+    /// The first offset of its transaction, if that was aborted.
+    pub aborted_from: Option<i64>,
 }
 
 impl Stamped {
     pub(super) fn new(header: &Header, records: Bytes) -> Self {
-        Self { header: header.write(), records }
+        Self { header: header.write(), records, aborted_from: None }
     }
 
     /// An empty batch in place of removed records, so that consumers advance past their offsets. Kafka's log cleaner
@@ -54,19 +56,37 @@ impl Stamped {
         let bytes = builder
             .header(|header| *header = Header { base_offset: offset, leader_epoch, attributes, ..*header })
             .build();
-        Self { header: std::array::from_fn(|at| bytes[at]), records: bytes.slice(HEADER_BYTES..) }
+        Self { header: std::array::from_fn(|at| bytes[at]), records: bytes.slice(HEADER_BYTES..), aborted_from: None }
     }
 
-    /// A batch whose timestamps are the broker's: `message.timestamp.type=LogAppendTime`.
-    ///
-    /// Consumers then use the header's maximum as every record's timestamp. The records are not read: the new checksum
-    /// is derived from the old one (CRCs are linear), so a damaged batch still fails its check.
+    /// A batch whose timestamps are the broker's: `message.timestamp.type=LogAppendTime`. Consumers then use the header's
+    /// maximum as every record's timestamp.
     pub(super) fn with_log_append_time(old: &Header, time_ms: i64, records: Bytes) -> Self {
-        let mut new = *old;
+        let (mut stamped, mut new) = (Self::new(old, records), *old);
         new.set_log_append_time(time_ms);
-        let checked = |header: &Header| crc32c(&header.write()[CHECKED_FROM..]);
-        new.crc ^= crc32c_combine(checked(old) ^ checked(&new), 0, records.len());
-        Self::new(&new, records)
+        stamped.replace_header(new);
+        stamped
+    }
+
+    /// Makes it a batch of this producer's transaction.
+    pub(crate) fn move_to_txn_of(&mut self, producer_id: i64) {
+        let old = self.header();
+        if !old.is_transactional() || old.producer_id != producer_id {
+            self.replace_header(old.in_txn_of(producer_id));
+        }
+    }
+
+    /// The records are not read: the new checksum is derived from the old one (CRCs are linear), so a damaged batch still
+    /// fails its check.
+    fn replace_header(&mut self, mut new: Header) {
+        let checked = |header: &[u8]| crc32c(&header[CHECKED_FROM..]);
+        new.crc ^= crc32c_combine(checked(&self.header) ^ checked(&new.write()), 0, self.records.len());
+        self.header = new.write();
+    }
+
+    /// Its header.
+    pub fn header(&self) -> Header {
+        Header::read(&self.header).expect("it was written from a header")
     }
 
     /// The batch in two pieces, for a vectored write.

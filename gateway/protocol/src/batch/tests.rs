@@ -112,7 +112,8 @@ fn log_append_time_sets_bit_maximum_and_checksum() {
     assert_eq!(header.crc, crc32c(&stamped[CHECKED_FROM..]));
     let records = read_by_reference(stamped.clone());
     assert!(records.iter().all(|record| record.timestamp_type == TimestampType::LogAppend));
-    assert_eq!(produced(stamped), Err(BatchError::TimestampType), "a client may not say so");
+    let again = produced(stamped).and_then(|batch| batch.with_create_time()).expect("a batch");
+    assert!(!again.header().is_log_append_time() && again.check_crc().is_ok());
 }
 
 #[test]
@@ -138,7 +139,6 @@ fn refusals_say_what_is_wrong() {
     }
     assert_eq!(changed(|header| header.attributes = 5), BatchError::Codec(5));
     assert_eq!(changed(|header| header.attributes = 1 << 5), BatchError::Control);
-    assert_eq!(changed(|header| header.attributes = 1 << 3), BatchError::TimestampType);
     assert_eq!(changed(|header| header.attributes = 1 << 4), BatchError::Sequence { id: -1, sequence: -1 });
     assert_eq!(changed(|header| header.producer_id = 8), BatchError::Sequence { id: 8, sequence: -1 });
 }
@@ -215,7 +215,7 @@ proptest! {
         let bytes = Bytes::from(bytes);
         let _ = produced(bytes.clone());
         for batch in split(bytes).flatten() {
-            let _ = first_at_or_after(&batch, 0);
+            let _ = first_at_or_after(&batch, 0, 0);
             let _ = batch.stamp_with_log_append_time(-1, -1, i64::MIN);
         }
     }

@@ -8,9 +8,9 @@ use crc32c::{crc32c, crc32c_append};
 
 use super::build::Builder;
 use super::compress::compress;
-use super::decompress::{Limited, reader};
+use super::decompress::{Plain, reader};
 use super::header::{CHECKED_FROM, Codec, HEADER_BYTES, Header, LENGTH_END};
-use super::records::{DECOMPRESSED_BYTES_LIMIT, RecordsError, put_varlong, read_varlong};
+use super::records::{HELD_BYTES_MAX, RecordsError, put_varlong, read_varlong};
 use super::{BatchError, Canonical};
 
 /// A record with all its bytes.
@@ -52,7 +52,7 @@ impl WholeRecord {
 
 /// The records of a batch with all their bytes, one after the other. Ends after the first error.
 pub struct WholeRecords<'a> {
-    from: Limited<Box<dyn Read + 'a>>,
+    from: Plain<'a>,
     codec: Codec,
     left: i32,
 }
@@ -63,8 +63,7 @@ impl<'a> WholeRecords<'a> {
         let header = batch.header();
         let codec = header.codec()?;
         let codec = if batch.records.is_empty() { Codec::None } else { codec };
-        let plain = reader(codec, &batch.records).map_err(|reason| RecordsError::Unreadable { codec, reason })?;
-        Ok(Self { from: Limited::new(plain, DECOMPRESSED_BYTES_LIMIT), codec, left: header.record_count })
+        Ok(Self { from: reader(codec, &batch.records, HELD_BYTES_MAX), codec, left: header.record_count })
     }
 
     /// Whether nothing follows what has been read.

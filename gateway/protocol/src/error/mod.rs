@@ -337,7 +337,6 @@ impl From<BatchError> for Refusal {
         match error {
             BatchError::Checksum { .. } | BatchError::Truncated | BatchError::Length(_) => Self::CorruptBatch,
             BatchError::Codec(_) => Self::UnsupportedCompression,
-            BatchError::TimestampType => Self::InvalidTimestamp,
             BatchError::Empty
             | BatchError::Several
             | BatchError::Magic(_)

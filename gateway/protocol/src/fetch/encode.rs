@@ -1,9 +1,10 @@
 //! A hand-written Fetch response encoder. `kafka-protocol` would copy every record, whereas this keeps them as slices
 //! of their buffers.
 
+use super::aborted::Aborted;
 use crate::batch::Stamped;
 use crate::error::Refusal;
-use crate::wire::response::{Response, throttle_time_ms};
+use crate::wire::response::{Response, put_varint, throttle_time_ms};
 use crate::wire::versions::{self, Api};
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::TopicName;
@@ -35,6 +36,8 @@ pub struct FetchedPartition {
     pub ends: Ends,
     /// In the order of their offsets.
     pub batches: Vec<Stamped>,
+    /// `None` for a consumer that reads aborted batches too.
+    pub aborted: Option<Vec<Aborted>>,
 }
 
 /// Where a partition begins and ends.
@@ -65,6 +68,7 @@ impl FetchedPartition {
             refusal: Some(refusal),
             ends: Ends { log_start_offset: -1, last_stable_offset: -1, high_watermark: -1 },
             batches: Vec::new(),
+            aborted: None,
         }
     }
 }
@@ -131,7 +135,7 @@ impl Writer {
         if version >= 5 {
             self.buffer.put_i64(partition.ends.log_start_offset);
         }
-        self.count(0); // aborted transactions: their batches are left out
+        self.aborted(partition.aborted);
         if version >= 11 {
             self.buffer.put_i32(-1); // preferred read replica
         }
@@ -144,6 +148,18 @@ impl Writer {
         self.tags();
     }
 
+    fn aborted(&mut self, list: Option<Vec<Aborted>>) {
+        let Some(list) = list else {
+            return if self.flexible { put_varint(&mut self.buffer, 0) } else { self.buffer.put_i32(-1) };
+        };
+        self.count(list.len());
+        for txn in list {
+            self.buffer.put_i64(txn.producer_id);
+            self.buffer.put_i64(txn.first_offset);
+            self.tags();
+        }
+    }
+
     /// An array's length.
     fn count(&mut self, count: usize) {
         self.length(count);
@@ -151,12 +167,12 @@ impl Writer {
 
     /// Writes a length, as a compact varint (length + 1) or as an `i32`.
     fn length(&mut self, length: usize) {
-        if self.flexible { self.varint(length as u64 + 1) } else { self.buffer.put_i32(length as i32) }
+        if self.flexible { put_varint(&mut self.buffer, length as u64 + 1) } else { self.buffer.put_i32(length as i32) }
     }
 
     fn string(&mut self, text: &str) {
         if self.flexible {
-            self.varint(text.len() as u64 + 1)
+            put_varint(&mut self.buffer, text.len() as u64 + 1)
         } else {
             self.buffer.put_i16(text.len() as i16)
         }
@@ -167,14 +183,6 @@ impl Writer {
         if self.flexible {
             self.buffer.put_u8(0);
         }
-    }
-
-    fn varint(&mut self, mut value: u64) {
-        while value >= 0x80 {
-            self.buffer.put_u8(value as u8 | 0x80);
-            value >>= 7;
-        }
-        self.buffer.put_u8(value as u8);
     }
 
     /// Small records are cheaper to copy than to refer to.
@@ -236,6 +244,7 @@ mod tests {
                 refusal: None,
                 ends: Ends { log_start_offset: 2, last_stable_offset: 9, high_watermark: 10 },
                 batches,
+                aborted: Some(vec![Aborted { producer_id: 5, first_offset: 8 }]),
             };
             let refused = FetchedPartition::refused(4, Refusal::TopicDenied);
             let topics = vec![FetchedTopic { name: name.clone(), id: Uuid::max(), partitions: vec![full, refused] }];
@@ -245,6 +254,8 @@ mod tests {
             let [full, refused] = &topic.partitions[..] else { panic!("two partitions") };
             assert_eq!((full.partition_index, full.high_watermark, full.last_stable_offset), (3, 10, 9));
             assert_eq!(full.records.as_deref(), Some(&records[..]), "version {version}");
+            let aborted = full.aborted_transactions.iter().flatten().map(|txn| (txn.producer_id.0, txn.first_offset));
+            assert_eq!((aborted.collect::<Vec<_>>(), &refused.aborted_transactions), (vec![(5, 8)], &None));
             assert_eq!((refused.partition_index, refused.error_code), (4, Refusal::TopicDenied.code()));
         }
     }

@@ -18,8 +18,11 @@ pub use budget::{Place, Share};
 pub use header::{HeaderError, RequestHeader};
 pub use reader::ReadError;
 
-/// The largest frame of an authenticated client: Kafka's `socket.request.max.bytes` and a margin for the header.
-pub const FRAME_BYTES_LIMIT: usize = 104_857_600 + MARGIN_BYTES;
+/// Kafka's default of `socket.request.max.bytes`.
+pub const REQUEST_BYTES_MAX: usize = 104_857_600;
+
+/// The largest frame of an authenticated client, with a margin for what surrounds a batch.
+pub const FRAME_BYTES_LIMIT: usize = REQUEST_BYTES_MAX + MARGIN_BYTES;
 
 /// The largest frame before authentication: ApiVersions, SASL handshakes and tokens, nothing else.
 pub const UNAUTHENTICATED_FRAME_BYTES_LIMIT: usize = 64 * 1024;
@@ -140,6 +143,11 @@ impl Cutter {
     pub fn large(&self) -> Option<Large> {
         let (bytes, arrived) = (self.announced().filter(|&frame| frame > READ_BYTES)?, self.buffer.len());
         Some(Large { bytes, arrived, missing: (PREFIX_BYTES + bytes).saturating_sub(arrived) })
+    }
+
+    /// Takes what has arrived of a frame that is [too large](FrameError::Oversized), without its length prefix.
+    pub fn take_oversized(&mut self) -> Bytes {
+        std::mem::take(&mut self.buffer).freeze().split_off(PREFIX_BYTES)
     }
 
     /// Whether the stream is between frames, so that closing it here loses nothing.

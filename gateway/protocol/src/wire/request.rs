@@ -4,8 +4,11 @@
 //! `shape::check` by then. The structs are that crate's, and the records in them are slices of the frame.
 
 mod old_produce;
+mod oversized;
 mod shape;
 mod shapes;
+#[cfg(feature = "fuzzing")]
+pub mod swollen;
 
 use bytes::Bytes;
 use kafka_protocol::messages;
@@ -16,7 +19,8 @@ use crate::wire::frame::RequestHeader;
 use crate::wire::versions::{self, Api};
 
 pub use old_produce::{FIRST_SERVED as PRODUCE_FIRST_SERVED, encode_response as encode_old_produce_response};
-pub use shape::{ELEMENTS_MAX, ShapeError, TAGS_MAX};
+pub use oversized::without_records;
+pub use shape::{ELEMENTS_MAX, ShapeError, TAGS_MAX, TEXT_BYTES_MAX};
 
 /// Why a body was not decoded.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
@@ -172,6 +176,15 @@ impl Request {
             return Err(DecodeError::UnsupportedVersion { api, version });
         }
         Self::decode_body(api, version, body)
+    }
+
+    /// How many elements the arrays of a body have, without decoding it. 0 if it would not be decoded.
+    pub fn elements(header: &RequestHeader, body: &[u8]) -> usize {
+        let version = header.api_version;
+        let api = versions::served(header.api_key).filter(|row| row.supports(version)).map(|row| row.api);
+        let walked =
+            api.and_then(|api| shape::walk(shape_of(api), version, versions::is_flexible(api, version), body).ok());
+        walked.map_or(0, |(_, elements)| elements)
     }
 
     fn decode_body(api: Api, version: i16, mut body: Bytes) -> Result<Self, DecodeError> {

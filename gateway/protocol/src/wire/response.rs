@@ -35,6 +35,33 @@ impl Response {
         Ok(Self::finish(out, Vec::new()))
     }
 
+    /// Encodes a response that consists of a throttle time and one array. Only one of its elements exists at a time, which
+    /// matters where they take many times their encoded size.
+    pub fn encode_each<T: Encodable>(
+        api: Api,
+        version: i16,
+        correlation_id: i32,
+        elements: impl ExactSizeIterator<Item = T>,
+    ) -> Result<Self, EncodeError> {
+        let (mut out, is_flexible) =
+            (Self::start(api, version, correlation_id, 0), versions::is_flexible(api, version));
+        out.put_i32(0);
+        if is_flexible {
+            put_varint(&mut out, elements.len() as u64 + 1)
+        } else {
+            out.put_i32(elements.len() as i32)
+        }
+        for element in elements {
+            element.encode(&mut out, version).map_err(|error| EncodeError {
+                api,
+                version,
+                reason: error.to_string(),
+            })?;
+        }
+        out.put_bytes(0, is_flexible.into());
+        Ok(Self::finish(out, Vec::new()))
+    }
+
     /// A buffer that begins with room for the length and with the response header.
     pub fn start(api: Api, version: i16, correlation_id: i32, body_bytes: usize) -> BytesMut {
         let mut out = BytesMut::with_capacity(9 + body_bytes);
@@ -86,6 +113,15 @@ impl Response {
         }
         out.flush().await
     }
+}
+
+/// Writes an unsigned variable-length integer.
+pub(crate) fn put_varint(out: &mut BytesMut, mut value: u64) {
+    while value >= 0x80 {
+        out.put_u8(value as u8 | 0x80);
+        value >>= 7;
+    }
+    out.put_u8(value as u8);
 }
 
 /// Converts a throttle time to the field in responses.

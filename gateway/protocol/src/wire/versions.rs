@@ -44,7 +44,7 @@ apis! {
     /// Read record batches, waiting for new ones.
     Fetch = 1, 4..=16, 12;
     /// Offsets by timestamp, and the first and last ones.
-    ListOffsets = 2, 1..=8, 6;
+    ListOffsets = 2, 1..=10, 6;
     /// Brokers, topics, partitions, leaders.
     Metadata = 3, 0..=13, 9;
     /// Store a consumer group's positions.

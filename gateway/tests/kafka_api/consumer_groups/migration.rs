@@ -58,12 +58,13 @@ fn a_classic_group_becomes_one_of_consumers_and_a_classic_one_again() {
     eventually("a group of consumers", || is_listed_as(client, "consumer"));
 
     members[0].leave(client);
-    eventually("a classic group", || {
+    assert!(is_listed_as(client, "classic"), "as soon as the last of the others has left");
+    eventually("a stable group", || {
         let code = classic.heartbeat(client);
         if code == code::REBALANCE_IN_PROGRESS {
             (classic, share) = rejoin(client, id.clone());
         }
-        code == 0 && is_listed_as(client, "classic")
+        code == 0
     });
     assert_eq!((share, describe(client, 1, NAME).error_code), (vec![0, 1], code::GROUP_ID_NOT_FOUND));
 }

@@ -21,14 +21,24 @@ pub const READ_COMMITTED: i8 = 1;
 /// The offsets of the batches with records that one Fetch gives, and where its consumer goes on.
 fn read(client: &mut Client, request: &FetchRequest) -> (Vec<i64>, i64) {
     let answer = fetched(client, 12, request);
-    assert_eq!((answer.error_code, answer.aborted_transactions.unwrap_or_default().len()), (0, 0));
+    assert_eq!(answer.error_code, 0);
     let (mut offsets, mut next) = (Vec::new(), request.topics[0].partitions[0].fetch_offset);
     let mut bytes = answer.records.unwrap_or_default();
+    let (mut listed, mut aborting) = (answer.aborted_transactions.unwrap_or_default(), Vec::new());
     for batch in batch::split(bytes.clone()) {
         let batch = batch.expect("a batch");
         batch.check_crc().expect("whole");
         let base_offset = bytes.split_to(batch.facts().size_bytes as usize).get_i64();
-        offsets.extend((!batch.facts().control && !batch.is_empty()).then_some(base_offset));
+        let id = batch.header().producer_id;
+        aborting.extend(listed.extract_if(.., |txn| txn.first_offset <= base_offset).map(|txn| txn.producer_id.0));
+        if batch.facts().control {
+            let is_abort = WholeRecords::of(&batch).expect("readable").flatten().all(|it| it.key() == Some(&[0; 4]));
+            let is_listed = aborting.contains(&id) || request.isolation_level == READ_UNCOMMITTED;
+            assert!(!is_abort || is_listed, "the abort marker at {base_offset} is not listed");
+            aborting.retain(|other| !is_abort || *other != id);
+        } else if !(batch.is_empty() || batch.facts().transactional && aborting.contains(&id)) {
+            offsets.push(base_offset);
+        }
         next = base_offset + i64::from(batch.facts().record_count);
     }
     (offsets, next)
@@ -97,6 +107,12 @@ fn read_committed_leaves_out_what_is_aborted_and_stops_at_what_is_open_at_a_part
             eventually("all is there", || ends(client, name) == [4, 6]);
             assert_eq!(consumed(client, name, READ_COMMITTED, 4), [2]);
             assert_eq!(consumed(client, name, READ_UNCOMMITTED, 6), [0, 2, 4, 5]);
+            let [committed, all] =
+                [READ_COMMITTED, READ_UNCOMMITTED].map(|level| fetched(client, 12, &from(name, 0, level)));
+            let aborted =
+                committed.aborted_transactions.iter().flatten().map(|txn| (txn.producer_id, txn.first_offset));
+            assert_eq!((aborted.collect::<Vec<_>>(), all.aborted_transactions), (vec![(producer.id, 0)], None));
+            assert!(all.records.expect("batches").starts_with(&committed.records.expect("batches")), "the same bytes");
             let held = fetched(client, 12, &from(name, 5, READ_COMMITTED));
             assert_eq!((held.error_code, held.last_stable_offset, held.high_watermark), (0, 4, 6));
             assert!(held.records.unwrap_or_default().is_empty());

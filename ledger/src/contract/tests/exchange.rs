@@ -108,6 +108,21 @@ fn where_the_ledgers_time_counts_the_batchs_does_not() {
 }
 
 #[test]
+fn a_topic_can_take_timestamps_that_are_further_ahead() {
+    for (after_ms, max_timestamp_ms, is_taken) in
+        [(7_200_000, 7_201_000, true), (7_200_000, 7_201_001, false), (i64::MAX as u64, i64::MAX, true)]
+    {
+        let config = Config { timestamp_after_ms_max: Some(after_ms), ..config() };
+        assert_eq!(Config::from_bytes(&config.to_bytes()).as_ref(), Ok(&config));
+        let allowed = [Rules::SECOND, Rules::NEWEST].map(|rules| rules.allow(&Transaction::Config(config.clone())));
+        assert_eq!(allowed, [false, true]);
+        let send = Transaction::Send(Send { max_timestamp_ms, ..batch(OWNER) });
+        let outcome = Exchange::new(Arc::new(config)).execute(&call(OWNER, 0), &send);
+        assert_eq!(outcome == Outcome::Appended { base_offset: 0 }, is_taken, "{max_timestamp_ms}");
+    }
+}
+
+#[test]
 fn at_the_end_of_time_and_of_offsets_nothing_overflows() {
     let mut exchange = exchange();
     exchange.begin_block(u64::MAX);

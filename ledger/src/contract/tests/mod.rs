@@ -69,6 +69,7 @@ pub(super) fn config() -> Config {
         compacted: false,
         conditions: Default::default(),
         held_partners: Default::default(),
+        timestamp_after_ms_max: None,
         founding: Some(founding(&origins)),
         origins,
     }

@@ -29,6 +29,7 @@ pub(super) fn state() -> SystemState {
         compacted: false,
         conditions: Default::default(),
         held_partners: Default::default(),
+        timestamp_after_ms_max: None,
     }))
 }
 

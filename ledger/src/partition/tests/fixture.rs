@@ -59,6 +59,7 @@ pub fn config() -> Config {
         compacted: false,
         conditions: Default::default(),
         held_partners: Default::default(),
+        timestamp_after_ms_max: None,
         founding: None,
     }
 }

@@ -72,6 +72,7 @@ impl Stage {
             compacted: false,
             conditions: Default::default(),
             held_partners: Default::default(),
+            timestamp_after_ms_max: None,
             founding: None,
         };
         let body =
@@ -388,6 +389,16 @@ impl<'a> Cluster<'a> {
         let running = self.sites[at].running.as_ref().unwrap();
         let config = running.handle.reader.config().unwrap();
         let config = Config { topic: "x".repeat(bytes), version: config.version + 1, ..config.as_ref().clone() };
+        running.handle.submit(Transaction::Config(config)).unwrap();
+    }
+
+    /// Submits a configuration of about 64 KB that the owner may set, and drops the outcome.
+    pub(super) fn submit_many_writers(&mut self, at: usize) {
+        let running = self.sites[at].running.as_ref().unwrap();
+        let mut config = running.handle.reader.config().unwrap().as_ref().clone();
+        config.version += 1;
+        config.writers.truncate(SITES);
+        config.writers.extend((0..1_000).map(|number| OrgId::new(&format!("z{number:059}")).unwrap()));
         running.handle.submit(Transaction::Config(config)).unwrap();
     }
 

@@ -1,26 +1,36 @@
-//! A node that fills a ledger with what its organisation may not do there.
+//! A node that fills a ledger with transactions that append nothing.
 
 use super::{Cluster, SITES, Stage};
+
+const OWNER: usize = 0;
 
 #[test]
 fn whoever_fills_a_ledger_with_what_is_rejected_waits_and_the_others_do_not() {
     let stage = Stage::new();
-    let owner = 0;
     let bad = (1..SITES).find(|site| *site != usize::from(stage.config(0).primary(0))).unwrap();
-    let mut cluster = Cluster::start(&stage, bad, None);
+    assert!(wait_ms(&stage, (bad, OWNER), 9, |cluster| cluster.submit_what_it_may_not(bad, 250 << 10)) > 10_000);
+}
+
+#[test]
+fn whoever_fills_a_ledger_with_what_is_accepted_waits_too() {
+    assert!(wait_ms(&Stage::new(), (OWNER, 1), 135, |cluster| cluster.submit_many_writers(OWNER)) > 2_000);
+}
+
+/// How long a batch of the bad node takes after a flood. `times` is a little more than what costs nothing.
+fn wait_ms(stage: &Stage, (bad, other): (usize, usize), times: usize, submit: impl Fn(&mut Cluster)) -> u64 {
+    let mut cluster = Cluster::start(stage, bad, None);
     cluster.run_until("the first block", Cluster::agrees);
-    // A little more than what costs nothing.
-    for _ in 0..9 {
+    for _ in 0..times {
         let height = cluster.height(bad);
-        cluster.submit_what_it_may_not(bad, 250 << 10);
-        cluster.run_until("a rejection", move |cluster| cluster.height(bad) > height && cluster.agrees());
+        submit(&mut cluster);
+        cluster.run_until("a block", move |cluster| cluster.height(bad) > height && cluster.agrees());
     }
     let since = cluster.now_ms();
     cluster.submit(bad);
-    cluster.submit(owner);
-    cluster.run_until("the owner's batch", |cluster| cluster.acknowledged() == 1);
+    cluster.submit(other);
+    cluster.run_until("the honest batch", |cluster| cluster.acknowledged() == 1);
     assert!(cluster.now_ms() - since < 1_000, "it does not wait for the other");
-    cluster.run_until("the other's batch", |cluster| cluster.acknowledged() == 2);
-    assert!(cluster.now_ms() - since > 10_000);
+    cluster.run_until("the other batch", |cluster| cluster.acknowledged() == 2);
     assert!((0..SITES).all(|site| cluster.view(site) == 0), "no primary was replaced for that");
+    cluster.now_ms() - since
 }

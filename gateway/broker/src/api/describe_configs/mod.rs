@@ -3,24 +3,27 @@
 //!
 //! A topic's settings are those that it was given; those of the broker are those the node was started with. Where a
 //! setting is best effort, or without effect here, its description says so, and so does the synonym
-//! `waybill.effect=none` once it is given.
+//! `waybill.effect=none` once it is given. One that asks for more than we can do has the synonym `waybill.limit`.
 
 mod broker;
 mod group;
 mod topic;
 
 use crate::access::Session;
+use crate::api::together::once;
 use crate::session::Context;
 use crate::settings::Settings;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
-use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse, GroupId};
+use kafka_protocol::messages::{DescribeConfigsRequest, GroupId};
 use kafka_protocol::protocol::StrBytes;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::policy::settings::Kind;
 use waybill_protocol::error::Refusal;
+use waybill_protocol::wire::response::{EncodeError, Response};
+use waybill_protocol::wire::versions::Api;
 
 pub(super) use broker::{WITHOUT_EFFECT, resource as broker_resource};
 pub(super) use topic::shown as topic_settings;
@@ -66,10 +69,14 @@ impl Setting {
         Setting { name, value, source, read_only: true, kind, documentation, synonyms }
     }
 
-    /// Marks it as accepted without effect. `kafka-configs --describe` prints synonyms but no documentation, so the mark is a
-    /// synonym. It comes after the real default, which tools look for by its source.
+    /// Says how far it is obeyed. `kafka-configs --describe` prints synonyms but no documentation, so the mark is a synonym. It
+    /// comes after the real default, which tools look for by its source.
+    fn mark(&mut self, name: &'static str, value: String) {
+        self.synonyms.push(Synonym { name, value, source: Source::Default });
+    }
+
     fn mark_no_effect(&mut self) {
-        self.synonyms.push(Synonym { name: "waybill.effect", value: "none".into(), source: Source::Default });
+        self.mark("waybill.effect", "none".into());
     }
 
     /// Marks the setting as changeable, and applies its override from `given` if there is one.
@@ -96,12 +103,21 @@ type Refused = (Refusal, String);
 pub fn handle(
     session: &Session,
     (ledgers, node): (&Ledgers, &Settings),
-    request: &DescribeConfigsRequest,
-) -> DescribeConfigsResponse {
-    let results = request.resources.iter().map(|resource| {
+    mut request: DescribeConfigsRequest,
+) -> Result<Response, EncodeError> {
+    let resources = once(std::mem::take(&mut request.resources), |it| {
+        // A broker's id has many spellings.
+        let id = it.resource_name.parse::<i64>().ok().filter(|_| it.resource_type == BROKER);
+        (
+            it.resource_type,
+            id.ok_or_else(|| it.resource_name.clone()),
+            it.configuration_keys.clone().unwrap_or_default(),
+        )
+    });
+    let results = resources.iter().map(|resource| {
         let name = resource.resource_name.as_str();
         let settings = match resource.resource_type {
-            TOPIC => topic::describe(session, name),
+            TOPIC => topic::describe(session, name, ledgers.system().rules()),
             BROKER => broker::describe(session, (ledgers, node), name),
             GROUP => group::describe(session, (ledgers, node), GroupId(resource.resource_name.clone())),
             other => Err((Refusal::InvalidRequest, format!("resources of type {other} have no settings"))),
@@ -113,12 +129,12 @@ pub fn handle(
         match settings {
             Ok(settings) => {
                 let wanted = settings.into_iter().filter(|setting| is_wanted(resource, setting));
-                result.with_configs(wanted.map(|setting| encoded(setting, &session.context, request)).collect())
+                result.with_configs(wanted.map(|setting| encoded(setting, &session.context, &request)).collect())
             }
             Err((refusal, reason)) => result.with_error_code(refusal.code()).with_error_message(Some(reason.into())),
         }
     });
-    DescribeConfigsResponse::default().with_results(results.collect())
+    session.context.answer_each(Api::DescribeConfigs, results)
 }
 
 /// No keys means all of them.

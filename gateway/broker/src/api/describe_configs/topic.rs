@@ -4,24 +4,32 @@ use super::{Refused, Setting, Source, Synonym};
 use crate::access::Session;
 use waybill_ledger::organisation::AclOperation;
 use waybill_node::policy;
-use waybill_node::policy::settings::{TOPIC_SETTINGS, no_effect};
+use waybill_node::policy::settings::{TOPIC_SETTINGS, limit, no_effect};
 use waybill_protocol::error::Failure;
+use waybill_types::Rules;
 
 /// Every setting of the topic of this name.
-pub(super) fn describe(session: &Session, name: &str) -> Result<Vec<Setting>, Refused> {
+pub(super) fn describe(session: &Session, name: &str, rules: Rules) -> Result<Vec<Setting>, Refused> {
     policy::check_name(name).map_err(Failure::into_parts)?;
     let topic = session.topic(name, AclOperation::DescribeConfigs).map_err(Failure::into_parts)?;
-    Ok(shown(&topic.topic.policy.settings).collect())
+    Ok(shown(&topic.topic.policy.settings, rules).collect())
 }
 
 /// Every topic setting, with the `given` overrides applied.
-pub(in crate::api) fn shown(given: &[(String, String)]) -> impl Iterator<Item = Setting> {
-    TOPIC_SETTINGS.iter().map(move |setting| {
-        let own = given.iter().find(|(name, _)| name == setting.name).map(|(_, value)| value.clone());
+pub(in crate::api) fn shown(given: &[(String, String)], rules: Rules) -> impl Iterator<Item = Setting> {
+    TOPIC_SETTINGS.iter().filter_map(move |setting| {
+        // Earlier releases stored values as they were given.
+        let own = given.iter().find(|(name, _)| name == setting.name);
+        let own = own.map(|(_, value)| setting.parse(value).unwrap_or_else(|_| value.clone()));
+        if own.is_none() && setting.is_internal() {
+            return None;
+        }
         let from_topic = own.clone().map(|value| Synonym { name: setting.name, value, source: Source::Topic });
         let default = setting.default.to_string();
         let is_idle = no_effect(given, setting.name).is_some();
-        let default_name = setting.broker_name.or(is_idle.then_some(setting.name));
+        let limit = limit(given, setting.name, rules);
+        let before_mark = (is_idle || limit.is_some()).then(|| setting.broker_name.unwrap_or(setting.name));
+        let default_name = setting.default_synonym().or(before_mark);
         let from_broker = default_name.map(|name| Synonym { name, value: default.clone(), source: Source::Default });
         let mut shown = Setting {
             name: setting.name,
@@ -37,6 +45,7 @@ pub(in crate::api) fn shown(given: &[(String, String)]) -> impl Iterator<Item = 
         if is_idle {
             shown.mark_no_effect();
         }
-        shown
+        limit.into_iter().for_each(|limit| shown.mark("waybill.limit", limit));
+        Some(shown)
     })
 }

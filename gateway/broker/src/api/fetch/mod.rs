@@ -11,7 +11,8 @@ use waybill_node::ledgers::Changes;
 use waybill_tasks::Tasks;
 
 use crate::access::{Authorised, Session};
-use crate::exchange::{Exchange, deliver};
+use crate::exchange::Exchange;
+use crate::exchange::deliver::{self, Isolation};
 use crate::observe::detector::Signal;
 use crate::observe::events::{Events, topic};
 use crate::quotas::{Quotas, answer_bytes_max};
@@ -29,6 +30,7 @@ use waybill_node::ledgers::Partition;
 use waybill_node::names::NamedTopic;
 use waybill_protocol::batch::Stamped;
 use waybill_protocol::error::Refusal;
+use waybill_protocol::fetch::aborted;
 use waybill_protocol::fetch::encode::{self, Asked, FetchedPartition, FetchedTopic};
 use waybill_protocol::wire::response::Response;
 
@@ -167,7 +169,10 @@ async fn read(exchange: &Exchange, version: i16, plan: Plan, deadline: Instant) 
     let mut answer = Answer { topics: Vec::with_capacity(plan.topics.len()), bytes: 0, refused: false };
     let (names, partitions): (Vec<_>, Vec<_>) =
         plan.topics.into_iter().map(|topic| ((topic.name, topic.id, topic.partitions.len()), topic.partitions)).unzip();
-    let reading = partitions.into_iter().flatten().map(|planned| read_partition(exchange, version, planned, deadline));
+    let reading = partitions
+        .into_iter()
+        .flatten()
+        .map(|planned| read_partition(exchange, (version, plan.isolation), planned, deadline));
     let mut fetched = stream::iter(reading).buffered(READ_AT_ONCE);
     for (name, id, count) in names {
         let mut topic = FetchedTopic { name, id, partitions: Vec::with_capacity(count) };
@@ -185,7 +190,7 @@ async fn read(exchange: &Exchange, version: i16, plan: Plan, deadline: Instant) 
 
 async fn read_partition(
     exchange: &Exchange,
-    version: i16,
+    (version, isolation): (i16, Isolation),
     planned: PlannedPartition,
     deadline: Instant,
 ) -> FetchedPartition {
@@ -201,6 +206,7 @@ async fn read_partition(
         refusal: None,
         ends: found.ends,
         batches: Vec::from_iter(found.events),
+        aborted: (isolation == Isolation::ReadCommitted).then(Vec::new),
     };
     let Some((partition, wanted)) = found.batches.filter(|(_, wanted)| wanted.bytes_max > 0) else { return fetched };
     exchange.ledgers.consensus.load().note_use(partition.replica.ledger, None);
@@ -209,6 +215,9 @@ async fn read_partition(
         // Not an error for the client: it retries, and meanwhile gets other partitions' data.
         Err(Refusal::PayloadUnreachable) => {}
         Err(refusal) => fetched.refusal = Some(refusal),
+    }
+    if let Some(list) = &mut fetched.aborted {
+        *list = aborted::list(&mut fetched.batches);
     }
     fetched
 }

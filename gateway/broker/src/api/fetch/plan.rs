@@ -3,7 +3,7 @@
 
 use crate::access::Session;
 use crate::exchange::Exchange;
-use crate::exchange::deliver::{Isolation, Wanted};
+use crate::exchange::deliver::{Isolation, Wanted, served_bytes};
 use crate::leaders::Traffic;
 use crate::observe::events;
 use kafka_protocol::messages::fetch_request::FetchPartition;
@@ -27,6 +27,7 @@ const ENTRIES_AT_ONCE: usize = 64;
 /// The contents of one response.
 pub(super) struct Plan {
     pub(super) topics: Vec<PlannedTopic>,
+    pub(super) isolation: Isolation,
     /// The total size of the planned batches.
     pub(super) bytes: usize,
     /// Whether a partition has a permanent error, which is returned without waiting.
@@ -67,8 +68,8 @@ impl Plan {
         request: &FetchRequest,
         events_opened: Result<(), Refusal>,
     ) -> Self {
-        let mut plan = Plan { topics: Vec::with_capacity(request.topics.len()), bytes: 0, refused: false };
         let (bytes_max, isolation) = (bytes_max(request), Isolation::of(request.isolation_level));
+        let mut plan = Plan { topics: Vec::with_capacity(request.topics.len()), isolation, bytes: 0, refused: false };
         for topic in &request.topics {
             let known = session.topic_by_name_or_id(&topic.topic, topic.topic_id, AclOperation::Read);
             let partitions = topic.partitions.iter().map(|wanted| {
@@ -192,10 +193,7 @@ fn find(
 }
 
 /// The bytes of the batches from an offset on that fit; the first one is always included if `first_whole` says so.
-fn fitting(
-    partition: &Partition,
-    Wanted { offsets, isolation, bytes_max, first_whole }: Wanted,
-) -> Result<usize, Refusal> {
+fn fitting(partition: &Partition, Wanted { offsets, bytes_max, first_whole, .. }: Wanted) -> Result<usize, Refusal> {
     let (mut bytes, mut next) = (0, offsets.start);
     let erasures = partition.replica.reader.erasures();
     while next < offsets.end {
@@ -206,7 +204,7 @@ fn fitting(
         let Some(last) = entries.last() else { break };
         next = last.last_offset() + 1;
         for entry in entries.iter().take_while(|entry| entry.base_offset < offsets.end) {
-            let with_this = bytes + isolation.served_bytes(entry, &erasures);
+            let with_this = bytes + served_bytes(entry, &erasures);
             let is_included = bytes == 0 && first_whole;
             if with_this > bytes_max && !is_included {
                 return Ok(bytes);

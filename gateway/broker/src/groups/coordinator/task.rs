@@ -25,8 +25,10 @@ use waybill_ledger::organisation::{Answer, AsCoordinator, Command, SaveGroup};
 use waybill_protocol::error::{GroupError, Refusal};
 use waybill_types::Codec;
 
-/// How long a task without members lingers.
-const VACANT_LINGER: Duration = Duration::from_secs(60);
+/// How long a task without members lingers. A task takes kilobytes, and one request can name many groups.
+const VACANT_LINGER: Duration = Duration::from_millis(10);
+/// How long a task sleeps that has members or writes, but no timer.
+const UNTIMED_SLEEP: Duration = Duration::from_secs(60);
 
 /// What happens when a write has been done, or has failed.
 enum Then {
@@ -116,11 +118,15 @@ impl GroupTask {
     pub(super) async fn drive(mut self, mut requests: mpsc::Receiver<Request>) {
         let (mut coordinator_state, held) = (self.coordinator_state.clone(), CoordinatorState::Active(self.epoch));
         loop {
+            if self.has_consumers() {
+                self.downgrade_if_possible();
+            }
             self.save_consumers();
             let timeout =
                 self.consumers.as_ref().map_or_else(|| self.group.next_timeout(), ConsumerGroup::next_timeout);
             let idle = timeout.is_none() && self.writing.is_empty() && self.is_vacant();
-            let wake = timeout.map_or(tokio::time::Instant::now() + VACANT_LINGER, |at| self.clock.instant(at));
+            let pause = if idle { VACANT_LINGER } else { UNTIMED_SLEEP };
+            let wake = timeout.map_or(tokio::time::Instant::now() + pause, |at| self.clock.instant(at));
             tokio::select! {
                 request = requests.recv() => match request {
                     Some(request) => self.on_request(request),

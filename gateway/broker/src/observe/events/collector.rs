@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use waybill_consensus::node::Changed;
 use waybill_consensus::replica::Progress;
+use waybill_ledger::contract::SystemState;
 use waybill_ledger::organisation::events::{Append, EventCommand, EventLog};
 use waybill_node::coordination::CoordinatorState;
 use waybill_node::ledgers::Changes;
@@ -28,6 +29,8 @@ const ROUND_BYTES_MAX: u64 = 512 << 10;
 /// When to recheck ledgers that send no notification: those that could not be read, and those of deleted topics, whose
 /// last blocks may reach the global ledger late.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(15);
+/// The last blocks of a deleted topic reach the global ledger within this time.
+const DELETED_SETTLE: Duration = Duration::from_secs(60);
 
 /// Collects whenever it is this node's turn. Never returns.
 pub(super) async fn follow(events: &Arc<Events>, mut coordinator_state: watch::Receiver<CoordinatorState>) {
@@ -67,6 +70,8 @@ async fn collect(events: &Arc<Events>, started_ms: u64) -> Result<(), Refusal> {
     ledgers.organisation_loaded().await?;
     let (mut changes, mut watched, mut blocks) = (node.topic_events(), HashSet::new(), FuturesUnordered::new());
     let (mut due, mut look_again_at) = (Due::default(), None);
+    // Two earlier states of the system ledger. The topics that were deleted before the older one have no more blocks to come.
+    let (mut settled, mut recent) = (None::<Arc<SystemState>>, (Instant::now(), ledgers.system()));
     loop {
         let mut woken = None;
         tokio::select! {
@@ -80,8 +85,10 @@ async fn collect(events: &Arc<Events>, started_ms: u64) -> Result<(), Refusal> {
                 }
                 if changed == Changed::Anything {
                     due.push(LedgerId::SYSTEM);
-                    let deleted = node.global().deleted_topics();
-                    due.later.extend(deleted.iter().flat_map(|known| known.topic.ledgers()));
+                    due.later.extend(node.global().deleted_ledgers(settled.as_deref()));
+                    if recent.0.elapsed() > DELETED_SETTLE {
+                        settled = Some(std::mem::replace(&mut recent, (Instant::now(), ledgers.system())).1);
+                    }
                     due.later.clone().into_iter().for_each(|ledger| due.push(ledger));
                     look_again_at = None;
                 }

@@ -119,7 +119,8 @@ where
         }
     }
     let (times, muted_until) = (Times::default(), None);
-    let mut connection = Connection { broker, incoming, writer, caller, dialogue, stop, times, muted_until };
+    let decoding = broker.decoding.share_of(caller.host());
+    let mut connection = Connection { broker, incoming, decoding, writer, caller, dialogue, stop, times, muted_until };
     let served = connection.serve().await;
     farewell(&mut connection.writer).await;
     served

@@ -2,8 +2,14 @@
 
 use crate::session::ConnectionError;
 use bytes::{BufMut, Bytes};
-use tokio::io::{AsyncRead, AsyncReadExt};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt, BufReader};
 use waybill_protocol::wire::frame::{Cutter, FRAME_BYTES_LIMIT, Place, Share};
+use waybill_protocol::wire::request::without_records;
+use waybill_protocol::wire::versions::Api;
+
+/// How long after an oversized length we wait to see whether a request follows, or just noise.
+const API_KEY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The read half of a connection.
 pub(crate) struct Incoming<R> {
@@ -54,6 +60,14 @@ impl<R: AsyncRead + Unpin> Incoming<R> {
                 return Ok(None);
             }
         }
+    }
+
+    /// After a frame was too large: reads it [without its records](without_records), if it is a Produce request.
+    pub(crate) async fn oversized_produce(&mut self, frame_bytes: usize) -> Option<Bytes> {
+        let arrived = self.cutter.take_oversized();
+        let mut frame = BufReader::new(AsyncReadExt::chain(&arrived[..], &mut self.reader).take(frame_bytes as u64));
+        let key = tokio::time::timeout(API_KEY_TIMEOUT, frame.read_i16()).await.ok()?.ok()?;
+        if key == Api::Produce.key() { without_records(frame).await.ok() } else { None }
     }
 }
 

@@ -1,7 +1,8 @@
 //! When a partition is compacted, and how far: Kafka's settings of the log cleaner.
 //!
 //! Kafka leaves the active segment alone. Our partitions have no segments, so we leave the tail within `segment.ms` and
-//! `segment.bytes` alone.
+//! `segment.bytes` alone. Once that is old, it supersedes earlier records, but the last batch keeps its tombstones: applications
+//! that restore a table wait for the last offset.
 
 use crate::policy::settings::Compaction;
 use waybill_ledger::partition::{ReadError, Reader};
@@ -10,6 +11,8 @@ use waybill_types::{Offset, codec_struct};
 
 /// About how many passes are remembered within `delete.retention.ms`. A tombstone may stay longer by that fraction.
 const PASSES_REMEMBERED: u64 = 8;
+/// How many markers and aborted batches are passed in search of the last batch.
+const LOOK_BACK_ENTRIES: usize = 64;
 
 /// How far a partition is compacted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -67,6 +70,7 @@ impl Compacted {
             overdue_before > dirty || dirty_bytes as f64 > settings.dirty_ratio * (dirty_bytes + clean_bytes) as f64
         };
         let tombstones_before = self.compacted_by(now_ms.saturating_sub(settings.delete_retention_ms));
+        let tombstones_before = tombstones_before.min(last_batch(reader)?);
         let is_due = is_dirty || tombstones_before > self.tombstones_before || retries && self.redo_from.is_some();
         let from = self.redo_from.unwrap_or(dirty);
         Ok(is_due.then_some(Pass { from, end: if is_dirty { end } else { dirty }, tombstones_before }))
@@ -97,6 +101,20 @@ impl Compacted {
     fn compacted_by(&self, time_ms: u64) -> Offset {
         self.passes.iter().rev().find(|(_, at_ms)| *at_ms <= time_ms).map_or(0, |(end, _)| *end)
     }
+}
+
+/// The first offset of the last batch that every consumer gets.
+fn last_batch(reader: &Reader) -> Result<Offset, ReadError> {
+    let mut first = reader.last_stable_offset();
+    for _ in 0..LOOK_BACK_ENTRIES {
+        let before = if first > reader.log_start_offset() { reader.entry_at(first - 1)? } else { None };
+        let Some(entry) = before else { break };
+        first = entry.base_offset;
+        if !entry.is_marker() && entry.is_committed() && entry.withheld.is_none() {
+            break;
+        }
+    }
+    Ok(first)
 }
 
 #[cfg(test)]

@@ -20,9 +20,12 @@ use thiserror::Error;
 use crate::wire::frame::ReadError;
 use crate::wire::frame::reader::Reader;
 
-/// The most structs and strings in arrays that one request may hold: more partitions than a Kafka cluster has, and at
-/// about a hundred bytes each no danger to the node.
+/// The most elements of arrays that one request may hold: more partitions than a Kafka cluster has. Each takes some hundred
+/// bytes while it is answered, also if it is only a partition's number.
 pub const ELEMENTS_MAX: usize = 200_000;
+
+/// The longest string, as in Kafka.
+pub const TEXT_BYTES_MAX: usize = i16::MAX as usize;
 
 /// The most tagged fields that one request may hold. Clients send those that the protocol knows: a handful.
 pub const TAGS_MAX: usize = 1_000;
@@ -44,6 +47,9 @@ pub enum ShapeError {
     /// More than [`ELEMENTS_MAX`] elements.
     #[error("more than {ELEMENTS_MAX} elements")]
     TooManyElements,
+    /// A string of more than [`TEXT_BYTES_MAX`] bytes.
+    #[error("a string of {0} bytes, the limit is {TEXT_BYTES_MAX}")]
+    TooLong(usize),
     /// More than [`TAGS_MAX`] tagged fields.
     #[error("more than {TAGS_MAX} tagged fields")]
     TooManyTags,
@@ -62,6 +68,8 @@ pub(super) enum Kind {
     Fixed(usize),
     /// A string, possibly null.
     Text,
+    /// A regular expression in a flexible version. One that is too long gets an answer.
+    Pattern,
     /// Bytes or records, possibly null.
     Blob,
     /// An array of integers.
@@ -80,6 +88,10 @@ pub(super) const fn fixed(bytes: usize) -> Field {
 
 pub(super) const fn text() -> Field {
     field(Kind::Text)
+}
+
+pub(super) const fn pattern() -> Field {
+    field(Kind::Pattern)
 }
 
 pub(super) const fn blob() -> Field {
@@ -128,10 +140,15 @@ impl Field {
 ///
 /// Trailing bytes are not an error, since Kafka ignores them too.
 pub(super) fn check(fields: &[Field], version: i16, flexible: bool, body: &[u8]) -> Result<usize, ShapeError> {
+    walk(fields, version, flexible, body).map(|(bytes, _)| bytes)
+}
+
+/// Like [`check`], and also returns the number of elements.
+pub(super) fn walk(fields: &[Field], version: i16, flexible: bool, body: &[u8]) -> Result<(usize, usize), ShapeError> {
     let mut walk =
         Walk { reader: Reader::new(body), version, flexible, elements_left: ELEMENTS_MAX, tags_left: TAGS_MAX };
     walk.fields(fields)?;
-    Ok(walk.reader.position())
+    Ok((walk.reader.position(), ELEMENTS_MAX - walk.elements_left))
 }
 
 struct Walk<'a> {
@@ -149,10 +166,11 @@ impl Walk<'_> {
             match field.kind {
                 Kind::Fixed(bytes) => self.skip(bytes)?,
                 Kind::Text => self.text()?,
-                Kind::Blob => self.blob()?,
+                Kind::Pattern | Kind::Blob => self.blob()?,
                 Kind::Fixeds(bytes) => {
                     let count = self.long_length()?;
                     self.skip(count.saturating_mul(bytes))?;
+                    self.elements_left = self.elements_left.checked_sub(count).ok_or(ShapeError::TooManyElements)?;
                 }
                 Kind::Texts => self.each(Self::text)?,
                 Kind::Structs(inner) => self.each(|walk| walk.fields(inner))?,
@@ -192,7 +210,8 @@ impl Walk<'_> {
             let length = self.reader.int16()?;
             length_or_null(length.into(), at)?
         };
-        self.skip(bytes)
+        self.skip(bytes)?;
+        if bytes > TEXT_BYTES_MAX { Err(ShapeError::TooLong(bytes)) } else { Ok(()) }
     }
 
     fn blob(&mut self) -> Result<(), ShapeError> {

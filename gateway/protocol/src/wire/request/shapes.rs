@@ -3,7 +3,7 @@
 //! To add an API: a row in `versions`, a table here, a line in `requests!` of the parent module. The tests of the
 //! parent module then check the table against the decoder.
 
-use super::shape::{Field, blob, fixed, fixeds, optional, structs, text, texts};
+use super::shape::{Field, blob, fixed, fixeds, optional, pattern, structs, text, texts};
 
 const INT8: usize = 1;
 const INT16: usize = 2;
@@ -49,6 +49,7 @@ pub(super) const LIST_OFFSETS: &[Field] = &[
     fixed(INT32),         // replica id
     fixed(INT8).since(2), // isolation level
     structs(LIST_OFFSETS_TOPIC),
+    fixed(INT32).since(10), // timeout
 ];
 const LIST_OFFSETS_TOPIC: &[Field] = &[text(), structs(LIST_OFFSETS_PARTITION)];
 const LIST_OFFSETS_PARTITION: &[Field] = &[
@@ -382,19 +383,19 @@ pub(super) const LIST_TRANSACTIONS: &[Field] = &[
     texts(),               // states
     fixeds(INT64),         // producer ids
     fixed(INT64).since(1), // duration
-    text().since(2),       // pattern
+    pattern().since(2),
 ];
 
 pub(super) const CONSUMER_GROUP_HEARTBEAT: &[Field] = &[
-    text(),          // group
-    text(),          // member
-    fixed(INT32),    // its epoch
-    text(),          // group instance
-    text(),          // rack
-    fixed(INT32),    // rebalance timeout
-    texts(),         // topics
-    text().since(1), // pattern
-    text(),          // assignor
+    text(),       // group
+    text(),       // member
+    fixed(INT32), // its epoch
+    text(),       // group instance
+    text(),       // rack
+    fixed(INT32), // rebalance timeout
+    texts(),      // topics
+    pattern().since(1),
+    text(), // assignor
     structs(OWNED_PARTITIONS),
 ];
 const OWNED_PARTITIONS: &[Field] = &[fixed(UUID), fixeds(INT32)];

@@ -38,7 +38,7 @@ impl Writer {
         for field in fields.iter().filter(|field| field.is_in(version)) {
             match field.kind {
                 Kind::Fixed(bytes) => self.fixed(bytes),
-                Kind::Text => self.text(),
+                Kind::Text | Kind::Pattern => self.text(),
                 Kind::Blob => {
                     let bytes = self.length(40);
                     self.noise(bytes);

@@ -24,7 +24,7 @@ impl GroupTask {
     /// Handles a consumer-protocol request. Gives the request back if it is for the classic group, or common to both
     /// kinds.
     pub(super) fn serve_consumers(&mut self, request: Request) -> Option<Request> {
-        if matches!(request, Request::Join(..)) || matches!(request, Request::Heartbeat(..)) && self.has_consumers() {
+        if matches!(request, Request::Join(..)) {
             self.downgrade_if_possible();
         }
         let (Some(group), now_ms) = (&mut self.consumers, self.clock.now_ms()) else { return Some(request) };
@@ -95,7 +95,7 @@ impl GroupTask {
         upgraded.filter(|_| present.is_empty() || now.protocol_type == CONSUMER).ok_or(Refusal::UnknownGroup)
     }
 
-    fn downgrade_if_possible(&mut self) {
+    pub(super) fn downgrade_if_possible(&mut self) {
         if let Some(group) = self.consumers.take_if(|group| group.can_downgrade()) {
             let (classic, replies) = (group.state().as_classic(), std::mem::take(&mut self.replies));
             self.save(Then::Replies(replies), classic.encode());

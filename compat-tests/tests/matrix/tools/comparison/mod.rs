@@ -1,0 +1,114 @@
+//! The same requests go to Apache Kafka and to Waybill, and the answers are compared.
+//!
+//! Values are generated from a seed. `WAYBILL_SEED` chooses another, and `WAYBILL_KAFKA_JARS` the folder of another Kafka. Each
+//! difference that is allowed here stands in `docs/clients.md`.
+
+mod batches;
+mod patterns;
+mod quotas;
+mod settings;
+
+use std::fmt::Debug;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use kafka_protocol::messages::{RequestHeader, ResponseHeader};
+use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
+use waybill_compat_tests::network::Network;
+use waybill_compat_tests::wire::Wire;
+
+use super::Tools;
+use super::service::start_kafka;
+
+/// How long Kafka's broker may take to learn of what its controller has done.
+const SETTLED_WITHIN: Duration = Duration::from_secs(5);
+
+pub fn kafka_answers_the_same(tools: &Tools, network: &Network<'_>) {
+    let files = tempfile::tempdir().expect("a temporary directory");
+    let other = std::env::var_os("WAYBILL_KAFKA_JARS").map(|jars| Tools::new(Path::new(&jars)));
+    let (_broker, kafka) = start_kafka(other.as_ref().unwrap_or(tools), files.path());
+    let seed = std::env::var("WAYBILL_SEED").map_or(1, |seed| seed.parse().expect("a number"));
+    let brokers = [kafka.as_str(), network.kafka("acme")].map(|address| Broker(Wire::connect(address)));
+    let mut both = Both { brokers, dice: seed, compared: 0, differences: Vec::new() };
+    settings::compare(&mut both);
+    quotas::compare(&mut both);
+    patterns::compare(&mut both);
+    batches::compare(&mut both);
+    let Both { compared, differences, .. } = both;
+    println!("{compared} answers compared");
+    assert!(differences.is_empty(), "{} differences with seed {seed}:\n{}", differences.len(), differences.join("\n"));
+}
+
+struct Broker(Wire);
+
+impl Broker {
+    fn ask<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
+        let header = RequestHeader::default().with_request_api_key(R::KEY).with_request_api_version(version);
+        let mut frame = Vec::new();
+        header
+            .with_client_id(Some("comparison".into()))
+            .encode(&mut frame, R::header_version(version))
+            .expect("a header");
+        request.encode(&mut frame, version).expect("a request");
+        self.0.send(&frame);
+        let mut response = Bytes::from(self.0.receive().expect("an answer"));
+        ResponseHeader::decode(&mut response, R::Response::header_version(version)).expect("a header");
+        R::Response::decode(&mut response, version).expect("a response")
+    }
+}
+
+/// Kafka and Waybill.
+struct Both {
+    brokers: [Broker; 2],
+    dice: u64,
+    compared: usize,
+    differences: Vec<String>,
+}
+
+impl Both {
+    /// Asks each once. Returns the answer if they agree.
+    fn agree<T: PartialEq + Debug>(&mut self, what: &str, ask: impl FnMut(&mut Broker) -> T) -> Option<T> {
+        self.agree_within(Duration::ZERO, what, ask)
+    }
+
+    /// The same for a question that may be repeated.
+    fn settle<T: PartialEq + Debug>(&mut self, what: &str, ask: impl FnMut(&mut Broker) -> T) -> Option<T> {
+        let patience = if self.differences.len() < 5 { SETTLED_WITHIN } else { SETTLED_WITHIN / 20 };
+        self.agree_within(patience, what, ask)
+    }
+
+    fn agree_within<T: PartialEq + Debug>(
+        &mut self,
+        limit: Duration,
+        what: &str,
+        mut ask: impl FnMut(&mut Broker) -> T,
+    ) -> Option<T> {
+        let began = Instant::now();
+        self.compared += 1;
+        loop {
+            let [kafka, waybill] = self.brokers.each_mut().map(&mut ask);
+            if kafka == waybill {
+                return Some(kafka);
+            }
+            if began.elapsed() >= limit {
+                self.differences.push(format!("{what}: Kafka {kafka:?}, Waybill {waybill:?}"));
+                return None;
+            }
+        }
+    }
+
+    /// A linear congruential generator with Knuth's constants, of which the high bits are good.
+    fn below(&mut self, bound: usize) -> usize {
+        self.dice = self.dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (self.dice >> 33) as usize % bound
+    }
+
+    fn one_of<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.below(choices.len())]
+    }
+}
+
+fn text(text: &str) -> StrBytes {
+    text.to_owned().into()
+}

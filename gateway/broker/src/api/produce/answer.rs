@@ -1,0 +1,180 @@
+//! Waits for the batches of a request, and says what has become of each.
+
+use crate::exchange::publish::{Publication, acknowledge};
+use crate::exchange::quorums::Quorums;
+use crate::leaders;
+use crate::session::{ConnectionError, Context};
+use kafka_protocol::messages::ProduceResponse;
+use kafka_protocol::messages::produce_response::{
+    BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceResponse,
+};
+use kafka_protocol::protocol::StrBytes;
+use std::sync::Arc;
+use tokio::time::Instant;
+use waybill_node::contracts;
+use waybill_node::ledgers::Partition;
+use waybill_protocol::batch::{BatchError, Fault, FaultKind};
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_protocol::wire::request::{PRODUCE_FIRST_SERVED, encode_old_produce_response};
+use waybill_protocol::wire::response::{Response, throttle_time_ms};
+use waybill_protocol::wire::versions::Api;
+use waybill_types::{Height, Outcome, Rejection};
+
+/// The first version whose response names invalid records and reasons (KIP-467).
+const RECORD_ERRORS_SINCE: i16 = 8;
+/// The messages in one response. Further refusals have only their codes.
+const EXPLAINED_BYTES_MAX: usize = 1 << 20;
+/// About what naming one invalid record takes.
+const FAULT_BYTES: usize = 128;
+
+/// An accepted batch, and what its acknowledgement needs besides the offset.
+pub(super) struct Taken {
+    pub publication: Publication,
+    pub partition: Partition,
+    /// It is ordered in a later block than this.
+    pub after: Height,
+}
+
+/// The wait for the batches of one request.
+pub(super) struct Waiting {
+    pub quorums: Arc<Quorums>,
+    pub taken_at: Instant,
+    pub deadline: Instant,
+}
+
+/// Why a batch is refused: the error code, a readable message, and the offending records.
+#[derive(Clone)]
+pub(super) struct Refused {
+    pub refusal: Refusal,
+    reason: Option<StrBytes>,
+    faults: Vec<Fault>,
+}
+
+impl From<Refusal> for Refused {
+    fn from(refusal: Refusal) -> Self {
+        Refused { refusal, reason: None, faults: Vec::new() }
+    }
+}
+
+impl From<Failure> for Refused {
+    fn from(Failure { refusal, reason }: Failure) -> Self {
+        Refused { refusal, reason: reason.map(Into::into), faults: Vec::new() }
+    }
+}
+
+impl From<BatchError> for Refused {
+    fn from(error: BatchError) -> Self {
+        Refused::because(error.into(), error.to_string())
+    }
+}
+
+impl Refused {
+    pub fn because(refusal: Refusal, reason: impl Into<String>) -> Self {
+        Refused { refusal, reason: Some(reason.into().into()), faults: Vec::new() }
+    }
+
+    /// As in Kafka, an invalid timestamp takes precedence over a missing key.
+    pub fn for_records(faults: Vec<Fault>) -> Self {
+        let late = faults.iter().any(|fault| matches!(fault.kind, FaultKind::Timestamp(_)));
+        let refusal = if late { Refusal::InvalidTimestamp } else { Refusal::InvalidRecord };
+        let reason =
+            faults.first().map(|first| format!("the batch is refused for its record {}: {}", first.index, first.kind));
+        Refused { refusal, reason: reason.map(Into::into), faults }
+    }
+}
+
+pub(super) type Answers = Vec<(TopicProduceResponse, Vec<(i32, Result<Box<Taken>, Refused>)>)>;
+
+/// Waits for every batch's outcome and builds the response, or `None` for acks=0.
+pub(super) async fn finish(
+    context: Context,
+    acks: i16,
+    answers: Answers,
+    waiting: Waiting,
+) -> Result<Option<Response>, ConnectionError> {
+    let mut body = ProduceResponse::default().with_throttle_time_ms(throttle_time_ms(context.throttle_time));
+    let (mut failed, mut explained_bytes) = (None, 0);
+    for (mut answered, partitions) in answers {
+        for (index, taken) in partitions {
+            let mut response = match taken {
+                Ok(taken) => acknowledged(context.version, index, *taken, &waiting).await,
+                Err(reason) => refused(context.version, index, reason),
+            };
+            if response.error_code != 0 {
+                failed = Some("see the topic's limits and permissions");
+                explained_bytes += response.error_message.as_ref().map_or(0, |reason| reason.len());
+                explained_bytes += response.record_errors.len() * FAULT_BYTES;
+                if explained_bytes > EXPLAINED_BYTES_MAX {
+                    (response.error_message, response.record_errors) = (None, Vec::new());
+                }
+            }
+            answered.partition_responses.push(response);
+        }
+        body.responses.push(answered);
+    }
+    if acks == 0 {
+        return failed.map_or(Ok(None), |reason| Err(ConnectionError::Unacknowledged(reason)));
+    }
+    if context.version < PRODUCE_FIRST_SERVED {
+        let mut out = Response::start(Api::Produce, context.version, context.correlation_id, 64);
+        encode_old_produce_response(&body, context.version, &mut out);
+        return Ok(Some(Response::finish(out, Vec::new())));
+    }
+    Ok(Some(context.answer(Api::Produce, &body)?))
+}
+
+/// Waits for one batch's outcome, and turns it into its partition's response.
+async fn acknowledged(version: i16, index: i32, taken: Taken, waiting: &Waiting) -> PartitionProduceResponse {
+    let Taken { publication, partition, after } = taken;
+    let (node, ledger) = (waiting.quorums.node(), partition.replica.ledger);
+    let executed = waiting.quorums.wait(&partition, (waiting.taken_at, waiting.deadline), publication.executed()).await;
+    node.load().note_use(ledger, Some(waiting.taken_at.into_std()));
+    let (executed, commitment) = match executed {
+        Ok(Ok(executed)) => executed,
+        Ok(Err(refusal)) => return refused(version, index, refusal.into()),
+        Err(reason) => return refused(version, index, Refused::because(Refusal::RequestTimedOut, reason)),
+    };
+    match acknowledge(executed.outcome) {
+        Ok(base_offset) => {
+            let reader = &partition.replica.reader;
+            let append_time_ms = if partition.config().is_ok_and(|config| config.log_append_time) {
+                executed.time_ms as i64
+            } else {
+                -1
+            };
+            PartitionProduceResponse::default()
+                .with_index(index)
+                .with_base_offset(base_offset)
+                .with_log_append_time_ms(append_time_ms)
+                .with_log_start_offset(reader.log_start_offset())
+        }
+        // The batch before it may still be under way at the old leader. If that is acknowledged first, this code would end a transaction.
+        Err(Refusal::OutOfOrderSequence) if leaders::has_just_moved(node, ledger) => {
+            refused(version, index, Refused::because(Refusal::NotLeader, "the partition has just moved"))
+        }
+        Err(refusal) if executed.outcome == Outcome::Rejected(Rejection::ContractDenied) => {
+            // The outcome has no text, so look up the contract's reason.
+            let reason = Box::pin(contracts::denial(&partition.replica, after, commitment)).await;
+            refused(version, index, Refused::because(refusal, reason))
+        }
+        Err(refusal) => refused(version, index, refusal.into()),
+    }
+}
+
+fn refused(version: i16, index: i32, refused: Refused) -> PartitionProduceResponse {
+    let Refused { refusal, reason, faults } = refused;
+    metrics::counter!("waybill_produce_refused_total", "reason" => format!("{refusal:?}")).increment(1);
+    let faults = faults.into_iter().filter(|_| version >= RECORD_ERRORS_SINCE).map(|fault| {
+        BatchIndexAndErrorMessage::default()
+            .with_batch_index(fault.index)
+            .with_batch_index_error_message(Some(fault.kind.to_string().into()))
+    });
+    PartitionProduceResponse::default()
+        .with_index(index)
+        .with_error_code(refusal.code_for(Api::Produce, version))
+        .with_base_offset(-1)
+        .with_log_append_time_ms(-1)
+        .with_log_start_offset(-1)
+        .with_record_errors(faults.collect())
+        .with_error_message(reason)
+}

@@ -1,0 +1,285 @@
+//! Produce, versions 3 to 13; 0 to 2 are advertised for librdkafka's sake and refused per partition.
+//!
+//! Partitions are independent: refusing one does not affect the others. For any `acks` but 0, the response waits until
+//! our own replica has executed each accepted batch, and with `acks=all` a batch is first copied to our other nodes.
+//! With `acks=0` there is no response, and a failure closes the
+//! connection.
+//!
+//! Responses leave a connection in order, so a partition that cannot answer must not make the request wait: it is refused at
+//! once if it has [no quorum](crate::exchange::quorums), and otherwise before the client gives up.
+
+mod answer;
+mod records;
+
+use crate::access::{Authorised, Session};
+use crate::exchange::Exchange;
+use crate::exchange::starts::{Fate, Start};
+use crate::leaders::Traffic;
+use crate::observe::detector::Signal;
+use crate::session::{ConnectionError, Context};
+use crate::topics::Topics;
+use crate::txns::TxnCoordinator;
+use answer::{Answers, Refused, Taken, Waiting, finish};
+use kafka_protocol::messages::produce_request::PartitionProduceData;
+use kafka_protocol::messages::produce_response::TopicProduceResponse;
+use kafka_protocol::messages::{ProduceRequest, TransactionalId};
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+use uuid::Uuid;
+use waybill_connector::Acks;
+use waybill_ledger::contract::may_write;
+use waybill_ledger::organisation::{AclOperation, ProducerEpoch};
+use waybill_node::ledgers::Partition;
+use waybill_node::names::NamedTopic;
+use waybill_node::policy::settings::min_insync;
+use waybill_node::{contracts, holds};
+use waybill_protocol::batch::{self, Codec, Header};
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_protocol::wire::frame::REQUEST_BYTES_MAX;
+use waybill_protocol::wire::request::PRODUCE_FIRST_SERVED;
+use waybill_protocol::wire::response::Response;
+use waybill_types::access::PartnerOperation;
+use waybill_types::{LedgerId, OrgId};
+
+/// The first version in which batches may be compressed with zstd (KIP-110).
+const ZSTD_SINCE: i16 = 7;
+/// The first version in which writing to a partition adds it to the producer's transaction (KIP-890).
+const JOINS_TXN_SINCE: i16 = 12;
+
+/// Bounds on the client's time-out.
+const TIMEOUT_MIN: Duration = Duration::from_millis(100);
+const TIMEOUT_MAX: Duration = Duration::from_secs(120);
+/// How long checking and queueing may take whatever the time-out. Otherwise a client that names none could never write.
+const TAKE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+
+/// How long a request waits for its producer's first batches. Nothing else on its connection moves meanwhile.
+const FIRST_BATCH_TIMEOUT: Duration = Duration::from_secs(5);
+
+type Answer = Pin<Box<dyn Future<Output = Result<Option<Response>, ConnectionError>> + Send>>;
+
+/// Queues each batch for its partition. Waits for memory, and for the records to be checked.
+pub async fn begin(
+    session: Session,
+    topics: &Topics,
+    exchange: &Exchange,
+    txns: &Arc<TxnCoordinator>,
+    request: ProduceRequest,
+) -> Answer {
+    let (refused, arrived_at) = (refusal_of_all(&session.context, &request), Instant::now());
+    let deadline = arrived_at + answer_within(request.timeout_ms);
+    let mut txn = RequestTxn { txns, id: request.transactional_id, partitions: Vec::new(), admitted: None };
+    let mut named = Vec::with_capacity(request.topic_data.len());
+    for topic in request.topic_data {
+        let known = match refused {
+            Some(refusal) => Err(refusal.into()),
+            None => writable(&session, topics, &topic.name, topic.topic_id).await,
+        };
+        if let (Ok(known), Some(_)) = (&known, &txn.id) {
+            txn.partitions.extend(topic.partition_data.iter().filter_map(|data| known.ledger(data.index).ok()));
+        }
+        named.push((topic, known));
+    }
+    let mut answers = Vec::with_capacity(named.len());
+    for (topic, known) in named {
+        let known = known.map_err(Refused::from);
+        let mut partitions = Vec::with_capacity(topic.partition_data.len());
+        for data in topic.partition_data {
+            let index = data.index;
+            let header = data.records.as_deref().and_then(|records| Header::read(records).ok());
+            let named_as = (&topic.name, topic.topic_id, index);
+            let id = known.as_ref().ok().map(|known| known.topic.id);
+            let mut start =
+                header.map_or(Start::Free, |header| exchange.starts.arrive(named_as, id, &header, arrived_at));
+            let taken = match &known {
+                Ok(topic) => {
+                    let taking =
+                        take(&session, exchange, &mut txn, topic, request.acks, data, (&mut start, arrived_at));
+                    timeout_at(deadline.max(arrived_at + TAKE_TIMEOUT_MIN), taking).await.unwrap_or_else(|_| {
+                        Err(Refused::because(Refusal::QuorumUnavailable, "the batch was not taken within the time-out"))
+                    })
+                }
+                Err(refused) => Err(refused.clone()),
+            };
+            if let (Start::First(fate), Err(refused)) = (start, &taken) {
+                fate.send_replace(Fate::of(&Err::<(), _>(refused.refusal)));
+            }
+            partitions.push((index, taken));
+        }
+        answers.push((TopicProduceResponse::default().with_name(topic.name).with_topic_id(topic.topic_id), partitions));
+    }
+    let waiting = Waiting { quorums: exchange.quorums.clone(), taken_at: Instant::now(), deadline };
+    Box::pin(finish(session.context, request.acks, answers, waiting))
+}
+
+/// Refuses each batch of a request that was too large to read. Its records are left out.
+pub fn refuse_oversized(
+    context: Context,
+    exchange: &Exchange,
+    request: ProduceRequest,
+    request_bytes: usize,
+) -> Answer {
+    let reason = format!(
+        "a request of {request_bytes} bytes; the limit is {REQUEST_BYTES_MAX}, whatever max.message.bytes says"
+    );
+    let refused = Refused::because(Refusal::BatchTooLarge, reason);
+    let topics = request.topic_data.into_iter().map(|topic| {
+        let partitions = topic.partition_data.iter().map(|data| (data.index, Err(refused.clone())));
+        (TopicProduceResponse::default().with_name(topic.name).with_topic_id(topic.topic_id), partitions.collect())
+    });
+    let waiting = Waiting { quorums: exchange.quorums.clone(), taken_at: Instant::now(), deadline: Instant::now() };
+    Box::pin(finish(context, request.acks, topics.collect::<Answers>(), waiting))
+}
+
+/// A little less than the client's time-out. The Java client drops the connection at the very same time.
+fn answer_within(timeout_ms: i32) -> Duration {
+    let timeout = Duration::from_millis(timeout_ms.max(0) as u64).clamp(TIMEOUT_MIN, TIMEOUT_MAX);
+    timeout - (timeout / 10).min(Duration::from_secs(1))
+}
+
+fn refusal_of_all(context: &Context, request: &ProduceRequest) -> Option<Refusal> {
+    if context.version < PRODUCE_FIRST_SERVED {
+        Some(Refusal::UnsupportedVersion)
+    } else if !matches!(request.acks, -1..=1) {
+        Some(Refusal::InvalidRequiredAcks)
+    } else {
+        None
+    }
+}
+
+/// The transaction of a request. The coordinator is asked once for all its partitions.
+struct RequestTxn<'a> {
+    txns: &'a Arc<TxnCoordinator>,
+    id: Option<TransactionalId>,
+    partitions: Vec<LedgerId>,
+    admitted: Option<(ProducerEpoch, Result<u64, Refusal>)>,
+}
+
+impl RequestTxn<'_> {
+    async fn number(&mut self, session: &Session, producer: ProducerEpoch) -> Result<u64, Refusal> {
+        if let Some((first, number)) = self.admitted {
+            return if first == producer { number } else { Err(Refusal::InvalidRecord) };
+        }
+        let id = session.txn_id(self.id.as_ref().ok_or(Refusal::TxnIdDenied)?, AclOperation::Write)?;
+        let joins = session.context.version >= JOINS_TXN_SINCE;
+        // Boxed, so that requests without a transaction do not carry its size.
+        let number = Box::pin(self.txns.admit(&id, producer, &self.partitions, joins)).await;
+        self.admitted.insert((producer, number)).1
+    }
+}
+
+/// The topic that the client writes to. One that was only awaited is created.
+pub(super) async fn writable(
+    session: &Session,
+    topics: &Topics,
+    name: &str,
+    id: Uuid,
+) -> Result<Authorised<NamedTopic>, Failure> {
+    let topic = session.topic_by_name_or_id(name, id, AclOperation::Write)?;
+    // Bind the name, so that later writes go to the same topic whatever partners share meanwhile.
+    topics.naming.bind_names(std::iter::once(&*topic)).await;
+    topics.created(session, topic, AclOperation::Write).await
+}
+
+async fn take(
+    session: &Session,
+    exchange: &Exchange,
+    txn: &mut RequestTxn<'_>,
+    topic: &Authorised<NamedTopic>,
+    acks: i16,
+    data: PartitionProduceData,
+    (start, arrived_at): (&mut Start, Instant),
+) -> Result<Box<Taken>, Refused> {
+    let (context, org) = (&session.context, &exchange.ledgers.org);
+    let partition = exchange.partition(topic, data.index)?;
+    let config = partition.config()?;
+    if !session.trades() {
+        return Err(Refused::because(Refusal::TopicDenied, format!("{org} has no connector: it only witnesses")));
+    }
+    // A producer that wants no answer would not send the batch again.
+    if acks != 0 {
+        exchange.redirects.check(partition.replica.ledger, &context.listener, Traffic::Produce)?;
+    }
+    if partition.has_halted() {
+        let reason = "this node's replica of the partition has stopped: its log says why";
+        return Err(Refused::because(Refusal::StoreUnavailable, reason));
+    }
+    exchange.quorums.check(&partition).map_err(|reason| Refused::because(Refusal::QuorumUnavailable, reason))?;
+    // The owner's rule allows it, but the partition has not applied that yet.
+    if !may_write(&config, org) {
+        return Err(Refused::because(Refusal::NotLeader, "the partition has not applied this permission yet"));
+    }
+    if holds::pauses(&partition.topic, &config, org, PartnerOperation::Write) {
+        let reason = format!("{} has placed a hold on {org}'s writes: see `waybill hold`", config.owner);
+        return Err(Refused::because(Refusal::PartnerHeld, reason));
+    }
+    if !contracts::has_settings(&partition) && !Box::pin(contracts::await_settings(&partition)).await {
+        return Err(Refused::because(Refusal::NotLeader, "the partition does not have the topic's new settings yet"));
+    }
+    let canonical = batch::produced(data.records.unwrap_or_default())?;
+    let (facts, admission) = (*canonical.facts(), records::Admission::of(&exchange.ledgers, &partition)?);
+    admission.check_size(facts.size_bytes)?;
+    if facts.codec == Codec::Zstd && context.version < ZSTD_SINCE {
+        let reason = format!("zstd needs Produce {ZSTD_SINCE} or later");
+        return Err(Refused::because(Refusal::UnsupportedCompression, reason));
+    }
+    let txn_number = match facts.producer {
+        _ if !facts.transactional => None,
+        Some(batch::Producer { id, epoch, .. }) => Some(txn.number(session, ProducerEpoch { id, epoch }).await?),
+        None => return Err(Refused::because(Refusal::InvalidRecord, "a transactional batch needs a producer id")),
+    };
+    if let (Start::Later(first, key), Some(producer)) = (&*start, facts.producer) {
+        Box::pin(await_first(&partition, first.clone(), (producer.id, org), arrived_at + FIRST_BATCH_TIMEOUT)).await?;
+        exchange.starts.on_known(*key);
+    }
+    // The topic's rules for records apply to what `transform` leaves.
+    let (canonical, declaration) = match partition.replica.reader.contract() {
+        None => (canonical, None),
+        Some(module) => {
+            let (user, count) =
+                (session.context.principal.logged_in(), |series, tally| session.detection().add(series, tally));
+            let preparing =
+                contracts::payloads::prepare(&exchange.ledgers, &partition, module, user, canonical, &count);
+            let (canonical, declared) = Box::pin(preparing).await?;
+            (canonical, Some(declared))
+        }
+    };
+    let mut room = exchange.room_for_batch(canonical.facts().size_bytes).await?;
+    let canonical = admission.admit(canonical).await?;
+    if canonical.facts().size_bytes > facts.size_bytes {
+        drop(room);
+        room = exchange.room_for_batch(canonical.facts().size_bytes).await?;
+    }
+    metrics::counter!("waybill_produced_bytes_total").increment(u64::from(facts.size_bytes));
+    metrics::counter!("waybill_produced_records_total").increment(u64::from(facts.record_count));
+    session.count(Some(partition.topic.id), Signal::WrittenBytes, facts.size_bytes.into());
+    let after = partition.replica.reader.executed_height();
+    let acks = if acks == -1 { Acks::All(min_insync(&partition.topic.policy.settings)) } else { Acks::One };
+    let mut publication = exchange.publisher(&partition)?.publish(canonical, acks, txn_number, declaration, room)?;
+    if let Start::First(fate) = std::mem::replace(start, Start::Free) {
+        publication = publication.telling(fate, &exchange.tasks);
+    }
+    Ok(Box::new(Taken { publication, partition, after }))
+}
+
+/// Waits until the ledger knows a producer: see [`starts`](crate::exchange::starts).
+async fn await_first(
+    partition: &Partition,
+    mut fate: watch::Receiver<Fate>,
+    (id, org): (i64, &OrgId),
+    deadline: Instant,
+) -> Result<(), Refused> {
+    match timeout_at(deadline, fate.wait_for(|fate| *fate == Fate::Ordered)).await {
+        Ok(Ok(_)) => Ok(()),
+        // Its retry may have gone to another gateway.
+        Ok(Err(_))
+            if partition.replica.reader.producers().is_ok_and(|known| known.contains_key(&(id, org.clone()))) =>
+        {
+            Ok(())
+        }
+        _ => Err(Refused::because(Refusal::QuorumUnavailable, "the producer's first batch is not ordered yet")),
+    }
+}

@@ -1,0 +1,140 @@
+//! The aborted transactions of one partition's response (KIP-98).
+//!
+//! A `read_committed` consumer drops a producer's batches from a listed offset until that producer's abort marker, and it
+//! tells producers by their ids alone. Here two organisations may use one id, and a transaction that the contract aborted has
+//! no marker. So an aborted transaction that could be mistaken for another gets a spare id. Consumers keep nothing of the
+//! list from one response to the next, so neither do we. Batches that were not aborted never change.
+
+use crate::batch::Stamped;
+use std::collections::{BTreeMap, HashMap};
+
+/// An entry of the list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Aborted {
+    /// The id that its batches have in this response.
+    pub producer_id: i64,
+    /// Its first offset, which may lie before the response.
+    pub first_offset: i64,
+}
+
+/// Lists the aborted transactions among these batches, in the order of their first offsets.
+pub fn list(batches: &mut [Stamped]) -> Vec<Aborted> {
+    // librdkafka takes a response without records for one that did not fit, unless something in it was aborted, and after ten
+    // of them reports MSG_SIZE_TOO_LARGE.
+    if !batches.iter().any(Stamped::has_records)
+        && let Some(last) = batches.last_mut()
+    {
+        last.aborted_from = Some(last.header().base_offset);
+    }
+    let mut txns = BTreeMap::<i64, Vec<usize>>::new();
+    for (place, batch) in batches.iter().enumerate() {
+        batch.aborted_from.inspect(|first_offset| txns.entry(*first_offset).or_default().push(place));
+    }
+    if txns.is_empty() {
+        return Vec::new();
+    }
+    let mut offsets = HashMap::<i64, Vec<i64>>::new();
+    for header in batches.iter().map(Stamped::header) {
+        offsets.entry(header.producer_id).or_default().push(header.base_offset);
+    }
+    let mut spare_ids = (0..=i64::MAX).rev().filter(|id| !offsets.contains_key(id));
+    let list = txns.into_iter().map(|(first_offset, places)| {
+        let last = batches[places[places.len() - 1]].header();
+        let (id, end) = (last.producer_id, if last.is_control() { last.base_offset } else { i64::MAX });
+        let before = |offset| offsets[&id].partition_point(|other| *other < offset);
+        let is_alone = id >= 0
+            && places.iter().all(|place| batches[*place].header().producer_id == id)
+            && before(end.saturating_add(1)) - before(first_offset) == places.len();
+        let producer_id =
+            if is_alone { id } else { spare_ids.next().expect("a response has fewer batches than there are ids") };
+        places.into_iter().for_each(|place| batches[place].move_to_txn_of(producer_id));
+        Aborted { producer_id, first_offset }
+    });
+    list.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::batch::build::Builder;
+    use crate::batch::{Canonical, produced};
+    use proptest::prelude::*;
+    use std::collections::HashSet;
+    use waybill_types::transaction::{Producer, Send};
+    use waybill_types::txn::Ending;
+
+    fn data(offset: i64, id: i64, aborted_from: Option<i64>) -> Stamped {
+        let builder = Builder::new(0).record(0, None, None).producer(id, 0, 0);
+        let batch = produced(builder.header(|header| header.attributes = Send::TRANSACTIONAL).build()).unwrap();
+        let mut stamped = batch.stamp(offset, 0);
+        stamped.aborted_from = aborted_from;
+        stamped
+    }
+
+    fn marker(offset: i64, id: i64, aborted_from: Option<i64>) -> Stamped {
+        let producer = Producer { id, epoch: 0, base_sequence: -1, txn_number: None };
+        let mut stamped =
+            Stamped::marker(offset, producer, aborted_from.map_or(Ending::Commit, |_| Ending::Abort), 0, 0);
+        stamped.aborted_from = aborted_from;
+        stamped
+    }
+
+    /// The offsets that a consumer passes on. Like some, it insists that each abort marker is listed.
+    fn consumed(batches: &[Stamped], list: &[Aborted]) -> Vec<i64> {
+        let (mut listed, mut aborting, mut passed) = (list.iter().peekable(), HashSet::new(), Vec::new());
+        for batch in batches {
+            let header = batch.header();
+            Canonical::from_stored(batch.to_bytes()).unwrap().check_crc().unwrap();
+            while let Some(txn) = listed.next_if(|txn| txn.first_offset <= header.base_offset) {
+                aborting.insert(txn.producer_id);
+            }
+            if header.is_control() {
+                assert!(batch.aborted_from.is_none() || aborting.remove(&header.producer_id));
+            } else if !aborting.contains(&header.producer_id) {
+                passed.push(header.base_offset);
+            }
+        }
+        passed
+    }
+
+    #[test]
+    fn batches_are_as_in_kafka_while_no_two_organisations_share_an_id() {
+        let sent =
+            [data(4, 7, Some(2)), data(5, 8, None), marker(6, 7, Some(2)), data(7, 7, None), data(8, 9, Some(8))];
+        let mut served = sent.clone();
+        let expected = [(7, 2), (9, 8)].map(|(producer_id, first_offset)| Aborted { producer_id, first_offset });
+        assert_eq!(list(&mut served), expected);
+        assert_eq!(served, sent);
+    }
+
+    #[test]
+    fn a_response_without_records_counts_as_aborted() {
+        let mut served = [Stamped::without_records(3, 9, 0, 0)];
+        assert_eq!(list(&mut served), [Aborted { producer_id: i64::MAX, first_offset: 3 }]);
+        assert!(served[0].header().is_transactional() && consumed(&served, &[]) == [3]);
+    }
+
+    proptest! {
+        /// Three organisations use two ids. A step is a batch, a marker, or the contract's abort, which has no marker.
+        #[test]
+        fn a_consumer_gets_the_committed_batches_of_any_part_of_a_log(
+            steps in prop::collection::vec((0..3, 0..2_i64, 0..5, any::<bool>()), 1..40),
+            (from, count) in (0..20_usize, 1..40_usize),
+        ) {
+            let (mut log, mut open) = (Vec::new(), HashMap::new());
+            for (org, id, step, aborts) in steps {
+                let offset = log.len() as i64;
+                let aborted_from = *open.entry((org, id)).or_insert(aborts.then_some(offset));
+                log.push(if step == 3 { marker(offset, id, aborted_from) } else { data(offset, id, aborted_from) });
+                if step == 3 || step == 4 && aborted_from.is_some() {
+                    open.remove(&(org, id));
+                }
+            }
+            let mut served: Vec<_> = log.into_iter().skip(from).take(count).collect();
+            let committed = served.iter().filter(|batch| batch.aborted_from.is_none()).map(Stamped::header);
+            let committed: Vec<_> = committed.filter(|header| !header.is_control()).map(|header| header.base_offset).collect();
+            let list = list(&mut served);
+            prop_assert_eq!(consumed(&served, &list), committed);
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! No request costs much more than its size. The network here is a process of its own, so that its memory can be measured.
+
+use crate::client::Client;
+use crate::requests::{code, creatable, create, create_request, eventually, group, text, topic};
+use bytes::{Bytes, BytesMut};
+use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
+use kafka_protocol::messages::{
+    ApiVersionsRequest, ConsumerGroupHeartbeatRequest, JoinGroupRequest, OffsetCommitRequest, SyncGroupRequest,
+};
+use kafka_protocol::protocol::Encodable;
+use std::fs;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use waybill_protocol::wire::frame::REQUEST_BYTES_MAX;
+use waybill_protocol::wire::request::swollen::{self, Filling};
+use waybill_protocol::wire::request::{ELEMENTS_MAX, TEXT_BYTES_MAX};
+use waybill_protocol::wire::versions::{self, Api};
+
+/// A request may take this much for each of its bytes, …
+const BYTES_PER_BYTE: usize = 4;
+/// … and this much besides, for the elements of its arrays.
+const BYTES_BESIDES: usize = 128 << 20;
+
+/// The name of a topic with many partitions, and of a group with a large member and a large note.
+const NAME: &str = "t";
+
+#[test]
+#[ignore = "slow: sends gigabytes"]
+fn every_api_answers_its_largest_and_most_repetitive_requests_within_a_memory_cap() {
+    let node = Node::start();
+    let id = prepare(&mut Client::connect(node.kafka));
+    let long = "n".repeat(TEXT_BYTES_MAX - 10);
+    // The other arrays have an element each. 2 is a topic, and 32 a group.
+    let same = Filling {
+        elements: ELEMENTS_MAX - 10,
+        bytes_max: REQUEST_BYTES_MAX,
+        name: NAME,
+        id,
+        byte: 2,
+        are_distinct: false,
+    };
+    let fillings =
+        [same, Filling { byte: 32, are_distinct: true, ..same }, Filling { name: &long, are_distinct: true, ..same }];
+
+    let mut apis = versions::TABLE;
+    apis.sort_by_key(|row| row.api.name().contains("Delete"));
+    let mut over = Vec::new();
+    for (row, filling) in apis.iter().flat_map(|row| fillings.map(|filling| (row, filling))) {
+        for (array, body) in swollen::bodies(row.api, row.max, filling).enumerate() {
+            let what = format!("array {array}, names of {}, distinct: {}", filling.name.len(), filling.are_distinct);
+            over.extend(node.excess(row.api, row.max, &body, &what));
+        }
+    }
+
+    let topics = (0..50_000).map(|number| creatable(&format!("valid-{number}")));
+    let validated = create_request(topics.collect()).with_validate_only(true);
+    over.extend(node.excess(Api::CreateTopics, 7, &encoded(&validated, 7), "valid topics"));
+    let joining = ConsumerGroupHeartbeatRequest::default().with_group_id(group("g")).with_member_id(text("m"));
+    for pattern in ["(a|b)".repeat(4_000_000), r"\pL".repeat(10_000), "(a{1000})".repeat(3_000)] {
+        let joining = joining.clone().with_rebalance_timeout_ms(1).with_subscribed_topic_regex(Some(text(&pattern)));
+        over.extend(node.excess(Api::ConsumerGroupHeartbeat, 1, &encoded(&joining, 1), "a pattern"));
+        assert_eq!(Client::connect(node.kafka).ask(1, &joining).error_code, code::INVALID_REGULAR_EXPRESSION);
+    }
+    assert!(over.is_empty(), "{over:#?}");
+}
+
+/// Gives [`NAME`] much to say, and returns the topic's id.
+fn prepare(client: &mut Client) -> [u8; 16] {
+    let created = create(client, creatable(NAME).with_num_partitions(50));
+    let note = OffsetCommitRequestPartition::default().with_committed_metadata(Some(text(&"n".repeat(4_000))));
+    let offsets = OffsetCommitRequestTopic::default().with_name(topic(NAME)).with_partitions(vec![note]);
+    let commit = OffsetCommitRequest::default().with_group_id(group(NAME)).with_topics(vec![offsets]);
+    eventually("the offset is committed", || client.ask(8, &commit).topics[0].partitions[0].error_code == 0);
+
+    let protocol = JoinGroupRequestProtocol::default().with_name(text("p")).with_metadata(vec![0; 50_000].into());
+    let join = JoinGroupRequest::default()
+        .with_group_id(group(NAME))
+        .with_protocol_type(text("p"))
+        .with_protocols(vec![protocol]);
+    let joined = client.ask(3, &join.with_session_timeout_ms(1_800_000).with_rebalance_timeout_ms(60_000));
+    let sync = SyncGroupRequest::default().with_group_id(group(NAME)).with_generation_id(joined.generation_id);
+    let own = SyncGroupRequestAssignment::default().with_member_id(joined.member_id.clone());
+    let synced = client.ask(3, &sync.with_member_id(joined.member_id).with_assignments(vec![own]));
+    assert_eq!([created.error_code, joined.error_code, synced.error_code], [0; 3]);
+    created.topic_id.into_bytes()
+}
+
+fn encoded(request: &impl Encodable, version: i16) -> Bytes {
+    let mut body = BytesMut::new();
+    request.encode(&mut body, version).expect("a request");
+    body.freeze()
+}
+
+/// `waybill dev`, until this is dropped.
+struct Node {
+    process: Child,
+    kafka: SocketAddr,
+}
+
+impl Node {
+    fn start() -> Self {
+        let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("limits");
+        // A remnant of an earlier run, if there is one.
+        let _ = fs::remove_dir_all(&dir);
+        let mut command = Command::new(env!("CARGO_BIN_EXE_waybill"));
+        command.args(["dev", "--port", "0", "--no-auto-create-topics", "--data-dir"]).arg(&dir);
+        // Freed memory goes back to the system, so that no request hides in what the last one has left.
+        command.envs([
+            ("MALLOC_ARENA_MAX", "1"),
+            ("MALLOC_TRIM_THRESHOLD_", "1048576"),
+            ("MALLOC_MMAP_THRESHOLD_", "1048576"),
+        ]);
+        let process = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("waybill starts");
+        let mut node = Node { process, kafka: ([127, 0, 0, 1], 0).into() };
+        eventually("the network is ready", || {
+            let described = fs::read(dir.join("dev.json")).ok().and_then(|json| serde_json::from_slice(&json).ok());
+            let kafka =
+                described.and_then(|it: serde_json::Value| it["organisations"][0]["kafka"].as_str()?.parse().ok());
+            kafka.map(|kafka| node.kafka = kafka).is_some()
+        });
+        node
+    }
+
+    /// Sends a request, and says so if it takes more memory than it may.
+    fn excess(&self, api: Api, version: i16, body: &[u8], what: &str) -> Option<String> {
+        fs::write(format!("/proc/{}/clear_refs", self.process.id()), "5").expect("Linux resets the peak");
+        let (before, mut client) = (self.bytes("VmRSS:"), Client::connect(self.kafka));
+        let began = std::time::Instant::now();
+        client.send_body(api.key(), version, 1 + i16::from(versions::is_flexible(api, version)), body);
+        // With acks=0, a Produce request that fails closes the connection.
+        assert!(client.frame().is_some() || api == Api::Produce, "{api:?} is not answered: {what}");
+        let taken = self.bytes("VmHWM:").saturating_sub(before);
+        assert_eq!(Client::connect(self.kafka).ask(0, &ApiVersionsRequest::default()).error_code, 0);
+        let told = format!("{api:?} of {} kB takes {} MB ({what})", body.len() >> 10, taken >> 20);
+        println!("{told} in {:.1?}", began.elapsed());
+        (taken > BYTES_BESIDES + BYTES_PER_BYTE * body.len()).then_some(told)
+    }
+
+    fn bytes(&self, field: &str) -> usize {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.process.id())).expect("a running process");
+        let kibibytes =
+            status.lines().find_map(|line| line.strip_prefix(field)?.trim_end_matches("kB").trim().parse().ok());
+        kibibytes.map(|kibibytes: usize| kibibytes << 10).expect("Linux names it")
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        // It may have died.
+        let _ = self.process.kill().and_then(|()| self.process.wait());
+    }
+}

@@ -1,0 +1,124 @@
+//! The rows that the global ledger keeps in memory, and reads of those that it does not.
+//!
+//! A deleted topic's blocks may still arrive and must stay provable, but few ask for them. So its rows are only in the archive.
+
+use super::epochs::KnownEpoch;
+use super::keys::{self, Key};
+use super::rows::{KnownTopic, LedgerRow};
+use super::stage::{Stage, stored};
+use super::{GlobalLedger, StoreError};
+use crate::contract::SystemState;
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use waybill_types::{Epoch, LedgerId, TopicId, hex};
+
+/// Frequently read state. All of it is also in the archive.
+#[derive(Debug)]
+pub(super) struct Memory {
+    pub applied: Option<Bytes>,
+    pub ledgers: BTreeMap<LedgerId, Arc<LedgerRow>>,
+    pub topics: BTreeMap<TopicId, Arc<KnownTopic>>,
+    pub system: Arc<SystemState>,
+    /// The epochs after the first, in order, for the ledgers that have any.
+    pub epochs: BTreeMap<LedgerId, Vec<Arc<KnownEpoch>>>,
+    pub rejected_elsewhere: u64,
+}
+
+impl Memory {
+    pub fn know_ledger(&mut self, row: LedgerRow) {
+        if !self.system.is_deleted(row.tip.ledger.topic) {
+            self.ledgers.insert(row.tip.ledger, Arc::new(row));
+        }
+    }
+
+    pub fn know_epoch(&mut self, known: Arc<KnownEpoch>) {
+        if self.system.is_deleted(known.ledger.topic) {
+            return;
+        }
+        let epochs = self.epochs.entry(known.ledger).or_default();
+        if epochs.last().is_none_or(|last| last.term.base < known.term.base) {
+            epochs.push(known);
+        }
+    }
+
+    /// Takes a later state, and forgets the topics that it has deleted.
+    pub fn know_system(&mut self, system: Arc<SystemState>) {
+        for id in system.deleted_since(Some(&self.system)) {
+            for ledger in self.topics.remove(&id).iter().flat_map(|known| known.topic.ledgers()) {
+                self.ledgers.remove(&ledger);
+                self.epochs.remove(&ledger);
+            }
+        }
+        self.system = system;
+    }
+}
+
+impl GlobalLedger {
+    /// The topic that has this name, or had it last. If several organisations use the name, pass `acme.orders` or the
+    /// topic's id instead.
+    pub fn topic(&self, name: &str) -> Option<Arc<KnownTopic>> {
+        if let Some(living) = self.system().topic_named(name) {
+            return self.topic_by_id(living.id);
+        }
+        // A plain name counts before one with its owner's, and then the latest.
+        let rank = |known: &KnownTopic| {
+            let is_owners = name.split_once('.') == Some((known.topic.owner.as_str(), &known.topic.name));
+            (known.topic.name == name || is_owners).then_some((known.topic.name == name, known.leaf_index))
+        };
+        let mut named = None;
+        for known in Stage::new(&self.archive).each::<KnownTopic>(keys::TOPIC) {
+            let known = self.readable(known)?;
+            if rank(&known) > named.as_ref().and_then(rank) {
+                named = Some(known);
+            }
+        }
+        named.map(Arc::new).or_else(|| self.topic_by_id(TopicId(hex::decode_array(name)?)))
+    }
+
+    /// Looks up a topic, even if it has been deleted.
+    pub fn topic_by_id(&self, id: TopicId) -> Option<Arc<KnownTopic>> {
+        let read = || Ok(Stage::new(&self.archive).get(&Key::Topic(id))?.map(Arc::new));
+        self.find(id, |memory| memory.topics.get(&id).cloned(), read)
+    }
+
+    /// The ledgers of the topics that were deleted after an earlier state of the system ledger, or of all deleted topics.
+    pub fn deleted_ledgers(&self, since: Option<&SystemState>) -> Vec<LedgerId> {
+        let topics = self.system().deleted_since(since).into_iter().filter_map(|id| self.topic_by_id(id));
+        topics.flat_map(|known| known.topic.ledgers().collect::<Vec<_>>()).collect()
+    }
+
+    /// A ledger's epochs after the first, in order.
+    pub fn epochs_of(&self, ledger: LedgerId) -> Vec<Arc<KnownEpoch>> {
+        let read = || {
+            let rows = stored(&self.archive, &Key::Epoch(ledger, 0), &Key::Epoch(ledger, Epoch::MAX));
+            rows.map(|row| Ok(Arc::new(row?.1))).collect::<Result<_, _>>().map(Some)
+        };
+        self.find(ledger.topic, |memory| memory.epochs.get(&ledger).cloned(), read).unwrap_or_default()
+    }
+
+    pub(super) fn row(&self, ledger: LedgerId) -> Option<Arc<LedgerRow>> {
+        let read = || Ok(Stage::new(&self.archive).get(&Key::Ledger(ledger))?.map(Arc::new));
+        self.find(ledger.topic, |memory| memory.ledgers.get(&ledger).cloned(), read)
+    }
+
+    fn find<T>(
+        &self,
+        topic: TopicId,
+        in_memory: impl FnOnce(&Memory) -> Option<T>,
+        read: impl FnOnce() -> Result<Option<T>, StoreError>,
+    ) -> Option<T> {
+        let memory = self.memory.read();
+        let found = in_memory(&memory);
+        if found.is_some() || !memory.system.is_deleted(topic) {
+            return found;
+        }
+        drop(memory);
+        self.readable(read())?
+    }
+
+    /// A row that cannot be read counts as absent. The next command then fails, so that none is decided without it.
+    fn readable<T>(&self, row: Result<T, StoreError>) -> Option<T> {
+        row.map_err(|error| *self.damage.lock() = Some(error)).ok()
+    }
+}
