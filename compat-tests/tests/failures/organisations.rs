@@ -3,6 +3,7 @@
 use std::fs;
 use std::sync::mpsc;
 use std::thread;
+use std::time::Duration;
 
 use rdkafka::producer::Producer;
 use waybill_compat_tests::http;
@@ -87,15 +88,22 @@ fn a_node_that_is_left_alone_with_a_waiting_client_stops_in_time() {
     let mut nodes = organisations.start();
     create_topic(&organisations.kafka("acme"), "orders", 1, &[]).expect("a new topic");
     let alone = take(&mut nodes, "acme");
-    nodes.into_iter().for_each(Process::kill);
     let producer = librdkafka::producer(&organisations.kafka("acme"), &[]);
     let record = Record { value: Some(b"one book".to_vec()), ..Record::default() };
     librdkafka::send(&producer, "orders", 0, &record);
+    eventually("the first record is acknowledged", LIMIT, || {
+        producer.poll(Duration::ZERO);
+        producer.context().offset(0)
+    });
+    // Links to nodes that hang stay up for a while, so the next batch is taken.
+    nodes.iter().for_each(Process::hang);
+    librdkafka::send(&producer, "orders", 1, &record);
     eventually("the record is on acme's disk", LIMIT, || {
-        (http::metric(&organisations.http("acme"), "waybill_connector_kept_payloads_total")? > 0.0).then_some(())
+        (http::metric(&organisations.http("acme"), "waybill_connector_kept_payloads_total")? > 1.0).then_some(())
     });
     alone.terminate();
-    assert_eq!(producer.context().acknowledged_count(), 0);
+    assert_eq!(producer.context().acknowledged_count(), 1);
+    nodes.into_iter().for_each(Process::kill);
 }
 
 #[test]

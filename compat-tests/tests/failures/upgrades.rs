@@ -19,7 +19,7 @@ use waybill_compat_tests::records::Record;
 /// The rules of the program under test.
 const NEWEST: &str = "0.3";
 
-/// Settings that every release accepts, and that take effect with rules 0.3.
+/// Settings that take effect with rules 0.3.
 const LOOSENED: [(&str, &str); 3] = [
     ("compression.type", "gzip"),
     ("max.message.bytes", "100000000"),

@@ -3,11 +3,12 @@
 
 use crate::access::Session;
 use crate::api::groups::code;
-use crate::api::together::{once, partitions_once};
+use crate::api::together::partitions_once;
 use crate::groups::commits::Commits;
 use crate::groups::coordinator::{Coordinator, NO_TOKEN};
 use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
 use kafka_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
+use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions, OffsetFetchResponseTopic,
     OffsetFetchResponseTopics,
@@ -16,6 +17,7 @@ use kafka_protocol::messages::{
     GroupId, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
+use std::collections::{HashMap, HashSet};
 use waybill_groups::group::{Commit, Identity};
 use waybill_ledger::organisation::{
     AclOperation, Answer, Command, CommitOffsets, CommittedOffset, OFFSET_METADATA_BYTES_MAX, OffsetCommit,
@@ -230,7 +232,7 @@ fn stored(session: &Session, ledger: &Organisation, request: OffsetFetchRequest)
         );
         return OffsetFetchResponse::default().with_topics(topics.collect());
     }
-    let groups = once(request.groups, |group| group.group_id.clone()).into_iter().map(|group| {
+    let groups = without_repeats(request.groups).into_iter().map(|group| {
         if let Err(refusal) = session.group(&group.group_id, AclOperation::Describe) {
             return OffsetFetchResponseGroup::default().with_group_id(group.group_id).with_error_code(refusal.code());
         }
@@ -253,6 +255,21 @@ fn stored(session: &Session, ledger: &Organisation, request: OffsetFetchRequest)
         OffsetFetchResponseGroup::default().with_group_id(group.group_id).with_topics(topics.collect())
     });
     OffsetFetchResponse::default().with_groups(groups.collect())
+}
+
+/// A group may be named several times, but each of its partitions is answered once, and so is the question for all of them.
+fn without_repeats(mut groups: Vec<OffsetFetchRequestGroup>) -> Vec<OffsetFetchRequestGroup> {
+    let (mut whole, mut named) = (HashSet::new(), HashMap::<_, HashMap<_, HashSet<i32>>>::new());
+    groups.retain_mut(|group| {
+        let Some(topics) = &mut group.topics else { return whole.insert(group.group_id.clone()) };
+        let named = named.entry(group.group_id.clone()).or_default();
+        for topic in topics {
+            let named = named.entry(topic.name.clone()).or_default();
+            topic.partition_indexes.retain(|index| named.insert(*index));
+        }
+        true
+    });
+    groups
 }
 
 fn positions(

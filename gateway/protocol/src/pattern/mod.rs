@@ -9,7 +9,10 @@ use regex_lite::{Regex, RegexBuilder};
 /// The size of a compiled pattern, to which the time of a match is proportional. A list of names of the longest length fits.
 const COMPILED_BYTES_MAX: usize = 2 << 20;
 /// How deep groups may be nested: once for each character of a topic's name.
+/// The matcher's parser recurses, so this also protects the stack.
 const DEPTH_MAX: usize = 250;
+/// The matcher's default.
+const NESTING_OF_0_2: u32 = 50;
 
 /// Compiles a pattern that, as in Kafka, must match a whole name.
 pub fn compile(pattern: &str) -> Result<Regex, Failure> {
@@ -18,17 +21,15 @@ pub fn compile(pattern: &str) -> Result<Regex, Failure> {
     if pattern.len() > TEXT_BYTES_MAX {
         return Err(invalid(&format!("it has {} bytes, and may have {TEXT_BYTES_MAX}", pattern.len())));
     }
-    let build = |pattern: &str| {
+    let build = |pattern: &str, nesting: u32| {
         // Compile it alone first, since `a)|(b` would be valid inside the brackets.
-        let build = |text: &str| {
-            RegexBuilder::new(text).size_limit(COMPILED_BYTES_MAX).nest_limit(4 * DEPTH_MAX as u32).build()
-        };
+        let build = |text: &str| RegexBuilder::new(text).size_limit(COMPILED_BYTES_MAX).nest_limit(nesting).build();
         build(pattern).and_then(|_| build(&format!("^(?:{pattern})$")))
     };
     match translate::translate(pattern) {
-        Ok(translated) => build(&translated).map_err(|error| invalid(&error.to_string())),
+        Ok(translated) => build(&translated, 4 * DEPTH_MAX as u32).map_err(|error| invalid(&error.to_string())),
         // Release 0.2 took the matcher's own syntax, which has a few things more.
-        Err(reason) => build(pattern).map_err(|_| invalid(reason)),
+        Err(reason) => build(pattern, NESTING_OF_0_2).map_err(|_| invalid(reason)),
     }
 }
 
@@ -69,7 +70,19 @@ mod tests {
         }
         let names = (0..2_000).map(|number| format!("orders.eu-{number}")).collect::<Vec<_>>().join("|");
         assert!(compile(&names).unwrap().is_match("orders.eu-1999"));
-        assert!(compile(&("(a|b".repeat(DEPTH_MAX) + &")?".repeat(DEPTH_MAX))).unwrap().is_match("bba"));
+    }
+
+    #[test]
+    fn the_deepest_pattern_needs_half_of_a_threads_stack_at_most() {
+        let deepest = "(a|b".repeat(DEPTH_MAX) + &")?".repeat(DEPTH_MAX);
+        let check = move || {
+            assert!(compile(&deepest).unwrap().is_match("bba"));
+            for repetitions in [translate::STACKED_MAX, 900, 5_000] {
+                let compiled = compile(&(deepest.clone() + &"(?i)?".repeat(repetitions)));
+                assert_eq!(compiled.is_ok(), repetitions == translate::STACKED_MAX);
+            }
+        };
+        std::thread::Builder::new().stack_size(1 << 20).spawn(check).unwrap().join().unwrap();
     }
 
     proptest! {

@@ -7,6 +7,8 @@ use std::fmt::Write;
 
 /// RE2's limit for `{n,m}`.
 const REPEATS_MAX: u32 = 1000;
+/// How often a pattern may repeat a repetition, as `a+(?i){2}` does. Each time nests a group.
+pub(super) const STACKED_MAX: usize = 20;
 
 type Parsed<T> = Result<T, &'static str>;
 
@@ -17,6 +19,7 @@ struct Flags {
     dot_matches_all: bool,
 }
 
+#[derive(Default)]
 struct Translator<'a> {
     rest: &'a str,
     out: String,
@@ -25,12 +28,12 @@ struct Translator<'a> {
     groups: Vec<(usize, Flags)>,
     /// Where that begins in `out` which a repetition would repeat, and whether it is a repetition itself.
     atom: Option<(usize, bool)>,
+    stacked: usize,
 }
 
 /// The error says what is wrong.
 pub(super) fn translate(pattern: &str) -> Parsed<String> {
-    let mut it =
-        Translator { rest: pattern, out: String::new(), flags: Flags::default(), groups: Vec::new(), atom: None };
+    let mut it = Translator { rest: pattern, ..Translator::default() };
     let mut follows_repetition = false;
     while !it.rest.is_empty() {
         let repetition = it.repetition()?;
@@ -116,6 +119,10 @@ impl<'a> Translator<'a> {
     fn repeat(&mut self, repetition: &str) -> Parsed<()> {
         let (start, is_repeated) = self.atom.ok_or("a repetition repeats nothing")?;
         if is_repeated {
+            self.stacked += 1;
+            if self.stacked > STACKED_MAX {
+                return Err("too many of its repetitions are repeated");
+            }
             self.out.insert_str(start, "(?:");
             self.out.push(')');
         }

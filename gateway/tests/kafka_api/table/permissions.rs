@@ -98,7 +98,7 @@ pub(super) fn alter_configs(version: i16, clients: &mut Clients) {
         answer.responses[0].error_code
     };
     assert_eq!(ask(2, &name, Some("soon"), false), code::INVALID_CONFIG);
-    assert_eq!(ask(2, &name, None, false), code::INVALID_CONFIG);
+    assert_eq!(ask(2, &name, None, false), code::INVALID_REQUEST);
     assert_eq!(ask(2, "table-unknown", Some("7"), false), code::UNKNOWN_TOPIC_OR_PARTITION);
     assert_eq!(ask(4, &network().acme.node.to_string(), Some("7"), false), code::INVALID_REQUEST);
     assert_eq!(ask(3, "", Some("7"), false), code::INVALID_REQUEST);
