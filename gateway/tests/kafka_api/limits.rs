@@ -23,20 +23,35 @@ use waybill_protocol::wire::versions::{self, Api};
 const BYTES_PER_BYTE: usize = 4;
 /// … and this much besides, for the elements of its arrays.
 const BYTES_BESIDES: usize = 128 << 20;
+/// What does not shrink with a request: the node's own work, and a compiled pattern.
+const BYTES_BESIDES_MIN: usize = 24 << 20;
 
 /// The name of a topic with many partitions, and of a group with a large member and a large note.
 const NAME: &str = "t";
 
 #[test]
-#[ignore = "slow: sends gigabytes"]
-fn every_api_answers_its_largest_and_most_repetitive_requests_within_a_memory_cap() {
-    let node = Node::start();
+#[ignore = "needs Linux"]
+fn every_api_answers_large_and_repetitive_requests_within_a_memory_cap() {
+    send_to_every_api(32);
+}
+
+mod full_run {
+    #[test]
+    #[ignore = "slow: sends gigabytes"]
+    fn every_api_answers_its_largest_and_most_repetitive_requests_within_a_memory_cap() {
+        super::send_to_every_api(1);
+    }
+}
+
+/// The requests and the cap are those at the limits, divided by `divisor`.
+fn send_to_every_api(divisor: usize) {
+    let node = Node::start(divisor);
     let id = prepare(&mut Client::connect(node.kafka));
     let long = "n".repeat(TEXT_BYTES_MAX - 10);
     // The other arrays have an element each. 2 is a topic, and 32 a group.
     let same = Filling {
-        elements: ELEMENTS_MAX - 10,
-        bytes_max: REQUEST_BYTES_MAX,
+        elements: (ELEMENTS_MAX - 10) / divisor,
+        bytes_max: (REQUEST_BYTES_MAX - (1 << 20)) / divisor,
         name: NAME,
         id,
         byte: 2,
@@ -55,11 +70,11 @@ fn every_api_answers_its_largest_and_most_repetitive_requests_within_a_memory_ca
         }
     }
 
-    let topics = (0..50_000).map(|number| creatable(&format!("valid-{number}")));
+    let topics = (0..50_000 / divisor).map(|number| creatable(&format!("valid-{number}")));
     let validated = create_request(topics.collect()).with_validate_only(true);
     over.extend(node.excess(Api::CreateTopics, 7, &encoded(&validated, 7), "valid topics"));
     let joining = ConsumerGroupHeartbeatRequest::default().with_group_id(group("g")).with_member_id(text("m"));
-    for pattern in ["(a|b)".repeat(4_000_000), r"\pL".repeat(10_000), "(a{1000})".repeat(3_000)] {
+    for pattern in ["(a|b)".repeat(4_000_000 / divisor), r"\pL".repeat(10_000), "(a{1000})".repeat(3_000)] {
         let joining = joining.clone().with_rebalance_timeout_ms(1).with_subscribed_topic_regex(Some(text(&pattern)));
         over.extend(node.excess(Api::ConsumerGroupHeartbeat, 1, &encoded(&joining, 1), "a pattern"));
         assert_eq!(Client::connect(node.kafka).ask(1, &joining).error_code, code::INVALID_REGULAR_EXPRESSION);
@@ -98,11 +113,12 @@ fn encoded(request: &impl Encodable, version: i16) -> Bytes {
 struct Node {
     process: Child,
     kafka: SocketAddr,
+    bytes_besides: usize,
 }
 
 impl Node {
-    fn start() -> Self {
-        let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("limits");
+    fn start(divisor: usize) -> Self {
+        let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("limits-{divisor}"));
         // A remnant of an earlier run, if there is one.
         let _ = fs::remove_dir_all(&dir);
         let mut command = Command::new(env!("CARGO_BIN_EXE_waybill"));
@@ -114,7 +130,8 @@ impl Node {
             ("MALLOC_MMAP_THRESHOLD_", "1048576"),
         ]);
         let process = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("waybill starts");
-        let mut node = Node { process, kafka: ([127, 0, 0, 1], 0).into() };
+        let bytes_besides = (BYTES_BESIDES / divisor).max(BYTES_BESIDES_MIN);
+        let mut node = Node { process, kafka: ([127, 0, 0, 1], 0).into(), bytes_besides };
         eventually("the network is ready", || {
             let described = fs::read(dir.join("dev.json")).ok().and_then(|json| serde_json::from_slice(&json).ok());
             let kafka =
@@ -128,15 +145,13 @@ impl Node {
     fn excess(&self, api: Api, version: i16, body: &[u8], what: &str) -> Option<String> {
         fs::write(format!("/proc/{}/clear_refs", self.process.id()), "5").expect("Linux resets the peak");
         let (before, mut client) = (self.bytes("VmRSS:"), Client::connect(self.kafka));
-        let began = std::time::Instant::now();
         client.send_body(api.key(), version, 1 + i16::from(versions::is_flexible(api, version)), body);
-        // With acks=0, a Produce request that fails closes the connection.
-        assert!(client.frame().is_some() || api == Api::Produce, "{api:?} is not answered: {what}");
+        assert!(client.frame().is_some(), "{api:?} is not answered: {what}");
         let taken = self.bytes("VmHWM:").saturating_sub(before);
         assert_eq!(Client::connect(self.kafka).ask(0, &ApiVersionsRequest::default()).error_code, 0);
         let told = format!("{api:?} of {} kB takes {} MB ({what})", body.len() >> 10, taken >> 20);
-        println!("{told} in {:.1?}", began.elapsed());
-        (taken > BYTES_BESIDES + BYTES_PER_BYTE * body.len()).then_some(told)
+        println!("{told}");
+        (taken > self.bytes_besides + BYTES_PER_BYTE * body.len()).then_some(told)
     }
 
     fn bytes(&self, field: &str) -> usize {

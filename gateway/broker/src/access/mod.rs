@@ -37,6 +37,9 @@ pub const CLUSTER: &str = "kafka-cluster";
 /// The limit on cached names of topic ids. Above it the cache is cleared.
 const NAMES_BY_ID_MAX: usize = 100_000;
 
+/// How much of a name that a client has sent an error quotes. The error may be repeated for each partition.
+const QUOTED_MAX: usize = 300;
+
 /// A resource that this client may use. Only a [`Session`] can create one.
 #[derive(Clone, Debug)]
 pub struct Authorised<T>(T);
@@ -144,12 +147,12 @@ impl Session {
             Err(_) => self.acls.may(operation, ResourceKind::Topic, name),
         };
         if !may {
-            return Err(self.denied(operation, &format!("topic '{name}'")));
+            return Err(self.denied(operation, &format!("topic '{name:.QUOTED_MAX$}'")));
         }
         match found {
             Ok(topic) => self.among_partners(topic, operation),
             Err(UnresolvedName::Unknown) => {
-                Err(Failure::new(Refusal::UnknownTopicOrPartition, format!("there is no topic '{name}'")))
+                Err(Failure::new(Refusal::UnknownTopicOrPartition, format!("there is no topic '{name:.QUOTED_MAX$}'")))
             }
             Err(UnresolvedName::Withdrawn(owner)) => {
                 Err(Failure::new(Refusal::TopicDenied, format!("{owner} no longer shares topic '{name}'")))

@@ -198,7 +198,7 @@ impl Coordinator {
 
     /// A group of the consumer protocol; none if there is no such group, or it is a classic one.
     pub async fn describe_consumers(&self, group: &Authorised<GroupId>) -> Result<Option<consumer::State>, Refusal> {
-        self.ask(group, Request::DescribeConsumers).await
+        if self.is_unknown(group).await? { Ok(None) } else { self.ask(group, Request::DescribeConsumers).await }
     }
 
     /// A group's session time-out and heartbeat interval under the consumer protocol.
@@ -250,7 +250,7 @@ impl Coordinator {
 
     /// The group as DescribeGroups shows it, or `None` if it is unknown.
     pub async fn describe(&self, group: &Authorised<GroupId>) -> Result<Option<Description>, Refusal> {
-        self.describe_named(group).await
+        if self.is_unknown(group).await? { Ok(None) } else { self.describe_named(group).await }
     }
 
     async fn describe_named(&self, group: &str) -> Result<Option<Description>, Refusal> {
@@ -295,6 +295,14 @@ impl Coordinator {
         Some(saved.protocol_type.unwrap_or_default())
     }
 
+    /// A name that means nothing here needs neither a task nor a write to be answered.
+    async fn is_unknown(&self, name: &str) -> Result<bool, Refusal> {
+        self.loaded().await?;
+        check_name(name)?;
+        let is_in_a_transaction = || self.ledger().txns(|txns| !txns.unstable(name).is_empty());
+        Ok(!(self.groups.contains_key(name) || self.is_stored(name) || is_in_a_transaction()))
+    }
+
     fn is_stored(&self, name: &str) -> bool {
         let organisation = self.node.organisation();
         organisation.group(name).is_some() || !organisation.committed_all(name).is_empty()
@@ -302,6 +310,9 @@ impl Coordinator {
 
     /// Deletes a group without members, and its offsets. False if there was none.
     pub async fn delete(&self, group: &Authorised<GroupId>) -> Deleted {
+        if self.is_unknown(group).await? {
+            return Ok(Ok(false));
+        }
         self.ask(group, Request::Delete).await?
     }
 
@@ -324,9 +335,7 @@ impl Coordinator {
     }
 
     fn task(&self, name: &str, epoch: u64) -> Result<mpsc::Sender<Request>, Refusal> {
-        if name.is_empty() || name.len() > GROUP_NAME_BYTES_MAX {
-            return Err(Refusal::InvalidGroupId);
-        }
+        check_name(name)?;
         if let Some(task) = self.groups.get(name) {
             return Ok(task.clone());
         }
@@ -342,6 +351,10 @@ impl Coordinator {
         self.tasks.job("group", GroupTask::new(self, name, epoch).drive(requests));
         task
     }
+}
+
+fn check_name(name: &str) -> Result<(), Refusal> {
+    if (1..=GROUP_NAME_BYTES_MAX).contains(&name.len()) { Ok(()) } else { Err(Refusal::InvalidGroupId) }
 }
 
 /// Reads a saved group of either protocol.

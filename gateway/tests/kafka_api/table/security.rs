@@ -95,10 +95,10 @@ pub(super) fn alter_client_quotas(version: i16, clients: &mut Clients) {
     for (parts, key, value) in [
         (&[][..], "producer_byte_rate", 1.0),
         (&[("planet", None)], "producer_byte_rate", 1.0),
-        (&[("ip", Some("127.0.0.1"))], "connection_creation_rate", 1.0),
+        (&[("ip", Some("127.0.0.1"))], "producer_byte_rate", 1.0),
         (&[("user", Some(""))], "producer_byte_rate", 1.0),
         (&[("user", None), ("user", Some("alice"))], "producer_byte_rate", 1.0),
-        (alices, "request_percentage", 50.0),
+        (alices, "connection_creation_rate", 50.0),
         (alices, "producer_byte_rate", 0.0),
         (alices, "producer_byte_rate", 1.5),
     ] {

@@ -27,6 +27,10 @@ pub const ELEMENTS_MAX: usize = 200_000;
 /// The longest string, as in Kafka.
 pub const TEXT_BYTES_MAX: usize = i16::MAX as usize;
 
+/// The most bytes of names in one request, if a name counts once for each element under it, as a topic's for each partition.
+/// Handlers hash, compare and quote it that often.
+pub const NAMES_BYTES_MAX: usize = 64 << 20;
+
 /// The most tagged fields that one request may hold. Clients send those that the protocol knows: a handful.
 pub const TAGS_MAX: usize = 1_000;
 
@@ -50,6 +54,9 @@ pub enum ShapeError {
     /// A string of more than [`TEXT_BYTES_MAX`] bytes.
     #[error("a string of {0} bytes, the limit is {TEXT_BYTES_MAX}")]
     TooLong(usize),
+    /// More than [`NAMES_BYTES_MAX`] bytes of names.
+    #[error("too many elements under names this long")]
+    TooManyNames,
     /// More than [`TAGS_MAX`] tagged fields.
     #[error("more than {TAGS_MAX} tagged fields")]
     TooManyTags,
@@ -145,9 +152,15 @@ pub(super) fn check(fields: &[Field], version: i16, flexible: bool, body: &[u8])
 
 /// Like [`check`], and also returns the number of elements.
 pub(super) fn walk(fields: &[Field], version: i16, flexible: bool, body: &[u8]) -> Result<(usize, usize), ShapeError> {
-    let mut walk =
-        Walk { reader: Reader::new(body), version, flexible, elements_left: ELEMENTS_MAX, tags_left: TAGS_MAX };
-    walk.fields(fields)?;
+    let mut walk = Walk {
+        reader: Reader::new(body),
+        version,
+        flexible,
+        elements_left: ELEMENTS_MAX,
+        tags_left: TAGS_MAX,
+        names_bytes_left: NAMES_BYTES_MAX,
+    };
+    walk.fields(fields, 0)?;
     Ok((walk.reader.position(), ELEMENTS_MAX - walk.elements_left))
 }
 
@@ -157,26 +170,28 @@ struct Walk<'a> {
     flexible: bool,
     elements_left: usize,
     tags_left: usize,
+    names_bytes_left: usize,
 }
 
 impl Walk<'_> {
-    fn fields(&mut self, fields: &[Field]) -> Result<(), ShapeError> {
+    /// `names` is the length of the strings under which these fields stand.
+    fn fields(&mut self, fields: &[Field], mut names: usize) -> Result<(), ShapeError> {
         let version = self.version;
         for field in fields.iter().filter(|field| field.is_in(version)) {
             match field.kind {
                 Kind::Fixed(bytes) => self.skip(bytes)?,
-                Kind::Text => self.text()?,
+                Kind::Text => names += self.text()?,
                 Kind::Pattern | Kind::Blob => self.blob()?,
                 Kind::Fixeds(bytes) => {
                     let count = self.long_length()?;
                     self.skip(count.saturating_mul(bytes))?;
-                    self.elements_left = self.elements_left.checked_sub(count).ok_or(ShapeError::TooManyElements)?;
+                    self.count(count, names)?;
                 }
-                Kind::Texts => self.each(Self::text)?,
-                Kind::Structs(inner) => self.each(|walk| walk.fields(inner))?,
+                Kind::Texts => self.each(names, |walk| walk.text().map(drop))?,
+                Kind::Structs(inner) => self.each(names, |walk| walk.fields(inner, names))?,
                 Kind::Optional(inner) => {
                     if self.reader.array()? == [1] {
-                        self.fields(inner)?;
+                        self.fields(inner, names)?;
                     }
                 }
             }
@@ -184,9 +199,19 @@ impl Walk<'_> {
         if self.flexible { self.tags() } else { Ok(()) }
     }
 
-    fn each(&mut self, mut element: impl FnMut(&mut Self) -> Result<(), ShapeError>) -> Result<(), ShapeError> {
+    fn count(&mut self, elements: usize, names: usize) -> Result<(), ShapeError> {
+        self.elements_left = self.elements_left.checked_sub(elements).ok_or(ShapeError::TooManyElements)?;
+        self.names_bytes_left = self.names_bytes_left.checked_sub(elements * names).ok_or(ShapeError::TooManyNames)?;
+        Ok(())
+    }
+
+    fn each(
+        &mut self,
+        names: usize,
+        mut element: impl FnMut(&mut Self) -> Result<(), ShapeError>,
+    ) -> Result<(), ShapeError> {
         for _ in 0..self.long_length()? {
-            self.elements_left = self.elements_left.checked_sub(1).ok_or(ShapeError::TooManyElements)?;
+            self.count(1, names)?;
             element(self)?;
         }
         Ok(())
@@ -202,7 +227,7 @@ impl Walk<'_> {
         Ok(())
     }
 
-    fn text(&mut self) -> Result<(), ShapeError> {
+    fn text(&mut self) -> Result<usize, ShapeError> {
         let bytes = if self.flexible {
             self.compact_length()?
         } else {
@@ -211,7 +236,7 @@ impl Walk<'_> {
             length_or_null(length.into(), at)?
         };
         self.skip(bytes)?;
-        if bytes > TEXT_BYTES_MAX { Err(ShapeError::TooLong(bytes)) } else { Ok(()) }
+        if bytes > TEXT_BYTES_MAX { Err(ShapeError::TooLong(bytes)) } else { Ok(bytes) }
     }
 
     fn blob(&mut self) -> Result<(), ShapeError> {

@@ -1,18 +1,18 @@
 //! Requests at their limits, written from the [shapes](super::shapes), so that no API and no array is forgotten. Only built with
 //! the `fuzzing` feature.
 
-use super::shape::{Field, Kind};
+use super::shape::{Field, Kind, NAMES_BYTES_MAX};
 use super::shape_of;
 use crate::wire::response::put_varint;
 use crate::wire::versions::{self, Api};
 use bytes::{BufMut, Bytes, BytesMut};
 
-/// What a request is filled with. Integers are 0, and byte fields are empty.
+/// What a request is filled with. Integers of two bytes, such as `acks`, are 1. Others are 0, and byte fields are empty.
 #[derive(Clone, Copy, Debug)]
 pub struct Filling<'a> {
     /// How many elements the swollen array has. Every other has one.
     pub elements: usize,
-    /// It has fewer if it would otherwise take more bytes than this.
+    /// It has fewer if it would otherwise take more bytes than this, or pass the limit for names.
     pub bytes_max: usize,
     /// Every string.
     pub name: &'a str,
@@ -74,6 +74,8 @@ impl Writer<'_> {
         let (start, step) = (self.out.len(), usize::from(self.filling.are_distinct));
         element(self, Some(self.filling.elements * step));
         let count = self.filling.elements.min(self.filling.bytes_max / (self.out.len() - start));
+        // What is written so far includes every name that the array stands under. A tenth is left for the other arrays.
+        let count = count.min(NAMES_BYTES_MAX / 10 * 9 / start.max(1));
         self.out.truncate(start);
         self.length(count);
         (0..count).for_each(|number| element(self, Some(number * step)));
@@ -82,6 +84,7 @@ impl Writer<'_> {
     fn fixed(&mut self, bytes: usize, number: Option<usize>) {
         match bytes {
             1 => self.out.put_u8(self.filling.byte),
+            2 => self.out.put_u16(1),
             4 => self.out.put_u32(number.unwrap_or(0) as u32),
             16 => self.out.put_u128(u128::from_be_bytes(self.filling.id) ^ number.unwrap_or(0) as u128),
             _ => self.out.put_bytes(0, bytes),
