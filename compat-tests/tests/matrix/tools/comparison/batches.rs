@@ -30,12 +30,13 @@ const TOPICS: [(&str, &str); 8] = [
 
 /// What follows a record's length: attributes, timestamp, offset, key, value, headers. Numbers are doubled, and 1 is -1.
 const GOOD: &[u8] = &[0, 0, 0, 2, b'k', 2, b'v', 0];
-const RECORDS: [&[u8]; 11] = [
+/// Its offset is 7.
+const LATE: &[u8] = &[0, 0, 14, 2, b'k', 1, 0];
+const RECORDS: [&[u8]; 10] = [
     GOOD,
     &[0, 0, 0, 1, 2, b'v', 0],
     &[0, 0, 0, 3, 5, 0],
     &[0xff, 0, 0, 2, b'k', 1, 2, 2, 0xff, 1],
-    &[0, 0, 14, 2, b'k', 1, 0],
     &[0, 0, 0, 2, b'k', 2, b'v', 2],
     &[0, 0, 0, 2, b'k', 2, b'v', 1],
     &[0, 0, 0, 2, b'k', 8, b'v', 0],
@@ -45,21 +46,29 @@ const RECORDS: [&[u8]; 11] = [
 ];
 
 pub fn compare(both: &mut Both) {
-    let batches = batches(SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock").as_millis() as i64);
+    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock").as_millis() as i64;
+    let batches = batches(now_ms);
+    // Kafka means to renumber these, but fails unless it also changes their codec.
+    let misnumbered = [("two records at one offset", 2, framed(GOOD).repeat(2)), ("a late record", 1, framed(LATE))]
+        .map(|(what, count, records)| (what.to_owned(), batch(ZSTD, now_ms, count, &zstd(20, &records))));
     for (number, (name, value)) in TOPICS.into_iter().enumerate() {
         let topic = format!("compared-batches-{number}");
         both.agree("a new topic", |broker| create(broker, &topic, &[(name, Some(value))], false));
         for broker in &mut both.brokers {
             eventually("the topic is served", LIMIT, || served(broker, &topic, 0).ok());
         }
-        for (what, batch) in &batches {
+        let is_recompressed = name == "compression.type" && value != "producer";
+        for (what, batch) in batches.iter().chain(if is_recompressed { &misnumbered[..] } else { &[] }) {
             both.agree(&format!("{what} with {name}={value}"), |broker| produced(broker, &topic, batch));
         }
     }
 }
 
+fn framed(body: &[u8]) -> Vec<u8> {
+    [&[body.len() as u8 * 2], body].concat()
+}
+
 fn batches(now_ms: i64) -> Vec<(String, Vec<u8>)> {
-    let framed = |body: &[u8]| [&[body.len() as u8 * 2], body].concat();
     let good = framed(GOOD);
     let mut batches = Vec::new();
     for body in RECORDS {
@@ -76,7 +85,7 @@ fn batches(now_ms: i64) -> Vec<(String, Vec<u8>)> {
         ),
         ("independent LZ4 blocks", batch(LZ4, now_ms, 1, &lz4([0x60, 0x40, 0x82], &good))),
         ("linked LZ4 blocks", batch(LZ4, now_ms, 1, &lz4([0x40, 0x40, 0xc0], &good))),
-        ("two records at one offset", batch(ZSTD, now_ms, 2, &zstd(20, &good.repeat(2)))),
+        ("a late record", batch(0, now_ms, 1, &framed(LATE))),
         ("a record too few", batch(0, now_ms, 2, &good)),
         ("a record too many", batch(0, now_ms, 1, &good.repeat(2))),
         ("a record that is too long", batch(0, now_ms, 1, &framed(&[GOOD, &[0]].concat()))),

@@ -14,6 +14,7 @@ use super::{Both, Broker, text};
 
 const TOPIC: &str = "compared-settings";
 const OF_A_TOPIC: i8 = 2;
+const FROM_THE_CLUSTER: i8 = 3;
 const FROM_THE_TOPIC: i8 = 1;
 
 const SET: i8 = 0;
@@ -115,7 +116,9 @@ pub fn compare(both: &mut Both) {
             let value = both.one_of(&accepted);
             change(both, name, SET, Some(value));
         }
-        change(both, name, APPEND, Some(if key.config_type == LIST { "" } else { "1" }));
+        if key.config_type != LIST {
+            change(both, name, APPEND, Some("1"));
+        }
         change(both, name, DELETE, None);
     }
     lists(both);
@@ -178,13 +181,9 @@ fn mistakes(both: &mut Both) {
         });
         let resource =
             replacing::AlterConfigsResource::default().with_resource_type(OF_A_TOPIC).with_resource_name(text(TOPIC));
-        let resource = resource.with_configs(configs.collect());
-        for count in [1, 2] {
-            let request = AlterConfigsRequest::default().with_resources(vec![resource.clone(); count]);
-            both.agree(&format!("replaced {count} times by {settings:?}"), |broker| {
-                broker.ask(2, &request).responses[0].error_code
-            });
-        }
+        // A resource is not named twice: Kafka 4.3 never answers that.
+        let request = AlterConfigsRequest::default().with_resources(vec![resource.with_configs(configs.collect())]);
+        both.agree(&format!("replaced by {settings:?}"), |broker| broker.ask(2, &request).responses[0].error_code);
         both.settle("what has replaced it", |broker| ["segment.ms", "cleanup.policy"].map(|name| shown(broker, name)));
     }
 }
@@ -232,7 +231,12 @@ fn described(broker: &mut Broker, key: Option<&str>) -> Vec<DescribeConfigsResou
 
 /// Everything about a setting but its description.
 fn shown(broker: &mut Broker, name: &str) -> Option<String> {
-    let key = described(broker, Some(name)).pop()?;
+    let mut key = described(broker, Some(name)).pop()?;
+    // Kafka's controller copies the default of `min.insync.replicas` to a setting of the cluster (KIP-966).
+    key.synonyms.retain(|synonym| synonym.source != FROM_THE_CLUSTER);
+    if key.config_source == FROM_THE_CLUSTER {
+        key.config_source = key.synonyms[0].source;
+    }
     let hides = |source| source != FROM_THE_TOPIC && OWN_DEFAULTS.contains(&name);
     let value = |value: &Option<_>, source| if hides(source) { None } else { value.clone() };
     // Our marks come after a default, which Kafka does not name for these.
