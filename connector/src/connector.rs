@@ -156,6 +156,12 @@ impl Connector {
         &self.intake.proposals
     }
 
+    /// Frees the memory for a deleted topic's ledger, once nothing is left of it.
+    pub fn forget(&self, deleted: LedgerId) {
+        self.intake.proposals.forget(deleted);
+        self.delivery.storage.forget(deleted);
+    }
+
     /// Notes on how far work on each ledger has come.
     pub fn progress(&self) -> &Progress {
         &self.progress

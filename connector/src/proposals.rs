@@ -89,6 +89,10 @@ impl Proposals {
         self.ledgers.lock().get_mut(&ledger).is_some_and(|known| std::mem::take(&mut known.has_unused))
     }
 
+    pub(crate) fn forget(&self, deleted: LedgerId) {
+        self.ledgers.lock().remove(&deleted);
+    }
+
     /// Keeps a proposal open until a gateway [claims](Self::claim) it, or is overdue.
     pub(crate) fn park(&self, payload: Commitment, proposal: Proposal) {
         let mut parked = self.parked.lock();

@@ -70,8 +70,8 @@ impl Storage {
     pub async fn keep_proposed(&self, payload: Verified, key: Option<DataKey>, label: Label) -> Result<(), KeepError> {
         let (_write, commitment) = (self.writes.begin(), payload.commitment());
         if let Origin::Proposed { node, after, .. } = label.origin
-            && (self.closed(label.ledger)?.get(&node).is_some_and(|below| after < *below)
-                || self.ledgers.is_deleted(label.ledger))
+            && (self.ledgers.is_deleted(label.ledger)
+                || self.closed(label.ledger)?.get(&node).is_some_and(|below| after < *below))
         {
             return Err(KeepError::TooLate);
         }
@@ -127,6 +127,11 @@ impl Storage {
         let known = closed.entry(node).or_default();
         *known = below.max(*known);
         Ok(())
+    }
+
+    /// Frees the memory for a deleted ledger, which takes no proposals at all.
+    pub fn forget(&self, deleted: LedgerId) {
+        self.closed.remove(&deleted);
     }
 
     fn closed(&self, ledger: LedgerId) -> Result<RefMut<'_, LedgerId, Decided>, StoreError> {

@@ -1,8 +1,10 @@
 //! A consumer with `read_committed` that stays with one node. A real client would go to the partition's leader.
 
 use std::collections::BTreeSet;
+use std::io::Read;
 use std::time::{Duration, Instant};
 
+use lz4_flex::frame::FrameDecoder;
 use waybill_compat_tests::wire::{
     Fetched, Fields, Wire, api, committed_fetch_request, fetched_partition, request, split,
 };
@@ -10,6 +12,8 @@ use waybill_compat_tests::wire::{
 use super::history::Seen;
 
 const OFFSET_OUT_OF_RANGE: i16 = 1;
+const CODEC: i16 = 7;
+const LZ4: i16 = 3;
 const TRANSACTIONAL: i16 = 1 << 4;
 const CONTROL: i16 = 1 << 5;
 
@@ -69,8 +73,12 @@ fn take(answer: &Fetched, partition: i32, from: i64, seen: &mut Vec<Seen>) -> i6
         if attributes & CONTROL != 0 {
             aborting.remove(&producer);
         } else if attributes & TRANSACTIONAL == 0 || !aborting.contains(&producer) {
-            let mut fields = Fields(&batch[57..]);
-            let records = (0..fields.i32()).map(|_| record(&mut fields));
+            let mut plain = Vec::new();
+            if attributes & CODEC == LZ4 {
+                FrameDecoder::new(&batch[61..]).read_to_end(&mut plain).expect("an LZ4 frame");
+            }
+            let mut fields = Fields(if attributes & CODEC == 0 { &batch[61..] } else { &plain });
+            let records = (0..Fields(&batch[57..]).i32()).map(|_| record(&mut fields));
             let records = records.map(|(delta, number)| Seen { partition, offset: base + delta, number });
             seen.extend(records.filter(|record| record.offset >= from));
         }

@@ -183,7 +183,7 @@ impl Entry {
 
     /// An IPv6 address has many spellings. Kafka's is `0:0:0:0:0:0:0:1`, with a zone after `%` if the address has one.
     fn is_at_ipv6(&self, host: &str) -> bool {
-        let address = |text: &str| text.split('%').next()?.parse::<std::net::Ipv6Addr>().ok();
+        let address = |text: &str| text.trim_matches(['[', ']']).split('%').next()?.parse::<std::net::Ipv6Addr>().ok();
         host.contains(':') && address(host).is_some_and(|host| address(&self.host) == Some(host))
     }
 
@@ -364,7 +364,8 @@ mod tests {
 
     #[test]
     fn an_ipv6_host_matches_however_it_is_spelled() {
-        for (host, verdict) in [("0:0:0:0:0:0:0:1", Allowed), ("::1", Allowed), ("::2", Denied), ("0.0.0.1", Denied)] {
+        for (host, verdict) in [("0:0:0:0:0:0:0:1", Allowed), ("[::1]", Allowed), ("::2", Denied), ("0.0.0.1", Denied)]
+        {
             let acls = acls(vec![Acl { host: host.into(), ..rule(Literal, "t", "User:bob", Read, true) }]);
             let actor = Actor { principal: "User:bob", host: "0:0:0:0:0:0:0:1" };
             assert_eq!(acls.decide(&actor, Read, ResourceKind::Topic, "t"), verdict, "{host}");

@@ -119,7 +119,13 @@ async fn alter(
     };
     let ledgers = &topics.ledgers;
     ledgers.organisation_loaded().await?;
-    let settings = wanted(&ledgers.organisation().settings(&resource))?;
+    let mut settings = wanted(&ledgers.organisation().settings(&resource))?;
+    // All are numbers, which are described in their usual form.
+    for (_, value) in &mut settings {
+        if let Ok(number) = value.trim().parse::<u64>() {
+            *value = number.to_string();
+        }
+    }
     match resource {
         Configured::Group(_) => waybill_groups::settings::check(&settings, &topics.settings.groups).map_err(invalid)?,
         Configured::Broker(_) => check_for_broker(&settings)?,

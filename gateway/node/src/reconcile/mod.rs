@@ -240,6 +240,7 @@ impl Reconciler {
                         () = work.keep_disposing() => {}
                     }
                     all.note_shortfall(partition.ledger, Shortfall::default());
+                    all.connector.forget(partition.ledger);
                     all.partitions.lock().remove(&partition.ledger);
                 },
             );

@@ -106,7 +106,7 @@ fn a_group_has_its_own_times_within_the_nodes_bounds() {
         ("consumers-settings", "consumer.heartbeat.interval.ms", "consumer.session.timeout.ms");
     let client = &mut Client::connect(acme());
     for (setting, value, expected, interval_ms) in [
-        (session, Some("50000"), 0, 5_000),
+        (session, Some(" +50000 "), 0, 5_000),
         (interval, Some("6000"), 0, 6_000),
         (interval, Some("0"), code::INVALID_CONFIG, 6_000),
         (session, Some("soon"), code::INVALID_CONFIG, 6_000),

@@ -9,7 +9,7 @@ pub mod skip;
 
 pub use asked::Unserved;
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -58,10 +58,14 @@ struct Watch {
 
 /// Watches the deliveries on every partition of this node.
 pub async fn follow(node: Node, connector: Arc<Connector>, tasks: Tasks) {
-    let (mut events, mut followed) = (node.topic_events(), HashSet::new());
+    let (mut events, mut followed, mut sweep_at) = (node.topic_events(), HashMap::new(), 0);
     loop {
+        if followed.len() >= sweep_at {
+            followed.retain(|_, ledger| node.replica(*ledger).is_some());
+            sweep_at = 2 * followed.len() + 1;
+        }
         for replica in events.next().await.replicas(&node) {
-            if replica.ledger != LedgerId::SYSTEM && followed.insert(replica.cluster) {
+            if replica.ledger != LedgerId::SYSTEM && followed.insert(replica.cluster, replica.ledger).is_none() {
                 let state = (node.clone(), connector.clone(), replica);
                 tasks.restarting_job("claims", state, |(node, ours, replica)| watch(node, ours, replica));
             }
