@@ -25,6 +25,9 @@ use super::network::Members;
 use super::options::Options;
 use super::types::{LogId, Metrics, Raft};
 
+/// A leader that no majority has answered for this long is cut off.
+const CUT_OFF_AFTER_MS: u64 = 5_000;
+
 /// When this member last heard something that postpones its campaign.
 #[derive(Debug)]
 pub(super) struct Contact {
@@ -209,6 +212,14 @@ impl View {
 pub(super) fn leader_of(metrics: &Metrics) -> Option<u64> {
     // A removed leader keeps naming itself, because its own vote is the last that it knows.
     metrics.current_leader.filter(|leader| *leader != metrics.id || metrics.state == ServerState::Leader)
+}
+
+/// False if this member leads without a majority, and stays so for some seconds. Such a leader is given no work: its log would
+/// fill with every attempt of every caller.
+pub(super) async fn has_majority_soon(raft: &Raft) -> bool {
+    let is_followed = |metrics: &Metrics| metrics.millis_since_quorum_ack.is_none_or(|ms| ms < CUT_OFF_AFTER_MS);
+    let mut metrics = raft.metrics();
+    timeout_at(Instant::now() + Duration::from_millis(CUT_OFF_AFTER_MS), metrics.wait_for(is_followed)).await.is_ok()
 }
 
 /// Waits for a change, for at most `wait`.

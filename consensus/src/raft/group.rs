@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use waybill_tasks::{Tasks, spawn_blocking};
 
 use super::changes::Changes;
-use super::election::{Contact, Election, View, changed_within, leader_of, stopped, would_vote};
+use super::election::{Contact, Election, View, changed_within, has_majority_soon, leader_of, stopped, would_vote};
 use super::guard::Guard;
 use super::housekeeping::Housekeeping;
 use super::incoming::Incoming;
@@ -414,6 +414,7 @@ impl Inner {
             Request::SnapshotChunk(chunk) => self.answer_chunk(from, chunk).await,
             Request::Write(commands) => self.answer_write(commands, |_, answers| Response::Write(answers)).await,
             Request::IndexedWrite(commands) => self.answer_write(commands, Response::IndexedWrite).await,
+            Request::ReadIndex if !has_majority_soon(&self.raft).await => Response::NotLeader(None),
             Request::ReadIndex => match self.raft.get_read_log_id().await {
                 Ok((read, _)) => Response::ReadIndex(read.map(|log_id| log_id.index)),
                 Err(_) => Response::NotLeader(leader_of(&self.raft.metrics().borrow())),

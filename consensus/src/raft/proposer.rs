@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use waybill_tasks::Tasks;
 
-use super::election::{changed_within, leader_of, stopped};
+use super::election::{changed_within, has_majority_soon, leader_of, stopped};
 use super::message::{MALFORMED, Request, Response};
 use super::network::{AskError, Members};
 use super::read_index::ReadIndex;
@@ -153,6 +153,9 @@ pub(super) enum Tried {
 
 /// Proposes an entry on this member, which must be the leader.
 pub(super) async fn propose(raft: &Raft, commands: Commands) -> Tried {
+    if !has_majority_soon(raft).await {
+        return Tried::NotLeader;
+    }
     let written = tokio::select! {
         written = raft.client_write(commands) => written,
         // A leader that has left the group never gets an answer for its last proposals.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use openraft::error::RaftError;
 
-use super::election::{changed_within, leader_of, stopped};
+use super::election::{changed_within, has_majority_soon, leader_of, stopped};
 use super::group::BarrierError;
 use super::message::{Request, Response};
 use super::network::Members;
@@ -30,10 +30,14 @@ impl ReadIndex {
         loop {
             let leader = leader_of(&metrics.borrow_and_update());
             match leader {
+                Some(leader) if leader == me && !has_majority_soon(&self.raft).await => {}
                 Some(leader) if leader == me => match self.raft.get_read_log_id().await {
                     Ok((read, _)) => return Ok(read.map(|log_id| log_id.index)),
                     Err(RaftError::Fatal(_)) => return Err(BarrierError::Stopped),
-                    Err(RaftError::APIError(_)) => {}
+                    Err(RaftError::APIError(_)) => {
+                        // The attempt itself changes the metrics.
+                        tokio::time::sleep(RETRY_PAUSE).await;
+                    }
                 },
                 Some(leader) => {
                     let asked = self.members.ask(leader, &Request::ReadIndex, self.timeout).await;

@@ -333,3 +333,26 @@ async fn members_that_are_away_do_not_keep_the_log_long() {
     cluster.write_many(leader, "c", 200).await;
     cluster.status_of(leader, |status| status.purged_index >= Some(150)).await;
 }
+
+#[tokio::test]
+async fn the_log_of_a_leader_without_a_majority_stops_growing() {
+    let mut cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    cluster.write(leader, "before").await;
+    let followers = cluster.followers(leader);
+    for follower in &followers {
+        cluster.stop_member(*follower).await;
+    }
+    let group = cluster.group(leader).clone();
+    let is_appended = async || {
+        let before = group.status().last_index;
+        let written = group.write(Bytes::from_static(b"alone"), Duration::from_millis(500)).await;
+        assert_eq!(written, Err(WriteError::NoAnswer));
+        group.status().last_index > before
+    };
+    soon(async { while is_appended().await {} }).await;
+    assert!(!is_appended().await);
+
+    cluster.start_member(followers[0]).await;
+    cluster.write(leader, "after").await;
+}
