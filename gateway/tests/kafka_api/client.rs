@@ -54,6 +54,13 @@ impl Client {
         Client { stream: Stream::Plain(connected(address)), correlation_id: 100, client_id }
     }
 
+    /// Connects for a request that may take minutes.
+    pub fn connect_patiently(address: SocketAddr) -> Self {
+        let stream = connected(address);
+        stream.set_read_timeout(Some(10 * LIMIT)).expect("a time limit");
+        Client { stream: Stream::Plain(stream), correlation_id: 100, client_id: CLIENT_ID }
+    }
+
     /// Connects and makes the TLS handshake; an error is the handshake's.
     pub fn connect_tls(address: SocketAddr, config: Arc<ClientConfig>, name: &str) -> std::io::Result<Self> {
         let name = ServerName::try_from(name.to_string()).expect("a server's name");

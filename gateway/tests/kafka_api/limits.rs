@@ -144,7 +144,7 @@ impl Node {
     /// Sends a request, and says so if it takes more memory than it may.
     fn excess(&self, api: Api, version: i16, body: &[u8], what: &str) -> Option<String> {
         fs::write(format!("/proc/{}/clear_refs", self.process.id()), "5").expect("Linux resets the peak");
-        let (before, mut client) = (self.bytes("VmRSS:"), Client::connect(self.kafka));
+        let (before, mut client) = (self.bytes("VmRSS:"), Client::connect_patiently(self.kafka));
         client.send_body(api.key(), version, 1 + i16::from(versions::is_flexible(api, version)), body);
         assert!(client.frame().is_some(), "{api:?} is not answered: {what}");
         let taken = self.bytes("VmHWM:").saturating_sub(before);
