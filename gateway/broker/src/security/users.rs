@@ -88,12 +88,12 @@ impl Users {
         let Ok(permit) = self.hashing.clone().acquire_owned().await else { return false };
         let password = password.to_string();
         let checked = spawn_blocking("log-in", move || {
-            let _permit = permit;
             let fits =
                 lookups.map(|(mechanism, lookup)| lookup.exists & fits(mechanism, &lookup.credential, &password));
-            fits.into_iter().any(|fits| fits)
+            // The permit comes back with the answer, so that later logins cannot overtake it.
+            (fits.into_iter().any(|fits| fits), permit)
         });
-        let is_right = checked.await.unwrap_or(false);
+        let is_right = checked.await.is_ok_and(|(is_right, _permit)| is_right);
         if is_right {
             self.remembered.remember(mac);
         }
