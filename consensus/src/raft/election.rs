@@ -214,8 +214,8 @@ pub(super) fn leader_of(metrics: &Metrics) -> Option<u64> {
     metrics.current_leader.filter(|leader| *leader != metrics.id || metrics.state == ServerState::Leader)
 }
 
-/// False if this member leads without a majority, and stays so for some seconds. Such a leader is given no work: its log would
-/// fill with every attempt of every caller.
+/// Returns false if this member is a leader that is cut off, and still is after a wait of the same length. Such a leader takes no
+/// requests, or its log would grow with every retry.
 pub(super) async fn has_majority_soon(raft: &Raft) -> bool {
     let is_followed = |metrics: &Metrics| metrics.millis_since_quorum_ack.is_none_or(|ms| ms < CUT_OFF_AFTER_MS);
     let mut metrics = raft.metrics();

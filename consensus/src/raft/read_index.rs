@@ -35,7 +35,7 @@ impl ReadIndex {
                     Ok((read, _)) => return Ok(read.map(|log_id| log_id.index)),
                     Err(RaftError::Fatal(_)) => return Err(BarrierError::Stopped),
                     Err(RaftError::APIError(_)) => {
-                        // The attempt itself changes the metrics.
+                        // The attempt itself changes the metrics, so the wait below would return at once.
                         tokio::time::sleep(RETRY_PAUSE).await;
                     }
                 },

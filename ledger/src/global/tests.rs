@@ -235,7 +235,8 @@ fn a_topics_blocks_are_taken_after_its_deletion_too() {
     orders.certify(&[0, 1, 3]);
     assert_eq!(apply(&global, 4, &whole(&orders)), Answer::Anchored(5));
     let is_only_in_the_archive = |global: &GlobalLedger| {
-        assert!(global.row(ORDERS_0).is_some() && global.deleted_ledgers(None).contains(&ORDERS_0));
+        assert!(global.row(ORDERS_0).is_some());
+        assert_eq!(global.deleted_ledgers(None), [ORDERS_0, LedgerId::new(ORDERS, 1)]);
         let memory = global.memory.read();
         assert!(!memory.topics.contains_key(&ORDERS) && !memory.ledgers.contains_key(&ORDERS_0));
     };

@@ -364,7 +364,8 @@ mod tests {
 
     #[test]
     fn an_ipv6_host_matches_however_it_is_spelled() {
-        for (host, verdict) in [("0:0:0:0:0:0:0:1", Allowed), ("[::1]", Allowed), ("::2", Denied), ("0.0.0.1", Denied)]
+        for (host, verdict) in
+            [("0:0:0:0:0:0:0:1", Allowed), ("::1", Allowed), ("[::1]", Allowed), ("::2", Denied), ("0.0.0.1", Denied)]
         {
             let acls = acls(vec![Acl { host: host.into(), ..rule(Literal, "t", "User:bob", Read, true) }]);
             let actor = Actor { principal: "User:bob", host: "0:0:0:0:0:0:0:1" };

@@ -37,7 +37,7 @@ pub const CLUSTER: &str = "kafka-cluster";
 /// The limit on cached names of topic ids. Above it the cache is cleared.
 const NAMES_BY_ID_MAX: usize = 100_000;
 
-/// How much of a name that a client has sent an error quotes. The error may be repeated for each partition.
+/// Errors quote at most this many characters of a topic's name, since they may be repeated for each partition.
 const QUOTED_MAX: usize = 300;
 
 /// A resource that this client may use. Only a [`Session`] can create one.

@@ -214,9 +214,10 @@ fn stored(session: &Session, ledger: &Organisation, request: OffsetFetchRequest)
         if let Err(refusal) = session.group(&request.group_id, AclOperation::Describe) {
             return failed(version, request, refusal.code());
         }
-        let wanted = request
-            .topics
-            .map(|topics| topics.into_iter().map(|topic| (topic.name, topic.partition_indexes)).collect::<Vec<_>>());
+        let wanted = request.topics.map(|mut topics| {
+            partitions_once(&mut topics, |topic| (&topic.name, &mut topic.partition_indexes), |index| *index);
+            topics.into_iter().map(|topic| (topic.name, topic.partition_indexes)).collect()
+        });
         let topics = positions(session, ledger, &request.group_id, wanted, request.require_stable).into_iter().map(
             |(name, positions)| {
                 let partitions = positions.into_iter().map(|position| {
@@ -257,7 +258,7 @@ fn stored(session: &Session, ledger: &Organisation, request: OffsetFetchRequest)
     OffsetFetchResponse::default().with_groups(groups.collect())
 }
 
-/// A group may be named several times, but each of its partitions is answered once, and so is the question for all of them.
+/// Removes partitions that a group has already asked for, and repeated requests for all of a group's offsets.
 fn without_repeats(mut groups: Vec<OffsetFetchRequestGroup>) -> Vec<OffsetFetchRequestGroup> {
     let (mut whole, mut named) = (HashSet::new(), HashMap::<_, HashMap<_, HashSet<i32>>>::new());
     groups.retain_mut(|group| {
@@ -294,8 +295,7 @@ fn positions(
         },
         None => none(index, None),
     };
-    if let Some(mut wanted) = wanted {
-        partitions_once(&mut wanted, |(name, indexes)| (name, indexes), |index| *index);
+    if let Some(wanted) = wanted {
         let read = |(name, indexes): (TopicName, Vec<i32>)| {
             let topic = session.topic(&name, AclOperation::Describe);
             // Report a denial as an error. Told that it has no position, the group would start over when access

@@ -295,7 +295,7 @@ impl Coordinator {
         Some(saved.protocol_type.unwrap_or_default())
     }
 
-    /// A name that means nothing here needs neither a task nor a write to be answered.
+    /// Whether no such group exists. Requests about it can then be answered without a task or a ledger write.
     async fn is_unknown(&self, name: &str) -> Result<bool, Refusal> {
         self.loaded().await?;
         check_name(name)?;

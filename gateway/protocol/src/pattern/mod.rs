@@ -11,8 +11,8 @@ const COMPILED_BYTES_MAX: usize = 2 << 20;
 /// How deep groups may be nested: once for each character of a topic's name.
 /// The matcher's parser recurses, so this also protects the stack.
 const DEPTH_MAX: usize = 250;
-/// The matcher's default.
-const NESTING_OF_0_2: u32 = 50;
+/// The nesting limit for patterns in the matcher's own syntax, which is its default.
+const FALLBACK_NESTING_MAX: u32 = 50;
 
 /// Compiles a pattern that, as in Kafka, must match a whole name.
 pub fn compile(pattern: &str) -> Result<Regex, Failure> {
@@ -29,7 +29,7 @@ pub fn compile(pattern: &str) -> Result<Regex, Failure> {
     match translate::translate(pattern) {
         Ok(translated) => build(&translated, 4 * DEPTH_MAX as u32).map_err(|error| invalid(&error.to_string())),
         // Release 0.2 took the matcher's own syntax, which has a few things more.
-        Err(reason) => build(pattern, NESTING_OF_0_2).map_err(|_| invalid(reason)),
+        Err(reason) => build(pattern, FALLBACK_NESTING_MAX).map_err(|_| invalid(reason)),
     }
 }
 

@@ -14,8 +14,8 @@ use super::{Both, Broker, text};
 
 const TOPIC: &str = "compared-settings";
 const OF_A_TOPIC: i8 = 2;
-const FROM_THE_CLUSTER: i8 = 3;
 const FROM_THE_TOPIC: i8 = 1;
+const FROM_THE_CLUSTER: i8 = 3;
 
 const SET: i8 = 0;
 const DELETE: i8 = 1;

@@ -27,8 +27,8 @@ pub const ELEMENTS_MAX: usize = 200_000;
 /// The longest string, as in Kafka.
 pub const TEXT_BYTES_MAX: usize = i16::MAX as usize;
 
-/// The most bytes of names in one request, if a name counts once for each element under it, as a topic's for each partition.
-/// Handlers hash, compare and quote it that often.
+/// The most bytes of names in one request. A name counts once per nested element, such as a topic's name per partition, because
+/// handlers hash, compare and quote it that often.
 pub const NAMES_BYTES_MAX: usize = 64 << 20;
 
 /// The most tagged fields that one request may hold. Clients send those that the protocol knows: a handful.
@@ -174,7 +174,7 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// `names` is the length of the strings under which these fields stand.
+    /// `names` is the total length of the strings in the enclosing structs.
     fn fields(&mut self, fields: &[Field], mut names: usize) -> Result<(), ShapeError> {
         let version = self.version;
         for field in fields.iter().filter(|field| field.is_in(version)) {
