@@ -20,14 +20,13 @@ pub use render::{write_json, write_table};
 use crate::calendar::utc;
 use crate::contract::SystemState;
 use crate::epochs::wanted_rules;
-use crate::global::{Covered, GlobalLedger, SentBatch, StoreError};
+use crate::global::{Covered, GlobalLedger, SentBatch, StoreError, Walk};
 use crate::receipt::{Level, reconcile, refusal};
 use serde::Serialize;
-use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use waybill_types::{LedgerId, Offset, OrgId, Rules};
+use waybill_types::{LedgerId, Offset, Rules};
 
 /// How many separate reports about one batch are examined, per organisation and level. Normal use stays below this.
 /// Beyond it, the row says `partly`.
@@ -219,8 +218,7 @@ pub fn query<'a>(global: &'a GlobalLedger, query: &Query) -> Result<Rows<'a>, Au
             all.filter(|ledger| query.partition.is_none_or(|only| only == ledger.partition)).collect()
         }
     };
-    let (next_offset, asked) = (*query.offsets.start(), query.clone());
-    Ok(Rows { global, system, ledgers: ledgers.into(), next_offset, asked, has_evidence: HashMap::new() })
+    Ok(Rows { global, system, asked: query.clone(), ledgers: ledgers.into(), walk: None })
 }
 
 /// The ledgers of a topic, or that of one of its partitions.
@@ -239,12 +237,9 @@ pub struct Rows<'a> {
     global: &'a GlobalLedger,
     system: Arc<SystemState>,
     asked: Query,
-    /// The ledgers left to report on. The first is in progress.
+    /// The ledgers that are not begun yet.
     ledgers: VecDeque<LedgerId>,
-    next_offset: Offset,
-    /// Caches [`GlobalLedger::has_evidence`] for the current ledger, by sender, organisation and level. Most levels have no
-    /// evidence, and then need no lookup per batch.
-    has_evidence: HashMap<(OrgId, OrgId, Level), bool>,
+    walk: Option<Walk<'a>>,
 }
 
 impl Iterator for Rows<'_> {
@@ -255,31 +250,30 @@ impl Iterator for Rows<'_> {
     }
 }
 
-impl Rows<'_> {
+impl<'a> Rows<'a> {
     /// Whether some of the offsets that are asked for lie before a cut.
     fn is_cut(&self) -> bool {
         self.ledgers.iter().any(|ledger| self.global.cut_at(*ledger).next_offset > *self.asked.offsets.start())
     }
 
     fn next_row(&mut self) -> Result<Option<Row>, AuditError> {
-        while let Some(ledger) = self.ledgers.front().copied() {
-            let batch = self.global.sent_from(ledger, self.next_offset)?;
-            let Some(batch) = batch.filter(|batch| self.reaches(ledger, batch)) else {
-                self.ledgers.pop_front();
-                self.has_evidence.clear();
-                self.next_offset = *self.asked.offsets.start();
-                continue;
-            };
-            self.next_offset = batch.offsets().end().saturating_add(1);
-            if batch.time_ms < *self.asked.sent_ms.start() {
-                continue;
-            }
-            let row = self.row(ledger, &batch)?;
-            if self.asked.organisation.as_ref().is_none_or(|org| row.concerns(org)) {
-                return Ok(Some(row));
+        while let Some(mut walk) = self.walk.take().or_else(|| self.begin_next_ledger()) {
+            while let Some(batch) = walk.next_batch()?.filter(|batch| self.reaches(walk.ledger(), batch)) {
+                if batch.time_ms < *self.asked.sent_ms.start() {
+                    continue;
+                }
+                let row = self.row(&mut walk, &batch)?;
+                if self.asked.organisation.as_ref().is_none_or(|org| row.concerns(org)) {
+                    self.walk = Some(walk);
+                    return Ok(Some(row));
+                }
             }
         }
         Ok(None)
+    }
+
+    fn begin_next_ledger(&mut self) -> Option<Walk<'a>> {
+        Some(self.global.walk(self.ledgers.pop_front()?, *self.asked.offsets.start()))
     }
 
     /// Whether the batch is within the query's upper bounds. Later batches have higher offsets and later times.
@@ -298,21 +292,14 @@ impl Rows<'_> {
         begun.filter_map(|epoch| wanted_rules(&epoch.term.left)).chain(first).all(|rules| rules == Rules::FIRST)
     }
 
-    fn row(&mut self, ledger: LedgerId, batch: &SentBatch) -> Result<Row, AuditError> {
+    fn row(&self, walk: &mut Walk<'_>, batch: &SentBatch) -> Result<Row, AuditError> {
+        let ledger = walk.ledger();
         // Release 0.1 showed the recorded times, and an upgrade must not change an audit.
         let reconciles_times = !self.is_under_first_rules(ledger, batch);
         let mut organisations = BTreeMap::new();
         for org in self.system.roster().organisations_ever() {
             let mut event = |level| -> Result<Option<Event>, AuditError> {
-                let has_evidence = match self.has_evidence.entry((batch.sender.clone(), org.clone(), level)) {
-                    Entry::Occupied(known) => *known.get(),
-                    Entry::Vacant(new) => *new.insert(self.global.has_evidence(ledger, &batch.sender, level, org)?),
-                };
-                if !has_evidence {
-                    return Ok(None);
-                }
-                let reports = self.global.covered(ledger, batch, level, org, REPORTS_PER_BATCH_MAX)?;
-                Ok(summary(batch, level, &reports))
+                Ok(summary(batch, level, &walk.covered(batch, level, org, REPORTS_PER_BATCH_MAX)?))
             };
             let mut delivery = Delivery {
                 retrieved: event(Level::Retrieved)?,

@@ -7,7 +7,7 @@ use crate::global::{Anchor, Answer, Command};
 use crate::receipt::fixture::{
     self, Chain, ORDERS_0, START_MS, equivocation, four, member, receive, retrieve, send, story,
 };
-use waybill_types::{Codec, Membership, Outcome, Rejection, Rules, Transaction};
+use waybill_types::{Codec, Membership, OrgId, Outcome, Rejection, Rules, Transaction};
 
 fn global_of(genesis: &Genesis) -> GlobalLedger {
     GlobalLedger::open(Archive::temporary(), Arc::new(genesis.clone())).unwrap()
@@ -159,6 +159,28 @@ fn a_batch_that_came_in_pieces_is_told_as_partly_delivered() {
     let mut table = Vec::new();
     write_table(query(&global, &asked).unwrap(), &mut table).unwrap();
     assert!(String::from_utf8(table).unwrap().contains("received by globex, partly: 3 of 10 records"));
+}
+
+#[test]
+fn a_walk_finds_what_single_lookups_find() {
+    let (system, mut orders) = story(&four());
+    // The offsets 16 to 75, with confirmations that split batches, span them and leave some out.
+    orders.execute(START_MS + 5_000, vec![(1, (0..12).map(|_| send(1, 5)).collect())]);
+    let confirmed = [(16, 16), (18, 18), (20, 33), (34, 34), (35, 35), (36, 36), (37, 37), (40, 41), (60, 70)];
+    orders.execute(START_MS + 6_000, vec![(2, confirmed.map(|(first, last)| receive(first, last)).into())]);
+    orders.certify(&[0, 1, 2]);
+    let (global, globex) = (global(&[&system, &orders]), OrgId::new("globex").unwrap());
+    for (from, ranges_max) in (0..78).flat_map(|from| [1, 2, 3, 64].map(|ranges_max| (from, ranges_max))) {
+        let (mut walk, mut next) = (global.walk(ORDERS_0, from), from);
+        while let Some(batch) = global.sent_from(ORDERS_0, next).unwrap() {
+            assert_eq!(walk.next_batch().unwrap().as_ref(), Some(&batch));
+            let expected = global.covered(ORDERS_0, &batch, Level::Received, &globex, ranges_max).unwrap();
+            assert_eq!(walk.covered(&batch, Level::Received, &globex, ranges_max).unwrap(), expected, "from {from}");
+            next = batch.offsets().end() + 1;
+        }
+        assert_eq!(walk.next_batch().unwrap(), None);
+    }
+    assert_eq!(global.received(ORDERS_0, &globex, 16..=75).unwrap().len(), confirmed.len());
 }
 
 #[test]

@@ -222,6 +222,19 @@ fn row_from(
     Ok(batches)
 }
 
+/// Reads the tracks that count for a batch of `sender`, until one has evidence.
+pub(super) fn first_evidence(
+    level: Level,
+    org: &OrgId,
+    sender: &OrgId,
+    mut read: impl FnMut(Track<'_>) -> Result<Vec<Covered>, StoreError>,
+) -> Result<Vec<Covered>, StoreError> {
+    let mut said_by = |by| read(Track { level, org, by });
+    let found = said_by(level.is_senders_word().then_some(sender))?;
+    // The owner erases whole batches, a sender its own records.
+    if found.is_empty() && level == Level::Erased && org == sender { said_by(Some(org)) } else { Ok(found) }
+}
+
 impl GlobalLedger {
     /// The batch that contains an offset.
     pub fn sent_at(&self, ledger: LedgerId, offset: Offset) -> Result<Option<SentBatch>, StoreError> {
@@ -271,32 +284,7 @@ impl GlobalLedger {
         org: &OrgId,
         ranges_max: usize,
     ) -> Result<Vec<Covered>, StoreError> {
-        self.evidence(ledger, (&batch.sender, batch.offsets()), level, org, ranges_max)
-    }
-
-    /// Whether [`covered`](Self::covered) can find anything for any batch of this sender.
-    pub fn has_evidence(
-        &self,
-        ledger: LedgerId,
-        sender: &OrgId,
-        level: Level,
-        org: &OrgId,
-    ) -> Result<bool, StoreError> {
-        Ok(!self.evidence(ledger, (sender, 0..=Offset::MAX), level, org, 1)?.is_empty())
-    }
-
-    fn evidence(
-        &self,
-        ledger: LedgerId,
-        (sender, offsets): (&OrgId, RangeInclusive<Offset>),
-        level: Level,
-        org: &OrgId,
-        ranges_max: usize,
-    ) -> Result<Vec<Covered>, StoreError> {
-        let said_by = |by| self.ranges(ledger, Track { level, org, by }, offsets.clone(), ranges_max);
-        let found = said_by(level.is_senders_word().then_some(sender))?;
-        // The owner erases whole batches, a sender its own records.
-        if found.is_empty() && level == Level::Erased && org == sender { said_by(Some(org)) } else { Ok(found) }
+        first_evidence(level, org, &batch.sender, |track| self.ranges(ledger, track, batch.offsets(), ranges_max))
     }
 
     /// The leaves that record how a batch's transaction ended. Empty while it is open; two if a commit contradicts the

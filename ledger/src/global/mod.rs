@@ -33,6 +33,7 @@ mod snapshot;
 mod spans;
 mod stage;
 mod view;
+mod walk;
 
 pub use command::{
     ANCHOR_BYTES_MAX, Anchor, Answer, BLOCKS_PER_ANCHOR_MAX, Command, Headers, Reason, Rejected, Succession,
@@ -45,6 +46,7 @@ pub use rows::KnownTopic;
 pub use snapshot::SnapshotError;
 pub(crate) use spans::Span;
 pub use view::LedgerView;
+pub use walk::Walk;
 
 use crate::archive::Archive;
 use crate::contract::SystemState;

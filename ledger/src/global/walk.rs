@@ -1,0 +1,77 @@
+//! Walks over one ledger's batches and their evidence. A search in the archive costs as much as reading hundreds of rows, so
+//! both are read ahead.
+
+use super::deliveries::first_evidence;
+use super::keys::Track;
+use super::{Covered, GlobalLedger, SentBatch, StoreError};
+use crate::evidence::Level;
+use std::collections::{HashMap, VecDeque};
+use waybill_types::{LedgerId, Offset, OrgId};
+
+/// How many batches, and how many ranges of one track, are read at once.
+const READ_AHEAD: usize = if cfg!(test) { 2 } else { 256 };
+
+/// A position in a ledger, which only moves forward. Evidence that arrives during the walk may be left out.
+#[derive(Debug)]
+pub struct Walk<'a> {
+    global: &'a GlobalLedger,
+    ledger: LedgerId,
+    batches: VecDeque<SentBatch>,
+    /// The offset behind the batch that was returned last.
+    next_offset: Offset,
+    /// By the fields of a [`Track`].
+    tracks: HashMap<(Level, OrgId, Option<OrgId>), Window>,
+}
+
+/// Consecutive ranges of a track.
+#[derive(Debug, Default)]
+struct Window {
+    ranges: VecDeque<Covered>,
+    /// Whether the track has no later ones.
+    is_last: bool,
+}
+
+impl GlobalLedger {
+    /// Begins at the batch that contains an offset, or else at the next batch.
+    pub fn walk(&self, ledger: LedgerId, from: Offset) -> Walk<'_> {
+        Walk { global: self, ledger, batches: VecDeque::new(), next_offset: from, tracks: HashMap::new() }
+    }
+}
+
+impl Walk<'_> {
+    /// The ledger that it walks.
+    pub fn ledger(&self) -> LedgerId {
+        self.ledger
+    }
+
+    /// Returns `None` at the ledger's end.
+    pub fn next_batch(&mut self) -> Result<Option<SentBatch>, StoreError> {
+        if self.batches.is_empty() {
+            self.batches = self.global.row_sent_from(self.ledger, self.next_offset, READ_AHEAD)?.into();
+        }
+        Ok(self.batches.pop_front().inspect(|batch| self.next_offset = batch.offsets().end().saturating_add(1)))
+    }
+
+    /// As [`GlobalLedger::covered`], for the batch that was returned last.
+    pub fn covered(
+        &mut self,
+        batch: &SentBatch,
+        level: Level,
+        org: &OrgId,
+        ranges_max: usize,
+    ) -> Result<Vec<Covered>, StoreError> {
+        first_evidence(level, org, &batch.sender, |track| self.ranges(track, batch, ranges_max))
+    }
+
+    fn ranges(&mut self, track: Track<'_>, batch: &SentBatch, ranges_max: usize) -> Result<Vec<Covered>, StoreError> {
+        let (first, last) = batch.offsets().into_inner();
+        let window = self.tracks.entry((track.level, track.org.clone(), track.by.cloned())).or_default();
+        if !window.is_last && window.ranges.back().is_none_or(|range| range.last < last) {
+            let wanted = READ_AHEAD.max(ranges_max);
+            window.ranges = self.global.ranges(self.ledger, track, first..=Offset::MAX, wanted)?.into();
+            window.is_last = window.ranges.len() < wanted;
+        }
+        window.ranges.drain(..window.ranges.partition_point(|range| range.last < first));
+        Ok(window.ranges.iter().take_while(|range| range.first <= last).take(ranges_max).cloned().collect())
+    }
+}
