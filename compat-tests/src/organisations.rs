@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::net::TcpListener;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Mutex;
@@ -12,7 +12,8 @@ use std::thread;
 use std::time::Duration;
 
 use tempfile::TempDir;
-pub use waybill_test_servers::{free_port, reserved};
+use tokio::net::TcpSocket;
+pub use waybill_test_servers::free_port;
 
 use crate::internet::{self, Internet};
 use crate::network::{ORGANISATIONS, STOP_LIMIT};
@@ -48,6 +49,8 @@ struct Place {
     uses: Option<&'static str>,
     /// For Kafka clients, other nodes, connectors and operators.
     ports: [u16; 4],
+    /// Keep other tests off the ports while the node is down.
+    _held: Vec<TcpSocket>,
 }
 
 impl Default for Organisations {
@@ -134,7 +137,8 @@ impl Organisations {
     pub fn on(_: &Internet) -> Self {
         let place = |name| {
             let host = internet::address(name);
-            Place { name, organisation: name, host, is_connector: false, uses: None, ports: [9092, 9094, 9095, 9096] }
+            let ports = [9092, 9094, 9095, 9096];
+            Place { name, organisation: name, host, is_connector: false, uses: None, ports, _held: Vec::new() }
         };
         Self::at(ORGANISATIONS.map(place).into(), true)
     }
@@ -480,20 +484,29 @@ pub fn three_at_acme() -> Vec<(&'static str, &'static str)> {
     [&ORGANISATIONS.map(|name| (name, name))[..], &ACME_NODES.map(|name| (name, "acme"))[1..]].concat()
 }
 
-/// Ports that were free a moment ago. They go into the genesis, so the processes cannot choose their own.
+/// The ports go into the genesis, so the processes cannot choose their own.
 fn free_ports(nodes: &[(&'static str, &'static str)], connectors: &[&str]) -> Vec<Place> {
-    let bind = |_| TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let sockets: Vec<TcpListener> = (0..4 * nodes.len()).map(bind).collect();
-    let ports: Vec<u16> = sockets.iter().map(reserved).collect();
-    let place = |(&(name, organisation), ports): (&(&'static str, &'static str), &[u16])| Place {
-        name,
-        organisation,
-        host: "127.0.0.1".into(),
-        is_connector: connectors.contains(&name),
-        uses: None,
-        ports: ports.try_into().expect("four"),
+    let place = |&(name, organisation): &(&'static str, &'static str)| {
+        let held = [(); 4].map(|()| hold_port());
+        Place {
+            name,
+            organisation,
+            host: "127.0.0.1".into(),
+            is_connector: connectors.contains(&name),
+            uses: None,
+            ports: held.each_ref().map(|socket| socket.local_addr().expect("bound").port()),
+            _held: held.into(),
+        }
     };
-    nodes.iter().zip(ports.chunks_exact(4)).map(place).collect()
+    nodes.iter().map(place).collect()
+}
+
+/// A socket that is bound and does not listen. Linux then gives its port only to those who ask for it by number.
+fn hold_port() -> TcpSocket {
+    let socket = TcpSocket::new_v4().expect("a socket");
+    socket.set_reuseaddr(true).expect("a socket");
+    socket.bind((Ipv4Addr::LOCALHOST, 0).into()).expect("a free port");
+    socket
 }
 
 /// Takes this node out of those that run.

@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use waybill_test_servers::free_port;
 
 use crate::wait::{LIMIT, eventually};
 use crate::{command, process};
@@ -50,13 +51,16 @@ impl Driver {
         cc.args(["-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", "-x", "c", "-", "-o"]).arg(&library);
         command::run(&mut cc, include_bytes!("loopback.c"), LIMIT).expect_success("cc");
         let mut command = Command::new("chromedriver");
-        command.arg("--port=0").env_remove("LD_LIBRARY_PATH").env("LD_PRELOAD", library).process_group(0);
+        // With port 0 it takes one that is free for IPv6, and exits if another test has that number for IPv4.
+        let port = free_port();
+        command.arg(format!("--port={port}")).env_remove("LD_LIBRARY_PATH").env("LD_PRELOAD", library).process_group(0);
         command.envs(["HOME", "TMPDIR", "XDG_CONFIG_HOME", "XDG_CACHE_HOME"].map(|name| (name, directory.path())));
         command.stdin(Stdio::null()).stdout(output.try_clone().expect("a second handle")).stderr(output);
         let child = command.spawn().expect("chromedriver starts");
-        let mut driver = Driver { child, port: 0, session: String::new(), directory };
-        driver.port = eventually("ChromeDriver's port", LIMIT, || {
-            fs::read_to_string(&log).ok()?.split_once("successfully on port ")?.1.split_once('.')?.0.parse().ok()
+        let mut driver = Driver { child, port, session: String::new(), directory };
+        eventually("ChromeDriver listens", LIMIT, || {
+            assert_eq!(driver.child.try_wait().expect("a child of ours"), None, "ChromeDriver has exited");
+            fs::read_to_string(&log).ok()?.contains("started successfully").then_some(())
         });
         // Chromium refuses to start as root with its sandbox.
         let as_root = rustix::process::geteuid().is_root().then_some("--no-sandbox");

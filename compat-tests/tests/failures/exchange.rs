@@ -28,6 +28,8 @@ const GAP_MAX: Duration = Duration::from_secs(30);
 const INTERVAL: Duration = Duration::from_millis(1);
 /// Fewer records a second than this are no load.
 const RATE_MIN: f64 = 500.0;
+/// How long the test's own threads may wait for a processor. Some exchanges last less than that.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// What a client is told while brokers are away: it tries again.
 const PASSING: [RDKafkaErrorCode; 4] = [
@@ -78,7 +80,7 @@ pub fn over(
     let halted_before = halted(organisations);
     let mut group = Group::new(&receiving, topic);
     let (stop, started) = (AtomicBool::new(false), Instant::now());
-    let sent = thread::scope(|scope| {
+    let (sent, lasted) = thread::scope(|scope| {
         // A failed assertion must not leave the others running: they would hold the scope for ever.
         let stopping = StopOnDrop(&stop);
         let sending = scope.spawn(|| exchange.send_until(&stop, topic));
@@ -90,11 +92,14 @@ pub fn over(
         });
         happens(&exchange);
         drop(stopping);
-        sending.join().expect("the sender")
+        (sending.join().expect("the sender"), started.elapsed())
     });
-    let rate = sent as f64 / started.elapsed().as_secs_f64();
+    let rate = sent as f64 / lasted.as_secs_f64();
     println!("{topic}: {sent} records, {rate:.0} a second");
-    assert!(rate >= RATE_MIN, "only {rate:.0} records a second");
+    assert!(
+        sent as f64 >= RATE_MIN * lasted.saturating_sub(PAUSE_MAX).as_secs_f64(),
+        "only {rate:.0} records a second"
+    );
     exchange.producer.flush(LIMIT).expect("all records delivered");
     assert_eq!(
         (exchange.producer.context().failures(), exchange.producer.context().acknowledged_count()),
@@ -266,7 +271,7 @@ impl Group {
 /// Who is told nothing of a topic, because it is for its parties.
 pub fn outsiders(organisations: &Organisations, topic: &str) -> Vec<&'static str> {
     let is_outside = |organisation: &&str| {
-        let audit = ["audit", "--topic", topic, "--node", &organisations.http(organisation)];
+        let audit = ["audit", "--topic", topic, "--to", "0", "--node", &organisations.http(organisation)];
         organisations.try_waybill(&audit).stderr.contains("is for its parties")
     };
     organisations.members().into_iter().filter(is_outside).collect()
