@@ -40,22 +40,26 @@ fn what_a_topic_does_not_keep_goes_everywhere() {
     // Behind each batch are its salt and its commitment.
     let expected = (KEPT * (batch.len() + 64)) as u64 + compaction::of_each_key_the_last_record_is_kept(&mut clients);
     for store in ["acme/outbox", "globex/inbox"] {
-        eventually("nothing else is stored", || used_bytes(&dir.join(store)) == expected);
+        eventually("nothing else is stored", || used_bytes(&dir.join(store)) == Some(expected));
     }
     runtime.block_on(dev.shutdown());
     std::fs::remove_dir_all(&dir).expect("its files are ours");
 }
 
-/// The live bytes in a store, measured on a copy of its segments because its node has the store open.
-fn used_bytes(store: &Path) -> u64 {
+/// The live bytes in a store, measured on a copy of its segments because its node has the store open. `None` if the node
+/// has deleted a segment meanwhile.
+fn used_bytes(store: &Path) -> Option<u64> {
     let copy = tempfile::tempdir().expect("a directory");
     for file in std::fs::read_dir(store).expect("the store's files").flatten() {
         if file.file_type().is_ok_and(|kind| kind.is_file()) {
-            std::fs::copy(file.path(), copy.path().join(file.file_name())).expect("a copy");
+            match std::fs::copy(file.path(), copy.path().join(file.file_name())) {
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => return None,
+                copied => copied.expect("a copy"),
+            };
         }
     }
     let opened = DiskStore::open("copy", copy.path(), &Resources::new(1 << 20), &DiskOptions::default());
-    opened.expect("the store opens").used_bytes()
+    Some(opened.expect("the store opens").used_bytes())
 }
 
 /// Makes a topic whose payloads go at once, and gives it batches, which the partner reads.
