@@ -33,12 +33,13 @@ fn work_avoids_a_slow_node_and_applications_see_no_error() {
         let members = [&[SLOW, 2, 3, 4][..]; 3];
         create_partitions_on(&brokers, topic, &members[..partitions], &[]).expect("a new topic");
     }
+    let all_name_now = |topic: &str, is_wanted: &dyn Fn(i32) -> bool| {
+        let named = ACME_NODES.map(|name| partitions(&organisations.kafka(name), topic));
+        let is_right = !named[0].is_empty() && named[0].iter().all(|(leader, _)| is_wanted(*leader));
+        (is_right && named.iter().all(|other| *other == named[0])).then_some(())
+    };
     let all_name = |topic: &str, is_wanted: &dyn Fn(i32) -> bool| {
-        eventually(&format!("all gateways name the same leaders of {topic}"), LIMIT, || {
-            let named = ACME_NODES.map(|name| partitions(&organisations.kafka(name), topic));
-            let is_right = !named[0].is_empty() && named[0].iter().all(|(leader, _)| is_wanted(*leader));
-            (is_right && named.iter().all(|other| *other == named[0])).then_some(())
-        })
+        eventually(&format!("all gateways name the same leaders of {topic}"), LIMIT, || all_name_now(topic, is_wanted))
     };
     all_name("archive", &|leader| leader == SLOW);
     produce(&brokers, "archive", &[], &[Record { value: Some(b"old".to_vec()), ..Record::default() }]);
@@ -60,12 +61,11 @@ fn work_avoids_a_slow_node_and_applications_see_no_error() {
         acknowledges_more(&producer, 100, "at the new leaders");
         new_topics_avoid_it(&organisations.kafka("acme-2"));
         drop(recovering);
-        eventually("the preferred leader is elected", LIMIT, || {
-            [0, ELECTION_NOT_NEEDED]
-                .contains(&elect_preferred(&organisations.kafka("acme-2"), "payments"))
-                .then_some(())
+        // While the node catches up it may stop serving clients again, which undoes an election.
+        eventually("all gateways name the preferred leader after an election", LIMIT, || {
+            let error = elect_preferred(&organisations.kafka("acme-2"), "payments");
+            all_name_now("payments", &|leader| leader == SLOW).filter(|()| [0, ELECTION_NOT_NEEDED].contains(&error))
         });
-        all_name("payments", &|leader| leader == SLOW);
         acknowledges_more(&producer, 100, "afterwards");
         drop(stopping);
         (sending.join().expect("the sender"), committing.join().expect("transactions without an error"))
