@@ -240,6 +240,7 @@ impl Group {
         let first = generations.borrow().first().cloned();
         let first = first.ok_or_else(|| StartError::Failed("it has no members".to_owned()))?;
         seed(&log, &first).await?;
+        log.resign(id);
 
         let (snapshots, progress) = (state.snapshots(), state.progress());
         let members = Members::new(transport, group);

@@ -112,6 +112,14 @@ impl LogStore {
         self.shared.index.lock().contains_or_purged(log_id)
     }
 
+    /// If `id` was the leader, it starts as a candidate. Its log may be an old copy, and in its old term it would give new
+    /// entries the ids of those that it has forgotten. Followers would take them for the ones that they have.
+    pub(super) fn resign(&self, id: u64) {
+        if let Some(vote) = self.shared.index.lock().base.vote.as_mut().filter(|vote| vote.leader_id.node_id == id) {
+            vote.committed = false;
+        }
+    }
+
     pub(super) fn last_log_id(&self) -> Option<LogId> {
         self.shared.index.lock().last_log_id()
     }

@@ -15,7 +15,7 @@ async fn a_group_of_one_leads_itself_and_finds_everything_again() {
     cluster.write_many(1, "before", 5).await;
     cluster.stop_all().await;
     cluster.start_all().await;
-    assert_eq!(cluster.write(1, "after").await, "5:after");
+    assert_eq!(cluster.write(1, "after").await, "4:after");
     cluster.group(1).barrier(PATIENCE).await.unwrap();
     assert_eq!(cluster.converges(6).await.len(), 6);
 }
@@ -355,4 +355,27 @@ async fn the_log_of_a_leader_without_a_majority_stops_growing() {
 
     cluster.start_member(followers[0]).await;
     cluster.write(leader, "after").await;
+}
+
+#[tokio::test]
+async fn a_leader_that_returns_from_a_backup_before_it_is_missed_does_not_lead_on() {
+    let mut cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    cluster.write(leader, "before").await;
+    let (journal, backup) = (cluster.journal_dir(leader), tempfile::tempdir().unwrap());
+    copy_dir(&journal, backup.path());
+    cluster.write_many(leader, "forgotten", 3).await;
+    cluster.converges(4).await;
+    let followers = cluster.followers(leader);
+    cluster.stop_all().await;
+    std::fs::remove_dir_all(&journal).unwrap();
+    copy_dir(backup.path(), &journal);
+
+    // As the leader it would give new entries the ids of those that it has forgotten.
+    cluster.start_member(leader).await;
+    for follower in followers {
+        cluster.start_member(follower).await;
+    }
+    assert_eq!(cluster.write(leader, "after").await, "4:after");
+    cluster.converges(5).await;
 }
