@@ -16,7 +16,8 @@ use crate::{binary, http, process};
 /// Runs `promtool`, and expects success.
 #[track_caller]
 pub fn promtool(arguments: &[&str], stdin: &[u8]) -> Finished {
-    command::run(Command::new(program("promtool")).args(arguments), stdin, LIMIT).expect_success("promtool")
+    // The tests of the rules compute for 5 s, and beside dozens of busy threads get a twentieth of a processor.
+    command::run(Command::new(program("promtool")).args(arguments), stdin, 5 * LIMIT).expect_success("promtool")
 }
 
 /// A running server. Killed when dropped; its log is shown if the test fails.
