@@ -15,7 +15,7 @@ async fn a_group_of_one_leads_itself_and_finds_everything_again() {
     cluster.write_many(1, "before", 5).await;
     cluster.stop_all().await;
     cluster.start_all().await;
-    assert_eq!(cluster.write(1, "after").await, "4:after");
+    assert_eq!(cluster.write(1, "after").await, "5:after");
     cluster.group(1).barrier(PATIENCE).await.unwrap();
     assert_eq!(cluster.converges(6).await.len(), 6);
 }
