@@ -527,10 +527,15 @@ pub struct Process<'organisations> {
 impl Process<'_> {
     /// Waits until the node takes part and Kafka clients can connect, if it lets any in.
     pub fn wait_until_open(&self) {
+        self.wait_until_open_within(LIMIT);
+    }
+
+    /// The same, with another limit.
+    pub fn wait_until_open_within(&self, limit: Duration) {
         let kafka = self.organisations.kafka(self.organisation);
         let http = self.organisations.http(self.organisation);
         let is_connector = self.organisations.command(self.organisations.place(self.organisation)) == "connector";
-        eventually(&format!("{}'s node takes part", self.organisation), LIMIT, || {
+        eventually(&format!("{}'s node takes part", self.organisation), limit, || {
             http::get(&http, "/readyz").filter(|(status, _)| *status == 200)?;
             (is_connector || std::net::TcpStream::connect(&kafka).is_ok()).then_some(())
         });

@@ -84,8 +84,9 @@ impl<'round> Cluster<'round> {
         self.running.iter().find(|node| node.organisation == self.nodes[site][slot]).expect("it runs")
     }
 
+    /// A new node copies all payloads while the workload adds more, which takes up to 100 s beside other stories.
     pub fn wait_until_ready(&self) {
-        self.running.iter().for_each(Process::wait_until_open);
+        self.running.iter().for_each(|node| node.wait_until_open_within(3 * LIMIT));
     }
 
     /// Copies what the manual says to back up of a node that is stopped.
