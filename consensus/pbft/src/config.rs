@@ -97,6 +97,8 @@ pub struct Timing {
     pub sync_delay_ms: u64,
     /// How far a fresh proposal's time may be from our clock.
     pub proposed_time_tolerance_ms: u64,
+    /// How long one of three replicas waits after a restart for its second peer, which may know of votes that it has forgotten.
+    pub recall_wait_ms: u64,
 }
 
 impl Default for Timing {
@@ -110,6 +112,7 @@ impl Default for Timing {
             fetch_retry_ms: 100,
             sync_delay_ms: 200,
             proposed_time_tolerance_ms: 60_000,
+            recall_wait_ms: 20_000,
         }
     }
 }
@@ -182,6 +185,11 @@ impl Config {
     /// How many of them may be faulty.
     pub fn f(&self) -> usize {
         faults(self.n())
+    }
+
+    /// Whether a replica may be down although none may be faulty, as with three of them.
+    pub fn tolerates_crashes_only(&self) -> bool {
+        self.f() == 0 && self.quorum() < self.n()
     }
 
     /// The quorum size.

@@ -63,6 +63,9 @@ pub struct Restored {
     /// and when a write or sync fails, since the kernel may then have dropped data. A shell that cannot tell uses a new
     /// value for each of its own runs.
     pub boot: [u8; 16],
+    /// Whether the node has restarted so recently that an epoch without records may be one that it has forgotten. One of three
+    /// replicas then waits for its peers as long as after a restart: see [`Timing::recall_wait_ms`](crate::Timing::recall_wait_ms).
+    pub may_be_outdated: bool,
 }
 
 /// What the shell tells a replica.
@@ -120,6 +123,14 @@ pub enum Input {
         /// The replica's index. The link authenticates it.
         from: ReplicaIndex,
         /// The view, of this epoch.
+        view: View,
+    },
+    /// A replica asks for the view. If it is the primary of view 0, and the present primary has had its time, we wish for its
+    /// next view. The shell decides on which ledgers it may ask.
+    Reclaimed {
+        /// The replica's index. The link authenticates it.
+        from: ReplicaIndex,
+        /// The view that it is in, of this epoch.
         view: View,
     },
     /// An executed configuration has changed who may submit. A removed node must stay in the map until that change has
@@ -261,6 +272,11 @@ pub enum Event {
         /// Its primary.
         primary: ReplicaIndex,
     },
+    /// We are one of three, and start to vote although a peer has not said what it knows of our earlier votes.
+    RecalledWithout {
+        /// The peer.
+        peer: ReplicaIndex,
+    },
     /// The primary's proposal is not acceptable at the moment.
     ProposalRefused {
         /// Its sequence.
@@ -307,4 +323,6 @@ pub enum Reason {
     Loss,
     /// The primary has given up its view.
     HandOver,
+    /// The primary of view 0 has asked for the view back.
+    Reclaim,
 }

@@ -33,9 +33,9 @@
 //! | normal case | `replica::normal`, `replica::proposal` (when a backup accepts one), `log` |
 //! | garbage collection | `replica::checkpoint`: replicas sign the ledger's tree head, so a stable checkpoint is also the ledger's certificate |
 //! | view changes | `replica::view_change` (the state machine), `new_view` (pure verification and choice of proposals) |
-//! | liveness | `replica::timer`, and `wish` in `replica::view_change`; [`patience`] adapts timeouts to the load of the whole node |
+//! | liveness | `replica::timer`, and `wish` in `replica::view_change`; [`patience`] adapts timeouts to the load of the whole node; `replica::reclaim` gives the view back to the first primary |
 //! | non-determinism | `replica::proposal`: the primary proposes the time, and backups check that it is plausible |
-//! | persistence | `journal`, `record`, `replica::recover`; `replica::silence` after a machine crash; `replica::memory` detects a lost or outdated journal |
+//! | persistence | `journal`, `record`, `replica::recover`; `replica::silence` after a machine crash; `replica::memory` detects a lost or outdated journal; `replica::recall` makes up for one among three replicas |
 //! | our additions | `replica::sync`: status messages recover lost messages, bodies are fetched by digest, and the shell fetches certified blocks; `replica::epoch`: membership changes through ordered transactions |
 //!
 //! # Invariants
@@ -67,6 +67,8 @@
 //!   After a machine crash, a replica stays silent on the sequences that it may have voted on (`silence`). Commits,
 //!   checkpoints and view changes wait for the sync.
 //! - The quorum is `ceil((n + f + 1) / 2)`, which is 2f + 1 for n = 3f + 1.
+//! - Three replicas have f = 0 and a quorum of two, so one may be down and none may lie. One wish alone ends no view, one vote
+//!   starts the others' timers, and each asks its peers before it votes (`recall`).
 //! - Checkpoints are made at every K-th sequence *and* whenever a body asks for one, so that an idle ledger is soon
 //!   certified.
 //! - Sequence 1 has one possible body, agreed outside of the protocol.
@@ -117,7 +119,7 @@ pub mod vote;
 
 pub use config::{Config, ConfigError, Limits, Timing, primary_of};
 pub use io::{Event, Evidence, Input, Output, PersistId, Reason, Restored, Signatures, To};
-pub use replica::{Replica, StartError, answer_straggler};
+pub use replica::{RECLAIM_PAUSE_MS, RECLAIM_PAUSE_MS_MAX, Replica, StartError, answer_straggler};
 
 /// A replica's index in its membership.
 pub type ReplicaIndex = u8;

@@ -95,6 +95,8 @@ pub(crate) struct Slot {
     pub prepares: BTreeMap<ReplicaIndex, PrepareVote>,
     /// The prepared certificate of the highest view. View changes carry these as P.
     pub prepared: Option<Prepared>,
+    /// A peer's prepared certificate, which we may have committed to and forgotten. It only goes into view changes.
+    pub recalled: Option<Prepared>,
     /// Each replica's commit of the highest view, ours once its certificate is durable.
     pub commits: BTreeMap<ReplicaIndex, (View, Digest)>,
     /// What a quorum has committed.
@@ -109,6 +111,12 @@ impl Slot {
         let accepted = self.accepted.as_ref().map(|accepted| (accepted.view, accepted.digest, accepted.proposal));
         let offered = self.offer.as_ref().map(|offer| (offer.view, offer.digest, offer.proposal));
         [accepted, offered].into_iter().flatten().find(|known| known.0 == view).map(|known| (known.1, known.2))
+    }
+
+    /// The certificate that our view change for `view` carries. One of that view itself shows that it has begun already.
+    pub(crate) fn claimed_for(&self, view: View) -> Option<&Prepared> {
+        let recalled = self.recalled.iter().filter(|recalled| recalled.view < view);
+        recalled.chain(&self.prepared).max_by_key(|prepared| prepared.view)
     }
 
     /// The digest that is decided for this sequence, or else accepted in this view.

@@ -38,6 +38,10 @@ pub enum Message {
     Stable(Certificate),
     /// One of the receiver's own prepares, which it seems to have forgotten or has contradicted.
     Reminder(Reminder),
+    /// One of three replicas has started, and asks what it may have forgotten. The number names the question.
+    Recall(u64),
+    /// The answer.
+    Recollection(Recollection),
 }
 codec_enum!(Message {
     1 => Submit(it),
@@ -53,6 +57,8 @@ codec_enum!(Message {
     11 => Body(it),
     12 => Stable(it),
     13 => Reminder(it),
+    14 => Recall(it),
+    15 => Recollection(it),
 });
 
 impl Message {
@@ -121,6 +127,24 @@ pub struct Reminder {
     pub signature: Signature,
 }
 codec_struct!(Reminder { view, sequence, digest, signature });
+
+/// What a replica knows that may rest on a peer's earlier votes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Recollection {
+    /// The number of the question.
+    pub number: u64,
+    /// The view that it votes in or has requested.
+    pub view: View,
+    /// Whether it is waiting for that view to start.
+    pub changing: bool,
+    /// The highest sequence after its stable checkpoint that it knows to be proposed in that view, or 0.
+    pub proposed: Sequence,
+    /// The newest certified checkpoint that it knows of.
+    pub stable: Option<Certificate>,
+    /// Its newest prepared certificate of each later sequence.
+    pub prepared: Vec<Prepared>,
+}
+codec_struct!(Recollection { number, view, changing, proposed, stable, prepared });
 
 /// `<COMMIT, v, n, d, i>`.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -160,6 +160,8 @@ async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<
     liveness.start(&work, &network, &replicas, &peers, &storage.journal, &load);
 
     let (stable, stable_out) = mpsc::unbounded_channel();
+    let outdated_until_ms =
+        if recovery.ledgers.is_empty() { 0 } else { liveness.clock().now_ms() + timing.recall_wait_ms };
     let starter = Starter {
         network: network.clone(),
         identity,
@@ -168,6 +170,7 @@ async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<
         peers: peers.clone(),
         liveness: liveness.clone(),
         timing,
+        outdated_until_ms,
         load: load.clone(),
         events: events.clone(),
         findings: findings.clone(),

@@ -34,6 +34,8 @@ pub(super) struct Starter {
     pub(super) peers: Peers,
     pub(super) liveness: Arc<Liveness>,
     pub(super) timing: pbft::Timing,
+    /// See [`pbft::Restored::may_be_outdated`]. 0 at the node's first start.
+    pub(super) outdated_until_ms: u64,
     pub(super) load: Arc<Load>,
     pub(super) events: EventSender,
     pub(super) findings: Findings,
@@ -86,6 +88,7 @@ impl Starter {
             // The system ledger does not queue behind partitions.
             turns: if ledger == LedgerId::SYSTEM { Turns::default() } else { self.turns.clone() },
             boot: self.storage.journal.memory(),
+            outdated_until_ms: self.outdated_until_ms,
             stable: self.stable.clone(),
             tasks,
         };

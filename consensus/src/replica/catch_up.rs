@@ -18,7 +18,6 @@ use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::journal::{Journal, Position};
 use waybill_ledger::partition::{Cut, Head, Reader, Tip, VerifiedCut, verify_range};
 use waybill_tasks::spawn_blocking;
-use waybill_types::membership::faults;
 use waybill_types::{Block, Certificate, Codec, Height, LedgerId, Membership, NodeId, codec_struct};
 
 /// One answer holds about this many bytes of blocks, far below a link's frame limit.
@@ -134,8 +133,8 @@ async fn fetch_blocks(
     let mut have_nothing = 0;
     loop {
         let all_are_asked = candidates.len() == 0;
-        // Of f + 1 peers at least one is correct, and it would have any blocks that were certified a while ago.
-        let is_level = have_nothing > faults(wanted.membership.size());
+        // Of more peers than a quorum leaves out, at least one is correct and would have any blocks that were certified a while ago.
+        let is_level = have_nothing > wanted.membership.size() - wanted.membership.quorum();
         let begun = tokio::select! {
             answered = asked.next() => answered?,
             () = tokio::time::sleep(ASK_NEXT_AFTER), if all_are_asked && is_level => return None,

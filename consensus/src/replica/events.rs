@@ -18,6 +18,9 @@ pub(super) fn report(config: &Config, event: Event) {
         Event::ViewEntered { view, primary } => {
             tracing::debug!(%ledger, view, primary, "view entered");
         }
+        Event::RecalledWithout { peer } => {
+            tracing::debug!(%ledger, peer, "voting without having heard from a peer");
+        }
         Event::PeerMisbehaved { peer, what } => {
             tracing::debug!(%ledger, peer, what, "a peer's message was refused");
             metrics::counter!("waybill_pbft_refused_messages_total", "what" => what).increment(1);

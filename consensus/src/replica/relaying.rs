@@ -49,7 +49,7 @@ impl Relaying {
         self.restart_timer();
     }
 
-    /// Sends to f + 1 replicas, one of which is correct. Learners start at different ones, which spreads the load, and avoid slow ones.
+    /// Sends to f + 1 replicas, or to two of three, so one is correct and running. Learners start at different ones, which spreads the load, and avoid slow ones.
     fn tell_contacts(&self, message: &Message, members: &Membership) {
         let start = self.me.0 as usize % members.size().max(1);
         let mut contacts: Vec<NodeId> = members.members.iter().map(|member| member.node).collect();

@@ -61,6 +61,8 @@ pub(crate) struct ReplicaParts {
     pub(crate) turns: Turns,
     /// Identifies the machine's boot.
     pub(crate) boot: [u8; 16],
+    /// See [`Restored::may_be_outdated`].
+    pub(crate) outdated_until_ms: u64,
     /// Notified after each stable checkpoint.
     pub(crate) stable: mpsc::UnboundedSender<LedgerId>,
     /// A set for this replica alone. Stopping it stops the replica.
@@ -114,7 +116,8 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
     let recorder = Recorder::new(journal.clone(), ledger, waker.clone(), executed, &recovered);
     let term = Term::of(&partition);
     let config = pbft::Config { membership: term.membership.as_ref().clone(), ..config };
-    let mut voting = Voting::new(config, identity, peers.clone(), parts.patience, parts.boot, recovered.into());
+    let run = (parts.boot, parts.outdated_until_ms);
+    let mut voting = Voting::new(config, identity, peers.clone(), parts.patience, run, recovered.into());
     let resume = || contain_now("replica", || resume_voting(&mut voting, &term, &partition, now_ms)).ok();
     let resumed = is_replayed.then(resume).flatten();
     let (has_panicked, resumed) = (resumed.is_none(), resumed.unwrap_or(Ok(Vec::new())));

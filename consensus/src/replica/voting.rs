@@ -29,6 +29,8 @@ pub(super) struct Voting {
     patience: Arc<Mutex<Patience>>,
     /// Identifies the machine's boot.
     boot: [u8; 16],
+    /// Until then, an epoch that is new to us may be one that we have forgotten.
+    outdated_until_ms: u64,
     inputs: VecDeque<Input>,
     /// The records for the first core that starts.
     promises: Promises,
@@ -61,7 +63,7 @@ impl Voting {
         identity: Arc<Identity>,
         peers: Peers,
         patience: Arc<Mutex<Patience>>,
-        boot: [u8; 16],
+        (boot, outdated_until_ms): ([u8; 16], u64),
         promises: Promises,
     ) -> Self {
         Voting {
@@ -72,6 +74,7 @@ impl Voting {
             peers,
             patience,
             boot,
+            outdated_until_ms,
             inputs: VecDeque::new(),
             promises,
         }
@@ -89,7 +92,8 @@ impl Voting {
         let signer = Signer::new(self.identity.clone(), &self.config);
         let Promises { stable, records, .. } = std::mem::take(&mut self.promises);
         let stable = stable.into_iter().chain(restored.stable).max_by_key(|stable| stable.checkpoint.height);
-        let restored = Restored { boot: self.boot, stable, records, ..restored };
+        let may_be_outdated = now_ms < self.outdated_until_ms;
+        let restored = Restored { boot: self.boot, may_be_outdated, stable, records, ..restored };
         self.core = Some(Replica::start(self.config.clone(), signer, restored, now_ms, outputs)?);
         Ok(())
     }

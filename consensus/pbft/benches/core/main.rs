@@ -121,5 +121,6 @@ fn kind(message: &Message) -> &'static str {
         Message::Body(_) => "fetched body",
         Message::Stable(_) => "stable",
         Message::Reminder(_) => "reminder",
+        Message::Recall(_) | Message::Recollection(_) => "recall",
     }
 }

@@ -10,7 +10,7 @@ use std::sync::mpsc;
 use std::thread;
 use waybill_pbft::simulator::{Counts, Failure, Plan, Report, World};
 
-const USAGE: &str = "usage: pbft-sim (--seeds A..B | --seed N) [--n 1|4|7] [--ed25519] [--jobs N]";
+const USAGE: &str = "usage: pbft-sim (--seeds A..B | --seed N) [--n 1|3|4|7] [--ed25519] [--jobs N]";
 
 struct Arguments {
     seeds: Range<u64>,
@@ -134,7 +134,7 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
             _ => return Err(format!("unknown option {word}")),
         }
     }
-    if arguments.seeds.is_empty() || !matches!(arguments.n, 1 | 4 | 7) || arguments.jobs == 0 {
+    if arguments.seeds.is_empty() || !matches!(arguments.n, 1 | 3 | 4 | 7) || arguments.jobs == 0 {
         return Err("there is nothing to run".into());
     }
     Ok(arguments)

@@ -2,7 +2,7 @@
 
 use crate::message::{
     CheckpointVote, Commit, Fetch, FetchedBody, Message, NewView, NewViewContent, PrePrepare, Prepare, Prepared,
-    Proposal, Reminder, Status, ViewChange, ViewChangeContent,
+    Proposal, Recollection, Reminder, Status, ViewChange, ViewChangeContent,
 };
 use alloc::vec;
 use alloc::vec::Vec;
@@ -39,6 +39,9 @@ fn message_seeds() -> Vec<Vec<u8>> {
         Body { proposed_time_ms: 9, checkpoint: true, config: None, envelopes: vec![envelope.clone()] }.to_bytes();
     let prepares = vec![(0, signature), (3, signature)];
     let prepared = Prepared { view: 1, sequence: 2, digest, proposal: signature, prepares };
+    let stable = Some(certificate.clone());
+    let recollection =
+        Recollection { number: 6, view: 1, changing: false, proposed: 2, stable, prepared: vec![prepared.clone()] };
     let content = ViewChangeContent { stable: Some(certificate.clone()), prepared: vec![prepared] }.to_bytes();
     let view_change = ViewChange { replica: 2, view: 3, content, signature };
     let proposals = vec![Proposal { sequence: 5, digest, signature }];
@@ -64,6 +67,8 @@ fn message_seeds() -> Vec<Vec<u8>> {
         Message::Body(FetchedBody { sequence: 2, body }),
         Message::Stable(certificate),
         Message::Reminder(Reminder { view: 1, sequence: 2, digest, signature }),
+        Message::Recall(6),
+        Message::Recollection(recollection),
     ];
     messages.iter().map(|message| message.to_wire(1).to_vec()).collect()
 }

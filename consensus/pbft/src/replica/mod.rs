@@ -7,6 +7,8 @@ mod footprint;
 mod memory;
 mod normal;
 mod proposal;
+mod recall;
+mod reclaim;
 mod recover;
 mod request;
 pub(crate) mod silence;
@@ -15,6 +17,7 @@ mod timer;
 mod view_change;
 
 pub use epoch::answer_straggler;
+pub use reclaim::{RECLAIM_PAUSE_MS, RECLAIM_PAUSE_MS_MAX};
 pub use recover::StartError;
 
 use crate::config::Config;
@@ -29,6 +32,8 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use checkpoint::Checkpoints;
+use recall::Recall;
+use reclaim::Reclaims;
 use silence::Silence;
 use sync::Peers;
 use timer::Timers;
@@ -75,6 +80,9 @@ pub struct Replica<S> {
     pub(crate) submissions: Submissions,
     pub(crate) journal: Journal,
     pub(crate) silence: Silence,
+    /// Set while one of three replicas asks its peers what it may have forgotten. It does not vote meanwhile.
+    pub(crate) recall: Option<Recall>,
+    pub(crate) reclaims: Reclaims,
     pub(crate) timers: Timers,
     pub(crate) peers: Peers,
     /// Bodies to fetch.
@@ -111,6 +119,7 @@ impl<S: Signatures> Replica<S> {
                 wasted.into_iter().for_each(|(origin, bytes)| self.submissions.pauses.charge(origin, bytes, self.now));
             }
             Input::HandedOver { from, view } => self.handle_handed_over(from, view, out),
+            Input::Reclaimed { from, view } => self.handle_reclaimed(from, view, out),
             Input::SetOrigins(origins) => {
                 self.origins = origins;
                 self.accept_offers(out);
@@ -126,7 +135,8 @@ impl<S: Signatures> Replica<S> {
         if self.halted {
             None
         } else {
-            self.timers.next().into_iter().chain(self.submissions.next_timeout(self.now)).min()
+            let recall = self.recall.as_ref().and_then(|recall| recall.next_timeout(self.now));
+            [self.timers.next(), self.submissions.next_timeout(self.now), recall].into_iter().flatten().min()
         }
     }
 
@@ -144,7 +154,7 @@ impl<S: Signatures> Replica<S> {
 
     /// Whether we vote in the current view.
     pub fn is_voting(&self) -> bool {
-        !self.changing && !self.halted
+        !self.changing && !self.halted && !self.is_recalling()
     }
 
     /// The primary of the current view.
@@ -170,6 +180,10 @@ impl<S: Signatures> Replica<S> {
 
     /// Finishes handling an input: sends what has become durable, fires timers, and proposes if we are the primary.
     pub(crate) fn settle(&mut self, out: &mut Vec<Output>) {
+        self.end_recall_if_due(out);
+        if self.halted {
+            return;
+        }
         self.drain_journal(out);
         self.fire_timers(out);
         self.propose(out);
@@ -246,6 +260,8 @@ impl<S: Signatures> Replica<S> {
             Message::Body(body) => self.on_body(from, body, out),
             Message::Stable(certificate) => self.on_stable(from, certificate, out),
             Message::Reminder(reminder) => self.on_reminder(from, reminder, out),
+            Message::Recall(number) => self.on_recall(from, number, out),
+            Message::Recollection(answer) => self.on_recollection(from, answer, out),
         }
     }
 

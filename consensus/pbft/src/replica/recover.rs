@@ -3,6 +3,7 @@
 
 use super::Replica;
 use super::checkpoint::Checkpoints;
+use super::reclaim::Reclaims;
 use super::silence::Silence;
 use super::sync::Peers;
 use super::timer::Timers;
@@ -47,6 +48,7 @@ impl<S: Signatures> Replica<S> {
         config.check().map_err(StartError::Config)?;
         let records = own_records(&restored.records, config.membership.epoch).map_err(StartError::Record)?;
         let (ends_epoch, boot) = (restored.ends_epoch, restored.boot);
+        let may_have_voted = restored.may_be_outdated || !records.is_empty();
         let checkpoints = core::mem::take(&mut restored.checkpoints);
         let mut replica = Replica::blank(config, signatures, &restored, now_ms);
         replica.restore_stable(restored, &records)?;
@@ -59,7 +61,12 @@ impl<S: Signatures> Replica<S> {
         replica.wish = replica.view;
         replica.begin_run(boot, out);
         replica.sign_missing(checkpoints, out);
-        replica.resume(out);
+        if replica.config.tolerates_crashes_only() && !replica.halted {
+            replica.begin_recall(may_have_voted, out);
+        } else {
+            replica.leave_unknown_view(out);
+            replica.resume(out);
+        }
         Ok(replica)
     }
 
@@ -89,6 +96,8 @@ impl<S: Signatures> Replica<S> {
             submissions: Submissions::default(),
             journal: Journal::new(config.membership.epoch),
             silence: Silence::default(),
+            recall: None,
+            reclaims: Reclaims::default(),
             timers: Timers::new(&config.timing),
             peers: Peers::new(config.n()),
             wanted: BTreeSet::new(),
@@ -227,15 +236,18 @@ impl<S: Signatures> Replica<S> {
         Ok(())
     }
 
-    /// Resumes from where the records end.
-    fn resume(&mut self, out: &mut Vec<Output>) {
-        self.tip = self.delivered.clone();
+    pub(crate) fn leave_unknown_view(&mut self, out: &mut Vec<Output>) {
         let own_request = self.view_changes.get(&self.config.me).is_some_and(|own| own.message.view == self.view);
         let known = if self.changing { own_request } else { self.view == 0 || self.opening.is_some() };
         if !known {
             // The record of how this view started is gone, and our votes with it. Only a later view is safe.
             self.start_view_change(self.view.saturating_add(1), out);
         }
+    }
+
+    /// Resumes from where the records end.
+    pub(crate) fn resume(&mut self, out: &mut Vec<Output>) {
+        self.tip = self.delivered.clone();
         self.restore_prepares();
         let low = self.log.low();
         let sequences: Vec<Sequence> = self.log.after(low).map(|(sequence, _)| sequence).collect();

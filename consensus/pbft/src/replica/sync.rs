@@ -55,6 +55,7 @@ impl<S: Signatures> Replica<S> {
         }
         let status = self.status();
         self.send(To::One(peer), &Message::Status(status), out);
+        self.ask_to_recall(peer, out);
         if self.is_voting() && peer == self.primary() {
             self.resubmit(out);
         }
@@ -108,6 +109,7 @@ impl<S: Signatures> Replica<S> {
 
     /// Sends a peer what it lacks, and asks for what we lack.
     pub(crate) fn on_status(&mut self, from: ReplicaIndex, status: Status, out: &mut Vec<Output>) {
+        self.on_view_reached(status.view, out);
         self.on_wish(from, status.wish.max(status.view), out);
         if !self.may_answer(from) {
             // Rate-limited. Our next status broadcast will restart the exchange.

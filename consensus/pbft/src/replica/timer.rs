@@ -6,6 +6,7 @@
 use super::Replica;
 use crate::config::Timing;
 use crate::io::{Output, Reason, Signatures};
+use crate::log::Slot;
 use alloc::vec::Vec;
 
 /// The interval of lazy checkpoints. A block waits for its checkpoint at most twice as long.
@@ -182,6 +183,7 @@ impl<S: Signatures> Replica<S> {
         let awaits_others = awaits_execution
             || uncovered
             || self.changing
+            || self.is_recalling()
             || self.checkpoints.ahead.is_some()
             || !self.wanted.is_empty()
             || self.timers.behind
@@ -229,6 +231,7 @@ impl<S: Signatures> Replica<S> {
             self.timers.statuses += 1;
             self.timers.behind = false;
             self.tell_status(out);
+            self.ask_all_to_recall(out);
         }
         self.fire_complaints(out);
         let reason = self.expired_reason();
@@ -257,6 +260,7 @@ impl<S: Signatures> Replica<S> {
         (self.executed == 0 && self.config.base == 0)
             || self.tip.sequence > self.executed
             || beyond.into_iter().any(|(_, slot)| slot.proposal(view).is_some())
+            || self.has_missed_a_round()
     }
 
     /// Whether more than f other replicas, so at least one correct one, have voted on something that we have not
@@ -264,7 +268,20 @@ impl<S: Signatures> Replica<S> {
     fn is_left_out(&self) -> bool {
         let f = self.config.f();
         let voted = self.log.after(self.executed).any(|(_, slot)| slot.prepares.len() > f || slot.commits.len() > f);
-        self.config.n() > 1 && (voted || self.checkpoints.has_votes_after(self.executed, f))
+        f > 0 && (voted || self.checkpoints.has_votes_after(self.executed, f))
+    }
+
+    /// Whether one of three replicas has voted in this view on something that we have not executed. If the primary is gone,
+    /// that replica cannot end the view without our wish. Votes of earlier views may never come to anything.
+    fn has_missed_a_round(&self) -> bool {
+        let is_current = |view: u64| view >= self.view;
+        let has_votes = |slot: &Slot| {
+            slot.prepares.values().any(|vote| is_current(vote.view))
+                || slot.commits.values().any(|vote| is_current(vote.0))
+        };
+        self.config.tolerates_crashes_only()
+            && (self.log.after(self.executed).any(|(_, slot)| has_votes(slot))
+                || self.checkpoints.has_votes_after(self.executed, 0))
     }
 
     /// As primary, when to propose an empty body so that the executed blocks get a checkpoint.

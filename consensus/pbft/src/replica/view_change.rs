@@ -56,7 +56,7 @@ impl<S: Signatures> Replica<S> {
         }
     }
 
-    fn wish(&mut self, view: View, reason: Reason, out: &mut Vec<Output>) {
+    pub(crate) fn wish(&mut self, view: View, reason: Reason, out: &mut Vec<Output>) {
         if view > self.wish {
             self.wish = view;
             self.wish_reason = reason;
@@ -71,12 +71,24 @@ impl<S: Signatures> Replica<S> {
         self.check_wishes(out);
     }
 
+    /// A peer has requested this view, or is in it. Where nobody lies, that shows that a quorum has wished for it, and we may be
+    /// the only other replica that is left.
+    pub(crate) fn on_view_reached(&mut self, view: View, out: &mut Vec<Output>) {
+        if self.config.tolerates_crashes_only() {
+            self.wish(view, Reason::Joined, out);
+        }
+    }
+
     /// Joins a wish that more than f others share: at least one of them is correct, so faulty replicas alone cannot
-    /// cause a view change. Requests the view once a quorum wishes for it.
-    fn check_wishes(&mut self, out: &mut Vec<Output>) {
+    /// cause a view change. Nor can one of three, which may be the one that is cut off. Requests the view once a quorum
+    /// wishes for it.
+    pub(crate) fn check_wishes(&mut self, out: &mut Vec<Output>) {
+        if self.is_recalling() {
+            return;
+        }
         let mut wishes: Vec<View> = self.wishes.values().copied().collect();
         wishes.sort_unstable_by(|left, right| right.cmp(left));
-        if let Some(joined) = wishes.get(self.config.f()) {
+        if let Some(joined) = wishes.get(self.config.f().max(1)) {
             self.wish(*joined, Reason::Joined, out);
         }
         wishes.push(self.wish);
@@ -93,11 +105,12 @@ impl<S: Signatures> Replica<S> {
         self.wish = self.wish.max(view);
         self.changing = true;
         self.opening = None;
+        self.note_view();
         self.failed_views = self.failed_views.saturating_add(1);
         self.restart_view_timers();
         self.forget_proposals();
         let low = self.log.low();
-        let prepared = self.log.after(low).filter_map(|(_, slot)| slot.prepared.clone()).collect();
+        let prepared = self.log.after(low).filter_map(|(_, slot)| slot.claimed_for(view).cloned()).collect();
         let content = ViewChangeContent { stable: self.checkpoints.stable.clone(), prepared }.to_bytes();
         let signature = self.keys.sign(Kind::ViewChange, view, 0, &ViewChange::digest(&content));
         let view_change = ViewChange { replica: self.config.me, view, content, signature };
@@ -156,6 +169,7 @@ impl<S: Signatures> Replica<S> {
         let (replica, view) = (message.replica, message.view);
         self.view_changes.insert(replica, ReceivedViewChange { message, claim: None });
         if replica != self.config.me {
+            self.on_view_reached(view, out);
             self.on_wish(replica, view, out);
         }
         self.open_view(out);
@@ -165,7 +179,7 @@ impl<S: Signatures> Replica<S> {
     /// carry over. We wait for the bodies because a correct replica that prepared one can supply it, whereas a faulty
     /// one may hold the only trace of a body that all others lost in machine crashes.
     pub(crate) fn open_view(&mut self, out: &mut Vec<Output>) {
-        if !self.changing || self.primary() != self.config.me {
+        if !self.changing || self.primary() != self.config.me || self.is_recalling() {
             return;
         }
         let (view, quorum) = (self.view, self.config.quorum());
@@ -210,6 +224,9 @@ impl<S: Signatures> Replica<S> {
 
     /// Handles `<NEW-VIEW, v, V, O>`. It is signed, so any replica may forward it.
     pub(crate) fn on_new_view(&mut self, from: ReplicaIndex, message: NewView, out: &mut Vec<Output>) {
+        if self.is_recalling() {
+            return;
+        }
         let awaited = message.view > self.view || (message.view == self.view && self.changing);
         if !awaited {
             if let Some(Opening { message: known, .. }) = self.opening.as_ref().filter(|_| message.view == self.view) {
@@ -261,6 +278,7 @@ impl<S: Signatures> Replica<S> {
         self.view = view;
         self.changing = false;
         self.wish = self.wish.max(view);
+        self.note_view();
         self.view_changes.retain(|_, known| known.message.view > view);
         self.forget_proposals();
         self.restart_view_timers();

@@ -41,5 +41,7 @@ pub(super) fn describe_message(message: &Message) -> String {
         Message::Body(it) => format!("body s{}", it.sequence),
         Message::Stable(it) => format!("stable {}", it.checkpoint.height),
         Message::Reminder(it) => format!("reminder v{} s{} {:?}", it.view, it.sequence, it.digest),
+        Message::Recall(number) => format!("recall {number}"),
+        Message::Recollection(it) => format!("recollection {} v{} s{}", it.number, it.view, it.proposed),
     }
 }

@@ -70,6 +70,9 @@ impl World {
             self.nodes[node].restore(copy);
             self.note(|| format!("{node} has an old copy of its disk"));
             self.count("attack: amnesia");
+            if self.plan.has_three() {
+                self.disconnect(number);
+            }
         }
     }
 

@@ -158,7 +158,7 @@ impl Ledger {
             for transaction in &envelope.transactions {
                 if let Transaction::Reconfigure(wanted) = transaction
                     && wanted.membership.epoch == epoch + 1
-                    && matches!(wanted.membership.size(), 1 | 4 | 7)
+                    && matches!(wanted.membership.size(), 1 | 3 | 4 | 7)
                     && members.index_of(header.origin).is_some()
                 {
                     votes.insert(header.origin, wanted.clone());

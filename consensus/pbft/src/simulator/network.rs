@@ -66,6 +66,7 @@ impl World {
             Message::Complain(_) => self.count("core: complaints"),
             Message::NewView(_) => self.count("core: new views shown"),
             Message::Reminder(_) => self.count("core: reminders"),
+            Message::Recollection(_) => self.count("core: recollections"),
             _ => {}
         }
     }
@@ -171,8 +172,13 @@ impl World {
         censored
     }
 
-    pub(super) fn is_cut(&self, one: u8, other: u8) -> bool {
-        (self.cut >> one) & 1 != (self.cut >> other) & 1
+    fn is_cut(&self, from: u8, to: u8) -> bool {
+        let is_inside = |node: u8| (self.cut >> node) & 1 == 1;
+        is_inside(from) != is_inside(to) && (is_inside(to) || !self.cut_is_one_way)
+    }
+
+    pub(super) fn are_linked(&self, one: u8, other: u8) -> bool {
+        !self.is_cut(one, other) && !self.is_cut(other, one)
     }
 
     /// A message was lost: the link will say so to both ends.
@@ -186,7 +192,7 @@ impl World {
 
     pub(super) fn reconnect(&mut self, one: u8, other: u8) -> Result<(), String> {
         let up = |number: u8| self.nodes[usize::from(number)].up;
-        if self.is_cut(one, other) || !up(one) || !up(other) {
+        if !self.are_linked(one, other) || !up(one) || !up(other) {
             // It is tried again when the cut ends or the node comes back.
             return Ok(());
         }

@@ -17,6 +17,8 @@ use waybill_types::{Certificate, Checkpoint, Digest, Envelope, Epoch, Membership
 
 /// The simulated clock starts here, in milliseconds since 1970.
 const EPOCH_MS: u64 = 1_800_000_000_000;
+/// For how long after a restart an epoch that is new to a node may be one that it has forgotten.
+const OUTDATED_US: u64 = 20_000_000;
 
 pub(crate) struct Node {
     /// Its number, which is its node id. Both halves of a twin have the same.
@@ -53,6 +55,7 @@ pub(crate) struct Node {
     pub submitted: u64,
     /// The epoch for which it has voted in this incarnation.
     pub voted: Epoch,
+    restarted_at_us: Option<u64>,
     clock: Clock,
     /// Distinguishes the two halves of a twin.
     half: u8,
@@ -80,6 +83,7 @@ impl Node {
             incarnation: 0,
             submitted: 0,
             voted: 0,
+            restarted_at_us: None,
             clock: plan.nodes[usize::from(number)].clock,
             half,
         }
@@ -126,6 +130,7 @@ impl Node {
     /// Starts the process.
     pub(crate) fn start(&mut self, plan: &Plan, now_us: u64) -> Result<Vec<Output>, StartError> {
         self.up = true;
+        self.restarted_at_us = (self.life > 0).then_some(now_us);
         self.incarnation += 1;
         self.submitted = 0;
         self.voted = 0;
@@ -159,6 +164,7 @@ impl Node {
             records: self.disk.records().iter().filter(|record| record::needed(record, low)).cloned().collect(),
             checkpoints: self.checkpoints_after(low, &config),
             boot: [self.boots; 16],
+            may_be_outdated: self.restarted_at_us.is_some_and(|at| now_us < at + OUTDATED_US),
         };
         self.config = Some(config.clone());
         let keys = Keys::of(self.number, plan.real_keys);
@@ -246,6 +252,7 @@ impl Node {
             incarnation: self.incarnation,
             submitted: self.submitted,
             voted: self.voted,
+            restarted_at_us: None,
             clock: self.clock,
             half: self.half,
         }

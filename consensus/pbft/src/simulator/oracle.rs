@@ -234,6 +234,10 @@ impl Oracle {
         Ok(match (before.as_ref().map_or(0, Membership::size), next.size()) {
             (4, 7) => "core: epochs that grow",
             (7, 4) => "core: epochs that shrink",
+            (1, 3) => "core: epochs from one to three",
+            (3, 1) => "core: epochs from three to one",
+            (3, 4) => "core: epochs from three to four",
+            (4, 3) => "core: epochs from four to three",
             _ if before.is_some_and(|before| before.members == next.members) => "core: epochs with newer rules alone",
             _ => "core: epochs with a replica replaced",
         })

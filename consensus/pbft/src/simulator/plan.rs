@@ -90,11 +90,19 @@ impl Plan {
         // Nodes and links come and go faster than views.
         let storm = !calm && random.permille(300);
         let faulty_ms = random.between(3_000, 12_000);
-        let changes = if random.permille(250) { draw_changes(&mut random, n, faulty_ms) } else { Vec::new() };
+        let changes = match n {
+            3 if random.permille(400) => draw_changes_of_three(&mut random, faulty_ms),
+            _ if n != 3 && random.permille(250) => draw_changes(&mut random, n, faulty_ms),
+            _ => Vec::new(),
+        };
         let count = changes.iter().flat_map(|change| &change.members).max().map_or(n, |last| n.max(*last as usize + 1));
         let slow_disks = random.permille(150);
         let mut nodes: Vec<NodePlan> = (0..count).map(|_| draw_node(&mut random, slow_disks)).collect();
-        spoil(&mut random, &mut nodes, n, &changes);
+        if n == 3 {
+            spoil_one_of_three(&mut random, &mut nodes, &changes);
+        } else {
+            spoil(&mut random, &mut nodes, n, &changes);
+        }
         let mut limits = draw_limits(&mut random);
         if nodes.iter().any(|node| node.behaviours.contains(&Behaviour::Slow)) {
             // One body per timeout is what such a primary leaves: it must hold what has come meanwhile.
@@ -118,6 +126,11 @@ impl Plan {
             twin_phase_us: random.one_of(&[100_000, 700_000, 3_000_000, 1_000_000_000]),
             changes,
         }
+    }
+
+    /// Whether it begins with three replicas. No node lies in such a run, and links may work in one direction only.
+    pub fn has_three(&self) -> bool {
+        self.n == 3
     }
 
     /// Whether a node follows the protocol.
@@ -251,6 +264,14 @@ fn spoil(random: &mut Random, nodes: &mut [NodePlan], n: usize, changes: &[Chang
     }
 }
 
+/// Mostly one node is rolled back or gone for good, but none that is ever the only replica.
+fn spoil_one_of_three(random: &mut Random, nodes: &mut [NodePlan], changes: &[Change]) {
+    let index = random.index(nodes.len());
+    if random.permille(850) && !changes.iter().any(|change| change.members == [index as u8]) {
+        nodes[index].behaviours.push(if random.permille(700) { Behaviour::Amnesiac } else { Behaviour::Silent });
+    }
+}
+
 impl NodePlan {
     fn is_spoilt(&self) -> bool {
         self.corruptible || !self.behaviours.is_empty()
@@ -289,4 +310,19 @@ fn draw_changes(random: &mut Random, n: usize, faulty_ms: u64) -> Vec<Change> {
         changes.push(Change { at_ms, members: members.clone(), rules });
     }
     changes
+}
+
+/// One to four reconfigurations: from three replicas to one or four, and back to three. Some replace a replica besides.
+fn draw_changes_of_three(random: &mut Random, faulty_ms: u64) -> Vec<Change> {
+    let (mut members, mut spare) = (vec![0, 1, 2], 3..);
+    let change = |_| {
+        let size = if members.len() == 3 { random.one_of(&[1, 4]) } else { 3 };
+        let kept = size.min(members.len()) - usize::from(random.permille(200));
+        while members.len() > kept {
+            members.remove(random.index(members.len()));
+        }
+        members.extend(spare.by_ref().take(size - kept));
+        Change { at_ms: random.between(0, faulty_ms), members: members.clone(), rules: Rules::FIRST }
+    };
+    (0..=faulty_ms % 4).map(change).collect()
 }

@@ -79,7 +79,8 @@ impl World {
                 }
                 this.to_execute.push_back((sequence, body));
                 let life = this.life;
-                if correct {
+                // Where nobody lies, a node that will be rolled back has acknowledged what it executes, too.
+                if correct || self.plan.has_three() {
                     self.oracle.on_execute(sequence, digest)?;
                 }
                 let longest = self.as_healed(self.plan.nodes[number].execution_us_max);
@@ -153,6 +154,7 @@ impl World {
             Note::ViewEntered { .. } => self.count("core: views entered"),
             Note::ViewWished { .. } => self.count("core: views wished"),
             Note::ViewChangeStarted { .. } => self.count("core: view changes"),
+            Note::RecalledWithout { .. } => self.count("core: recalls without a peer"),
             Note::ProposalRefused { why, .. } => self.count(why),
             Note::SubmissionDropped { why, .. } => self.count(why),
             Note::PeerMisbehaved { peer, what } => {
@@ -218,7 +220,7 @@ impl World {
         let epoch = this.epoch();
         let source = &self.nodes[usize::from(from)];
         let withholds = [Behaviour::Silent, Behaviour::Withholding].iter().any(|it| self.plan.behaves(from, *it));
-        let reachable = source.up && !withholds && !self.is_cut(this.number, from) && from != this.number;
+        let reachable = source.up && !withholds && self.are_linked(this.number, from) && from != this.number;
         let newest = source.stable.as_ref().filter(|stable| stable.checkpoint.epoch == epoch);
         let certificate = source.ended.get(&epoch).or(newest).filter(|_| reachable).cloned();
         let certificate = certificate.filter(|certificate| certificate.checkpoint.height >= height);

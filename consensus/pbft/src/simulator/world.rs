@@ -91,6 +91,8 @@ pub struct World {
     pub(super) backups: BTreeMap<usize, Node>,
     /// Nodes on one side of the cut, as a bit set; 0 when there is no cut.
     pub(super) cut: u64,
+    /// Whether the nodes in that set can still send.
+    pub(super) cut_is_one_way: bool,
     /// Requests that no node has taken yet.
     pub(super) waiting_requests: u64,
     /// Links that owe a reconnection.
@@ -128,6 +130,7 @@ impl World {
             minds: numbers.map(|number| Mind::new(mix(plan.seed ^ u64::from(number)))).collect(),
             backups: BTreeMap::new(),
             cut: 0,
+            cut_is_one_way: false,
             waiting_requests: 0,
             broken: BTreeSet::new(),
             healed_at_us: None,
@@ -209,6 +212,12 @@ impl World {
         self.at(self.now_us + delay_us, event);
     }
 
+    /// Drops the messages under way from and to a node, as its connections would.
+    pub(super) fn disconnect(&mut self, number: u8) {
+        self.heap
+            .retain(|_, event| !matches!(event, Event::Deliver { from, to, .. } if [*from, *to].contains(&number)));
+    }
+
     pub(super) fn note(&mut self, line: impl FnOnce() -> String) {
         if let Some(trace) = &mut self.trace {
             trace.push(format!("{:>10} {}", self.now_us, line()));
@@ -272,7 +281,8 @@ impl World {
             Event::Restart { node } => self.restart(node),
             Event::Part { cut } if self.healed_at_us.is_none() => {
                 self.note(|| format!("the network parts: {cut:b}"));
-                self.count("fault: partitions");
+                self.cut_is_one_way = self.plan.has_three() && self.random.permille(500);
+                self.count(if self.cut_is_one_way { "fault: one-way links" } else { "fault: partitions" });
                 self.cut = cut;
                 Ok(())
             }

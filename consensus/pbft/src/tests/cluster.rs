@@ -182,6 +182,7 @@ impl Cluster {
             checkpoints: Vec::new(),
             records: node.records.clone(),
             boot: [node.boots; 16],
+            may_be_outdated: false,
         };
         node.reported = 0;
         node.issued = 0;

@@ -1,4 +1,4 @@
-//! A fixed set of the simulator's seeds: 480 runs with four replicas, 120 with seven, 60 with one, and 20 with four and
+//! A fixed set of the simulator's seeds: 480 runs with four replicas, 120 with seven, 60 with one, 60 with three, and 20 with four and
 //! seven replicas whose signatures are real Ed25519. Most of them are in the ignored tests.
 //!
 //! More: `cargo run --release -p waybill-pbft --bin pbft-sim -- --seeds 0..1000 --n 4`.
@@ -143,6 +143,25 @@ fn further_seeds_with_four_and_seven_replicas() {
 #[test]
 fn seeds_with_one_replica() {
     run_all(0..60, 1);
+}
+
+#[test]
+fn seeds_with_three_replicas_survive_crashes_rollbacks_and_one_way_links() {
+    let counts = run_all(0..60, 3);
+    let exercised = [
+        "node: silent",
+        "attack: amnesia",
+        "fault: crashes that lose everything unsynced",
+        "fault: one-way links",
+        "core: forgotten",
+        "core: recalls without a peer",
+        "core: epochs from one to three",
+        "core: epochs from three to one",
+        "core: epochs from three to four",
+        "core: epochs from four to three",
+    ];
+    let missing: Vec<_> = exercised.iter().filter(|what| !counts.contains_key(*what)).collect();
+    assert!(missing.is_empty(), "the seeds do not exercise {missing:?}: {counts:#?}");
 }
 
 #[test]

@@ -56,6 +56,8 @@ pub(super) fn message(message: &Message) -> String {
         Message::Body(it) => format!("BODY s{} {}", it.sequence, body(&it.body)),
         Message::Stable(certificate) => format!("STABLE s{}", certificate.checkpoint.height),
         Message::Reminder(it) => format!("REMINDER {}", place(it.view, it.sequence, &it.digest)),
+        Message::Recall(_) => "RECALL".into(),
+        Message::Recollection(it) => format!("RECOLLECTION v{}", it.view),
     }
 }
 
@@ -75,6 +77,8 @@ pub(super) fn kind(message: &Message) -> &'static str {
         Message::Body(_) => "BODY",
         Message::Stable(_) => "STABLE",
         Message::Reminder(_) => "REMINDER",
+        Message::Recall(_) => "RECALL",
+        Message::Recollection(_) => "RECOLLECTION",
     }
 }
 
@@ -91,7 +95,8 @@ fn place(message: &Message) -> (Option<u64>, Option<u64>) {
         Message::Fetch(it) => (None, Some(it.sequence)),
         Message::Body(it) => (None, Some(it.sequence)),
         Message::Status(it) => (Some(it.view), None),
-        Message::Submit(_) | Message::Complain(_) => (None, None),
+        Message::Recollection(it) => (Some(it.view), None),
+        Message::Submit(_) | Message::Complain(_) | Message::Recall(_) => (None, None),
     }
 }
 

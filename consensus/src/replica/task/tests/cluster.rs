@@ -233,6 +233,7 @@ impl<'a> Cluster<'a> {
             peers: links.peers(),
             clock: Clock::start_at(self.now_ms),
             boot: [site.boots; 16],
+            outdated_until_ms: 0,
             patience: Arc::new(Patience::new(Timing::default().view_timeout_ms).into()),
             events: Default::default(),
             turns: Default::default(),
@@ -735,7 +736,11 @@ fn message_kind(message: &Bytes) -> &'static str {
         Message::Checkpoint(_) => "a checkpoint vote",
         Message::ViewChange(_) => "a view change",
         Message::NewView(_) => "a new view",
-        Message::Status(_) | Message::Stable(_) | Message::Reminder(_) => "a status",
+        Message::Status(_)
+        | Message::Stable(_)
+        | Message::Reminder(_)
+        | Message::Recall(_)
+        | Message::Recollection(_) => "a status",
         Message::Fetch(_) | Message::Body(_) => "a body",
     }
 }
