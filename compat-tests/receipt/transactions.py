@@ -135,12 +135,18 @@ def read_topic(data: Reader) -> CreateTopic:
         rules = data.take(2) if has_rules else FIRST_RULES
         return Beginning(partition, rules, [data.member() for _ in range(count)], policy() if has_policy else None)
 
-    adds_partitions = data.tag(1, 3) == 3
+    create, add_partitions, publish = 1, 3, 15
+    change = data.tag(create, add_partitions, publish)
     name, topic_id, placements = data.string(), data.take(16), data.many(lambda: data.many(data.u32))
     topic = CreateTopic(name, topic_id, placements, policy(), data.many(beginning))
-    if not adds_partitions:
+    if change == create:
         return topic
-    created_ms, _height = data.u64(), data.u64()
+    created_ms = data.u64()
+    if change == add_partitions:
+        _height = data.u64()
+    else:
+        _settings = data.many(lambda: (data.string(), data.string()))
+        _moves = data.many(lambda: (data.u32(), data.many(data.u32)))
     return topic._replace(created_ms=created_ms)
 
 

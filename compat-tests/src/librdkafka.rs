@@ -315,6 +315,16 @@ pub fn topics(broker: &str) -> BTreeMap<String, usize> {
     metadata.topics().iter().map(|topic| (topic.name().to_owned(), topic.partitions().len())).collect()
 }
 
+/// The nodes with each partition's replicas.
+pub fn replicas(broker: &str, topic: &str) -> Vec<Vec<i32>> {
+    let client: BaseConsumer = config(broker, &[]).create().expect("a client");
+    eventually(&format!("{topic} has partitions"), LIMIT, || {
+        let metadata = client.fetch_metadata(Some(topic), LIMIT).ok()?;
+        let partitions = metadata.topics()[0].partitions();
+        (!partitions.is_empty()).then(|| partitions.iter().map(|partition| partition.replicas().to_vec()).collect())
+    })
+}
+
 /// A consumed message with its own memory.
 pub fn owned(message: &BorrowedMessage<'_>) -> Read {
     let headers = message.headers().map_or_else(Vec::new, |headers| {
@@ -408,6 +418,11 @@ pub fn create_partitions(broker: &str, topic: &str, count: usize) -> TopicResult
 
 /// Gives a topic these settings through the admin API, and no others.
 pub fn alter_topic(broker: &str, topic: &str, settings: &[(&str, &str)]) {
+    try_alter_topic(broker, topic, settings).expect("other settings");
+}
+
+/// The same, or why they are refused.
+pub fn try_alter_topic(broker: &str, topic: &str, settings: &[(&str, &str)]) -> Result<(), RDKafkaErrorCode> {
     let change = AlterConfig::new(ResourceSpecifier::Topic(topic));
     let change = settings.iter().fold(change, |change, (key, value)| change.set(key, value));
     let (admin, runtime) = admin(broker);
@@ -415,7 +430,7 @@ pub fn alter_topic(broker: &str, topic: &str, settings: &[(&str, &str)]) {
     let mut results = eventually("an answer to AlterConfigs", LIMIT, || {
         runtime.block_on(admin.alter_configs([&change], &admin_options())).ok()
     });
-    results.remove(0).expect("other settings");
+    results.remove(0).map(drop).map_err(|(_, code)| code)
 }
 
 /// The value of a topic's setting, if there is such a topic.

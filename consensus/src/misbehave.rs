@@ -11,9 +11,13 @@ use crate::raft::Group;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::Write;
+use std::path::PathBuf;
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use waybill_ledger::global::{Anchor, Command};
+use waybill_ledger::global::Command;
 use waybill_ledger::identity::Identity;
 use waybill_pbft::message::{Message, PrePrepare};
 use waybill_pbft::vote::{Kind, preimage};
@@ -41,6 +45,19 @@ static SECOND_BODIES: Mutex<BTreeSet<Digest>> = Mutex::new(BTreeSet::new());
 
 fn did(what: &'static str) {
     metrics::counter!("waybill_misdeeds_total", "kind" => what).increment(1);
+}
+
+/// Keeps every frame that arrives, if a test has created the file `$WAYBILL_MISBEHAVE.overheard` before the start.
+pub(crate) fn overhear(frame: &[u8]) {
+    static KEPT: LazyLock<Option<File>> = LazyLock::new(|| {
+        let path = PathBuf::from(std::env::var_os("WAYBILL_MISBEHAVE")?).with_extension("overheard");
+        File::options().append(true).open(path).ok()
+    });
+    if let Some(mut file) = KEPT.as_ref()
+        && let Err(error) = file.write_all(frame)
+    {
+        tracing::error!(%error, "an overheard frame is lost");
+    }
 }
 
 /// The unknown rules to vote for, if that misdeed is switched on.
@@ -98,11 +115,11 @@ pub(crate) fn ignores(config: &pbft::Config, view: View, message: &Bytes) -> boo
 
 /// Submits a ledger's next blocks to the global ledger with their transactions removed, under the real blocks'
 /// signatures.
-pub(crate) async fn offer_forged(global: &Group, next: impl FnOnce() -> Option<Anchor>) {
+pub(crate) async fn offer_forged(global: &Group, next: impl FnOnce() -> Option<Command>) {
     if !FORGE.load(Ordering::Relaxed) {
         return;
     }
-    let Some(mut anchor) = next() else { return };
+    let Some(Command::Anchor(mut anchor)) = next() else { return };
     let (Some(last), checkpoint) = (anchor.blocks.last_mut(), &mut anchor.certificate.checkpoint) else { return };
     let Ok(body) = Body::from_bytes(&last.body) else { return };
     last.body = Body { envelopes: Vec::new(), ..body }.to_bytes();

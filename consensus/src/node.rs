@@ -11,7 +11,8 @@
 //! | `network`, `gateways` | follows the roster; derives from it which nodes serve and follow a ledger |
 //! | `replicas` | knows the running replicas |
 //! | `placement`, `starter` | decides which replicas run here; starts one |
-//! | `groups`, `anchor` | runs the two Raft groups; copies certified blocks into the global ledger |
+//! | `groups` | runs the two Raft groups |
+//! | `feed`, `anchor` | copies certified blocks into our copy of the global ledger; and from there to all nodes |
 //! | `succession`, `rules` | votes for a ledger's next epoch; decides when newer rules apply |
 //! | `router`, `services`, `serving` | passes on what peers send; knows who answers a call; answers calls about ledgers |
 //! | `pings`, `contacts`, `presence` | finds out which peers respond, and which of our own nodes serve clients |
@@ -21,6 +22,7 @@
 mod activity;
 mod anchor;
 mod contacts;
+mod feed;
 mod gateways;
 mod groups;
 mod hand_over;

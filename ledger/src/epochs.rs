@@ -4,13 +4,11 @@
 //! transactions on the ledger itself ([`Transaction::Reconfigure`]) and starts after the deciding block, which the
 //! previous epoch certifies.
 
+use crate::placement::{OWN_FACTOR_MAX, REPLICATION_FACTORS, is_certifiable};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::{Epoch, Height, Leaf, Member, Membership, NodeId, Outcome, Reconfiguration, Rules, Transaction};
-
-/// How many replicas a later epoch can have: 3f + 1 for f of 0, 1 and 2.
-const SIZES: [usize; 3] = [1, 4, 7];
 
 /// One epoch of a ledger. Unrelated to Raft's terms.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -148,17 +146,33 @@ pub(crate) fn decided(leaf: &Leaf) -> Option<&Reconfiguration> {
     }
 }
 
-/// Whether `next` is a valid successor of `current`: the next epoch number, a size of 3f + 1, and distinct nodes and
-/// keys. Each organisation may have only one replica, unless `current` already shares trust.
+/// Whether `next` is a valid successor of `current` under the newest rules. Those who check certified blocks use this: the
+/// replicas have applied the rules of their time, which [allow no more](may_follow_under).
 pub fn may_follow(current: &Membership, next: &Membership) -> bool {
+    may_follow_under(Rules::NEWEST, current, next)
+}
+
+/// Whether `next` is a valid successor of `current`: the next epoch number, distinct nodes and keys, and 3f + 1 replicas, or
+/// three of one organisation. Otherwise an organisation may have several only if `current` already shares trust.
+pub fn may_follow_under(rules: Rules, current: &Membership, next: &Membership) -> bool {
     let members = &next.members;
     let nodes: BTreeSet<_> = members.iter().map(|member| member.node).collect();
     let keys: BTreeSet<_> = members.iter().map(|member| member.key).collect();
+    let is_spread_well = if members.len() == OWN_FACTOR_MAX {
+        rules.know_owner_ordering() && next.is_of_one_organisation()
+    } else if !REPLICATION_FACTORS.contains(&members.len()) {
+        false
+    } else if rules.know_owner_ordering() && current.size() <= OWN_FACTOR_MAX {
+        let mut replicas = BTreeMap::<_, usize>::new();
+        members.iter().for_each(|member| *replicas.entry(&member.org).or_default() += 1);
+        is_certifiable(replicas.into_values())
+    } else {
+        next.organisations() == members.len() || current.organisations() < current.size()
+    };
     current.epoch.checked_add(1) == Some(next.epoch)
-        && SIZES.contains(&members.len())
         && nodes.len() == members.len()
         && keys.len() == members.len()
-        && (next.organisations() == members.len() || current.organisations() < current.size())
+        && is_spread_well
 }
 
 impl Codec for Term {
@@ -220,6 +234,34 @@ mod tests {
         terms.push(Term { base: 11, membership: membership(5), origins: named, left });
         assert_eq!(nodes(&terms), [3, 4, 5, 6, 7, 8]);
         assert_eq!(terms.origins(&first)[&NodeId(4)].key, PublicKey([77; 32]), "with its new key");
+    }
+
+    #[test]
+    fn an_owner_s_nodes_follow_and_precede_only_replicas_that_can_certify() {
+        let of = |epoch, orgs: &str| {
+            let member = |(node, org): (usize, char)| Member {
+                node: NodeId(node as u32),
+                org: OrgId::new(&format!("org-{org}")).unwrap(),
+                key: PublicKey([node as u8; 32]),
+            };
+            Membership { epoch, members: orgs.chars().enumerate().map(member).collect() }
+        };
+        for (current, next, under_second, under_third) in [
+            ("abcd", "a", true, true),
+            ("abcd", "aaa", false, true),
+            ("a", "aaa", false, true),
+            ("a", "abcd", true, true),
+            ("a", "aabb", false, true),
+            ("a", "aaab", false, false),
+            ("abcd", "aab", false, false),
+            ("abcd", "abc", false, false),
+            ("abcd", "aabb", false, false),
+        ] {
+            let follows = |rules| may_follow_under(rules, &of(1, current), &of(2, next));
+            assert_eq!([Rules::SECOND, Rules::NEWEST].map(follows), [under_second, under_third], "{current} {next}");
+        }
+        let after_three = |next| may_follow(&of(1, "aaa"), &of(2, next));
+        assert_eq!(["a", "aaa", "abcd", "aaab", "aa"].map(after_three), [true, true, true, false, false]);
     }
 
     #[test]

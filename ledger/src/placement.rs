@@ -9,6 +9,8 @@ use waybill_types::membership::quorum;
 
 /// The possible numbers of replicas per ledger: 3f + 1, down to a single one.
 pub const REPLICATION_FACTORS: [usize; 3] = [7, 4, 1];
+/// How many of an owner's nodes order a topic if it has that many. Any one of them may crash.
+pub const OWN_FACTOR_MAX: usize = 3;
 /// The fewest replicas that tolerate one Byzantine fault.
 pub const BFT_FACTOR_MIN: usize = 4;
 

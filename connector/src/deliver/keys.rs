@@ -234,7 +234,11 @@ impl Fetcher {
         if self.jobs.iter().all(Job::is_done) {
             return false;
         }
-        let recipient = self.delivery.storage.keyring.published().await;
+        let keyring = &self.delivery.storage.keyring;
+        let recipient = match self.delivery.ledgers.trusts_unpublished_key(self.ledger, self.node) {
+            true => keyring.recipient(),
+            false => keyring.published().await,
+        };
         let jobs: Vec<_> =
             self.jobs.iter().filter(|job| !job.is_done() && !job.awaits_receipt).take(KEYS_MAX).collect();
         let Some(recipient) = recipient.filter(|_| !jobs.is_empty()) else { return false };

@@ -101,6 +101,12 @@ pub trait NodeLedgers: Send + Sync + 'static {
         None
     }
 
+    /// Whether this node and another exchange a ledger's keys without a published one, as those of one organisation do. So its
+    /// sealed topics need no system ledger.
+    fn trusts_unpublished_key(&self, _ledger: LedgerId, _node: NodeId) -> bool {
+        false
+    }
+
     /// The commitment that the batch at this offset was sent with, if that was under rules 0.1.
     fn sent_under_first_rules(&self, _ledger: LedgerId, _offset: Offset) -> Option<Commitment> {
         None

@@ -115,9 +115,14 @@ impl Keyring {
         Ok(())
     }
 
+    /// Our key pair, unless the secret is unreadable.
+    pub fn recipient(&self) -> Option<&Recipient> {
+        Some(self.secret().ok()?.recipient())
+    }
+
     /// Our key pair, once the system ledger has its public half. Until then, calls submit the public key.
     pub async fn published(&self) -> Option<&Recipient> {
-        let recipient = self.secret().ok()?.recipient();
+        let recipient = self.recipient()?;
         if self.ledgers.sealing_key(self.node) == Some(recipient.public) {
             return Some(recipient);
         }

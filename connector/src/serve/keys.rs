@@ -58,7 +58,9 @@ pub(super) async fn release(
     if request.payloads.len() > KEYS_MAX {
         return Err(ErrorCode::BadRequest);
     }
-    if delivery.ledgers.sealing_key(peer.node) != Some(request.recipient) {
+    if !delivery.ledgers.trusts_unpublished_key(ledger, peer.node)
+        && delivery.ledgers.sealing_key(peer.node) != Some(request.recipient)
+    {
         return Err(ErrorCode::Refused(Refusal::NotReached));
     }
     let mut replies = vec![KeyReply::NoKey(NoKey::NotYet); request.payloads.len()];

@@ -15,6 +15,9 @@ use waybill_ledger::organisation::Organisation;
 use waybill_tasks::Tasks;
 use waybill_types::NodeId;
 
+/// How long a node that is its organisation's only one may take to elect itself.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(5);
+
 #[derive(Clone)]
 pub(super) struct Groups {
     pub(super) global: Group,
@@ -51,9 +54,14 @@ impl Groups {
         let machine = Arc::new(GlobalMachine::new(network.global().clone(), snapshots.join("checked")));
         let global =
             start("global", GroupId::GLOBAL, global_log, everyone, machine as Arc<dyn Machine>, options).await?;
-        let machine = Arc::new(OrganisationMachine::new(organisation.clone()));
+        let machine = Arc::new(OrganisationMachine::new(organisation.clone(), network.global().clone()));
         let (group, options) = (GroupId::organisation(org), Options::new(format!("organisation/{org}")));
         let organisation = start("organisation", group, organisation_log, ours, machine, options).await?;
+        // After a crash the newest entries count only once there is a leader again. They may be a revocation or a private topic.
+        let status = organisation.watch().current();
+        if status.applied_index < status.last_index && network.organisation_size() == 1 {
+            let _ = organisation.barrier(RECOVERY_TIMEOUT).await;
+        }
         Ok(Groups { global, organisation })
     }
 

@@ -37,7 +37,8 @@ impl Serving {
 
     fn cut(&self, from: NodeId, request: &Bytes) -> Option<Bytes> {
         let ledger = LedgerId::from_bytes(request).ok()?;
-        let is_public = self.global.visibility(ledger) == Visibility::Network;
+        let is_public =
+            self.global.visibility(ledger) == Visibility::Network && !self.global.system().is_at_home(ledger.topic);
         let replica = self.replicas.get(ledger).filter(|replica| is_public || replica.keeps_it(from))?;
         catch_up::serve_cut(&self.global, &replica.reader)
     }

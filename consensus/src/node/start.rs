@@ -1,6 +1,7 @@
 //! Puts a node together, and starts its tasks.
 
 use super::anchor::Anchoring;
+use super::feed::Feed;
 use super::groups::Groups;
 use super::network::{self, Network};
 use super::pings::Liveness;
@@ -194,7 +195,9 @@ async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<
         groups: groups.clone(),
     };
     work.graceful("journal-notes", shortener.drive(work.clone()));
-    let anchoring = Anchoring::new(network.global().clone(), groups.global.clone(), replicas.clone(), stable_out);
+    let (fed, fed_out) = mpsc::unbounded_channel();
+    work.restarting("feed", Feed::new(network.global().clone(), replicas.clone(), stable_out, fed), Feed::drive);
+    let anchoring = Anchoring::new(network.clone(), groups.global.clone(), replicas.clone(), fed_out);
     work.restarting("anchor", anchoring, Anchoring::drive);
     work.essential("global-raft", watch_group(groups.global.clone(), upgrades.clone()));
     work.essential("organisation-raft", watch_group(groups.organisation.clone(), upgrades.clone()));

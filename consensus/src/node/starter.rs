@@ -40,7 +40,7 @@ pub(super) struct Starter {
     pub(super) events: EventSender,
     pub(super) findings: Findings,
     pub(super) turns: Turns,
-    /// To the anchor.
+    /// To the feed.
     pub(super) stable: mpsc::UnboundedSender<LedgerId>,
 }
 

@@ -20,12 +20,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use waybill_ledger::contract::SystemState;
-use waybill_ledger::epochs::may_follow;
+use waybill_ledger::epochs::may_follow_under;
 use waybill_types::membership::quorum;
 use waybill_types::{Codec, Height, LedgerId, Member, Membership, NodeId, Reconfiguration, Transaction};
 
 /// How often to check whether the wanted nodes are ready.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The first look after a change. It is soon, since producers wait while a topic moves to the network's ordering.
+const FIRST_LOOK_AFTER: Duration = Duration::from_millis(60);
 const PATIENCE: Duration = Duration::from_secs(2);
 /// How many ledgers are checked concurrently.
 const LOOKS_AT_A_TIME: usize = 32;
@@ -54,6 +56,7 @@ impl Succession {
     pub(super) async fn drive(self: Arc<Self>) {
         let (mut changed, mut releases) = (self.network.changes(), self.peers.about_changed());
         let mut told = (self.network.system().rules(), Vec::new());
+        let mut pause = FIRST_LOOK_AFTER;
         loop {
             changed.borrow_and_update();
             releases.borrow_and_update();
@@ -66,9 +69,9 @@ impl Succession {
             let under_way = looks.fold(false, |some, one| async move { some || one }).await
                 || has_unstarted(&self.network, &self.replicas);
             tokio::select! {
-                _ = changed.changed() => {}
+                _ = changed.changed() => pause = FIRST_LOOK_AFTER,
                 _ = releases.changed() => {}
-                () = tokio::time::sleep(LOOK_EVERY), if under_way => {}
+                () = tokio::time::sleep(pause), if under_way => pause = LOOK_EVERY.min(2 * pause),
             }
         }
     }
@@ -95,14 +98,20 @@ impl Succession {
     /// epoch has not started.
     async fn vote(&self, system: &SystemState, replica: ReplicaHandle) -> bool {
         let current = replica.membership();
-        let Some(members) = system.successors(replica.ledger, &current) else { return false };
+        let Some(mut members) = system.successors(replica.ledger, &current) else { return false };
+        let Some(rules) = replica.reader.rules() else { return true };
+        let wanted = self.upgrades.wanted_rules(&self.peers, system, replica.ledger);
+        // A placement that only newer rules allow waits for those.
+        if rules < wanted
+            && !may_follow_under(rules, &current, &Membership { epoch: current.epoch + 1, members: members.clone() })
+        {
+            members.clone_from(&current.members);
+        }
         let (origins, mut left) = new_origins(system, &replica, &members);
         let mut there = members == current.members && origins.is_empty() && left.is_empty();
         if !replica.progress().borrow().member {
             return !there;
         }
-        let Some(rules) = replica.reader.rules() else { return true };
-        let wanted = self.upgrades.wanted_rules(&self.peers, system, replica.ledger);
         // New rules get their own epoch. Replicas may not yet agree on who supports them, and that must not block a
         // change of members.
         if there && rules < wanted {
@@ -110,7 +119,7 @@ impl Succession {
             there = false;
         }
         let membership = Membership { epoch: current.epoch + 1, members };
-        if !may_follow(&current, &membership) {
+        if !may_follow_under(rules, &current, &membership) {
             // The ledger would reject the vote, for example with ten replicas.
             return false;
         }

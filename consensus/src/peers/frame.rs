@@ -90,6 +90,8 @@ impl Frame {
     }
 
     fn parse(mut content: Bytes) -> Result<Frame, FrameError> {
+        #[cfg(feature = "misbehave")]
+        crate::misbehave::overhear(&content);
         let kind = content.try_get_u8().map_err(|_| FrameError::TooShort)?;
         match kind {
             1 if content.len() >= 32 => {

@@ -91,14 +91,16 @@ fn generations_of(ledger: &GlobalLedger) -> Vec<BTreeSet<u64>> {
 /// An organisation's own ledger. It lives in memory, and is restored from snapshot and log when the node starts.
 pub struct OrganisationMachine {
     ledger: Arc<Organisation>,
+    /// Told of each change at home, before the command's answer is given.
+    directory: Arc<GlobalLedger>,
     /// Held while state and `meta` change together.
     applied: Mutex<Option<Bytes>>,
 }
 
 impl OrganisationMachine {
     /// Wraps the node's copy of its organisation's ledger, which must be empty.
-    pub fn new(ledger: Arc<Organisation>) -> Self {
-        OrganisationMachine { ledger, applied: Mutex::new(None) }
+    pub fn new(ledger: Arc<Organisation>, directory: Arc<GlobalLedger>) -> Self {
+        OrganisationMachine { ledger, directory, applied: Mutex::new(None) }
     }
 }
 
@@ -110,6 +112,7 @@ impl Machine for OrganisationMachine {
     fn apply(&self, meta: Bytes, command: Option<&Bytes>) -> io::Result<Bytes> {
         let mut applied = self.applied.lock();
         let answer = command.map(|command| self.ledger.apply(command)).unwrap_or_default();
+        self.directory.follow_home(self.ledger.home());
         *applied = Some(meta);
         Ok(answer)
     }
@@ -133,6 +136,7 @@ impl Machine for OrganisationMachine {
         let snapshot = read(input)?;
         let mut applied = self.applied.lock();
         self.ledger.install(&snapshot).map_err(io::Error::other)?;
+        self.directory.follow_home(self.ledger.home());
         *applied = Some(meta);
         Ok(())
     }

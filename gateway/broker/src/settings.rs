@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use waybill_consensus::node::METADATA_LOG_BYTES;
 use waybill_groups::group;
+use waybill_ledger::contract::Ordering;
 use waybill_node::listener::Listener;
 use waybill_node::names::PlainNames;
 use waybill_types::{NodeId, OrgId};
@@ -26,6 +27,8 @@ pub struct Settings {
     pub default_partitions: i32,
     /// The other organisations that may read this organisation's new topics. None by default.
     pub default_readers: Vec<OrgId>,
+    /// `default.ordering`: the `waybill.ordering` of topics that are created without one.
+    pub default_ordering: Ordering,
     /// How often retention is enforced: Kafka's `log.retention.check.interval.ms`.
     pub retention_check_interval: Duration,
     /// How often the cleaner looks for partitions to compact: Kafka's `log.cleaner.backoff.ms`.
@@ -73,6 +76,7 @@ impl Settings {
             auto_create_topics: true,
             default_partitions: 1,
             default_readers: Vec::new(),
+            default_ordering: Ordering::Network,
             retention_check_interval: Duration::from_secs(300),
             cleaner_backoff: Duration::from_secs(15),
             ledger_retention: None,

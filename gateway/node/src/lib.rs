@@ -13,7 +13,8 @@
 //! | [`ledgers`] | reading the node's ledgers, and submitting changes |
 //! | [`payloads`] | the organisation's connector, embedded or separate |
 //! | [`names`] | which topic a name means |
-//! | [`policy`] | topics' settings and placement |
+//! | [`policy`] | topics' settings, ordering and placement |
+//! | [`registry`] | which ledger a change of topics or access goes to |
 //! | [`holds`] | holds on partners: an owner pauses their pulls or writes |
 //! | [`delivery`] | permission checks, evidence and claims |
 //! | [`contracts`] | topics' own contracts, and the batches that they hold |
@@ -48,5 +49,6 @@ pub mod names;
 pub mod payloads;
 pub mod policy;
 pub mod reconcile;
+pub mod registry;
 mod retry;
 pub mod siblings;

@@ -72,6 +72,14 @@ enum AccessCommand {
         #[arg(long)]
         reason: String,
     },
+    /// Agree that a partner orders one of its topics alone, with waybill.ordering=owner.
+    Consent {
+        /// The partner's topic: `acme.orders`.
+        topic: String,
+        /// Take back a consent that has not been used yet.
+        #[arg(long)]
+        withdraw: bool,
+    },
     /// Remove a name that is bound to a partner's topic.
     Free {
         /// The name that clients of this organisation use.
@@ -116,6 +124,10 @@ fn change(command: AccessCommand) -> Result<AccessChange, Reason> {
         }
         AccessCommand::Decline { partner, topics, write, reason } => {
             AccessChange::Decline { partner, topics, write, reason }
+        }
+        AccessCommand::Consent { topic, withdraw } => {
+            let (owner, topic) = partners(topic)?;
+            AccessChange::Consent { owner, topic, withdraw }
         }
         AccessCommand::Free { name } => AccessChange::Free { name },
         AccessCommand::Name { topic, name } => {

@@ -23,6 +23,7 @@ pub(super) fn run(arguments: DevArguments) -> Result<(), Reason> {
         without: arguments.without,
         only: arguments.only,
         default_partitions: arguments.num_partitions,
+        default_ordering: arguments.default_ordering,
         auto_create_topics: !arguments.no_auto_create_topics,
         initial_rebalance_delay_ms: arguments.group_initial_rebalance_delay_ms,
         secure: arguments.secure,

@@ -35,6 +35,7 @@ use waybill_broker::access::Permissions;
 use waybill_broker::security::tls::TlsFiles;
 use waybill_broker::settings::Settings;
 use waybill_groups::group;
+use waybill_ledger::contract::Ordering;
 use waybill_node::listener::{Address, Listener, SecurityProtocol};
 use waybill_node::names::PlainNames;
 use waybill_types::{NodeId, OrgId};
@@ -56,6 +57,7 @@ pub struct NodeConfig {
     num_partitions: i32,
     auto_create_topics: bool,
     default_readers: Vec<OrgId>,
+    default_ordering: Ordering,
     plain_names: PlainNames,
     permissions: Permissions,
     connections_max: usize,
@@ -110,6 +112,7 @@ impl NodeConfig {
         let num_partitions = values.read("num.partitions", "1", |text| number(text, 1..=10_000));
         let auto_create_topics = values.read("auto.create.topics.enable", "true", flag);
         let default_readers = values.read("default.readers", "", organisations);
+        let default_ordering = values.read("default.ordering", "network", |text| text.parse().map_err(str::to_owned));
         let plain_names = values.read("plain.names.of.partners", "*", |text| match text {
             "*" => Ok(PlainNames::All),
             text => organisations(text).map(PlainNames::Of),
@@ -146,6 +149,7 @@ impl NodeConfig {
                 num_partitions: i32::try_from(num_partitions?).ok()?,
                 auto_create_topics: auto_create_topics?,
                 default_readers: default_readers?,
+                default_ordering: default_ordering?,
                 plain_names: plain_names?,
                 permissions: Permissions {
                     super_users: super_users?,
@@ -197,7 +201,7 @@ impl NodeConfig {
         }
         if !prepared.has_connector && self.connector.is_none() {
             let reason = "without a connector address or connector.node, this node is a witness and creates no topics";
-            warnings.extend(process.without_effect(&["default.readers", "num.partitions"], reason));
+            warnings.extend(process.without_effect(&["default.ordering", "default.readers", "num.partitions"], reason));
         }
         let plain_names = if let PlainNames::Of(partners) = &self.plain_names { &partners[..] } else { &[] };
         let members: Vec<_> = prepared.roster.organisations().map(OrgId::as_str).collect();
@@ -245,6 +249,7 @@ impl NodeConfig {
             default_partitions: self.num_partitions,
             auto_create_topics: self.auto_create_topics,
             default_readers: self.default_readers.clone(),
+            default_ordering: self.default_ordering,
             plain_names: self.plain_names.clone(),
             permissions: self.permissions.clone(),
             connections_max: self.connections_max,

@@ -36,6 +36,7 @@ use waybill_broker::security::tls::TlsError;
 use waybill_broker::server::{self, BoundListener, NoCertificate};
 use waybill_broker::settings::Settings;
 use waybill_groups::group;
+use waybill_ledger::contract::Ordering;
 use waybill_ledger::identity::Directory;
 use waybill_tasks::Tasks;
 use waybill_types::OrgId;
@@ -65,6 +66,8 @@ pub struct Options {
     pub only: Vec<String>,
     /// The default number of partitions: Kafka's `num.partitions`.
     pub default_partitions: i32,
+    /// Every node's `default.ordering`.
+    pub default_ordering: Ordering,
     /// Kafka's `auto.create.topics.enable`.
     pub auto_create_topics: bool,
     /// How long an empty group waits for more members: Kafka's `group.initial.rebalance.delay.ms`.
@@ -92,6 +95,7 @@ impl Options {
             without: Vec::new(),
             only: Vec::new(),
             default_partitions: 1,
+            default_ordering: Ordering::Network,
             auto_create_topics: true,
             initial_rebalance_delay_ms: 0,
             offsets_retention: Duration::from_millis(group::Limits::default().offsets_retention_ms),
@@ -254,6 +258,7 @@ impl Dev {
         let mut urls = webhooks::parse(&options.webhooks, &hosts).map_err(DevError::Webhook)?;
         let shared = SharedSettings {
             default_partitions: options.default_partitions,
+            default_ordering: options.default_ordering,
             auto_create_topics: options.auto_create_topics,
             groups: group::Limits {
                 initial_rebalance_delay_ms: options.initial_rebalance_delay_ms,
@@ -415,6 +420,7 @@ struct Started {
 #[derive(Clone, Copy)]
 struct SharedSettings {
     default_partitions: i32,
+    default_ordering: Ordering,
     auto_create_topics: bool,
     groups: group::Limits,
     authentication_timeout: Duration,
@@ -443,6 +449,7 @@ async fn start_node(
         authentication_timeout: shared.authentication_timeout,
         connection_idle_max: shared.connection_idle_max,
         default_partitions: shared.default_partitions,
+        default_ordering: shared.default_ordering,
         auto_create_topics: shared.auto_create_topics,
         retention_check_interval: CHECK_INTERVAL,
         cleaner_backoff: CHECK_INTERVAL,

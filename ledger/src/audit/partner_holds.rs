@@ -47,7 +47,7 @@ impl HoldHistory {
     /// Takes the next leaf of the system ledger, and the state after it.
     pub fn note(&mut self, state: &SystemState, leaf: &Leaf, is_asked: impl Fn(&Topic) -> bool) {
         let (Transaction::System(change), Outcome::Recorded) = (&leaf.transaction, leaf.outcome) else { return };
-        match change {
+        match change.unnumbered() {
             SystemChange::HoldPartner(placed) => {
                 let key = (placed.topic, placed.partner.clone());
                 self.close(&key, leaf.time_ms, "widened", None);

@@ -6,13 +6,13 @@
 //!
 //! The state is bounded: one vote per current member, and one membership per epoch.
 
-use crate::epochs::{Term, Terms, may_follow};
+use crate::epochs::{Term, Terms, may_follow_under};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use waybill_types::codec::Codec;
 use waybill_types::digest::Hasher;
 use waybill_types::membership::quorum;
-use waybill_types::{Digest, Height, Membership, NodeId, Outcome, Reconfiguration, Rejection, codec_struct};
+use waybill_types::{Digest, Height, Membership, NodeId, Outcome, Reconfiguration, Rejection, Rules, codec_struct};
 
 /// The epochs of a ledger, and the votes for its next one.
 #[derive(Clone, Debug)]
@@ -42,7 +42,7 @@ impl Epochs {
     }
 
     /// Records the vote of `origin`, replacing any earlier one.
-    pub fn vote(&mut self, origin: NodeId, wanted: &Reconfiguration) -> Result<Outcome, Rejection> {
+    pub fn vote(&mut self, origin: NodeId, wanted: &Reconfiguration, rules: Rules) -> Result<Outcome, Rejection> {
         let current = self.terms.current().membership.clone();
         if current.index_of(origin).is_none() {
             return Err(Rejection::NotAuthorised);
@@ -51,7 +51,7 @@ impl Epochs {
             return Err(Rejection::StaleVersion);
         }
         // Once the next epoch is decided, further votes in the same block are rejected.
-        if self.next.is_some() || !may_follow(&current, &wanted.membership) {
+        if self.next.is_some() || !may_follow_under(rules, &current, &wanted.membership) {
             return Err(Rejection::Invalid);
         }
         let wanted = Arc::new(wanted.clone());

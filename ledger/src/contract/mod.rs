@@ -8,23 +8,29 @@
 //! | a topic's partition | [`exchange`], which calls the topic's WebAssembly contract if it has one (`custom`) |
 //! | `__system` | [`system`] |
 //!
+//! An organisation's private topics are registered in its [`home`] instead of on the system ledger.
+//!
 //! Two kinds of transaction work the same on every ledger and are handled first: proofs of equivocation (`evidence`)
 //! and votes for the next epoch (`epochs`).
 
 mod access;
 mod custom;
 mod demands;
+mod directory;
 mod epochs;
 mod erasures;
 mod evidence;
 pub mod exchange;
 mod grant;
 mod holds;
+pub mod home;
 mod modules;
 mod moves;
 mod notice;
+mod ordering;
 mod partner_holds;
 mod producers;
+mod publication;
 mod requests;
 mod retention;
 mod rights;
@@ -34,6 +40,7 @@ pub mod system;
 #[cfg(test)]
 mod tests;
 mod topic;
+mod topic_table;
 mod topics;
 mod txns;
 
@@ -49,6 +56,7 @@ pub use grant::{Denied, Grant, RefuseReason, authorise, authorise_sender};
 pub use holds::{DECISION_REASON_BYTES_MAX, HOLD_MAX_MS, HOLDS_PER_ORGANISATION_MAX, Hold, Holds};
 pub use modules::{MODULE_BYTES_PER_ORGANISATION_MAX, Modules};
 pub use notice::{Notice, NoticeKind};
+pub use ordering::{DEFAULT_ORDERING, ORDERING, Orderer, Ordering};
 pub use partner_holds::{PARTNER_HOLDS_MAX, PartnerHold};
 pub use producers::{LastBatch, PRODUCER_BATCHES_REMEMBERED, PRODUCER_EXPIRATION_MS, PRODUCERS_PER_ORGANISATION_MAX};
 pub use retention::Marks;
@@ -334,7 +342,8 @@ impl Contract {
         if (moved || !listed) && self.terms().current().membership.index_of(call.origin).is_some() {
             return Err(Rejection::Invalid);
         }
-        self.epochs.vote(call.origin, wanted)
+        let rules = self.rules();
+        self.epochs.vote(call.origin, wanted, rules)
     }
 
     fn record(&mut self, call: &Call, proof: &Equivocation) -> Result<(), Rejection> {

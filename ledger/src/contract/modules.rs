@@ -59,6 +59,14 @@ impl Modules {
         self.by_hash.entry(hash).or_insert_with(|| module[..].into());
     }
 
+    /// Adds all of `other`.
+    pub(super) fn extend(&mut self, other: &Modules) {
+        for (org, installed) in &other.installed {
+            self.installed.entry(org.clone()).or_default().extend(installed.iter().cloned());
+        }
+        self.by_hash.extend(other.by_hash.iter().map(|(hash, module)| (*hash, module.clone())));
+    }
+
     pub(super) fn root(&self) -> Option<Digest> {
         (!self.is_empty()).then(|| Hasher::digest(b"waybill-modules-v1", &self.installed.to_bytes()))
     }

@@ -24,10 +24,14 @@ impl Moves {
         self.0.extend(placements.map(|(partition, nodes)| (LedgerId::new(topic, partition), nodes)));
     }
 
+    /// Those of one topic, by partition.
+    pub(super) fn of(&self, topic: TopicId) -> Vec<(u32, Vec<NodeId>)> {
+        let of_topic = self.0.range(LedgerId::new(topic, 0)..=LedgerId::new(topic, u32::MAX));
+        of_topic.map(|(ledger, nodes)| (ledger.partition, nodes.clone())).collect()
+    }
+
     pub(super) fn forget(&mut self, topic: TopicId) {
-        let of_topic = LedgerId::new(topic, 0)..=LedgerId::new(topic, u32::MAX);
-        let gone: Vec<LedgerId> = self.0.range(of_topic).map(|(ledger, _)| *ledger).collect();
-        gone.iter().for_each(|ledger| drop(self.0.remove(ledger)));
+        self.of(topic).into_iter().for_each(|(partition, _)| drop(self.0.remove(&LedgerId::new(topic, partition))));
     }
 
     /// `None` while there are no moves, so that older state roots stay valid.

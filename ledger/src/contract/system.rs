@@ -6,16 +6,19 @@
 //! [replays](SystemState::replay) certified blocks.
 
 use super::access::{Access, Request};
+use super::directory::Local;
 use super::modules::Modules;
 use super::moves::Moves;
+use super::ordering::Consents;
 use super::partner_holds::PartnerHolds;
 use super::rights::{ORGANISATIONS_MAX, config_digest};
 use super::sharded::Sharded;
 use super::topic::Topic;
-use super::topics::{check_topic_name, collision_key};
+use super::topic_table::{Living, Topics, Totals};
+use super::topics::check_topic_name;
 use super::{Call, Settings, conditions};
 use crate::epochs::wanted_rules;
-use crate::placement::{BFT_FACTOR_MIN, is_certifiable};
+use crate::placement::{BFT_FACTOR_MIN, OWN_FACTOR_MAX, is_certifiable};
 use crate::roster::{ChangeError, Roster};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -102,40 +105,17 @@ pub struct SystemState {
     roster: Arc<Roster>,
     /// Only for nodes that are currently in the network.
     sealing_keys: Arc<BTreeMap<NodeId, SealingKey>>,
-    topics: Arc<Topics>,
-    moves: Arc<Moves>,
-    access: Arc<Access>,
-    modules: Arc<Modules>,
+    pub(super) topics: Arc<Topics>,
+    pub(super) moves: Arc<Moves>,
+    pub(super) access: Arc<Access>,
+    pub(super) modules: Arc<Modules>,
+    pub(super) consents: Arc<Consents>,
+    /// Each organisation's last numbered change, and the height of its block.
+    numbers: Arc<BTreeMap<OrgId, (u64, Height)>>,
+    /// Set in a [directory](Self::with_home), and never in the state of a ledger.
+    pub(super) local: Option<Arc<Local>>,
     /// The cached digest of the state. Cleared by any change.
     root: Option<Digest>,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Topics {
-    by_id: Sharded<TopicId, Living>,
-    /// Derived: ids by [`collision_key`], ascending.
-    by_name: Sharded<String, Vec<TopicId>>,
-    /// The ids of deleted topics, with their owners.
-    deleted: Sharded<TopicId, OrgId>,
-    /// Derived: running totals, so that checking a limit does not scan all topics.
-    totals: BTreeMap<OrgId, Totals>,
-}
-
-/// A topic that is not deleted.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Living {
-    topic: Arc<Topic>,
-    /// The digest of its encoding. Cached, because a topic can be large and every state root needs it.
-    digest: Digest,
-    bytes: usize,
-}
-
-/// One organisation's usage of its limits.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Totals {
-    partitions: usize,
-    bytes: usize,
-    deleted: usize,
 }
 
 impl SystemState {
@@ -153,6 +133,9 @@ impl SystemState {
             modules: Arc::default(),
             moves: Arc::default(),
             access: Arc::default(),
+            consents: Arc::default(),
+            numbers: Arc::default(),
+            local: None,
             root: None,
         }
     }
@@ -224,12 +207,20 @@ impl SystemState {
     /// The topics that were deleted after an earlier state, or all.
     pub fn deleted_since(&self, earlier: Option<&SystemState>) -> Vec<TopicId> {
         let none = Sharded::default();
-        self.topics.deleted.added_since(earlier.map_or(&none, |it| &it.topics.deleted)).copied().collect()
+        let on_ledger = self.topics.deleted.added_since(earlier.map_or(&none, |it| &it.topics.deleted));
+        let before = earlier.and_then(Self::home).map_or(&none, |home| &home.topics.deleted);
+        let at_home = self.home().into_iter().flat_map(|home| home.topics.deleted.added_since(before));
+        on_ledger.chain(at_home.filter(|id| !self.topics.deleted.contains_key(*id))).copied().collect()
     }
 
     /// Whether a topic with this id has been deleted.
     pub fn is_deleted(&self, id: TopicId) -> bool {
-        self.topics.deleted.contains_key(&id)
+        self.topics.deleted.contains_key(&id) || self.home().is_some_and(|home| home.topics.deleted.contains_key(&id))
+    }
+
+    /// The number of an organisation's last numbered change, and the height of its block. Zeros before the first.
+    pub fn last_numbered(&self, org: &OrgId) -> (u64, Height) {
+        self.numbers.get(org).copied().unwrap_or_default()
     }
 
     /// The topic of this name; the oldest, if several organisations have one.
@@ -242,9 +233,10 @@ impl SystemState {
         self.topics.colliding(name).filter(move |topic| topic.name == name)
     }
 
-    /// An organisation's topic of this name.
+    /// An organisation's topic of this name. If it has created one at home and one on the system ledger at the same time, the first
+    /// hides the second.
     pub fn topic_of(&self, owner: &OrgId, name: &str) -> Option<&Arc<Topic>> {
-        self.topics_named(name).find(|topic| topic.owner == *owner)
+        self.topics_named(name).filter(|topic| topic.owner == *owner).min_by_key(|topic| topic.created_height)
     }
 
     /// An organisation's topic whose name collides with this one in Kafka's metrics, which turn `.` into `_`.
@@ -301,7 +293,7 @@ impl SystemState {
     ///
     /// A node that has left is replaced by another node of its organisation, otherwise by a node of an organisation
     /// without a replica, otherwise by nobody. A topic with `waybill.visibility=parties` gets a replica outside its
-    /// parties only if its owner asks for it.
+    /// parties only if its owner asks for it, and one that its owner orders gets none outside that.
     pub fn successors(&self, ledger: LedgerId, now: &Membership) -> Option<Vec<Member>> {
         let ordering: Vec<NodeId> = now.members.iter().map(|member| member.node).collect();
         let wanted = self.wanted(ledger).unwrap_or(&ordering);
@@ -311,7 +303,8 @@ impl SystemState {
         let candidates: Vec<&Member> = there.chain(self.roster.members()).collect();
         let topic = self.topic(ledger.topic);
         let may_come = |member: &Member| {
-            topic.is_none_or(|topic| topic.is_open_to(&member.org)) || now.index_of(member.node).is_some()
+            let is_welcome = |topic: &Arc<Topic>| topic.is_open_to(&member.org) && !self.are_own(&topic.owner, wanted);
+            topic.is_none_or(is_welcome) || now.index_of(member.node).is_some()
         };
         for own in [true, false] {
             for at in (0..seats.len()).filter(|at| seats[*at].is_none()).collect::<Vec<_>>() {
@@ -348,38 +341,52 @@ impl SystemState {
     /// Checks a transaction without changing the state.
     pub fn check(&self, call: &Call, transaction: &Transaction) -> Result<(), Rejection> {
         let Some(Member { org, .. }) = self.node(call.origin) else { return Err(Rejection::NotAuthorised) };
-        match transaction {
-            Transaction::System(SystemChange::CreateTopic(create)) => self.check_create(org, create),
-            Transaction::System(SystemChange::DeleteTopic(id)) => self.check_delete(org, *id),
-            Transaction::System(SystemChange::AddPartitions(add)) => self.check_add(org, add),
-            Transaction::System(SystemChange::MovePartitions(moves)) => self.check_move(org, moves),
-            Transaction::System(SystemChange::ChangeNetwork(change)) => {
-                self.roster.check(change).map_err(|error| match error {
-                    ChangeError::Stale { .. } => Rejection::StaleVersion,
-                    ChangeError::NotApproved { .. } => Rejection::NotAuthorised,
-                    ChangeError::Invalid(_) => Rejection::Invalid,
-                })
-            }
+        let Transaction::System(change) = transaction else { return Err(Rejection::Invalid) };
+        self.check_change(org, call, change)
+    }
+
+    /// Checks a change that an organisation makes.
+    pub fn check_change(&self, org: &OrgId, call: &Call, change: &SystemChange) -> Result<(), Rejection> {
+        match change {
+            SystemChange::CreateTopic(create) => self.check_create(org, create),
+            SystemChange::DeleteTopic(id) => self.check_delete(org, *id),
+            SystemChange::AddPartitions(add) => self.check_add(org, add, call.time_ms),
+            SystemChange::MovePartitions(moves) => self.check_move(org, moves, call.time_ms),
+            SystemChange::ChangeNetwork(change) => self.roster.check(change).map_err(|error| match error {
+                ChangeError::Stale { .. } => Rejection::StaleVersion,
+                ChangeError::NotApproved { .. } => Rejection::NotAuthorised,
+                ChangeError::Invalid(_) => Rejection::Invalid,
+            }),
             // Under older rules, replicas accept none of the following.
-            Transaction::System(_) if !self.rules.policies_can_change() => Err(Rejection::Invalid),
-            Transaction::System(SystemChange::AlterAccess(change)) => {
+            _ if !self.rules.policies_can_change() => Err(Rejection::Invalid),
+            SystemChange::AlterAccess(change) => {
                 self.access.check_rules(org, change, |partner| self.roster.part(partner).is_some())
             }
-            Transaction::System(SystemChange::PublishSealingKey(key)) => {
-                if self.sealing_key(call.origin) == Some(*key) { Err(Rejection::AlreadyRecorded) } else { Ok(()) }
+            SystemChange::PublishSealingKey(key) => {
+                if self.sealing_key(call.origin) == Some(*key) {
+                    Err(Rejection::AlreadyRecorded)
+                } else {
+                    Ok(())
+                }
             }
-            Transaction::System(SystemChange::AlterSettings(change)) => self.check_settings(org, change),
-            Transaction::System(SystemChange::OfferTopics(offer)) => self.access.check_offer(org, offer),
-            Transaction::System(SystemChange::AskAccess(ask)) => self.access.check_ask(org, ask),
-            Transaction::System(SystemChange::DeclineAccess(decline)) => self.access.check_decline(org, decline),
-            Transaction::System(SystemChange::InstallContract(install)) => self.modules.check(org, install),
-            Transaction::System(SystemChange::HoldPartner(hold)) => {
+            SystemChange::AlterSettings(change) => self.check_settings(org, change, call.time_ms),
+            SystemChange::OfferTopics(offer) => self.access.check_offer(org, offer),
+            SystemChange::AskAccess(ask) => self.access.check_ask(org, ask),
+            SystemChange::DeclineAccess(decline) => self.access.check_decline(org, decline),
+            SystemChange::InstallContract(install) => self.modules.check(org, install),
+            SystemChange::HoldPartner(hold) => {
                 self.access.partner_holds().check_hold(self.owned(org, hold.topic)?, hold)
             }
-            Transaction::System(SystemChange::EndPartnerHold(end)) => {
+            SystemChange::EndPartnerHold(end) => {
                 PartnerHolds::check_end(self.owned(org, end.topic)?, end, call.time_ms)
             }
-            _ => Err(Rejection::Invalid),
+            _ if !self.rules.know_owner_ordering() => Err(Rejection::Invalid),
+            SystemChange::PublishTopic(publish) => self.check_publish(org, publish),
+            SystemChange::Consent(consent) => self.check_consent(org, *consent),
+            SystemChange::Numbered(numbered) if numbered.number <= self.last_numbered(org).0 => {
+                Err(Rejection::StaleVersion)
+            }
+            SystemChange::Numbered(numbered) => self.check_change(org, call, &numbered.change),
         }
     }
 
@@ -447,6 +454,9 @@ impl SystemState {
         if let Some(modules) = self.modules.root() {
             root.update(&modules.0);
         }
+        if let Some(third) = self.encode_third() {
+            root.update(&Hasher::digest(b"waybill-ordering-v1", &third).0);
+        }
         if self.roster.revision() > 0 {
             let mut changes = Vec::new();
             self.roster.encode_changes(&mut changes);
@@ -455,29 +465,46 @@ impl SystemState {
         *self.root.insert(root.finish())
     }
 
+    /// The state that rules 0.3 add, or `None` while it is empty.
+    fn encode_third(&self) -> Option<bytes::Bytes> {
+        let is_empty = self.consents.is_empty() && self.numbers.is_empty();
+        (!is_empty).then(|| (self.consents.clone(), self.numbers.clone()).to_bytes())
+    }
+
     fn check_create(&self, org: &OrgId, create: &CreateTopic) -> Result<(), Rejection> {
-        let is_in_the_way = |topic: &&Arc<Topic>| !self.rules.names_belong_to_organisations() || topic.owner == *org;
-        if let Some(other) = self.topics.colliding(&create.name).find(is_in_the_way) {
-            return Err(if other.name == create.name { Rejection::TopicExists } else { Rejection::Invalid });
-        }
-        let id_is_new = create.id != LedgerId::SYSTEM.topic
-            && create.id.0 != [0; 16]
-            && !self.topics.by_id.contains_key(&create.id)
-            && !self.topics.deleted.contains_key(&create.id);
+        self.check_name_is_free(org, &create.name)?;
         if create.beginnings != self.beginnings(None) {
             return Err(Rejection::StaleVersion);
         }
-        let valid = check_topic_name(&create.name).is_ok()
+        let valid = self.is_valid_topic(org, create)
+            && self.has_contract_of(org, &create.settings)
+            && create.partitions.iter().all(|placement| self.check_placement(org, placement));
+        if valid { Ok(()) } else { Err(Rejection::Invalid) }
+    }
+
+    pub(super) fn check_name_is_free(&self, org: &OrgId, name: &str) -> Result<(), Rejection> {
+        let is_in_the_way = |topic: &&Arc<Topic>| !self.rules.names_belong_to_organisations() || topic.owner == *org;
+        match self.topics.colliding(name).find(is_in_the_way) {
+            Some(other) if other.name == name => Err(Rejection::TopicExists),
+            Some(_) => Err(Rejection::Invalid),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether a new topic has a fresh id, a valid name and policy, and fits its owner's limits.
+    pub(super) fn is_valid_topic(&self, org: &OrgId, create: &CreateTopic) -> bool {
+        let id_is_new = create.id != LedgerId::SYSTEM.topic
+            && create.id.0 != [0; 16]
+            && !self.topics.by_id.contains_key(&create.id)
+            && !self.is_deleted(create.id);
+        check_topic_name(&create.name).is_ok()
             && id_is_new
             && self.known_and_distinct(&create.readers)
             && self.known_and_distinct(&create.writers)
             && check_settings(&create.settings, self.rules)
-            && self.has_contract_of(org, &create.settings)
             && (1..=PARTITIONS_PER_TOPIC_MAX).contains(&create.partitions.len())
-            && create.partitions.iter().all(|placement| self.check_placement(placement))
             && self.totals(org).partitions + create.partitions.len() <= PARTITIONS_PER_ORGANISATION_MAX
-            && self.totals(org).bytes + topic_bytes(org, create) <= TOPIC_BYTES_PER_ORGANISATION_MAX;
-        if valid { Ok(()) } else { Err(Rejection::Invalid) }
+            && self.totals(org).bytes + topic_bytes(org, create) <= TOPIC_BYTES_PER_ORGANISATION_MAX
     }
 
     /// Whether the organisation has installed the contract that these settings name, if they name one.
@@ -497,7 +524,7 @@ impl SystemState {
     }
 
     /// Only the partitions may differ, and existing ones must stay, because their ledgers have started.
-    fn check_add(&self, org: &OrgId, add: &AddPartitions) -> Result<(), Rejection> {
+    fn check_add(&self, org: &OrgId, add: &AddPartitions, now_ms: u64) -> Result<(), Rejection> {
         let Living { topic, bytes, .. } = self.topics.by_id.get(&add.topic.id).ok_or(Rejection::UnknownTopic)?;
         if topic.owner != *org {
             return Err(Rejection::NotAuthorised);
@@ -513,7 +540,7 @@ impl SystemState {
         }
         let valid = !further.is_empty()
             && count <= PARTITIONS_PER_TOPIC_MAX
-            && further.iter().all(|placement| self.check_placement(placement))
+            && further.iter().all(|placement| self.check_placement(org, placement))
             && self.totals(org).partitions + further.len() <= PARTITIONS_PER_ORGANISATION_MAX
             && self.totals(org).bytes - bytes + enlarged_bytes <= TOPIC_BYTES_PER_ORGANISATION_MAX
             && Topic {
@@ -524,20 +551,26 @@ impl SystemState {
                 partner_holds: topic.partner_holds.clone(),
                 ..enlarged
             } == **topic;
-        if valid { Ok(()) } else { Err(Rejection::Invalid) }
+        if !valid {
+            return Err(Rejection::Invalid);
+        }
+        self.check_leaving(topic, further.iter().map(|placement| (0, &placement[..])), now_ms)
     }
 
-    fn check_move(&self, org: &OrgId, moves: &MovePartitions) -> Result<(), Rejection> {
+    fn check_move(&self, org: &OrgId, moves: &MovePartitions, now_ms: u64) -> Result<(), Rejection> {
         let topic = self.owned(org, moves.topic)?;
         let partitions: BTreeSet<u32> = moves.placements.iter().map(|(partition, _)| *partition).collect();
         let valid = !partitions.is_empty()
             && partitions.len() == moves.placements.len()
             && partitions.last().is_some_and(|last| (*last as usize) < topic.partitions.len())
-            && moves.placements.iter().all(|(_, placement)| self.check_placement(placement));
-        if valid { Ok(()) } else { Err(Rejection::Invalid) }
+            && moves.placements.iter().all(|(_, placement)| self.check_placement(org, placement));
+        if !valid {
+            return Err(Rejection::Invalid);
+        }
+        self.check_leaving(topic, moves.placements.iter().map(|(partition, nodes)| (*partition, &nodes[..])), now_ms)
     }
 
-    fn check_settings(&self, org: &OrgId, change: &AlterSettings) -> Result<(), Rejection> {
+    fn check_settings(&self, org: &OrgId, change: &AlterSettings, now_ms: u64) -> Result<(), Rejection> {
         let topic = self.owned(org, change.topic)?;
         // Visibility is fixed: blocks that were distributed cannot be recalled, and earlier ones were never sent to
         // outsiders.
@@ -549,7 +582,10 @@ impl SystemState {
             && self.has_contract_of(org, &settings)
             && !change.changes.is_empty()
             && self.access.has_room(org, topic.id, &settings);
-        if valid { Ok(()) } else { Err(Rejection::Invalid) }
+        if !valid {
+            return Err(Rejection::Invalid);
+        }
+        if self.lacking_consent(topic, &settings, now_ms).is_empty() { Ok(()) } else { Err(Rejection::NotAuthorised) }
     }
 
     fn known_and_distinct(&self, orgs: &[OrgId]) -> bool {
@@ -560,8 +596,12 @@ impl SystemState {
     }
 
     /// Whether these nodes are a valid placement: 3f + 1 distinct known nodes, spread over as many organisations as
-    /// possible, since two replicas of one organisation count as two faults at once.
-    pub fn check_placement(&self, placement: &[NodeId]) -> bool {
+    /// possible, since two replicas of one organisation count as two faults at once. Under rules 0.3, also three
+    /// nodes of the topic's owner.
+    pub fn check_placement(&self, owner: &OrgId, placement: &[NodeId]) -> bool {
+        if placement.len() == OWN_FACTOR_MAX {
+            return self.are_own(owner, placement) && placement.iter().all(|node| self.node(*node).is_some());
+        }
         if placement.len() % 3 != 1 || placement.len() > REPLICAS_MAX {
             return false;
         }
@@ -592,7 +632,10 @@ impl SystemState {
     }
 
     fn change(&mut self, call: &Call, change: &SystemChange) -> Option<SystemEvent> {
-        let owner = self.org_of(call.origin)?.clone();
+        self.change_by(self.org_of(call.origin)?.clone(), call, change)
+    }
+
+    pub(super) fn change_by(&mut self, owner: OrgId, call: &Call, change: &SystemChange) -> Option<SystemEvent> {
         self.root = None;
         let topics = Arc::make_mut(&mut self.topics);
         match change {
@@ -610,6 +653,7 @@ impl SystemState {
                 if !self.access.is_empty() {
                     Arc::make_mut(&mut self.access).forget(&owner, *id);
                 }
+                Consents::forget(&mut self.consents, *id);
                 topics.delete(*id).map(SystemEvent::TopicDeleted)
             }
             SystemChange::MovePartitions(moves) => {
@@ -643,7 +687,12 @@ impl SystemState {
                 Some(SystemEvent::AccessChanged)
             }
             SystemChange::AlterSettings(change) => {
-                let settings = change.applied_to(&self.topic(change.topic)?.policy.settings);
+                let before = self.topic(change.topic)?.policy.clone();
+                let settings = change.applied_to(&before.settings);
+                // A consent is good for one change.
+                if super::Ordering::of(&settings) != super::Ordering::of(&before.settings) {
+                    Consents::forget(&mut self.consents, change.topic);
+                }
                 Arc::make_mut(&mut self.access).set(&owner, change.topic, settings);
                 self.renew_policies(|_, topic| topic.id == change.topic);
                 Some(SystemEvent::AccessChanged)
@@ -680,6 +729,15 @@ impl SystemState {
                 Arc::make_mut(&mut self.access).decline(&owner, decline);
                 Some(SystemEvent::AccessChanged)
             }
+            SystemChange::PublishTopic(publish) => Some(SystemEvent::TopicCreated(self.publish(owner, publish, call))),
+            SystemChange::Consent(consent) => {
+                Arc::make_mut(&mut self.consents).note(owner, *consent);
+                Some(SystemEvent::AccessChanged)
+            }
+            SystemChange::Numbered(numbered) => {
+                Arc::make_mut(&mut self.numbers).insert(owner.clone(), (numbered.number, call.height));
+                self.change_by(owner, call, &numbered.change)
+            }
         }
     }
 
@@ -701,62 +759,6 @@ impl SystemState {
     }
 }
 
-impl Topics {
-    /// The topics whose names collide with this one in Kafka's metrics.
-    fn colliding(&self, name: &str) -> impl Iterator<Item = &Arc<Topic>> {
-        let ids = self.by_name.get(&*collision_key(name)).into_iter().flatten();
-        ids.filter_map(|id| self.by_id.get(id)).map(|living| &living.topic)
-    }
-
-    fn add(&mut self, topic: Arc<Topic>) {
-        let encoded = topic.to_bytes();
-        let (digest, bytes) = (Hasher::digest(b"waybill-topic-v1", &encoded), encoded.len());
-        let totals = self.totals.entry(topic.owner.clone()).or_default();
-        totals.partitions += topic.partitions.len();
-        totals.bytes += bytes;
-        let name = collision_key(&topic.name);
-        let ids = self.by_name.shard_mut(&*name).entry(name.into_owned()).or_default();
-        if let Err(place) = ids.binary_search(&topic.id) {
-            ids.insert(place, topic.id);
-        }
-        self.by_id.insert(topic.id, Living { topic, digest, bytes });
-    }
-
-    /// Replaces a stored topic by the same topic with a different policy.
-    fn replace(&mut self, topic: Arc<Topic>) {
-        if let Some(living) = self.by_id.get(&topic.id).cloned() {
-            self.by_id.insert(topic.id, Living { topic, ..living });
-        }
-    }
-
-    fn delete(&mut self, id: TopicId) -> Option<Arc<Topic>> {
-        let topic = self.remove(id)?;
-        self.bury(id, topic.owner.clone());
-        Some(topic)
-    }
-
-    fn remove(&mut self, id: TopicId) -> Option<Arc<Topic>> {
-        let Living { topic, bytes, .. } = self.by_id.remove(&id)?;
-        let totals = self.totals.entry(topic.owner.clone()).or_default();
-        totals.partitions = totals.partitions.saturating_sub(topic.partitions.len());
-        totals.bytes = totals.bytes.saturating_sub(bytes);
-        let name = collision_key(&topic.name);
-        let named = self.by_name.shard_mut(&*name);
-        if let Some(ids) = named.get_mut(&*name) {
-            ids.retain(|other| *other != id);
-            if ids.is_empty() {
-                named.remove(&*name);
-            }
-        }
-        Some(topic)
-    }
-
-    fn bury(&mut self, id: TopicId, owner: OrgId) {
-        self.totals.entry(owner.clone()).or_default().deleted += 1;
-        self.deleted.insert(id, owner);
-    }
-}
-
 /// The encoded size that a topic will have: its creation, owner, and creation time and height.
 fn topic_bytes(owner: &OrgId, create: &CreateTopic) -> usize {
     create.to_bytes().len() + owner.to_bytes().len() + size_of::<u64>() + size_of::<Height>()
@@ -767,7 +769,7 @@ fn founding_of(config: &Config) -> Founding {
     config.founding.clone().unwrap_or(Founding { parts: Vec::new(), approval_percent: 50 })
 }
 
-fn check_settings(settings: &[(String, String)], rules: Rules) -> bool {
+pub(super) fn check_settings(settings: &[(String, String)], rules: Rules) -> bool {
     let names: BTreeSet<_> = settings.iter().map(|(name, _)| name).collect();
     settings.len() <= SETTINGS_MAX
         && names.len() == settings.len()
@@ -787,6 +789,8 @@ impl PartialEq for SystemState {
             && self.modules == other.modules
             && self.moves == other.moves
             && self.access == other.access
+            && self.consents == other.consents
+            && self.numbers == other.numbers
     }
 }
 
@@ -794,6 +798,8 @@ impl Eq for SystemState {}
 
 /// Flag in the number of deleted topics: the installed modules follow them.
 const MODULES_FOLLOW: u32 = 0x8000_0000;
+/// Another flag there: consents and numbers follow.
+const THIRD_FOLLOWS: u32 = 0x4000_0000;
 
 impl Codec for SystemState {
     fn encode(&self, out: &mut Vec<u8>) {
@@ -805,7 +811,8 @@ impl Codec for SystemState {
             self.sealing_keys.encode(out);
         }
         self.topics().for_each(|topic| topic.encode(out));
-        (self.topics.deleted.len() as u32 | if self.modules.is_empty() { 0 } else { MODULES_FOLLOW }).encode(out);
+        let (third, mark) = (self.encode_third(), if self.modules.is_empty() { 0 } else { MODULES_FOLLOW });
+        (self.topics.deleted.len() as u32 | mark | if third.is_some() { THIRD_FOLLOWS } else { 0 }).encode(out);
         for (id, owner) in self.topics.deleted.iter() {
             id.encode(out);
             owner.encode(out);
@@ -813,6 +820,7 @@ impl Codec for SystemState {
         if !self.modules.is_empty() {
             self.modules.encode(out);
         }
+        out.extend_from_slice(&third.unwrap_or_default());
         self.moves.encode_before(!self.access.is_empty(), out);
         if !self.access.is_empty() {
             self.access.encode(out);
@@ -830,9 +838,14 @@ impl Codec for SystemState {
         }
         let topics = decode_items(input, length & !SEALING_KEYS_FOLLOW, Topic::decode)?;
         let deleted_count = u32::decode(input)?;
-        let deleted: Vec<(TopicId, OrgId)> = decode_items(input, deleted_count & !MODULES_FOLLOW, Codec::decode)?;
+        let deleted: Vec<(TopicId, OrgId)> =
+            decode_items(input, deleted_count & !(MODULES_FOLLOW | THIRD_FOLLOWS), Codec::decode)?;
         if deleted_count & MODULES_FOLLOW != 0 {
             state.modules = Arc::new(Modules::decode(input)?);
+        }
+        if deleted_count & THIRD_FOLLOWS != 0 {
+            (state.consents, state.numbers) = Codec::decode(input)?;
+            state.encode_third().ok_or(DecodeError::Invalid("empty consents and numbers must be left out"))?;
         }
         if !topics.is_sorted_by(|left, right| left.id < right.id)
             || !deleted.is_sorted_by(|left, right| left.0 < right.0)

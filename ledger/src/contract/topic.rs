@@ -23,7 +23,7 @@ pub struct Topic {
     pub partitions: Vec<Vec<NodeId>>,
     /// When it was created: the system block's time, in milliseconds since 1970.
     pub created_ms: u64,
-    /// The system block that created it.
+    /// The system block that created or published it. 0 while it is [at home](Self::is_at_home).
     pub created_height: Height,
     /// See [`CreateTopic::beginnings`].
     pub beginnings: Vec<Beginning>,
@@ -70,6 +70,16 @@ impl Topic {
     pub fn visibility(&self) -> Visibility {
         // The contract has checked the settings before it accepted the topic.
         Settings::parse(&self.created_with.settings).unwrap_or_default().visibility
+    }
+
+    /// Whether only its owner's organisation knows of it.
+    pub fn is_at_home(&self) -> bool {
+        self.created_height == 0
+    }
+
+    /// Whether it has readers or writers besides its owner.
+    pub fn is_shared(&self) -> bool {
+        !self.policy.readers.is_empty() || !self.policy.writers.is_empty()
     }
 
     /// Its owner, readers and writers.
@@ -128,6 +138,27 @@ impl Topic {
         self.hold_on(org).is_some_and(|hold| hold.scope.pauses(operation))
     }
 
+    /// This topic, with no more access for partners than `later` has.
+    pub(super) fn restricted_by(&self, later: &Topic) -> Topic {
+        let both = |now: &[OrgId], later: &[OrgId]| now.iter().filter(|org| later.contains(org)).cloned().collect();
+        let policy = Policy {
+            readers: both(&self.policy.readers, &later.policy.readers),
+            writers: both(&self.policy.writers, &later.policy.writers),
+            settings: self.policy.settings.clone(),
+        };
+        let mut ends = (*self.ends).clone();
+        for (access, end_ms) in later.ends.iter() {
+            ends.entry(access.clone()).and_modify(|known| *known = (*known).min(*end_ms)).or_insert(*end_ms);
+        }
+        let mut holds = (*self.partner_holds).clone();
+        for (partner, hold) in later.holds() {
+            let scope = self.hold_on(partner).map_or(hold.scope, |held| held.scope.with(hold.scope));
+            holds.insert(partner.clone(), PartnerHold { scope, ..hold.clone() });
+        }
+        let policy = if policy == *self.policy { self.policy.clone() } else { Arc::new(policy) };
+        Topic { policy, ends: Arc::new(ends), partner_holds: Arc::new(holds), ..self.clone() }
+    }
+
     /// The configuration that the owner should submit to a partition under these rules, or `None` if the partition is
     /// up to date.
     pub fn next_config(&self, in_force: &Config, rules: Rules, now_ms: u64) -> Option<Config> {
@@ -172,7 +203,7 @@ impl Topic {
         (next != *in_force).then(|| Config { version: in_force.version + 1, ..next })
     }
 
-    /// The topic that a system ledger leaf created or added partitions to. `owner` is the organisation of the leaf's
+    /// The topic that a system ledger leaf created, published or added partitions to. `owner` is the organisation of the leaf's
     /// origin.
     pub fn from_leaf(owner: &OrgId, leaf: &Leaf) -> Option<Topic> {
         match (&leaf.transaction, leaf.outcome) {
@@ -181,6 +212,9 @@ impl Topic {
             }
             (Transaction::System(SystemChange::AddPartitions(add)), Outcome::Recorded) => {
                 Some(Topic::new(owner.clone(), &add.topic, add.created_ms, add.created_height))
+            }
+            (Transaction::System(SystemChange::PublishTopic(publish)), Outcome::Recorded) => {
+                Some(Topic::new(owner.clone(), &publish.topic, publish.created_ms, leaf.height))
             }
             _ => None,
         }

@@ -1,6 +1,6 @@
 //! Applies one command: validates it, stages its rows, writes them atomically, then makes them visible.
 
-use super::command::{Anchor, Answer, BLOCKS_PER_ANCHOR_MAX, Command, Reason, Rejected};
+use super::command::{Anchor, Answer, BLOCKS_PER_ANCHOR_MAX, Command, Reason, Rejected, Skip};
 use super::deliveries::Indexer;
 use super::epochs::{KnownEpoch, stage_epoch};
 use super::equivocations::stage_equivocation;
@@ -8,15 +8,15 @@ use super::hashes::stage_hashes;
 use super::keys::Key;
 use super::rows::{KnownTopic, LedgerRow};
 use super::stage::Stage;
-use super::{GlobalLedger, StoreError, check_rules};
+use super::{CutError, GlobalLedger, StoreError, check_rules};
 use crate::contract::{SystemEvent, SystemState, Visibility};
 use crate::epochs::Terms;
 use crate::findings::{Check, Finding, Subject};
-use crate::partition::{BlockRow, ChainEnd, Tip, VerifiedBlock, VerifyError, verify_range};
+use crate::partition::{BlockRow, ChainEnd, Tip, VerifiedBlock, VerifyError, verify_headers, verify_range};
 use bytes::Bytes;
 use std::slice;
 use std::sync::Arc;
-use waybill_types::{Block, Header, Height, Leaf, LedgerId, Outcome, Transaction};
+use waybill_types::{Block, Body, Certificate, Codec, Header, Height, Leaf, LedgerId, Outcome, Rules, Transaction};
 
 /// What a command changes in memory.
 #[derive(Default)]
@@ -25,6 +25,8 @@ pub(super) struct Change {
     topics: Vec<Arc<KnownTopic>>,
     pub epochs: Vec<Arc<KnownEpoch>>,
     system: Option<Arc<SystemState>>,
+    /// The state after the system ledger's shared blocks, if they end before its last one here.
+    shared_system: Option<Arc<SystemState>>,
 }
 
 /// Whether a command is accepted, or why it is rejected.
@@ -75,26 +77,30 @@ impl GlobalLedger {
 
     /// Makes a written change visible, and notifies the watchers.
     pub(super) fn show(&self, change: Change, index: Option<Bytes>, rejected_elsewhere: u64) {
-        let reconfigured = !change.epochs.is_empty();
-        let mut changed = change.system.clone();
-        {
-            let mut memory = self.memory.write();
-            if let Some(row) = change.ledger {
-                memory.know_ledger(row);
-            }
-            memory.topics.extend(change.topics.into_iter().map(|known| (known.topic.id, known)));
-            change.epochs.into_iter().for_each(|epoch| memory.know_epoch(epoch));
-            if let Some(system) = change.system {
-                memory.know_system(system);
-            }
-            if index.is_some() {
-                memory.applied = index;
-            }
-            memory.rejected_elsewhere = rejected_elsewhere;
-            changed = changed.or_else(|| reconfigured.then(|| memory.system.clone()));
+        let is_watched = !change.epochs.is_empty() || change.system.is_some();
+        let mut memory = self.memory.write();
+        memory.topics.extend(change.topics.into_iter().map(|known| (known.topic.id, known)));
+        change.epochs.into_iter().for_each(|epoch| memory.know_epoch(epoch));
+        if let Some(system) = change.system {
+            memory.ledgered = system;
+            memory.renew_directory();
         }
-        if let Some(system) = changed {
-            self.watchers.lock().iter().for_each(|watcher| watcher(&system));
+        if let Some(row) = change.ledger {
+            if row.tip.ledger == LedgerId::SYSTEM && row.headers.is_none() {
+                memory.shared = memory.ledgered.clone();
+            }
+            memory.know_ledger(row);
+        }
+        if let Some(shared) = change.shared_system {
+            memory.shared = shared;
+        }
+        if index.is_some() {
+            memory.applied = index;
+        }
+        memory.rejected_elsewhere = rejected_elsewhere;
+        drop(memory);
+        if is_watched {
+            self.notify();
         }
     }
 
@@ -107,12 +113,10 @@ impl GlobalLedger {
         change: &mut Change,
     ) -> Result<Result<Height, Rejected>, StoreError> {
         let ledger = command.ledger();
-        let Some((mut row, terms)) = self.known(ledger) else {
-            let detail = format!("no ledger {ledger} is known here");
-            return Ok(Err(Rejected { height: 0, reason: Reason::UnknownLedger, detail }));
-        };
+        let Some((mut row, terms)) = self.known_to_all(ledger) else { return Ok(Err(Rejected::unknown(ledger))) };
         let decided = match (self.visibility(ledger), command) {
             (Visibility::Network, Command::Anchor(new)) => self.add_blocks(new, (&mut row, &terms), stage, change)?,
+            (Visibility::Network, Command::Skip(new)) => self.skip(new, (&mut row, &terms), stage, change)?,
             (Visibility::Parties, Command::Headers(new)) => self.add_headers(new, (&mut row, &terms), stage)?,
             (Visibility::Parties, Command::Succession(new)) => self.succeed(new, (&row, &terms), stage, change)?,
             (Visibility::Network, _) => {
@@ -122,7 +126,7 @@ impl GlobalLedger {
                 Err((Reason::Visibility, "this ledger is parties-only, so only its headers may be anchored".into()))
             }
         };
-        let decided = decided.map(|()| row.end().height).map_err(|(reason, detail)| {
+        let decided = decided.map(|()| row.shared().height).map_err(|(reason, detail)| {
             if matches!(reason, Reason::Unproved | Reason::Conflict) {
                 tracing::warn!(%ledger, %detail, "the global ledger was offered forged blocks, and rejected them");
                 self.findings
@@ -132,7 +136,7 @@ impl GlobalLedger {
             }
             metrics::counter!("waybill_global_rejected_total").increment(1);
             row.rejected += 1;
-            Rejected { height: row.end().height, reason, detail }
+            Rejected { height: row.shared().height, reason, detail }
         });
         change.ledger = Some(row);
         Ok(decided)
@@ -153,7 +157,7 @@ impl GlobalLedger {
         Some((LedgerRow::new(Tip::new(self.network, ledger, cluster)), terms))
     }
 
-    /// Adds the blocks that follow the last stored one.
+    /// Takes the blocks that follow the last shared one. Those that we have fed ourselves must pass as they do on other nodes.
     fn add_blocks(
         &self,
         new: &Anchor,
@@ -161,30 +165,92 @@ impl GlobalLedger {
         stage: &mut Stage<'_>,
         change: &mut Change,
     ) -> Decided {
+        let (ledger, shared, system) = (new.ledger, row.shared(), self.memory.read().shared.clone());
         let headers: Vec<&Header> = new.blocks.iter().map(|block| &block.header).collect();
-        let known = match self.known_already(new.ledger, row.tip.end(), &headers)? {
-            Ok(known) => known,
+        let blocks = match self.known_already(ledger, shared, &headers)? {
+            Ok(known) => &new.blocks[known..],
             Err(reason) => return Ok(Err(reason)),
         };
-        let blocks = &new.blocks[known..];
-        if blocks.is_empty() {
-            return Ok(Ok(()));
+        let Some(last) = blocks.last().map(|block| &block.header) else { return Ok(Ok(())) };
+        let (fed, unfed) = blocks.split_at(blocks.partition_point(|block| block.header.height <= row.tip.height));
+        let unproved = |error: VerifyError| Ok(Err((Reason::Unproved, error.to_string())));
+        if let Some(end) = terms.end_of(shared.height + 1).filter(|end| *end < last.height) {
+            return unproved(VerifyError::CrossesEpoch(end));
         }
-        match verify_range(&row.tip, blocks, &new.certificate, &terms.current().membership) {
-            Ok(verified) => {
-                let (tip, verified) = verified.into_parts();
-                // Releases that only know the rules in force reject what they cannot decode, and all nodes must decide
-                // alike.
-                let in_force = self.system().rules();
-                let newer = verified.iter().find(|block| block.rules > in_force);
-                if let Some(VerifiedBlock { header, .. }) = newer {
-                    return Ok(Err((Reason::Unproved, VerifyError::Undecodable(header.height).to_string())));
-                }
-                self.stage_range(stage, change, (row, terms), blocks, &verified)?;
-                stage.put(&Key::Certificate(new.ledger, tip.height), &new.certificate);
-                row.tip = tip;
-                Ok(Ok(()))
+        let has_newer_rules = system.rules() < self.system().rules();
+        for block in fed {
+            let height = block.header.height;
+            if self.block(ledger, height)?.is_some_and(|ours| ours != *block) {
+                return Ok(Err((Reason::Conflict, format!("another block of height {height} is here"))));
             }
+            if has_newer_rules
+                && !Body::from_bytes(&block.body).is_ok_and(|body| Rules::of_body(&body) <= system.rules())
+            {
+                return unproved(VerifyError::Undecodable(height));
+            }
+        }
+        if unfed.is_empty() {
+            let key = Key::Certificate(ledger, last.height);
+            let is_ours = stage.get::<Certificate>(&key)?.is_some_and(|ours| ours == new.certificate);
+            if !is_ours || new.certificate.checkpoint.head != last.hash() {
+                let headers: Vec<Header> = fed.iter().map(|block| block.header.clone()).collect();
+                let membership = &terms.at(last.height).membership;
+                if let Err(error) = verify_headers(&row.tip, shared, &headers, &new.certificate, membership) {
+                    return unproved(error);
+                }
+                stage.put(&key, &new.certificate);
+            }
+        } else if let Err(reason) =
+            self.append((unfed, &new.certificate), system.rules(), (row, terms), stage, change)?
+        {
+            return Ok(Err(reason));
+        }
+        row.share(ChainEnd { height: last.height, head: last.hash() });
+        if ledger == LedgerId::SYSTEM && row.headers.is_some() {
+            change.shared_system = Some(self.replay_system(&system, shared.height + 1..=last.height)?);
+        }
+        Ok(Ok(()))
+    }
+
+    /// Verifies and stages blocks that follow the last whole one.
+    pub(super) fn append(
+        &self,
+        (blocks, certificate): (&[Block], &Certificate),
+        in_force: Rules,
+        (row, terms): (&mut LedgerRow, &Terms),
+        stage: &mut Stage<'_>,
+        change: &mut Change,
+    ) -> Decided {
+        let (tip, verified) =
+            match verify_range(&row.tip, blocks, certificate, &terms.at(row.tip.height + 1).membership) {
+                Ok(verified) => verified.into_parts(),
+                Err(error) => return Ok(Err((Reason::Unproved, error.to_string()))),
+            };
+        // Releases that only know the rules in force reject what they cannot decode, and all nodes must decide alike.
+        if let Some(VerifiedBlock { header, .. }) = verified.iter().find(|block| block.rules > in_force) {
+            return Ok(Err((Reason::Unproved, VerifyError::Undecodable(header.height).to_string())));
+        }
+        self.stage_range(stage, change, (row, terms), blocks, &verified)?;
+        stage.put(&Key::Certificate(tip.ledger, tip.height), certificate);
+        row.tip = tip;
+        Ok(Ok(()))
+    }
+
+    /// Takes a cut for a ledger that may have begun at its owner's home. Any other has had its blocks shared before they were cut.
+    fn skip(
+        &self,
+        new: &Skip,
+        (row, terms): (&mut LedgerRow, &Terms),
+        stage: &mut Stage<'_>,
+        change: &mut Change,
+    ) -> Decided {
+        let rules = self.memory.read().shared.rules();
+        if !rules.know_owner_ordering() || !terms.at(0).membership.is_of_one_organisation() {
+            return Ok(Err((Reason::Gap, "this ledger must be anchored from its first block".into())));
+        }
+        match self.share_cut(new.cut.clone(), (row, terms), stage, change) {
+            Ok(()) => Ok(Ok(())),
+            Err(CutError::Store(error)) => Err(error),
             Err(error) => Ok(Err((Reason::Unproved, error.to_string()))),
         }
     }
@@ -223,7 +289,7 @@ impl GlobalLedger {
         Ok(Ok(known))
     }
 
-    pub(super) fn stage_range(
+    fn stage_range(
         &self,
         stage: &mut Stage<'_>,
         change: &mut Change,
@@ -235,7 +301,7 @@ impl GlobalLedger {
         let ledger = before.ledger;
         let hashes = verified.iter().flat_map(|block| &block.leaves).map(Leaf::hash);
         stage_hashes(stage, ledger, before.tree.clone(), hashes);
-        let system = self.system();
+        let system = self.memory.read().ledgered.clone();
         let mut replayed = (before.height > 0).then(|| system.as_ref().clone());
         let mut indexer = Indexer::new(ledger, &system, terms);
         for (block, verified) in blocks.iter().zip(verified) {
@@ -253,13 +319,7 @@ impl GlobalLedger {
                 stage_equivocation(stage, ledger, leaf_index, leaf, |proof| {
                     terms.of(proof.epoch).map(|term| &*term.membership)
                 });
-                // For a ledger with `waybill.visibility=parties`, a separate command tells all nodes of the new epoch
-                // at once.
-                if row.headers.is_none()
-                    && let Some(epoch) = stage_epoch(stage, ledger, leaf_index, leaf)
-                {
-                    change.epochs.push(epoch);
-                }
+                change.epochs.extend(stage_epoch(stage, ledger, leaf_index, leaf));
                 if let (Transaction::Advance(advance), Outcome::Recorded) = (&leaf.transaction, leaf.outcome) {
                     row.log_start = Some((advance.log_start, leaf_index));
                 }
@@ -277,7 +337,7 @@ impl GlobalLedger {
             }
         }
         if ledger == LedgerId::SYSTEM {
-            change.system = replayed.filter(|replayed| *replayed != *system || before.height == 0).map(Arc::new);
+            change.system = replayed.map(Arc::new);
         }
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! The commands that Raft delivers to the global ledger, and its answers.
 
+use crate::partition::Cut;
 use waybill_types::{Block, Certificate, Digest, Header, Height, Leaf, LedgerId, codec_enum, codec_struct};
 
 /// How many blocks one command can carry.
@@ -18,8 +19,10 @@ pub enum Command {
     Headers(Headers),
     /// The new replicas of such a ledger.
     Succession(Succession),
+    /// The cut of a ledger whose first blocks were gone when its topic was published. Needs rules 0.3.
+    Skip(Box<Skip>),
 }
-codec_enum!(Command { 1 => Anchor(it), 2 => Headers(it), 3 => Succession(it) });
+codec_enum!(Command { 1 => Anchor(it), 2 => Headers(it), 3 => Succession(it), 4 => Skip(it) });
 
 impl Command {
     /// The ledger that it is about.
@@ -28,6 +31,7 @@ impl Command {
             Command::Anchor(anchor) => anchor.ledger,
             Command::Headers(headers) => headers.ledger,
             Command::Succession(succession) => succession.ledger,
+            Command::Skip(skip) => skip.ledger,
         }
     }
 }
@@ -70,6 +74,16 @@ pub struct Succession {
 }
 codec_struct!(Succession { ledger, leaf_index, leaf, path });
 
+/// Stands for a ledger's blocks up to a cut.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Skip {
+    /// The ledger.
+    pub ledger: LedgerId,
+    /// The cut.
+    pub cut: Cut,
+}
+codec_struct!(Skip { ledger, cut });
+
 /// The result of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
@@ -92,6 +106,12 @@ pub struct Rejected {
     pub detail: String,
 }
 codec_struct!(Rejected { height, reason, detail });
+
+impl Rejected {
+    pub(super) fn unknown(ledger: LedgerId) -> Self {
+        Rejected { height: 0, reason: Reason::UnknownLedger, detail: format!("no ledger {ledger} is known here") }
+    }
+}
 
 /// Kinds of reasons why a command is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::FromRepr)]

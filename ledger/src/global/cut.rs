@@ -16,7 +16,7 @@ use super::rows::{Gap, LedgerRow};
 use super::sift::Sift;
 use super::stage::{Stage, stored};
 use super::{GlobalLedger, StoreError};
-use crate::contract::Cluster;
+use crate::contract::{Cluster, Visibility};
 use crate::epochs::Terms;
 use crate::evidence::{LedgerSource, SourceError};
 use crate::partition::{self, ApplyError, Boundary, Cut, Head, Proved, SnapshotError, VerifiedCut};
@@ -104,27 +104,47 @@ impl GlobalLedger {
         Ok(true)
     }
 
-    /// Continues from another node's cut, if it is beyond our last block. Existing blocks stay. The caller holds the
-    /// writer lock.
-    pub(super) fn skip_to(&self, ledger: LedgerId, cut: Cut) -> Result<(), CutError> {
-        let (row, terms) = self.known(ledger).ok_or(SnapshotError::OtherLedger)?;
-        if cut.height() <= row.tip.height {
+    /// Takes a cut in place of the blocks that commands would bring up to it.
+    pub(super) fn share_cut(
+        &self,
+        cut: Cut,
+        (row, terms): (&mut LedgerRow, &Terms),
+        stage: &mut Stage<'_>,
+        change: &mut Change,
+    ) -> Result<(), CutError> {
+        let end = cut.tip.end();
+        if end.height <= row.shared().height {
             return Ok(());
         }
-        let VerifiedCut { cut, .. } = self.verify(cut, &row, &terms)?;
-        let (mut stage, mut change) = (Stage::new(&self.archive), Change::default());
+        if end.height > row.tip.height {
+            self.stage_cut(cut, (row, terms), stage, change)?;
+        } else {
+            let VerifiedCut { cut, .. } = self.verify(cut, row, terms)?;
+            if self.header(row.tip.ledger, end.height)?.is_some_and(|ours| ours.hash() != end.head) {
+                return Err(SnapshotError::Unproved("the blocks that are here").into());
+            }
+            stage.put(&Key::Certificate(row.tip.ledger, end.height), &cut.certificate);
+        }
+        row.share(end);
+        Ok(())
+    }
+
+    /// Continues from another node's cut, which is beyond our last block. Existing blocks stay.
+    pub(super) fn stage_cut(
+        &self,
+        cut: Cut,
+        (row, terms): (&mut LedgerRow, &Terms),
+        stage: &mut Stage<'_>,
+        change: &mut Change,
+    ) -> Result<(), CutError> {
+        let (ledger, VerifiedCut { cut, .. }) = (row.tip.ledger, self.verify(cut, row, terms)?);
         let before = stage.at_or_before(&Key::Certificate(ledger, row.tip.height))?.map(|(_, certificate)| certificate);
         stage.put(&Key::Gap(ledger, cut.tip.tree.size()), &Gap { before, tree: cut.tip.tree.clone() });
         stage.put(&Key::Cut(ledger), &cut);
-        // For a parties-only ledger, commands deliver these to all nodes at once.
-        if row.headers.is_none() {
-            stage.put(&Key::Certificate(ledger, cut.height()), &cut.certificate);
-            change
-                .epochs
-                .extend(cut.ended().filter_map(|end| stage_epoch(&mut stage, ledger, end.index, &end.signed.leaf)));
-        }
+        stage.put(&Key::Certificate(ledger, cut.height()), &cut.certificate);
+        change.epochs.extend(cut.ended().filter_map(|end| stage_epoch(stage, ledger, end.index, &end.signed.leaf)));
         tracing::info!(%ledger, first = row.tip.height + 1, last = cut.height(), "skipping blocks that another node has cut off");
-        self.commit_locally(LedgerRow { cut: cut.tip.boundary(), tip: cut.tip, ..row }, stage, change);
+        (row.cut, row.tip) = (cut.tip.boundary(), cut.tip);
         Ok(())
     }
 
@@ -165,8 +185,14 @@ impl GlobalLedger {
     /// The last certified block that the next step can cut off.
     fn last_to_cut(&self, row: &LedgerRow, limits: CutLimits) -> Result<Option<(Header, Certificate)>, StoreError> {
         let (ledger, mut found) = (row.tip.ledger, None);
+        // Blocks that all nodes are to get stay until they have.
+        let is_awaited = self.is_known_to_all(ledger) && self.visibility(ledger) == Visibility::Network;
+        let last = if is_awaited { row.shared().height } else { row.tip.height };
+        if last <= row.cut.height {
+            return Ok(None);
+        }
         let key = |height| Key::Certificate(ledger, height);
-        for certified in stored(&self.archive, &key(row.cut.height + 1), &key(u64::MAX)) {
+        for certified in stored(&self.archive, &key(row.cut.height + 1), &key(last)) {
             let (height, certificate) = certified?;
             let header = self.block(ledger, height)?.map(|block| block.header);
             let Some(header) = header.filter(|header| limits.allow(header.time_ms, header.next_offset)) else { break };
@@ -199,7 +225,7 @@ impl GlobalLedger {
         remove(Key::BlockOfLeaf(ledger, 0), Key::BlockOfLeaf(ledger, cut.tree_size))?;
         remove(Key::Rewritten(ledger, 0, 0), Key::Rewritten(ledger, cut.next_offset, 0))?;
         // Outsiders must not see the cut of a parties-only ledger, so snapshots need all its headers and certificates.
-        if row.headers.is_none() {
+        if self.visibility(ledger) == Visibility::Network {
             remove(Key::Certificate(ledger, 0), Key::Certificate(ledger, cut.height))?;
         }
         Ok(partition::remove_before(&self.archive, ledger, cut, terms)?)

@@ -26,6 +26,7 @@ const OWN: u8 = GLOBAL + 18;
 const EXCERPT: u8 = GLOBAL + 19;
 const TXN_END: u8 = GLOBAL + 20;
 const OWN_TXN: u8 = GLOBAL + 21;
+pub(super) const HOME_TOPIC: u8 = GLOBAL + 22;
 
 /// A key of the global ledger. Except for the first four kinds, a row is written once and stays unchanged until its
 /// ledger is cut.
@@ -76,6 +77,8 @@ pub(super) enum Key<'a> {
     TxnEnd(LedgerId, &'a TxnId, u64),
     /// A transaction with one of our own batches before the cut; the value is that batch's offset.
     OwnTxn(LedgerId, &'a TxnId),
+    /// A topic that began as a private one of our organisation. Once there is a [`Key::Topic`], that counts.
+    HomeTopic(TopicId),
 }
 
 /// One organisation's evidence of one level on a ledger.
@@ -98,6 +101,7 @@ impl Key<'_> {
             | Key::RejectedElsewhere
             | Key::Ledger(_)
             | Key::Topic(_)
+            | Key::HomeTopic(_)
             | Key::Cut(_)
             | Key::OwnTxn(..) => {}
             Key::Gap(_, leaf) | Key::Excerpt(_, leaf) | Key::TxnEnd(_, _, leaf) => leaf.encode(&mut key),
@@ -127,6 +131,7 @@ impl Key<'_> {
             Key::Hashes(ledger, level, _) => of(HASHES, &(*ledger, *level)),
             Key::BlockOfLeaf(ledger, _) => of(BLOCK_OF_LEAF, ledger),
             Key::Topic(topic) => of(TOPIC, topic),
+            Key::HomeTopic(topic) => of(HOME_TOPIC, topic),
             Key::Sent(ledger, _) => of(SENT, ledger),
             Key::Delivered(ledger, track, _) => {
                 let mut key = of(DELIVERED, &(*ledger, track.level as u8));

@@ -8,6 +8,7 @@ use super::rows::{KnownTopic, LedgerRow};
 use super::stage::{Stage, stored};
 use super::{GlobalLedger, StoreError};
 use crate::contract::SystemState;
+use crate::contract::home::Home;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +20,18 @@ pub(super) struct Memory {
     pub applied: Option<Bytes>,
     pub ledgers: BTreeMap<LedgerId, Arc<LedgerRow>>,
     pub topics: BTreeMap<TopicId, Arc<KnownTopic>>,
+    /// The private topics, of which some may have been published since.
+    pub home_topics: BTreeMap<TopicId, Arc<KnownTopic>>,
+    /// The state after the system ledger's last block here.
+    pub ledgered: Arc<SystemState>,
+    /// The state after its last [shared](super::sharing) block.
+    pub shared: Arc<SystemState>,
+    /// Told anew after each start, since the organisation's ledger keeps it.
+    pub home: Arc<Home>,
+    /// The directory: `ledgered` with `home`.
     pub system: Arc<SystemState>,
+    /// Counts the changes of ledgers' rows.
+    pub revision: u64,
     /// The epochs after the first, in order, for the ledgers that have any.
     pub epochs: BTreeMap<LedgerId, Vec<Arc<KnownEpoch>>>,
     pub rejected_elsewhere: u64,
@@ -27,6 +39,7 @@ pub(super) struct Memory {
 
 impl Memory {
     pub fn know_ledger(&mut self, row: LedgerRow) {
+        self.revision += 1;
         if !self.system.is_deleted(row.tip.ledger.topic) {
             self.ledgers.insert(row.tip.ledger, Arc::new(row));
         }
@@ -42,10 +55,12 @@ impl Memory {
         }
     }
 
-    /// Takes a later state, and forgets the topics that it has deleted.
-    pub fn know_system(&mut self, system: Arc<SystemState>) {
+    /// Follows a change of the system ledger or the home, and forgets the topics that it has deleted.
+    pub fn renew_directory(&mut self) {
+        let system = self.ledgered.with_home(&self.home);
         for id in system.deleted_since(Some(&self.system)) {
-            for ledger in self.topics.remove(&id).iter().flat_map(|known| known.topic.ledgers()) {
+            let known = [self.topics.remove(&id), self.home_topics.remove(&id)];
+            for ledger in known.iter().flatten().flat_map(|known| known.topic.ledgers()) {
                 self.ledgers.remove(&ledger);
                 self.epochs.remove(&ledger);
             }
@@ -67,19 +82,21 @@ impl GlobalLedger {
             (known.topic.name == name || is_owners).then_some((known.topic.name == name, known.leaf_index))
         };
         let mut named = None;
-        for known in Stage::new(&self.archive).each::<KnownTopic>(keys::TOPIC) {
+        let stage = Stage::new(&self.archive);
+        for known in stage.each::<KnownTopic>(keys::TOPIC).chain(stage.each(keys::HOME_TOPIC)) {
             let known = self.readable(known)?;
             if rank(&known) > named.as_ref().and_then(rank) {
                 named = Some(known);
             }
         }
-        named.map(Arc::new).or_else(|| self.topic_by_id(TopicId(hex::decode_array(name)?)))
+        self.topic_by_id(named.map(|known| known.topic.id).or_else(|| hex::decode_array(name).map(TopicId))?)
     }
 
     /// Looks up a topic, even if it has been deleted.
     pub fn topic_by_id(&self, id: TopicId) -> Option<Arc<KnownTopic>> {
-        let read = || Ok(Stage::new(&self.archive).get(&Key::Topic(id))?.map(Arc::new));
-        self.find(id, |memory| memory.topics.get(&id).cloned(), read)
+        let stored = |key| Stage::new(&self.archive).get(&key).transpose();
+        let read = || stored(Key::Topic(id)).or_else(|| stored(Key::HomeTopic(id))).transpose();
+        self.find(id, |memory| memory.topics.get(&id).or_else(|| memory.home_topics.get(&id)).cloned(), read)
     }
 
     /// The ledgers of the topics that were deleted after an earlier state of the system ledger, or of all deleted topics.

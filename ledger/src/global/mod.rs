@@ -7,6 +7,9 @@
 //! rejected command is counted and answered with a reason, and changes nothing else. A Byzantine member of the Raft
 //! group can cause delay, but cannot forge anything.
 //!
+//! A node does not wait for Raft where it keeps a ledger itself: it [feeds](feed) its copy with the same certified blocks, and then
+//! [shares](sharing) them. Its organisation's private topics are only ever fed.
+//!
 //! For topics with `waybill.visibility=parties` (*parties-only* ledgers), commands carry only headers and certificates:
 //! see [`parties`].
 //!
@@ -23,11 +26,13 @@ mod cut;
 mod deliveries;
 mod epochs;
 mod equivocations;
+mod feed;
 mod hashes;
 mod keys;
 mod memory;
 mod parties;
 mod rows;
+mod sharing;
 mod sift;
 mod snapshot;
 mod spans;
@@ -36,7 +41,7 @@ mod view;
 mod walk;
 
 pub use command::{
-    ANCHOR_BYTES_MAX, Anchor, Answer, BLOCKS_PER_ANCHOR_MAX, Command, Headers, Reason, Rejected, Succession,
+    ANCHOR_BYTES_MAX, Anchor, Answer, BLOCKS_PER_ANCHOR_MAX, Command, Headers, Reason, Rejected, Skip, Succession,
 };
 pub use cut::{CutError, CutLimits};
 pub use deliveries::{Covered, SentBatch};
@@ -62,6 +67,7 @@ use parking_lot::{Mutex, RwLock};
 use rows::LedgerRow;
 use stage::Stage;
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use waybill_types::transaction::SystemChange;
 use waybill_types::{
@@ -69,7 +75,7 @@ use waybill_types::{
     Transaction,
 };
 
-/// Called with the system state after each change to it, and after each reconfiguration of a ledger.
+/// Called with the directory after each block of the system ledger and each change of the home, and after each reconfiguration of a ledger.
 pub type Watcher = Box<dyn Fn(&Arc<SystemState>) + Send + Sync>;
 
 /// Why the global ledger cannot continue. Never caused by a bad command.
@@ -147,11 +153,17 @@ impl GlobalLedger {
                 archive.write([(Key::Network.encode(), Some(network.to_bytes().into()))]);
             }
         }
+        let system = Arc::new(SystemState::new(Arc::new(config)));
         let mut memory = Memory {
             applied: stage.get(&Key::Applied)?,
             ledgers: BTreeMap::new(),
             topics: BTreeMap::new(),
-            system: Arc::new(SystemState::new(Arc::new(config))),
+            home_topics: BTreeMap::new(),
+            ledgered: system.clone(),
+            shared: system.clone(),
+            home: Arc::default(),
+            system,
+            revision: 0,
             epochs: BTreeMap::new(),
             rejected_elsewhere: stage.get(&Key::RejectedElsewhere)?.unwrap_or(0),
         };
@@ -180,8 +192,13 @@ impl GlobalLedger {
             watchers: Mutex::new(Vec::new()),
             findings: Findings::default(),
         };
-        let system = ledger.replay_system()?;
-        ledger.memory.write().know_system(Arc::new(system));
+        let (first, shared_height) = (ledger.system(), ledger.shared_height(LedgerId::SYSTEM));
+        let shared = ledger.replay_system(&first, 1..=shared_height)?;
+        let ledgered = ledger.replay_system(&shared, shared_height + 1..=ledger.whole_height(LedgerId::SYSTEM))?;
+        let mut memory = ledger.memory.write();
+        (memory.shared, memory.ledgered) = (shared, ledgered);
+        memory.renew_directory();
+        drop(memory);
         Ok(ledger)
     }
 
@@ -232,13 +249,13 @@ impl GlobalLedger {
     /// A ledger's latest known height, or 0 before its first block. For a parties-only ledger the blocks may be
     /// missing: see [`whole_height`](Self::whole_height).
     pub fn height(&self, ledger: LedgerId) -> Height {
-        self.row(ledger).map_or(0, |row| row.end().height)
+        self.row(ledger).map_or(0, |row| row.height())
     }
 
     /// Every ledger that has blocks here and is not [deleted](Self::deleted_ledgers), with its height.
     pub fn ledgers(&self) -> Vec<(LedgerId, Height)> {
         let memory = self.memory.read();
-        let heights = memory.ledgers.values().map(|row| (row.tip.ledger, row.end().height));
+        let heights = memory.ledgers.values().map(|row| (row.tip.ledger, row.height()));
         heights.filter(|(_, height)| *height > 0).collect()
     }
 
@@ -252,7 +269,12 @@ impl GlobalLedger {
         self.memory.read().rejected_elsewhere
     }
 
-    /// Organisations, nodes and topics as of the system ledger's blocks here.
+    /// Differs after each change of a ledger here.
+    pub fn revision(&self) -> u64 {
+        self.memory.read().revision
+    }
+
+    /// Organisations, nodes and topics as of the system ledger's blocks here, [with our home](SystemState::with_home).
     pub fn system(&self) -> Arc<SystemState> {
         self.memory.read().system.clone()
     }
@@ -262,13 +284,24 @@ impl GlobalLedger {
         self.height(LedgerId::SYSTEM)
     }
 
-    /// Calls `watcher` with the current state, and then after each change, in order, on the thread that applies
-    /// commands. It is also called when a ledger's replicas change ([`GlobalLedger::membership_of`]). It must return
+    /// Calls `watcher` with the current state, and then after each change, in order, on the thread that has
+    /// made it. It is also called when a ledger's replicas change ([`GlobalLedger::membership_of`]). It must return
     /// quickly and must not call `subscribe`.
     pub fn subscribe(&self, watcher: Watcher) {
         let mut watchers = self.watchers.lock();
         watcher(&self.system());
         watchers.push(watcher);
+    }
+
+    fn notify(&self) {
+        let watchers = self.watchers.lock();
+        let system = self.system();
+        watchers.iter().for_each(|watcher| watcher(&system));
+    }
+
+    /// Whether we have another header than this one at its height.
+    fn differs(&self, ledger: LedgerId, header: &Header) -> Result<bool, StoreError> {
+        Ok(self.header(ledger, header.height)?.is_some_and(|ours| ours != *header))
     }
 
     /// A block's header, even if the block itself is not stored.
@@ -342,13 +375,21 @@ impl GlobalLedger {
         Ok(changes)
     }
 
-    /// The system's state after all of the system ledger's blocks here.
-    fn replay_system(&self) -> Result<SystemState, StoreError> {
-        let mut state = None;
-        for leaves in self.system_leaves() {
-            SystemState::replay(&mut state, &leaves?);
+    /// The system's state after these stored blocks, given the state before them.
+    fn replay_system(
+        &self,
+        before: &Arc<SystemState>,
+        heights: RangeInclusive<Height>,
+    ) -> Result<Arc<SystemState>, StoreError> {
+        if heights.is_empty() {
+            return Ok(before.clone());
         }
-        Ok(state.unwrap_or_else(|| self.system().as_ref().clone()))
+        let mut state = (*heights.start() > 1).then(|| (**before).clone());
+        for height in heights {
+            let leaves = self.leaves(LedgerId::SYSTEM, height)?;
+            SystemState::replay(&mut state, &leaves.ok_or_else(|| StoreError::missing(LedgerId::SYSTEM, height))?);
+        }
+        Ok(state.map_or_else(|| before.clone(), Arc::new))
     }
 }
 

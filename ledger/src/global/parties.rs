@@ -2,23 +2,23 @@
 //!
 //! Every node has their headers and certificates, which show how far the ledger has got, that it has a single history,
 //! and who orders it. Who sent what to whom is only in the blocks. A node that has the blocks
-//! [completes](GlobalLedger::complete) its own copy of the global ledger with them, and can then answer audits and
+//! [feeds](GlobalLedger::feed) its own copy of the global ledger with them, and can then answer audits and
 //! export receipts as for any other ledger. Whether a command is accepted never depends on these blocks, because every
 //! node must decide alike.
 
+use super::GlobalLedger;
 use super::anchor::{Change, Decided};
 use super::command::{Headers, Reason, Succession};
 use super::epochs::stage_epoch;
 use super::keys::Key;
 use super::rows::LedgerRow;
 use super::stage::Stage;
-use super::{CutError, GlobalLedger, StoreError, check_rules};
 use crate::contract::Visibility;
 use crate::epochs::{Terms, decided, may_follow};
 use crate::evidence::{LedgerSource, SourceError};
-use crate::partition::{Cut, VerifyError, verify_headers, verify_known};
+use crate::partition::verify_headers;
 use waybill_types::merkle::verify_inclusion;
-use waybill_types::{Block, Epoch, Header, Height, LedgerId};
+use waybill_types::{Epoch, Header, Height, LedgerId};
 
 impl Succession {
     /// Builds the proof that `epoch` starts after the block at which the tree has `tree_size` leaves. Returns `None` if
@@ -42,34 +42,6 @@ impl GlobalLedger {
         self.row(ledger).map_or(0, |row| row.tip.height)
     }
 
-    /// Adds the blocks that follow the last whole one and whose headers are already stored. This is a local operation
-    /// of the ledger's parties. Returns the new height of whole blocks, or why the blocks were rejected.
-    pub fn complete(&self, ledger: LedgerId, blocks: &[Block]) -> Result<Result<Height, VerifyError>, StoreError> {
-        let _one_at_a_time = self.writer.lock();
-        check_rules(self.system().rules())?;
-        let Some((mut row, terms)) = self.known(ledger) else { return Ok(Err(VerifyError::Empty)) };
-        let heights = blocks.iter().map(|block| block.header.height);
-        let headers = heights.map_while(|height| self.header(ledger, height).transpose());
-        let headers = headers.collect::<Result<Vec<_>, _>>()?;
-        let (tip, verified) = match verify_known(&row.tip, blocks, &headers) {
-            Ok(verified) => verified,
-            Err(error) => return Ok(Err(error)),
-        };
-        let (mut stage, mut change) = (Stage::new(&self.archive), Change::default());
-        self.stage_range(&mut stage, &mut change, (&mut row, &terms), blocks, &verified)?;
-        let height = tip.height;
-        row.tip = tip;
-        self.commit_locally(row, stage, change);
-        Ok(Ok(height))
-    }
-
-    /// Like [`complete`](Self::complete), when the blocks before a cut are no longer available. Does nothing until the
-    /// cut's header is stored.
-    pub fn complete_from(&self, ledger: LedgerId, cut: Cut) -> Result<(), CutError> {
-        let _one_at_a_time = self.writer.lock();
-        if cut.height() <= self.height(ledger) { self.skip_to(ledger, cut) } else { Ok(()) }
-    }
-
     pub(super) fn add_headers(
         &self,
         new: &Headers,
@@ -77,7 +49,7 @@ impl GlobalLedger {
         stage: &mut Stage<'_>,
     ) -> Decided {
         let headers: Vec<&Header> = new.headers.iter().collect();
-        let known = match self.known_already(new.ledger, row.end(), &headers)? {
+        let known = match self.known_already(new.ledger, row.shared(), &headers)? {
             Ok(known) => known,
             Err(reason) => return Ok(Err(reason)),
         };
@@ -85,7 +57,13 @@ impl GlobalLedger {
         if headers.is_empty() {
             return Ok(Ok(()));
         }
-        match verify_headers(&row.tip, row.end(), headers, &new.certificate, &terms.current().membership) {
+        if let Some(header) = headers.iter().rfind(|header| header.height <= row.tip.height)
+            && self.differs(new.ledger, header)?
+        {
+            return Ok(Err((Reason::Conflict, format!("another block of height {} is here", header.height))));
+        }
+        let membership = &self.shared_term(row, terms)?.membership;
+        match verify_headers(&row.tip, row.shared(), headers, &new.certificate, membership) {
             Ok(end) => {
                 headers.iter().for_each(|header| stage.put(&Key::Header(new.ledger, header.height), header));
                 stage.put(&Key::Certificate(new.ledger, end.height), &new.certificate);
@@ -107,15 +85,16 @@ impl GlobalLedger {
         let Some(next) = decided(&new.leaf).map(|next| &next.membership) else {
             return unproved("the leaf begins no epoch");
         };
-        if terms.of(next.epoch).is_some() {
+        let current = &self.shared_term(row, terms)?.membership;
+        if next.epoch <= current.epoch {
             return Ok(Ok(()));
         }
-        let end = row.end().height;
+        let end = row.shared().height;
         let last = self.header(new.ledger, end)?.filter(|last| last.height == new.leaf.height);
         let is_in_tree = |last: &Header| {
             verify_inclusion(&new.leaf.hash(), new.leaf_index, last.tree_size, &new.path, &last.tree_root)
         };
-        if !last.as_ref().is_some_and(is_in_tree) || !may_follow(&terms.current().membership, next) {
+        if !last.as_ref().is_some_and(is_in_tree) || !may_follow(current, next) {
             return unproved("the leaf is not proved to have ended the epoch here");
         }
         stage.put(&Key::Succession(new.ledger, end), new);

@@ -10,7 +10,8 @@ use waybill_types::{Certificate, Height, Offset, codec_struct};
 pub(super) struct LedgerRow {
     /// Where its whole blocks end.
     pub tip: Tip,
-    /// Where its headers end, if it is a parties-only ledger.
+    /// How far commands have [shared](super::sharing) it, unless that is the tip. Of a parties-only ledger they bring only headers,
+    /// which can also be ahead.
     pub headers: Option<ChainEnd>,
     /// How many commands about it were rejected.
     pub rejected: u64,
@@ -32,9 +33,19 @@ impl LedgerRow {
         LedgerRow { tip, headers: None, rejected: 0, log_start: None, cut, sifted, removed: 0 }
     }
 
-    /// The latest known end of the ledger's chain.
-    pub fn end(&self) -> ChainEnd {
+    /// Where the chain ends that all nodes get from commands.
+    pub fn shared(&self) -> ChainEnd {
         self.headers.unwrap_or(self.tip.end())
+    }
+
+    /// The latest known height.
+    pub fn height(&self) -> Height {
+        self.tip.height.max(self.shared().height)
+    }
+
+    /// Notes that a command has brought whole blocks up to here.
+    pub fn share(&mut self, end: ChainEnd) {
+        self.headers = (end.height < self.tip.height).then_some(end);
     }
 }
 
@@ -43,10 +54,15 @@ impl LedgerRow {
 pub struct KnownTopic {
     /// The topic.
     pub topic: Topic,
-    /// The system ledger leaf that created it or last added partitions to it.
+    /// The system ledger leaf that created it, published it or last added partitions to it. A private topic has none.
     pub leaf_index: u64,
 }
 codec_struct!(KnownTopic { topic, leaf_index });
+
+impl KnownTopic {
+    /// The `leaf_index` of a private topic.
+    pub(crate) const AT_HOME: u64 = u64::MAX;
+}
 
 /// Leaves that a node never had, because it continued from another node's cut. No inclusion path can cross them.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! Writes and installs snapshots of the whole global ledger, as a stream and in bounded memory.
+//! Writes and installs snapshots of the global ledger's [shared](super::sharing) part, as a stream and in bounded memory.
 //!
 //! A snapshot is not trusted. It consists of blocks and their certificates, and the receiver verifies each chain as if
 //! its blocks had arrived in commands. It replaces nothing: stored blocks stay, and new ones are appended. If the
@@ -14,6 +14,7 @@
 //! instead of blocks, and a *succession* before each certificate that ends an epoch. Any other ledger that has been cut
 //! starts with its *cut*.
 
+use super::anchor::Change;
 use super::command::{ANCHOR_BYTES_MAX, Anchor, Answer, BLOCKS_PER_ANCHOR_MAX, Command, Headers, Rejected, Succession};
 use super::keys::Key;
 use super::rows::LedgerRow;
@@ -150,9 +151,18 @@ impl GlobalLedger {
     fn outline(&self) -> Result<(Begin, Vec<LedgerHeading>), StoreError> {
         let _between_commands = self.writer.lock();
         let rows = Stage::new(&self.archive).each(super::keys::LEDGER);
-        let part =
-            |row: LedgerRow| LedgerHeading { ledger: row.tip.ledger, height: row.end().height, rejected: row.rejected };
+        let part = |row: LedgerRow| {
+            let (ledger, shared) = (row.tip.ledger, row.shared().height);
+            // A private topic may have been cut further here than where it was shared from.
+            let is_cut = shared > 0 && self.visibility(ledger) == Visibility::Network;
+            LedgerHeading {
+                ledger,
+                height: if is_cut { shared.max(row.cut.height) } else { shared },
+                rejected: row.rejected,
+            }
+        };
         let mut parts: Vec<LedgerHeading> = rows.map(|row| row.map(part)).collect::<Result<_, _>>()?;
+        parts.retain(|part| self.is_known_to_all(part.ledger) && (part.height > 0 || part.rejected > 0));
         let memory = self.memory.read();
         parts.sort_by_key(|part| (part.ledger != LedgerId::SYSTEM, part.ledger));
         let begin = Begin {
@@ -204,13 +214,17 @@ impl GlobalLedger {
             if first.0 == kind::CUT && height == 0 && self.visibility(part.ledger) == Visibility::Network {
                 let cut = Cut::from_bytes(&first.1)?;
                 height = cut.height();
-                self.skip_to(part.ledger, cut)?;
+                let unknown = SnapshotError::Damaged("it has a cut of an unknown ledger");
+                let (mut row, terms) = self.known_to_all(part.ledger).ok_or(unknown)?;
+                let (mut stage, mut change) = (Stage::new(&self.archive), Change::default());
+                self.share_cut(cut, (&mut row, &terms), &mut stage, &mut change)?;
+                self.commit_locally(row, stage, change);
                 continue;
             }
             let range = self.read_range(part.ledger, first, frames)?;
             height = range.end;
             // Blocks that are already stored are still read, because the digest covers them.
-            let wanted = Some(range.command).filter(|_| height > self.height(part.ledger));
+            let wanted = Some(range.command).filter(|_| height > self.shared_height(part.ledger));
             for command in wanted.into_iter().chain(range.succession.map(Command::Succession)) {
                 if let Answer::Rejected(rejected) = self.apply_decoded(None, Some(command))? {
                     return Err(SnapshotError::Refused { ledger: part.ledger, rejected });

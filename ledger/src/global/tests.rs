@@ -3,6 +3,7 @@
 
 mod cut;
 mod epochs;
+mod feed;
 mod parties;
 mod rules;
 mod txns;

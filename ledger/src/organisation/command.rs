@@ -9,6 +9,7 @@ use super::names::NameChange;
 use super::quotas::QuotaChange;
 use super::txns::{ProducerEpoch, TxnCommand, TxnError};
 use super::users::{UserChange, UserOutcome};
+use crate::contract::home::{HomeAnswer, HomeCommand};
 use bytes::Bytes;
 use waybill_types::ids::{NodeId, Offset, TopicId};
 use waybill_types::{codec_enum, codec_struct};
@@ -56,6 +57,8 @@ pub enum Command {
     Alerts(AlertCommand),
     /// Partitions get other leaders.
     Leaders(Vec<LeaderChange>),
+    /// Private topics change, or partners' access does.
+    Home(HomeCommand),
 }
 codec_enum!(Command {
     1 => CommitOffsets(it),
@@ -78,6 +81,7 @@ codec_enum!(Command {
     18 => Events(it),
     19 => Alerts(it),
     24 => Leaders(it),
+    25 => Home(it),
 });
 
 /// A coordinator's command.
@@ -209,6 +213,8 @@ pub enum Answer {
     Alerts(Vec<u64>),
     /// For each change of a leader, whether it is in force.
     Leaders(Vec<bool>),
+    /// What became of a change at home.
+    Home(HomeAnswer),
 }
 codec_enum!(Answer {
     1 => OffsetsCommitted(it),
@@ -230,6 +236,7 @@ codec_enum!(Answer {
     18 => Events(it),
     19 => Alerts(it),
     24 => Leaders(it),
+    25 => Home(it),
 });
 
 /// A contiguous range of producer ids.

@@ -1,5 +1,5 @@
 //! The organisation ledger: one organisation's private state. It holds consumer groups, committed offsets, producer
-//! ids, transactions, users, ACLs, quotas, topic names, events and the list of gateways.
+//! ids, transactions, users, ACLs, quotas, topic names, private topics, events and the list of gateways.
 //!
 //! A deterministic state machine under a Raft group of the organisation's own nodes. Commands and answers are
 //! [`Codec`] values; the state lives in memory and is small, so that a snapshot is one encoded value.
@@ -39,9 +39,11 @@ pub use users::{
     SetCredential, USER_NAME_BYTES_MAX, USERS_PER_COMMAND_MAX, UserChange, UserOutcome,
 };
 
+use crate::contract::home::Home;
 use bytes::Bytes;
 use parking_lot::RwLock;
 use state::State;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use waybill_types::codec::{Codec, DecodeError};
 use waybill_types::ids::{LedgerId, TopicId};
@@ -173,6 +175,11 @@ impl Organisation {
     /// Differs after every change of an assignment. It is not the same at all nodes.
     pub fn assignments_revision(&self) -> u64 {
         self.assignments_revision.load(Ordering::Acquire)
+    }
+
+    /// The private topics, and the changes of access on their way to the system ledger.
+    pub fn home(&self) -> Arc<Home> {
+        self.state.read().home.clone()
     }
 
     /// The group coordinator, or `None` before the first appointment.

@@ -17,8 +17,10 @@ use super::{
     GROUP_METADATA_BYTES_MAX, GROUP_NAME_BYTES_MAX, OFFSET_METADATA_BYTES_MAX, PRODUCER_IDS_MAX,
     PRODUCER_IDS_PER_COMMAND_MAX,
 };
+use crate::contract::home::Home;
 use bytes::Bytes;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::codec_struct;
 use waybill_types::ids::TopicId;
@@ -35,6 +37,7 @@ const WITH_TXNS_AND_SETTINGS: u8 = 6;
 const WITH_EVENTS: u8 = 7;
 const WITH_ALERTS: u8 = 8;
 const WITH_LEADERS: u8 = 9;
+const WITH_HOME: u8 = 10;
 
 /// Limits on an organisation's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,6 +88,8 @@ pub(super) struct State {
     pub(super) txns: Txns,
     pub(super) events: EventLog,
     pub(super) alerts: AlertList,
+    /// Replaced by each change, so that readers can tell that there was one.
+    pub(super) home: Arc<Home>,
     pub(super) settings: BTreeMap<Configured, Vec<(String, String)>>,
 }
 
@@ -105,12 +110,15 @@ impl State {
             txns: Txns::default(),
             events: EventLog::default(),
             alerts: AlertList::default(),
+            home: Arc::default(),
             settings: BTreeMap::new(),
         }
     }
 
     fn snapshot_version(&self) -> u8 {
-        if self.leaders != Leaders::default() {
+        if self.home.owner().is_some() {
+            WITH_HOME
+        } else if self.leaders != Leaders::default() {
             WITH_LEADERS
         } else if self.alerts != AlertList::default() {
             WITH_ALERTS
@@ -155,6 +163,12 @@ impl State {
                 allocate_producer_ids(self.prefix, &mut self.producer_ids_used, count).map(Answer::ProducerIds)
             }
             Command::Leaders(changes) => Ok(Answer::Leaders(self.leaders.apply(changes))),
+            Command::Home(command) => {
+                let mut home = (*self.home).clone();
+                let answer = home.apply(command);
+                self.home = Arc::new(home);
+                Ok(Answer::Home(answer))
+            }
             Command::AlterQuotas(changes) => self.quotas.alter(changes),
             Command::AlterNames(changes) => self.names.alter(changes),
             Command::AlterAcls(change) => self.acls.alter(change),
@@ -346,12 +360,15 @@ impl Codec for State {
         if version >= WITH_LEADERS {
             self.leaders.encode(out);
         }
+        if version >= WITH_HOME {
+            self.home.encode(out);
+        }
     }
 
     /// Snapshots do not include the limits. The node that installs one keeps its own.
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let (magic, version) = <([u8; 7], u8)>::decode(input)?;
-        if magic != MAGIC || !(1..=WITH_LEADERS).contains(&version) {
+        if magic != MAGIC || !(1..=WITH_HOME).contains(&version) {
             return Err(DecodeError::Invalid("not a snapshot of an organisation ledger, or an unsupported version"));
         }
         let mut state = State::new(u16::decode(input)?, Limits::default());
@@ -389,6 +406,9 @@ impl Codec for State {
         }
         if version >= WITH_LEADERS {
             state.leaders = Leaders::decode(input)?;
+        }
+        if version >= WITH_HOME {
+            state.home = Codec::decode(input)?;
         }
         Ok(state)
     }

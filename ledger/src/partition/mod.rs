@@ -60,7 +60,7 @@ pub use flush::{Flush, Flushed};
 pub use head::{Advanced, Head, SnapshotError};
 pub use reader::Reader;
 pub(crate) use shortened::remove_before;
-pub use verify::{ChainEnd, Verified, VerifiedBlock, verify_headers, verify_known, verify_range};
+pub use verify::{ChainEnd, Verified, VerifiedBlock, verify_headers, verify_range};
 
 use crate::archive::Archive;
 use crate::contract::{BlockEnd, Cluster, Contract, Snapshot, SystemState};

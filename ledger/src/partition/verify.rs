@@ -108,19 +108,6 @@ pub fn verify_headers(
     Ok(end)
 }
 
-/// Checks that `blocks` continue the chain from `tip` and match `headers`, which must already be certified.
-pub fn verify_known(tip: &Tip, blocks: &[Block], headers: &[Header]) -> Result<(Tip, Vec<VerifiedBlock>), VerifyError> {
-    let mut tip = tip.clone();
-    let mut verified = Vec::with_capacity(blocks.len());
-    for (at, block) in blocks.iter().enumerate() {
-        if headers.get(at) != Some(&block.header) {
-            return Err(VerifyError::NotCertified(block.header.height));
-        }
-        verified.push(tip.verify(block)?);
-    }
-    Ok((tip, verified))
-}
-
 /// Checks that a quorum has certified `last` as the head of the chain that `tip` identifies.
 fn check_certificate<'c>(
     tip: &Tip,

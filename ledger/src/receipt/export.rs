@@ -5,6 +5,7 @@ use super::{Evidence, Level, Note, Proof, Receipt, Step};
 use crate::contract::Topic;
 use crate::evidence::{Deliveries, LedgerSource, SignedLeaf, SourceError, SystemSource};
 use crate::genesis::Genesis;
+use crate::global::KnownTopic;
 use waybill_types::{Certificate, Codec, Leaf, LedgerId, Member, Membership, Offset, Transaction};
 
 /// Why no receipt can be made.
@@ -13,6 +14,9 @@ pub enum ExportError {
     /// No topic of this name was ever created, as far as this node knows.
     #[error("unknown topic {0}")]
     UnknownTopic(String),
+    /// Only its owner knows the topic, so nothing proves it to anybody else.
+    #[error("topic {0} has never been shared or offered: it has receipts from then on, also for its earlier batches")]
+    AtHome(String),
     /// The topic has no such partition, or the given ledger belongs to another one.
     #[error("topic {topic} has no partition {partition} here")]
     UnknownPartition {
@@ -97,6 +101,9 @@ fn prove_created(
     index: u64,
     topic: &str,
 ) -> Result<(Proof, Leaf, Certificate), ExportError> {
+    if index == KnownTopic::AT_HOME {
+        return Err(ExportError::AtHome(topic.to_owned()));
+    }
     let certificate = system.certificate_covering(index)?;
     // Nodes only learn of topics from certified blocks, so the certificate will be stored in a moment.
     let certificate = certificate.ok_or_else(|| ExportError::UnknownTopic(topic.to_owned()))?;

@@ -378,6 +378,20 @@ pub fn sample_transactions() -> Vec<Transaction> {
             topic: topic.id,
             placements: vec![(0, vec![NodeId(2)]), (1, Vec::new())],
         })),
+        Transaction::System(SystemChange::PublishTopic(crate::ordering::PublishTopic {
+            topic: topic.clone(),
+            created_ms: 9,
+            settings: topic.settings.clone(),
+            placements: vec![(0, vec![NodeId(2)])],
+        })),
+        Transaction::System(SystemChange::Consent(crate::ordering::Consent { topic: topic.id, given: true })),
+        Transaction::System(SystemChange::Numbered(crate::ordering::Numbered {
+            number: 9,
+            change: Box::new(SystemChange::AlterAccess(AlterAccess {
+                removed: Vec::new(),
+                added: vec![sample_rule()],
+            })),
+        })),
         Transaction::System(SystemChange::AddPartitions(AddPartitions { topic, created_ms: 9, created_height: 2 })),
         Transaction::Equivocation(Box::new(sample_equivocation())),
         Transaction::Reconfigure(Reconfiguration {

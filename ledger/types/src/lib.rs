@@ -23,6 +23,7 @@
 //! | [`access`] | access rules between organisations |
 //! | [`conditions`] | contracts, sealing and deadlines of a topic |
 //! | [`holds`] | holds on partners |
+//! | [`ordering`] | publication of private topics, consent to an owner's ordering, numbered changes of access |
 //! | [`rules`] | the rules that a ledger follows, and what each version of them adds |
 //! | [`transaction`] | the transactions that an organisation can submit |
 //! | `needs` | which rules a transaction or a body needs |
@@ -63,6 +64,7 @@ pub mod membership;
 pub mod merkle;
 mod needs;
 pub mod network;
+pub mod ordering;
 pub mod request;
 pub mod rules;
 pub mod sealing;

@@ -72,6 +72,11 @@ impl Membership {
     pub fn organisations(&self) -> usize {
         self.members.iter().map(|member| &member.org).collect::<BTreeSet<_>>().len()
     }
+
+    /// Whether one organisation runs all replicas, and so orders alone.
+    pub fn is_of_one_organisation(&self) -> bool {
+        self.members.windows(2).all(|pair| pair[0].org == pair[1].org)
+    }
 }
 
 /// How many of `n` replicas may be faulty.

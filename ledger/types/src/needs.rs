@@ -21,6 +21,9 @@ impl Rules {
                 | SystemChange::HoldPartner(_)
                 | SystemChange::EndPartnerHold(_),
             ) => true,
+            Transaction::System(
+                SystemChange::PublishTopic(_) | SystemChange::Consent(_) | SystemChange::Numbered(_),
+            ) => return Rules::THIRD,
             Transaction::System(SystemChange::InstallContract(_))
             | Transaction::LoadContract(_)
             | Transaction::Decide(_) => true,

@@ -11,6 +11,7 @@ use crate::ids::{Height, LedgerId, NodeId, Offset, OrgId, TopicId};
 use crate::keys::SealingKey;
 use crate::membership::{Member, Reconfiguration};
 use crate::network::{Founding, NetworkChange};
+use crate::ordering::{Consent, Numbered, PublishTopic};
 use crate::rules::{Rules, decode_with_rules, encode_with_rules};
 use crate::txn::{Marker, TxnId};
 use crate::vote::Equivocation;
@@ -485,6 +486,12 @@ pub enum SystemChange {
     HoldPartner(HoldPartner),
     /// The owner releases that partner, or has revoked its access.
     EndPartnerHold(EndPartnerHold),
+    /// The owner makes a private topic known to the network.
+    PublishTopic(PublishTopic),
+    /// A reader or writer lets a topic's owner order it alone.
+    Consent(Consent),
+    /// A change of access, in its owner's order.
+    Numbered(Numbered),
 }
 codec_enum!(SystemChange {
     1 => CreateTopic(it),
@@ -501,6 +508,9 @@ codec_enum!(SystemChange {
     12 => PublishSealingKey(it),
     13 => HoldPartner(it),
     14 => EndPartnerHold(it),
+    15 => PublishTopic(it),
+    16 => Consent(it),
+    17 => Numbered(it),
 });
 
 /// A new topic: its name, settings and placement.

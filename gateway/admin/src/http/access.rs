@@ -13,6 +13,7 @@ use waybill_ledger::audit::{self, PermissionQuery};
 use waybill_ledger::organisation::NameTarget;
 use waybill_ledger::receipt::utc;
 use waybill_node::ledgers::Ledgers;
+use waybill_node::registry::forwarding;
 use waybill_protocol::text::plain;
 use waybill_tasks::spawn_blocking;
 use waybill_types::access::PartnerOperation;
@@ -45,6 +46,33 @@ struct Listed {
     requests: Vec<Request>,
     /// Partners' topics that this organisation's clients know by a name of their own.
     names: Vec<Name>,
+    /// This organisation's changes that are not in force everywhere.
+    pending: Vec<Pending>,
+}
+
+#[derive(Serialize)]
+struct Pending {
+    made: String,
+    change: String,
+    in_force_here: bool,
+    /// `the network`, or organisations that write.
+    waits_for: Vec<String>,
+}
+
+async fn pending(ledgers: &Ledgers) -> Vec<Pending> {
+    let system = ledgers.system();
+    let pending = forwarding::pending(&system);
+    let asks = pending.iter().any(|it| it.is_forwarded);
+    let writers = if asks { forwarding::uninformed(ledgers, &system).await } else { Default::default() };
+    let writers: Vec<String> = writers.iter().map(ToString::to_string).collect();
+    let unfinished = pending.into_iter().filter(|it| !it.is_forwarded || !writers.is_empty());
+    let told = |it: forwarding::Pending| Pending {
+        made: utc(it.time_ms),
+        change: it.change,
+        in_force_here: it.is_in_force_here,
+        waits_for: if it.is_forwarded { writers.clone() } else { vec!["the network".into()] },
+    };
+    unfinished.map(told).collect()
 }
 
 #[derive(Serialize)]
@@ -88,13 +116,16 @@ fn listed(ledgers: &Ledgers) -> Listed {
         offers: offers.collect(),
         requests: requests.collect(),
         names: names.collect(),
+        pending: Vec::new(),
     }
 }
 
 /// Lists offers and requests.
 pub(super) async fn tell(call: Call) -> Reply {
     let mut listed = listed(call.ledgers());
-    if !call.is_local() {
+    if call.is_local() {
+        listed.pending = pending(call.ledgers()).await;
+    } else {
         // Local names are private to the organisation.
         listed.names.clear();
     }
@@ -102,7 +133,7 @@ pub(super) async fn tell(call: Call) -> Reply {
 }
 
 fn table(listed: &Listed) -> String {
-    let Listed { organisation, offers, requests, names } = listed;
+    let Listed { organisation, offers, requests, names, pending } = listed;
     let mut out = String::new();
     if offers.is_empty() {
         out += "nobody offers topics\n";
@@ -133,6 +164,13 @@ fn table(listed: &Listed) -> String {
     }
     for Name { name, topic } in names {
         let _ = writeln!(out, "{name:<32} {topic}");
+    }
+    if !pending.is_empty() {
+        let _ = writeln!(out, "\n{:<24}  {:<14} {:<20} CHANGE", "PENDING SINCE (UTC)", "AT OUR NODES", "WAITS FOR");
+    }
+    for Pending { made, change, in_force_here, waits_for } in pending {
+        let here = if *in_force_here { "in force" } else { "not yet" };
+        let _ = writeln!(out, "{made:<24}  {here:<14} {:<20} {change}", waits_for.join(", "));
     }
     out
 }

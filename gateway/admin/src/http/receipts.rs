@@ -91,7 +91,9 @@ fn refusal(error: ExportError) -> Refused {
     let status = match error {
         ExportError::UnknownOffset(_) | ExportError::NotCertified(_) | ExportError::Empty(_) => StatusCode::TOO_EARLY,
         ExportError::CutOff(_) => StatusCode::GONE,
-        ExportError::UnknownTopic(_) | ExportError::UnknownPartition { .. } => StatusCode::NOT_FOUND,
+        ExportError::UnknownTopic(_) | ExportError::AtHome(_) | ExportError::UnknownPartition { .. } => {
+            StatusCode::NOT_FOUND
+        }
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     };
     Refused(status, error.to_string())

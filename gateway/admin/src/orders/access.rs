@@ -13,6 +13,7 @@ use waybill_node::policy::INTERNAL;
 use waybill_types::access::{
     AccessRequest, AlterAccess, AskAccess, DeclineAccess, OfferTopics, PartnerOperation, PartnerRule, TopicPattern,
 };
+use waybill_types::ordering::Consent;
 use waybill_types::transaction::SystemChange;
 use waybill_types::{OrgId, Outcome};
 
@@ -67,6 +68,15 @@ pub enum AccessChange {
         /// The reason.
         reason: String,
     },
+    /// Agree that a partner orders one of its topics alone.
+    Consent {
+        /// The topic's owner.
+        owner: String,
+        /// Its owner's name for it.
+        topic: String,
+        /// Whether an earlier consent is taken back instead.
+        withdraw: bool,
+    },
     /// Remove a name that is bound to a partner's topic.
     Free {
         /// The name that our clients use.
@@ -105,6 +115,9 @@ pub(crate) async fn change_access(names: &Naming, change: AccessChange) -> Resul
         }
         AccessChange::Decline { partner, topics, write, reason } => {
             decline(organisation(partner)?, own(ledgers, &topics), operation(write), reason)
+        }
+        AccessChange::Consent { owner, topic, withdraw } => {
+            consent(ledgers, PartnerTopic { owner: organisation(owner)?, name: topic }, !withdraw)?
         }
         AccessChange::Free { name } => return free_name(names, name).await,
         AccessChange::Name { owner, topic, name } => {
@@ -198,6 +211,27 @@ fn decline(partner: OrgId, topics: TopicPattern, operation: PartnerOperation, re
         rejected: AccessError::NothingToDecline { partner: partner.clone(), verb, topics: topics.clone() },
         change: SystemChange::DeclineAccess(DeclineAccess { partner, topics, operation, reason }),
     }
+}
+
+fn consent(ledgers: &Ledgers, topic: PartnerTopic, given: bool) -> Result<Proposal, AccessError> {
+    let (system, org) = (ledgers.system(), ledgers.org.clone());
+    if !system.rules().know_owner_ordering() {
+        return Err(AccessError::RulesTooOld);
+    }
+    if topic.owner == org {
+        return Err(AccessError::AsksItself(org));
+    }
+    let known = system.topic_of(&topic.owner, &topic.name);
+    let Some(known) = known.filter(|known| !given || known.parties().any(|party| *party == org)) else {
+        return Err(AccessError::NotShared { topic, org });
+    };
+    let PartnerTopic { owner, name } = &topic;
+    let done = match given {
+        true => format!("{owner} may order {name} alone, once all its readers and writers agree"),
+        false => format!("{owner} no longer has our consent to order {name} alone"),
+    };
+    let rejected = if given { AccessError::ConsentGiven(topic) } else { AccessError::NoConsent(topic) };
+    Ok(Proposal { change: SystemChange::Consent(Consent { topic: known.id, given }), done, rejected })
 }
 
 async fn order(ledgers: &Ledgers, Proposal { change, done, rejected }: Proposal) -> Result<String, AccessError> {

@@ -40,6 +40,10 @@ pub(crate) enum AccessError {
         "the system ledger refused it, probably because there are too many rules for partners: remove some with `kafka-acls`"
     )]
     RuleRejected,
+    #[error("{} has our consent to order {} alone already", .0.owner, .0.name)]
+    ConsentGiven(PartnerTopic),
+    #[error("{} has no consent of ours for {}. If it has used one, only it can change the ordering back", .0.owner, .0.name)]
+    NoConsent(PartnerTopic),
 
     #[error("{0} is not bound to a partner's topic")]
     NameNotBound(String),

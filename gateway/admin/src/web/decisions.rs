@@ -56,19 +56,19 @@ impl Decisions {
             return;
         }
         let decision = Decision { node: header.origin, time_ms: leaf.time_ms, height: leaf.height, at_creation: false };
-        match change {
+        match change.unnumbered() {
             SystemChange::CreateTopic(topic) => {
                 self.topics.insert(topic.id, Decision { at_creation: true, ..decision });
             }
             SystemChange::DeleteTopic(id) => {
-                self.topics.remove(&id);
+                self.topics.remove(id);
             }
             SystemChange::AlterAccess(change) => {
                 for rule in &change.removed {
                     self.rules.remove(rule);
                 }
-                for rule in change.added {
-                    self.rules.entry(rule).or_insert(decision);
+                for rule in &change.added {
+                    self.rules.entry(rule.clone()).or_insert(decision);
                 }
             }
             _ => {}

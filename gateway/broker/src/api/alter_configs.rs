@@ -177,6 +177,7 @@ async fn alter_topic(
     if is_for(&settings) != is_for(&topic.topic.policy.settings) {
         return Err(invalid("waybill.visibility is decided when a topic is created"));
     }
+    topics.check_consent(&topic.topic, &settings::stored(&topic.topic.policy.settings, settings.clone(), false))?;
     if validate_only {
         return Ok(());
     }

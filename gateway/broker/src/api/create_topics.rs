@@ -1,8 +1,8 @@
-//! CreateTopics, versions 2 to 7: a transaction on the system ledger per topic.
+//! CreateTopics, versions 2 to 7: a transaction on the system ledger per topic, or on the organisation's for a private one.
 //!
 //! A replication factor below the default is raised to the default, because existing tools ask for 1 or 3 and must work
 //! unchanged. The response reports the actual factor. A client may also choose the replicas itself, with at most one
-//! node per organisation for each partition.
+//! node per organisation for each partition, or with three of its own.
 
 use crate::access::Session;
 use crate::api::describe_configs::topic_settings;
@@ -100,17 +100,12 @@ async fn create(
         settings,
     };
     let new = session.new_topic(new)?;
-    let (id, partitions) = if validate_only {
+    let (id, partitions, settings) = if validate_only {
         let planned = topics.plan(&new)?;
-        (Uuid::nil(), planned.partitions)
+        (Uuid::nil(), planned.partitions, planned.settings)
     } else {
         let created = topics.create(&new, timeout).await?;
-        (Uuid::from_bytes(created.id.0), created.partitions.clone())
+        (Uuid::from_bytes(created.id.0), created.partitions.clone(), created.policy.settings.clone())
     };
-    Ok(Created {
-        id,
-        partitions: partitions.len(),
-        replicas: partitions.first().map_or(0, Vec::len),
-        settings: new.settings.clone(),
-    })
+    Ok(Created { id, partitions: partitions.len(), replicas: partitions.first().map_or(0, Vec::len), settings })
 }

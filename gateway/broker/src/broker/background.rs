@@ -34,6 +34,8 @@ pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, che
     }
     let (check_every, policy) = (settings.retention_check_interval, settings.load_policy);
     tasks.restarting("configuring", node(), configuring::follow);
+    tasks.restarting("ordering", ledgers.clone(), waybill_node::policy::ordering::follow);
+    tasks.restarting("forwarding", ledgers.clone(), waybill_node::registry::forwarding::follow);
     tasks.restarting("contracts", node(), contracts::upkeep::follow);
     tasks.restarting("retention", node(), move |node| retention::follow(node, check_every));
     tasks.restarting("deleted-topics", node(), coordinator::forget_deleted_topics);

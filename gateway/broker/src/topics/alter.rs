@@ -2,16 +2,31 @@
 
 use super::Topics;
 use crate::access::Authorised;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_ledger::contract::{Topic, Visibility, conditions};
+use waybill_ledger::contract::{Orderer, Ordering, Topic, Visibility, conditions};
 use waybill_node::names::NamedTopic;
-use waybill_node::policy::placement::{self, place};
-use waybill_node::policy::{PARTITIONS_MAX, settings};
+use waybill_node::policy::placement::{self, Placer, check_ordering, orderer_of};
+use waybill_node::policy::{PARTITIONS_MAX, ordering, settings};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::access::AlterSettings;
 use waybill_types::transaction::{AddPartitions, MovePartitions, SystemChange};
-use waybill_types::{LedgerId, NodeId, Outcome, Rejection, Rules};
+use waybill_types::{NodeId, OrgId, Outcome, Rejection, Rules, TopicId};
+
+/// How long a change of `waybill.ordering` waits for the new replicas to take over. It succeeds without that too.
+const MOVE_WAIT: Duration = Duration::from_secs(10);
+
+/// Says who has yet to agree that a topic's owner orders it, and how.
+fn without_consent(refusal: Refusal, topic: &Topic, partners: &BTreeSet<&OrgId>) -> Failure {
+    let partners = Vec::from_iter(partners.iter().map(|org| org.as_str())).join(", ");
+    let (owner, name) = (&topic.owner, &topic.name);
+    let reason = format!(
+        "{name} leaves the network's ordering only with the consent of its readers and writers. It is missing from {partners}: \
+         `waybill access consent {owner}.{name}` there gives it"
+    );
+    Failure::new(refusal, reason)
+}
 
 /// The topic, unless it is only awaited.
 fn created(topic: &NamedTopic) -> Result<&Topic, Failure> {
@@ -70,23 +85,29 @@ impl Topics {
                 return Err(invalid(reason));
             }
         };
-        let beginnings = self.ledgers.system().beginnings(Some(topic));
+        let system = self.ledgers.system();
+        let beginnings = system.beginnings(Some(topic));
         if let Some(assigned) = assigned {
             let added = count - now;
             if assigned.len() != added {
                 let reason = format!("{added} partitions are added, and {} are assigned", assigned.len());
                 return Err(Failure::new(Refusal::InvalidReplicaAssignment, reason));
             }
+            assigned.iter().try_for_each(|nodes| check_ordering(&system, topic, nodes))?;
             return Ok(topic.with_added_partitions(assigned, beginnings));
         }
-        // As many replicas as its other partitions have.
-        let factor = topic.partitions.first().map_or(-1, |replicas| replicas.len() as i16);
-        let placement = |partition| match topic.visibility() {
-            Visibility::Network => place(&self.ledgers, factor, LedgerId::new(topic.id, partition as u32), None),
-            // Use the nodes that already see the topic's other partitions.
-            Visibility::Parties => Ok(placement::like_the_first(&self.ledgers, topic, partition)),
-        };
-        let placements = (now..count).map(placement).collect::<Result<Vec<_>, _>>()?;
+        let (orderer, first, added) = (orderer_of(&system, topic), system.planned(topic, 0), now as u32..count as u32);
+        let is_on_its_way = system.due_orderer(topic).is_some() && system.are_of_one_organisation(first);
+        let placements: Vec<_> =
+            if orderer == Orderer::Network && topic.visibility() == Visibility::Parties && !is_on_its_way {
+                // Use the nodes that already see the topic's other partitions.
+                added.map(|partition| placement::like_the_first(&self.ledgers, topic, partition)).collect()
+            } else {
+                // As many replicas as its other partitions have.
+                let factor = if orderer == Orderer::Network { first.len() as i16 } else { -1 };
+                let placer = Placer::new(&self.ledgers, topic, orderer, factor)?;
+                added.map(|partition| placer.place(partition)).collect()
+            };
         Ok(topic.with_added_partitions(placements, beginnings))
     }
 
@@ -96,7 +117,7 @@ impl Topics {
         let (id, count) = (planned.topic.id, planned.topic.partitions.len());
         match self.ledgers.order(SystemChange::AddPartitions(planned), deadline).await? {
             Outcome::Rejected(Rejection::UnknownTopic) => return Err(Refusal::UnknownTopicOrPartition.into()),
-            Outcome::Rejected(Rejection::NotAuthorised) => return Err(Refusal::TopicDenied.into()),
+            Outcome::Rejected(Rejection::NotAuthorised) => return Err(self.not_authorised(id)),
             // Use a code that clients retry.
             Outcome::Rejected(Rejection::StaleVersion) => {
                 return Err(Failure::new(Refusal::RequestTimedOut, "the network is changing: try again"));
@@ -126,16 +147,33 @@ impl Topics {
         placements: Vec<(u32, Vec<NodeId>)>,
         timeout: Duration,
     ) -> Result<(), Failure> {
+        let system = self.ledgers.system();
+        placements.iter().try_for_each(|(_, nodes)| check_ordering(&system, &topic.topic, nodes))?;
         let moves = MovePartitions { topic: topic.topic.id, placements };
         match self.ledgers.order(SystemChange::MovePartitions(moves), Instant::now() + timeout).await? {
             Outcome::Rejected(Rejection::UnknownTopic) => Err(Refusal::UnknownTopicOrPartition.into()),
-            Outcome::Rejected(Rejection::NotAuthorised) => Err(Refusal::TopicDenied.into()),
+            Outcome::Rejected(Rejection::NotAuthorised) => Err(self.not_authorised(topic.topic.id)),
             Outcome::Rejected(_) => Err(Refusal::InvalidReplicaAssignment.into()),
             _ => {
                 tracing::info!(topic = %topic.name, "partition reassignment ordered");
                 Ok(())
             }
         }
+    }
+
+    /// Why the system ledger does not let us place partitions of a topic.
+    fn not_authorised(&self, id: TopicId) -> Failure {
+        let system = self.ledgers.system();
+        let Some(topic) = system.topic(id).filter(|topic| topic.owner == self.ledgers.org) else {
+            return Refusal::TopicDenied.into();
+        };
+        without_consent(Refusal::InvalidReplicaAssignment, topic, &system.without_consent(topic, self.ledgers.now_ms()))
+    }
+
+    /// Checks that a topic's partners agree to the ordering in these settings.
+    pub fn check_consent(&self, topic: &Topic, settings: &[(String, String)]) -> Result<(), Failure> {
+        let lacking = self.ledgers.system().lacking_consent(topic, settings, self.ledgers.now_ms());
+        if lacking.is_empty() { Ok(()) } else { Err(without_consent(Refusal::InvalidConfig, topic, &lacking)) }
     }
 
     /// Replaces the settings of a topic of ours, and waits until this node has applied that.
@@ -198,6 +236,9 @@ impl Topics {
         let change = AlterSettings { topic: topic.id, changes };
         match self.ledgers.order(SystemChange::AlterSettings(change.clone()), deadline).await? {
             Outcome::Rejected(Rejection::UnknownTopic) => return Err(Refusal::UnknownTopicOrPartition.into()),
+            Outcome::Rejected(Rejection::NotAuthorised) => {
+                return Err(Failure { refusal: Refusal::InvalidConfig, ..self.not_authorised(topic.id) });
+            }
             Outcome::Rejected(_) => {
                 let reason = "the system ledger's contract refused it: waybill.visibility is decided when a topic is created, and the settings of all topics together have a limit";
                 return Err(Failure::new(Refusal::InvalidConfig, reason));
@@ -212,6 +253,10 @@ impl Topics {
             };
             change.changes.iter().all(set).then_some(())
         };
-        Ok(self.ledgers.wait_for(deadline, in_force).await?)
+        self.ledgers.wait_for(deadline, in_force).await?;
+        if Ordering::of(&settings) != Ordering::of(now) {
+            Box::pin(ordering::on_changed(&self.ledgers, topic, deadline.min(Instant::now() + MOVE_WAIT))).await?;
+        }
+        Ok(())
     }
 }

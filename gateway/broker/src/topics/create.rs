@@ -1,18 +1,17 @@
-//! Creates topics by transactions on the system ledger. A topic is usable once this node's replicas have started.
+//! Creates topics by transactions on the system ledger, or on the organisation's. A topic is usable once this node's replicas have started.
 
 use super::Topics;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_ledger::contract::{Settings, Topic, Visibility};
+use waybill_ledger::contract::{DEFAULT_ORDERING, Ordering, Topic};
 use waybill_ledger::organisation::NameTarget;
 use waybill_node::names::events_topic;
-use waybill_node::policy::placement::place;
+use waybill_node::policy::placement::{Placer, check_ordering, orderer_of};
 use waybill_node::policy::{INTERNAL, NewTopic, PARTITIONS_MAX, check_name, is_own_state, random_id, settings};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::transaction::{CreateTopic, SystemChange};
-use waybill_types::{LedgerId, OrgId, Outcome, Rejection};
+use waybill_types::{OrgId, Outcome, Rejection};
 
 /// The pause before planning a topic again after the network has changed.
 const STALE_PAUSE: Duration = Duration::from_millis(50);
@@ -38,21 +37,28 @@ impl Topics {
         };
         let readers: Vec<OrgId> =
             if is_own_state(&new.name, &new.settings) { Vec::new() } else { self.default_readers().collect() };
-        let for_parties = Settings::parse(&new.settings).is_ok_and(|given| given.visibility == Visibility::Parties);
-        let parties = for_parties.then(|| readers.iter().chain([&self.ledgers.org]).collect::<BTreeSet<_>>());
-        let placement = |partition: i32| match &new.assigned {
-            Some(assigned) => Ok(assigned[partition as usize].clone()),
-            None => place(&self.ledgers, new.replication_factor, LedgerId::new(id, partition as u32), parties.as_ref()),
+        let system = self.ledgers.system();
+        let mut settings = settings::stored(&[], new.settings.clone(), self.copy_rule.is_in_force());
+        // An assignment to other organisations' nodes says more than our default does.
+        let is_ours = new.assigned.iter().flatten().all(|nodes| system.are_own(&self.ledgers.org, nodes));
+        let default = Some(self.settings.default_ordering).filter(|_| is_ours && system.rules().know_owner_ordering());
+        if let Some(ordering) = Ordering::of(&settings).or(default).filter(|ordering| *ordering != Ordering::Network) {
+            settings.push((DEFAULT_ORDERING.to_owned(), ordering.to_string()));
+        }
+        let (name, writers, beginnings) = (new.name.clone(), Vec::new(), system.beginnings(None));
+        let mut create = CreateTopic { name, id, partitions: Vec::new(), readers, writers, settings, beginnings };
+        let topic = system.as_ruled(Topic::new(self.ledgers.org.clone(), &create, 0, 0));
+        create.partitions = match &new.assigned {
+            Some(assigned) => {
+                assigned.iter().try_for_each(|nodes| check_ordering(&system, &topic, nodes))?;
+                assigned.clone()
+            }
+            None => {
+                let placer = Placer::new(&self.ledgers, &topic, orderer_of(&system, &topic), new.replication_factor)?;
+                (0..partitions as u32).map(|partition| placer.place(partition)).collect()
+            }
         };
-        Ok(CreateTopic {
-            name: new.name.clone(),
-            id,
-            partitions: (0..partitions).map(placement).collect::<Result<_, _>>()?,
-            readers,
-            writers: Vec::new(),
-            settings: settings::stored(&[], new.settings.clone(), self.copy_rule.is_in_force()),
-            beginnings: self.ledgers.system().beginnings(None),
-        })
+        Ok(create)
     }
 
     /// Those of `default.readers` that are in the network.

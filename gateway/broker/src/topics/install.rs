@@ -1,9 +1,10 @@
-//! Publishes a module on the system ledger, and binds topics to it.
+//! Installs a module, and binds topics to it. One that is for private topics stays at home until a topic of the system ledger names it.
 
 use crate::topics::Topics;
 use bytes::Bytes;
 use tokio::time::Instant;
-use waybill_ledger::contract::{MODULE_BYTES_PER_ORGANISATION_MAX, check_topic_name};
+use waybill_ledger::contract::{MODULE_BYTES_PER_ORGANISATION_MAX, Ordering, check_topic_name};
+use waybill_node::registry::order_at_home;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_sandbox::Module;
 use waybill_types::conditions::{Binding, InstallContract, Runtime};
@@ -39,7 +40,14 @@ pub async fn install(
 
     let is_installed = || ledgers.system().modules().has(&ledgers.org, &binding.name, binding.module);
     if !is_installed() {
-        match ledgers.order(SystemChange::InstallContract(InstallContract { name, module }), deadline).await? {
+        let is_private = match bound.is_empty() {
+            true => {
+                topics.settings.default_ordering != Ordering::Network && ledgers.system().rules().know_owner_ordering()
+            }
+            false => bound.iter().all(|named| named.topic.is_at_home()),
+        };
+        let change = SystemChange::InstallContract(InstallContract { name, module });
+        match if is_private { order_at_home(ledgers, change).await? } else { ledgers.order(change, deadline).await? } {
             Outcome::Recorded | Outcome::Rejected(Rejection::AlreadyRecorded) => {}
             Outcome::Rejected(Rejection::TooLarge) => {
                 let mebibytes = MODULE_BYTES_PER_ORGANISATION_MAX >> 20;

@@ -112,6 +112,13 @@ impl NodeLedgers for EvidenceLedgers {
         self.0.global().system().sealing_key(node)
     }
 
+    fn trusts_unpublished_key(&self, ledger: LedgerId, node: NodeId) -> bool {
+        let system = self.0.global().system();
+        // A holder that has lost its keys asks the receivers.
+        let asks_partners = node == self.0.id() && !system.is_at_home(ledger.topic);
+        system.rules().know_owner_ordering() && system.org_of(node) == Some(self.0.org()) && !asks_partners
+    }
+
     fn fate(&self, copy: BatchCopy) -> Fate {
         let fate = self.0.replica(copy.ledger).map_or(Fate::Kept, |replica| fate_on(&replica.reader, copy));
         if fate == Fate::Kept && self.is_deleted(copy.ledger) { Fate::Deleted } else { fate }

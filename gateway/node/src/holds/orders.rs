@@ -57,7 +57,13 @@ pub async fn place(
     }
     metrics::counter!("waybill_partner_holds_placed_total").increment(1);
     tracing::warn!(topic = %name, %partner, %scope, reason, by, "a hold is placed on a partner");
-    Ok(format!("{partner}'s {} in {name} are held", scope.in_words()))
+    Ok(format!("{partner}'s {} in {name} are held{}", scope.in_words(), if_queued(ledgers)))
+}
+
+/// What a result must add while the system ledger has not taken the change.
+fn if_queued(ledgers: &Ledgers) -> &'static str {
+    let pending = " at our nodes; this is pending at other writers until the network answers: see `waybill access`";
+    if ledgers.system().queued().next().is_some() { pending } else { "" }
 }
 
 /// Ends a hold. The partner's clients go on where they were.
@@ -97,7 +103,7 @@ pub async fn revoke(
     end(ledgers, &topic, ending, by, deadline).await?;
     let how =
         if denies { "; a wider rule allows them, so a rule now denies them: see `kafka-acls --list`" } else { "" };
-    Ok(format!("{partner}'s {} in {} are revoked{how}", scope.in_words(), topic.name))
+    Ok(format!("{partner}'s {} in {} are revoked{}{how}", scope.in_words(), topic.name, if_queued(ledgers)))
 }
 
 /// Removes the rules that name this very topic and partner. Wider ones are others' access, too: they stay, and are overridden.
@@ -169,6 +175,10 @@ async fn order(ledgers: &Ledgers, change: SystemChange, deadline: Instant) -> Re
         outcome.map_err(|failure| failure.into_parts().1 + ": see `waybill hold`, and try again")?
     {
         return Ok(Some(rejection));
+    }
+    // A numbered change shows at once.
+    if ledgers.system().rules().know_owner_ordering() {
+        return Ok(None);
     }
     ledgers
         .system_loaded(deadline)

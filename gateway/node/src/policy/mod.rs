@@ -1,7 +1,8 @@
-//! What a topic may be: its name, its [`settings`] and the [`placement`] of its replicas. [`configuring`] carries its policy from
+//! What a topic may be: its name, its [`settings`], its [`ordering`] and the [`placement`] of its replicas. [`configuring`] carries its policy from
 //! the system ledger to its partitions.
 
 pub mod configuring;
+pub mod ordering;
 pub mod placement;
 pub mod settings;
 

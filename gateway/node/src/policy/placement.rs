@@ -1,20 +1,29 @@
-//! Chooses the nodes that run a partition's replicas: 3f + 1 nodes of different organisations, or those that a client
-//! names. An organisation gets several replicas only in a network that began with fewer than four, whose founders
-//! agreed to share trust.
+//! Chooses the nodes that run a partition's replicas: 3f + 1 nodes of different organisations, one or three of its owner's, or those
+//! that a client names. Beside others, an organisation gets several replicas only in a network that began with fewer than four, whose
+//! founders agreed to share trust.
 
-use crate::ledgers::Ledgers;
+use crate::ledgers::{Ledgers, turn};
 use std::collections::{BTreeMap, BTreeSet};
 use waybill_consensus::load::Load;
-use waybill_ledger::contract::{SystemState, Topic};
-use waybill_ledger::placement::{BFT_FACTOR_MIN, REPLICATION_FACTORS, shared_factor_max, spread};
+use waybill_ledger::contract::{Orderer, Ordering, SystemState, Topic, Visibility};
+use waybill_ledger::placement::{BFT_FACTOR_MIN, OWN_FACTOR_MAX, REPLICATION_FACTORS, shared_factor_max, spread};
 use waybill_pbft::primary_of;
 use waybill_protocol::error::{Failure, Refusal};
-use waybill_types::{LedgerId, NodeId, OrgId};
+use waybill_types::digest::Hasher;
+use waybill_types::{LedgerId, NodeId, OrgId, TopicId};
 
-/// The default and minimum replication factor: 4, if there are that many organisations.
-pub fn default_replication_factor(ledgers: &Ledgers) -> usize {
+/// The default and minimum replication factor of a new private topic with this ordering.
+pub fn default_replication_factor(ledgers: &Ledgers, ordering: Ordering) -> usize {
     let system = ledgers.system();
+    if ordering != Ordering::Network && system.rules().know_owner_ordering() {
+        return own_factor(system.roster().nodes_of(&ledgers.org).len());
+    }
     default_factor(replicas_max(&system, &nodes_by_organisation(&system)))
+}
+
+/// Two replicas would tolerate no more than one does, and need both nodes.
+fn own_factor(nodes: usize) -> usize {
+    if nodes >= OWN_FACTOR_MAX { OWN_FACTOR_MAX } else { 1 }
 }
 
 fn default_factor(replicas_max: usize) -> usize {
@@ -38,22 +47,85 @@ fn nodes_by_organisation(system: &SystemState) -> Vec<Vec<NodeId>> {
     nodes
 }
 
-/// Places a partition on 1, 4 or 7 nodes, as far as the network allows. A topic that is visible only to its parties is
-/// placed on as few other organisations as possible.
-pub fn place(
-    ledgers: &Ledgers,
+/// Who orders a topic's new partitions.
+pub fn orderer_of(system: &SystemState, topic: &Topic) -> Orderer {
+    let is_auto = Ordering::of(&topic.policy.settings) == Some(Ordering::Auto) && system.rules().know_owner_ordering();
+    let has_stayed = topic.partitions.is_empty() || system.are_own(&topic.owner, system.planned(topic, 0));
+    system.due_orderer(topic).unwrap_or(if is_auto && has_stayed { Orderer::Owner } else { Orderer::Network })
+}
+
+/// Places the partitions of one of our topics.
+pub struct Placer<'a> {
+    load: &'a Load,
+    topic: TopicId,
+    /// The nodes of the organisations that may get seats, in the order in which they do.
+    organisations: Vec<Vec<NodeId>>,
+    factor: usize,
+}
+
+impl<'a> Placer<'a> {
+    /// The owner's node is a replica and the first primary. Under the network's ordering readers and writers come next, and then the
+    /// others in an order that differs from topic to topic. One that only its parties may see uses as few of those as possible.
+    pub fn new(
+        ledgers: &'a Ledgers,
+        topic: &Topic,
+        orderer: Orderer,
+        replication_factor: i16,
+    ) -> Result<Self, Failure> {
+        let system = ledgers.system();
+        let mut organisations = nodes_by_organisation(&system);
+        let factor = match orderer {
+            Orderer::Network => network_factor(&system, &organisations, replication_factor)?,
+            Orderer::Owner if replication_factor == -1 || (1..=BFT_FACTOR_MIN as i16).contains(&replication_factor) => {
+                own_factor(system.roster().nodes_of(&topic.owner).len())
+            }
+            Orderer::Owner => {
+                let reason = format!(
+                    "replication factor {replication_factor}: one or three of its nodes order an owner's topic"
+                );
+                return Err(Failure::new(Refusal::InvalidReplicationFactor, reason));
+            }
+        };
+        organisations.sort_by_cached_key(|nodes| {
+            nodes.first().and_then(|node| system.org_of(*node)).map(|org| rank(topic, org))
+        });
+        match (orderer, topic.visibility()) {
+            (Orderer::Owner, _) => organisations.truncate(1),
+            (Orderer::Network, Visibility::Parties) => organisations.truncate(factor),
+            (Orderer::Network, Visibility::Network) => {}
+        }
+        Ok(Placer { load: ledgers.consensus.load(), topic: topic.id, organisations, factor })
+    }
+
+    /// A partition's nodes, in the order of their indices.
+    pub fn place(&self, partition: u32) -> Vec<NodeId> {
+        let ledger = LedgerId::new(self.topic, partition);
+        // A multiple of their number leaves the organisations in their order, and rotates the nodes within each.
+        let mut nodes = spread(&self.organisations, self.factor, turn(ledger) * self.organisations.len());
+        replace_slow(self.load, &self.organisations, &mut nodes);
+        order_primaries(self.load, ledger, &mut nodes, usize::from(self.organisations.len() > 1));
+        nodes
+    }
+}
+
+/// Organisations get seats in ascending order of this.
+fn rank(topic: &Topic, org: &OrgId) -> (bool, bool, [u8; 32]) {
+    let lot = Hasher::digest(b"waybill-seats-v1", &[&topic.id.0[..], org.as_str().as_bytes()].concat());
+    (*org != topic.owner, !topic.parties().any(|party| party == org), lot.0)
+}
+
+/// 1, 4 or 7, as far as the network allows.
+fn network_factor(
+    system: &SystemState,
+    organisations: &[Vec<NodeId>],
     replication_factor: i16,
-    ledger: LedgerId,
-    parties: Option<&BTreeSet<&OrgId>>,
-) -> Result<Vec<NodeId>, Failure> {
-    let system = ledgers.system();
-    let mut organisations = nodes_by_organisation(&system);
-    let replicas_max = replicas_max(&system, &organisations);
+) -> Result<usize, Failure> {
+    let replicas_max = replicas_max(system, organisations);
     let default = default_factor(replicas_max);
     if default < default_factor(system.founding_organisations()) {
         let reason = format!(
-            "{} organisations are left, and a partition needs four: assign it to one node, which the others would have to trust, \
-             or let another organisation join",
+            "{} organisations are left, and a partition needs four: set waybill.ordering=owner, which the others would have to trust, \
+             assign it to one node, or let another organisation join",
             organisations.len()
         );
         return Err(Failure::new(Refusal::InvalidReplicationFactor, reason));
@@ -64,20 +136,11 @@ pub fn place(
     }
     let at_least = |factor: &usize| *factor >= wanted;
     let factor = if wanted <= default { Some(default) } else { REPLICATION_FACTORS.into_iter().rev().find(at_least) };
-    let Some(factor) = factor.filter(|factor| *factor <= replicas_max) else {
+    factor.filter(|factor| *factor <= replicas_max).ok_or_else(|| {
         let count = organisations.len();
         let reason = format!("replication factor {wanted}: the network has {count} organisations with nodes");
-        return Err(Failure::new(Refusal::InvalidReplicationFactor, reason));
-    };
-    if let Some(parties) = parties {
-        let is_party = |node: &NodeId| system.org_of(*node).is_some_and(|org| parties.contains(org));
-        organisations.sort_by_key(|nodes| !nodes.first().is_some_and(is_party));
-        organisations.truncate(factor);
-    }
-    let (load, mut nodes) = (ledgers.consensus.load(), spread(&organisations, factor, ledger.partition as usize));
-    replace_slow(load, &organisations, &mut nodes);
-    order_primaries(load, ledger, &mut nodes);
-    Ok(nodes)
+        Failure::new(Refusal::InvalidReplicationFactor, reason)
+    })
 }
 
 /// Replaces a slow node by a quicker one of its organisation. Another organisation gets its seat only if the node is away: otherwise a
@@ -92,21 +155,32 @@ fn replace_slow(load: &Load, organisations: &[Vec<NodeId>], nodes: &mut [NodeId]
     }
 }
 
-/// Puts slow nodes where they become primary last.
-fn order_primaries(load: &Load, ledger: LedgerId, nodes: &mut [NodeId]) {
-    let first = usize::from(primary_of(ledger, nodes.len(), 0));
-    nodes.rotate_left(first);
-    load.slow_last(nodes);
-    nodes.rotate_right(first);
+/// Orders nodes so that they become primary one after the other, slow ones last. The first `fixed` keep their turns.
+fn order_primaries(load: &Load, ledger: LedgerId, nodes: &mut [NodeId], fixed: usize) {
+    load.slow_last(nodes.get_mut(fixed..).unwrap_or_default());
+    nodes.rotate_right(usize::from(primary_of(ledger, nodes.len(), 0)));
 }
 
-/// The nodes of a topic's first partition, rotated so that another one is the primary.
-pub fn like_the_first(ledgers: &Ledgers, topic: &Topic, partition: usize) -> Vec<NodeId> {
-    let mut nodes = replicas(ledgers, topic, 0);
-    let turn = partition % nodes.len().max(1);
-    nodes.rotate_left(turn);
-    order_primaries(ledgers.consensus.load(), LedgerId::new(topic.id, partition as u32), &mut nodes);
+/// The nodes of a topic's first partition, ordered so that the owner's is the primary.
+pub fn like_the_first(ledgers: &Ledgers, topic: &Topic, partition: u32) -> Vec<NodeId> {
+    let (system, mut nodes) = (ledgers.system(), replicas(ledgers, topic, 0));
+    nodes.sort_by_key(|node| system.org_of(*node) != Some(&topic.owner));
+    order_primaries(ledgers.consensus.load(), LedgerId::new(topic.id, partition), &mut nodes, 1);
     nodes
+}
+
+/// Refuses a client's assignment that the topic's ordering would undo.
+pub fn check_ordering(system: &SystemState, topic: &Topic, nodes: &[NodeId]) -> Result<(), Failure> {
+    let reason = match system.due_orderer(topic) {
+        Some(Orderer::Owner) if !system.are_own(&topic.owner, nodes) => {
+            "its owner orders this topic: name one or three of its nodes, or change waybill.ordering"
+        }
+        Some(Orderer::Network) if system.are_of_one_organisation(nodes) => {
+            "the network orders this topic: name nodes of several organisations, or change waybill.ordering"
+        }
+        _ => return Ok(()),
+    };
+    Err(Failure::new(Refusal::InvalidReplicaAssignment, reason))
 }
 
 /// Validates a client's assignment of the partitions from `first` on, as Kafka does: consecutive indexes, and no broker
@@ -135,7 +209,7 @@ pub fn assigned_to(
     let invalid =
         |reason: String| Failure::new(Refusal::InvalidReplicaAssignment, format!("partition {partition}: {reason}"));
     let system = ledgers.system();
-    let (mut nodes, mut organisations) = (Vec::new(), BTreeSet::new());
+    let (mut nodes, mut organisations, mut repeated) = (Vec::new(), BTreeSet::new(), None);
     for id in replicas {
         let node = u32::try_from(id).ok().map(NodeId);
         let known = node.and_then(|node| Some((node, system.org_of(node)?)));
@@ -143,15 +217,27 @@ pub fn assigned_to(
         if nodes.contains(&node) {
             return Err(invalid(format!("node {node} is named twice")));
         }
-        if !organisations.insert(org) && !system.shares_trust() {
-            return Err(invalid(format!("two replicas belong to {org}, so both could fail or lie at once")));
+        if !organisations.insert(org) {
+            repeated.get_or_insert(org);
         }
         nodes.push(node);
+    }
+    if system.are_own(&ledgers.org, &nodes) && system.check_placement(&ledgers.org, &nodes) {
+        return Ok(nodes);
+    }
+    if let Some(org) = repeated.filter(|_| !system.shares_trust()) {
+        return Err(invalid(format!("two replicas belong to {org}, so both could fail or lie at once")));
+    }
+    let own = system.roster().nodes_of(&ledgers.org);
+    if nodes.len() == 1 && !organisations.contains(&ledgers.org) && !own.is_empty() {
+        let (named, instead) = (nodes[0], own[partition % own.len()].id);
+        tracing::warn!(partition, %named, %instead, "a single replica always lies on a node of the topic's owner");
+        return Ok(vec![instead]);
     }
     if !REPLICATION_FACTORS.contains(&nodes.len()) {
         return Err(invalid(format!("{} replicas tolerate no more faults than fewer do: use 1, 4 or 7", nodes.len())));
     }
-    if !system.check_placement(&nodes) {
+    if !system.check_placement(&ledgers.org, &nodes) {
         let reason =
             "an organisation can have several replicas only if every other one has some, and it cannot decide alone";
         return Err(invalid(reason.into()));

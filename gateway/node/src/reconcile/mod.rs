@@ -183,7 +183,7 @@ impl Reconciler {
     async fn follow(self: Arc<Self>) {
         let (node, global) = (&self.node, self.node.global());
         let (mut events, mut siblings, mut system) = (node.topic_events(), node.siblings(), node.system_changed());
-        let (mut online, mut applied, mut heights) = (Vec::new(), None, HashMap::<LedgerId, Height>::new());
+        let (mut online, mut revision, mut heights) = (Vec::new(), None, HashMap::<LedgerId, Height>::new());
         let mut looks = tokio::time::interval(LOOK_EVERY);
         looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut known = None;
@@ -206,7 +206,7 @@ impl Reconciler {
                     if online.iter().any(|peer| !before.contains(peer)) {
                         self.hurry.send_replace(());
                     }
-                    if std::mem::replace(&mut applied, global.applied()) != applied {
+                    if revision.replace(global.revision()) != revision {
                         let changed = global.ledgers().into_iter().filter(|(ledger, at)| heights.insert(*ledger, *at) != Some(*at));
                         changed.for_each(|(ledger, _)| self.wake(ledger));
                     }

@@ -8,6 +8,7 @@ mod exchange;
 mod idempotence;
 mod modules;
 mod network;
+mod ordering;
 mod partner_holds;
 mod sealing;
 mod system;

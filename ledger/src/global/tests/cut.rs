@@ -1,5 +1,6 @@
 //! Cut ledgers: what is removed, what can still be proved, and how other nodes continue from a cut.
 
+use super::feed::feed;
 use super::parties::{headers, tell, tells_of_batches, told};
 use super::*;
 use crate::partition::{Cut, SnapshotError as Refused};
@@ -293,13 +294,13 @@ fn the_cut_of_a_ledger_for_its_parties_goes_to_them_alone() {
     orders.execute(START_MS + 7_000, vec![(1, vec![advance(16)])]);
     let certificate = orders.certify(&[0, 1, 2]);
     tell(&party, 9, headers(&orders, 6, &certificate));
-    assert_eq!(party.complete(ORDERS_0, &orders.blocks).unwrap(), Ok(7));
+    feed(&party, &orders, 7);
     let before = proved(&party, 0);
     assert_eq!((cut(&party, "acme", ALL), proved(&party, 0)), (16, before));
     let new = open(&Archive::temporary(), &genesis);
     install(&party, &new);
     assert!(new.height(ORDERS_0) == 7 && new.cut_of(ORDERS_0).unwrap().is_none() && !tells_of_batches(&new.archive));
-    new.complete_from(ORDERS_0, party.cut_of(ORDERS_0).unwrap().unwrap()).unwrap();
-    assert_eq!(new.complete(ORDERS_0, &orders.blocks[5..]).unwrap(), Ok(7));
+    new.feed_cut(ORDERS_0, party.cut_of(ORDERS_0).unwrap().unwrap()).unwrap();
+    feed(&new, &orders, 7);
     assert_eq!(proved(&new, 16), proved(&party, 16));
 }

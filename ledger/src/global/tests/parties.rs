@@ -1,7 +1,7 @@
 //! Parties-only ledgers: what other nodes see, and what the parties keep for themselves.
 
+use super::feed::feed;
 use super::*;
-use crate::partition::VerifyError;
 use crate::receipt::fixture::{among_parties, member};
 
 pub(super) fn headers(chain: &Chain, from: usize, certificate: &Certificate) -> Command {
@@ -35,14 +35,6 @@ pub(super) fn told(genesis: &Genesis) -> (Archive, GlobalLedger, Chain) {
         }
     }
     (archive, global, orders)
-}
-
-/// Gives a node the blocks up to a height, in pieces of two.
-fn complete(global: &GlobalLedger, orders: &Chain, end: usize) {
-    let from = global.whole_height(ORDERS_0) as usize;
-    for blocks in orders.blocks[from..end].chunks(2) {
-        assert_eq!(global.complete(ORDERS_0, blocks).unwrap(), Ok(blocks[blocks.len() - 1].header.height));
-    }
 }
 
 /// Whether anything is stored of what the story's batches are.
@@ -123,16 +115,16 @@ fn headers_count_only_with_a_certificate_and_the_next_epoch_only_with_the_vote_f
 }
 
 #[test]
-fn a_party_completes_the_ledger_for_itself_and_has_the_same_receipts() {
+fn a_party_feeds_itself_the_blocks_and_has_the_same_receipts() {
     let genesis = four();
     let (system, _) = among_parties(&genesis);
     let (archive, global, mut orders) = told(&genesis);
     // The third block is certified by the fourth.
-    complete(&global, &orders, 3);
-    assert_eq!((global.height(ORDERS_0), global.whole_height(ORDERS_0)), (6, 3));
+    feed(&global, &orders, 3);
+    assert_eq!((global.height(ORDERS_0), global.whole_height(ORDERS_0)), (6, 2));
     let early = export(&genesis, &global.view(LedgerId::SYSTEM), &global.view(ORDERS_0), "orders", 5).unwrap();
     assert_eq!(early.evidence.len(), 1, "as far as it is certified for what is here");
-    complete(&global, &orders, 6);
+    feed(&global, &orders, 6);
     assert!(tells_of_batches(&archive));
     for offset in [5, 16] {
         let view = (global.view(LedgerId::SYSTEM), global.view(ORDERS_0));
@@ -140,17 +132,13 @@ fn a_party_completes_the_ledger_for_itself_and_has_the_same_receipts() {
         assert_eq!(receipt, export(&genesis, &system, &orders, "orders", offset).unwrap());
     }
 
-    // What is not certified for everybody yet, or was never, is not taken.
     orders.execute(START_MS + 8_000, vec![(1, vec![send(1, 1)])]);
     let later = orders.certify(&[0, 1, 2]);
-    assert_eq!(global.complete(ORDERS_0, &orders.blocks[6..]).unwrap(), Err(VerifyError::NotCertified(7)));
-    assert_eq!(tell(&global, 20, headers(&orders, 6, &later)), Answer::Anchored(7));
-    let mut forged = orders.blocks[6].clone();
-    forged.outcomes[0] = Outcome::Recorded;
-    assert_eq!(global.complete(ORDERS_0, &[forged]).unwrap(), Err(VerifyError::WrongOutcomes(7)));
-    assert!(global.complete(ORDERS_0, &orders.blocks[..2]).unwrap().is_err(), "they are here");
+    let mut forged = anchor(&orders, 6, 7, &later);
+    forged.blocks[0].outcomes[0] = Outcome::Recorded;
+    assert_eq!(global.feed(&forged).unwrap().unwrap_err().reason, Reason::Unproved);
     assert_eq!(global.whole_height(ORDERS_0), 6);
-    complete(&global, &orders, 7);
+    feed(&global, &orders, 7);
 }
 
 #[test]
@@ -158,7 +146,7 @@ fn a_partys_snapshot_has_no_more_than_everybody_may_know() {
     let genesis = four();
     let (outsiders, outsider, orders) = told(&genesis);
     let (_db, party, _) = told(&genesis);
-    complete(&party, &orders, 6);
+    feed(&party, &orders, 6);
     let snapshots = [&outsider, &party].map(|global| {
         let mut snapshot = Vec::new();
         global.write_snapshot(&mut snapshot).unwrap();

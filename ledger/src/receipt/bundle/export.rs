@@ -33,6 +33,9 @@ pub fn export_bundle(
     if let Some(partition) = partition.filter(|asked| *asked as usize >= known.topic.partitions.len()) {
         return Err(ExportError::UnknownPartition { topic: topic.clone(), partition });
     }
+    if known.topic.is_at_home() {
+        return Err(ExportError::AtHome(topic.clone()).into());
+    }
     let system = global.view(LedgerId::SYSTEM);
     let created = prove_leaf(&system, known.leaf_index)?;
     let head = Head { network: global.genesis().network_id(), steps: steps(&system, 1..created.epoch)?, created };

@@ -6,6 +6,7 @@ use crate::web::lists::{Search, paged, table};
 use crate::web::widgets::{Tone, badge, date, section, text, topic_link};
 use maud::{Markup, html};
 use waybill_ledger::organisation::PatternKind;
+use waybill_node::registry::forwarding::{self, Pending};
 use waybill_types::access::{PartnerOperation, PartnerRule};
 
 pub(super) fn page(visit: &Visit) -> Result<Page, Unavailable> {
@@ -16,6 +17,7 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Unavailable> {
     };
     let body = html! {
         (search.form("Topic, organisation or user"))
+        (pending(visit))
         (requests::incoming(visit, &search))
         (section("Rules for partners", partner_rules(visit, is_found)))
         (section("What partners allow us", granted(visit, &search)))
@@ -23,6 +25,21 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Unavailable> {
         (requests::others(visit, &search))
     };
     Ok(Page::new("Access", body))
+}
+
+/// Our changes that are not in force everywhere, if there are any.
+fn pending(visit: &Visit) -> Markup {
+    let pending = forwarding::pending(&visit.system);
+    let list = |shown: &[Pending]| {
+        let rows = shown.iter().map(|it| {
+            let here = if it.is_in_force_here { "in force" } else { "not yet" };
+            let waits_for = if it.is_forwarded { "other writers" } else { "the network" };
+            let cells = [text(&it.change), date(it.time_ms), text(here), badge(Tone::Warning, waits_for)];
+            (format!("{} {}", it.time_ms, it.change), cells)
+        });
+        table(["Change", "Made", "At our nodes", "Waits for"], rows, "")
+    };
+    html! { @if !pending.is_empty() { (section("Pending", paged(visit, "pending", &pending, list))) } }
 }
 
 pub(super) fn verb(operation: PartnerOperation) -> &'static str {

@@ -5,6 +5,7 @@ use crate::web::lists::{paged, table};
 use crate::web::request::link;
 use crate::web::widgets::{Tone, badge, date, facts, section, text};
 use maud::{Markup, html};
+use waybill_ledger::contract::{Ordering, Topic};
 use waybill_node::names::NamedTopic;
 use waybill_types::LedgerId;
 use waybill_types::access::PartnerOperation;
@@ -20,6 +21,7 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Unavailable> {
         (facts([
             ("Owner", text(&topic.owner)),
             ("Created", date(topic.created_ms)),
+            ("Ordering", text(ordering(visit, topic))),
             ("Readers", topics::partners(visit, topic, PartnerOperation::Read)),
             ("Writers", topics::partners(visit, topic, PartnerOperation::Write)),
         ]))
@@ -33,6 +35,25 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Unavailable> {
         }
     };
     Ok(Page::new(&named.name, body))
+}
+
+/// The setting, and who really orders.
+fn ordering(visit: &Visit, topic: &Topic) -> String {
+    let global = visit.ledgers().consensus.global();
+    let replicas: Vec<_> = topic.ledgers().filter_map(|ledger| global.membership_of(ledger)).collect();
+    let alone = replicas.iter().filter(|replicas| replicas.is_of_one_organisation()).count();
+    let setting = Ordering::of(&topic.policy.settings).unwrap_or_default();
+    match replicas.first().and_then(|replicas| replicas.members.first()) {
+        None => setting.to_string(),
+        Some(_) if alone == 0 => format!("{setting}: several organisations order it"),
+        Some(_) if alone < replicas.len() => {
+            format!("{setting}: one organisation alone orders {alone} of its partitions")
+        }
+        Some(member) if topic.is_at_home() => {
+            format!("{setting}: {} orders it, and nobody else knows of it", member.org)
+        }
+        Some(member) => format!("{setting}: {} orders it alone", member.org),
+    }
 }
 
 fn partitions(visit: &Visit, named: &NamedTopic) -> Markup {

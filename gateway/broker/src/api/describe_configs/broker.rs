@@ -159,7 +159,7 @@ fn of_node(ledgers: &Ledgers, settings: &Settings, (id, org): (NodeId, OrgId)) -
         fixed(
             "default.replication.factor",
             Kind::Int,
-            &placement::default_replication_factor(ledgers),
+            &placement::default_replication_factor(ledgers, settings.default_ordering),
             "The default and minimum number of replicas of a partition.",
         ),
         fixed("delete.topic.enable", Kind::Boolean, &true, "Owners may delete their topics."),

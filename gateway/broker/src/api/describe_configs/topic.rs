@@ -4,7 +4,7 @@ use super::{Refused, Setting, Source, Synonym};
 use crate::access::Session;
 use waybill_ledger::organisation::AclOperation;
 use waybill_node::policy;
-use waybill_node::policy::settings::{TOPIC_SETTINGS, limit, no_effect};
+use waybill_node::policy::settings::{TOPIC_SETTINGS, default_of, limit, no_effect};
 use waybill_protocol::error::Failure;
 use waybill_types::Rules;
 
@@ -25,7 +25,7 @@ pub(in crate::api) fn shown(given: &[(String, String)], rules: Rules) -> impl It
             return None;
         }
         let from_topic = own.clone().map(|value| Synonym { name: setting.name, value, source: Source::Topic });
-        let default = setting.default.to_string();
+        let default = default_of(given, setting).to_string();
         let is_idle = no_effect(given, setting.name).is_some();
         let limit = limit(given, setting.name, rules);
         let before_mark = (is_idle || limit.is_some()).then(|| setting.broker_name.unwrap_or(setting.name));

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use waybill_node::contracts;
 use waybill_node::ledgers::Partition;
+use waybill_node::policy::ordering;
 use waybill_protocol::batch::{BatchError, Fault, FaultKind};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_protocol::wire::request::{PRODUCE_FIRST_SERVED, encode_old_produce_response};
@@ -134,6 +135,12 @@ async fn acknowledged(version: i16, index: i32, taken: Taken, waiting: &Waiting)
         Ok(Err(refusal)) => return refused(version, index, refusal.into()),
         Err(reason) => return refused(version, index, Refused::because(Refusal::RequestTimedOut, reason)),
     };
+    // The topic's ordering may have changed since the batch was taken.
+    if !ordering::is_in_force(node, &partition.replica)
+        && let Err(reason) = Box::pin(ordering::await_in_force(node, &partition.replica, waiting.deadline)).await
+    {
+        return refused(version, index, Refused::because(Refusal::RequestTimedOut, reason));
+    }
     match acknowledge(executed.outcome) {
         Ok(base_offset) => {
             let reader = &partition.replica.reader;

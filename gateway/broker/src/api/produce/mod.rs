@@ -35,6 +35,7 @@ use waybill_ledger::contract::may_write;
 use waybill_ledger::organisation::{AclOperation, ProducerEpoch};
 use waybill_node::ledgers::Partition;
 use waybill_node::names::NamedTopic;
+use waybill_node::policy::ordering;
 use waybill_node::policy::settings::min_insync;
 use waybill_node::{contracts, holds};
 use waybill_protocol::batch::{self, Codec, Header};
@@ -58,6 +59,8 @@ const TAKE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// How long a request waits for its producer's first batches. Nothing else on its connection moves meanwhile.
 const FIRST_BATCH_TIMEOUT: Duration = Duration::from_secs(5);
+/// The same for a partition that is moving to the network's ordering.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Answer = Pin<Box<dyn Future<Output = Result<Option<Response>, ConnectionError>> + Send>>;
 
@@ -206,6 +209,11 @@ async fn take(
     if partition.has_halted() {
         let reason = "this node's replica of the partition has stopped: its log says why";
         return Err(Refused::because(Refusal::StoreUnavailable, reason));
+    }
+    let node = exchange.quorums.node();
+    if !ordering::is_in_force(node, &partition.replica) {
+        let moved = Box::pin(ordering::await_in_force(node, &partition.replica, arrived_at + MOVE_TIMEOUT)).await;
+        moved.map_err(|reason| Refused::because(Refusal::QuorumUnavailable, reason))?;
     }
     exchange.quorums.check(&partition).map_err(|reason| Refused::because(Refusal::QuorumUnavailable, reason))?;
     // The owner's rule allows it, but the partition has not applied that yet.

@@ -162,7 +162,7 @@ impl Reading<'_> {
                 }
                 _ => {}
             },
-            (Transaction::System(SystemChange::AlterAccess(_)), _) => {
+            (Transaction::System(change), _) if matches!(change.unnumbered(), SystemChange::AlterAccess(_)) => {
                 self.add(author, Signal::PermissionChanges, Tally::of(1));
             }
             (Transaction::System(SystemChange::PublishSealingKey(_)), _) => {

@@ -134,7 +134,7 @@ pub(super) fn of_hold(
     us: &OrgId,
 ) -> Result<Option<Event>, &'static str> {
     let (Transaction::System(change), Outcome::Recorded) = (&leaf.transaction, leaf.outcome) else { return Ok(None) };
-    let (kind, topic, partner, mut data) = match change {
+    let (kind, topic, partner, mut data) = match change.unnumbered() {
         SystemChange::HoldPartner(hold) => {
             ("partner_held", hold.topic, &hold.partner, json!({ "paused": hold.scope.name(), "reason": hold.reason }))
         }

@@ -13,8 +13,8 @@ pub use table::{TOPIC_SETTINGS, TopicSetting, topic_setting};
 pub use value::{Kind, items};
 
 use std::time::Duration;
-use waybill_ledger::contract::TIMESTAMP_AFTER_MAX_MS;
 use waybill_ledger::contract::system::setting_bytes_max;
+use waybill_ledger::contract::{DEFAULT_ORDERING, ORDERING, Ordering, TIMESTAMP_AFTER_MAX_MS};
 use waybill_protocol::batch::{Codec, Compression, RecordRules};
 use waybill_protocol::wire::frame::REQUEST_BYTES_MAX;
 use waybill_types::Rules;
@@ -55,7 +55,7 @@ pub fn min_insync(settings: &[(String, String)]) -> u8 {
 
 /// The settings that clients know of.
 pub fn visible(settings: &[(String, String)]) -> Vec<(String, String)> {
-    settings.iter().filter(|(name, _)| name != MIN_INSYNC_MEANT).cloned().collect()
+    settings.iter().filter(|(name, _)| name != MIN_INSYNC_MEANT && name != DEFAULT_ORDERING).cloned().collect()
 }
 
 /// What a topic stores for the [visible] settings that it is given. `is_meant` says that `min.insync.replicas` is being set now, and has
@@ -68,8 +68,16 @@ pub fn stored(
     let meant =
         exceeds_a_majority(&settings).filter(|value| is_meant || given(before, MIN_INSYNC_MEANT) == Some(value));
     let meant = meant.map(|value| (MIN_INSYNC_MEANT.to_owned(), value.to_owned()));
-    settings.extend(meant);
+    // A topic whose ordering is removed must move to the network's, unlike one that never had any.
+    let is_removed = given(before, ORDERING).is_some() && given(&settings, ORDERING).is_none();
+    let default = given(before, DEFAULT_ORDERING).or(is_removed.then_some(Ordering::Network.name()));
+    settings.extend(meant.into_iter().chain(default.map(|value| (DEFAULT_ORDERING.to_owned(), value.to_owned()))));
     settings
+}
+
+/// The value of a setting for a topic that does not set it. For `waybill.ordering` it is the one that the topic was created with.
+pub fn default_of<'a>(settings: &'a [(String, String)], setting: &TopicSetting) -> &'a str {
+    given(settings, DEFAULT_ORDERING).filter(|_| setting.name == ORDERING).unwrap_or(setting.default)
 }
 
 /// `min.insync.replicas`, if it is more than the smallest majority.
@@ -120,6 +128,9 @@ pub fn check<'a>(
         let value = setting.parse(value).map_err(|expected| format!("{name}={value} is not {expected}"))?;
         if value.len() > setting_bytes_max(rules) {
             return Err(format!("{name} has {} bytes, and may have {}", value.len(), setting_bytes_max(rules)));
+        }
+        if name == ORDERING && value != Ordering::Network.name() && !rules.know_owner_ordering() {
+            return Err(format!("{name}={value} {NEEDS_THIRD_RULES}"));
         }
         checked.retain(|(other, _)| other != name);
         checked.push((name.to_owned(), value));
@@ -396,6 +407,19 @@ mod tests {
         let long = "0:1,".repeat(2_000);
         let takes = |rules| super::check([("leader.replication.throttled.replicas", Some(&*long))], rules).is_ok();
         assert_eq!([Rules::SECOND, Rules::NEWEST].map(takes), [false, true]);
+    }
+
+    #[test]
+    fn without_its_ordering_a_topic_has_the_one_it_was_created_with_or_the_network_s() {
+        let set = |name: &str, value: &str| vec![(name.to_owned(), value.to_owned())];
+        let after_removal = |before: &[_]| Ordering::of(&stored(before, Vec::new(), false));
+        assert_eq!(after_removal(&[]), None);
+        assert_eq!(after_removal(&set(ORDERING, "owner")), Some(Ordering::Network));
+        let changed = stored(&set(DEFAULT_ORDERING, "auto"), set(ORDERING, "network"), false);
+        assert_eq!((Ordering::of(&changed), after_removal(&changed)), (Some(Ordering::Network), Some(Ordering::Auto)));
+        assert_eq!(visible(&changed), set(ORDERING, "network"));
+        let early = super::check([(ORDERING, Some("owner"))], Rules::SECOND);
+        assert_eq!(early, Err(format!("waybill.ordering=owner {NEEDS_THIRD_RULES}")));
     }
 
     #[test]

@@ -1,0 +1,156 @@
+//! Keeps the organisation's topics where `waybill.ordering` and their partners require: published if they concern others, and on
+//! replicas of the right kind.
+//!
+//! Both follow from the directory alone, so it does not matter which command, rule or new member made them due, or whether its node
+//! survived.
+
+use super::placement::Placer;
+use crate::ledgers::Ledgers;
+use crate::log_limiter::LogLimiter;
+use crate::registry::{publishing, reaches_system};
+use futures_util::stream::{self, StreamExt};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout_at};
+use waybill_consensus::node::Node;
+use waybill_consensus::replica::ReplicaHandle;
+use waybill_ledger::contract::{Orderer, Ordering, SystemState, Topic};
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_types::transaction::{MovePartitions, SystemChange};
+use waybill_types::{LedgerId, Outcome};
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+/// How often to try again, and to see whether the node whose turn it is has done it.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// Topics that are handled concurrently. One rule can share thousands.
+const AT_ONCE: usize = 64;
+
+/// Runs until the node stops.
+pub async fn follow(ledgers: Ledgers) {
+    let (mut changes, failures) = (ledgers.consensus.system_changed(), LogLimiter::default());
+    loop {
+        changes.borrow_and_update();
+        let system = ledgers.system();
+        let ours = system.topics().filter(|topic| topic.owner == ledgers.org && system.rules().know_owner_ordering());
+        let is_unsettled = |topic: &&Arc<Topic>| {
+            publishing::is_due(&system, topic) || topic.ledgers().any(|it| misplaced(&system, topic, it).is_some())
+        };
+        let at_home = system.home().into_iter().flat_map(|home| home.topics());
+        let deleted = at_home.filter(|topic| system.is_deleted(topic.id));
+        let unsettled: Vec<Arc<Topic>> = ours.filter(is_unsettled).chain(deleted).cloned().collect();
+        let (is_settled, ledgers, failures) = (unsettled.is_empty(), &ledgers, &failures);
+        let settled = stream::iter(unsettled).for_each_concurrent(AT_ONCE, |topic| async move {
+            if ledgers.consensus.looks_after(LedgerId::new(topic.id, 0))
+                && let Err(failure) = settle(ledgers, &topic).await
+                && failure.refusal != Refusal::QuorumUnavailable
+                && let Some(count) = failures.due((), Instant::now())
+            {
+                let reason = failure.into_parts().1;
+                tracing::warn!(topic = %topic.name, reason, count, "a topic cannot be shared or moved as it should be");
+            }
+        });
+        settled.await;
+        tokio::select! {
+            changed = changes.changed() => if changed.is_err() { return },
+            () = sleep(LOOK_EVERY), if !is_settled => {}
+        }
+    }
+}
+
+/// Takes a topic's next step.
+async fn settle(ledgers: &Ledgers, topic: &Topic) -> Result<(), Failure> {
+    let (system, deadline) = (ledgers.system(), Instant::now() + TIMEOUT);
+    let Some(topic) = system.topic(topic.id) else {
+        return if system.is_at_home(topic.id) { Ok(()) } else { publishing::forget(ledgers, topic.id).await };
+    };
+    if publishing::is_due(&system, topic) {
+        return publishing::publish(ledgers, topic.id, deadline).await.map(drop);
+    }
+    if !topic.is_at_home() && !reaches_system(ledgers) {
+        return Err(Refusal::QuorumUnavailable.into());
+    }
+    let moves: Vec<_> = topic.ledgers().filter_map(|it| Some((it.partition, misplaced(&system, topic, it)?))).collect();
+    move_to(ledgers, topic, moves, deadline).await
+}
+
+/// Who should order a partition that is planned for the wrong nodes.
+fn misplaced(system: &SystemState, topic: &Topic, ledger: LedgerId) -> Option<Orderer> {
+    let nodes = system.planned(topic, ledger.partition);
+    let is_own = || system.are_own(&topic.owner, nodes);
+    match system.due_orderer(topic) {
+        Some(Orderer::Network) => system.are_of_one_organisation(nodes).then_some(Orderer::Network),
+        Some(Orderer::Owner) if !is_own() => Some(Orderer::Owner),
+        // Release 0.2 put single replicas on partners' nodes too.
+        _ if nodes.len() == 1 => (!is_own()).then_some(Orderer::Owner),
+        _ => (is_own() && nodes.len() > system.roster().nodes_of(&topic.owner).len()).then_some(Orderer::Owner),
+    }
+}
+
+async fn move_to(
+    ledgers: &Ledgers,
+    topic: &Topic,
+    moves: Vec<(u32, Orderer)>,
+    deadline: Instant,
+) -> Result<(), Failure> {
+    let Some((_, orderer)) = moves.first() else { return Ok(()) };
+    let placer = Placer::new(ledgers, topic, *orderer, -1)?;
+    let placements = moves.iter().map(|(partition, _)| (*partition, placer.place(*partition))).collect();
+    match ledgers.order(SystemChange::MovePartitions(MovePartitions { topic: topic.id, placements }), deadline).await? {
+        Outcome::Rejected(rejection) => {
+            Err(Failure::new(Refusal::InvalidReplicaAssignment, format!("its move was refused: {rejection:?}")))
+        }
+        _ => {
+            tracing::info!(topic = %topic.name, ?orderer, partitions = moves.len(), "partitions move as their ordering requires");
+            if topic.is_at_home() { Ok(()) } else { Ok(ledgers.system_loaded(deadline).await?) }
+        }
+    }
+}
+
+/// Follows a change of a topic's `waybill.ordering`, and waits until the deadline for its new replicas to take over. They may need
+/// longer to copy its ledgers.
+pub async fn on_changed(ledgers: &Ledgers, topic: &Topic, deadline: Instant) -> Result<(), Failure> {
+    let system = ledgers.system();
+    let Some(topic) = system.topic(topic.id) else { return Ok(()) };
+    // `auto` stays with the network when the last partner goes, so only this brings it back.
+    if Ordering::of(&topic.policy.settings) == Some(Ordering::Auto) && !topic.is_shared() {
+        let partitions = topic.ledgers().map(|ledger| ledger.partition);
+        let elsewhere = partitions.filter(|partition| !system.are_own(&topic.owner, system.planned(topic, *partition)));
+        move_to(ledgers, topic, elsewhere.map(|partition| (partition, Orderer::Owner)).collect(), deadline).await?;
+    }
+    for ledger in topic.ledgers() {
+        let has_moved = || {
+            let (system, replicas) = (ledgers.system(), ledgers.consensus.global().membership_of(ledger));
+            let Some((topic, replicas)) = system.topic(ledger.topic).zip(replicas) else { return Some(()) };
+            let is_planned_alone = system.are_of_one_organisation(system.planned(topic, ledger.partition));
+            (misplaced(&system, topic, ledger).is_none() && replicas.is_of_one_organisation() == is_planned_alone)
+                .then_some(())
+        };
+        if ledgers.wait_for(deadline, has_moved).await.is_err() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Whether a partition's replicas are no weaker than its topic's ordering. Until then no batch may be acknowledged.
+pub fn is_in_force(node: &Node, replica: &ReplicaHandle) -> bool {
+    !replica.membership().is_of_one_organisation() || {
+        let system = node.global().system();
+        system.topic(replica.ledger.topic).is_none_or(|topic| system.due_orderer(topic) != Some(Orderer::Network))
+    }
+}
+
+/// Waits for [`is_in_force`]. The error is for the producer.
+pub async fn await_in_force(node: &Node, replica: &ReplicaHandle, deadline: Instant) -> Result<(), &'static str> {
+    let (mut events, mut progress) = (node.topic_events(), replica.progress());
+    let in_force = async {
+        while !is_in_force(node, replica) {
+            tokio::select! {
+                _ = events.next() => {}
+                Ok(()) = progress.changed() => {}
+            }
+        }
+    };
+    let late = "the topic is now ordered by the network, whose replicas have not taken this partition over yet";
+    timeout_at(deadline, in_force).await.map_err(|_| late)
+}

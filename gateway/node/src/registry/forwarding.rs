@@ -1,0 +1,188 @@
+//! Grants, revocations and holds are numbered on the organisation's ledger, and go to the system ledger in that order when it can be
+//! reached.
+//!
+//! ```text
+//! queued: restrictions are in force at our nodes -> on the system ledger: grants are too -> the other writers know: no longer pending
+//! ```
+//! Other writers serve the batches that they have sent, so a restriction is only complete once they know it.
+
+use super::{change_at_home, reaches_system, write};
+use crate::ledgers::{Ledgers, submit_when_ready};
+use futures_util::future::join_all;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use waybill_consensus::peers::Service;
+use waybill_ledger::contract::SystemState;
+use waybill_ledger::contract::home::{HomeAnswer, HomeStep, QUEUED_MAX, Queued};
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_types::access::{PartnerOperation, PartnerRule};
+use waybill_types::transaction::SystemChange;
+use waybill_types::{Codec, Height, LedgerId, NodeId, OrgId, Outcome, Rejection, Transaction};
+
+/// How long a restriction, which is in force already, waits for a system ledger that is within reach.
+const RESTRICTION_WAIT: Duration = Duration::from_secs(5);
+/// How long our other nodes leave a change to the one that has queued it.
+const STEP_IN_AFTER: Duration = Duration::from_secs(3);
+/// How often other writers are asked while a restriction is pending.
+const ASK_EVERY: Duration = Duration::from_secs(1);
+const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Queues a change. A restriction succeeds without the system ledger. Anything else waits for it, and stays queued after a time-out.
+pub(super) async fn order(ledgers: &Ledgers, change: SystemChange, deadline: Instant) -> Result<Outcome, Failure> {
+    let only_restricts = change.only_restricts();
+    let number = match change_at_home(ledgers, change).await? {
+        HomeAnswer::Queued(number) => number,
+        HomeAnswer::Decided(Outcome::Rejected(Rejection::TooLarge)) => {
+            let reason = format!(
+                "the queue of changes that wait for the system ledger is full: it takes {QUEUED_MAX}, or 16 MiB"
+            );
+            return Err(Failure::new(Refusal::InvalidRequest, reason));
+        }
+        HomeAnswer::Decided(outcome) => return Ok(outcome),
+    };
+    let settled = || outcome_of(&ledgers.system(), number);
+    if only_restricts {
+        let wait = if reaches_system(ledgers) { RESTRICTION_WAIT } else { Duration::ZERO };
+        return Ok(ledgers.wait_for(deadline.min(Instant::now() + wait), settled).await.unwrap_or(Outcome::Recorded));
+    }
+    ledgers.wait_for(deadline, settled).await.map_err(|refusal| {
+        let reason = "the system ledger does not answer. The change is queued, and gives access once it does: see `waybill access`";
+        Failure::new(refusal, reason)
+    })
+}
+
+/// What the system ledger has made of a change. `None` while it is queued.
+fn outcome_of(system: &SystemState, number: u64) -> Option<Outcome> {
+    let is_it = |queued: &&Queued| queued.numbered.number == number;
+    let refused = || system.home()?.queue().iter().find(is_it)?.refused;
+    system.queued().find(is_it).is_none().then(|| refused().unwrap_or(Outcome::Recorded))
+}
+
+/// Forwards the queue, and finds out when the other writers know.
+pub async fn follow(ledgers: Ledgers) {
+    let mut changes = ledgers.consensus.system_changed();
+    loop {
+        changes.borrow_and_update();
+        let system = ledgers.system();
+        let pending = count_pending(&ledgers, &system);
+        let next = system.queued().next().cloned();
+        if let Some(next) = next {
+            let number = next.numbered.number;
+            let settled = ledgers.watch(ledgers.consensus.organisation_status(), || {
+                let system = ledgers.system();
+                count_pending(&ledgers, &system);
+                outcome_of(&system, number)
+            });
+            tokio::select! {
+                _ = settled => {}
+                () = forward(&ledgers, next) => {}
+            }
+            continue;
+        }
+        if pending > 0 && uninformed(&ledgers, &system).await.is_empty() {
+            // After a failure the next look tries again.
+            let _ = write(&ledgers, HomeStep::Informed(system.last_numbered(&ledgers.org).0)).await;
+        }
+        tokio::select! {
+            changed = changes.changed() => if changed.is_err() { return },
+            () = sleep(ASK_EVERY), if pending > 0 => {}
+        }
+    }
+}
+
+fn count_pending(ledgers: &Ledgers, system: &SystemState) -> usize {
+    let pending = system.pending_restrictions().count();
+    metrics::gauge!("waybill_restrictions_pending", "node" => ledgers.node.to_string()).set(pending as f64);
+    pending
+}
+
+/// Submits a change, and waits for as long as that takes: the replica repeats it by itself.
+async fn forward(ledgers: &Ledgers, Queued { numbered, node, .. }: Queued) {
+    if node != ledgers.node && ledgers.consensus.responds(node) {
+        sleep(STEP_IN_AFTER).await;
+    }
+    let transaction = || Transaction::System(SystemChange::Numbered(numbered.clone()));
+    if let Some(system) = ledgers.consensus.replica(LedgerId::SYSTEM)
+        && let Some(executed) = submit_when_ready(&system, transaction).await
+        && let Ok(executed) = executed.await
+        // A stale one was forwarded by another of our nodes.
+        && !matches!(executed.outcome, Outcome::Recorded | Outcome::Rejected(Rejection::StaleVersion))
+    {
+        let (number, outcome) = (numbered.number, executed.outcome);
+        tracing::warn!(
+            change = describe(&ledgers.system(), &numbered.change),
+            ?outcome,
+            "the system ledger has refused a queued change"
+        );
+        let _ = write(ledgers, HomeStep::Refused { number, outcome }).await;
+    }
+    // Usually the change shows meanwhile.
+    sleep(STEP_IN_AFTER).await;
+}
+
+/// The other writers of our topics that have a node which may not know our last forwarded change.
+pub async fn uninformed(ledgers: &Ledgers, system: &SystemState) -> BTreeSet<OrgId> {
+    let (node, (_, height)) = (&ledgers.consensus, system.last_numbered(&ledgers.org));
+    let ours = system.topics().filter(|topic| topic.owner == ledgers.org);
+    let writers: BTreeSet<&OrgId> = ours.flat_map(|topic| &topic.policy.writers).collect();
+    let knows = |other: NodeId| async move {
+        let answer = node.call(other, Service::Height, LedgerId::SYSTEM.to_bytes(), ASK_TIMEOUT).await;
+        answer.is_ok_and(|answer| Height::from_bytes(&answer).is_ok_and(|theirs| theirs >= height))
+    };
+    let nodes: Vec<_> = writers.into_iter().flat_map(|org| system.roster().nodes_of(org)).collect();
+    let answers = join_all(nodes.iter().map(|other| other.id).map(knows)).await;
+    nodes.into_iter().zip(answers).filter(|(_, knows)| !knows).map(|(other, _)| other.org.clone()).collect()
+}
+
+/// A change of access that is not complete.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Pending {
+    /// When it was made, in milliseconds since 1970.
+    pub time_ms: u64,
+    /// What it does, in words.
+    pub change: String,
+    /// Whether it is in force at our own nodes, as a restriction is.
+    pub is_in_force_here: bool,
+    /// Whether the system ledger has it. Then it only waits for other writers.
+    pub is_forwarded: bool,
+}
+
+/// Our changes of access that wait for the system ledger or for other writers, oldest first.
+pub fn pending(system: &SystemState) -> Vec<Pending> {
+    let first_queued = system.queued().next().map_or(u64::MAX, |queued| queued.numbered.number);
+    let forwarded = system.pending_restrictions().filter(|queued| queued.numbered.number < first_queued);
+    let told = |Queued { numbered, time_ms, .. }: &Queued| Pending {
+        time_ms: *time_ms,
+        change: describe(system, &numbered.change),
+        is_in_force_here: numbered.change.only_restricts(),
+        is_forwarded: numbered.number < first_queued,
+    };
+    forwarded.chain(system.queued()).map(told).collect()
+}
+
+fn describe(system: &SystemState, change: &SystemChange) -> String {
+    let name = |id| system.topic(id).map_or("a deleted topic", |topic| &topic.name);
+    let rule = |rule: &PartnerRule, is_added: bool| {
+        let partner = rule.partner.as_ref().map_or("every partner", OrgId::as_str);
+        let operation = if rule.operation == PartnerOperation::Read { "read" } else { "write" };
+        let may = match (rule.allow, is_added) {
+            (true, true) => "may",
+            (true, false) => "may no longer",
+            (false, true) => "must not",
+            (false, false) => "is no longer forbidden to",
+        };
+        format!("{partner} {may} {operation} {}", rule.topics)
+    };
+    match change {
+        SystemChange::AlterAccess(change) => {
+            let (removed, added) = (change.removed.iter(), change.added.iter());
+            Vec::from_iter(removed.map(|it| rule(it, false)).chain(added.map(|it| rule(it, true)))).join("; ")
+        }
+        SystemChange::HoldPartner(hold) => {
+            format!("{}'s {} in {} are held", hold.partner, hold.scope.in_words(), name(hold.topic))
+        }
+        SystemChange::EndPartnerHold(end) => format!("the hold on {} in {} ends", end.partner, name(end.topic)),
+        _ => "a change of access".into(),
+    }
+}

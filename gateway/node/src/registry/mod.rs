@@ -1,0 +1,124 @@
+//! Takes each change of topics and access to the ledger that registers it: the organisation's own, or the system ledger.
+//!
+//! | module | does |
+//! |---|---|
+//! | this one | decides where a change goes |
+//! | [`publishing`] | makes a private topic known to the network |
+//! | [`forwarding`] | queues changes of access, and takes them to the system ledger in their order |
+//!
+//! Readers need none of this: [`Ledgers::system`] answers for both ledgers.
+
+pub mod forwarding;
+pub mod publishing;
+
+use crate::ledgers::Ledgers;
+use tokio::time::Instant;
+use waybill_ledger::contract::home::{HomeAnswer, HomeCommand, HomeStep};
+use waybill_ledger::contract::{Ordering, SystemState, Topic, conditions};
+use waybill_ledger::organisation::{Answer, Command};
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_types::transaction::SystemChange;
+use waybill_types::{LedgerId, OrgId, Outcome, Rejection, TopicId};
+
+/// See [`Ledgers::order`].
+pub(crate) async fn order(ledgers: &Ledgers, mut change: SystemChange, deadline: Instant) -> Result<Outcome, Failure> {
+    let system = ledgers.system();
+    if !system.rules().know_owner_ordering() {
+        return ledgers.order_on_system(change, deadline).await;
+    }
+    if change.is_numbered() {
+        return forwarding::order(ledgers, change, deadline).await;
+    }
+    let private = topic_of(&change).filter(|id| system.topic(*id).is_some_and(|topic| topic.is_at_home()));
+    let is_leaving = || private.is_some_and(|id| ledgers.organisation().home().is_leaving(id));
+    if stays_at_home(&system, &ledgers.org, &change) && !is_leaving() {
+        let outcome = order_at_home(ledgers, change.clone()).await?;
+        if outcome != Outcome::Rejected(Rejection::StaleVersion) || !is_leaving() {
+            return Ok(outcome);
+        }
+    }
+    if let Some(id) = private {
+        // What would be refused afterwards must not make the topic known.
+        if let Err(rejection) = system.check_at_home(&ledgers.org, ledgers.now_ms(), &change) {
+            return Ok(Outcome::Rejected(rejection));
+        }
+        let published = publishing::publish(ledgers, id, deadline).await?;
+        if let SystemChange::AddPartitions(add) = &mut change {
+            add.created_height = published.created_height;
+        }
+    }
+    let settings = match &change {
+        SystemChange::CreateTopic(create) => create.settings.clone(),
+        SystemChange::AlterSettings(change) => change.applied_to(&[]),
+        _ => Vec::new(),
+    };
+    if let Some(bound) = conditions(&settings, system.rules()).contract {
+        publishing::publish_contract(ledgers, &bound.name, bound.module, deadline).await?;
+    }
+    ledgers.order_on_system(change, deadline).await
+}
+
+/// Makes a change on the organisation's ledger. [`Ledgers::system`] shows it when this returns.
+pub async fn order_at_home(ledgers: &Ledgers, change: SystemChange) -> Result<Outcome, Failure> {
+    match change_at_home(ledgers, change).await? {
+        HomeAnswer::Decided(outcome) => Ok(outcome),
+        HomeAnswer::Queued(_) => Ok(Outcome::Recorded),
+    }
+}
+
+async fn change_at_home(ledgers: &Ledgers, change: SystemChange) -> Result<HomeAnswer, Failure> {
+    match ledgers.system().check_at_home(&ledgers.org, ledgers.now_ms(), &change) {
+        Ok(()) => write(ledgers, HomeStep::Change(change)).await,
+        Err(rejection) => Ok(HomeAnswer::Decided(Outcome::Rejected(rejection))),
+    }
+}
+
+async fn write(ledgers: &Ledgers, step: HomeStep) -> Result<HomeAnswer, Failure> {
+    let (owner, forwarded) = (ledgers.org.clone(), ledgers.system().last_numbered(&ledgers.org).0);
+    let command = HomeCommand { owner, node: ledgers.node, time_ms: ledgers.now_ms(), forwarded, step };
+    match ledgers.write_organisation(Command::Home(command)).await {
+        Ok(Answer::Home(answer)) => Ok(answer),
+        Ok(_) => Err(Refusal::Internal.into()),
+        Err(_) => {
+            Err(Failure::new(Refusal::RequestTimedOut, "a majority of the organisation's own nodes does not answer"))
+        }
+    }
+}
+
+/// Whether a quorum of the system ledger's replicas is connected.
+pub fn reaches_system(ledgers: &Ledgers) -> bool {
+    ledgers.consensus.replica(LedgerId::SYSTEM).is_some_and(|system| {
+        let replicas = system.membership();
+        replicas.members.iter().filter(|member| ledgers.consensus.responds(member.node)).count() >= replicas.quorum()
+    })
+}
+
+/// The existing topic that a change is about.
+fn topic_of(change: &SystemChange) -> Option<TopicId> {
+    match change {
+        SystemChange::DeleteTopic(id) => Some(*id),
+        SystemChange::AddPartitions(add) => Some(add.topic.id),
+        SystemChange::MovePartitions(moves) => Some(moves.topic),
+        SystemChange::AlterSettings(change) => Some(change.topic),
+        _ => None,
+    }
+}
+
+/// Whether a change is about a topic that concerns no other organisation, before it and after.
+fn stays_at_home(system: &SystemState, org: &OrgId, change: &SystemChange) -> bool {
+    let may_be_private = |settings: &[_]| matches!(Ordering::of(settings), Some(Ordering::Owner | Ordering::Auto));
+    if let SystemChange::CreateTopic(create) = change {
+        return may_be_private(&create.settings)
+            && create.partitions.iter().all(|nodes| system.are_own(org, nodes))
+            && !system.concerns_others(&Topic::new(org.clone(), create, 0, 0));
+    }
+    let Some(topic) = topic_of(change).and_then(|id| system.topic(id)).filter(|topic| topic.is_at_home()) else {
+        return false;
+    };
+    match change {
+        SystemChange::AddPartitions(add) => add.topic.partitions.iter().all(|nodes| system.are_own(org, nodes)),
+        SystemChange::MovePartitions(moves) => moves.placements.iter().all(|(_, nodes)| system.are_own(org, nodes)),
+        SystemChange::AlterSettings(change) => may_be_private(&change.applied_to(&topic.policy.settings)),
+        _ => true,
+    }
+}

@@ -1,0 +1,100 @@
+//! Makes a private topic known to the network, once a rule shares it, it is offered, or others are to order it.
+//!
+//! ```text
+//! it takes no more changes at home -> its contracts are installed -> the system ledger registers it as it is then
+//! ```
+//! Any of our nodes can go on from any step. The first is only taken while the system ledger is within reach, since the topic cannot be
+//! altered or deleted until the last.
+
+use super::{reaches_system, write};
+use crate::ledgers::Ledgers;
+use std::sync::Arc;
+use tokio::time::Instant;
+use waybill_ledger::contract::home::HomeStep;
+use waybill_ledger::contract::{SystemState, Topic};
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_types::transaction::SystemChange;
+use waybill_types::{Digest, Outcome, Rejection, TopicId};
+
+/// Whether a private topic must be published. While changes of access are queued, its partners are not settled.
+pub(crate) fn is_due(system: &SystemState, topic: &Topic) -> bool {
+    topic.is_at_home()
+        && (system.home().is_some_and(|home| home.is_leaving(topic.id))
+            || system.queued().next().is_none() && system.concerns_others(topic))
+}
+
+/// Returns the topic as the system ledger has it.
+pub(crate) async fn publish(ledgers: &Ledgers, id: TopicId, deadline: Instant) -> Result<Arc<Topic>, Failure> {
+    if !reaches_system(ledgers) {
+        let reason =
+            "the topic is private, and this makes it known to the network, whose system ledger cannot be reached now";
+        return Err(Failure::new(Refusal::QuorumUnavailable, reason));
+    }
+    let system = ledgers.system();
+    let name = &system.topic(id).ok_or(Refusal::UnknownTopicOrPartition)?.name;
+    if let Some(other) = system.on_ledger().colliding_topic(&ledgers.org, name).filter(|other| other.id != id) {
+        let reason = format!(
+            "the private topic '{name}' cannot be shared, since the network knows another '{}' of ours, which was created at the \
+             same time: that one shows once this one is deleted",
+            other.name
+        );
+        return stay(ledgers, id, Failure::new(Refusal::TopicExists, reason)).await;
+    }
+    if !ledgers.organisation().home().is_leaving(id) {
+        write(ledgers, HomeStep::Leave(id)).await?;
+    }
+    let home = ledgers.organisation().home();
+    let publication = home.publication(id).ok_or(Refusal::UnknownTopicOrPartition)?;
+    for (name, module) in home.contracts_of(id) {
+        match publish_contract(ledgers, name, *module, deadline).await {
+            Err(failure) if failure.refusal == Refusal::InvalidConfig => return stay(ledgers, id, failure).await,
+            published => published?,
+        }
+    }
+    match ledgers.order_on_system(SystemChange::PublishTopic(publication), deadline).await? {
+        Outcome::Recorded => tracing::info!(topic = %name, %id, "a private topic is now known to the network"),
+        Outcome::Rejected(Rejection::AlreadyRecorded) => {}
+        refused => {
+            let reason = format!("the system ledger refuses to register the private topic '{name}': {refused:?}");
+            return stay(ledgers, id, Failure::new(Refusal::InvalidConfig, reason)).await;
+        }
+    }
+    let registered = || match ledgers.system() {
+        system if system.is_deleted(id) => Some(Err(Refusal::UnknownTopicOrPartition.into())),
+        system => system.on_ledger().topic(id).cloned().map(Ok),
+    };
+    ledgers.wait_for(deadline, registered).await?
+}
+
+/// Lets a topic take changes at home again, and fails.
+async fn stay<T>(ledgers: &Ledgers, id: TopicId, failure: Failure) -> Result<T, Failure> {
+    if ledgers.organisation().home().is_leaving(id) {
+        write(ledgers, HomeStep::Stay(id)).await?;
+    }
+    Err(failure)
+}
+
+/// Installs a contract on the system ledger, if only our home has it.
+pub(super) async fn publish_contract(
+    ledgers: &Ledgers,
+    name: &str,
+    module: Digest,
+    deadline: Instant,
+) -> Result<(), Failure> {
+    let is_public = ledgers.system().on_ledger().modules().has(&ledgers.org, name, module);
+    let Some(install) = ledgers.organisation().home().installation(name, module).filter(|_| !is_public) else {
+        return Ok(());
+    };
+    match ledgers.order_on_system(SystemChange::InstallContract(install), deadline).await? {
+        Outcome::Recorded | Outcome::Rejected(Rejection::AlreadyRecorded) => Ok(()),
+        _ => {
+            let reason = format!("the system ledger has no room for our contract {name}");
+            Err(Failure::new(Refusal::InvalidConfig, reason))
+        }
+    }
+}
+
+/// Removes from our home a published topic that has been deleted since.
+pub(crate) async fn forget(ledgers: &Ledgers, id: TopicId) -> Result<(), Failure> {
+    write(ledgers, HomeStep::Forget(id)).await.map(drop)
+}

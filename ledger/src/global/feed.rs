@@ -1,0 +1,91 @@
+//! What a node adds to its copy by itself: the certified blocks of the ledgers that it keeps, and its organisation's private topics.
+//!
+//! So nothing of its own waits for a majority of the Raft group. Its copy of a ledger can then be ahead of what commands have
+//! [shared](super::sharing) with all nodes.
+
+use super::anchor::Change;
+use super::command::{Anchor, Reason, Rejected};
+use super::keys::Key;
+use super::rows::{KnownTopic, LedgerRow};
+use super::stage::Stage;
+use super::{CutError, GlobalLedger, StoreError, check_rules};
+use crate::contract::Visibility;
+use crate::contract::home::Home;
+use crate::partition::{Cut, SnapshotError};
+use std::sync::Arc;
+use waybill_types::{Header, Height, LedgerId};
+
+impl GlobalLedger {
+    /// Adds certified blocks of one epoch that follow the last whole one. Returns the new height of whole blocks.
+    pub fn feed(&self, new: &Anchor) -> Result<Result<Height, Rejected>, StoreError> {
+        let _one_at_a_time = self.writer.lock();
+        let rules = self.system().rules();
+        check_rules(rules)?;
+        let Some((mut row, terms)) = self.known(new.ledger) else { return Ok(Err(Rejected::unknown(new.ledger))) };
+        let height = row.tip.height;
+        let rejected = |(reason, detail)| Ok(Err(Rejected { height, reason, detail }));
+        let headers: Vec<&Header> = new.blocks.iter().map(|block| &block.header).collect();
+        let blocks = match self.known_already(new.ledger, row.tip.end(), &headers)? {
+            Ok(known) if known == headers.len() => return Ok(Ok(height)),
+            Ok(known) => &new.blocks[known..],
+            Err(reason) => return rejected(reason),
+        };
+        let told = headers.iter().rfind(|header| (height + 1..=row.shared().height).contains(&header.height));
+        if let Some(header) = told
+            && self.differs(new.ledger, header)?
+        {
+            return rejected((Reason::Conflict, format!("another header of height {} is here", header.height)));
+        }
+        let (mut stage, mut change) = (Stage::new(&self.archive), Change::default());
+        row.headers = Some(row.shared());
+        if let Err(reason) =
+            self.append((blocks, &new.certificate), rules, (&mut row, &terms), &mut stage, &mut change)?
+        {
+            return rejected(reason);
+        }
+        // They outlive a cut, since the other nodes may not have them yet.
+        if self.visibility(new.ledger) == Visibility::Parties {
+            blocks.iter().for_each(|block| stage.put(&Key::Header(new.ledger, block.header.height), &block.header));
+        }
+        let height = row.tip.height;
+        self.commit_locally(row, stage, change);
+        Ok(Ok(height))
+    }
+
+    /// Continues from a cut, because the blocks before it are no longer available. Existing blocks stay.
+    pub fn feed_cut(&self, ledger: LedgerId, cut: Cut) -> Result<(), CutError> {
+        let _one_at_a_time = self.writer.lock();
+        let (row, terms) = self.known(ledger).ok_or(SnapshotError::OtherLedger)?;
+        if cut.height() > row.tip.height {
+            let (mut stage, mut change) = (Stage::new(&self.archive), Change::default());
+            let mut row = LedgerRow { headers: Some(row.shared()), ..row };
+            self.stage_cut(cut, (&mut row, &terms), &mut stage, &mut change)?;
+            self.commit_locally(row, stage, change);
+        }
+        Ok(())
+    }
+
+    /// Makes [`system`](Self::system) the directory of the organisation with this home. Does not wait for commands, which can
+    /// take long: the home may have a revocation.
+    pub fn follow_home(&self, home: Arc<Home>) {
+        let mut memory = self.memory.write();
+        if Arc::ptr_eq(&memory.home, &home) || home.owner().is_none() {
+            return;
+        }
+        let mut stage = Stage::new(&self.archive);
+        for topic in home.topics() {
+            let known = memory.home_topics.get(&topic.id);
+            if known.is_none_or(|known| known.topic.partitions.len() != topic.partitions.len()) {
+                let mut known = KnownTopic { topic: (**topic).clone(), leaf_index: KnownTopic::AT_HOME };
+                known.topic.policy = topic.created_with.clone();
+                stage.put(&Key::HomeTopic(topic.id), &known);
+                memory.home_topics.insert(topic.id, Arc::new(known));
+            }
+        }
+        stage.commit();
+        memory.home = home;
+        memory.renew_directory();
+        drop(memory);
+        self.notify();
+    }
+}

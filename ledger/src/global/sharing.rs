@@ -1,0 +1,102 @@
+//! What Raft's commands have *shared* with all nodes, and the commands that share more.
+//!
+//! A node that has [fed](super::feed) itself knows more, and must not let that decide. If it accepted a command that the others
+//! reject, it would count blocks as shared that they never get. So a command is judged by the shared part of its ledger and by the
+//! shared part of the system ledger, and snapshots end there too. Private topics are in neither.
+
+use super::command::{Anchor, BLOCKS_PER_ANCHOR_MAX, Command, Headers, Skip, Succession};
+use super::keys::Key;
+use super::rows::LedgerRow;
+use super::stage::{Stage, stored};
+use super::{CutError, GlobalLedger, StoreError};
+use crate::contract::Visibility;
+use crate::epochs::{Term, Terms};
+use waybill_types::{Certificate, Height, LedgerId};
+
+/// A command ends at the first certificate after about this many bytes.
+const COMMAND_BYTES: usize = 1 << 20;
+
+impl GlobalLedger {
+    /// The height up to which all nodes get a ledger from commands.
+    pub fn shared_height(&self, ledger: LedgerId) -> Height {
+        self.row(ledger).map_or(0, |row| row.shared().height)
+    }
+
+    /// Whether we hold blocks or an epoch that all nodes should know of, and that no command has brought.
+    pub fn has_unshared(&self, ledger: LedgerId) -> Result<bool, StoreError> {
+        let Some((row, terms)) = self.known(ledger).filter(|_| !self.system().is_at_home(ledger.topic)) else {
+            return Ok(false);
+        };
+        Ok(row.tip.height > row.shared().height || self.shared_term(&row, &terms)? != terms.current())
+    }
+
+    /// The command that shares what follows a height. `None` if there is nothing, if we lack it, or if the other nodes do not know the
+    /// ledger yet.
+    pub fn next_command(&self, ledger: LedgerId, after: Height) -> Result<Option<Command>, CutError> {
+        let Some((row, terms)) = self.known_to_all(ledger) else { return Ok(None) };
+        let is_for_all = self.visibility(ledger) == Visibility::Network;
+        let term = terms.at(after + 1);
+        if is_for_all && after < row.cut.height {
+            return Ok(self.cut_of(ledger)?.map(|cut| Command::Skip(Box::new(Skip { ledger, cut }))));
+        }
+        if !is_for_all && !self.has_succeeded(ledger, term)? {
+            let Some(last) = self.header(ledger, term.base)? else { return Ok(None) };
+            let succession = Succession::prove(&self.view(ledger), term.membership.epoch, last.tree_size)?;
+            return Ok(succession.map(Command::Succession));
+        }
+        // One certificate is good for one epoch.
+        let end = terms.end_of(after + 1).unwrap_or(Height::MAX).min(row.tip.height);
+        let end = end.min(after + BLOCKS_PER_ANCHOR_MAX as Height);
+        if end <= after {
+            return Ok(None);
+        }
+        let (mut blocks, mut headers, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut certified: Option<Certificate> = None;
+        for found in stored(&self.archive, &Key::Certificate(ledger, after + 1), &Key::Certificate(ledger, end)) {
+            let (last, certificate) = found?;
+            for height in certified.map_or(after, |before| before.checkpoint.height) + 1..=last {
+                if is_for_all {
+                    let Some(block) = self.block(ledger, height)? else { return Ok(None) };
+                    bytes += block.body.len();
+                    blocks.push(block);
+                } else {
+                    let Some(header) = self.header(ledger, height)? else { return Ok(None) };
+                    headers.push(header);
+                }
+            }
+            certified = Some(certificate);
+            if bytes >= COMMAND_BYTES {
+                break;
+            }
+        }
+        Ok(certified.map(|certificate| match is_for_all {
+            true => Command::Anchor(Anchor { ledger, blocks, certificate }),
+            false => Command::Headers(Headers { ledger, headers, certificate }),
+        }))
+    }
+
+    /// Like [`known`](Self::known), if the shared part of the system ledger has the ledger.
+    pub(super) fn known_to_all(&self, ledger: LedgerId) -> Option<(LedgerRow, Terms)> {
+        self.is_known_to_all(ledger).then(|| self.known(ledger)).flatten()
+    }
+
+    pub(super) fn is_known_to_all(&self, ledger: LedgerId) -> bool {
+        let system = self.memory.read().shared.clone();
+        ledger == LedgerId::SYSTEM
+            || system.is_deleted(ledger.topic)
+            || system.topic(ledger.topic).is_some_and(|topic| (ledger.partition as usize) < topic.partitions.len())
+    }
+
+    /// The newest epoch of a ledger that all nodes know.
+    pub(super) fn shared_term<'t>(&self, row: &LedgerRow, terms: &'t Terms) -> Result<&'t Term, StoreError> {
+        let (ledger, height) = (row.tip.ledger, row.shared().height);
+        let next = terms.at(height + 1);
+        let is_told = self.visibility(ledger) == Visibility::Network || self.has_succeeded(ledger, next)?;
+        Ok(if is_told { next } else { terms.at(next.base) })
+    }
+
+    /// Whether a command has told all nodes of an epoch of a parties-only ledger.
+    fn has_succeeded(&self, ledger: LedgerId, term: &Term) -> Result<bool, StoreError> {
+        Ok(term.base == 0 || Stage::new(&self.archive).has(&Key::Succession(ledger, term.base))?)
+    }
+}

@@ -1,0 +1,109 @@
+//! The changes of the system ledger that let an organisation work without the others. All need rules 0.3.
+
+use crate::codec::{Codec, DecodeError, Reader};
+use crate::codec_struct;
+use crate::ids::{NodeId, TopicId};
+use crate::transaction::{CreateTopic, SystemChange};
+use alloc::{boxed::Box, string::String, vec::Vec};
+
+/// Registers a topic that only its owner's organisation has known so far. Its ledgers keep their ids and their blocks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PublishTopic {
+    /// The topic as it began, with all its partitions.
+    pub topic: CreateTopic,
+    /// When it was created, in milliseconds since 1970.
+    pub created_ms: u64,
+    /// Its settings now.
+    pub settings: Vec<(String, String)>,
+    /// The partitions that its owner has moved, in ascending order, with their nodes.
+    pub placements: Vec<(u32, Vec<NodeId>)>,
+}
+codec_struct!(PublishTopic { topic, created_ms, settings, placements });
+
+/// A reader or writer agrees that a topic's owner orders it alone, or takes that back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Consent {
+    /// The topic.
+    pub topic: TopicId,
+    /// False takes it back.
+    pub given: bool,
+}
+codec_struct!(Consent { topic, given });
+
+/// A change of partners' access that its owner's organisation ledger has numbered. The system ledger takes it only if
+/// the number is higher than the owner's last, so a late grant cannot undo a newer revocation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Numbered {
+    /// Ascends, with gaps.
+    pub number: u64,
+    /// One that [is numbered](SystemChange::is_numbered).
+    pub change: Box<SystemChange>,
+}
+
+impl Codec for Numbered {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.number.encode(out);
+        self.change.encode(out);
+    }
+    // By hand, since a change that contained itself could exhaust the stack.
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        let number = u64::decode(input)?;
+        let change = match u8::decode(input)? {
+            6 => SystemChange::AlterAccess(Codec::decode(input)?),
+            13 => SystemChange::HoldPartner(Codec::decode(input)?),
+            14 => SystemChange::EndPartnerHold(Codec::decode(input)?),
+            tag => return Err(DecodeError::UnknownTag(tag)),
+        };
+        Ok(Numbered { number, change: Box::new(change) })
+    }
+}
+
+impl SystemChange {
+    /// Whether it grants, revokes, holds or releases, and so travels as [`Numbered`] under rules 0.3.
+    pub fn is_numbered(&self) -> bool {
+        matches!(self, SystemChange::AlterAccess(_) | SystemChange::HoldPartner(_) | SystemChange::EndPartnerHold(_))
+    }
+
+    /// The change without its number, if it has one.
+    pub fn unnumbered(&self) -> &SystemChange {
+        if let SystemChange::Numbered(numbered) = self { &numbered.change } else { self }
+    }
+
+    /// Whether it takes access away and gives none.
+    pub fn only_restricts(&self) -> bool {
+        match self.unnumbered() {
+            SystemChange::AlterAccess(change) => {
+                change.removed.iter().all(|rule| rule.allow) && change.added.iter().all(|rule| !rule.allow)
+            }
+            SystemChange::HoldPartner(_) => true,
+            SystemChange::EndPartnerHold(end) => end.revoked,
+            _ => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::access::AlterAccess;
+    use crate::holds::{EndPartnerHold, HoldPartner, HoldScope};
+    use crate::ids::OrgId;
+
+    #[test]
+    fn only_changes_of_access_carry_a_number() {
+        let numbered = |change| SystemChange::Numbered(Numbered { number: 7, change: Box::new(change) });
+        let (topic, partner, reason) = (TopicId([1; 16]), OrgId::new("acme").unwrap(), String::from("why"));
+        let hold = HoldPartner { topic, partner: partner.clone(), scope: HoldScope::Both, reason: reason.clone() };
+        let access = SystemChange::AlterAccess(AlterAccess { removed: Vec::new(), added: Vec::new() });
+        for change in [
+            access.clone(),
+            SystemChange::HoldPartner(hold),
+            SystemChange::EndPartnerHold(EndPartnerHold { topic, partner, revoked: false, reason }),
+            SystemChange::DeleteTopic(topic),
+            numbered(access),
+        ] {
+            let decoded = SystemChange::from_bytes(&numbered(change.clone()).to_bytes());
+            assert_eq!(decoded.ok(), change.is_numbered().then(|| numbered(change)));
+        }
+    }
+}
