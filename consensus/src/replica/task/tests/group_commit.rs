@@ -68,6 +68,7 @@ impl Partition {
             peers: links.peers(),
             clock: Clock::start(),
             boot: [1; 16],
+            outdated_until_ms: 0,
             patience: Arc::new(Patience::new(Timing::default().view_timeout_ms).into()),
             events: Default::default(),
             turns: Default::default(),
