@@ -23,25 +23,25 @@ fn the_ordering_changes_under_load_and_any_one_of_three_own_nodes_may_be_killed(
     let mut nodes = organisations.start();
     let (acme, at_globex) = (organisations.brokers("acme"), organisations.http("globex"));
     let own = ACME_NODES.map(|name| i32::try_from(organisations.number(name)).expect("a small number"));
-    // For each partition: how many replicas it has, and how many of them are acme's.
-    let placed = |topic| -> Vec<(usize, usize)> {
-        let count = |nodes: Vec<i32>| (nodes.len(), nodes.iter().filter(|node| own.contains(node)).count());
-        replicas(&acme, topic).into_iter().map(count).collect()
-    };
-    let expect = |topic, each: (usize, usize)| {
-        eventually(&format!("{topic} has {each:?}"), LIMIT, || {
-            placed(topic).iter().all(|it| *it == each).then_some(())
+    // Metadata also lists a leader that only learns, so acme's nodes can be counted only if they are all there is.
+    let expect = |topic, by_owner: bool| {
+        let fits = |nodes: &Vec<i32>| {
+            let others = nodes.iter().filter(|node| !own.contains(node)).count();
+            if by_owner { (nodes.len(), others) == (3, 0) } else { others == 3 }
+        };
+        eventually(&format!("{topic} is on its replicas"), LIMIT, || {
+            replicas(&acme, topic).iter().all(fits).then_some(())
         });
     };
 
     // `default.readers` shares the first from the start, and leaves the second out.
     create_topic(&acme, "orders", PARTITIONS, &[]).expect("a new topic");
     create_topic(&acme, "_prices", 1, &[]).expect("a new topic");
-    expect("orders", (4, 1));
-    expect("_prices", (3, 3));
+    expect("orders", false);
+    expect("_prices", true);
     produce_texts(&acme, "_prices", &["private"]);
     wire::set_read_acl(&organisations.kafka("acme"), "Org:globex", "_prices", true);
-    expect("_prices", (4, 1));
+    expect("_prices", false);
     produce_texts(&acme, "_prices", &["shared"]);
     assert_eq!(texts(&read_all(&organisations.kafka("globex"), "acme._prices", &[0], 2)), ["private", "shared"]);
 
@@ -51,7 +51,7 @@ fn the_ordering_changes_under_load_and_any_one_of_three_own_nodes_may_be_killed(
         organisations.waybill(&["access", "consent", "acme.orders", "--node", &at_globex]);
         exchange.during("the change to the owner", || {
             eventually("acme has the consent", LIMIT, || try_alter_topic(&acme, "orders", &by_owner).ok());
-            expect("orders", (3, 3));
+            expect("orders", true);
         });
         for name in ACME_NODES {
             exchange.during(&format!("{name} is killed"), || take(&mut nodes, name).kill());
@@ -61,7 +61,7 @@ fn the_ordering_changes_under_load_and_any_one_of_three_own_nodes_may_be_killed(
         }
         exchange.during("the change back", || {
             alter_topic(&acme, "orders", &[("waybill.ordering", "network")]);
-            expect("orders", (4, 1));
+            expect("orders", false);
         });
     });
     nodes.into_iter().for_each(Process::terminate);

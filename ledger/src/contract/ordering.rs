@@ -20,8 +20,8 @@ pub const ORDERING: &str = "waybill.ordering";
 pub const DEFAULT_ORDERING: &str = "waybill.ordering.default";
 
 /// A value of `waybill.ordering`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, derive_more::Display)]
-#[display("{}", self.name())]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, strum::Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum Ordering {
     /// Several organisations, if the network has enough.
     #[default]

@@ -121,7 +121,7 @@ fn settings_change_one_by_one_and_partitions_that_come_later_begin_with_them() {
     assert_eq!(topic(&state).policy.settings, [("max.message.bytes".to_string(), "7000".to_string())]);
 
     let before = state.first_body(LedgerId::new(create().id, 0));
-    let further = topic(&state).with_added_partitions([vec![NodeId(1)]], state.beginnings(Some(topic(&state))));
+    let further = topic(&state).with_added_partitions(create().partitions.pop(), state.beginnings(Some(topic(&state))));
     assert_eq!(apply(&mut state, 1, SystemChange::AddPartitions(further)).0, Outcome::Recorded);
     let limit = |partition| {
         let body = state.first_body(LedgerId::new(create().id, partition)).unwrap();
