@@ -416,13 +416,8 @@ pub fn create_partitions(broker: &str, topic: &str, count: usize) -> TopicResult
     results.expect("an answer to CreatePartitions").remove(0)
 }
 
-/// Gives a topic these settings through the admin API, and no others.
+/// Gives a topic these settings through the admin API, and no others. The client does not tell if they are refused.
 pub fn alter_topic(broker: &str, topic: &str, settings: &[(&str, &str)]) {
-    try_alter_topic(broker, topic, settings).expect("other settings");
-}
-
-/// The same, or why they are refused.
-pub fn try_alter_topic(broker: &str, topic: &str, settings: &[(&str, &str)]) -> Result<(), RDKafkaErrorCode> {
     let change = AlterConfig::new(ResourceSpecifier::Topic(topic));
     let change = settings.iter().fold(change, |change, (key, value)| change.set(key, value));
     let (admin, runtime) = admin(broker);
@@ -430,7 +425,7 @@ pub fn try_alter_topic(broker: &str, topic: &str, settings: &[(&str, &str)]) -> 
     let mut results = eventually("an answer to AlterConfigs", LIMIT, || {
         runtime.block_on(admin.alter_configs([&change], &admin_options())).ok()
     });
-    results.remove(0).map(drop).map_err(|(_, code)| code)
+    results.remove(0).expect("other settings");
 }
 
 /// The value of a topic's setting, if there is such a topic.

@@ -68,12 +68,7 @@ fn an_organisation_works_alone_and_its_private_topics_leave_no_trace_elsewhere()
     // Globex alone is no quorum, so only acme knows of the restrictions.
     nodes.push(organisations.spawn_corruptible("globex"));
     assert_eq!(texts(&read_all(&globex, "orders", &[0], 3)), ["before", "in one transaction", "after the restart"]);
-    eventually("globex is refused", LIMIT, || {
-        let denied = KafkaError::MessageConsumption(RDKafkaErrorCode::TopicAuthorizationFailed);
-        let read = try_read_all(&globex, "invoices", &[]);
-        assert!(read.iter().flatten().all(|read| read.offset == 0), "{read:?}");
-        (read.err() == Some(denied)).then_some(())
-    });
+    assert_eq!(texts(&read_all(&globex, "invoices", &[0], 1)), ["before"]);
     assert!(try_produce(&globex, "orders", &[("message.timeout.ms", "2000")], "held").is_err());
 
     nodes.extend(["notary", "observer"].map(|name| organisations.spawn_corruptible(name)));
@@ -81,6 +76,8 @@ fn an_organisation_works_alone_and_its_private_topics_leave_no_trace_elsewhere()
         (http::metric(&at_acme, "waybill_restrictions_pending") == Some(0.0)).then_some(())
     });
     expect_receipt(&organisations, "notary", "orders", 3);
+    let denied = KafkaError::MetadataFetch(RDKafkaErrorCode::TopicAuthorizationFailed);
+    assert_eq!(try_read_all(&globex, "acme.invoices", &[]), Err(denied));
 
     let log = fs::read_to_string(organisations.log("acme")).expect("a log");
     let shared = &marks_of(&log, "orders")[..2];
@@ -91,7 +88,20 @@ fn an_organisation_works_alone_and_its_private_topics_leave_no_trace_elsewhere()
     }
 
     // The first grant publishes a topic, with its offsets, its groups and its contract.
-    let export = ["receipt", "export", "--topic", salaries, "--offset", "0", "-o", "r.receipt", "--node", &at_acme];
+    let export = [
+        "receipt",
+        "export",
+        "--topic",
+        salaries,
+        "--partition",
+        "0",
+        "--offset",
+        "0",
+        "-o",
+        "r.receipt",
+        "--node",
+        &at_acme,
+    ];
     assert!(organisations.try_waybill(&export).stderr.contains("has never been shared or offered"));
     wire::set_read_acl(&acme, "Org:globex", salaries, true);
     let read = read_all(&globex, &format!("acme.{salaries}"), &[0], 3);
@@ -135,7 +145,20 @@ fn works_alone(organisations: &Organisations) {
 /// Waits until a node exports the receipt of an offset, and verifies it.
 fn expect_receipt(organisations: &Organisations, name: &str, topic: &str, offset: i64) {
     let (node, offset) = (organisations.http(name), offset.to_string());
-    let export = ["receipt", "export", "--topic", topic, "--offset", &offset, "-o", "r.receipt", "--node", &node];
+    let export = [
+        "receipt",
+        "export",
+        "--topic",
+        topic,
+        "--partition",
+        "0",
+        "--offset",
+        &offset,
+        "-o",
+        "r.receipt",
+        "--node",
+        &node,
+    ];
     eventually(&format!("{name} has a receipt of {topic}"), LIMIT, || {
         organisations.try_waybill(&export).status.success().then_some(())
     });

@@ -1,8 +1,7 @@
 //! A topic changes between the network's ordering and its owner's while clients use it.
 
-use rdkafka::types::RDKafkaErrorCode;
 use waybill_compat_tests::librdkafka::{
-    alter_topic, create_topic, produce_texts, read_all, replicas, texts, try_alter_topic,
+    alter_topic, create_topic, produce_texts, read_all, replicas, texts, topic_setting,
 };
 use waybill_compat_tests::organisations::{ACME_NODES, Organisations, Process, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
@@ -46,11 +45,14 @@ fn the_ordering_changes_under_load_and_any_one_of_three_own_nodes_may_be_killed(
     assert_eq!(texts(&read_all(&organisations.kafka("globex"), "acme._prices", &[0], 2)), ["private", "shared"]);
 
     exchange::over(&organisations, ("acme", "globex"), "orders", PARTITIONS, |exchange| {
-        let by_owner = [("waybill.ordering", "owner")];
-        assert_eq!(try_alter_topic(&acme, "orders", &by_owner), Err(RDKafkaErrorCode::InvalidConfig));
+        let asks_for_owner = || {
+            alter_topic(&acme, "orders", &[("waybill.ordering", "owner")]);
+            topic_setting(&acme, "orders", "waybill.ordering").filter(|ordering| ordering == "owner")
+        };
+        assert_eq!(asks_for_owner(), None, "globex has not agreed");
         organisations.waybill(&["access", "consent", "acme.orders", "--node", &at_globex]);
         exchange.during("the change to the owner", || {
-            eventually("acme has the consent", LIMIT, || try_alter_topic(&acme, "orders", &by_owner).ok());
+            eventually("acme has the consent", LIMIT, asks_for_owner);
             expect("orders", true);
         });
         for name in ACME_NODES {
