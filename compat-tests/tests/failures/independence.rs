@@ -76,8 +76,8 @@ fn an_organisation_works_alone_and_its_private_topics_leave_no_trace_elsewhere()
         (http::metric(&at_acme, "waybill_restrictions_pending") == Some(0.0)).then_some(())
     });
     expect_receipt(&organisations, "notary", "orders", 3);
-    let denied = KafkaError::MetadataFetch(RDKafkaErrorCode::TopicAuthorizationFailed);
-    assert_eq!(try_read_all(&globex, "acme.invoices", &[]), Err(denied));
+    let hidden = KafkaError::MetadataFetch(RDKafkaErrorCode::UnknownTopicOrPartition);
+    assert_eq!(try_read_all(&globex, "acme.invoices", &[]), Err(hidden));
 
     let log = fs::read_to_string(organisations.log("acme")).expect("a log");
     let shared = &marks_of(&log, "orders")[..2];
