@@ -16,7 +16,7 @@
 //! | `succession`, `rules` | votes for a ledger's next epoch; decides when newer rules apply |
 //! | `router`, `services`, `serving` | passes on what peers send; knows who answers a call; answers calls about ledgers |
 //! | `pings`, `contacts`, `presence` | finds out which peers respond, and which of our own nodes serve clients |
-//! | `probes`, `hand_over` | measures load; gives up views under load |
+//! | `probes`, `hand_over`, `reclaim` | measures load; gives up views under load; asks for the views of our own partitions back |
 //! | `activity`, `selection` | finds the replicas that periodic work of upper layers concerns |
 
 mod activity;
@@ -31,6 +31,7 @@ mod pings;
 mod placement;
 mod presence;
 mod probes;
+mod reclaim;
 mod recovery;
 mod replicas;
 mod router;

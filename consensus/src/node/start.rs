@@ -7,6 +7,7 @@ use super::network::{self, Network};
 use super::pings::Liveness;
 use super::placement::Placer;
 use super::presence::Presence;
+use super::reclaim::Reclaimer;
 use super::recovery::{Notes, Shortener};
 use super::replicas::Replicas;
 use super::router::Router;
@@ -15,7 +16,7 @@ use super::services::{Clearing, Services};
 use super::starter::{Starter, Unstarted};
 use super::storage::Storage;
 use super::succession::Succession;
-use super::{Node, Parts, hand_over, probes, serving};
+use super::{Node, Parts, hand_over, probes, reclaim, serving};
 use crate::events::EventSender;
 use crate::load::Load;
 use crate::peers::{Limits, Peers};
@@ -147,6 +148,7 @@ async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<
     serving::register(&services, &replicas, network.global());
     probes::register(&services, &network, &load);
     hand_over::register(&services, &replicas);
+    reclaim::register(&services, &replicas);
     let router = Router {
         replicas: replicas.clone(),
         services: services.clone(),
@@ -186,6 +188,9 @@ async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<
     work.restarting("presence", (presence.clone(), peers.clone()), |(presence, peers)| presence.poll(peers));
     let succession = Succession::new(network.clone(), replicas.clone(), upgrades.clone(), peers.clone());
     work.restarting("succession", succession, Succession::drive);
+    let reclaimer =
+        Reclaimer { replicas: replicas.clone(), peers: peers.clone(), load: load.clone(), tasks: work.clone() };
+    work.restarting("reclaim", reclaimer, Reclaimer::drive);
     let shortener = Shortener {
         notes: Notes::of(&dir.join("journal")),
         segment_bytes,

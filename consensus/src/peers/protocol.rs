@@ -72,6 +72,8 @@ pub enum Service {
     Holdings = 17,
     /// How many batches the node's organisation would lose with some of its nodes.
     OnlyCopies = 18,
+    /// The caller, a node of their owner, asks for the views of some partitions back.
+    Reclaim = 29,
 }
 
 impl Service {
@@ -92,6 +94,7 @@ impl Service {
             | Service::Cut
             | Service::Load
             | Service::HandOver
+            | Service::Reclaim
             | Service::OnlyCopies => false,
         }
     }
@@ -111,6 +114,7 @@ impl Service {
             | Service::Detector
             | Service::Load
             | Service::HandOver
+            | Service::Reclaim
             | Service::Proposals
             | Service::Holdings
             | Service::OnlyCopies => Protocol::Second,

@@ -37,6 +37,8 @@ pub(super) enum Arrived {
     PeerFellSilent,
     /// A node, which may be ours, gives up its view.
     HandedOver(NodeId, Epoch, View),
+    /// The owner's node, which is in this view, asks for the next one of its own.
+    Reclaimed(NodeId, Epoch, View),
 }
 
 /// The sending side.
@@ -60,6 +62,7 @@ struct Queues {
     anchored: Option<Height>,
     peer_fell_silent: bool,
     handed_over: Option<Arrived>,
+    reclaimed: Option<Arrived>,
     closed: bool,
 }
 
@@ -112,6 +115,11 @@ impl Inbox {
         self.change(|queues| queues.handed_over = Some(Arrived::HandedOver(from, epoch, view)));
     }
 
+    /// The owner's node asks for the view back.
+    pub(crate) fn reclaimed(&self, from: NodeId, epoch: Epoch, view: View) {
+        self.change(|queues| queues.reclaimed = Some(Arrived::Reclaimed(from, epoch, view)));
+    }
+
     fn change(&self, change: impl FnOnce(&mut Queues)) {
         let mut queues = self.queues.lock();
         if queues.closed {
@@ -152,8 +160,8 @@ impl InboxReader {
         if std::mem::take(&mut queues.peer_fell_silent) {
             return Some(Arrived::PeerFellSilent);
         }
-        if let Some(handed_over) = queues.handed_over.take() {
-            return Some(handed_over);
+        if let Some(about_view) = queues.handed_over.take().or_else(|| queues.reclaimed.take()) {
+            return Some(about_view);
         }
         let Queues { peers, last, .. } = &mut *queues;
         let before = last.unwrap_or(NodeId(u32::MAX));
@@ -175,6 +183,7 @@ impl InboxReader {
                 || queues.anchored.is_some()
                 || queues.peer_fell_silent
                 || queues.handed_over.is_some()
+                || queues.reclaimed.is_some()
                 || queues.leave_segments_before.is_some()
                 || queues.peers.values().any(|queue| queue.connected || !queue.messages.is_empty())
         };

@@ -174,6 +174,13 @@ impl Voting {
         }
     }
 
+    /// The owner's node asks for the view back.
+    pub(super) fn on_reclaimed(&mut self, node: NodeId, epoch: Epoch, view: View) {
+        if let Some(index) = self.config.membership.index_of(node).filter(|_| epoch == self.epoch()) {
+            self.tell(Input::Reclaimed { from: index as ReplicaIndex, view });
+        }
+    }
+
     /// A record is in the journal, durable or only written.
     pub(super) fn on_recorded(&mut self, core: CoreNumber, id: PersistId, durable: bool) {
         if core == self.core_number {

@@ -26,6 +26,7 @@ impl Task {
                 Some(Arrived::Anchored(height)) => self.on_anchored(height),
                 Some(Arrived::PeerFellSilent) => self.voting.fit_timeout(self.clock.now_ms()),
                 Some(Arrived::HandedOver(from, epoch, view)) => self.voting.on_handed_over(from, epoch, view),
+                Some(Arrived::Reclaimed(from, epoch, view)) => self.voting.on_reclaimed(from, epoch, view),
                 None => break,
             }
         }

@@ -1,0 +1,127 @@
+//! The owner's node asks for the views of its partitions back, once it has returned and is healthy.
+//!
+//! Its producers wait least when it is the primary. The other replicas agree after a pause that doubles with each view that it gets, so
+//! a faulty owner gains little. It does not ask while it would [hand the view over](super::hand_over) again.
+
+use super::replicas::Replicas;
+use super::services::Services;
+use crate::load::{Load, milliseconds};
+use crate::peers::{Peers, Service};
+use crate::replica::{Progress, ReplicaHandle};
+use bytes::Bytes;
+use std::collections::{BTreeMap, HashMap};
+use std::future::ready;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use waybill_pbft::{RECLAIM_PAUSE_MS, RECLAIM_PAUSE_MS_MAX, View, primary_of};
+use waybill_tasks::Tasks;
+use waybill_types::{Codec, Epoch, LedgerId, NodeId, Rules};
+
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// A node whose work waits longer than this is not fit to lead: a quarter of the view time-out.
+const WAIT_MS_MAX: f64 = 250.0;
+/// Views that are asked for at one look. Each costs all replicas signatures and syncs.
+const AT_ONCE_MAX: usize = 32;
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A ledger, and the epoch and view that the asker is in.
+type Request = Vec<(LedgerId, (Epoch, View))>;
+
+#[derive(Clone)]
+pub(super) struct Reclaimer {
+    pub(super) replicas: Arc<Replicas>,
+    pub(super) peers: Peers,
+    pub(super) load: Arc<Load>,
+    /// For the calls.
+    pub(super) tasks: Tasks,
+}
+
+/// When to ask for a view. The pause doubles after each request, as it does at the replicas that refuse.
+struct Due {
+    view: (Epoch, View),
+    since: Instant,
+    pause_ms: u64,
+}
+
+impl Reclaimer {
+    pub(super) async fn drive(self) {
+        let mut due = HashMap::new();
+        loop {
+            tokio::time::sleep(LOOK_EVERY).await;
+            self.look(&mut due);
+        }
+    }
+
+    /// A ledger stays in `due` only while we are fit to lead it, so the first pause is also the time for which we have been.
+    fn look(&self, due: &mut HashMap<LedgerId, Due>) {
+        let (mut before, mut led_by_others) = (std::mem::take(due), Vec::new());
+        if self.load.waits().is_none_or(|waits| milliseconds(waits.total_us()) > WAIT_MS_MAX) {
+            return;
+        }
+        self.replicas.for_each(|replica| {
+            let Progress { view, member, primary, behind, halted, .. } = *replica.progress.borrow();
+            if view > 0 && member && !(primary || behind || halted) && may_reclaim(replica, self.peers.me()) {
+                led_by_others.push((replica.clone(), view));
+            }
+        });
+        let (mut requests, mut asked) = (BTreeMap::<NodeId, Request>::new(), 0);
+        for (replica, view) in led_by_others {
+            let (ledger, members) = (replica.ledger, replica.membership());
+            let rivals = [view, 1].map(|view| primary_in(&replica, view));
+            if rivals.into_iter().flatten().any(|rival| self.load.is_busier_than(rival)) {
+                continue;
+            }
+            let view = (members.epoch, view);
+            let known = before.remove(&ledger).filter(|known| known.view == view);
+            let mut next = known.unwrap_or(Due { view, since: Instant::now(), pause_ms: RECLAIM_PAUSE_MS });
+            if next.since.elapsed() >= Duration::from_millis(next.pause_ms) && asked < AT_ONCE_MAX {
+                asked += 1;
+                (next.since, next.pause_ms) = (Instant::now(), (2 * next.pause_ms).min(RECLAIM_PAUSE_MS_MAX));
+                tracing::debug!(%ledger, view = view.1, "asking for the view back");
+                metrics::counter!("waybill_pbft_views_reclaimed_total").increment(1);
+                for backup in members.members.iter().filter(|member| member.node != self.peers.me()) {
+                    requests.entry(backup.node).or_default().push((ledger, view));
+                }
+            }
+            due.insert(ledger, next);
+        }
+        for (backup, request) in requests {
+            let peers = self.peers.clone();
+            self.tasks
+                .job("reclaim", async move { peers.call(backup, Service::Reclaim, request.to_bytes(), TIMEOUT).await });
+        }
+    }
+}
+
+/// Hears of the views that owners ask for.
+pub(super) fn register(services: &Services, replicas: &Arc<Replicas>) {
+    let replicas = replicas.clone();
+    services.register(Service::Reclaim, move |from, request| ready(on_reclaimed(&replicas, from.node, &request)));
+}
+
+/// The core checks whether the present primary has had its time.
+fn on_reclaimed(replicas: &Replicas, from: NodeId, request: &Bytes) -> Option<Bytes> {
+    let request = Request::from_bytes(request).ok().filter(|request| request.len() <= AT_ONCE_MAX)?;
+    for (ledger, (epoch, view)) in request {
+        if let Some(replica) = replicas.get(ledger).filter(|replica| may_reclaim(replica, from)) {
+            replica.inbox.reclaimed(from, epoch, view);
+        }
+    }
+    Some(true.to_bytes())
+}
+
+/// Whether a node is the primary of view 0 of a partition that its organisation owns, and orders with others.
+fn may_reclaim(replica: &ReplicaHandle, node: NodeId) -> bool {
+    let members = replica.membership();
+    let org = members.members.iter().find(|member| member.node == node).map(|member| &member.org);
+    replica.ledger != LedgerId::SYSTEM
+        && primary_in(replica, 0) == Some(node)
+        && !members.is_of_one_organisation()
+        && replica.reader.rules().is_some_and(Rules::know_owner_ordering)
+        && replica.reader.config().is_some_and(|config| Some(&config.owner) == org)
+}
+
+fn primary_in(replica: &ReplicaHandle, view: View) -> Option<NodeId> {
+    let members = replica.membership();
+    members.members.get(usize::from(primary_of(replica.ledger, members.size(), view))).map(|member| member.node)
+}
