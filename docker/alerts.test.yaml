@@ -287,7 +287,19 @@ tests:
         eval_time: 6m
         exp_alerts:
           - exp_labels: {instance: acme, job: waybill, kind: no-quorum}
-            exp_annotations: {summary: "acme reaches too few nodes to order anything"}
+            exp_annotations: {summary: "acme reaches too few nodes for the system ledger"}
+
+  - interval: 1m
+    input_series:
+      - series: 'waybill_partition_unwritable{instance="acme", job="waybill", topic="orders", owner="acme", partition="0", node="3", organisation="notary"}'
+        values: "_x3 1x10"
+    alert_rule_test:
+      - {alertname: WaybillUnwritable, eval_time: 3m, exp_alerts: []}
+      - alertname: WaybillUnwritable
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill, topic: orders, owner: acme, node: "3", organisation: notary}
+            exp_annotations: {summary: "acme cannot write to orders, which waits for node 3 of notary"}
 
   - interval: 1m
     input_series:

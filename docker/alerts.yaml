@@ -100,7 +100,12 @@ groups:
         expr: waybill_problem{kind="no-quorum"} == 1
         for: 1m
         annotations:
-          summary: "{{ $labels.instance }} reaches too few nodes to order anything"
+          summary: "{{ $labels.instance }} reaches too few nodes for the system ledger"
+      - alert: WaybillUnwritable
+        expr: count without (partition) (waybill_partition_unwritable) > 0
+        for: 1m
+        annotations:
+          summary: "{{ $labels.instance }} cannot write to {{ $labels.topic }}, which waits for node {{ $labels.node }} of {{ $labels.organisation }}"
       - alert: WaybillTaskFails
         expr: waybill_problem{kind="tasks-failed"} == 1
         for: 2m

@@ -11,7 +11,7 @@ use waybill_broker::broker::Broker;
 use waybill_broker::observe::lag::{Backlog, Reader};
 use waybill_consensus::peers::About;
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_node::health::{self, Kind};
+use waybill_node::health::{self, Kind, Unwritable};
 use waybill_node::ledgers::Ledgers;
 use waybill_node::reconcile::Status;
 use waybill_tasks::spawn_blocking;
@@ -37,6 +37,7 @@ fn page(broker: &Broker, recorded: &PrometheusHandle) -> String {
     readiness(&mut page, broker);
     peers(&mut page, &broker.ledgers);
     replicas(&mut page, broker);
+    unwritable(&mut page, broker);
     backlogs(&mut page, broker);
     events(&mut page, &broker.ledgers);
     page.finish()
@@ -117,6 +118,26 @@ fn replicas(page: &mut Page, broker: &Broker) {
             && replica.membership().members.iter().any(|member| !in_sync.contains(replica.ledger, member.node))
     };
     page.metric("waybill_under_replicated_partitions").add(&[], replicas.iter().filter(is_under_replicated).count());
+}
+
+fn unwritable(page: &mut Page, broker: &Broker) {
+    let mut samples = page.metric("waybill_partition_unwritable");
+    for Unwritable { topic, partitions, waits_for } in broker.health.quorums.unwritable() {
+        for partition in &partitions {
+            for (node, org) in &waits_for.0 {
+                samples.add(
+                    &[
+                        ("topic", &topic.name),
+                        ("owner", &topic.owner),
+                        ("partition", partition),
+                        ("node", node),
+                        ("organisation", org),
+                    ],
+                    1,
+                );
+            }
+        }
+    }
 }
 
 fn backlogs(page: &mut Page, broker: &Broker) {

@@ -10,6 +10,7 @@ use maud::{DOCTYPE, Markup, html};
 /// The script refreshes the elements `menu` and `content`, and after a change `notice` too.
 pub(super) fn frame(visit: &Visit, page: &Page, notice: Option<Notice>) -> Markup {
     let ledgers = visit.ledgers();
+    let unwritable: usize = visit.unwritable().iter().map(|(_, stalled)| stalled.partitions.len()).sum();
     let body = html! {
         a.skip href="#content" { "Skip to content" }
         header.top {
@@ -34,7 +35,15 @@ pub(super) fn frame(visit: &Visit, page: &Page, notice: Option<Notice>) -> Marku
                 None => {},
             }
         }
-        main #content tabindex="-1" { h1 { (text(&page.title)) } (page.body) }
+        main #content tabindex="-1" {
+            @if unwritable > 0 {
+                p #unwritable .bad data-key="unwritable" {
+                    (number(unwritable)) " partition(s) cannot be written. " a href="/" { "See whom they wait for." }
+                }
+            }
+            h1 { (text(&page.title)) }
+            (page.body)
+        }
     };
     document(&format!("{} · {}", page.title, ledgers.org), body)
 }

@@ -1,6 +1,9 @@
 //! Metadata, versions 0 to 13. Any gateway can submit to any partition, so the brokers and leaders that a client sees
 //! are all gateways of its own organisation.
 //!
+//! A partition that cannot be written has no in-sync replicas, and those that it waits for are offline. It keeps its leader and has no
+//! error, since clients would stop reading it too.
+//!
 //! If both the client and the node allow automatic creation, an unknown topic appears as an empty one. It is not
 //! created yet, because consumers and producers send the same request. The first Produce creates it.
 
@@ -149,13 +152,18 @@ pub(super) fn described(
         if !replicas.contains(&leader) {
             replicas.push(leader);
         }
+        let stall = started.as_ref().ok().and_then(|partition| in_sync.stall(&partition.replica));
+        let is_awaited =
+            |node: &NodeId| *node != leader && stall.as_ref().is_some_and(|it| it.waits_for.0.contains_key(node));
+        let synced = replicas.iter().filter(|node| stall.is_none() && in_sync.contains(ledger, **node));
+        let offline = replicas.iter().filter(|node| !in_sync.is_online(**node) || is_awaited(node));
         MetadataResponsePartition::default()
             .with_partition_index(index as i32)
             .with_leader_id(id(&leader))
             .with_leader_epoch(started.map_or(-1, |partition| partition.leader_epoch()))
             .with_replica_nodes(replicas.iter().map(id).collect())
-            .with_isr_nodes(replicas.iter().filter(|node| in_sync.contains(ledger, **node)).map(id).collect())
-            .with_offline_replicas(replicas.iter().filter(|node| !in_sync.is_online(**node)).map(id).collect())
+            .with_isr_nodes(synced.map(id).collect())
+            .with_offline_replicas(offline.map(id).collect())
     });
     MetadataResponseTopic::default()
         .with_name(Some(TopicName(StrBytes::from_string(named.name.clone()))))

@@ -201,8 +201,10 @@ impl Broker {
             consensus.balance_load();
         }
         let batch_bytes = settings.batches_in_flight_bytes;
+        let health = Monitor::new(ledgers.clone(), reconciler.clone());
+        let quorums = health.quorums.clone();
         let broker = Broker {
-            exchange: Exchange::new(ledgers.clone(), payloads, checker.clone(), batch_bytes, tasks.clone()),
+            exchange: Exchange::new(ledgers.clone(), payloads, checker.clone(), batch_bytes, quorums, tasks.clone()),
             txns: TxnCoordinator::new(ledgers.clone(), groups.clone(), commits.clone(), timeout_ms_max, tasks.clone()),
             gate: Arc::new(Gate::new(naming.clone(), settings.permissions.clone(), detection.clone())),
             topics: Topics { ledgers: ledgers.clone(), naming: naming.clone(), settings: settings.clone(), copy_rule },
@@ -212,7 +214,7 @@ impl Broker {
             quotas: Quotas::new(ledgers.clone()),
             producer_ids: ProducerIds::new(ledgers.clone()),
             alerts: Alerts::new(ledgers.clone()),
-            health: Monitor::new(ledgers.clone(), reconciler.clone()),
+            health,
             reconciler,
             lag: Lag::default(),
             dir,

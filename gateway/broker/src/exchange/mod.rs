@@ -1,10 +1,8 @@
 //! The data paths. Produced batches are stored by the connector and announced on their partition's ledger
 //! ([`publish`]). Fetched batches are pulled from their sender and verified against the ledger ([`deliver`]).
-//! [`quorums`] tells when a partition cannot order a batch.
 
 pub mod deliver;
 pub mod publish;
-pub mod quorums;
 pub mod starts;
 
 use crate::access::Authorised;
@@ -18,6 +16,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use waybill_node::contracts::payloads::Checker;
 use waybill_node::delivery::claims;
+use waybill_node::health::Quorums;
 use waybill_node::ledgers::{Ledgers, Partition};
 use waybill_node::names::NamedTopic;
 use waybill_node::payloads::Payloads;
@@ -45,7 +44,7 @@ pub struct Exchange {
     /// The producers whose first batches are not on the ledger yet.
     pub starts: starts::Starts,
     /// The partitions that cannot order anything now.
-    pub quorums: Arc<quorums::Quorums>,
+    pub quorums: Arc<Quorums>,
     /// None for a witness.
     connector: Option<Arc<dyn Payloads>>,
     checker: Arc<Checker>,
@@ -69,12 +68,13 @@ impl Exchange {
         connector: Option<Arc<dyn Payloads>>,
         checker: Arc<Checker>,
         room_bytes: usize,
+        quorums: Arc<Quorums>,
         tasks: Tasks,
     ) -> Self {
         Exchange {
             tasks,
             redirects: Redirects::new(ledgers.clone()),
-            quorums: Arc::new(quorums::Quorums::new(ledgers.consensus.clone())),
+            quorums,
             starts: starts::Starts::default(),
             ledgers,
             connector,

@@ -4,6 +4,7 @@
 //! asked how far it is: it has signed the checkpoints up to there, or fetched their certificates. An idle partition has no new
 //! checkpoints, so nobody is asked about it.
 
+use super::quorums::{Quorums, Stall};
 use futures_util::{StreamExt, stream};
 use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +13,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use waybill_consensus::node::{Activity, Node};
 use waybill_consensus::peers::Service;
+use waybill_consensus::replica::ReplicaHandle;
 use waybill_types::{Codec, Height, LedgerId, NodeId};
 
 /// A replica that has not reached a checkpoint after this time is out of sync: Kafka's `replica.lag.time.max.ms`.
@@ -30,15 +32,19 @@ pub(super) type Lagging = Arc<RwLock<BTreeSet<Replica>>>;
 
 /// Says which replicas are in sync. Made for one request.
 pub struct InSync {
-    node: Node,
+    quorums: Arc<Quorums>,
     online: Vec<NodeId>,
     lagging: Lagging,
 }
 
 impl InSync {
-    pub(super) fn new(node: &Node, lagging: &Lagging) -> Self {
-        let online = node.contacts().into_iter().map(|contact| contact.node).chain([node.id()]).collect();
-        InSync { node: node.clone(), online, lagging: lagging.clone() }
+    pub(super) fn new(quorums: &Arc<Quorums>, lagging: &Lagging) -> Self {
+        InSync { quorums: quorums.clone(), online: quorums.online(), lagging: lagging.clone() }
+    }
+
+    /// Why a partition cannot be written now, if it cannot.
+    pub fn stall(&self, replica: &ReplicaHandle) -> Option<Stall> {
+        self.quorums.check_among(replica, &self.online).err()
     }
 
     /// Whether a node is this one, or is connected and responds.
@@ -48,8 +54,9 @@ impl InSync {
 
     /// Whether a node's copy of a ledger is in sync.
     pub fn contains(&self, ledger: LedgerId, node: NodeId) -> bool {
-        if node == self.node.id() {
-            return self.node.replica(ledger).is_none_or(|replica| !replica.progress().borrow().halted);
+        let me = self.quorums.node();
+        if node == me.id() {
+            return me.replica(ledger).is_none_or(|replica| !replica.progress().borrow().halted);
         }
         self.is_online(node) && !self.lagging.read().contains(&(ledger, node))
     }
@@ -71,7 +78,8 @@ struct Unconfirmed {
 }
 
 /// Keeps `lagging` current, for ever.
-pub(super) async fn follow(node: &Node, lagging: &Lagging) {
+pub(super) async fn follow(quorums: &Arc<Quorums>, lagging: &Lagging) {
+    let node = quorums.node();
     let mut activity = Activity::new(node);
     let mut unconfirmed = Unconfirmed { missed: BTreeMap::new(), lagging: lagging.clone() };
     // The last certificate that was looked at. A change of the system ledger reports idle partitions as active.
@@ -89,7 +97,7 @@ pub(super) async fn follow(node: &Node, lagging: &Lagging) {
                 }
             }
         }
-        let in_sync = InSync::new(node, lagging);
+        let in_sync = InSync::new(quorums, lagging);
         let due = unconfirmed.due(now, |peer| in_sync.is_online(peer));
         let ask = |replica| async move { (replica, height_of(node, replica).await) };
         let mut answers = stream::iter(due).map(ask).buffer_unordered(QUESTIONS_AT_ONCE);

@@ -10,16 +10,19 @@
 //! | `catch_up` | when clients are let in, and whether the node has what it has missed |
 //! | [`disk`] | free space |
 //! | `in_sync` | which replicas of a partition keep up: Kafka's ISR |
+//! | `quorums` | which partitions cannot be written, and whom they wait for |
 
 mod catch_up;
 pub mod disk;
 mod in_sync;
 mod peers;
 mod problem;
+mod quorums;
 
 pub use in_sync::InSync;
 pub use peers::{Peer, clock_offset_ms, peers};
 pub use problem::{Health, Kind, Problem};
+pub use quorums::{Awaited, Quorums, Stall, Unwritable};
 
 use crate::ledgers::Ledgers;
 use crate::reconcile::{Reconciler, Status};
@@ -44,6 +47,8 @@ const LOG_AGAIN_AFTER: Duration = Duration::from_secs(600);
 /// Watches one node. Clones share their state.
 #[derive(Clone)]
 pub struct Monitor {
+    /// The partitions that cannot order anything now.
+    pub quorums: Arc<Quorums>,
     ledgers: Ledgers,
     reconciler: Option<Arc<Reconciler>>,
     stage: watch::Sender<Stage>,
@@ -56,7 +61,8 @@ impl Monitor {
     pub fn new(ledgers: Ledgers, reconciler: Option<Arc<Reconciler>>) -> Self {
         let halted = Selection::new(&ledgers.consensus, |_, replica| replica.progress().borrow().halted);
         let (stage, lagging) = Default::default();
-        Monitor { ledgers, reconciler, stage, lagging, halted: Arc::new(halted.into()) }
+        let quorums = Arc::new(Quorums::new(ledgers.consensus.clone()));
+        Monitor { quorums, ledgers, reconciler, stage, lagging, halted: Arc::new(halted.into()) }
     }
 
     /// Everything that is wrong now. Reads only memory.
@@ -84,10 +90,11 @@ impl Monitor {
             (stage == Stage::CatchingUp).then(Problem::behind),
             copying.filter(|_| stage == Stage::Current).map(Problem::copying),
         ];
-        let failed = node.tasks().failed();
+        let (failed, unwritable) = (node.tasks().failed(), self.quorums.unwritable());
         let warnings = [
             (!away.is_empty()).then(|| Problem::peers_away(&away)),
             self.lacks_quorum(&peers).then(Problem::no_quorum),
+            (!unwritable.is_empty()).then(|| Problem::unwritable(&unwritable, node.org())),
             (!wrong_clocks.is_empty()).then(|| Problem::peer_clocks(&wrong_clocks)),
             (halted_partitions > 0).then(|| Problem::partitions_halted(halted_partitions)),
             (!failed.is_empty()).then(|| Problem::tasks_failed(&failed)),
@@ -108,7 +115,7 @@ impl Monitor {
         2 * refusing.len() > all.len()
     }
 
-    /// Whether too few replicas of the system ledger are connected. Most partitions are ordered by the same organisations.
+    /// Whether too few replicas of the system ledger are connected.
     fn lacks_quorum(&self, peers: &[Peer]) -> bool {
         self.ledgers.consensus.replica(LedgerId::SYSTEM).is_some_and(|system| {
             let membership = system.membership();
@@ -119,7 +126,7 @@ impl Monitor {
 
     /// Which replicas are in sync now.
     pub fn in_sync(&self) -> InSync {
-        InSync::new(&self.ledgers.consensus, &self.lagging)
+        InSync::new(&self.quorums, &self.lagging)
     }
 
     /// Waits until the node can serve reads, with or without the others.
@@ -150,7 +157,7 @@ impl Monitor {
     pub async fn follow(self) {
         tokio::select! {
             () = catch_up::follow(&self.ledgers, &self.stage) => {}
-            () = in_sync::follow(&self.ledgers.consensus, &self.lagging) => {}
+            () = in_sync::follow(&self.quorums, &self.lagging) => {}
             () = self.log_problems() => {}
         }
     }

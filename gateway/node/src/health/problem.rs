@@ -1,8 +1,12 @@
 //! What can be wrong, and how `/readyz`, the log and the web page say it.
 
-use super::Peer;
+use super::{Peer, Unwritable};
 use crate::reconcile::{Copying, Refusing, Shortfall};
 use std::fmt;
+use waybill_types::OrgId;
+
+/// How many topics a warning names.
+const TOPICS_NAMED_MAX: usize = 10;
 
 /// The result of a check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -44,8 +48,10 @@ pub enum Kind {
     Copying,
     /// Other nodes are not connected.
     PeersAway,
-    /// Too few are connected to order anything.
+    /// Too few are connected to order anything on the system ledger.
     NoQuorum,
+    /// Partitions cannot be written.
+    Unwritable,
     /// Other nodes' clocks are off.
     PeerClock,
     /// Replicas of partitions have stopped on this node.
@@ -179,7 +185,21 @@ impl Problem {
     }
 
     pub(super) fn no_quorum() -> Self {
-        Self::new(Kind::NoQuorum, "too few nodes are connected for a quorum: writes wait until more are back")
+        let text = "too few nodes are connected for a quorum of the system ledger: changes that concern other organisations wait \
+                    until more are back";
+        Self::new(Kind::NoQuorum, text)
+    }
+
+    pub(super) fn unwritable(all: &[Unwritable], we: &OrgId) -> Self {
+        let describe = |stalled: &Unwritable| {
+            let Unwritable { topic, waits_for, .. } = stalled;
+            let owner = if topic.owner == *we { String::new() } else { format!(" of {}", topic.owner) };
+            format!("{}{owner} ({}) waits for {waits_for}", topic.name, stalled.ranges())
+        };
+        let mut named: Vec<_> = all.iter().take(TOPICS_NAMED_MAX).map(describe).collect();
+        named.extend((all.len() > named.len()).then(|| "waybill_partition_unwritable names the others".to_owned()));
+        let count: usize = all.iter().map(|stalled| stalled.partitions.len()).sum();
+        Self::new(Kind::Unwritable, format!("{count} partition(s) cannot be written: {}", named.join("; ")))
     }
 
     /// Each peer comes with its clock minus the median.

@@ -1,28 +1,36 @@
-//! Tells when a partition's cluster cannot order anything, so that producers need not wait to find out.
+//! Tells which partitions cannot order anything, and whom they wait for. Producers, Metadata, `/readyz`, the metrics and the web page
+//! all ask here.
 //!
-//! Mostly the links show that. A replica can also be connected and not vote. So after a time-out we submit a transaction
+//! Mostly the links show it. A replica can also be connected and not vote. So after a time-out we submit a transaction
 //! without effect, and the partition counts as stalled until that is executed.
 
+use crate::ledgers::Partition;
 use dashmap::DashMap;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::fmt;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time::{Instant, timeout_at};
-use waybill_consensus::node::Node;
-use waybill_consensus::replica::Executed;
-use waybill_node::ledgers::Partition;
+use waybill_consensus::node::{Node, Selection};
+use waybill_consensus::replica::{Executed, Progress, ReplicaHandle};
+use waybill_ledger::contract::Topic;
 use waybill_types::txn::TxnId;
-use waybill_types::{LedgerId, Rules, Transaction};
+use waybill_types::{LedgerId, NodeId, OrgId, Rules, Transaction};
 
 /// How often a waiting request looks at the links.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// How long a probe may take, since the time-out before it may have been a short one.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
 
-/// Watches the clusters of the partitions that a node writes to.
+/// Watches the clusters of a node's partitions.
 pub struct Quorums {
     node: Node,
     probes: DashMap<LedgerId, Probe>,
+    /// The ledgers with a replica that is no longer in the network.
+    bereft: Mutex<Selection>,
 }
 
 struct Probe {
@@ -30,16 +38,37 @@ struct Probe {
     executed: oneshot::Receiver<Executed>,
 }
 
-impl Probe {
-    fn is_waiting(&mut self) -> bool {
-        matches!(self.executed.try_recv(), Err(TryRecvError::Empty))
-    }
+/// Why a partition cannot be written now. It displays as a sentence.
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{cause}: it waits for {waits_for}")]
+pub struct Stall {
+    cause: String,
+    /// The replicas that are away or, if all are connected, all others. It may need only some of them.
+    pub waits_for: Awaited,
+}
+
+/// Nodes with their organisations, in the order of their ids. It displays as a list.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Awaited(pub BTreeMap<NodeId, OrgId>);
+
+/// Partitions of one topic that wait for the same nodes.
+#[derive(Clone, Debug)]
+pub struct Unwritable {
+    /// The topic.
+    pub topic: Arc<Topic>,
+    /// In ascending order.
+    pub partitions: Vec<u32>,
+    /// The nodes.
+    pub waits_for: Awaited,
 }
 
 impl Quorums {
-    /// Knows of no stalled partition.
-    pub fn new(node: Node) -> Self {
-        Quorums { node, probes: DashMap::new() }
+    pub(super) fn new(node: Node) -> Self {
+        let bereft = Selection::new(&node, |node, replica| {
+            let roster = node.roster();
+            replica.membership().members.iter().any(|member| roster.member(member.node).is_none())
+        });
+        Quorums { node, probes: DashMap::new(), bereft: bereft.into() }
     }
 
     /// The node whose links count.
@@ -48,19 +77,32 @@ impl Quorums {
     }
 
     /// Says why a batch would not be ordered now, if that is known.
-    pub fn check(&self, partition: &Partition) -> Result<(), String> {
-        self.check_links(partition)?;
-        let ledger = partition.replica.ledger;
-        if !self.probes.contains_key(&ledger) {
-            return Ok(());
-        }
-        self.probes.remove_if_mut(&ledger, |_, probe| !probe.is_waiting());
-        match self.probes.get(&ledger).map(|probe| probe.since.elapsed()) {
-            Some(waited) if waited >= STALLED_AFTER => {
-                Err(format!("the partition's cluster has not answered for {waited:.0?}"))
+    pub fn check(&self, replica: &ReplicaHandle) -> Result<(), Stall> {
+        self.check_among(replica, &self.online())
+    }
+
+    /// All stalled partitions of the topics that our organisation owns, reads or writes, by topic name.
+    pub fn unwritable(&self) -> Vec<Unwritable> {
+        let (online, system) = (self.online(), self.node.global().system());
+        let are_all_online = self.node.roster().members().iter().all(|member| online.contains(&member.node));
+        let mut suspects = if are_all_online { self.bereft.lock().replicas() } else { self.node.replicas() };
+        suspects.extend(self.probes.iter().filter_map(|probe| self.node.replica(*probe.key())));
+        suspects.sort_unstable_by_key(|replica| replica.ledger);
+        suspects.dedup_by_key(|replica| replica.ledger);
+        let mut found = BTreeMap::new();
+        for replica in suspects {
+            let Progress { member, learner, .. } = *replica.progress().borrow();
+            if (member || learner)
+                && let Err(Stall { waits_for, .. }) = self.check_among(&replica, &online)
+                && let Some(topic) = system.topic(replica.ledger.topic)
+                && topic.parties().any(|party| party == self.node.org())
+            {
+                let key = (topic.name.clone(), topic.id, waits_for.clone());
+                let new = || Unwritable { topic: topic.clone(), partitions: Vec::new(), waits_for };
+                found.entry(key).or_insert_with(new).partitions.push(replica.ledger.partition);
             }
-            _ => Ok(()),
         }
+        found.into_values().collect()
     }
 
     /// Waits for a batch that is under way since the first time, until the second or until too few replicas are connected.
@@ -76,28 +118,35 @@ impl Quorums {
             if let Ok(outcome) = timeout_at(look_at, &mut batch).await {
                 return Ok(outcome);
             }
-            self.check_links(partition)?;
+            check_links(&partition.replica, &self.online()).map_err(|stall| stall.to_string())?;
             if look_at == deadline {
-                self.probe(partition);
+                self.probe(&partition.replica);
                 return Err("the partition's cluster did not answer in time".into());
             }
             look_at = deadline.min(Instant::now() + LOOK_EVERY);
         }
     }
 
-    fn check_links(&self, partition: &Partition) -> Result<(), String> {
-        let (membership, contacts) = (partition.replica.membership(), self.node.contacts());
-        let is_there = |node| node == self.node.id() || contacts.iter().any(|contact| contact.node == node);
-        let connected = membership.members.iter().filter(|member| is_there(member.node)).count();
-        let (all, needed) = (membership.size(), membership.quorum());
-        if connected >= needed {
-            return Ok(());
-        }
-        Err(format!("{connected} of the partition's {all} replicas are connected, and it needs {needed}"))
+    /// This node, and those that are connected and respond.
+    pub(super) fn online(&self) -> Vec<NodeId> {
+        self.node.contacts().into_iter().map(|contact| contact.node).chain([self.node.id()]).collect()
     }
 
-    fn probe(&self, partition: &Partition) {
-        let replica = &partition.replica;
+    pub(super) fn check_among(&self, replica: &ReplicaHandle, online: &[NodeId]) -> Result<(), Stall> {
+        check_links(replica, online)?;
+        if !self.probes.contains_key(&replica.ledger) {
+            return Ok(());
+        }
+        self.probes.remove_if_mut(&replica.ledger, |_, probe| !probe.is_waiting());
+        let waited = self.probes.get(&replica.ledger).map(|probe| probe.since.elapsed());
+        let Some(waited) = waited.filter(|waited| *waited >= STALLED_AFTER) else { return Ok(()) };
+        // A replica that is connected may wait for one that is not. And the only replica may be our own.
+        let suspects = [online, &[self.node.id()], &[]].map(|cleared| Awaited::all_but(replica, cleared));
+        let waits_for = suspects.into_iter().find(|awaited| !awaited.0.is_empty()).unwrap_or(Awaited(BTreeMap::new()));
+        Err(Stall { cause: format!("the partition's cluster has not answered for {waited:.0?}"), waits_for })
+    }
+
+    fn probe(&self, replica: &ReplicaHandle) {
         self.probes.retain(|_, probe| probe.is_waiting());
         if self.probes.contains_key(&replica.ledger) || !replica.reader.rules().is_some_and(Rules::know_txns) {
             return;
@@ -105,5 +154,51 @@ impl Quorums {
         if let Ok(executed) = replica.submit(Transaction::Expired(TxnId::none_of(self.node.org().clone()))) {
             self.probes.insert(replica.ledger, Probe { since: Instant::now(), executed });
         }
+    }
+}
+
+fn check_links(replica: &ReplicaHandle, online: &[NodeId]) -> Result<(), Stall> {
+    let membership = replica.membership();
+    let connected = membership.members.iter().filter(|member| online.contains(&member.node)).count();
+    let (all, needed) = (membership.size(), membership.quorum());
+    if connected >= needed {
+        return Ok(());
+    }
+    let cause = format!("{connected} of the partition's {all} replicas are connected, and it needs {needed}");
+    Err(Stall { cause, waits_for: Awaited::all_but(replica, online) })
+}
+
+impl Probe {
+    fn is_waiting(&mut self) -> bool {
+        matches!(self.executed.try_recv(), Err(TryRecvError::Empty))
+    }
+}
+
+impl Awaited {
+    fn all_but(replica: &ReplicaHandle, cleared: &[NodeId]) -> Self {
+        let membership = replica.membership();
+        let others = membership.members.iter().filter(|member| !cleared.contains(&member.node));
+        Awaited(others.map(|member| (member.node, member.org.clone())).collect())
+    }
+}
+
+impl fmt::Display for Awaited {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names: Vec<_> = self.0.iter().map(|(node, org)| format!("node {node} of {org}")).collect();
+        f.write_str(&names.join(", "))
+    }
+}
+
+impl Unwritable {
+    /// The partitions as a short list, such as `0-2, 5`.
+    pub fn ranges(&self) -> String {
+        const RANGES_MAX: usize = 8;
+        let mut ranges = self.partitions.chunk_by(|before, after| before + 1 == *after).map(|run| match run {
+            [first, .., last] => format!("{first}-{last}"),
+            _ => run[0].to_string(),
+        });
+        let mut shown: Vec<_> = ranges.by_ref().take(RANGES_MAX).collect();
+        shown.extend(ranges.next().map(|_| "…".to_owned()));
+        shown.join(", ")
     }
 }

@@ -70,6 +70,11 @@ function showState(state, label) {
   live.textContent = label;
 }
 
+function showLive() {
+  if (document.getElementById("unwritable")) showState("stalled", "Writes are waiting");
+  else showState("live", "Live");
+}
+
 async function refresh() {
   if (!paused && !changing && !document.hidden) {
     const before = changes;
@@ -77,7 +82,7 @@ async function refresh() {
       const request = await load(location.href);
       if (!paused && changes === before) {
         show(request, ["menu", "content"]);
-        showState("live", "Live");
+        showLive();
       }
     } catch {
       if (!paused) showState("offline", "Offline, retrying");
@@ -122,10 +127,11 @@ function shortcut(event) {
 // The sign-in page has nothing to refresh.
 if (live) {
   live.hidden = false;
-  showState("live", "Live");
+  showLive();
   live.addEventListener("click", () => {
     paused = !paused;
-    showState(paused ? "paused" : "live", paused ? "Paused" : "Live");
+    if (paused) showState("paused", "Paused");
+    else showLive();
   });
   document.addEventListener("submit", change);
   document.addEventListener("keydown", shortcut);

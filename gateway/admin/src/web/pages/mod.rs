@@ -12,6 +12,7 @@ mod receipt;
 mod requests;
 mod topic;
 mod topics;
+mod unwritable;
 
 use super::request::Fields;
 use super::sessions::Notice;
@@ -24,6 +25,7 @@ use maud::{Markup, html};
 use std::cell::OnceCell;
 use std::sync::Arc;
 use waybill_ledger::contract::SystemState;
+use waybill_node::health::Unwritable;
 use waybill_node::ledgers::Ledgers;
 
 /// One request for a page.
@@ -35,6 +37,7 @@ pub(super) struct Visit<'a> {
     system: Arc<SystemState>,
     now_ms: u64,
     waiting: OnceCell<Waiting>,
+    unwritable: OnceCell<Vec<(String, Unwritable)>>,
 }
 
 /// How many things wait for a decision, of those that the viewer may see.
@@ -48,7 +51,16 @@ pub(super) struct Waiting {
 impl<'a> Visit<'a> {
     pub fn new(site: &'a Site, viewer: &'a Viewer, uri: &'a Uri) -> Self {
         let (ledgers, query) = (&site.broker.ledgers, Fields::parse(uri.query().unwrap_or_default().as_bytes()));
-        Visit { site, viewer, uri, query, system: ledgers.system(), now_ms: ledgers.now_ms(), waiting: OnceCell::new() }
+        Visit {
+            site,
+            viewer,
+            uri,
+            query,
+            system: ledgers.system(),
+            now_ms: ledgers.now_ms(),
+            waiting: OnceCell::new(),
+            unwritable: OnceCell::new(),
+        }
     }
 
     pub fn ledgers(&self) -> &Ledgers {
@@ -58,6 +70,11 @@ impl<'a> Visit<'a> {
     /// The page's path and query.
     pub fn here(&self) -> &str {
         self.uri.path_and_query().map_or("/", |here| here.as_str())
+    }
+
+    /// The partitions that cannot be written, by the name of their topic.
+    pub fn unwritable(&self) -> &[(String, Unwritable)] {
+        self.unwritable.get_or_init(|| unwritable::visible(self))
     }
 
     pub fn waiting(&self) -> Waiting {

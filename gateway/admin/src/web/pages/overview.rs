@@ -1,8 +1,9 @@
 //! The first page: what needs attention, and with whom we exchange what.
 
-use super::{Page, Visit, Waiting, alerts, backlogs, network};
+use super::{Page, Visit, Waiting, alerts, backlogs, network, unwritable};
 use crate::web::widgets::{Tone, number, section, text};
 use maud::{Markup, html};
+use waybill_node::health::Kind;
 
 const ALERTS_SHOWN: usize = 3;
 const BACKLOGS_SHOWN: usize = 5;
@@ -10,7 +11,9 @@ const BACKLOGS_SHOWN: usize = 5;
 pub(super) fn page(visit: &Visit) -> Page {
     let Waiting { alerts, requests, holds } = visit.waiting();
     let (topics, sees_cluster) = (visit.viewer.topics(), visit.viewer.sees_cluster().is_ok());
-    let health = visit.site.broker.health.check();
+    let mut health = visit.site.broker.health.check();
+    // That warning may name topics that the viewer must not see.
+    health.warnings.retain(|warning| warning.kind != Kind::Unwritable);
     let (mut open, mut behind) = (alerts::open(visit), backlogs::visible(visit, |backlog| backlog.records > 0));
     open.truncate(ALERTS_SHOWN);
     behind.truncate(BACKLOGS_SHOWN);
@@ -27,6 +30,7 @@ pub(super) fn page(visit: &Visit) -> Page {
             (tile("/ui/holds", "Holds", holds, Tone::Warning))
             (tile("/ui/topics", "Topics", topics.len(), Tone::Neutral))
         }
+        @if !visit.unwritable().is_empty() { (section("Cannot be written", unwritable::list(visit, visit.unwritable()))) }
         @if !open.is_empty() { (section("Newest alerts", alerts::list(visit, &open))) }
         (section("Furthest behind", backlogs::list(visit, &behind, "Every partner and consumer group is up to date.")))
         @if sees_cluster { (section("Organisations", network::organisations(visit, &topics))) }

@@ -58,6 +58,7 @@ fn ordering(visit: &Visit, topic: &Topic) -> String {
 
 fn partitions(visit: &Visit, named: &NamedTopic) -> Markup {
     let ledgers: Vec<LedgerId> = named.topic.ledgers().collect();
+    let in_sync = visit.site.broker.health.in_sync();
     paged(visit, "partitions", &ledgers, |ledgers| {
         let rows = ledgers.iter().map(|ledger| {
             let index = ledger.partition.to_string();
@@ -75,6 +76,9 @@ fn partitions(visit: &Visit, named: &NamedTopic) -> Markup {
                 html! {
                     (text(orderers.join(", ")))
                     @if replica.progress().borrow().halted { " " (badge(Tone::Bad, "halted here")) }
+                    @if let Some(stall) = in_sync.stall(&replica) {
+                        " " (badge(Tone::Bad, "cannot be written")) " waits for " (text(&stall.waits_for))
+                    }
                 },
             ];
             (index, cells)

@@ -1,7 +1,6 @@
 //! Waits for the batches of a request, and says what has become of each.
 
 use crate::exchange::publish::{Publication, acknowledge};
-use crate::exchange::quorums::Quorums;
 use crate::leaders;
 use crate::session::{ConnectionError, Context};
 use kafka_protocol::messages::ProduceResponse;
@@ -12,6 +11,7 @@ use kafka_protocol::protocol::StrBytes;
 use std::sync::Arc;
 use tokio::time::Instant;
 use waybill_node::contracts;
+use waybill_node::health::Quorums;
 use waybill_node::ledgers::Partition;
 use waybill_node::policy::ordering;
 use waybill_protocol::batch::{BatchError, Fault, FaultKind};

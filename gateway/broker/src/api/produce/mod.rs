@@ -6,7 +6,7 @@
 //! connection.
 //!
 //! Responses leave a connection in order, so a partition that cannot answer must not make the request wait: it is refused at
-//! once if it has [no quorum](crate::exchange::quorums), and otherwise before the client gives up.
+//! once if it has [no quorum](waybill_node::health::Quorums), and otherwise before the client gives up.
 
 mod answer;
 mod records;
@@ -215,7 +215,10 @@ async fn take(
         let moved = Box::pin(ordering::await_in_force(node, &partition.replica, arrived_at + MOVE_TIMEOUT)).await;
         moved.map_err(|reason| Refused::because(Refusal::QuorumUnavailable, reason))?;
     }
-    exchange.quorums.check(&partition).map_err(|reason| Refused::because(Refusal::QuorumUnavailable, reason))?;
+    exchange
+        .quorums
+        .check(&partition.replica)
+        .map_err(|stall| Refused::because(Refusal::QuorumUnavailable, stall.to_string()))?;
     // The owner's rule allows it, but the partition has not applied that yet.
     if !may_write(&config, org) {
         return Err(Refused::because(Refusal::NotLeader, "the partition has not applied this permission yet"));
