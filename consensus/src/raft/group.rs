@@ -24,6 +24,7 @@ use super::membership::{Generations, first_membership, last_generation};
 use super::message::{ChunkAnswer, MALFORMED, Request, Response};
 use super::network::{Links, Members, Transport};
 use super::options::Options;
+use super::outliving::Outliving;
 use super::proposer::{COMMAND_BYTES_MAX, Proposer, Tried, Waiting, propose};
 use super::read_index::ReadIndex;
 use super::state_machine::StateMachine;
@@ -273,6 +274,15 @@ impl Group {
             generations: generations.clone(),
             options: options.clone(),
         };
+        let outliving = Outliving {
+            id,
+            raft: raft.clone(),
+            log: log.clone(),
+            generations: generations.clone(),
+            contact: Arc::clone(&contact),
+            options: options.clone(),
+        };
+        tasks.restarting("raft-outliving", outliving, |outliving| then_idle(outliving.drive()));
         tasks.essential("raft-proposer", then_idle(proposer.drive(waiting, tasks.clone())));
         tasks.restarting("raft-election", election, |election| then_idle(election.drive()));
         tasks.restarting("raft-housekeeping", housekeeping, |housekeeping| then_idle(housekeeping.drive()));

@@ -14,6 +14,9 @@
 //! The next voters are the members that stay, plus the new nodes that have caught up. A new node that is down therefore
 //! does not weaken the quorum. It is added later, by another begin and end.
 //!
+//! If a generation leaves only one of several voters, that one may also go on alone in a single step: see
+//! [`outliving`](super::outliving).
+//!
 //! The leader may belong to another organisation and may lie, so each member checks each step against the generations
 //! that it knows itself. That is why steps carry the number: two generations can be the same set with others in
 //! between, and the member may know more generations than the leader did.
@@ -79,10 +82,24 @@ pub(super) fn has_arrived(known: &[Nodes], now: &Membership) -> bool {
     is_voters && generation_of(now) == last_generation(known) && now.nodes().map(|(id, _)| id).eq(goal)
 }
 
+/// The node that must go on alone, because the generation `goal` has dismissed all other voters. If it has dismissed them all, and
+/// is a single node, that one can only have this log from a backup.
+pub(super) fn survivor(now: &Membership, goal: &Nodes) -> Option<u64> {
+    let (staying, dismissed): (Vec<u64>, Vec<u64>) = now.voter_ids().partition(|voter| goal.contains(voter));
+    match staying[..] {
+        [survivor] if !dismissed.is_empty() => Some(survivor),
+        [] if goal.len() == 1 => goal.first().copied(),
+        _ => None,
+    }
+}
+
 /// Whether `after` may directly follow `before` in a log, as one of the steps in the module's table.
 pub(super) fn judge_step(known: &[Nodes], before: &Membership, after: &Membership) -> Verdict {
     let goes_on = generation_of(before) == generation_of(after);
+    let goal = known.get(generation_of(after).0 as usize);
+    let is_outlived = |is: &Nodes| goal.is_none_or(|goal| is.iter().copied().eq(survivor(before, goal)));
     let is_step = match (&before.get_joint_config()[..], &after.get_joint_config()[..]) {
+        (_, [is]) if is.len() == 1 && is_outlived(is) => true,
         ([was], [is]) => was == is,
         ([was], [still, _next]) => was == still && goes_on,
         ([_was, next], [is]) => next == is && goes_on,

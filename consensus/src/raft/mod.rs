@@ -15,6 +15,7 @@
 //! | [`proposer`], [`read_index`] | how commands reach the leader; how a member learns what is committed |
 //! | [`guard`] | validation of what peers send |
 //! | [`membership`], [`changes`] | the allowed membership changes; the leader's task that makes them |
+//! | [`outliving`] | how the last member goes on after the others were dismissed |
 //! | [`options`] | timeouts and limits |
 //! | [`types`] | the types that openraft is configured with; [`GroupId`] |
 //! | [`machine`] | [`Machine`]: what a ledger implements to be replicated |
@@ -64,6 +65,7 @@ mod membership;
 mod message;
 mod network;
 mod options;
+mod outliving;
 mod proposer;
 mod read_index;
 mod record;

@@ -217,3 +217,20 @@ async fn whoever_leads_takes_a_change_to_its_end() {
     }
     cluster.converges(11).await;
 }
+
+#[tokio::test]
+async fn the_last_of_three_goes_on_once_the_others_are_dismissed_and_newcomers_join_it() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.write_many(3, "before", 3).await;
+    cluster.stop_member(1).await;
+    cluster.stop_member(2).await;
+    for member in [4, 5] {
+        cluster.start_member(member).await;
+    }
+    cluster.running.values().for_each(|member| member.machine.hear([3, 4, 5]));
+    cluster.reaches_members(&[3, 4, 5], &[3, 4, 5]).await;
+    cluster.write(4, "after").await;
+    let length = cluster.running[&4].machine.commands().len();
+    let commands = cluster.converges(length).await;
+    assert!(length >= 4 && commands.last().unwrap() == "after", "{commands:?}");
+}
