@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import re
 from base64 import b64decode, b64encode
-from collections.abc import Iterator
-from typing import BinaryIO
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import BinaryIO, TypeVar
 
 from crypto import merkle_root, sha256, tagged
-from ledger import Checkpoint, Genesis, Leaf, Ledger, Topic
+from keys import read_change
+from ledger import Checkpoint, Countersignature, Genesis, Leaf, Ledger, Topic
 from story import LEVELS, tell
 from transactions import Entry
 from wire import ORG, Invalid, Json, Reader, require, u32, u64
+
+T = TypeVar("T")
 
 TITLE_1, TITLE_2 = b"waybill-receipt@v1\n", b"waybill-receipt@v2\n"
 TEXT_BYTES_MAX, FRAME_BYTES_MAX, CLAIMS_MAX = 1 << 20, 4 << 20, 256
@@ -81,6 +85,7 @@ class Proof:
 
 
 def read_note(text: Text, ledger: Ledger) -> tuple[Checkpoint, list[str]]:
+    """A note up to its last replica's signature."""
     origin, epoch, size, root = text.take(f"(waybill/.*)/{NUMBER}\n{NUMBER}\n{DIGEST}")
     height, head, time_ms, state = text.take(f"height {NUMBER}\nhead {DIGEST}\ntime {NUMBER}\nstate {DIGEST}\n")
     checkpoint = Checkpoint(int(epoch), int(height), base64(head), int(time_ms), int(size), base64(root), base64(state))
@@ -91,17 +96,23 @@ def read_note(text: Text, ledger: Ledger) -> tuple[Checkpoint, list[str]]:
         name = f"node-{node}.{org}"
         indices[name, sha256(name.encode() + b"\n\1" + key)[:4]] = index
     signatures = []
-    for line in text.each("\N{EM DASH} ([^ \n]*) (.*)"):
+    for line in text.each("\N{EM DASH} ([^ \n]*) (.{92})"):
         signed = base64(line[2], 4 + 64)
         require((line[1], signed[:4]) in indices, "signer", "a checkpoint's signer is no replica")
         signatures.append((indices[line[1], signed[:4]], signed[4:]))
-    text.take("")
     return checkpoint, ledger.witnesses(checkpoint, signatures)
+
+
+def read_countersignatures(text: Text) -> Iterator[Countersignature]:
+    for line in text.each(f"\N{EM DASH} node-{NUMBER}\\.({ORG}) (.*)"):
+        data = Reader(base64(line[3], 4 + 8 + 64))
+        yield Countersignature(int(line[1]), line[2], data.take(4), data.u64(), data.take(64))
 
 
 def read_steps(text: Text, ledger: Ledger) -> None:
     for line in text.each(f"epoch {NUMBER}"):
         proof, (checkpoint, _) = Proof(text), read_note(text, ledger)
+        text.take("")
         ledger.step(checkpoint, proof.verify(ledger, checkpoint))
         require(ledger.epoch == int(line[1]), "statement", "a step begins another epoch than it says")
 
@@ -116,9 +127,15 @@ def read_text(file: bytes, genesis: Genesis) -> Json:
     name, topic_id, partition, offset = text.take(f"topic (.*) ({HEX}{{32}})\npartition {NUMBER}\noffset {NUMBER}\n")
     require(network == (genesis.name, genesis.network.hex()), "network", OTHER_NETWORK)
 
-    system = genesis.system()
+    changes = []
+    for line in text.each("change (.*)\n"):
+        data = Reader(base64(line[1]))
+        changes.append(read_change(data))
+        data.finish()
+    system = genesis.system(changes)
     read_steps(text, system)
     (owner,), proof, (checkpoint, _) = text.take(f"created ({ORG})"), Proof(text), read_note(text, system)
+    text.take("")
     topic = Topic(genesis, system, proof.verify(system, checkpoint))
     is_named = (name, topic_id, owner) == (topic.created.name, topic.created.id.hex(), topic.owner)
     require(is_named, "statement", "the entry creates another topic")
@@ -127,10 +144,12 @@ def read_text(file: bytes, genesis: Genesis) -> Json:
     read_steps(text, ledger)
     sections = [(line.groups(), Proof(text)) for line in text.each(f"({'|'.join(LEVELS)}) ({ORG})")]
     checkpoint, witnesses = read_note(text, ledger)
+    countersigners = ledger.countersigners(checkpoint, list(read_countersignatures(text)))
+    text.take("")
     require(text.position == len(text.text), "malformed", "text follows the last checkpoint")
     story = tell(int(offset), int(offset), [proof.verify(ledger, checkpoint) for _, proof in sections])
     require([label for label, _ in sections] == list(story.events), "statement", "a label does not fit its entry")
-    return story.to_json(topic, ledger, witnesses)
+    return story.to_json(topic, ledger, witnesses, countersigners)
 
 
 class Extract:
@@ -166,6 +185,27 @@ def read_single(data: Reader, ledger: Ledger) -> tuple[Checkpoint, Leaf]:
     return checkpoint, leaves.popitem()[1]
 
 
+def skip_certified(data: Reader) -> None:
+    data.take(4 + 8 + 32 + 8 + 8 + 32 + 32)
+    data.take(data.u32() * (1 + 64))
+    data.many(lambda: Extract(data, b""))
+    data.many(data.digest)
+
+
+def read_trailing(data: Reader, item: Callable[[], T]) -> list[T]:
+    """The list that may end a frame."""
+    if data.position == len(data.data):
+        return []
+    items = data.many(item)
+    require(items, "malformed", "a frame ends with an empty list")
+    data.finish()
+    return items
+
+
+def read_countersignature(data: Reader) -> Countersignature:
+    return Countersignature(data.u32(), data.org(), data.take(4), data.u64(), data.take(64))
+
+
 def read_frames(file: BinaryIO) -> Iterator[Reader]:
     checksum = bytes(8)
     while True:
@@ -182,13 +222,18 @@ def read_frames(file: BinaryIO) -> Iterator[Reader]:
 
 def read_bundle(file: BinaryIO, genesis: Genesis) -> Iterator[Json]:
     """Verifies what follows the title of format 2, one frame at a time."""
-    frames, system = read_frames(file), genesis.system()
+    frames = read_frames(file)
     head = next(frames, Reader(b""))
     require(head.digest() == genesis.network, "network", OTHER_NETWORK)
+    # The changes come last, and are needed first.
+    start = head.position
+    for _ in range(head.u32() + 1):
+        skip_certified(head)
+    system = genesis.system(read_trailing(head, lambda: read_change(head)))
+    head.position = start
     for _ in range(head.u32()):
         system.step(*read_single(head, system))
     topic = Topic(genesis, system, read_single(head, system)[1])
-    head.finish()
 
     ledger, reached = None, (-1, 0)
     for data in frames:
@@ -197,13 +242,15 @@ def read_bundle(file: BinaryIO, genesis: Genesis) -> Iterator[Json]:
             ledger = topic.partition(partition)
         for _ in range(data.u32()):
             ledger.step(*read_single(data, ledger))
-        _, witnesses, leaves = read_certified(data, ledger)
+        checkpoint, witnesses, leaves = read_certified(data, ledger)
         claims = [(data.offsets(), data.many(data.u64)) for _ in range(data.u32())]
-        data.finish()
+        countersigners = ledger.countersigners(checkpoint, read_trailing(data, partial(read_countersignature, data)))
         require(1 <= len(claims) <= CLAIMS_MAX, "malformed", "a section has no claims, or too many")
         for (first, last), indices in claims:
             require(reached < (partition, first) and first <= last, "malformed", "claims overlap or are out of order")
             require(leaves.keys() >= set(indices), "statement", "an entry is missing")
             reached = partition, last
-            yield tell(first, last, [leaves[index] for index in indices]).to_json(topic, ledger, witnesses)
+            yield tell(first, last, [leaves[index] for index in indices]).to_json(
+                topic, ledger, witnesses, countersigners
+            )
     require(ledger, "malformed", "the file has no evidence")

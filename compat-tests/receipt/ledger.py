@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import re
 from base64 import b64encode
+from collections import Counter
+from contextlib import suppress
 from typing import NamedTuple
 
-from crypto import tagged, verifies
+from crypto import sha256, tagged, verifies
+from keys import Change, Keyring, Signers, read_change
 from transactions import RECONFIGURED, RECORDED, CreateTopic, Entry, Outcome, Reconfigure, Report, Transaction
-from wire import FIRST_RULES, Invalid, Json, Member, Reader, blob, listing, option, require, string, u32, u64
+from wire import FIRST_RULES, Invalid, Json, Member, Reader, ascends, blob, listing, option, require, string, u32, u64
 
 SYSTEM = b"waybill-system\0\0"
 MESSAGE_BYTES_DEFAULT = 1_048_588
+COUNTERSIGNATURES_MAX = 8
 
 
 class Checkpoint(NamedTuple):
@@ -34,6 +38,14 @@ class Leaf(NamedTuple):
     outcome: Outcome
 
 
+class Countersignature(NamedTuple):
+    node: int
+    org: str
+    key_id: bytes
+    time_s: int
+    signature: bytes
+
+
 def quorum(count: int) -> int:
     return (count + (count - 1) // 3 + 2) // 2
 
@@ -46,35 +58,76 @@ def tolerates_a_fault(replicas: list[Member]) -> bool:
     return len(organisations(replicas)) == len(replicas) >= 4
 
 
+def placed(nodes: list[Member], placement: list[int]) -> list[Member]:
+    by_id = {member.node: member for member in reversed(nodes)}
+    require(by_id.keys() >= set(placement), "statement", "a replica is no node of the network")
+    return [by_id[node] for node in placement]
+
+
+def is_spread_well(current: list[Member], replicas: list[Member]) -> bool:
+    """Whether so many replicas of these organisations can follow the current ones."""
+    counts = sorted(Counter(member.org for member in replicas).values(), reverse=True)
+    if len(replicas) == 3:
+        return len(counts) == 1
+    if len(replicas) not in (1, 4, 7):
+        return False
+    if len(current) <= 3:
+        return sum(counts[: quorum(len(counts)) - 1]) < quorum(len(replicas))
+    return len(counts) == len(replicas) or len(organisations(current)) < len(current)
+
+
 class Ledger:
     """What is believed of one ledger, in the epoch that the steps so far have led to."""
 
-    def __init__(self, network: bytes, ledger_id: bytes, body: bytes, nodes: list[Member], placed: list[int]) -> None:
+    def __init__(self, network: bytes, ledger_id: bytes, body: bytes, signers: Signers, first: list[Member]) -> None:
         self.network, self.id = network, ledger_id
         self.partition = Reader(ledger_id[16:]).u32()
         self.cluster = tagged("waybill-cluster-v1", network + ledger_id + tagged("waybill-body-v1", body))
         name = "__system" if ledger_id == SYSTEM + u32(0) else f"{ledger_id[:16].hex()}-{self.partition}"
         self.origin = f"waybill/{network.hex()}/{name}/{self.cluster.hex()}"
-        by_id = {member.node: member for member in nodes}
-        require(by_id.keys() >= set(placed), "statement", "a replica is no node of the network")
-        self.epoch, self.signers, self.replicas = 1, nodes, [by_id[node] for node in placed]
+        self.epoch, self.signers, self.replicas = 1, signers, first
+        signers.check(*self.replicas)
+        self.earlier: list[tuple[int, list[Member]]] = []  # The last height and the replicas of each earlier epoch.
         self.fault_tolerant = tolerates_a_fault(self.replicas)
 
     def check_epoch(self, checkpoint: Checkpoint) -> None:
         message = f"a checkpoint is of epoch {checkpoint.epoch}, and the chain leads to epoch {self.epoch}"
         require(checkpoint.epoch == self.epoch, "epoch", message)
 
+    def note(self, checkpoint: Checkpoint) -> bytes:
+        digests = checkpoint.tree_root, checkpoint.head, checkpoint.state_root
+        root, head, state = (b64encode(digest).decode() for digest in digests)
+        return (
+            f"{self.origin}/{self.epoch}\n{checkpoint.tree_size}\n{root}\n"
+            f"height {checkpoint.height}\nhead {head}\ntime {checkpoint.time_ms}\nstate {state}\n"
+        ).encode()
+
+    def countersigners(self, checkpoint: Checkpoint, signatures: list[Countersignature]) -> list[Json]:
+        """Checks countersignatures, and says whose they are."""
+        is_canonical = len(signatures) <= COUNTERSIGNATURES_MAX and ascends([each.org for each in signatures])
+        require(is_canonical, "malformed", "countersignatures are too many, repeated or out of order")
+        for node, org, key_id, time_s, signature in signatures:
+            message = f"cosignature/v1\ntime {time_s}\n".encode() + self.note(checkpoint)
+            keys = [member.key for member in self.signers.keyring.keys if member[:2] == (node, org)]
+            keys = [key for key in keys if sha256(f"node-{node}.{org}\n\4".encode() + key)[:4] == key_id]
+            holds = org not in organisations(self.replicas) and any(verifies(key, message, signature) for key in keys)
+            require(holds and time_s * 1000 < 2**64, "countersignature", f"{org} did not countersign a checkpoint")
+        return [{"organisation": each.org, "node": each.node, "time_ms": each.time_s * 1000} for each in signatures]
+
+    def orderers(self, height: int) -> list[Json]:
+        """Who has ordered from a height on."""
+        found: list[Json] = []
+        for replicas in [*(replicas for last, replicas in self.earlier if last >= height), self.replicas]:
+            orderers = {"organisations": sorted(organisations(replicas)), "replicas": len(replicas)}
+            if found[-1:] != [orderers]:
+                found.append(orderers)
+        return found
+
     def witnesses(self, checkpoint: Checkpoint, signatures: list[tuple[int, bytes]]) -> list[str]:
         """Checks a certificate, and names the organisations that signed it."""
         self.check_epoch(checkpoint)
         require(len(signatures) >= quorum(len(self.replicas)), "quorum", "too few replicas signed a checkpoint")
-        digests = checkpoint.tree_root, checkpoint.head, checkpoint.state_root
-        root, head, state = (b64encode(digest).decode() for digest in digests)
-        note = (
-            f"{self.origin}/{self.epoch}\n{checkpoint.tree_size}\n{root}\n"
-            f"height {checkpoint.height}\nhead {head}\ntime {checkpoint.time_ms}\nstate {state}\n"
-        ).encode()
-        previous = -1
+        note, previous = self.note(checkpoint), -1
         for index, signature in signatures:
             require(previous < index < len(self.replicas), "signer", f"replica {index} is unknown or out of order")
             require(verifies(self.replicas[index].key, note, signature), "cosignature", f"replica {index} did not sign")
@@ -87,8 +140,9 @@ class Ledger:
     def signer(self, header: bytes, signature: bytes) -> Member:
         """Who signed an envelope."""
         node = Reader(header[32:]).u32()
-        for member in self.signers:
+        for member in self.signers.named:
             if member.node == node and verifies(member.key, b"waybill-envelope-v1\0" + header, signature):
+                self.signers.check(member)
                 return member
         raise Invalid("signature", f"node {node} did not sign an entry")
 
@@ -98,10 +152,11 @@ class Ledger:
         if isinstance(report, Report) and report.org and (request := report.request):
             parties = string(report.org) + u32(request.signer) + u32(signer.node)
             message = b"waybill-pull-request-v1\0" + self.network + self.id + parties + request.signed_fields
-            keys = {key for node, org, key in self.signers if (node, org) == (request.signer, report.org)}
-            is_signed = any(verifies(key, message, request.signature) for key in keys)
+            named = {member for member in self.signers.named if member[:2] == (request.signer, report.org)}
+            signed = [member for member in named if verifies(member.key, message, request.signature)]
             is_asked = all(request.asked[0] <= first and last <= request.asked[1] for first, last in report.ranges)
-            require(is_signed and is_asked, "request", "the receiver has not signed a request for these offsets")
+            require(signed and is_asked, "request", "the receiver has not signed a request for these offsets")
+            self.signers.check(signed[0])
         return Leaf(height, time_ms, signer, entry.transaction, entry.outcome)
 
     def step(self, checkpoint: Checkpoint, leaf: Leaf) -> None:
@@ -112,13 +167,15 @@ class Ledger:
         count = len(vote.replicas)
         may_follow = (
             vote.epoch == self.epoch + 1
-            and count in (1, 4, 7)
             and len({each.node for each in vote.replicas}) == len({each.key for each in vote.replicas}) == count
-            and (len(organisations(vote.replicas)) == count or len(organisations(self.replicas)) < len(self.replicas))
+            and is_spread_well(self.replicas, vote.replicas)
         )
         require(may_follow, "statement", "these replicas cannot follow those before them")
+        rules = max((u32(node)[2:] for node in vote.left if node >> 16 == 0x8000), default=FIRST_RULES)
+        self.signers.add(vote.replicas + vote.origins, organisations(self.replicas), rules)
+        self.signers.check(*vote.replicas)
+        self.earlier.append((leaf.height, self.replicas))
         self.epoch, self.replicas = vote.epoch, vote.replicas
-        self.signers = vote.replicas + vote.origins + self.signers
         self.fault_tolerant &= tolerates_a_fault(self.replicas)
 
 
@@ -152,17 +209,33 @@ class Genesis:
         parts = (
             org_entry(org) + listing(node_entry(node) for node in nodes if node["org"] == org["id"]) for org in orgs
         )
+        self.founding = listing(parts) + approval
+        self.changes: list[Change] = []
+        for change in file.get("changes", []):
+            # A garbled one certifies nothing.
+            with suppress(ValueError, Invalid):
+                part = org_entry(change["organisation"]) + listing(map(node_entry, change["nodes"]))
+                signatures = sorted(change.get("signatures", {}).items())
+                consents = listing(string(org) + bytes.fromhex(signature) for org, signature in signatures)
+                self.changes.append(read_change(Reader(u64(change["revision"]) + part + consents)))
         self.system_body = first_body(
             file["created_ms"],
             SYSTEM + u32(0) + string("__system") + string(orgs[0]["id"]),
             everyone + everyone,
             listing(map(Member.encode, self.nodes), self.rules),
             u32(0) + b"\0",
-            option(listing(parts) + approval),
+            option(self.founding),
         )
 
-    def system(self) -> Ledger:
-        return Ledger(self.network, SYSTEM + u32(0), self.system_body, self.nodes, self.system_replicas)
+    def system(self, changes: list[Change]) -> Ledger:
+        """The system ledger in its first epoch, for a receipt with these changes."""
+        keyring = Keyring(self.founding)
+        for change in self.changes + changes:
+            keyring.learn(change)
+        signers = Signers(keyring, self.rules, self.nodes)
+        return Ledger(
+            self.network, SYSTEM + u32(0), self.system_body, signers, placed(self.nodes, self.system_replicas)
+        )
 
 
 class Topic:
@@ -192,7 +265,9 @@ class Topic:
             u32(MESSAGE_BYTES_DEFAULT if limit is None else limit) + bytes([flags]) + conditions,
             option(None),
         )
-        return Ledger(self.genesis.network, ledger_id, body, nodes, self.created.placements[partition])
+        signers = Signers(self.system.signers.keyring, self.system.signers.rules, [])
+        signers.add(nodes, organisations(self.system.replicas), rules)
+        return Ledger(self.genesis.network, ledger_id, body, signers, placed(nodes, self.created.placements[partition]))
 
 
 def parse_unsigned(text: str, bits: int) -> int | None:

@@ -76,7 +76,7 @@ class Story:
         earlier = {"received": ["retrieved"], "committed": ["retrieved", "received"]}.get(level, [])
         return max([recorded_ms, *(self.time_ms(step, org) for step in earlier if (step, org) in self.events)])
 
-    def to_json(self, topic: Topic, ledger: Ledger, witnesses: list[str]) -> Json:
+    def to_json(self, topic: Topic, ledger: Ledger, witnesses: list[str], countersigners: list[Json]) -> Json:
         return {
             "network": topic.genesis.name,
             "topic": topic.created.name,
@@ -88,6 +88,9 @@ class Story:
             "epoch": ledger.epoch,
             "witnesses": witnesses,
             "fault_tolerant": ledger.fault_tolerant and topic.system.fault_tolerant,
+            "keys_certified": not (ledger.signers.vouched or topic.system.signers.vouched),
+            "ordered_by": ledger.orderers(min(leaf.height for leaf in self.events.values())),
+            "countersigned_by": countersigners,
             "events": [
                 {
                     "level": level,

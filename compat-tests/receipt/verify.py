@@ -11,6 +11,7 @@ import argparse
 import json
 import sys
 from collections.abc import Iterator
+from datetime import datetime, timedelta, timezone
 from pathlib import Path
 from typing import BinaryIO
 
@@ -30,13 +31,33 @@ def stories(file: BinaryIO, genesis: Genesis) -> Iterator[Json]:
         raise Invalid("malformed", "its first line is neither waybill-receipt@v1 nor waybill-receipt@v2")
 
 
+def orderers(organisations: list[str], replicas: int) -> str:
+    if len(organisations) > 1:
+        return f"{len(organisations)} organisations together ({', '.join(organisations)})"
+    return f"{organisations[0]} alone, on " + ("one node" if replicas == 1 else f"{replicas} of its own nodes")
+
+
+def utc(time_ms: int) -> str:
+    try:
+        return (datetime(1970, 1, 1, tzinfo=timezone.utc) + timedelta(milliseconds=time_ms)).isoformat()
+    except OverflowError:
+        return f"{time_ms} ms since 1970"
+
+
 def print_text(proved: Iterator[Json]) -> None:
     for story in proved:
         print("Topic {topic}, partition {partition}, offsets {first_offset} to {last_offset}".format_map(story))
         for event in story["events"]:
             print("  {level:16} {organisation}, by {time_ms} ms since 1970, signed by {signed_by}".format_map(event))
         warning = "" if story["fault_tolerant"] else " (NOT FAULT TOLERANT)"
+        print(f"  ordered by {', then by '.join(orderers(**each) for each in story['ordered_by'])}")
         print(f"  witnessed by {', '.join(story['witnesses'])}{warning}")
+        for each in story["countersigned_by"]:
+            print(f"  countersigned by {each['organisation']} (node {each['node']}) at {utc(each['time_ms'])}")
+        if not story["countersigned_by"] and len(last := story["ordered_by"][-1]["organisations"]) == 1:
+            print(f"  NOT COUNTERSIGNED: order and times rest on the word of {last[0]}")
+        if not story["keys_certified"]:
+            print("  KEYS NOT CERTIFIED: the replicas have named keys for which the receipt has no root's signature")
     print("The receipt is valid.")
 
 

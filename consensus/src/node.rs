@@ -14,6 +14,7 @@
 //! | `groups` | runs the two Raft groups |
 //! | `feed`, `anchor` | copies certified blocks into our copy of the global ledger; and from there to all nodes |
 //! | `succession`, `rules` | votes for a ledger's next epoch; decides when newer rules apply |
+//! | `oversight` | countersigns what one organisation orders alone; proves forks |
 //! | `router`, `services`, `serving` | passes on what peers send; knows who answers a call; answers calls about ledgers |
 //! | `pings`, `contacts`, `presence` | finds out which peers respond, and which of our own nodes serve clients |
 //! | `probes`, `hand_over`, `reclaim` | measures load; gives up views under load; asks for the views of our own partitions back |
@@ -27,6 +28,7 @@ mod gateways;
 mod groups;
 mod hand_over;
 mod network;
+pub(crate) mod oversight;
 mod pings;
 mod placement;
 mod presence;
@@ -63,6 +65,7 @@ use crate::replica::ReplicaHandle;
 use bytes::Bytes;
 use groups::Groups;
 use network::Network;
+use oversight::Oversight;
 use pings::Liveness;
 use presence::Presence;
 use probes::Probes;
@@ -74,9 +77,11 @@ use std::time::Duration;
 use storage::Storage;
 use tokio::sync::watch;
 use waybill_ledger::findings::Findings;
+use waybill_ledger::fork::Fork;
 use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::organisation::Organisation;
 use waybill_ledger::roster::Roster;
+use waybill_ledger::witness::Countersigned;
 use waybill_tasks::{BoxFuture, Tasks};
 use waybill_types::{LedgerId, NetworkId, NodeId, OrgId};
 
@@ -95,6 +100,7 @@ struct Parts {
     liveness: Arc<Liveness>,
     presence: Arc<Presence>,
     upgrades: Arc<Upgrades>,
+    oversight: Oversight,
     load: Arc<Load>,
     events: EventSender,
     findings: Findings,
@@ -193,6 +199,21 @@ impl Node {
             let first = there.min_by_key(|node| Some(*node) != assigned);
             first == Some(self.id())
         }
+    }
+
+    /// Asks a node, which may be this one, for the highest checkpoint of a ledger that it has countersigned. The certificate and the
+    /// countersignature in the answer are verified. Any node of another organisation than the orderer may have been a witness.
+    pub fn countersigned_by(
+        &self,
+        node: NodeId,
+        ledger: LedgerId,
+    ) -> BoxFuture<'_, Result<Option<Countersigned>, CallError>> {
+        Box::pin(self.0.oversight.countersigned_by(node, ledger))
+    }
+
+    /// The proof that a ledger has forked, if this node has one. Reads a file.
+    pub fn fork(&self, ledger: LedgerId) -> Option<Fork> {
+        self.0.oversight.fork(ledger)
     }
 
     /// Where every part of this node reports what should become an alert.

@@ -59,6 +59,9 @@ checks! {
     InvalidMessage, "invalid-message", "A replica sent a message that is forged or breaks the protocol.";
     Equivocation, "equivocation", "A replica signed two different votes for the same position.";
     ForgedBlocks, "forged-blocks", "The global ledger was offered blocks that no quorum has certified.";
+    ForgedSignature, "forged-signature", "Certified blocks name a key, or hold a signature, that is not its organisation's.";
+    Fork, "fork", "Two histories of one partition were signed.";
+    Unordered, "unordered", "A partition's owner is reachable, but does not order our transactions.";
     TxnContradicted, "txn-contradicted", "A transaction was committed after a partition had aborted it.";
     ReplicaHalted, "replica-halted", "A replica has stopped for good.";
 }

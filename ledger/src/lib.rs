@@ -32,6 +32,7 @@
 //! | [`journal`] | append-only CRC'd segments with group commit |
 //! | [`genesis`] | the network's initial members, and the digest that identifies it |
 //! | [`roster`] | the network's current members, and who must sign a change |
+//! | [`keyring`] | every key that an organisation's root has certified |
 //! | [`address`] | `host:port` |
 //! | [`calendar`] | ledger time as ISO 8601 |
 //! | [`files`] | atomic replacement of small files |
@@ -53,6 +54,9 @@
 //! | [`global`] | the union of all ledgers: certified blocks, verified before they are applied |
 //! | [`organisation`] | one organisation's private state: groups, offsets, producer ids, users |
 //! | [`findings`] | failed checks and unusual behaviour, on their way to becoming alerts |
+//! | [`scrutiny`] | what a node checks in certified blocks, so as not to trust their orderer |
+//! | [`witness`] | countersignatures, and a witness's memory of them |
+//! | [`fork`] | proof that two histories were signed |
 //! | [`receipt`] | proofs of delivery: export and offline verification |
 //! | [`audit`] | reports on who sent and received each batch, from the global ledger |
 //!
@@ -74,6 +78,7 @@ pub mod epochs;
 pub mod evidence;
 pub mod files;
 pub mod findings;
+pub mod fork;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
@@ -81,14 +86,17 @@ pub mod genesis;
 pub mod global;
 pub mod identity;
 pub mod journal;
+pub mod keyring;
 pub mod keys;
 pub mod organisation;
 pub mod partition;
 pub mod placement;
 pub mod receipt;
 pub mod roster;
+pub mod scrutiny;
 pub mod table;
 pub mod text_file;
 pub mod tiles;
 pub mod versions;
 mod vital;
+pub mod witness;

@@ -265,6 +265,6 @@ fn expect_log(organisations: &Organisations, name: &str, parts: &[&str]) {
     assert!(told, "{name} says nothing of {parts:?}");
 }
 
-fn copy(from: &Path, to: &Path) {
+pub fn copy(from: &Path, to: &Path) {
     command::run(Command::new("cp").arg("-a").args([from, to]), b"", LIMIT).expect_success("cp");
 }

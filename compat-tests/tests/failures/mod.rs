@@ -20,6 +20,7 @@ mod joining;
 mod killed;
 mod leaders;
 pub mod load;
+mod lone_orderer;
 mod machines;
 mod misbehaving;
 mod network;

@@ -76,7 +76,8 @@ impl Replicas {
             // Only the first catch-up counts, since a learner is always slightly behind.
             let has_been_level =
                 running.has_been_level.fetch_or(!progress.behind, Ordering::Relaxed) || !progress.behind;
-            has_been_level && !progress.halted
+            // A fork is the orderer's doing, and must not let it take our nodes out of service.
+            progress.forked || has_been_level && !progress.halted
         };
         // Do not short-circuit: each replica must be checked, because each catches up at a different moment.
         self.by_ledger.iter().filter(|running| !is_ready(running)).count() == 0

@@ -4,6 +4,7 @@ use super::anchor::Anchoring;
 use super::feed::Feed;
 use super::groups::Groups;
 use super::network::{self, Network};
+use super::oversight::{self, Oversight};
 use super::pings::Liveness;
 use super::placement::Placer;
 use super::presence::Presence;
@@ -167,7 +168,7 @@ async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<
         if recovery.ledgers.is_empty() { 0 } else { liveness.clock().now_ms() + timing.recall_wait_ms };
     let starter = Starter {
         network: network.clone(),
-        identity,
+        identity: identity.clone(),
         storage: storage.clone(),
         recovered: Unstarted::new(recovery.ledgers),
         peers: peers.clone(),
@@ -184,6 +185,14 @@ async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<
     placer.clone().start_placed().await?;
     // Graceful, so that no replica starts after the journal has closed.
     work.graceful("placement", placer.drive());
+    let context = oversight::Context {
+        network: network.clone(),
+        replicas: replicas.clone(),
+        peers: peers.clone(),
+        liveness: liveness.clone(),
+        findings: findings.clone(),
+    };
+    let oversight = Oversight::start(context, identity, &dir, &services, &work);
     work.restarting("roster", network.clone(), Network::follow);
     work.restarting("presence", (presence.clone(), peers.clone()), |(presence, peers)| presence.poll(peers));
     let succession = Succession::new(network.clone(), replicas.clone(), upgrades.clone(), peers.clone());
@@ -217,6 +226,7 @@ async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<
         liveness,
         presence,
         upgrades,
+        oversight,
         load,
         events,
         findings,

@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 use waybill_ledger::findings::Findings;
 use waybill_ledger::identity::Identity;
 use waybill_ledger::journal::StreamId;
+use waybill_ledger::scrutiny::Scrutiny;
 use waybill_pbft as pbft;
 use waybill_tasks::{Tasks, contain_now};
 use waybill_types::{Body, ClusterId, Codec, LedgerId, Membership, NodeId, Rules};
@@ -85,6 +86,11 @@ impl Starter {
             load: self.load.clone(),
             events: self.events.clone(),
             findings: self.findings.clone(),
+            scrutiny: match ledger {
+                // Its own blocks certify the keys, and only the global ledger takes those in.
+                LedgerId::SYSTEM => Scrutiny::default(),
+                _ => self.network.global().scrutiny().clone(),
+            },
             // The system ledger does not queue behind partitions.
             turns: if ledger == LedgerId::SYSTEM { Turns::default() } else { self.turns.clone() },
             boot: self.storage.journal.memory(),

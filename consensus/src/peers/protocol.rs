@@ -72,6 +72,16 @@ pub enum Service {
     Holdings = 17,
     /// How many batches the node's organisation would lose with some of its nodes.
     OnlyCopies = 18,
+    /// The caller's checkpoints, to be countersigned.
+    Countersign = 24,
+    /// The countersignatures that the caller has collected, to be kept for receipts.
+    Countersigned = 25,
+    /// The highest checkpoint of a ledger that the node has countersigned.
+    Witnessed = 26,
+    /// A ledger's headers around a height, to find where two histories part.
+    Headers = 27,
+    /// The proof of a fork.
+    Fork = 28,
     /// The caller, a node of their owner, asks for the views of some partitions back.
     Reclaim = 29,
 }
@@ -90,6 +100,11 @@ impl Service {
             | Service::Blocks
             | Service::Snapshot
             | Service::Height
+            | Service::Countersign
+            | Service::Countersigned
+            | Service::Witnessed
+            | Service::Headers
+            | Service::Fork
             | Service::About
             | Service::Cut
             | Service::Load
@@ -109,6 +124,11 @@ impl Service {
             | Service::Presence
             | Service::Height => Protocol::First,
             Service::About
+            | Service::Countersign
+            | Service::Countersigned
+            | Service::Witnessed
+            | Service::Headers
+            | Service::Fork
             | Service::Erased
             | Service::Cut
             | Service::Detector

@@ -16,7 +16,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::journal::{Journal, Position};
-use waybill_ledger::partition::{Cut, Head, Reader, Tip, VerifiedCut, verify_range};
+use waybill_ledger::partition::{Cut, Head, Reader, Tip, VerifiedCut};
+use waybill_ledger::scrutiny::Scrutiny;
 use waybill_tasks::spawn_blocking;
 use waybill_types::{Block, Certificate, Codec, Height, LedgerId, Membership, NodeId, codec_struct};
 
@@ -47,6 +48,8 @@ pub(crate) struct Wanted {
     pub(crate) target: Height,
     /// The nodes that should have the blocks.
     pub(crate) candidates: Vec<NodeId>,
+    /// What else the blocks must pass.
+    pub(crate) scrutiny: Scrutiny,
 }
 
 /// The result of a fetch.
@@ -117,7 +120,7 @@ pub(crate) async fn fetch(peers: &Peers, journal: &Arc<Journal>, reader: &Reader
     let mut have_cut = Vec::new();
     match fetch_blocks(peers, journal, &wanted, &mut have_cut).await {
         Some(blocks) => Some(Fetched::Blocks(Box::new(blocks))),
-        None => fetch_cut(peers, journal, reader, wanted.tip.height + 1, have_cut).await,
+        None => fetch_cut(peers, journal, (reader, &wanted.scrutiny), wanted.tip.height + 1, have_cut).await,
     }
 }
 
@@ -161,7 +164,7 @@ async fn fetch_blocks(
 async fn fetch_cut(
     peers: &Peers,
     journal: &Arc<Journal>,
-    reader: &Reader,
+    (reader, scrutiny): (&Reader, &Scrutiny),
     height: Height,
     candidates: Vec<NodeId>,
 ) -> Option<Fetched> {
@@ -170,7 +173,7 @@ async fn fetch_cut(
         let Ok(cut) = peers.call(candidate, Service::Cut, ledger.to_bytes(), ANSWER_TIMEOUT).await else { continue };
         let reader = reader.clone();
         match spawn_blocking("fetch", move || reader.verify_cut(&cut)).await.ok()? {
-            Ok(cut) => cuts.push(cut),
+            Ok(cut) => cuts.extend(scrutiny.check_cut(&cut).is_ok().then_some(cut)),
             Err(error) => tracing::warn!(%ledger, peer = %candidate, %error, "a peer sent an invalid cut"),
         }
     }
@@ -185,7 +188,7 @@ async fn fetch_cut(
 pub(crate) async fn fetch_end(
     peers: &Peers,
     journal: &Arc<Journal>,
-    reader: &Reader,
+    (reader, scrutiny): (&Reader, &Scrutiny),
     (membership, last): (Arc<Membership>, Height),
     candidates: Vec<NodeId>,
 ) -> Option<Fetched> {
@@ -201,7 +204,7 @@ pub(crate) async fn fetch_end(
             return Some(Fetched::Blocks(Box::new(Certified { blocks: Vec::new(), certificate })));
         }
     }
-    fetch_cut(peers, journal, reader, last, have_cut).await
+    fetch_cut(peers, journal, (reader, scrutiny), last, have_cut).await
 }
 
 /// Fetches and verifies the newest certified state. Returns `None` if no candidate has one beyond `least`.
@@ -268,7 +271,7 @@ async fn fetch_rest(
             None => range.add(&range.ask(peers, peer, wanted).await.ok()?, wanted)?,
         }
     };
-    if let Err(error) = verify_range(&wanted.tip, &blocks, &certificate, &wanted.membership) {
+    if let Err(error) = wanted.scrutiny.verify_range(&wanted.tip, &blocks, &certificate, &wanted.membership) {
         tracing::warn!(ledger = %wanted.ledger, %peer, %error, "a peer sent invalid blocks");
         return None;
     }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use waybill_ledger::journal::Journal;
 use waybill_ledger::partition::{Head, Reader};
+use waybill_ledger::scrutiny::Scrutiny;
 use waybill_tasks::{BoxFuture, Tasks, contain};
 use waybill_types::{Certificate, Height, Membership, NodeId};
 
@@ -77,9 +78,9 @@ impl Fetching {
     }
 
     /// Fetches the certificate of an epoch's last block, given the epoch's replicas and the block's height.
-    pub(super) fn fetch_end(&self, end: (Arc<Membership>, Height), candidates: Vec<NodeId>) {
+    pub(super) fn fetch_end(&self, end: (Arc<Membership>, Height), candidates: Vec<NodeId>, scrutiny: Scrutiny) {
         let (peers, journal, reader) = (self.peers.clone(), self.journal.clone(), self.reader.clone());
-        let fetch = async move { catch_up::fetch_end(&peers, &journal, &reader, end, candidates).await };
+        let fetch = async move { catch_up::fetch_end(&peers, &journal, (&reader, &scrutiny), end, candidates).await };
         self.start(Box::pin(fetch), Wake::Fetched);
     }
 

@@ -39,6 +39,8 @@ pub(super) enum Arrived {
     HandedOver(NodeId, Epoch, View),
     /// The owner's node, which is in this view, asks for the next one of its own.
     Reclaimed(NodeId, Epoch, View),
+    /// The ledger has, or would get, two histories. The replica must halt, for this reason.
+    Forked(String),
 }
 
 /// The sending side.
@@ -63,6 +65,7 @@ struct Queues {
     peer_fell_silent: bool,
     handed_over: Option<Arrived>,
     reclaimed: Option<Arrived>,
+    forked: Option<String>,
     closed: bool,
 }
 
@@ -120,6 +123,11 @@ impl Inbox {
         self.change(|queues| queues.reclaimed = Some(Arrived::Reclaimed(from, epoch, view)));
     }
 
+    /// Has the replica halt because of a fork.
+    pub(crate) fn forked(&self, reason: String) {
+        self.change(|queues| queues.forked = Some(reason));
+    }
+
     fn change(&self, change: impl FnOnce(&mut Queues)) {
         let mut queues = self.queues.lock();
         if queues.closed {
@@ -148,6 +156,9 @@ impl InboxReader {
     /// The next item, taking one message from each peer in turn.
     pub(super) fn take(&self) -> Option<Arrived> {
         let mut queues = self.0.queues.lock();
+        if let Some(reason) = queues.forked.take() {
+            return Some(Arrived::Forked(reason));
+        }
         if let Some(placed) = queues.placed.take() {
             return Some(Arrived::Placed(placed));
         }
@@ -180,6 +191,7 @@ impl InboxReader {
         let has_some = || {
             let queues = self.0.queues.lock();
             queues.placed.is_some()
+                || queues.forked.is_some()
                 || queues.anchored.is_some()
                 || queues.peer_fell_silent
                 || queues.handed_over.is_some()

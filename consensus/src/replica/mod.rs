@@ -133,6 +133,10 @@ pub struct Progress {
     /// Whether the replica has stopped permanently, because a block cannot be executed, its result differs from the
     /// certified one, or the task has panicked.
     pub halted: bool,
+    /// Whether it has halted because its ledger has, or would get, two histories.
+    pub forked: bool,
+    /// On a learner, the incarnation and number of our oldest envelope that is not ordered yet.
+    pub relayed: Option<(u64, u64)>,
 }
 
 /// Why a transaction was not accepted.

@@ -61,6 +61,11 @@ impl Relaying {
         }
     }
 
+    /// The incarnation and number of the envelope that has waited longest.
+    pub(super) fn oldest(&self) -> Option<(u64, u64)> {
+        self.underway.front().map(|envelope| (envelope.header.incarnation, envelope.header.number))
+    }
+
     /// When to tell all replicas.
     pub(super) fn complain_at(&self) -> Option<Instant> {
         self.told_at.map(|told_at| told_at + COMPLAIN_AFTER)

@@ -33,6 +33,7 @@ use waybill_ledger::findings::Findings;
 use waybill_ledger::identity::Identity;
 use waybill_ledger::journal::Journal;
 use waybill_ledger::partition::{self, OpenError, Partition, Reader};
+use waybill_ledger::scrutiny::Scrutiny;
 use waybill_pbft::patience::Patience;
 use waybill_pbft::{self as pbft, ConfigError, Output, Restored};
 use waybill_tasks::{Tasks, contain_now};
@@ -58,6 +59,7 @@ pub(crate) struct ReplicaParts {
     pub(crate) load: Arc<Load>,
     pub(crate) events: EventSender,
     pub(crate) findings: Findings,
+    pub(crate) scrutiny: Scrutiny,
     pub(crate) turns: Turns,
     /// Identifies the machine's boot.
     pub(crate) boot: [u8; 16],
@@ -149,6 +151,7 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
         fetching: Fetching::new(peers.clone(), journal, reader.clone(), waker, parts.tasks.clone()),
         announcing: Announcing::new(parts.stable, parts.events, peers, reader.clone()),
         accusations: Accusations::new(ledger, submissions.clone(), parts.tasks.clone()),
+        scrutiny: parts.scrutiny,
         checks: Checks::new(ledger, me, parts.findings),
         overhead: Overhead::new((reader.log_end_offset() - reader.log_start_offset()).unsigned_abs()),
         clock,

@@ -38,6 +38,7 @@ use std::pin::pin;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
+use waybill_ledger::scrutiny::Scrutiny;
 use waybill_pbft::{Input, Output};
 use waybill_tasks::{Tasks, contain};
 use waybill_types::{LedgerId, Rules};
@@ -69,6 +70,7 @@ pub(super) struct Task {
     pub(super) announcing: Announcing,
     pub(super) accusations: Accusations,
     pub(super) checks: Checks,
+    pub(super) scrutiny: Scrutiny,
     pub(super) overhead: Overhead,
     pub(super) clock: Clock,
     pub(super) progress: watch::Sender<Progress>,
@@ -234,6 +236,8 @@ impl Task {
             primary: self.voting.is_primary(),
             behind: self.fetching.is_underway() || self.ahead.is_some() || self.fetching.lags(executed),
             halted: self.has_halted(),
+            forked: self.progress.borrow().forked,
+            relayed: self.relaying.oldest(),
         };
         self.progress.send_if_modified(|progress| std::mem::replace(progress, now) != now);
         self.announcing.tell_node(now, ledger.membership().epoch);

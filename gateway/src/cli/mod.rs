@@ -14,6 +14,7 @@ mod contract;
 mod delivery;
 mod dev;
 mod evidence;
+mod fork;
 mod hold;
 mod network;
 mod node;
@@ -80,6 +81,9 @@ enum Command {
     /// Export and verify proofs of delivery. Verification works offline.
     #[command(subcommand)]
     Receipt(receipt::ReceiptCommand),
+    /// Export and verify the proof that two histories of a partition were signed.
+    #[command(subcommand)]
+    Fork(fork::ForkCommand),
     /// Show the delivery history of topics, past permissions, or replicas caught signing conflicting messages.
     Audit(AuditArguments),
 }
@@ -402,6 +406,7 @@ pub fn run() -> ExitCode {
         Command::Delivery(command) => delivery::run(command),
         Command::Payload(command) => payload::run(command),
         Command::Dev(arguments) => dev::run(arguments),
+        Command::Fork(command) => fork::run(&command),
         Command::Receipt(command) => receipt::run(&command),
         Command::Audit(arguments) => evidence::audit(&arguments),
     };

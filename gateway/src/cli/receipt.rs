@@ -82,14 +82,14 @@ pub(super) fn run(command: &ReceiptCommand) -> Result<(), Reason> {
     let unreadable = |error| format!("{name}: {error}");
     let mut file = BufReader::new(File::open(&arguments.file).map_err(unreadable)?);
     let remedy = if is_converted(file.fill_buf().map_err(unreadable)?) { CONVERTED } else { "" };
-    let genesis = Genesis::load(&arguments.genesis).map_err(|error| error.to_string())?;
+    let (genesis, changes) = Genesis::load_with_changes(&arguments.genesis).map_err(|error| error.to_string())?;
     let mut out = BufWriter::new(Stdout);
     let print = match (arguments.json, explains) {
         (true, _) => print_json,
         (false, true) => print_explanation,
         (false, false) => print_summary,
     };
-    let verdict = match receipt::stories(file, &genesis) {
+    let verdict = match receipt::stories_with(file, &genesis, &changes) {
         Ok(mut stories) => print(&mut stories, &mut out),
         Err(error) => print(&mut std::iter::once(Err(error)), &mut out),
     };

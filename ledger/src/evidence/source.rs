@@ -1,7 +1,8 @@
 //! Where evidence is read from: a partition's own ledger, or its copy in the global ledger.
 
 use super::{Level, SignedLeaf};
-use waybill_types::{Certificate, Digest, Epoch, LedgerId, Offset, OrgId};
+use crate::witness::Countersigned;
+use waybill_types::{Certificate, Digest, Epoch, LedgerId, NetworkChange, Offset, OrgId, Rules};
 
 /// An error from a source of evidence.
 pub type SourceError = Box<dyn std::error::Error + Send + Sync>;
@@ -16,6 +17,11 @@ pub trait LedgerSource {
     fn inclusion(&self, index: u64, tree_size: u64) -> Result<Option<Vec<Digest>>, SourceError>;
     /// The first stored certificate that covers the leaf.
     fn certificate_covering(&self, index: u64) -> Result<Option<Certificate>, SourceError>;
+    /// The certificate under which a receipt shows evidence up to this leaf: the first countersigned one that covers it, or else the
+    /// first of all.
+    fn best_covering(&self, index: u64) -> Result<Option<Countersigned>, SourceError> {
+        Ok(self.certificate_covering(index)?.map(Countersigned::from))
+    }
     /// The leaf that started an epoch. `None` for the first epoch, or one that has not started.
     fn leaf_of_epoch(&self, epoch: Epoch) -> Result<Option<u64>, SourceError>;
 }
@@ -24,6 +30,10 @@ pub trait LedgerSource {
 pub trait SystemSource: LedgerSource {
     /// The leaf that created, or last added partitions to, the topic that has this name now or had it last.
     fn topic_created(&self, name: &str) -> Result<Option<u64>, SourceError>;
+    /// The changes by which roots have certified keys since the genesis.
+    fn key_changes(&self) -> Vec<NetworkChange>;
+    /// The rules in force.
+    fn rules(&self) -> Rules;
 }
 
 /// The parts of a partition's ledger that receipts need.

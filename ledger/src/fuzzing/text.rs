@@ -1,14 +1,16 @@
 //! Fuzzing the files that one organisation is given by another.
 
 use super::{STORY, with_archive};
+use crate::fork::Fork;
 use crate::genesis::Genesis;
 use crate::receipt::fixture::{Chain, anchored, bundle, four, handed_over};
-use crate::receipt::{Receipt, Summary, export, stories, verify, with_checksums};
+use crate::receipt::{Receipt, Summary, export, export_fork, stories, verify, verify_fork, with_checksums};
 use waybill_types::digest::Hasher;
 use waybill_types::fuzzing::{Target, canonical};
-use waybill_types::{Codec, Offset};
+use waybill_types::{Checkpoint, Codec, Offset};
 
-/// A receipt. Where the first byte is `1`, the digest in its last line is put right; where it is `2`, a bundle's checksums are.
+/// A receipt. Where the first byte is `1`, the digest in its last line is put right; where it is `2`, a bundle's checksums are;
+/// where it is `3`, the bundle's frames are read as those of a fork.
 pub(super) const RECEIPT: Target =
     Target { name: "ledger_receipt", run: run_receipt, seeds: receipt_seeds, memory_bytes: (1 << 20, 256) };
 
@@ -20,6 +22,12 @@ fn run_receipt(input: &[u8]) -> bool {
     let Some((mode, text)) = input.split_first() else { return false };
     if *mode == b'2' {
         return run_bundle(&with_checksums(text));
+    }
+    if *mode == b'3' {
+        // The checksums do not cover the title.
+        let frames = with_checksums(text).split_off("waybill-receipt@v2\n".len());
+        let verified = verify_fork(&[b"waybill-fork@v1\n", &frames[..]].concat()[..], &STORY.0.genesis, &[]);
+        return verified.is_ok_and(|proved| proved.checkpoints[0] != proved.checkpoints[1]);
     }
     let Ok(text) = std::str::from_utf8(text) else { return false };
     let repaired = match text.rsplit_once("\ndigest ") {
@@ -59,11 +67,17 @@ fn receipt_seeds() -> Vec<Vec<u8>> {
     assert_eq!(receipts.len(), 3, "the story has these offsets");
     let (_, later) = handed_over(&four());
     let bundle = with_archive(|archive| bundle(&anchored(archive, &[system, &later]), 0..=Offset::MAX));
+    let mut rival = Chain::partition(&four(), system, orders.ledger);
+    let (earlier, later) = (rival.certify(&[0, 1, 2]), orders.certificates[0].clone());
+    let earlier = rival.signed(Checkpoint { time_ms: 1, ..earlier.checkpoint }, &[0, 1, 2]);
+    let fork = Fork { earlier, headers: Vec::new(), later };
+    let fork = with_archive(|archive| export_fork(&anchored(archive, &[system]), &fork)).unwrap_or_default();
+    let fork = [b"3waybill-receipt@v2\n", fork.strip_prefix(b"waybill-fork@v1\n").unwrap_or_default()].concat();
     receipts
         .iter()
         .zip([b'0', b'1', b'1'])
         .map(|(receipt, mode)| [&[mode], receipt.to_text().as_bytes()].concat())
-        .chain([[b"2", &bundle[..]].concat()])
+        .chain([[b"2", &bundle[..]].concat(), fork])
         .collect()
 }
 

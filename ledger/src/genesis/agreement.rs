@@ -106,6 +106,12 @@ impl Genesis {
         Ok(genesis)
     }
 
+    /// Reads a genesis file and the changes in it, which are not verified. Garbled ones are left out.
+    pub fn load_with_changes(path: &Path) -> Result<(Self, Vec<NetworkChange>), GenesisError> {
+        let (genesis, _, changes) = load(path)?;
+        Ok((genesis, changes.into_iter().filter_map(|change| change.into_change().ok()).collect()))
+    }
+
     fn consented(&self) -> Vec<u8> {
         Hasher::digest(b"waybill-consent-v1", &self.network_id().0.0).0.to_vec()
     }

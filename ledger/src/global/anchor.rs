@@ -13,6 +13,7 @@ use crate::contract::{SystemEvent, SystemState, Visibility};
 use crate::epochs::Terms;
 use crate::findings::{Check, Finding, Subject};
 use crate::partition::{BlockRow, ChainEnd, Tip, VerifiedBlock, VerifyError, verify_headers, verify_range};
+use crate::scrutiny::{Forgery, Scrutiny};
 use bytes::Bytes;
 use std::slice;
 use std::sync::Arc;
@@ -31,6 +32,13 @@ pub(super) struct Change {
 
 /// Whether a command is accepted, or why it is rejected.
 pub(super) type Decided = Result<Result<(), (Reason, String)>, StoreError>;
+
+/// The rejection of certified blocks that do not pass [scrutiny](crate::scrutiny).
+pub(super) fn refusal(forgery: &Forgery) -> (Reason, String) {
+    // The system ledger may yet bring the key, as it may bring a ledger.
+    let reason = if matches!(forgery, Forgery::UnknownKey(_)) { Reason::UnknownLedger } else { Reason::Unproved };
+    (reason, forgery.to_string())
+}
 
 impl GlobalLedger {
     /// Applies a decoded command, or rejects one that did not decode (`None`). The caller holds the writer lock.
@@ -82,6 +90,7 @@ impl GlobalLedger {
         memory.topics.extend(change.topics.into_iter().map(|known| (known.topic.id, known)));
         change.epochs.into_iter().for_each(|epoch| memory.know_epoch(epoch));
         if let Some(system) = change.system {
+            self.scrutiny.follow(system.rules());
             memory.ledgered = system;
             memory.renew_directory();
         }
@@ -128,6 +137,13 @@ impl GlobalLedger {
         };
         let decided = decided.map(|()| row.shared().height).map_err(|(reason, detail)| {
             if matches!(reason, Reason::Unproved | Reason::Conflict) {
+                match command {
+                    Command::Anchor(Anchor { blocks, certificate, .. }) => {
+                        self.scrutiny.suspect(certificate, blocks.iter().map(|block| block.header.clone()));
+                    }
+                    Command::Headers(new) => self.scrutiny.suspect(&new.certificate, new.headers.iter().cloned()),
+                    Command::Succession(_) | Command::Skip(_) => {}
+                }
                 tracing::warn!(%ledger, %detail, "the global ledger was offered forged blocks, and rejected them");
                 self.findings
                     .raise(Finding::failed(Check::ForgedBlocks, Subject::Topic).on(ledger).with("reason", &detail));
@@ -189,6 +205,10 @@ impl GlobalLedger {
                 return unproved(VerifyError::Undecodable(height));
             }
         }
+        let scrutiny = self.shared_scrutiny(ledger);
+        if let Err(forgery) = self.check_keys_between(&scrutiny, (ledger, terms), shared.height, last.height) {
+            return Ok(Err(refusal(&forgery)));
+        }
         if unfed.is_empty() {
             let key = Key::Certificate(ledger, last.height);
             let is_ours = stage.get::<Certificate>(&key)?.is_some_and(|ours| ours == new.certificate);
@@ -201,7 +221,7 @@ impl GlobalLedger {
                 stage.put(&key, &new.certificate);
             }
         } else if let Err(reason) =
-            self.append((unfed, &new.certificate), system.rules(), (row, terms), stage, change)?
+            self.append((unfed, &new.certificate), (system.rules(), &scrutiny), (row, terms), stage, change)?
         {
             return Ok(Err(reason));
         }
@@ -212,23 +232,55 @@ impl GlobalLedger {
         Ok(Ok(()))
     }
 
+    /// The checks for a command. They use only what commands have shared of the system ledger, so that all nodes decide alike.
+    pub(super) fn shared_scrutiny(&self, ledger: LedgerId) -> Scrutiny {
+        // The system ledger has a key's certificate before any block that names the key.
+        let height = if ledger == LedgerId::SYSTEM { Height::MAX } else { self.shared_height(LedgerId::SYSTEM) };
+        self.scrutiny.as_of(height, self.memory.read().shared.rules())
+    }
+
+    /// Checks the keys that a ledger is known to name in the blocks after one height, up to another.
+    fn check_keys_between(
+        &self,
+        scrutiny: &Scrutiny,
+        (ledger, terms): (LedgerId, &Terms),
+        after: Height,
+        last: Height,
+    ) -> Result<(), Forgery> {
+        if after == 0
+            && let Some(known) = self.topic_by_id(ledger.topic)
+        {
+            scrutiny.check_members(ledger, &known.topic.founders(ledger.partition, self.system().founders()).nodes)?;
+        }
+        let begun = terms.later().iter().filter(|term| after < term.base && term.base <= last);
+        begun
+            .flat_map(|term| [&term.membership.members, &*term.origins])
+            .try_for_each(|members| scrutiny.check_members(ledger, members))
+    }
+
     /// Verifies and stages blocks that follow the last whole one.
     pub(super) fn append(
         &self,
         (blocks, certificate): (&[Block], &Certificate),
-        in_force: Rules,
+        (in_force, scrutiny): (Rules, &Scrutiny),
         (row, terms): (&mut LedgerRow, &Terms),
         stage: &mut Stage<'_>,
         change: &mut Change,
     ) -> Decided {
-        let (tip, verified) =
-            match verify_range(&row.tip, blocks, certificate, &terms.at(row.tip.height + 1).membership) {
-                Ok(verified) => verified.into_parts(),
-                Err(error) => return Ok(Err((Reason::Unproved, error.to_string()))),
-            };
+        let orderers = &terms.at(row.tip.height + 1).membership;
+        let (tip, verified) = match verify_range(&row.tip, blocks, certificate, orderers) {
+            Ok(verified) => verified.into_parts(),
+            Err(error) => return Ok(Err((Reason::Unproved, error.to_string()))),
+        };
         // Releases that only know the rules in force reject what they cannot decode, and all nodes must decide alike.
         if let Some(VerifiedBlock { header, .. }) = verified.iter().find(|block| block.rules > in_force) {
             return Ok(Err((Reason::Unproved, VerifyError::Undecodable(header.height).to_string())));
+        }
+        if tip.ledger == LedgerId::SYSTEM {
+            scrutiny.learn(verified.iter().flat_map(|block| &block.leaves));
+        }
+        if let Err(forgery) = scrutiny.check_blocks(self.network, orderers, blocks, &verified) {
+            return Ok(Err(refusal(&forgery)));
         }
         self.stage_range(stage, change, (row, terms), blocks, &verified)?;
         stage.put(&Key::Certificate(tip.ledger, tip.height), certificate);

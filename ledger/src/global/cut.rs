@@ -20,6 +20,7 @@ use crate::contract::{Cluster, Visibility};
 use crate::epochs::Terms;
 use crate::evidence::{LedgerSource, SourceError};
 use crate::partition::{self, ApplyError, Boundary, Cut, Head, Proved, SnapshotError, VerifiedCut};
+use crate::scrutiny::Scrutiny;
 use waybill_types::{Certificate, Header, LedgerId, Offset, OrgId};
 
 /// A cut advances by about this many leaves per step, which takes a second or two.
@@ -116,10 +117,11 @@ impl GlobalLedger {
         if end.height <= row.shared().height {
             return Ok(());
         }
+        let scrutiny = self.shared_scrutiny(row.tip.ledger);
         if end.height > row.tip.height {
-            self.stage_cut(cut, (row, terms), stage, change)?;
+            self.stage_cut((cut, &scrutiny), (row, terms), stage, change)?;
         } else {
-            let VerifiedCut { cut, .. } = self.verify(cut, row, terms)?;
+            let cut = self.verify_foreign((cut, &scrutiny), row, terms)?;
             if self.header(row.tip.ledger, end.height)?.is_some_and(|ours| ours.hash() != end.head) {
                 return Err(SnapshotError::Unproved("the blocks that are here").into());
             }
@@ -132,12 +134,12 @@ impl GlobalLedger {
     /// Continues from another node's cut, which is beyond our last block. Existing blocks stay.
     pub(super) fn stage_cut(
         &self,
-        cut: Cut,
+        cut: (Cut, &Scrutiny),
         (row, terms): (&mut LedgerRow, &Terms),
         stage: &mut Stage<'_>,
         change: &mut Change,
     ) -> Result<(), CutError> {
-        let (ledger, VerifiedCut { cut, .. }) = (row.tip.ledger, self.verify(cut, row, terms)?);
+        let (ledger, cut) = (row.tip.ledger, self.verify_foreign(cut, row, terms)?);
         let before = stage.at_or_before(&Key::Certificate(ledger, row.tip.height))?.map(|(_, certificate)| certificate);
         stage.put(&Key::Gap(ledger, cut.tip.tree.size()), &Gap { before, tree: cut.tip.tree.clone() });
         stage.put(&Key::Cut(ledger), &cut);
@@ -214,6 +216,18 @@ impl GlobalLedger {
         Ok(path.map(|path| Proved { index, signed, path, certificate }))
     }
 
+    /// Verifies another node's cut.
+    fn verify_foreign(
+        &self,
+        (cut, scrutiny): (Cut, &Scrutiny),
+        row: &LedgerRow,
+        terms: &Terms,
+    ) -> Result<Cut, SnapshotError> {
+        let verified = self.verify(cut, row, terms)?;
+        scrutiny.check_cut(&verified).map_err(|_| SnapshotError::Unproved("that its keys are certified"))?;
+        Ok(verified.cut)
+    }
+
     fn verify(&self, cut: Cut, row: &LedgerRow, terms: &Terms) -> Result<VerifiedCut, SnapshotError> {
         cut.verify(row.tip.ledger, ordered_by(row, terms), self.system().is_deleted(row.tip.ledger.topic))
     }
@@ -222,6 +236,7 @@ impl GlobalLedger {
         let (ledger, cut) = (row.tip.ledger, row.cut);
         let remove = |first: Key, end: Key| self.archive.remove(first.encode()..end.encode());
         remove(Key::Block(ledger, 0), Key::Block(ledger, cut.height + 1))?;
+        remove(Key::Countersigned(ledger, 0), Key::Countersigned(ledger, cut.height))?;
         remove(Key::BlockOfLeaf(ledger, 0), Key::BlockOfLeaf(ledger, cut.tree_size))?;
         remove(Key::Rewritten(ledger, 0, 0), Key::Rewritten(ledger, cut.next_offset, 0))?;
         // Outsiders must not see the cut of a parties-only ledger, so snapshots need all its headers and certificates.

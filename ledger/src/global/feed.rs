@@ -23,7 +23,12 @@ impl GlobalLedger {
         check_rules(rules)?;
         let Some((mut row, terms)) = self.known(new.ledger) else { return Ok(Err(Rejected::unknown(new.ledger))) };
         let height = row.tip.height;
-        let rejected = |(reason, detail)| Ok(Err(Rejected { height, reason, detail }));
+        let rejected = |(reason, detail)| {
+            if reason == Reason::Conflict {
+                self.scrutiny.suspect(&new.certificate, new.blocks.iter().map(|block| block.header.clone()));
+            }
+            Ok(Err(Rejected { height, reason, detail }))
+        };
         let headers: Vec<&Header> = new.blocks.iter().map(|block| &block.header).collect();
         let blocks = match self.known_already(new.ledger, row.tip.end(), &headers)? {
             Ok(known) if known == headers.len() => return Ok(Ok(height)),
@@ -38,9 +43,13 @@ impl GlobalLedger {
         }
         let (mut stage, mut change) = (Stage::new(&self.archive), Change::default());
         row.headers = Some(row.shared());
-        if let Err(reason) =
-            self.append((blocks, &new.certificate), rules, (&mut row, &terms), &mut stage, &mut change)?
-        {
+        if let Err(reason) = self.append(
+            (blocks, &new.certificate),
+            (rules, &self.scrutiny),
+            (&mut row, &terms),
+            &mut stage,
+            &mut change,
+        )? {
             return rejected(reason);
         }
         // They outlive a cut, since the other nodes may not have them yet.
@@ -59,7 +68,7 @@ impl GlobalLedger {
         if cut.height() > row.tip.height {
             let (mut stage, mut change) = (Stage::new(&self.archive), Change::default());
             let mut row = LedgerRow { headers: Some(row.shared()), ..row };
-            self.stage_cut(cut, (&mut row, &terms), &mut stage, &mut change)?;
+            self.stage_cut((cut, &self.scrutiny), (&mut row, &terms), &mut stage, &mut change)?;
             self.commit_locally(row, stage, change);
         }
         Ok(())

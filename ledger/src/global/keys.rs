@@ -27,6 +27,7 @@ const EXCERPT: u8 = GLOBAL + 19;
 const TXN_END: u8 = GLOBAL + 20;
 const OWN_TXN: u8 = GLOBAL + 21;
 pub(super) const HOME_TOPIC: u8 = GLOBAL + 22;
+const COUNTERSIGNED: u8 = GLOBAL + 27;
 
 /// A key of the global ledger. Except for the first four kinds, a row is written once and stays unchanged until its
 /// ledger is cut.
@@ -79,6 +80,8 @@ pub(super) enum Key<'a> {
     OwnTxn(LedgerId, &'a TxnId),
     /// A topic that began as a private one of our organisation. Once there is a [`Key::Topic`], that counts.
     HomeTopic(TopicId),
+    /// A checkpoint with its countersignatures. Rewritten when more of them arrive.
+    Countersigned(LedgerId, Height),
 }
 
 /// One organisation's evidence of one level on a ledger.
@@ -105,7 +108,9 @@ impl Key<'_> {
             | Key::Cut(_)
             | Key::OwnTxn(..) => {}
             Key::Gap(_, leaf) | Key::Excerpt(_, leaf) | Key::TxnEnd(_, _, leaf) => leaf.encode(&mut key),
-            Key::Block(_, number) | Key::Certificate(_, number) => number.encode(&mut key),
+            Key::Block(_, number) | Key::Certificate(_, number) | Key::Countersigned(_, number) => {
+                number.encode(&mut key)
+            }
             Key::Header(_, number) | Key::Succession(_, number) | Key::Rewritten(_, _, number) => {
                 number.encode(&mut key)
             }
@@ -128,6 +133,7 @@ impl Key<'_> {
             Key::Ledger(ledger) => of(LEDGER, ledger),
             Key::Block(ledger, _) => of(BLOCK, ledger),
             Key::Certificate(ledger, _) => of(CERTIFICATE, ledger),
+            Key::Countersigned(ledger, _) => of(COUNTERSIGNED, ledger),
             Key::Hashes(ledger, level, _) => of(HASHES, &(*ledger, *level)),
             Key::BlockOfLeaf(ledger, _) => of(BLOCK_OF_LEAF, ledger),
             Key::Topic(topic) => of(TOPIC, topic),

@@ -22,6 +22,7 @@
 
 mod anchor;
 mod command;
+mod countersigned;
 mod cut;
 mod deliveries;
 mod epochs;
@@ -58,7 +59,9 @@ use crate::contract::SystemState;
 use crate::epochs::wanted_rules;
 use crate::findings::Findings;
 use crate::genesis::Genesis;
+use crate::keyring::Keyring;
 use crate::partition::{BlockRow, ReadError, Tip};
+use crate::scrutiny::Scrutiny;
 use crate::table::TableError;
 use bytes::Bytes;
 use keys::Key;
@@ -137,6 +140,9 @@ pub struct GlobalLedger {
     damage: Mutex<Option<StoreError>>,
     watchers: Mutex<Vec<Watcher>>,
     findings: Findings,
+    scrutiny: Scrutiny,
+    /// Held while countersignatures are merged.
+    countersigning: Mutex<()>,
 }
 
 impl GlobalLedger {
@@ -183,6 +189,8 @@ impl GlobalLedger {
         }
         let ledger = GlobalLedger {
             archive,
+            scrutiny: Scrutiny::new(Keyring::new(&genesis.founding())),
+            countersigning: Mutex::new(()),
             genesis,
             network,
             writer: Mutex::new(()),
@@ -195,6 +203,7 @@ impl GlobalLedger {
         let (first, shared_height) = (ledger.system(), ledger.shared_height(LedgerId::SYSTEM));
         let shared = ledger.replay_system(&first, 1..=shared_height)?;
         let ledgered = ledger.replay_system(&shared, shared_height + 1..=ledger.whole_height(LedgerId::SYSTEM))?;
+        ledger.scrutiny.follow(ledgered.rules());
         let mut memory = ledger.memory.write();
         (memory.shared, memory.ledgered) = (shared, ledgered);
         memory.renew_directory();
@@ -204,7 +213,12 @@ impl GlobalLedger {
 
     /// Reports forged blocks there.
     pub fn reporting_to(self, findings: Findings) -> Self {
-        GlobalLedger { findings, ..self }
+        GlobalLedger { scrutiny: self.scrutiny.reporting_to(findings.clone()), findings, ..self }
+    }
+
+    /// The keys that roots have certified, and the checks of blocks against them.
+    pub fn scrutiny(&self) -> &Scrutiny {
+        &self.scrutiny
     }
 
     /// Applies an encoded [`Command`] and returns the encoded [`Answer`]. `index` is Raft's log id and is opaque here
@@ -386,8 +400,10 @@ impl GlobalLedger {
         }
         let mut state = (*heights.start() > 1).then(|| (**before).clone());
         for height in heights {
-            let leaves = self.leaves(LedgerId::SYSTEM, height)?;
-            SystemState::replay(&mut state, &leaves.ok_or_else(|| StoreError::missing(LedgerId::SYSTEM, height))?);
+            let leaves =
+                self.leaves(LedgerId::SYSTEM, height)?.ok_or_else(|| StoreError::missing(LedgerId::SYSTEM, height))?;
+            self.scrutiny.learn(&leaves);
+            SystemState::replay(&mut state, &leaves);
         }
         Ok(state.map_or_else(|| before.clone(), Arc::new))
     }

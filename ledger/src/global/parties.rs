@@ -7,7 +7,7 @@
 //! node must decide alike.
 
 use super::GlobalLedger;
-use super::anchor::{Change, Decided};
+use super::anchor::{Change, Decided, refusal};
 use super::command::{Headers, Reason, Succession};
 use super::epochs::stage_epoch;
 use super::keys::Key;
@@ -63,6 +63,9 @@ impl GlobalLedger {
             return Ok(Err((Reason::Conflict, format!("another block of height {} is here", header.height))));
         }
         let membership = &self.shared_term(row, terms)?.membership;
+        if let Err(forgery) = self.shared_scrutiny(new.ledger).check_members(new.ledger, &membership.members) {
+            return Ok(Err(refusal(&forgery)));
+        }
         match verify_headers(&row.tip, row.shared(), headers, &new.certificate, membership) {
             Ok(end) => {
                 headers.iter().for_each(|header| stage.put(&Key::Header(new.ledger, header.height), header));
@@ -96,6 +99,9 @@ impl GlobalLedger {
         };
         if !last.as_ref().is_some_and(is_in_tree) || !may_follow(current, next) {
             return unproved("the leaf is not proved to have ended the epoch here");
+        }
+        if let Err(forgery) = self.shared_scrutiny(new.ledger).check_members(new.ledger, &next.members) {
+            return Ok(Err(refusal(&forgery)));
         }
         stage.put(&Key::Succession(new.ledger, end), new);
         change.epochs.extend(stage_epoch(stage, new.ledger, new.leaf_index, &new.leaf));

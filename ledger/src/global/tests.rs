@@ -4,6 +4,7 @@
 mod cut;
 mod epochs;
 mod feed;
+mod owner;
 mod parties;
 mod rules;
 mod txns;

@@ -9,8 +9,9 @@ use crate::evidence::path::shared_path;
 use crate::evidence::{Deliveries, LedgerSource, Level, SourceError, SystemSource};
 use crate::partition::{Excerpt, Proved, SignedLeaf};
 use crate::tiles::{inclusion_path, subtree_root};
+use crate::witness::Countersigned;
 use std::ops::Range;
-use waybill_types::{Certificate, Digest, Epoch, Height, LedgerId, Offset, OrgId};
+use waybill_types::{Certificate, Digest, Epoch, Height, LedgerId, NetworkChange, Offset, OrgId, Rules};
 
 /// One ledger's certified blocks.
 #[derive(Clone, Copy, Debug)]
@@ -141,6 +142,17 @@ impl LedgerSource for LedgerView<'_> {
         Ok(found.filter(|certificate| certificate.checkpoint.tree_size > index))
     }
 
+    fn best_covering(&self, index: u64) -> Result<Option<Countersigned>, SourceError> {
+        if !self.is_cut_off(index)
+            && let Some((_, height)) = self.block_of_leaf(index)?
+            && let Some(found) = self.global.countersigned_from(self.ledger, height)?
+            && found.certificate.checkpoint.tree_size > index
+        {
+            return Ok(Some(found));
+        }
+        Ok(self.certificate_covering(index)?.map(Countersigned::from))
+    }
+
     fn leaf_of_epoch(&self, epoch: Epoch) -> Result<Option<u64>, SourceError> {
         Ok(self.global.epoch_of(self.ledger, epoch).map(|known| known.leaf_index))
     }
@@ -149,6 +161,14 @@ impl LedgerSource for LedgerView<'_> {
 impl SystemSource for LedgerView<'_> {
     fn topic_created(&self, name: &str) -> Result<Option<u64>, SourceError> {
         Ok(self.global.topic(name).map(|topic| topic.leaf_index))
+    }
+
+    fn key_changes(&self) -> Vec<NetworkChange> {
+        self.global.scrutiny.keyring().changes().to_vec()
+    }
+
+    fn rules(&self) -> Rules {
+        self.global.system().rules()
     }
 }
 

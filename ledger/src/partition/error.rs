@@ -116,4 +116,7 @@ pub enum VerifyError {
     /// The header's time or offset is not what execution derives.
     #[error("the header at height {0} does not match the result of executing its body")]
     WrongHeader(Height),
+    /// The blocks do not pass [scrutiny](crate::scrutiny).
+    #[error("the blocks up to height {0} have a key or a signature that is not known to be its organisation's")]
+    Forged(Height),
 }

@@ -71,7 +71,7 @@ pub struct Advanced {
 #[derive(Debug)]
 pub struct Head {
     pub(super) tip: Tip,
-    pub(super) contract: Contract,
+    pub(crate) contract: Contract,
     checkpoint_interval: u64,
 }
 

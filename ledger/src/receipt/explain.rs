@@ -18,7 +18,9 @@ impl Story {
         if self.is_undecided() {
             lines.push("The batch is part of a transaction. This receipt does not show that it was committed.".into());
         }
+        lines.push(self.who_ordered());
         lines.push(format!("That all this is on record is confirmed by {}.", self.witnesses));
+        lines.extend(self.who_countersigned());
         lines.extend(self.warnings());
         lines.join("\n")
     }

@@ -1,12 +1,13 @@
 //! Builds a receipt from a node's ledgers.
 
-use super::verify::{VerifyError, verify};
+use super::verify::{VerifyError, verify_with};
 use super::{Evidence, Level, Note, Proof, Receipt, Step};
 use crate::contract::Topic;
 use crate::evidence::{Deliveries, LedgerSource, SignedLeaf, SourceError, SystemSource};
 use crate::genesis::Genesis;
 use crate::global::KnownTopic;
-use waybill_types::{Certificate, Codec, Leaf, LedgerId, Member, Membership, Offset, Transaction};
+use crate::witness::Countersigned;
+use waybill_types::{Certificate, Codec, Leaf, LedgerId, Member, Membership, NetworkChange, Offset, Transaction};
 
 /// Why no receipt can be made.
 #[derive(Debug, thiserror::Error)]
@@ -75,7 +76,8 @@ pub fn export(
         .first_membership(ledger.partition, &founders)
         .filter(|_| ledger.topic == created_topic.id)
         .ok_or_else(|| ExportError::UnknownPartition { topic: topic.to_owned(), partition: ledger.partition })?;
-    let (evidence, partition_certificate) = prove_deliveries(partition, offset)?;
+    let (evidence, Countersigned { certificate: partition_certificate, countersignatures }) =
+        prove_deliveries(partition, offset)?;
     let (partition_steps, membership) = steps(partition, membership, &partition_certificate, &mut nodes)?;
     let receipt = Receipt {
         network_name: genesis.name.clone(),
@@ -85,15 +87,22 @@ pub fn export(
         partition: ledger.partition,
         offset,
         owner: created_topic.owner.clone(),
+        changes: carried_changes(system),
         system_steps,
         created,
         system_note: note(&certificate, &system_membership, system)?,
         partition_steps,
         evidence,
         partition_note: note(&partition_certificate, &membership, partition)?,
+        countersignatures,
     };
-    verify(&receipt.to_text(), genesis)?;
+    verify_with(&receipt.to_text(), genesis, &system.key_changes())?;
     Ok(receipt)
+}
+
+/// The changes that go into a receipt. Under older rules a partner may run a release that cannot read them.
+pub(super) fn carried_changes(system: &dyn SystemSource) -> Vec<NetworkChange> {
+    if system.rules().keys_need_roots() { system.key_changes() } else { Vec::new() }
 }
 
 fn prove_created(
@@ -111,8 +120,8 @@ fn prove_created(
     Ok((proof, leaf, certificate))
 }
 
-/// The evidence that a certificate covers, and the first certificate that covers all of that.
-fn prove_deliveries(partition: &dyn Deliveries, offset: Offset) -> Result<(Vec<Evidence>, Certificate), ExportError> {
+/// The evidence that a certificate covers, and the certificate under which to show all of that.
+fn prove_deliveries(partition: &dyn Deliveries, offset: Offset) -> Result<(Vec<Evidence>, Countersigned), ExportError> {
     let mut deliveries = partition.deliveries(offset)?;
     deliveries.sort();
     let unknown =
@@ -123,13 +132,13 @@ fn prove_deliveries(partition: &dyn Deliveries, offset: Offset) -> Result<(Vec<E
     newest_first.sort_unstable_by(|left, right| right.cmp(left));
     let mut certificate = None;
     for index in newest_first.into_iter().filter(|index| *index >= sent) {
-        certificate = partition.certificate_covering(index)?;
+        certificate = partition.best_covering(index)?;
         if certificate.is_some() {
             break;
         }
     }
     let certificate = certificate.ok_or(ExportError::NotCertified(offset))?;
-    let tree_size = certificate.checkpoint.tree_size;
+    let tree_size = certificate.certificate.checkpoint.tree_size;
     let mut evidence = Vec::with_capacity(deliveries.len());
     for (level, org, index) in deliveries.into_iter().filter(|(.., index)| *index < tree_size) {
         evidence.push(Evidence { level, org, proof: prove(partition, index, tree_size)?.0 });

@@ -6,12 +6,13 @@ use crate::contract::{Call, Cluster, Contract, SystemState};
 use crate::genesis::Genesis;
 use crate::global::{Anchor, Answer, Command, GlobalLedger};
 use crate::partition::SignedLeaf;
+use crate::witness::Countersignature;
 use bytes::Bytes;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use waybill_types::merkle::{self, Frontier};
-use waybill_types::network::{NodeEntry, OrgEntry};
+use waybill_types::network::{NetworkChange, NodeEntry, OrgEntry, OrganisationNodes};
 use waybill_types::request::{PullRequest, Request};
 use waybill_types::transaction::{
     Advance, Commit, CreateTopic, Destroy, Erase, Producer, Receive, Refuse, Retrieve, Send, SystemChange,
@@ -100,6 +101,55 @@ pub(crate) fn four_upgraded() -> Genesis {
     Genesis { rules: Rules::SECOND, ..four() }
 }
 
+/// The root key that goes by this name. Its seed is the name, padded with zeros.
+pub(crate) fn root(name: &str) -> PublicKey {
+    PublicKey(root_pair(name).public_key().as_ref().try_into().unwrap())
+}
+
+fn root_pair(name: &str) -> Ed25519KeyPair {
+    let mut seed = [0; 32];
+    seed[..name.len()].copy_from_slice(name.as_bytes());
+    Ed25519KeyPair::from_seed_unchecked(&seed).unwrap()
+}
+
+/// The four under rules 0.3, with roots that can sign. Nodes 11 and 12 are acme's too.
+pub(crate) fn rooted() -> Genesis {
+    let mut genesis = four();
+    genesis.organisations.iter_mut().for_each(|org| org.root_key = root(org.id.as_str()));
+    for Member { node, key, .. } in [member(11, "acme"), member(12, "acme")] {
+        genesis.nodes.push(NodeEntry {
+            id: node,
+            key,
+            peer_address: format!("127.0.0.1:{node}"),
+            ..genesis.nodes[0].clone()
+        });
+    }
+    Genesis { name: "roots".into(), rules: "0.3".parse().unwrap(), ..genesis }
+}
+
+/// A first change, which gives an organisation these nodes and this root. Each signer is an organisation and the name of a root.
+pub(crate) fn change(
+    genesis: &Genesis,
+    nodes: &[Member],
+    root_key: PublicKey,
+    signers: &[(&str, &str)],
+) -> NetworkChange {
+    let entry = |Member { node, org, key }: Member| NodeEntry { id: node, org, key, ..genesis.nodes[0].clone() };
+    let its = OrgEntry { id: nodes[0].org.clone(), root_key, ..genesis.organisations[0].clone() };
+    let mut change =
+        genesis.roster().change_to(OrganisationNodes { org: its, nodes: nodes.iter().cloned().map(entry).collect() });
+    let digest = genesis.roster().to_sign(&change).0;
+    let sign = |root| Signature(root_pair(root).sign(&digest).as_ref().try_into().unwrap());
+    change.consents = signers.iter().map(|(name, root)| (org(name), sign(root))).collect();
+    change.consents.sort_by(|left, right| left.0.cmp(&right.0));
+    change
+}
+
+/// A countersignature, a second after the checkpoint.
+pub(crate) fn countersign(checkpoint: &Checkpoint, witness: &Member) -> Countersignature {
+    Countersignature::new(checkpoint, witness, checkpoint.time_ms / 1000 + 1, |message| sign(witness.node, message))
+}
+
 /// One ledger's blocks, executed by its real contract.
 pub(crate) struct Chain {
     pub(crate) genesis: Genesis,
@@ -161,6 +211,18 @@ impl Chain {
         });
         let body = Body { proposed_time_ms: time_ms, checkpoint: true, config: None, envelopes: envelopes.collect() };
         self.execute_body(body)
+    }
+
+    /// Executes the first envelope of a node, which `forger` has signed.
+    pub(crate) fn execute_forged(&mut self, node: u32, forger: u32, transaction: Transaction) -> Vec<Outcome> {
+        let envelope =
+            Envelope::new(self.cluster, NodeId(node), 0, 0, vec![transaction], |bytes| sign(NodeId(forger), bytes));
+        self.execute_body(Body {
+            proposed_time_ms: START_MS,
+            checkpoint: true,
+            config: None,
+            envelopes: vec![envelope],
+        })
     }
 
     /// Gives a `Retrieve` the receiver's signed request, where the rules demand one.
@@ -303,6 +365,16 @@ impl SystemSource for Chain {
             _ => false,
         };
         Ok(self.leaves.iter().rposition(|leaf| leaf.outcome == Outcome::Recorded && creates(leaf)).map(|at| at as u64))
+    }
+    fn key_changes(&self) -> Vec<NetworkChange> {
+        let changes = self.leaves.iter().filter_map(|leaf| match (&leaf.transaction, leaf.outcome) {
+            (Transaction::System(SystemChange::ChangeNetwork(change)), Outcome::Recorded) => Some(change.clone()),
+            _ => None,
+        });
+        changes.collect()
+    }
+    fn rules(&self) -> Rules {
+        self.contract.rules()
     }
 }
 

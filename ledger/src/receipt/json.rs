@@ -1,6 +1,7 @@
 //! Renders a [`Story`] as JSON. `docs/receipts.md` lists the fields.
 
-use super::{Event, Story};
+use super::{Event, Orderers, Story};
+use crate::witness::Countersignature;
 use serde_json::{Value, json};
 use waybill_types::conditions::Ruling;
 use waybill_types::{OrgId, Transaction};
@@ -18,10 +19,21 @@ impl Story {
             "last_offset": self.last_offset,
             "epoch": self.checkpoint.epoch,
             "witnesses": self.witnesses.organisations.iter().map(OrgId::as_str).collect::<Vec<_>>(),
-            "fault_tolerant": self.warnings().next().is_none(),
+            "fault_tolerant": self.trust_warnings().next().is_none(),
+            "keys_certified": self.keys_are_certified,
+            "ordered_by": self.orderers.iter().map(orderers).collect::<Vec<_>>(),
+            "countersigned_by": self.countersignatures.iter().map(countersignature).collect::<Vec<_>>(),
             "events": self.events.iter().map(event).collect::<Vec<_>>(),
         })
     }
+}
+
+fn orderers(Orderers { organisations, replicas }: &Orderers) -> Value {
+    json!({ "organisations": organisations.iter().map(OrgId::as_str).collect::<Vec<_>>(), "replicas": replicas })
+}
+
+fn countersignature(signed: &Countersignature) -> Value {
+    json!({ "organisation": signed.org.as_str(), "node": signed.node.0, "time_ms": signed.time_ms() })
 }
 
 fn event(event: &Event) -> Value {

@@ -11,21 +11,24 @@
 //! # The chain of trust
 //! Genesis -> system ledger's certificate -> topic's creation -> partition's replicas and first body -> cluster ->
 //! (certificate -> the next epoch's replicas ->) partition's certificate -> leaf -> envelope's signature by the actor's
-//! own key. Checksums only distinguish a damaged file from a forged one. A verified receipt yields a [`Story`].
+//! own key. Each key must also lead back to its organisation's root ([`keyring`](crate::keyring)), whatever the ledgers say.
+//! Checksums only distinguish a damaged file from a forged one. A verified receipt yields a [`Story`].
 //!
 //! # When a receipt changes
 //! Exporting twice gives the same bytes as long as the evidence is the same. New evidence for an offset adds an entry,
 //! and the receipt then uses the first checkpoint that covers it. For each organisation and level, the earliest
 //! evidence is always the one shown. If a node has cut its ledger after the newest entry, the receipt uses the cut's
-//! checkpoint.
+//! checkpoint. A receipt also changes when its evidence is first countersigned, and when a root certifies a new key.
 
 mod bundle;
 mod explain;
 mod export;
 mod json;
 mod note;
+mod orderers;
 mod proof;
 mod reader;
+mod signers;
 mod step;
 mod story;
 mod summary;
@@ -35,9 +38,10 @@ mod verify;
 
 pub use crate::calendar::{parse_utc, utc};
 pub use crate::evidence::{Deliveries, LedgerSource, Level, Proof, SourceError, SystemSource};
-pub use bundle::{Selection, Stories, export_bundle, stories};
+pub use bundle::{ProvedFork, Selection, Stories, export_bundle, export_fork, stories, stories_with, verify_fork};
 pub use export::{ExportError, export};
 pub use note::{Cosignature, Note};
+pub use orderers::Orderers;
 pub use step::Step;
 pub use story::{Event, Handover, Story};
 pub use summary::Summary;
@@ -49,7 +53,8 @@ pub(crate) use bundle::with_checksums;
 pub use story::refusal;
 pub(crate) use times::reconcile;
 
-use waybill_types::{NetworkId, Offset, OrgId, TopicId};
+use crate::witness::Countersignature;
+use waybill_types::{NetworkChange, NetworkId, Offset, OrgId, TopicId};
 
 /// The largest receipt of format 1 that is read, in bytes.
 pub const RECEIPT_BYTES_MAX: usize = 1 << 20;
@@ -71,6 +76,8 @@ pub struct Receipt {
     pub offset: Offset,
     /// The organisation that created and owns the topic.
     pub owner: OrgId,
+    /// The changes by which roots have certified keys since the genesis. None before rules 0.3.
+    pub changes: Vec<NetworkChange>,
     /// The system ledger's epoch changes up to its checkpoint: one step for each epoch after the first.
     pub system_steps: Vec<Step>,
     /// The transaction that created the topic, or last added partitions to it.
@@ -83,6 +90,8 @@ pub struct Receipt {
     pub evidence: Vec<Evidence>,
     /// The partition's checkpoint that covers `evidence`.
     pub partition_note: Note,
+    /// Other organisations' signatures on that checkpoint.
+    pub countersignatures: Vec<Countersignature>,
 }
 
 /// One thing that happened to the offset.

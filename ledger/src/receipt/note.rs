@@ -1,11 +1,14 @@
 //! A checkpoint with its cosignatures as text: a C2SP signed note (`tlog-checkpoint`).
 
 use super::text::{Lines, ParseError, base64, line};
+use crate::witness::{COUNTERSIGNATURES_MAX, Countersignature};
 use base64::{Engine, engine::general_purpose::STANDARD};
+use bytes::Bytes;
 use waybill_types::checkpoint::{CertificateError, note_name};
 use waybill_types::hex;
 use waybill_types::{
-    Certificate, Checkpoint, ClusterId, DecodeError, Digest, LedgerId, Membership, NetworkId, Signature, TopicId,
+    Certificate, Checkpoint, ClusterId, Codec, DecodeError, Digest, LedgerId, Membership, NetworkId, NodeId, OrgId,
+    Signature, TopicId,
 };
 
 /// A parsing limit, far above the number of replicas in any cluster.
@@ -74,7 +77,7 @@ impl Note {
         let checkpoint = parse_checkpoint(lines)?;
         lines.empty()?;
         let mut cosignatures = Vec::new();
-        while lines.peek().is_ok_and(|line| line.starts_with('\u{2014}')) {
+        while lines.peek().is_ok_and(|line| line.starts_with('\u{2014}') && !is_countersignature(line)) {
             if cosignatures.len() == COSIGNATURES_MAX {
                 return Err(ParseError::TooLarge);
             }
@@ -84,6 +87,44 @@ impl Note {
         }
         Ok(Note { checkpoint, cosignatures })
     }
+}
+
+/// A countersignature's line has the key's short hash, the time and the signature.
+const COUNTERSIGNATURE_BYTES: usize = 4 + 8 + 64;
+
+fn is_countersignature(line: &str) -> bool {
+    let blob = line.strip_prefix('\u{2014}').and_then(|rest| rest.rsplit_once(' '));
+    blob.is_some_and(|(_, blob)| blob.len() == COUNTERSIGNATURE_BYTES.div_ceil(3) * 4)
+}
+
+/// Appends further lines to a note, as C2SP `tlog-cosignature` has them.
+pub(super) fn render_countersignatures(all: &[Countersignature], text: &mut String) {
+    for Countersignature { node, org, key_id, time_s, signature } in all {
+        let blob = STANDARD.encode([&key_id[..], &time_s.to_be_bytes(), &signature.0].concat());
+        line(text, format_args!("\u{2014} node-{node}.{org} {blob}"));
+    }
+}
+
+pub(super) fn parse_countersignatures(lines: &mut Lines<'_>) -> Result<Vec<Countersignature>, ParseError> {
+    const EXPECTED: &str = "a countersignature: a dash, a node's name, base64";
+    let parse = |name: &str, blob: &str| {
+        let (node, org) = name.strip_prefix("node-")?.split_once('.')?;
+        let blob = Bytes::copy_from_slice(&base64::<COUNTERSIGNATURE_BYTES>(blob)?);
+        let ((key_id, time_s), signature) = Codec::from_bytes(&blob).ok()?;
+        Some(Countersignature {
+            node: NodeId(node.parse().ok()?),
+            org: OrgId::new(org).ok()?,
+            key_id,
+            time_s,
+            signature,
+        })
+    };
+    let mut all = Vec::new();
+    while lines.peek().is_ok_and(is_countersignature) && all.len() < COUNTERSIGNATURES_MAX {
+        let (name, blob) = lines.pair("\u{2014}", EXPECTED)?;
+        all.push(parse(name, blob).ok_or_else(|| lines.expected(EXPECTED))?);
+    }
+    Ok(all)
 }
 
 /// Reads what [`Checkpoint::text`] writes.

@@ -1,10 +1,10 @@
 //! A step from one epoch of a ledger to the next: the transaction that decided the new replicas, with the old replicas'
 //! certificate for their last height.
 
-use super::Note;
 use super::story::{Handover, Witnesses};
 use super::text::{Lines, ParseError, line};
 use super::verify::{Trusted, VerifyError};
+use super::{Note, Orderers};
 use crate::epochs::{self, may_follow};
 use crate::evidence::Proof;
 use waybill_types::{Certificate, Epoch, Leaf, Member, Membership, Reconfiguration};
@@ -59,7 +59,7 @@ pub(super) fn follow(steps: &[Step], trusted: &mut Trusted) -> Result<(), Verify
 fn take(step: &Step, trusted: &mut Trusted) -> Result<(), VerifyError> {
     let error = |reason| VerifyError::Evidence { section: format!("{LABEL} {}", step.epoch), reason };
     let certificate = trusted.certified(&step.note)?;
-    let (leaf, actor) = step.proof.verify(&certificate, &trusted.members).map_err(error)?;
+    let (leaf, actor) = trusted.proved(&step.proof, &certificate).map_err(error)?;
     hand_over(trusted, &leaf, actor, &certificate).map_err(error)?;
     if trusted.membership.epoch != step.epoch {
         return Err(error("the entry begins another epoch"));
@@ -74,7 +74,7 @@ pub(super) fn hand_over(
     actor: Member,
     certificate: &Certificate,
 ) -> Result<(), &'static str> {
-    let Reconfiguration { membership: next, origins, .. } = decided(leaf, certificate, &trusted.membership)?;
+    let Reconfiguration { membership: next, origins, left } = decided(leaf, certificate, &trusted.membership)?;
     let handover = Handover {
         ledger: trusted.ledger,
         members: next.members.clone(),
@@ -83,8 +83,9 @@ pub(super) fn hand_over(
         height: leaf.height,
         witnesses: Witnesses::new(certificate, &trusted.membership),
     };
-    // Newer keys first. A node that rejoined with a different key may have signed with either.
-    trusted.members.splice(0..0, next.members.iter().cloned().chain(origins));
+    trusted.signers.add(next.members.iter().cloned().chain(origins), &trusted.membership, epochs::wanted_rules(&left));
+    next.members.iter().try_for_each(|member| trusted.signers.check(member))?;
+    trusted.earlier.push((leaf.height, Orderers::new(&trusted.membership)));
     trusted.membership = next;
     trusted.handovers.push(handover);
     Ok(())

@@ -1,8 +1,9 @@
 //! [`Story`]: what a verified receipt proves, and its rendering as text.
 
-use super::Level;
+use super::{Level, Orderers};
 use crate::calendar::utc;
 use crate::contract::RefuseReason;
+use crate::witness::Countersignature;
 use core::fmt;
 use core::ops::RangeInclusive;
 use std::collections::BTreeSet;
@@ -42,6 +43,12 @@ pub struct Story {
     pub checkpoint: Checkpoint,
     /// Who signed that checkpoint.
     pub witnesses: Witnesses,
+    /// Who has ordered the partition, from the first event up to that checkpoint.
+    pub orderers: Vec<Orderers>,
+    /// The other organisations that have signed that checkpoint, each with its own time.
+    pub countersignatures: Vec<Countersignature>,
+    /// False if keys count that only the replicas vouch for, as in receipts from before rules 0.3.
+    pub keys_are_certified: bool,
     /// The signers of the system ledger's checkpoint that covers the topic's creation.
     pub system_witnesses: Witnesses,
     /// The earlier changes of replicas, in order: first the system ledger's, then the partition's.
@@ -147,8 +154,10 @@ impl fmt::Display for Story {
             writeln!(f, "{:9}  {}  {event}", event.level, utc(event.time_ms))?;
         }
         let checkpoint = &self.checkpoint;
-        writeln!(f, "\nWitnessed by {}", self.witnesses)?;
+        writeln!(f, "\n{}", self.who_ordered())?;
+        writeln!(f, "Witnessed by {}", self.witnesses)?;
         writeln!(f, "    at block {} of the partition, {}", checkpoint.height, utc(checkpoint.time_ms))?;
+        self.who_countersigned().iter().try_for_each(|sentence| writeln!(f, "{sentence}"))?;
         writeln!(f, "The topic was created by {} at {},", self.owner, utc(self.created_ms))?;
         writeln!(f, "    witnessed by {}", self.system_witnesses)?;
         self.handovers.iter().try_for_each(|handover| write!(f, "{handover}"))?;
@@ -172,13 +181,22 @@ impl Story {
             && !self.events.iter().any(|event| event.level.is_of_txn())
     }
 
-    /// Warnings for cases where fewer independent parties were involved than a reader would assume.
+    /// All warnings.
     pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
+        const KEYS: &str =
+            "KEYS NOT CERTIFIED: the replicas have named keys for which the receipt has no root's signature.";
+        self.trust_warnings().chain((!self.keys_are_certified).then(|| KEYS.to_owned()))
+    }
+
+    /// Warnings for cases where fewer independent parties were involved than a reader would assume.
+    pub(super) fn trust_warnings(&self) -> impl Iterator<Item = String> {
         let before = self.handovers.iter().map(|handover| (handover.ledger_name(), &handover.witnesses));
         let now = [("partition", &self.witnesses), ("system ledger", &self.system_witnesses)];
         now.into_iter().chain(before).filter_map(|(what, witnesses)| {
             let Witnesses { replicas, replica_organisations: orgs, .. } = *witnesses;
-            if witnesses.shared_trust() {
+            if (replicas, orgs) == (3, 1) {
+                Some(format!("NOT FAULT TOLERANT: the {what} has 3 replicas of one organisation, which may lie."))
+            } else if witnesses.shared_trust() {
                 Some(format!(
                     "SHARED TRUST: the {replicas} replicas of the {what} belong to {orgs} organisation(s) only."
                 ))
@@ -236,8 +254,21 @@ impl Story {
         if has(Level::Released) || has(Level::Rejected) {
             writeln!(f, "  - released, rejected: the topic's contract held the batch, and this ended the hold.")?;
         }
-        writeln!(f, "  - when: the ledger's time, agreed on by the replicas; not the clock of one party alone.")?;
-        writeln!(f, "Not proved:")?;
+        if !self.countersignatures.is_empty() {
+            writeln!(
+                f,
+                "  - countersigned: all this was on the ledger by that time, on that organisation's own clock."
+            )?;
+        }
+        if let Some(org) = self.lone_orderer() {
+            writeln!(
+                f,
+                "Not proved:\n  - the exact order and times: {org} has chosen them, and could delay or omit evidence."
+            )?;
+        } else {
+            writeln!(f, "  - when: the ledger's time, agreed on by the replicas; not the clock of one party alone.")?;
+            writeln!(f, "Not proved:")?;
+        }
         if self.is_undecided() {
             writeln!(f, "  - that the batch's TRANSACTION was committed: this receipt does not show its end.")?;
         }

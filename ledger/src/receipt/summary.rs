@@ -1,6 +1,7 @@
 //! A one-screen summary of a whole receipt.
 
 use super::{Level, Story};
+use crate::calendar::utc;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use waybill_types::{Offset, OrgId};
@@ -14,6 +15,11 @@ pub struct Summary {
     partitions: BTreeMap<u32, (Offset, Offset, u64)>,
     /// How many offsets have this evidence.
     levels: BTreeMap<(Level, OrgId), u64>,
+    orderers: BTreeSet<String>,
+    /// How many offsets each organisation has countersigned, and when it did so last.
+    countersigned: BTreeMap<OrgId, (u64, u64)>,
+    /// How many offsets only their lone orderer has signed for.
+    not_countersigned: u64,
     witnesses: BTreeSet<String>,
     warnings: BTreeSet<String>,
 }
@@ -26,6 +32,14 @@ impl Summary {
         (*last, *proved) = (story.last_offset, *proved + count);
         for event in &story.events {
             *self.levels.entry((event.level, event.org.clone())).or_default() += count;
+        }
+        self.orderers.insert(story.who_ordered());
+        for signed in &story.countersignatures {
+            let (offsets, last_ms) = self.countersigned.entry(signed.org.clone()).or_default();
+            (*offsets, *last_ms) = (*offsets + count, signed.time_ms().max(*last_ms));
+        }
+        if story.countersignatures.is_empty() && story.who_countersigned().is_some() {
+            self.not_countersigned += count;
         }
         self.witnesses.insert(story.witnesses.to_string());
         self.warnings.extend(story.warnings());
@@ -60,7 +74,18 @@ impl fmt::Display for Summary {
             writeln!(f, "{level:16}  {count:12}  {org}")?;
         }
         writeln!(f)?;
+        self.orderers.iter().try_for_each(|orderers| writeln!(f, "{orderers}"))?;
         self.witnesses.iter().try_for_each(|witnesses| writeln!(f, "Witnessed by {witnesses}"))?;
+        for (org, (offsets, last_ms)) in &self.countersigned {
+            writeln!(f, "Countersigned by {org}: {offsets} offsets, the last at {}.", utc(*last_ms))?;
+        }
+        if self.not_countersigned > 0 {
+            writeln!(
+                f,
+                "NOT COUNTERSIGNED: {} offsets, whose order and times are their orderer's word.",
+                self.not_countersigned
+            )?;
+        }
         self.warnings.iter().try_for_each(|warning| writeln!(f, "{warning}"))?;
         writeln!(f, "Not proved: that the topic has no other offsets, or that anything not listed did not happen.")?;
         writeln!(f, "`waybill receipt explain` tells of each batch.")

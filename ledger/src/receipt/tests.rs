@@ -2,6 +2,7 @@
 
 mod bundles;
 mod epochs;
+mod roots;
 mod vectors;
 
 use super::fixture::{self, Chain, START_MS, four, org, receive, retrieve, send, story};

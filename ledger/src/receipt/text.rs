@@ -1,6 +1,6 @@
 //! Renders and parses receipt format 1. Each receipt has exactly one valid text.
 
-use super::note::Note;
+use super::note::{Note, parse_countersignatures, render_countersignatures};
 use super::step::Step;
 use super::{Evidence, Level, RECEIPT_BYTES_MAX, Receipt};
 use crate::evidence::Proof;
@@ -9,7 +9,7 @@ use core::fmt::{self, Write};
 use core::str::FromStr;
 use waybill_types::digest::Hasher;
 use waybill_types::hex;
-use waybill_types::{DecodeError, Digest, NetworkId, OrgId, TopicId};
+use waybill_types::{Codec, DecodeError, Digest, NetworkChange, NetworkId, OrgId, TopicId};
 
 const TITLE: &str = "waybill-receipt@v1";
 /// More than any honest receipt has. Bounds the work that a file can cause.
@@ -47,6 +47,9 @@ impl Receipt {
             "{TITLE}\nnetwork {} {}\ntopic {} {}\npartition {}\noffset {}\n\n",
             self.network_name, self.network.0, self.topic, self.topic_id, self.partition, self.offset
         );
+        for change in &self.changes {
+            line(&mut text, format_args!("change {}\n", STANDARD.encode(change.to_bytes())));
+        }
         self.system_steps.iter().for_each(|step| step.render(&mut text));
         section(&mut text, "created", &self.owner, &self.created);
         self.system_note.render(&mut text);
@@ -56,6 +59,7 @@ impl Receipt {
             section(&mut text, evidence.level.into(), &evidence.org, &evidence.proof);
         }
         self.partition_note.render(&mut text);
+        render_countersignatures(&self.countersignatures, &mut text);
         text.push('\n');
         let digest = digest(&text);
         line(&mut text, format_args!("digest {digest}"));
@@ -103,6 +107,13 @@ fn parse_lines(lines: &mut Lines<'_>) -> Result<Receipt, ParseError> {
     let partition = lines.number("partition", "partition and its index")?;
     let offset = lines.number("offset", "offset and its number")?;
     lines.empty()?;
+    let mut changes = Vec::new();
+    while lines.peek()?.starts_with("change ") {
+        let bytes = STANDARD.decode(lines.field("change", "change")?).ok();
+        let change = bytes.and_then(|bytes| NetworkChange::from_bytes(&bytes.into()).ok());
+        changes.push(change.ok_or_else(|| lines.expected("base64 of a change of the network"))?);
+        lines.empty()?;
+    }
     let system_steps = Step::parse_all(lines)?;
     let (word, owner) = label(lines)?;
     if word != "created" {
@@ -123,6 +134,7 @@ fn parse_lines(lines: &mut Lines<'_>) -> Result<Receipt, ParseError> {
         evidence.push(Evidence { level, org, proof: Proof::parse(lines)? });
     }
     let partition_note = Note::parse(lines)?;
+    let countersignatures = parse_countersignatures(lines)?;
     lines.empty()?;
     let before = lines.consumed();
     let expected = lines.field("digest", "digest")?;
@@ -140,12 +152,14 @@ fn parse_lines(lines: &mut Lines<'_>) -> Result<Receipt, ParseError> {
         partition,
         offset,
         owner,
+        changes,
         system_steps,
         created,
         system_note,
         partition_steps,
         evidence,
         partition_note,
+        countersignatures,
     })
 }
 

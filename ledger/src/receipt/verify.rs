@@ -1,21 +1,26 @@
 //! Verifies a receipt's text and returns its [`Story`], trusting only the genesis.
 
+use super::signers::{Signers, UNCERTIFIED_KEY};
 use super::step::follow;
 use super::story::{Event, Handover, Story, Witnesses};
 use super::text::ParseError;
 use super::times::reconcile_events;
-use super::{Evidence, Level, Note, Receipt};
+use super::{Evidence, Level, Note, Orderers, Proof, Receipt};
 use crate::contract::Topic;
 use crate::evidence::{About, BAD_SIGNATURE, NOT_IN_ENVELOPE, NOT_IN_TREE, Report};
 use crate::genesis::Genesis;
+use crate::keyring::Keyring;
+use crate::witness::{COUNTERSIGNATURES_MAX, Countersignature};
 use core::ops::RangeInclusive;
 use waybill_types::checkpoint::CertificateError;
 use waybill_types::transaction::{Founders, Retrieve, Send};
 use waybill_types::{
-    Certificate, ClusterId, Leaf, LedgerId, Member, Membership, NetworkId, Offset, OrgId, Outcome, Transaction,
+    Certificate, Checkpoint, ClusterId, Height, Leaf, LedgerId, Member, Membership, NetworkChange, NetworkId, Offset,
+    OrgId, Outcome, Transaction,
 };
 
 const BAD_REQUEST: &str = "the receiver has not signed a request for these offsets";
+const BAD_COUNTERSIGNATURE: &str = "it is not on this checkpoint, by a certified key of another organisation";
 const ONE_SENDER: &str = "a receipt starts with one sender";
 
 /// Why a receipt is invalid.
@@ -74,6 +79,8 @@ impl VerifyError {
             VerifyError::Evidence { reason: NOT_IN_TREE | NOT_IN_ENVELOPE, .. } => "tree",
             VerifyError::Evidence { reason: BAD_SIGNATURE, .. } => "signature",
             VerifyError::Evidence { reason: BAD_REQUEST, .. } => "request",
+            VerifyError::Evidence { reason: UNCERTIFIED_KEY, .. } => "key",
+            VerifyError::Evidence { reason: BAD_COUNTERSIGNATURE, .. } => "countersignature",
             VerifyError::Evidence { .. } => "statement",
         }
     }
@@ -81,6 +88,11 @@ impl VerifyError {
 
 /// Verifies a format 1 receipt and returns its story. Only `genesis` is trusted.
 pub fn verify(text: &str, genesis: &Genesis) -> Result<Story, VerifyError> {
+    verify_with(text, genesis, &[])
+}
+
+/// The same for a verifier that knows these changes of the network.
+pub(super) fn verify_with(text: &str, genesis: &Genesis, changes: &[NetworkChange]) -> Result<Story, VerifyError> {
     let receipt = Receipt::parse(text)?;
     let network = genesis.network_id();
     if receipt.network != network || receipt.network_name != genesis.name {
@@ -89,11 +101,11 @@ pub fn verify(text: &str, genesis: &Genesis) -> Result<Story, VerifyError> {
         return Err(VerifyError::OtherNetwork { expected, found });
     }
 
-    let mut system_trusted = Trusted::system(genesis);
+    let mut system_trusted = Trusted::system(genesis, changes.iter().chain(&receipt.changes));
     follow(&receipt.system_steps, &mut system_trusted)?;
     let system = system_trusted.certified(&receipt.system_note)?;
     let created_error = |reason| evidence_error("created", &receipt.owner, reason);
-    let (leaf, creator) = receipt.created.verify(&system, &system_trusted.members).map_err(created_error)?;
+    let (leaf, creator) = system_trusted.proved(&receipt.created, &system).map_err(created_error)?;
     let topic = Topic::from_leaf(&creator.org, &leaf).ok_or_else(|| created_error("the entry creates no topic"))?;
     check_topic(&receipt, &topic).map_err(created_error)?;
 
@@ -101,6 +113,7 @@ pub fn verify(text: &str, genesis: &Genesis) -> Result<Story, VerifyError> {
     let mut trusted = created.partition(receipt.partition)?;
     follow(&receipt.partition_steps, &mut trusted)?;
     let partition = trusted.certified(&receipt.partition_note)?;
+    trusted.check_countersignatures(&partition.checkpoint, &receipt.countersignatures)?;
 
     let place = |evidence: &Evidence| (evidence.level, evidence.org.clone());
     if !receipt.evidence.is_sorted_by(|left, right| place(left) < place(right)) {
@@ -110,7 +123,7 @@ pub fn verify(text: &str, genesis: &Genesis) -> Result<Story, VerifyError> {
     let mut events = Vec::with_capacity(receipt.evidence.len());
     for evidence in &receipt.evidence {
         let error = |reason| evidence_error(evidence.level.into(), &evidence.org, reason);
-        let (leaf, actor) = evidence.proof.verify(&partition, &trusted.members).map_err(error)?;
+        let (leaf, actor) = trusted.proved(&evidence.proof, &partition).map_err(error)?;
         trusted.check_request(&leaf, &actor).map_err(error)?;
         let event = event(leaf, actor, events.first(), &offsets).map_err(error)?;
         if (event.level, &event.org) != (evidence.level, &evidence.org) {
@@ -118,13 +131,13 @@ pub fn verify(text: &str, genesis: &Genesis) -> Result<Story, VerifyError> {
         }
         events.push(event);
     }
-    created.story(&trusted, &partition, offsets, events)
+    created.story(&trusted, (&partition, &receipt.countersignatures), offsets, events)
 }
 
 /// A topic whose creation is proved.
 #[derive(Debug)]
 pub(super) struct Created {
-    topic: Topic,
+    pub(super) topic: Topic,
     network_name: String,
     founders: Founders,
     system: Trusted,
@@ -141,12 +154,19 @@ impl Created {
     pub(super) fn partition(&self, partition: u32) -> Result<Trusted, VerifyError> {
         let Created { topic, founders, system, .. } = self;
         let unknown = || evidence_error("created", &topic.owner, "the topic has no such partition");
+        let membership = topic.first_membership(partition, founders).ok_or_else(unknown)?;
+        let (Founders { nodes, rules }, mut signers) =
+            (topic.founders(partition, founders), system.signers.of_new_ledger());
+        signers.add(nodes.iter().cloned(), &system.membership, Some(*rules));
+        let counted = membership.members.iter().try_for_each(|member| signers.check(member));
+        counted.map_err(|reason| evidence_error("created", &topic.owner, reason))?;
         Ok(Trusted {
             ledger: LedgerId::new(topic.id, partition),
             network: system.network,
-            membership: topic.first_membership(partition, founders).ok_or_else(unknown)?,
+            membership,
             cluster: topic.cluster(system.network, partition, founders),
-            members: topic.founders(partition, founders).nodes.clone(),
+            signers,
+            earlier: Vec::new(),
             handovers: system.handovers.clone(),
         })
     }
@@ -155,13 +175,13 @@ impl Created {
     pub(super) fn story(
         &self,
         partition: &Trusted,
-        certificate: &Certificate,
+        (certificate, countersignatures): (&Certificate, &[Countersignature]),
         offsets: RangeInclusive<Offset>,
         mut events: Vec<Event>,
     ) -> Result<Story, VerifyError> {
-        if events.is_empty() {
+        let Some(first_height) = events.iter().map(|event| event.height).min() else {
             return Err(evidence_error("sent", &self.topic.owner, ONE_SENDER));
-        }
+        };
         reconcile_events(&mut events);
         Ok(Story {
             network: self.network_name.clone(),
@@ -176,6 +196,9 @@ impl Created {
             events,
             checkpoint: certificate.checkpoint.clone(),
             witnesses: Witnesses::new(certificate, &partition.membership),
+            orderers: partition.orderers_since(first_height),
+            countersignatures: countersignatures.to_vec(),
+            keys_are_certified: partition.signers.are_certified() && self.system.signers.are_certified(),
             system_witnesses: self.witnesses.clone(),
             handovers: partition.handovers.clone(),
         })
@@ -191,22 +214,53 @@ pub(super) struct Trusted {
     /// Its replicas in the epoch reached so far.
     pub(super) membership: Membership,
     /// Every node that may have signed a transaction, with its keys.
-    pub(super) members: Vec<Member>,
+    pub(super) signers: Signers,
+    /// The last height and the orderers of each earlier epoch.
+    pub(super) earlier: Vec<(Height, Orderers)>,
     /// The changes of replicas that lead here from the genesis.
     pub(super) handovers: Vec<Handover>,
 }
 
 impl Trusted {
-    /// The system ledger in its first epoch.
-    pub(super) fn system(genesis: &Genesis) -> Self {
+    /// The system ledger in its first epoch. The verifier's own changes must come first, so that a file cannot leave them out.
+    pub(super) fn system<'a>(genesis: &Genesis, changes: impl Iterator<Item = &'a NetworkChange>) -> Self {
+        let mut keyring = Keyring::new(&genesis.founding());
+        changes.for_each(|change| keyring.learn(change));
         Trusted {
             ledger: LedgerId::SYSTEM,
             network: genesis.network_id(),
             cluster: genesis.system_cluster(),
             membership: genesis.system_membership(),
-            members: genesis.members(),
+            signers: Signers::of_genesis(keyring, genesis.members(), genesis.rules),
+            earlier: Vec::new(),
             handovers: Vec::new(),
         }
+    }
+
+    /// Verifies a leaf's proof, and returns the leaf and its signer.
+    pub(super) fn proved(&self, proof: &Proof, certificate: &Certificate) -> Result<(Leaf, Member), &'static str> {
+        let (leaf, actor) = proof.verify(certificate, self.signers.named())?;
+        self.signers.check(&actor).map(|()| (leaf, actor))
+    }
+
+    /// Who has ordered from this height on. The later ones count too, since only the last certificate proves the leaves.
+    fn orderers_since(&self, height: Height) -> Vec<Orderers> {
+        let earlier = self.earlier.iter().filter(|(last, _)| *last >= height).map(|(_, orderers)| orderers.clone());
+        let mut all: Vec<_> = earlier.chain([Orderers::new(&self.membership)]).collect();
+        all.dedup();
+        all
+    }
+
+    pub(super) fn check_countersignatures(
+        &self,
+        checkpoint: &Checkpoint,
+        all: &[Countersignature],
+    ) -> Result<(), VerifyError> {
+        if all.len() > COUNTERSIGNATURES_MAX || !all.is_sorted_by(|left, right| left.org < right.org) {
+            return Err(ParseError::NotCanonical.into());
+        }
+        let invalid = all.iter().find(|each| !each.verifies(checkpoint, &self.membership, self.signers.keyring()));
+        invalid.map_or(Ok(()), |each| Err(evidence_error("the countersignature of", &each.org, BAD_COUNTERSIGNATURE)))
     }
 
     /// Checks the receiver's request in a `Retrieve`, if it has one. The contract checked it too, but relying on that
@@ -217,17 +271,20 @@ impl Trusted {
         let (Retrieve { receiver, first, last, .. }, asked) = (retrieve, &signed.request);
         let has_signed =
             |member: &Member| member.node == asked.signer && member.org == *receiver && signed.verifies(&member.key);
-        let holds = asked.first <= *first && *last <= asked.last && self.members.iter().any(has_signed);
-        if holds { Ok(()) } else { Err(BAD_REQUEST) }
+        let signer = self.signers.named().iter().find(|member| has_signed(member));
+        self.signers.check(signer.filter(|_| asked.first <= *first && *last <= asked.last).ok_or(BAD_REQUEST)?)
     }
 
     /// Converts a note to a certificate, checking that it is for this ledger and signed by its replicas.
     pub(super) fn certified(&self, note: &Note) -> Result<Certificate, VerifyError> {
-        let (checkpoint, ledger) = (&note.checkpoint, self.ledger);
-        if (checkpoint.network, checkpoint.ledger, checkpoint.cluster) != (self.network, ledger, self.cluster) {
-            return Err(VerifyError::OtherLedger(ledger));
-        }
-        note.certificate(&self.membership).map_err(|reason| VerifyError::Certificate { ledger, reason })
+        self.check_ledger(&note.checkpoint)?;
+        note.certificate(&self.membership).map_err(|reason| VerifyError::Certificate { ledger: self.ledger, reason })
+    }
+
+    pub(super) fn check_ledger(&self, checkpoint: &Checkpoint) -> Result<(), VerifyError> {
+        let Checkpoint { network, ledger, cluster, .. } = *checkpoint;
+        let is_ours = (network, ledger, cluster) == (self.network, self.ledger, self.cluster);
+        if is_ours { Ok(()) } else { Err(VerifyError::OtherLedger(self.ledger)) }
     }
 }
 

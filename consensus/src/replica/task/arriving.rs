@@ -27,6 +27,10 @@ impl Task {
                 Some(Arrived::PeerFellSilent) => self.voting.fit_timeout(self.clock.now_ms()),
                 Some(Arrived::HandedOver(from, epoch, view)) => self.voting.on_handed_over(from, epoch, view),
                 Some(Arrived::Reclaimed(from, epoch, view)) => self.voting.on_reclaimed(from, epoch, view),
+                Some(Arrived::Forked(reason)) => {
+                    self.progress.send_modify(|progress| progress.forked = true);
+                    return self.halt(&reason);
+                }
                 None => break,
             }
         }

@@ -83,14 +83,19 @@ impl Task {
         if let Some(ended) = ledger.ended().filter(|_| !self.voting.is_member() && self.ahead.is_none()) {
             // Blocks of the next epoch cannot be verified until this epoch's end is certified. We cannot help to
             // certify it, because our key has changed.
-            return self.fetching.fetch_end((ended.membership.clone(), ledger.epoch_base()), candidates);
+            return self.fetching.fetch_end(
+                (ended.membership.clone(), ledger.epoch_base()),
+                candidates,
+                self.scrutiny.clone(),
+            );
         }
         let (membership, tip) = match &self.ahead {
             Some(ahead) => (ahead.head().membership(), ahead.head().tip()),
             None => (ledger.membership(), ledger.tip()),
         };
         let (membership, tip) = (membership.as_ref().clone(), tip.clone());
-        let wanted = Wanted { ledger: self.voting.config().ledger, membership, tip, target, candidates };
+        let (ledger, scrutiny) = (self.voting.config().ledger, self.scrutiny.clone());
+        let wanted = Wanted { ledger, membership, tip, target, candidates, scrutiny };
         self.fetching.fetch_blocks(wanted, Wake::Fetched);
     }
 
@@ -213,6 +218,7 @@ impl Task {
         } else if self.is_learner() {
             let next = self.execution.ledger().tip().origins.next_of(self.participants.me());
             self.relaying.on_executed(next);
+            self.note_progress();
             if self.fetching.on_copied(progress, self.execution.height()) {
                 self.catch_up();
             } else {

@@ -23,6 +23,7 @@ impl Task {
             tip: ledger.tip().clone(),
             target: Height::MAX,
             candidates: self.participants.others(),
+            scrutiny: self.scrutiny.clone(),
         };
         self.fetching.fetch_blocks(wanted, Wake::FetchedBehind);
     }

@@ -1,5 +1,5 @@
 //! `/v1/receipts/TOPIC/PARTITION/OFFSET?format=1|2|auto` is the receipt of one offset, and `/v1/receipts/TOPIC?partition=P&from=O&to=O`
-//! a bundle.
+//! a bundle. `/v1/forks/TOPIC/PARTITION` is the proof of a fork.
 
 use super::call::Call;
 use super::query::{number, pairs};
@@ -48,6 +48,20 @@ pub(super) async fn of_offset(call: Call) -> Reply {
 pub(super) async fn of_range(call: Call) -> Reply {
     let selection = selection(call.topic().unwrap_or_default(), call.query()).map_err(Refused::bad_request)?;
     bundle(call.ledgers(), selection).await
+}
+
+pub(super) async fn of_fork(call: Call) -> Reply {
+    let (node, topic) = (call.ledgers().consensus.clone(), call.topic().unwrap_or_default());
+    let partition = call.parameter(1).unwrap_or_default().parse::<u32>();
+    let partition = partition.map_err(|_| Refused::bad_request("the partition must be a number"))?;
+    let exported = spawn_blocking("http-request", move || {
+        let known = node.global().topic(&topic).ok_or_else(|| refusal(ExportError::UnknownTopic(topic.clone())))?;
+        let fork = node.fork(LedgerId::new(known.topic.id, partition));
+        let fork =
+            fork.ok_or_else(|| Refused::not_found(format!("this node knows of no fork of {topic}-{partition}")))?;
+        receipt::export_fork(node.global(), &fork).map_err(refusal)
+    });
+    typed("application/octet-stream", exported.await??)
 }
 
 fn selection(topic: String, query: &str) -> Result<Selection, String> {

@@ -16,7 +16,7 @@ use waybill_tasks::BoxFuture;
 const ORDER_BYTES_MAX: usize = 512 << 10;
 
 /// The body of a 404.
-pub(super) const HINT: &str = "try /livez, /readyz, /metrics, /events, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/permissions, /v1/access, /v1/alerts, /v1/delivery/TOPIC, /v1/detector, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/losses, /v1/partner-holds, /v1/network, /v1/rules";
+pub(super) const HINT: &str = "try /livez, /readyz, /metrics, /events, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/forks/TOPIC/PARTITION, /v1/permissions, /v1/access, /v1/alerts, /v1/delivery/TOPIC, /v1/detector, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/losses, /v1/partner-holds, /v1/network, /v1/rules";
 
 /// One method at one path.
 pub struct Route {
@@ -38,6 +38,7 @@ pub fn routes() -> Vec<Route> {
         get("/events", events::stream),
         get("/v1/receipts/{topic}", receipts::of_range),
         get("/v1/receipts/{topic}/{partition}/{offset}", receipts::of_offset),
+        get("/v1/forks/{topic}/{partition}", receipts::of_fork),
         get("/v1/audit", audit::deliveries),
         get("/v1/audit/{topic}", audit::deliveries),
         get("/v1/evidence", audit::evidence),

@@ -92,7 +92,8 @@ impl Certified {
         }
         let mut leaves = Leaves::new();
         for (extract, header) in self.extracts.iter().zip(headers) {
-            let actor = signer(&trusted.members, &header, &extract.signature)?;
+            let actor = signer(trusted.signers.named(), &header, &extract.signature)?;
+            trusted.signers.check(actor)?;
             for (index, leaf) in extract.leaves(header) {
                 trusted.check_request(&leaf, actor)?;
                 leaves.insert(index, (leaf, actor.clone()));

@@ -3,9 +3,11 @@
 use super::certified::Extract;
 use super::frames::{FRAME_BYTES_MAX, FrameWriter};
 use super::verify::{CLAIMS_MAX, Verifier};
-use super::{Certified, Claim, Head, Section};
+use super::{Certified, Claim, Head, Section, Trailing};
 use crate::global::{GlobalLedger, LedgerView, Span};
-use crate::receipt::{Deliveries, ExportError, LedgerSource, ParseError, SourceError, VerifyError};
+use crate::receipt::export::carried_changes;
+use crate::receipt::{Deliveries, ExportError, LedgerSource, ParseError, SourceError, SystemSource, VerifyError};
+use crate::witness::Countersigned;
 use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 use waybill_types::{Codec, Epoch, LedgerId, Offset};
@@ -34,12 +36,10 @@ pub fn export_bundle(
         return Err(ExportError::UnknownPartition { topic: topic.clone(), partition });
     }
     if known.topic.is_at_home() {
-        return Err(ExportError::AtHome(topic.clone()).into());
+        return Err(ExportError::AtHome(topic.clone()));
     }
-    let system = global.view(LedgerId::SYSTEM);
-    let created = prove_leaf(&system, known.leaf_index)?;
-    let head = Head { network: global.genesis().network_id(), steps: steps(&system, 1..created.epoch)?, created };
-    let mut verifier = Verifier::new(&head, global.genesis())?;
+    let head = head(global, known.leaf_index)?;
+    let mut verifier = Verifier::new(&head, global.genesis(), &global.view(LedgerId::SYSTEM).key_changes())?;
     let mut frames = FrameWriter::new();
     frames.push(&head.to_bytes());
 
@@ -64,6 +64,13 @@ pub fn export_bundle(
         (true, false) if first == last => Err(ExportError::UnknownOffset(first)),
         (true, false) => Err(ExportError::Empty(topic.clone())),
     }
+}
+
+/// The proof of the topic that this leaf of the system ledger has created.
+pub(super) fn head(global: &GlobalLedger, leaf_index: u64) -> Result<Head, ExportError> {
+    let system = global.view(LedgerId::SYSTEM);
+    let (created, changes) = (prove_leaf(&system, leaf_index)?, Trailing(carried_changes(&system)));
+    Ok(Head { network: global.genesis().network_id(), steps: steps(&system, 1..created.epoch)?, created, changes })
 }
 
 /// The progress of one partition's export.
@@ -97,8 +104,11 @@ impl Cursor<'_> {
     fn section(&self, spans: &[Span], epoch: Epoch) -> Result<Option<Section>, ExportError> {
         let view = &self.view;
         let all: BTreeSet<u64> = spans.iter().flat_map(Span::leaves).collect();
-        let covering = |index: &u64| view.certificate_covering(self.newest_leaf.max(*index)).transpose();
-        let Some(certificate) = all.iter().rev().find_map(covering).transpose()? else { return Ok(None) };
+        let covering = |index: &u64| view.best_covering(self.newest_leaf.max(*index)).transpose();
+        let Some(Countersigned { certificate, countersignatures }) = all.iter().rev().find_map(covering).transpose()?
+        else {
+            return Ok(None);
+        };
         let tree_size = certificate.checkpoint.tree_size;
         let leaves: Vec<u64> = all.range(..tree_size).copied().collect();
         let claim = |span: &Span| Claim {
@@ -112,12 +122,18 @@ impl Cursor<'_> {
         let extracts = extracts.ok_or_else(|| missing(view, "an entry"))?;
         let evidence = Certified::new(certificate, extracts, view.shared_path(&leaves, tree_size)?);
         let steps = steps(view, epoch..evidence.epoch)?;
-        Ok(Some(Section { partition: view.ledger().partition, steps, evidence, claims }))
+        Ok(Some(Section {
+            partition: view.ledger().partition,
+            steps,
+            evidence,
+            claims,
+            countersignatures: Trailing(countersignatures),
+        }))
     }
 }
 
 /// The votes that ended these epochs.
-fn steps(view: &LedgerView<'_>, epochs: Range<Epoch>) -> Result<Vec<Certified>, ExportError> {
+pub(super) fn steps(view: &LedgerView<'_>, epochs: Range<Epoch>) -> Result<Vec<Certified>, ExportError> {
     let step = |epoch: Epoch| {
         let index = view.leaf_of_epoch(epoch + 1)?.ok_or_else(|| missing(view, "a change of replicas"))?;
         prove_leaf(view, index)

@@ -29,7 +29,11 @@ pub(crate) struct FrameWriter {
 
 impl FrameWriter {
     pub fn new() -> Self {
-        FrameWriter { pending: TITLE.to_vec(), checksum: Checksum::default() }
+        FrameWriter::titled(TITLE)
+    }
+
+    pub fn titled(title: &[u8]) -> Self {
+        FrameWriter { pending: title.to_vec(), checksum: Checksum::default() }
     }
 
     pub fn push(&mut self, body: &Bytes) {

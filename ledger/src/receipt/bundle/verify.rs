@@ -5,29 +5,38 @@ use super::{Certified, Claim, Head, Section};
 use crate::contract::Topic;
 use crate::genesis::Genesis;
 use crate::receipt::step::hand_over;
-use crate::receipt::verify::{Created, Trusted, event};
-use crate::receipt::{Event, ParseError, RECEIPT_BYTES_MAX, Story, VerifyError, verify};
+use crate::receipt::verify::{Created, Trusted, event, verify_with};
+use crate::receipt::{Event, ParseError, RECEIPT_BYTES_MAX, Story, VerifyError};
 use bytes::Bytes;
 use std::io::Read;
-use waybill_types::{Certificate, DecodeError, Epoch, Leaf, Member, Offset};
+use waybill_types::{Certificate, DecodeError, Epoch, Leaf, Member, NetworkChange, Offset};
 
 /// The maximum number of claims per section.
 pub(super) const CLAIMS_MAX: usize = 256;
 
 /// Verifies a receipt of any format while reading it. Only `genesis` is trusted.
-pub fn stories<R: Read>(mut input: R, genesis: &Genesis) -> Result<Stories<R>, VerifyError> {
+pub fn stories<R: Read>(input: R, genesis: &Genesis) -> Result<Stories<R>, VerifyError> {
+    stories_with(input, genesis, &[])
+}
+
+/// Like [`stories`], for a verifier that knows these changes of the network. Each counts only by its roots' signatures.
+pub fn stories_with<R: Read>(
+    mut input: R,
+    genesis: &Genesis,
+    changes: &[NetworkChange],
+) -> Result<Stories<R>, VerifyError> {
     let malformed = |what| ParseError::Encoding(DecodeError::Invalid(what));
     let mut start = read_up_to(&mut input, TITLE.len())?;
     if start == b"waybill-receipt@v1\n" {
         start.extend(read_up_to(input, RECEIPT_BYTES_MAX)?);
-        let story = verify(&String::from_utf8(start).map_err(|_| malformed("it is not text"))?, genesis)?;
+        let story = verify_with(&String::from_utf8(start).map_err(|_| malformed("it is not text"))?, genesis, changes)?;
         return Ok(Stories { ready: vec![story].into_iter(), rest: None });
     }
     if start != TITLE {
         return Err(malformed("its first line is neither waybill-receipt@v1 nor waybill-receipt@v2").into());
     }
     let mut frames = FrameReader::new(input);
-    let verifier = Verifier::new(&decode(&frames.read()?.unwrap_or_default())?, genesis)?;
+    let verifier = Verifier::new(&decode(&frames.read()?.unwrap_or_default())?, genesis, changes)?;
     let next = frames.read()?.ok_or(malformed("it has no evidence"))?;
     Ok(Stories { ready: Vec::new().into_iter(), rest: Some(Rest { frames, verifier, next }) })
 }
@@ -72,7 +81,7 @@ impl<R: Read> Iterator for Stories<R> {
 /// What the frames so far have proved.
 #[derive(Debug)]
 pub(super) struct Verifier {
-    created: Created,
+    pub created: Created,
     /// The partition of the previous section.
     partition: Option<Trusted>,
     /// Partition and last offset of the previous claim.
@@ -80,9 +89,9 @@ pub(super) struct Verifier {
 }
 
 impl Verifier {
-    pub fn new(head: &Head, genesis: &Genesis) -> Result<Self, VerifyError> {
+    pub fn new(head: &Head, genesis: &Genesis, changes: &[NetworkChange]) -> Result<Self, VerifyError> {
         const SECTION: &str = "the topic's creation";
-        let mut system = Trusted::system(genesis);
+        let mut system = Trusted::system(genesis, changes.iter().chain(&head.changes.0));
         if head.network != system.network {
             let expected = format!("{} {}", genesis.name, system.network.0);
             return Err(VerifyError::OtherNetwork { expected, found: head.network.0.to_string() });
@@ -110,6 +119,8 @@ impl Verifier {
         let mut trusted = current.map_or_else(|| self.created.partition(partition), Ok)?;
         follow(&section.steps, &mut trusted)?;
         let (certificate, proved) = section.evidence.verify(&trusted, &format!("partition {partition}"))?;
+        let countersignatures = &section.countersignatures.0[..];
+        trusted.check_countersignatures(&certificate.checkpoint, countersignatures)?;
         let mut stories = Vec::with_capacity(section.claims.len());
         for &Claim { first, last, ref leaves } in &section.claims {
             if first > last || self.reached.replace((partition, last)) >= Some((partition, first)) {
@@ -125,14 +136,14 @@ impl Verifier {
                 }
                 events.push(event);
             }
-            stories.push(self.created.story(&trusted, &certificate, first..=last, events)?);
+            stories.push(self.created.story(&trusted, (&certificate, countersignatures), first..=last, events)?);
         }
         self.partition = Some(trusted);
         Ok(stories)
     }
 }
 
-fn follow(steps: &[Certified], trusted: &mut Trusted) -> Result<(), VerifyError> {
+pub(super) fn follow(steps: &[Certified], trusted: &mut Trusted) -> Result<(), VerifyError> {
     steps.iter().try_for_each(|step| {
         let section = format!("the end of epoch {}", step.epoch);
         let (certificate, leaf, actor) = only_leaf(step, trusted, &section)?;

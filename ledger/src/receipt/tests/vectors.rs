@@ -5,7 +5,7 @@ use super::bundles::{eventful, told};
 use super::*;
 use crate::evidence::path::shared_path;
 use crate::partition::SignedLeaf;
-use crate::receipt::bundle::{Certified, Claim, Extract, FrameWriter, Head, Section};
+use crate::receipt::bundle::{Certified, Claim, Extract, FrameWriter, Head, Section, Trailing};
 use crate::receipt::fixture::{four_upgraded, handed_over, member, sign};
 use std::path::Path;
 use strum::VariantArray;
@@ -16,15 +16,15 @@ use waybill_types::{Leaf, Transaction};
 
 /// Leaves under one certificate, as a forger who has every key can change them.
 #[derive(Clone)]
-struct Part {
-    certificate: Certificate,
-    membership: Membership,
-    leaves: Vec<(u64, SignedLeaf)>,
-    tree: Vec<Digest>,
+pub(super) struct Part {
+    pub certificate: Certificate,
+    pub membership: Membership,
+    pub leaves: Vec<(u64, SignedLeaf)>,
+    pub tree: Vec<Digest>,
 }
 
 impl Part {
-    fn new(chain: &Chain, indices: &[u64], membership: Membership) -> Self {
+    pub fn new(chain: &Chain, indices: &[u64], membership: Membership) -> Self {
         let certificate = chain.certificate_covering(*indices.last().unwrap()).unwrap().unwrap();
         let tree = chain.leaves[..certificate.checkpoint.tree_size as usize].iter().map(Leaf::hash).collect();
         let leaves = indices.iter().map(|index| (*index, chain.signed_leaf(*index).unwrap().unwrap())).collect();
@@ -32,7 +32,7 @@ impl Part {
     }
 
     /// A node signs the transaction of one of the leaves anew, in an envelope of `count`.
-    fn reissue(&mut self, which: usize, node: u32, count: usize, change: impl FnOnce(&mut Transaction)) {
+    pub fn reissue(&mut self, which: usize, node: u32, count: usize, change: impl FnOnce(&mut Transaction)) {
         let (SignedLeaf { leaf, signed }, node) = (&mut self.leaves[which].1, NodeId(node));
         change(&mut leaf.transaction);
         let (cluster, all) = (self.certificate.checkpoint.cluster, vec![leaf.transaction.clone(); count]);
@@ -41,7 +41,7 @@ impl Part {
     }
 
     /// These replicas sign a tree with the leaves as they are now.
-    fn certify(&mut self, signers: &[u8]) {
+    pub fn certify(&mut self, signers: &[u8]) {
         self.leaves.iter().for_each(|(index, signed)| self.tree[*index as usize] = signed.leaf.hash());
         let Certificate { checkpoint, signatures } = &mut self.certificate;
         (checkpoint.tree_size, checkpoint.tree_root) = (self.tree.len() as u64, merkle::root(&self.tree));
@@ -50,21 +50,21 @@ impl Part {
         *signatures = signers.iter().map(|index| (*index, signed(*index))).collect();
     }
 
-    fn proof(&self, which: usize) -> Proof {
+    pub fn proof(&self, which: usize) -> Proof {
         let (index, SignedLeaf { leaf, signed }) = self.leaves[which].clone();
         let (signature, branch) = signed.unwrap();
         Proof { leaf: leaf.to_bytes(), signature, branch, index, path: merkle::path(&self.tree, index as usize) }
     }
 
-    fn note(&self) -> Note {
+    pub fn note(&self) -> Note {
         Note::new(&self.certificate, &self.membership).unwrap()
     }
 
-    fn indices(&self) -> Vec<u64> {
+    pub fn indices(&self) -> Vec<u64> {
         self.leaves.iter().map(|(index, _)| *index).collect()
     }
 
-    fn certified(&self) -> Certified {
+    pub fn certified(&self) -> Certified {
         let extracts = self.leaves.iter().map(|(index, leaf)| Extract::of_leaf(*index, leaf.clone()).unwrap());
         let subtrees = shared_path(&self.indices(), self.tree.len() as u64).into_iter();
         let path = subtrees.map(|subtree| merkle::root(&self.tree[subtree.start as usize..subtree.end as usize]));
@@ -74,18 +74,22 @@ impl Part {
 
 /// A receipt before it has a format.
 #[derive(Clone)]
-struct Draft {
-    genesis: Genesis,
-    offset: Offset,
-    created: Part,
-    steps: Vec<Part>,
+pub(super) struct Draft {
+    pub genesis: Genesis,
+    pub offset: Offset,
+    pub created: Part,
+    pub steps: Vec<Part>,
     /// Sent, retrieved, received and committed.
-    evidence: Part,
+    pub evidence: Part,
+    /// The organisation that each is about.
+    pub names: [&'static str; 4],
+    pub changes: Vec<NetworkChange>,
+    pub countersignatures: Vec<Countersignature>,
 }
 
 impl Draft {
     /// Of a delivery in the partition's second epoch.
-    fn new(genesis: Genesis) -> Self {
+    pub fn new(genesis: Genesis) -> Self {
         let (system, mut orders) = handed_over(&genesis);
         let delivery =
             [(1, send(1, 2)), (1, retrieve("globex", 20, 20)), (2, receive(20, 21)), (2, fixture::commit(22))];
@@ -98,11 +102,16 @@ impl Draft {
         let replicas = crate::epochs::decided(&step.leaves[0].1.leaf).unwrap().membership.clone();
         let evidence = Part::new(&orders, &Vec::from_iter(first..first + 4), replicas);
         let created = Part::new(&system, &[1], system.membership.clone());
-        Draft { genesis, offset: 20, created, steps: vec![step], evidence }
+        Draft::of(genesis, 20, created, step, evidence)
     }
 
-    fn text(&self) -> String {
-        let evidence = ["acme", "globex", "globex", "globex"].into_iter().enumerate().map(|(which, name)| Evidence {
+    pub fn of(genesis: Genesis, offset: Offset, created: Part, step: Part, evidence: Part) -> Self {
+        let (names, changes, countersignatures) = (["acme", "globex", "globex", "globex"], Vec::new(), Vec::new());
+        Draft { genesis, offset, created, steps: vec![step], evidence, names, changes, countersignatures }
+    }
+
+    pub fn text(&self) -> String {
+        let evidence = self.names.into_iter().enumerate().map(|(which, name)| Evidence {
             level: Level::VARIANTS[which],
             org: org(name),
             proof: self.evidence.proof(which),
@@ -116,6 +125,8 @@ impl Draft {
             partition: 0,
             offset: self.offset,
             owner: org("acme"),
+            changes: self.changes.clone(),
+            countersignatures: self.countersignatures.clone(),
             system_steps: Vec::new(),
             created: self.created.proof(0),
             system_note: self.created.note(),
@@ -126,18 +137,22 @@ impl Draft {
         receipt.to_text()
     }
 
-    fn bundle(&self) -> Vec<u8> {
-        let head = Head { network: self.genesis.network_id(), steps: Vec::new(), created: self.created.certified() };
+    pub fn bundle(&self) -> Vec<u8> {
+        let (changes, countersignatures) = (Trailing(self.changes.clone()), Trailing(self.countersignatures.clone()));
+        let head =
+            Head { network: self.genesis.network_id(), steps: Vec::new(), created: self.created.certified(), changes };
         let claims = vec![Claim { first: self.offset, last: self.offset, leaves: self.evidence.indices() }];
         let steps = self.steps.iter().map(Part::certified).collect();
         let mut frames = FrameWriter::new();
         frames.push(&head.to_bytes());
-        frames.push(&Section { partition: 0, steps, evidence: self.evidence.certified(), claims }.to_bytes());
+        frames.push(
+            &Section { partition: 0, steps, evidence: self.evidence.certified(), claims, countersignatures }.to_bytes(),
+        );
         frames.finish()
     }
 
     /// Checks both formats of a changed copy against this draft's genesis.
-    fn check(&self, name: &str, change: impl FnOnce(&mut Draft)) {
+    pub fn check(&self, name: &str, change: impl FnOnce(&mut Draft)) {
         let mut changed = self.clone();
         change(&mut changed);
         check(&self.genesis, &format!("{name}.v1"), changed.text().as_bytes());
@@ -146,14 +161,18 @@ impl Draft {
 }
 
 /// A vector's name starts with its verdict.
-fn check(genesis: &Genesis, name: &str, file: &[u8]) {
+pub(super) fn check(genesis: &Genesis, name: &str, file: &[u8]) {
     let error = told(file, genesis).err();
     assert_eq!(name.split('.').next(), Some(error.as_ref().map_or("valid", VerifyError::code)), "{name}: {error:?}");
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../compat-tests/receipt/vectors").join(&genesis.name);
+    record(&genesis.name, name, file, |path| genesis.save(path).unwrap());
+}
+
+pub(super) fn record(network: &str, name: &str, file: &[u8], save_genesis: impl FnOnce(&Path)) {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../compat-tests/receipt/vectors").join(network);
     let path = folder.join(format!("{name}.receipt"));
     if std::env::var_os("WAYBILL_RECEIPT_RECORD").is_some() && !path.exists() {
         std::fs::create_dir_all(&folder).unwrap();
-        std::fs::write(folder.join("genesis.json"), genesis.to_json()).unwrap();
+        save_genesis(&folder.join("genesis.json"));
         std::fs::write(&path, file).unwrap();
     }
     assert!(path.exists(), "{name} is not recorded: run this test with WAYBILL_RECEIPT_RECORD=1");

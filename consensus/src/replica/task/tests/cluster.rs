@@ -225,6 +225,7 @@ impl<'a> Cluster<'a> {
             config,
             learners: Arc::default(),
             findings: Default::default(),
+            scrutiny: Default::default(),
             load: Arc::default(),
             recovered,
             identity: me,

@@ -60,6 +60,7 @@ impl Partition {
             config: stage.config_alone(ledger),
             learners: Arc::default(),
             findings: Default::default(),
+            scrutiny: Default::default(),
             load: Arc::default(),
             recovered: Recovered::new(0),
             identity,

@@ -71,7 +71,9 @@ fn export(visit: &Visit) -> Result<(String, Vec<u8>), String> {
 
 /// The check of `waybill receipt verify`, on the bytes that the download has.
 fn verify(visit: &Visit, bytes: &[u8]) -> Result<Vec<Story>, String> {
-    let stories = receipt::stories(bytes, visit.ledgers().consensus.global().genesis());
+    let global = visit.ledgers().consensus.global();
+    let changes = global.scrutiny().keyring().changes().to_vec();
+    let stories = receipt::stories_with(bytes, global.genesis(), &changes);
     stories.and_then(Iterator::collect).map_err(|error| format!("The receipt does not verify: {error}."))
 }
 

@@ -1,0 +1,108 @@
+"""Whose a key is, by the word of the organisations' roots."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from crypto import sha256, tagged, verifies
+from wire import Member, Reader, require
+
+ROOTED_RULES = bytes([0, 3])
+UNCERTIFIED = (
+    "it relies on a key that its organisation's root has not certified. If the receipt was made before rules 0.3,"
+    " export it again, or use a genesis file that has the network's changes"
+)
+
+
+class Part(NamedTuple):
+    org: str
+    root: bytes
+    nodes: list[Member]
+
+
+class Change(NamedTuple):
+    part: Part
+    signed_fields: bytes
+    consents: list[tuple[str, bytes]]
+
+
+def read_part(data: Reader) -> Part:
+    def node() -> Member:
+        member, _peer_address, _connector_address = data.member(), data.string(), data.boolean() and data.string()
+        return member
+
+    org, _certificate, root = data.org(), data.take(data.u32()), data.take(32)
+    return Part(org, root, data.many(node))
+
+
+def read_change(data: Reader) -> Change:
+    start = data.position
+    _revision, part = data.u64(), read_part(data)
+    return Change(part, data.since(start), data.many(lambda: (data.org(), data.take(64))))
+
+
+class Keyring:
+    """The keys of the genesis, and those that changes have certified."""
+
+    def __init__(self, founding: bytes) -> None:
+        self.founding, data = tagged("waybill-founding-v1", founding), Reader(founding)
+        self.roots: dict[str, bytes] = {}
+        self.present: set[str] = set()
+        self.owners: dict[int, str] = {}
+        self.keys: set[Member] = set()
+        self.taken: set[bytes] = set()
+        for part in data.many(lambda: read_part(data)):
+            self.admit(part)
+        self.approval_percent = data.unsigned(1)
+
+    def learn(self, change: Change) -> None:
+        """A change without the signatures that it needs has no effect."""
+        part, message = change.part, tagged("waybill-network-change-v1", self.founding + change.signed_fields)
+        consents, digest = dict(reversed(change.consents)), sha256(repr(change).encode())
+
+        def has_signed(org: str, root: bytes) -> bool:
+            return org in consents and verifies(root, message, consents[org])
+
+        if digest in self.taken or (part.nodes and not has_signed(part.org, self.roots.get(part.org, part.root))):
+            return
+        if not part.nodes or part.org not in self.present:
+            needed = min(len(self.present) * self.approval_percent // 100 + 1, len(self.present))
+            if sum(has_signed(org, self.roots[org]) for org in self.present) < needed:
+                return
+        before = len(self.keys), len(self.present), self.roots.get(part.org)
+        if part.nodes:
+            self.admit(part)
+        else:
+            self.present.discard(part.org)
+        if before != (len(self.keys), len(self.present), self.roots.get(part.org)):
+            self.taken.add(digest)
+
+    def admit(self, part: Part) -> None:
+        self.roots[part.org] = part.root
+        self.present.add(part.org)
+        for node in part.nodes:
+            if node.org == part.org and self.owners.setdefault(node.node, node.org) == node.org:
+                self.keys.add(node)
+
+
+class Signers:
+    """The nodes that one ledger has named, and which of them count."""
+
+    def __init__(self, keyring: Keyring, rules: bytes, nodes: list[Member]) -> None:
+        self.keyring, self.rules, self.named = keyring, rules, nodes
+        self.vouched: set[Member] = set()
+
+    def add(self, nodes: list[Member], orderers: set[str], rules: bytes) -> None:
+        self.rules = max(self.rules, rules)
+        if self.rules >= ROOTED_RULES:
+            self.vouched = set()
+        else:
+            uncertified = set(nodes) - self.keyring.keys
+            self.vouched |= {node for node in uncertified if len(orderers) > 1 or node.org in orderers}
+        self.named = sorted(nodes + self.named, key=lambda node: not self.counts(node))
+
+    def counts(self, node: Member) -> bool:
+        return node in self.keyring.keys or node in self.vouched
+
+    def check(self, *nodes: Member) -> None:
+        require(all(map(self.counts, nodes)), "key", UNCERTIFIED)

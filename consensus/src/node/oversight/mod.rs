@@ -1,0 +1,151 @@
+//! What keeps an organisation honest that orders a ledger alone. Nothing waits for any of it.
+//!
+//! | module | job |
+//! |---|---|
+//! | `offering` | as the orderer: has its checkpoints countersigned, and hands the countersignatures to the topic's parties |
+//! | `witness` | as another organisation: countersigns what extends all that it has signed before |
+//! | `forks`, `doubt` | proves that two histories were signed, and stops the partition; finds where they part |
+//! | `unordered` | notices that the orderer leaves out our transactions |
+//! | `wire` | the calls between them |
+
+mod doubt;
+mod forks;
+mod offering;
+mod unordered;
+pub(crate) mod wire;
+mod witness;
+
+use super::network::Network;
+use super::pings::Liveness;
+use super::replicas::Replicas;
+use super::services::Services;
+use crate::peers::{CallError, Peers, Service};
+use forks::Forks;
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use waybill_ledger::contract::{SystemState, Topic};
+use waybill_ledger::epochs::Terms;
+use waybill_ledger::findings::Findings;
+use waybill_ledger::fork::{Fork, History};
+use waybill_ledger::identity::Identity;
+use waybill_ledger::witness::Countersigned;
+use waybill_tasks::Tasks;
+use waybill_types::{Certificate, Codec, LedgerId, Membership, NodeId};
+use witness::Witness;
+
+/// The pause between two rounds of each job.
+const ROUND: Duration = Duration::from_secs(1);
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The parts of the node that all jobs use.
+#[derive(Clone)]
+pub(super) struct Context {
+    pub network: Arc<Network>,
+    pub replicas: Arc<Replicas>,
+    pub peers: Peers,
+    pub liveness: Arc<Liveness>,
+    pub findings: Findings,
+}
+
+/// The running jobs.
+pub(super) struct Oversight {
+    context: Context,
+    witness: Arc<Witness>,
+    forks: Arc<Forks>,
+}
+
+impl Oversight {
+    /// Starts the jobs in `tasks`. Their files are in the node's directory `dir`.
+    pub fn start(context: Context, identity: Arc<Identity>, dir: &Path, services: &Services, tasks: &Tasks) -> Self {
+        let forks = Forks::open(context.clone(), dir.join("forks"));
+        let witness = Witness::open(context.clone(), identity, forks.clone(), dir.join("countersigned"));
+        forks.register(services);
+        witness.register(services);
+        tasks.restarting("forks", forks.clone(), Forks::drive);
+        tasks.restarting("countersigning", context.clone(), offering::drive);
+        tasks.restarting("unordered", context.clone(), unordered::drive);
+        Oversight { context, witness, forks }
+    }
+
+    /// See [`Node::countersigned_by`](super::Node::countersigned_by).
+    pub async fn countersigned_by(&self, node: NodeId, ledger: LedgerId) -> Result<Option<Countersigned>, CallError> {
+        if self.context.network.system().is_at_home(ledger.topic) {
+            return Ok(None);
+        }
+        let highest = match node == self.context.network.me() {
+            true => self.witness.highest(ledger).ok_or(CallError::Refused)?,
+            false => self.context.call(node, Service::Witnessed, &ledger).await?,
+        };
+        let is_valid = |Countersigned { certificate, countersignatures }: &Countersigned| {
+            let (checkpoint, global) = (&certificate.checkpoint, self.context.network.global());
+            let Some(orderers) = self.context.signers_of(certificate) else { return false };
+            let keyring = global.scrutiny().keyring();
+            checkpoint.ledger == ledger
+                && matches!(&countersignatures[..], [only] if only.node == node && only.verifies(checkpoint, &orderers, &keyring))
+        };
+        if highest.as_ref().is_none_or(is_valid) { Ok(highest) } else { Err(CallError::Refused) }
+    }
+
+    /// See [`Node::fork`](super::Node::fork).
+    pub fn fork(&self, ledger: LedgerId) -> Option<Fork> {
+        self.forks.proof(ledger)
+    }
+}
+
+/// The topic of a ledger, if other organisations know of it. Nothing about any other ledger may be sent to them.
+fn registered(system: &SystemState, ledger: LedgerId) -> Option<&Arc<Topic>> {
+    system.topic(ledger.topic).filter(|topic| !topic.is_at_home())
+}
+
+impl Context {
+    /// The other nodes whose link is up, and that respond.
+    fn responding(&self) -> BTreeSet<NodeId> {
+        self.peers.connected().into_iter().filter(|node| self.liveness.contact(*node).is_some()).collect()
+    }
+
+    /// An answer that does not decode counts as a refusal.
+    async fn call<T: Codec>(&self, to: NodeId, service: Service, request: &impl Codec) -> Result<T, CallError> {
+        let answer = self.peers.call(to, service, request.to_bytes(), CALL_TIMEOUT).await?;
+        T::from_bytes(&answer).map_err(|_| CallError::Refused)
+    }
+
+    /// A ledger's epochs, from whichever of our copies is further.
+    fn terms(&self, ledger: LedgerId) -> Option<Terms> {
+        let own = self.replicas.get(ledger).map(|replica| replica.reader.terms());
+        own.into_iter().chain(self.network.global().terms_of(ledger)).max_by_key(|terms| terms.later().len())
+    }
+
+    /// The replicas that have signed a certificate, if it is a valid one of a topic's partition.
+    fn signers_of(&self, certificate: &Certificate) -> Option<Arc<Membership>> {
+        let (checkpoint, network) = (&certificate.checkpoint, self.network.id());
+        let cluster = match self.replicas.get(checkpoint.ledger) {
+            Some(replica) => replica.cluster,
+            None => self.network.system().cluster(network, checkpoint.ledger)?,
+        };
+        let replicas = self.terms(checkpoint.ledger)?.of(checkpoint.epoch)?.membership.clone();
+        let is_ours = (checkpoint.network, checkpoint.cluster) == (network, cluster);
+        (is_ours && checkpoint.ledger != LedgerId::SYSTEM && certificate.verify(&replicas).is_ok()).then_some(replicas)
+    }
+
+    /// The first answer that one of our copies of a ledger gives: the replica's, then the global ledger's. They can differ
+    /// only after a fork.
+    fn in_history<T>(&self, ledger: LedgerId, look: impl Fn(&dyn History) -> Option<T>) -> Option<T> {
+        let own = self.replicas.get(ledger).and_then(|replica| look(&replica.reader));
+        own.or_else(|| look(&self.network.global().view(ledger)))
+    }
+
+    /// Whether we have another block at a certificate's height. If so, it is looked into as a fork.
+    fn contradicts(&self, certificate: &Certificate) -> bool {
+        let checkpoint = &certificate.checkpoint;
+        let differs = |history: &dyn History| {
+            history.header_at(checkpoint.height).filter(|header| header.hash() != checkpoint.head)
+        };
+        self.in_history(checkpoint.ledger, differs).inspect(|_| self.suspect(certificate)).is_some()
+    }
+
+    fn suspect(&self, certificate: &Certificate) {
+        self.network.global().scrutiny().suspect(certificate, []);
+    }
+}

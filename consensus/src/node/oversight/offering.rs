@@ -1,0 +1,234 @@
+//! Has the checkpoints countersigned of the ledgers that our organisation orders alone.
+//!
+//! ```text
+//! each round, at the ledger's primary:  the newest certificate -> up to three witnesses -> the nodes of the topic's parties
+//! ```
+//! A round has one call to each node, for all ledgers. A ledger costs nothing once everybody who responds has its newest checkpoint.
+
+use super::wire::{LEDGERS_PER_CALL_MAX, Offer, Verdict};
+use super::{Context, ROUND, registered};
+use crate::peers::Service;
+use crate::replica::ReplicaHandle;
+use futures_util::future::join_all;
+use std::collections::{BTreeMap, BTreeSet};
+use waybill_ledger::contract::Topic;
+use waybill_ledger::partition::Reader;
+use waybill_ledger::roster::Roster;
+use waybill_ledger::witness::{Countersigned, Extension};
+use waybill_tasks::spawn_blocking;
+use waybill_types::{Certificate, Checkpoint, Height, LedgerId, NodeId, OrgId};
+
+/// How many organisations are asked.
+const WITNESSES_MAX: usize = 3;
+/// For how many rounds a witness must be ahead of the only replica before that stops. Just after a start it may still be executing.
+const ROUNDS_BEHIND_MAX: u32 = 3;
+
+/// Where the countersigning of one ledger stands.
+#[derive(Default)]
+struct Ledger {
+    /// The height and tree size that each witness has signed last.
+    signed: BTreeMap<NodeId, (Height, u64)>,
+    /// The newest checkpoint with countersignatures, and the nodes that have them all.
+    newest: Option<Countersigned>,
+    told: BTreeSet<NodeId>,
+    /// The stable height at which nothing was left to do.
+    settled_at: Option<Height>,
+    /// The last round that had room for it.
+    served_in: u64,
+    rounds_behind: u32,
+}
+
+/// One ledger's part in a round.
+struct Turn {
+    replica: ReplicaHandle,
+    certificate: Certificate,
+    /// The witnesses that have yet to sign it.
+    witnesses: Vec<NodeId>,
+    /// The nodes that export receipts of the ledger.
+    keepers: BTreeSet<NodeId>,
+}
+
+struct Offering {
+    context: Context,
+    ledgers: BTreeMap<LedgerId, Ledger>,
+    /// The responding nodes and the system ledger's version, from which witnesses and keepers were chosen.
+    chosen_from: (BTreeSet<NodeId>, u64),
+}
+
+pub(super) async fn drive(context: Context) {
+    let mut offering = Offering { context, ledgers: BTreeMap::new(), chosen_from: Default::default() };
+    for round in 1.. {
+        tokio::time::sleep(ROUND).await;
+        let turns = offering.turns(round);
+        if !turns.is_empty() {
+            offering.collect(&turns).await;
+            offering.hand_out(&turns).await;
+        }
+    }
+}
+
+impl Offering {
+    /// The ledgers with work to do, those that have waited longest if there are too many.
+    fn turns(&mut self, round: u64) -> BTreeMap<LedgerId, Turn> {
+        let Context { network, replicas, .. } = &self.context;
+        let now = (self.context.responding(), network.global().system_version());
+        let (system, roster) = (network.system(), network.roster());
+        if !system.rules().know_countersignatures() || roster.organisations().nth(1).is_none() {
+            return BTreeMap::new();
+        }
+        if self.chosen_from != now {
+            self.chosen_from = now;
+            self.ledgers.retain(|ledger, _| replicas.contains(*ledger));
+            self.ledgers.values_mut().for_each(|state| state.settled_at = None);
+        }
+        let mut due = Vec::new();
+        replicas.for_each(|replica| {
+            let (progress, state) = (*replica.progress.borrow(), self.ledgers.get(&replica.ledger));
+            if progress.primary
+                && !progress.halted
+                && state.is_none_or(|state| state.settled_at != Some(progress.stable))
+                && replica.membership().members.iter().all(|member| member.org == *network.org())
+                && let Some(topic) = registered(&system, replica.ledger)
+            {
+                due.push((state.map_or(0, |state| state.served_in), replica.clone(), topic));
+            }
+        });
+        due.sort_by_key(|(served_in, ..)| *served_in);
+        let (responding, mut turns) = (&self.chosen_from.0, BTreeMap::new());
+        for (_, replica, topic) in due {
+            let Some(certificate) = replica.reader.latest_certificate() else { continue };
+            let (height, state) = (certificate.checkpoint.height, self.ledgers.entry(replica.ledger).or_default());
+            let mut witnesses = witnesses(topic, &roster, network.org(), responding);
+            let parties = topic.parties().flat_map(|org| roster.nodes_of(org)).map(|node| node.id);
+            let keepers: BTreeSet<_> =
+                parties.filter(|node| responding.contains(node)).chain(witnesses.clone()).collect();
+            witnesses.retain(|node| state.signed.get(node).is_none_or(|(signed, _)| *signed != height));
+            if witnesses.is_empty() && (state.newest.is_none() || keepers.is_subset(&state.told)) {
+                state.settled_at = Some(height);
+            } else if turns.len() < LEDGERS_PER_CALL_MAX {
+                state.served_in = round;
+                turns.insert(
+                    replica.ledger,
+                    Turn { replica, certificate: certificate.as_ref().clone(), witnesses, keepers },
+                );
+            }
+        }
+        turns
+    }
+
+    /// Asks the witnesses.
+    async fn collect(&mut self, turns: &BTreeMap<LedgerId, Turn>) {
+        let mut wanted = Vec::new();
+        for (ledger, Turn { replica, certificate, witnesses, .. }) in turns {
+            for witness in witnesses {
+                let signed = self.ledgers.get(ledger).and_then(|state| state.signed.get(witness)).copied();
+                wanted.push((*witness, replica.reader.clone(), certificate.clone(), signed));
+            }
+        }
+        let global = self.context.network.global().clone();
+        let offers = spawn_blocking("countersigning", move || {
+            let mut offers: BTreeMap<NodeId, Vec<Offer>> = BTreeMap::new();
+            for (witness, reader, certificate, signed) in wanted {
+                let prove = |(height, size)| Some((height, extension(&reader, size, &certificate.checkpoint)?));
+                // If what it signed last is cut off here, it can go on from what its global ledger has.
+                let anchored = || {
+                    let shared = global.certificate(reader.ledger(), global.shared_height(reader.ledger()));
+                    shared.ok()?.map(|shared| place(&shared.checkpoint))
+                };
+                let extends = signed.and_then(|signed| prove(signed).or_else(|| prove(anchored()?)));
+                offers.entry(witness).or_default().push(Offer { certificate, extends });
+            }
+            offers
+        });
+        let offers = offers.await.unwrap_or_default();
+        let calls =
+            offers.iter().map(|(node, offers)| self.context.call::<Vec<Verdict>>(*node, Service::Countersign, offers));
+        let answers = join_all(calls).await;
+        let mut ahead = BTreeMap::new();
+        for ((witness, offers), verdicts) in offers.into_iter().zip(answers) {
+            for (Offer { certificate, .. }, verdict) in offers.into_iter().zip(verdicts.unwrap_or_default()) {
+                let ledger = certificate.checkpoint.ledger;
+                let Some(turn) = turns.get(&ledger) else { continue };
+                ahead.extend(self.on_verdict(turn, witness, verdict).map(|height| (ledger, height)));
+            }
+        }
+        for (ledger, turn) in turns {
+            let state = self.ledgers.entry(*ledger).or_default();
+            state.rounds_behind = if ahead.contains_key(ledger) { state.rounds_behind + 1 } else { 0 };
+            if let Some(height) = ahead.get(ledger).filter(|_| state.rounds_behind >= ROUNDS_BEHIND_MAX) {
+                turn.replica.inbox.forked(format!(
+                    "a witness has countersigned block {height}, which this node has lost, perhaps with a restored backup: \
+                     going on would sign a second history"
+                ));
+            }
+        }
+    }
+
+    /// Returns the height that the witness has signed, if we are the only replica and lack it.
+    fn on_verdict(&mut self, turn: &Turn, witness: NodeId, verdict: Verdict) -> Option<Height> {
+        let (context, offered) = (&self.context, &turn.certificate.checkpoint);
+        let state = self.ledgers.entry(offered.ledger).or_default();
+        match verdict {
+            Verdict::Signed(signed) => {
+                let (global, orderers) = (context.network.global(), turn.replica.reader.membership_at(offered.height));
+                if signed.node == witness && signed.verifies(offered, &orderers, &global.scrutiny().keyring()) {
+                    let new = Countersigned { certificate: turn.certificate.clone(), countersignatures: vec![signed] };
+                    state.newest = Some(global.keep_countersigned(new).ok()?);
+                    state.told.clear();
+                    state.signed.insert(witness, place(offered));
+                }
+                None
+            }
+            Verdict::HasSigned(certificate) => {
+                let (last, signers) = (&certificate.checkpoint, context.signers_of(&certificate)?);
+                if last.ledger != offered.ledger || context.contradicts(&certificate) && last.height <= offered.height {
+                    return None;
+                }
+                if last.height < offered.height {
+                    state.signed.insert(witness, place(last));
+                }
+                let is_lost = last.epoch == offered.epoch && last.height > turn.replica.reader.executed_height();
+                (is_lost && signers.size() == 1).then_some(last.height)
+            }
+            Verdict::Refused => None,
+        }
+    }
+
+    /// Gives the newest countersignatures to the nodes that lack them.
+    async fn hand_out(&mut self, turns: &BTreeMap<LedgerId, Turn>) {
+        let mut parcels: BTreeMap<NodeId, Vec<Countersigned>> = BTreeMap::new();
+        for (ledger, turn) in turns {
+            let Some(Ledger { newest: Some(newest), told, .. }) = self.ledgers.get(ledger) else { continue };
+            turn.keepers.difference(told).for_each(|node| parcels.entry(*node).or_default().push(newest.clone()));
+        }
+        let calls =
+            parcels.iter().map(|(node, parcel)| self.context.call::<bool>(*node, Service::Countersigned, parcel));
+        let answers = join_all(calls).await;
+        for ((node, parcel), _) in parcels.iter().zip(answers).filter(|(_, answer)| answer.is_ok()) {
+            for record in parcel {
+                self.ledgers.entry(record.certificate.checkpoint.ledger).or_default().told.insert(*node);
+            }
+        }
+    }
+}
+
+/// `None` if we lack the last leaf of the tree of `old_size`, for example because it is cut off.
+fn extension(reader: &Reader, old_size: u64, new: &Checkpoint) -> Option<Extension> {
+    let index = old_size.checked_sub(1)?;
+    Some(Extension { leaf: reader.leaf(index).ok()??.hash(), path: reader.inclusion(index, new.tree_size).ok()?? })
+}
+
+fn place(checkpoint: &Checkpoint) -> (Height, u64) {
+    (checkpoint.height, checkpoint.tree_size)
+}
+
+/// One responding node each of some other organisations: readers, then writers, then others in an order that varies by topic.
+fn witnesses(topic: &Topic, roster: &Roster, own: &OrgId, responding: &BTreeSet<NodeId>) -> Vec<NodeId> {
+    let mut others: Vec<&OrgId> = roster.organisations().collect();
+    let turn = usize::from(topic.id.0[0]) % others.len().max(1);
+    others.rotate_left(turn);
+    let mut seen = BTreeSet::from([own]);
+    let organisations = topic.parties().chain(others).filter(|org| seen.insert(*org));
+    let node_of = |org| roster.nodes_of(org).iter().map(|node| node.id).find(|node| responding.contains(node));
+    organisations.filter_map(node_of).take(WITNESSES_MAX).collect()
+}

@@ -1,0 +1,38 @@
+//! Raises an alert when an organisation that orders a ledger alone responds, but leaves our transactions out. Among several
+//! organisations the others would replace such a primary.
+
+use super::{Context, ROUND};
+use std::collections::BTreeMap;
+use waybill_ledger::findings::{Check, Finding, Subject};
+use waybill_types::LedgerId;
+
+/// For how many rounds an envelope may wait. They are counted rather than timed, so that a pause of our own blames nobody.
+const ROUNDS_MAX: u32 = 20;
+
+pub(super) async fn drive(context: Context) {
+    // Each ledger's oldest envelope of ours, and for how many rounds it has been that.
+    let mut waiting: BTreeMap<LedgerId, ((u64, u64), u32)> = BTreeMap::new();
+    loop {
+        tokio::time::sleep(ROUND).await;
+        let (before, responding) = (std::mem::take(&mut waiting), context.responding());
+        context.replicas.for_each(|replica| {
+            let progress = *replica.progress.borrow();
+            let Some(oldest) = progress.relayed.filter(|_| progress.learner && !progress.halted) else { return };
+            let orderers = replica.membership();
+            let there = orderers.members.iter().filter(|member| responding.contains(&member.node)).count();
+            let Some(owner) = orderers.members.first().map(|member| &member.org) else { return };
+            // While we copy a backlog, the envelope may be in the blocks to come.
+            let is_level = progress.executed >= context.network.global().height(replica.ledger);
+            if !orderers.is_of_one_organisation() || owner == context.network.org() || there < orderers.quorum() {
+                return;
+            }
+            let waited = before.get(&replica.ledger).filter(|(envelope, _)| *envelope == oldest);
+            let rounds = waited.map_or(0, |(_, rounds)| rounds + u32::from(is_level));
+            waiting.insert(replica.ledger, (oldest, rounds));
+            if is_level && rounds > 0 && rounds.is_multiple_of(ROUNDS_MAX) {
+                let finding = Finding::failed(Check::Unordered, Subject::Partner(owner.clone())).on(replica.ledger);
+                context.findings.raise(finding.with("waiting for", format_args!("{} s", (ROUND * rounds).as_secs())));
+            }
+        });
+    }
+}

@@ -1,0 +1,100 @@
+//! The requests and answers of countersigning and of forks.
+//!
+//! | service | request | answer |
+//! |---|---|---|
+//! | `Countersign` | a list of [`Offer`] | a [`Verdict`] for each |
+//! | `Countersigned` | a list of `Countersigned`, to be kept | `true` |
+//! | `Witnessed` | a ledger | the highest `Countersigned` that the node has signed itself, if any |
+//! | `Headers` | a ledger and a height | a [`Stretch`] that includes the height |
+//! | `Fork` | a `Fork` | `true` |
+
+use waybill_ledger::witness::{Countersignature, Extension};
+use waybill_types::{Certificate, Header, Height, codec_enum, codec_struct};
+
+/// How many ledgers one call is about. With a call a second, it bounds what an orderer makes each witness sign.
+pub(super) const LEDGERS_PER_CALL_MAX: usize = 256;
+
+/// A checkpoint to be countersigned.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Offer {
+    pub certificate: Certificate,
+    /// An earlier height, normally the last that the witness has signed, and the proof that the checkpoint extends it.
+    pub extends: Option<(Height, Extension)>,
+}
+codec_struct!(Offer { certificate, extends });
+
+/// A witness's answer to an offer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Signed(Countersignature),
+    /// It has signed this, and the offer does not begin there.
+    HasSigned(Box<Certificate>),
+    /// It does not know the ledger or the epoch yet, or the offer conflicts with what it knows.
+    Refused,
+}
+codec_enum!(Verdict { 1 => Signed(it), 2 => HasSigned(it), 3 => Refused });
+
+/// Consecutive headers, and the certificate of the last.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Stretch {
+    pub headers: Vec<Header>,
+    pub certificate: Certificate,
+}
+codec_struct!(Stretch { headers, certificate });
+
+/// A byte that chooses the type, and a value of it.
+#[cfg(feature = "fuzzing")]
+pub(crate) mod fuzzing {
+    use super::*;
+    use waybill_ledger::fork::Fork;
+    use waybill_ledger::witness::Countersigned;
+    use waybill_types::fuzzing::{DECODER_MEMORY_BYTES, Target, canonical, sample_certificate, sample_membership};
+    use waybill_types::{Codec, Digest, Signature};
+
+    pub(crate) const OVERSIGHT: Target =
+        Target { name: "consensus_oversight", run, seeds, memory_bytes: DECODER_MEMORY_BYTES };
+
+    fn run(input: &[u8]) -> bool {
+        let check = |Offer { certificate, extends }: &Offer| {
+            let proves =
+                |(size, proof): &(u64, Extension)| proof.proves((*size, Digest::ZERO), &certificate.checkpoint);
+            assert!(!extends.as_ref().is_some_and(proves) || certificate.checkpoint.tree_size > 0);
+        };
+        match input.split_first() {
+            Some((0, bytes)) => canonical::<Vec<Offer>>(bytes).inspect(|all| all.iter().for_each(check)).is_some(),
+            Some((1, bytes)) => canonical::<Vec<Verdict>>(bytes).is_some(),
+            Some((2, bytes)) => canonical::<Vec<Countersigned>>(bytes).is_some(),
+            Some((3, bytes)) => canonical::<Stretch>(bytes).is_some(),
+            Some((4, bytes)) => canonical::<Fork>(bytes)
+                .inspect(|fork| assert!(!fork.conflicts() || fork.earlier != fork.later))
+                .is_some(),
+            _ => false,
+        }
+    }
+
+    fn seeds() -> Vec<Vec<u8>> {
+        let (certificate, witness) = (sample_certificate(), &sample_membership().members[0]);
+        let signed = Countersignature::new(&certificate.checkpoint, witness, 7, |_| Signature([7; 64]));
+        let (ledger, zero) = (certificate.checkpoint.ledger, Digest::ZERO);
+        let headers = vec![Header {
+            ledger,
+            height: 2,
+            previous: zero,
+            body: zero,
+            time_ms: 1,
+            next_offset: 1,
+            tree_size: 2,
+            tree_root: zero,
+        }];
+        let extends = Some((1, Extension { leaf: zero, path: vec![zero] }));
+        let values = [
+            vec![Offer { certificate: certificate.clone(), extends }].to_bytes(),
+            vec![Verdict::Signed(signed.clone()), Verdict::HasSigned(certificate.clone().into()), Verdict::Refused]
+                .to_bytes(),
+            vec![Countersigned { certificate: certificate.clone(), countersignatures: vec![signed] }].to_bytes(),
+            Stretch { headers: headers.clone(), certificate: certificate.clone() }.to_bytes(),
+            Fork { earlier: certificate.clone(), headers, later: certificate }.to_bytes(),
+        ];
+        (0u8..).zip(values).map(|(kind, value)| [&[kind], &value[..]].concat()).collect()
+    }
+}

@@ -1,0 +1,63 @@
+//! Who ordered a story's events and who countersigned them, in plain words.
+
+use super::Story;
+use std::collections::BTreeSet;
+use std::fmt;
+use waybill_types::{Membership, OrgId};
+
+/// The organisations that order a ledger in one epoch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Orderers {
+    /// Their names, in order.
+    pub organisations: Vec<OrgId>,
+    /// How many replicas they run.
+    pub replicas: usize,
+}
+
+impl Orderers {
+    pub(super) fn new(membership: &Membership) -> Self {
+        let organisations: BTreeSet<_> = membership.members.iter().map(|member| member.org.clone()).collect();
+        Orderers { organisations: organisations.into_iter().collect(), replicas: membership.size() }
+    }
+
+    /// The organisation, if one orders alone.
+    pub fn alone(&self) -> Option<&OrgId> {
+        self.organisations.first().filter(|_| self.organisations.len() == 1)
+    }
+}
+
+impl fmt::Display for Orderers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.alone(), self.replicas) {
+            (Some(org), 1) => write!(f, "{org} alone, on one node"),
+            (Some(org), replicas) => write!(f, "{org} alone, on {replicas} of its own nodes"),
+            (None, _) => {
+                let names: Vec<_> = self.organisations.iter().map(OrgId::as_str).collect();
+                write!(f, "{} organisations together ({})", names.len(), names.join(", "))
+            }
+        }
+    }
+}
+
+impl Story {
+    /// "Ordered by ...", as a sentence.
+    pub(super) fn who_ordered(&self) -> String {
+        let all: Vec<_> = self.orderers.iter().map(Orderers::to_string).collect();
+        format!("Ordered by {}.", all.join(", then by "))
+    }
+
+    /// An organisation that has ordered some of it alone.
+    pub(super) fn lone_orderer(&self) -> Option<&OrgId> {
+        self.orderers.iter().find_map(Orderers::alone)
+    }
+
+    /// A sentence on the countersignatures, unless several organisations have certified the checkpoint anyway.
+    pub(super) fn who_countersigned(&self) -> Option<String> {
+        if self.countersignatures.is_empty() {
+            let org = self.orderers.last()?.alone()?;
+            return Some(format!("NOT COUNTERSIGNED: order and times rest on the word of {org}."));
+        }
+        let all: Vec<_> = self.countersignatures.iter().map(ToString::to_string).collect();
+        Some(format!("Countersigned by {}.", all.join(", by ")))
+    }
+}

@@ -1,0 +1,77 @@
+//! Whose signatures count on one ledger of a receipt.
+//!
+//! A key counts if its organisation's root has certified it. Receipts from before rules 0.3 carry no such certificates, so there a key
+//! also counts on the word of replicas that could not have invented it alone: those of several organisations, or of its own. A forger
+//! gains nothing by claiming old rules, since one organisation's word never counts for another's key.
+
+use crate::keyring::Keyring;
+use std::sync::Arc;
+use waybill_types::{Member, Membership, Rules};
+
+pub(super) const UNCERTIFIED_KEY: &str = "it relies on a key that its organisation's root has not certified. If the receipt \
+    was made before rules 0.3, export it again, or use a genesis file that has the network's changes (`waybill network sync`)";
+
+/// The nodes that a ledger has named so far.
+#[derive(Clone, Debug)]
+pub(super) struct Signers {
+    keyring: Arc<Keyring>,
+    /// Those that count come first. The others are kept to say why a signature does not.
+    named: Vec<Member>,
+    /// The uncertified keys that count.
+    vouched: Vec<Member>,
+    rules: Rules,
+}
+
+impl Signers {
+    /// The signers of the system ledger in its first epoch.
+    pub fn of_genesis(keyring: Keyring, nodes: Vec<Member>, rules: Rules) -> Self {
+        Signers { keyring: Arc::new(keyring), named: nodes, vouched: Vec::new(), rules }
+    }
+
+    /// No signers yet, for a ledger that this one has created.
+    pub fn of_new_ledger(&self) -> Self {
+        Signers { keyring: self.keyring.clone(), named: Vec::new(), vouched: Vec::new(), rules: self.rules }
+    }
+
+    /// Adds the nodes that `orderers` have named, together with these rules.
+    pub fn add(&mut self, nodes: impl IntoIterator<Item = Member>, orderers: &Membership, rules: Option<Rules>) {
+        self.rules = rules.map_or(self.rules, |rules| rules.max(self.rules));
+        if self.rules.keys_need_roots() {
+            self.vouched.clear();
+        }
+        let (mut counting, mut others) = (Vec::new(), Vec::new());
+        for node in nodes {
+            let may_vouch = orderers.organisations() > 1 || orderers.members.iter().all(|own| own.org == node.org);
+            if self.keyring.certifies(&node) {
+                counting.push(node);
+            } else if may_vouch && !self.rules.keys_need_roots() {
+                self.vouched.push(node.clone());
+                counting.push(node);
+            } else {
+                others.push(node);
+            }
+        }
+        // Newer keys first. A node that rejoined with a different key may have signed with either.
+        self.named.splice(0..0, counting);
+        self.named.extend(others);
+    }
+
+    /// Everybody who may have signed. Whoever has must still pass [`check`](Self::check).
+    pub fn named(&self) -> &[Member] {
+        &self.named
+    }
+
+    /// Checks that a key counts.
+    pub fn check(&self, member: &Member) -> Result<(), &'static str> {
+        if self.keyring.certifies(member) || self.vouched.contains(member) { Ok(()) } else { Err(UNCERTIFIED_KEY) }
+    }
+
+    /// Whether only certified keys count.
+    pub fn are_certified(&self) -> bool {
+        self.vouched.is_empty()
+    }
+
+    pub fn keyring(&self) -> &Keyring {
+        &self.keyring
+    }
+}
