@@ -22,6 +22,7 @@ TEXT_BYTES_MAX, FRAME_BYTES_MAX, CLAIMS_MAX = 1 << 20, 4 << 20, 256
 NUMBER = "(0|[1-9][0-9]{0,19})"
 HEX = "[0-9a-f]"
 DIGEST = "([A-Za-z0-9+/]{43}=)"
+ENTRY_START = 8 + 8 + 1 + 32 + 4 + 8 + 8 + 4 + 32  # In a leaf, after height, time and header.
 NOT_IN_TREE = "an entry is not in the checkpoint's tree"
 OTHER_NETWORK = "the receipt is of another network than the genesis"
 
@@ -111,7 +112,9 @@ def read_countersignatures(text: Text) -> Iterator[Countersignature]:
 
 def read_steps(text: Text, ledger: Ledger) -> None:
     for line in text.each(f"epoch {NUMBER}"):
-        proof, (checkpoint, _) = Proof(text), read_note(text, ledger)
+        proof = Proof(text)
+        ledger.take_over(Entry(Reader(proof.leaf[ENTRY_START:])))
+        checkpoint, _ = read_note(text, ledger)
         text.take("")
         ledger.step(checkpoint, proof.verify(ledger, checkpoint))
         require(ledger.epoch == int(line[1]), "statement", "a step begins another epoch than it says")
@@ -185,11 +188,20 @@ def read_single(data: Reader, ledger: Ledger) -> tuple[Checkpoint, Leaf]:
     return checkpoint, leaves.popitem()[1]
 
 
-def skip_certified(data: Reader) -> None:
+def skip_certified(data: Reader) -> list[Entry]:
+    """Returns its entries, which are not proved."""
     data.take(4 + 8 + 32 + 8 + 8 + 32 + 32)
     data.take(data.u32() * (1 + 64))
-    data.many(lambda: Extract(data, b""))
-    data.many(data.digest)
+    extracts, _path = data.many(lambda: Extract(data, b"")), data.many(data.digest)
+    return [entry for extract in extracts for _, entry in extract.entries]
+
+
+def read_step(data: Reader, ledger: Ledger) -> None:
+    start = data.position
+    for entry in skip_certified(data)[:1]:
+        ledger.take_over(entry)
+    data.position = start
+    ledger.step(*read_single(data, ledger))
 
 
 def read_trailing(data: Reader, item: Callable[[], T]) -> list[T]:
@@ -232,7 +244,7 @@ def read_bundle(file: BinaryIO, genesis: Genesis) -> Iterator[Json]:
     system = genesis.system(read_trailing(head, lambda: read_change(head)))
     head.position = start
     for _ in range(head.u32()):
-        system.step(*read_single(head, system))
+        read_step(head, system)
     topic = Topic(genesis, system, read_single(head, system)[1])
 
     ledger, reached = None, (-1, 0)
@@ -241,7 +253,7 @@ def read_bundle(file: BinaryIO, genesis: Genesis) -> Iterator[Json]:
         if ledger is None or ledger.partition != partition:
             ledger = topic.partition(partition)
         for _ in range(data.u32()):
-            ledger.step(*read_single(data, ledger))
+            read_step(data, ledger)
         checkpoint, witnesses, leaves = read_certified(data, ledger)
         claims = [(data.offsets(), data.many(data.u64)) for _ in range(data.u32())]
         countersigners = ledger.countersigners(checkpoint, read_trailing(data, partial(read_countersignature, data)))

@@ -47,6 +47,7 @@ class Keyring:
     def __init__(self, founding: bytes) -> None:
         self.founding, data = tagged("waybill-founding-v1", founding), Reader(founding)
         self.roots: dict[str, bytes] = {}
+        self.all_roots: set[tuple[str, bytes]] = set()
         self.present: set[str] = set()
         self.owners: dict[int, str] = {}
         self.keys: set[Member] = set()
@@ -79,6 +80,7 @@ class Keyring:
 
     def admit(self, part: Part) -> None:
         self.roots[part.org] = part.root
+        self.all_roots.add((part.org, part.root))
         self.present.add(part.org)
         for node in part.nodes:
             if node.org == part.org and self.owners.setdefault(node.node, node.org) == node.org:

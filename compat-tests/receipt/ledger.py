@@ -9,8 +9,8 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from crypto import sha256, tagged, verifies
-from keys import Change, Keyring, Signers, read_change
-from transactions import RECONFIGURED, RECORDED, CreateTopic, Entry, Outcome, Reconfigure, Report, Transaction
+from keys import UNCERTIFIED, Change, Keyring, Signers, read_change
+from transactions import APPENDED, RECONFIGURED, RECORDED, CreateTopic, Entry, Outcome, Reconfigure, Report, TakeOver, Transaction
 from wire import FIRST_RULES, Invalid, Json, Member, Reader, ascends, blob, listing, option, require, string, u32, u64
 
 SYSTEM = b"waybill-system\0\0"
@@ -88,6 +88,7 @@ class Ledger:
         self.epoch, self.signers, self.replicas = 1, signers, first
         signers.check(*self.replicas)
         self.earlier: list[tuple[int, list[Member]]] = []  # The last height and the replicas of each earlier epoch.
+        self.takeovers: list[TakeOver] = []
         self.fault_tolerant = tolerates_a_fault(self.replicas)
 
     def check_epoch(self, checkpoint: Checkpoint) -> None:
@@ -159,9 +160,31 @@ class Ledger:
             self.signers.check(signed[0])
         return Leaf(height, time_ms, signer, entry.transaction, entry.outcome)
 
+    def take_over(self, entry: Entry) -> None:
+        """If a step's entry is a takeover, moves on to the successor, who has signed the step's proof."""
+        step = entry.transaction
+        if not isinstance(step, TakeOver) or entry.outcome.kind != APPENDED:
+            return
+        follows = (
+            (step.cluster, step.epoch) == (self.cluster, self.epoch + 1)
+            and step.ledger != SYSTEM + u32(0)
+            and organisations(self.replicas) == {step.successor.org}
+            and 1 <= step.certified <= step.last_height
+            and verifies(step.root, tagged("waybill-takeover-v1", step.signed_fields), step.signature)
+        )
+        require(follows, "statement", "a takeover does not follow these replicas, or its root has not signed it")
+        keyring = self.signers.keyring
+        require(step.successor in keyring.keys and (step.successor.org, step.root) in keyring.all_roots, "key", UNCERTIFIED)
+        self.signers.add([step.successor], organisations(self.replicas), FIRST_RULES)
+        self.earlier.append((step.last_height, self.replicas))
+        self.takeovers.append(step)
+        self.epoch, self.replicas = step.epoch, [step.successor]
+
     def step(self, checkpoint: Checkpoint, leaf: Leaf) -> None:
-        """Moves on to the epoch that a leaf decided on."""
+        """Moves on to the epoch that a leaf decided on, unless `take_over` has."""
         vote = leaf.transaction
+        if isinstance(vote, TakeOver) and leaf.outcome.kind == APPENDED:
+            return
         if not isinstance(vote, Reconfigure) or leaf.outcome.kind != RECONFIGURED or leaf.height != checkpoint.height:
             raise Invalid("statement", "a step does not end its epoch")
         count = len(vote.replicas)

@@ -91,6 +91,15 @@ class Story:
             "keys_certified": not (ledger.signers.vouched or topic.system.signers.vouched),
             "ordered_by": ledger.orderers(min(leaf.height for leaf in self.events.values())),
             "countersigned_by": countersigners,
+            "takeovers": [
+                {
+                    "organisation": step.successor.org,
+                    "node": step.successor.node,
+                    "first_skipped_offset": step.next_offset,
+                    "without": step.without,
+                }
+                for step in ledger.takeovers
+            ],
             "events": [
                 {
                     "level": level,

@@ -59,6 +59,20 @@ class Reconfigure(NamedTuple):
     left: list[int]
 
 
+class TakeOver(NamedTuple):
+    cluster: bytes
+    epoch: int
+    successor: Member
+    certified: int
+    ledger: bytes
+    last_height: int
+    next_offset: int
+    without: list[str]
+    root: bytes
+    signed_fields: bytes
+    signature: bytes
+
+
 class Policy(NamedTuple):
     readers: list[str]
     writers: list[str]
@@ -81,7 +95,7 @@ class CreateTopic(NamedTuple):
     created_ms: int | None = None  # None: the leaf's time.
 
 
-Transaction = Union[Send, Report, Marker, Expired, Reconfigure, CreateTopic]
+Transaction = Union[Send, Report, Marker, Expired, Reconfigure, TakeOver, CreateTopic]
 
 
 def read_send(data: Reader) -> Send:
@@ -154,6 +168,14 @@ def read_reconfigure(data: Reader) -> Reconfigure:
     return Reconfigure(data.u32(), data.many(data.member), data.many(data.member), data.many(data.u32))
 
 
+def read_take_over(data: Reader) -> TakeOver:
+    start = data.position
+    step = data.digest(), data.u32(), data.member(), data.u64()
+    ledger, height, _, next_offset, _ = data.take(20), data.u64(), data.take(32 + 32 + 8), data.i64(), data.take(8 + 32)
+    without, root = data.many(data.org), data.take(32)
+    return TakeOver(*step, ledger, height, next_offset, without, root, data.since(start), data.take(64))
+
+
 def read_erase(data: Reader) -> Report:
     return Report("erased", ranges=[data.offsets()], details={"text": data.string()}, senders_word=data.boolean())
 
@@ -214,6 +236,7 @@ READERS: dict[int, Callable[[Reader], Transaction]] = {
     20: read_dispute,
     22: read_not_served,
     23: read_answer,
+    35: read_take_over,
 }
 
 

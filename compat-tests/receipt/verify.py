@@ -52,6 +52,9 @@ def print_text(proved: Iterator[Json]) -> None:
         warning = "" if story["fault_tolerant"] else " (NOT FAULT TOLERANT)"
         print(f"  ordered by {', then by '.join(orderers(**each) for each in story['ordered_by'])}")
         print(f"  witnessed by {', '.join(story['witnesses'])}{warning}")
+        for each in story["takeovers"]:
+            without = "".join(f"; {org} was not waited for" for org in each["without"])
+            print("  TAKEN OVER by {organisation} (node {node}), with a gap from offset {first_skipped_offset}".format_map(each) + without)
         for each in story["countersigned_by"]:
             print(f"  countersigned by {each['organisation']} (node {each['node']}) at {utc(each['time_ms'])}")
         if not story["countersigned_by"] and len(last := story["ordered_by"][-1]["organisations"]) == 1:

@@ -14,7 +14,7 @@
 //! | `groups` | runs the two Raft groups |
 //! | `feed`, `anchor` | copies certified blocks into our copy of the global ledger; and from there to all nodes |
 //! | `succession`, `rules` | votes for a ledger's next epoch; decides when newer rules apply |
-//! | `oversight` | countersigns what one organisation orders alone; proves forks |
+//! | `oversight` | countersigns what one organisation orders alone; proves forks; takes over from lost replicas |
 //! | `router`, `services`, `serving` | passes on what peers send; knows who answers a call; answers calls about ledgers |
 //! | `pings`, `contacts`, `presence` | finds out which peers respond, and which of our own nodes serve clients |
 //! | `probes`, `hand_over`, `reclaim` | measures load; gives up views under load; asks for the views of our own partitions back |
@@ -49,6 +49,7 @@ mod succession;
 pub use crate::events::{Changed, TopicEvents};
 pub use activity::Activity;
 pub use contacts::Contact;
+pub use oversight::{Obstacle, Plan};
 pub use presence::Siblings;
 pub use rules::{LeaveOutError, NodeStatus, RulesStatus};
 pub use selection::Selection;
@@ -83,7 +84,7 @@ use waybill_ledger::organisation::Organisation;
 use waybill_ledger::roster::Roster;
 use waybill_ledger::witness::Countersigned;
 use waybill_tasks::{BoxFuture, Tasks};
-use waybill_types::{LedgerId, NetworkId, NodeId, OrgId};
+use waybill_types::{LedgerId, NetworkId, NodeId, OrgId, Takeover};
 
 /// A running node, without its gateway and connector. Clones are the same node.
 #[derive(Clone)]
@@ -209,6 +210,17 @@ impl Node {
         ledger: LedgerId,
     ) -> BoxFuture<'_, Result<Option<Countersigned>, CallError>> {
         Box::pin(self.0.oversight.countersigned_by(node, ledger))
+    }
+
+    /// For each partition whose lost replicas our organisation has dismissed: fetches the newest state that any party has, and returns
+    /// the step for the root to sign. The organisations in `without` are not waited for.
+    pub fn plan_takeovers(&self, without: BTreeSet<OrgId>) -> BoxFuture<'_, Vec<Plan>> {
+        Box::pin(async move { self.0.oversight.plan_takeovers(&without).await })
+    }
+
+    /// Carries out such a step once it is signed. The partition then takes writes again.
+    pub fn take_over(&self, takeover: Takeover) -> BoxFuture<'_, Result<(), Obstacle>> {
+        Box::pin(self.0.oversight.take_over(takeover))
     }
 
     /// The proof that a ledger has forked, if this node has one. Reads a file.

@@ -65,7 +65,7 @@ pub struct InTxn {
 }
 
 impl Entry {
-    /// Whether it ends a transaction. A marker has no payload.
+    /// Whether it ends a transaction, or is the gap of a [takeover](waybill_types::takeover). A marker has no payload.
     pub fn is_marker(&self) -> bool {
         self.send.attributes & Send::CONTROL != 0
     }

@@ -2,13 +2,15 @@
 //!
 //! A ledger's first replicas come from the system ledger or the genesis. Each later membership is decided by
 //! transactions on the ledger itself ([`Transaction::Reconfigure`]) and starts after the deciding block, which the
-//! previous epoch certifies.
+//! previous epoch certifies. If its replicas are lost, a [takeover](waybill_types::takeover) takes the place of their votes.
 
 use crate::placement::{OWN_FACTOR_MAX, REPLICATION_FACTORS, is_certifiable};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use waybill_types::codec::{Codec, DecodeError, Reader};
-use waybill_types::{Epoch, Height, Leaf, Member, Membership, NodeId, Outcome, Reconfiguration, Rules, Transaction};
+use waybill_types::{
+    Epoch, Height, Leaf, Member, Membership, NodeId, Outcome, Reconfiguration, Rules, Takeover, Transaction,
+};
 
 /// One epoch of a ledger. Unrelated to Raft's terms.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +37,16 @@ impl Term {
         Term { base, membership: Arc::new(membership), origins: Arc::new(origins), left: Arc::new(left) }
     }
 
+    /// The epoch of a successor.
+    pub(crate) fn after(takeover: &Takeover) -> Self {
+        Term::new(takeover.certified, &takeover.membership().into())
+    }
+
+    /// The epoch that a leaf begins, if any.
+    pub(crate) fn begun_by(leaf: &Leaf) -> Option<Self> {
+        decided(leaf).map(|next| Term::new(leaf.height, next)).or_else(|| taken_over(leaf).map(Term::after))
+    }
+
     fn first(membership: Arc<Membership>) -> Self {
         Term { base: 0, membership, origins: Arc::default(), left: Arc::default() }
     }
@@ -57,7 +69,9 @@ impl Terms {
     pub fn with_later(first: Arc<Membership>, later: Vec<Term>) -> Option<Self> {
         let terms = Terms { first: Term::first(first), later };
         let follows = |(before, after): (&Term, &Term)| {
-            before.membership.epoch.checked_add(1) == Some(after.membership.epoch) && before.base < after.base
+            // An epoch has no blocks if it was taken over before it had certified any.
+            let is_later = before.base < after.base || before.base == after.base && after.membership.size() == 1;
+            before.membership.epoch.checked_add(1) == Some(after.membership.epoch) && is_later
         };
         let consecutive = terms.iter().zip(&terms.later).all(follows);
         consecutive.then_some(terms)
@@ -142,6 +156,19 @@ impl Terms {
 pub(crate) fn decided(leaf: &Leaf) -> Option<&Reconfiguration> {
     match (&leaf.transaction, leaf.outcome) {
         (Transaction::Reconfigure(next), Outcome::Reconfigured) => Some(next),
+        _ => None,
+    }
+}
+
+/// The takeover in a leaf, if it has taken effect.
+pub fn taken_over(leaf: &Leaf) -> Option<&Takeover> {
+    takeover_in(&leaf.transaction, leaf.outcome)
+}
+
+/// The same for the parts of a leaf.
+pub(crate) fn takeover_in(transaction: &Transaction, outcome: Outcome) -> Option<&Takeover> {
+    match (transaction, outcome) {
+        (Transaction::TakeOver(takeover), Outcome::Appended { .. }) => Some(takeover),
         _ => None,
     }
 }

@@ -61,6 +61,7 @@ checks! {
     ForgedBlocks, "forged-blocks", "The global ledger was offered blocks that no quorum has certified.";
     ForgedSignature, "forged-signature", "Certified blocks name a key, or hold a signature, that is not its organisation's.";
     Fork, "fork", "Two histories of one partition were signed.";
+    LongerHistory, "longer-history", "A partition was taken over without some blocks that its lost replicas had certified.";
     Unordered, "unordered", "A partition's owner is reachable, but does not order our transactions.";
     TxnContradicted, "txn-contradicted", "A transaction was committed after a partition had aborted it.";
     ReplicaHalted, "replica-halted", "A replica has stopped for good.";

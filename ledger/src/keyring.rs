@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use waybill_types::digest::Hasher;
 use waybill_types::network::Founding;
-use waybill_types::{Codec, Digest, Member, NetworkChange, NodeId, OrgId, OrganisationNodes, PublicKey};
+use waybill_types::{Codec, Digest, Member, NetworkChange, NodeId, OrgId, OrganisationNodes, PublicKey, Takeover};
 
 /// Every node key that a root has certified.
 #[derive(Clone, Debug, Default)]
@@ -18,6 +18,8 @@ pub struct Keyring {
     approval_percent: u8,
     /// The newest root of every organisation that ever was in the network.
     roots: BTreeMap<OrgId, PublicKey>,
+    /// Those and all earlier ones.
+    all_roots: BTreeSet<(OrgId, PublicKey)>,
     /// The organisations that have not left.
     present: BTreeSet<OrgId>,
     /// Each node's keys, oldest first. All are of one organisation.
@@ -58,6 +60,11 @@ impl Keyring {
         self.keys_of(member.node).any(|known| known == member)
     }
 
+    /// Whether a takeover names a certified successor, and a root that its organisation has or has had.
+    pub fn knows_parties_of(&self, takeover: &Takeover) -> bool {
+        self.certifies(&takeover.successor) && self.all_roots.contains(&(takeover.successor.org.clone(), takeover.root))
+    }
+
     /// The certified keys of a node, newest first.
     pub fn keys_of(&self, node: NodeId) -> impl Iterator<Item = &Member> {
         self.keys.get(&node).into_iter().flatten().rev()
@@ -92,6 +99,7 @@ impl Keyring {
     fn admit(&mut self, OrganisationNodes { org, nodes }: &OrganisationNodes) -> bool {
         let mut is_new = self.present.insert(org.id.clone());
         is_new |= self.roots.insert(org.id.clone(), org.root_key) != Some(org.root_key);
+        self.all_roots.insert((org.id.clone(), org.root_key));
         for member in nodes.iter().filter(|node| node.org == org.id).map(|node| node.member()) {
             let keys = self.keys.entry(member.node).or_default();
             // An envelope names only its node, so a number must stay with one organisation.

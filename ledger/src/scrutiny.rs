@@ -4,10 +4,10 @@
 //! [root](crate::keyring) does. And where one organisation orders alone, nobody else has checked the envelopes'
 //! signatures. So learners and the global ledger take certified blocks only if receipts of them would verify.
 
-use crate::epochs::decided;
+use crate::epochs::{decided, taken_over};
 use crate::findings::{Check, Finding, Findings, Subject};
 use crate::keyring::Keyring;
-use crate::partition::{Tip, VerifiedBlock, VerifiedCut, VerifyError, verify_range};
+use crate::partition::{Tip, VerifiedBlock, VerifiedCut, VerifyError, verify_range_by};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -104,7 +104,7 @@ impl Scrutiny {
         self.shared.is_in_force.store(rules.keys_need_roots(), Ordering::Relaxed);
     }
 
-    /// Like [`verify_range`], and then the checks of this module. Blocks that do not continue `tip` make their certificate a suspect.
+    /// Like [`verify_range`](crate::partition::verify_range) with takeovers, and then the checks of this module. Blocks that do not continue `tip` make their certificate a suspect.
     pub fn verify_range(
         &self,
         tip: &Tip,
@@ -113,8 +113,8 @@ impl Scrutiny {
         orderers: &Membership,
     ) -> Result<(), VerifyError> {
         let headers = blocks.iter().map(|block| block.header.clone());
-        let verified =
-            verify_range(tip, blocks, certificate, orderers).inspect_err(|_| self.suspect(certificate, headers))?;
+        let verified = verify_range_by(&self.keyring(), tip, blocks, certificate, orderers);
+        let verified = verified.inspect_err(|_| self.suspect(certificate, headers))?;
         let checked = self.check_blocks(tip.network, orderers, blocks, verified.blocks());
         checked.map_err(|_| VerifyError::Forged(verified.tip().height))
     }
@@ -135,6 +135,9 @@ impl Scrutiny {
                     self.check_keys(keyring, &config.origins)?;
                 }
                 decided(leaf).map_or(Ok(()), |next| self.check_step(keyring, next))?;
+                if let Some(takeover) = taken_over(leaf) {
+                    self.check_keys(keyring, &takeover.membership().members)?;
+                }
             }
             if !orderers.is_of_one_organisation() {
                 return Ok(());
@@ -153,6 +156,10 @@ impl Scrutiny {
 
     /// Checks the keys that a cut names.
     pub fn check_cut(&self, VerifiedCut { cut, head }: &VerifiedCut) -> Result<(), Forgery> {
+        let mut takeovers = cut.epoch_ends.iter().filter_map(|end| taken_over(&end.signed.leaf));
+        if let Some(takeover) = takeovers.find(|takeover| !self.keyring().knows_parties_of(takeover)) {
+            return Err(Forgery::UnknownKey(takeover.successor.clone()));
+        }
         let mut steps = cut.epoch_ends.iter().filter_map(|end| decided(&end.signed.leaf));
         self.judge(cut.tip.ledger, |keyring| {
             self.check_keys(keyring, &head.contract.config().origins)?;

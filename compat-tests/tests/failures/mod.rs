@@ -37,5 +37,6 @@ mod separate_connector;
 mod seven;
 mod several_nodes;
 mod story;
+mod takeovers;
 mod transactions;
 mod upgrades;

@@ -29,7 +29,12 @@ struct Serving {
 impl Serving {
     fn blocks(&self, from: NodeId, request: &Bytes) -> Option<Bytes> {
         let request = catch_up::Request::from_bytes(request).ok()?;
-        let replica = self.replicas.get(request.ledger).filter(|replica| replica.may_copy(from, request.from))?;
+        let Some(replica) = self.replicas.get(request.ledger) else {
+            return catch_up::serve_shared(&request, &self.global);
+        };
+        if !replica.may_copy(from, request.from) {
+            return None;
+        }
         let cut_height = replica.reader.skipped_height().max(self.global.cut_at(request.ledger).height);
         let is_cut_off = (1..=cut_height).contains(&request.from);
         catch_up::serve(&request, &replica.reader).or_else(|| is_cut_off.then(catch_up::cut_off))
@@ -39,8 +44,11 @@ impl Serving {
         let ledger = LedgerId::from_bytes(request).ok()?;
         let is_public =
             self.global.visibility(ledger) == Visibility::Network && !self.global.system().is_at_home(ledger.topic);
-        let replica = self.replicas.get(ledger).filter(|replica| is_public || replica.keeps_it(from))?;
-        catch_up::serve_cut(&self.global, &replica.reader)
+        match self.replicas.get(ledger) {
+            Some(replica) if is_public || replica.keeps_it(from) => catch_up::serve_cut(&self.global, &replica.reader),
+            None if is_public => Some(self.global.cut_of(ledger).ok()??.to_bytes()),
+            _ => None,
+        }
     }
 
     fn snapshot(&self, from: NodeId, request: &Bytes) -> Option<Bytes> {

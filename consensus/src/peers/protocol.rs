@@ -84,6 +84,8 @@ pub enum Service {
     Fork = 28,
     /// The caller, a node of their owner, asks for the views of some partitions back.
     Reclaim = 29,
+    /// How far the node's copy of a ledger goes whose replicas are lost, and who has taken it over.
+    Standing = 30,
 }
 
 impl Service {
@@ -109,6 +111,7 @@ impl Service {
             | Service::Cut
             | Service::Load
             | Service::HandOver
+            | Service::Standing
             | Service::Reclaim
             | Service::OnlyCopies => false,
         }
@@ -134,6 +137,7 @@ impl Service {
             | Service::Detector
             | Service::Load
             | Service::HandOver
+            | Service::Standing
             | Service::Reclaim
             | Service::Proposals
             | Service::Holdings

@@ -14,7 +14,7 @@ use futures_util::stream::FuturesUnordered;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
-use waybill_ledger::global::GlobalLedger;
+use waybill_ledger::global::{Anchor, Command, GlobalLedger};
 use waybill_ledger::journal::{Journal, Position};
 use waybill_ledger::partition::{Cut, Head, Reader, Tip, VerifiedCut};
 use waybill_ledger::scrutiny::Scrutiny;
@@ -102,6 +102,17 @@ pub(crate) fn serve(request: &Request, reader: &Reader) -> Option<Bytes> {
         answer.certificate = Some(Some(certificate).filter(|found| found.checkpoint.epoch == epoch)?.as_ref().clone());
     }
     Some(answer.to_bytes())
+}
+
+/// Answers from the global ledger, which outlives the replicas of a ledger whose blocks are for all nodes.
+pub(crate) fn serve_shared(request: &Request, global: &GlobalLedger) -> Option<Bytes> {
+    match global.next_command(request.ledger, request.from.checked_sub(1)?).ok()?? {
+        Command::Anchor(Anchor { blocks, certificate, .. }) => {
+            Some(Answer { blocks, certificate: Some(certificate) }.to_bytes())
+        }
+        Command::Skip(_) => Some(cut_off()),
+        Command::Headers(_) | Command::Succession(_) => None,
+    }
 }
 
 /// The answer to a request for blocks that we have cut off: an empty list.
@@ -313,7 +324,7 @@ impl Range {
     /// Adds an answer. Returns `None` if no correct peer would have sent it.
     fn take(&mut self, answer: Answer, tip: &Tip, membership: &Membership) -> Option<()> {
         if self.certificate.is_none() {
-            self.certificate = answer.certificate.filter(|given| is_certified(given, tip, membership));
+            self.certificate = answer.certificate.filter(|given| may_end_range(given, tip, membership));
         }
         let end = self.certificate.as_ref()?.checkpoint.height;
         let before = self.next;
@@ -339,11 +350,13 @@ impl Range {
     }
 }
 
-/// Whether the certificate is valid and belongs to the chain of `tip`.
-fn is_certified(certificate: &Certificate, tip: &Tip, membership: &Membership) -> bool {
+/// Whether the certificate belongs to the chain of `tip`, and is valid. That of a successor can only be verified with the takeover
+/// among its blocks, and until then only the limits of a range bound what a peer can send.
+fn may_end_range(certificate: &Certificate, tip: &Tip, membership: &Membership) -> bool {
     let checkpoint = &certificate.checkpoint;
     (checkpoint.network, checkpoint.ledger, checkpoint.cluster) == (tip.network, tip.ledger, tip.cluster)
-        && certificate.verify(membership).is_ok()
+        && (certificate.verify(membership).is_ok()
+            || membership.is_of_one_organisation() && membership.epoch.checked_add(1) == Some(checkpoint.epoch))
 }
 
 /// Resolves when the records are durable in the ledger's stream.

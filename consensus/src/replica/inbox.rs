@@ -13,7 +13,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use tokio::sync::Notify;
 use waybill_pbft::View;
-use waybill_types::{Epoch, Height, NodeId};
+use waybill_types::{Epoch, Height, NodeId, Takeover};
 
 /// The capacity that an empty queue keeps. Small, because there are thousands of mostly idle replicas.
 const KEPT_MAX: usize = 32;
@@ -39,6 +39,10 @@ pub(super) enum Arrived {
     HandedOver(NodeId, Epoch, View),
     /// The owner's node, which is in this view, asks for the next one of its own.
     Reclaimed(NodeId, Epoch, View),
+    /// The replicas are lost, and this node has blocks that we lack.
+    FetchFrom(NodeId),
+    /// The replicas are lost, and we are to continue the ledger.
+    TakeOver(Box<Takeover>),
     /// The ledger has, or would get, two histories. The replica must halt, for this reason.
     Forked(String),
 }
@@ -65,6 +69,7 @@ struct Queues {
     peer_fell_silent: bool,
     handed_over: Option<Arrived>,
     reclaimed: Option<Arrived>,
+    about_lost_replicas: Option<Arrived>,
     forked: Option<String>,
     closed: bool,
 }
@@ -128,6 +133,16 @@ impl Inbox {
         self.change(|queues| queues.forked = Some(reason));
     }
 
+    /// Names a node that has blocks which the lost replicas can no longer give us.
+    pub(crate) fn fetch_from(&self, node: NodeId) {
+        self.change(|queues| queues.about_lost_replicas = Some(Arrived::FetchFrom(node)));
+    }
+
+    /// Has the replica continue the ledger alone. It does nothing if the takeover does not fit, or while it is fetching.
+    pub(crate) fn take_over(&self, takeover: Takeover) {
+        self.change(|queues| queues.about_lost_replicas = Some(Arrived::TakeOver(Box::new(takeover))));
+    }
+
     fn change(&self, change: impl FnOnce(&mut Queues)) {
         let mut queues = self.queues.lock();
         if queues.closed {
@@ -174,6 +189,9 @@ impl InboxReader {
         if let Some(about_view) = queues.handed_over.take().or_else(|| queues.reclaimed.take()) {
             return Some(about_view);
         }
+        if let Some(order) = queues.about_lost_replicas.take() {
+            return Some(order);
+        }
         let Queues { peers, last, .. } = &mut *queues;
         let before = last.unwrap_or(NodeId(u32::MAX));
         let after = (Bound::Excluded(before), Bound::Unbounded);
@@ -196,6 +214,7 @@ impl InboxReader {
                 || queues.peer_fell_silent
                 || queues.handed_over.is_some()
                 || queues.reclaimed.is_some()
+                || queues.about_lost_replicas.is_some()
                 || queues.leave_segments_before.is_some()
                 || queues.peers.values().any(|queue| queue.connected || !queue.messages.is_empty())
         };

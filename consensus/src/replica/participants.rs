@@ -61,12 +61,14 @@ pub(super) struct Participants {
     members: watch::Sender<Members>,
     /// The newest replicas that the system ledger names. Their epoch may be ahead of our copy of the ledger, or behind it.
     placed: Option<Arc<Membership>>,
+    /// A node that has blocks in place of lost replicas.
+    other_source: Option<NodeId>,
 }
 
 impl Participants {
     pub(super) fn new(me: NodeId, members: Members) -> (Self, watch::Receiver<Members>) {
         let (members, observed) = watch::channel(members);
-        (Participants { me, members, placed: None }, observed)
+        (Participants { me, members, placed: None, other_source: None }, observed)
     }
 
     pub(super) fn me(&self) -> NodeId {
@@ -118,7 +120,12 @@ impl Participants {
     /// The other nodes that may have blocks that we lack: the current and the newest replicas.
     pub(super) fn sources(&self) -> BTreeSet<NodeId> {
         let upcoming = self.upcoming().into_iter().flat_map(|upcoming| &upcoming.members).map(|member| member.node);
-        upcoming.filter(|node| *node != self.me).chain(self.others()).collect()
+        upcoming.filter(|node| *node != self.me).chain(self.others()).chain(self.other_source).collect()
+    }
+
+    /// Adds a node to the [`sources`](Self::sources), in place of one that was added before.
+    pub(super) fn add_source(&mut self, node: NodeId) {
+        self.other_source = Some(node);
     }
 
     /// A new epoch begins.

@@ -100,6 +100,12 @@ impl Recorder {
         taken(self.journal.sync(move || waker.wake(Wake::CertificatesDurable)))
     }
 
+    /// Wakes the task as after a fetch that found nothing, when all records so far are durable.
+    pub(super) fn end_fetch_when_durable(&self) -> Result<(), Halt> {
+        let waker = self.waker.clone();
+        taken(self.journal.sync(move || waker.wake(Wake::Fetched(None))))
+    }
+
     /// Writes the last records of a core at an orderly shutdown.
     pub(super) fn close(&self, records: Vec<Bytes>) {
         for record in records {
@@ -116,6 +122,11 @@ impl Recorder {
     /// Certificates are needed when the ledger is rebuilt from the journal: only state that one covers can be flushed.
     pub(super) fn note_certificate(&self, certificate: &Certificate) -> Result<(), Halt> {
         self.note(records::stable_record(certificate))
+    }
+
+    /// A body that no core has recorded, and that the ledger is about to execute.
+    pub(super) fn note_body(&self, height: Height, body: Bytes) -> Result<(), Halt> {
+        self.note(records::fetched_record(height, body))
     }
 
     /// The ledger has executed this body.

@@ -6,11 +6,11 @@ use super::{Executed, Submission, bytes_if_large};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use waybill_ledger::identity::Identity;
 use waybill_ledger::partition::Applied;
-use waybill_types::{Envelope, PublicKey, Rules};
+use waybill_types::{Envelope, PublicKey, Rules, Takeover, Transaction};
 
 /// The longest turn on an idle machine. A turn normally ends when our envelopes are executed, while the next envelope
 /// fills up. The limit lets envelopes overlap when rounds are slow, as between continents, and keeps a partition
@@ -121,6 +121,14 @@ impl Submitting {
             return None;
         }
         Some(self.waiters.envelope(submissions, |preimage| self.identity.sign_as(&self.known_as, preimage)))
+    }
+
+    /// Gives up what the lost replicas have not ordered, and returns the envelope of the takeover.
+    pub(super) fn begin_anew(&mut self, takeover: Box<Takeover>) -> Envelope {
+        self.waiters.give_up();
+        self.known_as = takeover.successor.key;
+        let submission = Submission { transaction: Transaction::TakeOver(takeover), outcome: oneshot::channel().0 };
+        self.waiters.envelope(vec![submission], |preimage| self.identity.sign_as(&self.known_as, preimage))
     }
 
     /// Tells submitters the outcomes of their transactions in a block.

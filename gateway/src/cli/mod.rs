@@ -21,6 +21,7 @@ mod node;
 mod output;
 mod payload;
 mod receipt;
+mod take_over;
 
 use clap::{Parser, Subcommand};
 use node::Kind;
@@ -207,6 +208,8 @@ enum NetworkCommand {
     },
     /// Show which rules are in force, and which nodes have to be upgraded before newer ones are.
     Rules(RulesArguments),
+    /// Continue the partitions that lost nodes of this organisation ordered. Dismiss those nodes first.
+    TakeOver(take_over::Arguments),
 }
 
 #[derive(Debug, clap::Args)]
@@ -399,6 +402,7 @@ pub fn run() -> ExitCode {
         Command::Network(NetworkCommand::Leave { genesis, organisation }) => network::leave(&genesis, &organisation),
         Command::Network(NetworkCommand::Sync { genesis, force, node }) => network::sync(&genesis, force, &node),
         Command::Network(NetworkCommand::Rules(arguments)) => network::rules(&arguments),
+        Command::Network(NetworkCommand::TakeOver(arguments)) => take_over::run(&arguments),
         Command::Access(arguments) => access::run(arguments),
         Command::Alerts(arguments) => alerts::run(arguments),
         Command::Hold(arguments) => hold::run(arguments),

@@ -12,7 +12,9 @@ use std::sync::Arc;
 use waybill_types::codec::Codec;
 use waybill_types::digest::Hasher;
 use waybill_types::membership::quorum;
-use waybill_types::{Digest, Height, Membership, NodeId, Outcome, Reconfiguration, Rejection, Rules, codec_struct};
+use waybill_types::{
+    Digest, Height, Membership, NodeId, Outcome, Reconfiguration, Rejection, Rules, Takeover, codec_struct,
+};
 
 /// The epochs of a ledger, and the votes for its next one.
 #[derive(Clone, Debug)]
@@ -61,6 +63,16 @@ impl Epochs {
         }
         self.next = Some(wanted);
         Ok(Outcome::Reconfigured)
+    }
+
+    /// Begins a successor's epoch at once. The caller has checked that it follows the current one.
+    pub fn take_over(&mut self, takeover: &Takeover) -> Result<(), Rejection> {
+        if self.next.is_some() || takeover.certified < self.terms.current().base {
+            return Err(Rejection::Invalid);
+        }
+        self.votes.clear();
+        self.terms.push(Term::after(takeover));
+        Ok(())
     }
 
     /// The same condition as for a certificate: a quorum of the replicas, from a quorum of their organisations.

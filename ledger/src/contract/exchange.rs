@@ -187,9 +187,10 @@ impl Exchange {
             Transaction::Expired(txn) if rights.reads => recorded(self.txns.record_expiry(txn)),
             Transaction::Expired(_) => Outcome::Rejected(Rejection::NotAuthorised),
             // `Contract` handles evidence and votes before they get here.
-            Transaction::System(_) | Transaction::Equivocation(_) | Transaction::Reconfigure(_) => {
-                Outcome::Rejected(Rejection::Invalid)
-            }
+            Transaction::System(_)
+            | Transaction::Equivocation(_)
+            | Transaction::Reconfigure(_)
+            | Transaction::TakeOver(_) => Outcome::Rejected(Rejection::Invalid),
         }
     }
 

@@ -76,7 +76,7 @@ use waybill_types::digest::Hasher;
 use waybill_types::transaction::{Config, SystemChange};
 use waybill_types::{
     ClusterId, Codec, Digest, Equivocation, Height, LedgerId, Member, Membership, NetworkId, NodeId, Offset, OrgId,
-    Origins, Outcome, PublicKey, Reconfiguration, Rejection, Rules, Transaction, codec_enum, codec_struct,
+    Origins, Outcome, PublicKey, Reconfiguration, Rejection, Rules, Takeover, Transaction, codec_enum, codec_struct,
 };
 
 /// The context in which a transaction executes.
@@ -205,6 +205,11 @@ impl Contract {
             }
             Transaction::Reconfigure(wanted) => {
                 let outcome = self.vote(call, wanted);
+                return (outcome.unwrap_or_else(Outcome::Rejected), Effects::default());
+            }
+            Transaction::TakeOver(takeover) => {
+                let outcome =
+                    self.take_over(call, takeover).map(|()| Outcome::Appended { base_offset: call.next_offset });
                 return (outcome.unwrap_or_else(Outcome::Rejected), Effects::default());
             }
             Transaction::Retrieve(retrieve)
@@ -344,6 +349,18 @@ impl Contract {
         }
         let rules = self.rules();
         self.epochs.vote(call.origin, wanted, rules)
+    }
+
+    fn take_over(&mut self, call: &Call, takeover: &Takeover) -> Result<(), Rejection> {
+        let Takeover { successor, last, .. } = takeover;
+        let is_valid = self.rules().know_takeovers()
+            && takeover.follows(self.cluster.id, &self.terms().current().membership)
+            && (call.origin, call.height - 1, call.next_offset) == (successor.node, last.height, last.next_offset)
+            && self.org_of(successor.node).is_none_or(|org| *org == successor.org);
+        if !is_valid {
+            return Err(Rejection::Invalid);
+        }
+        self.epochs.take_over(takeover).inspect(|()| self.admit())
     }
 
     fn record(&mut self, call: &Call, proof: &Equivocation) -> Result<(), Rejection> {

@@ -318,7 +318,10 @@ impl SystemState {
             }
         }
         let gone = |node: &NodeId| now.members.iter().find(|member| member.node == *node);
-        seats.into_iter().zip(wanted).map(|(seat, node)| seat.or_else(|| gone(node)).cloned()).collect()
+        let seated: Option<_> =
+            seats.into_iter().zip(wanted).map(|(seat, node)| seat.or_else(|| gone(node)).cloned()).collect();
+        // The successor of three replicas goes on alone until there are enough nodes for what the owner wants.
+        seated.or_else(|| if let [only] = &ordering[..] { Some(vec![self.node(*only)?.clone()]) } else { None })
     }
 
     /// The first replicas of a partition.

@@ -12,7 +12,7 @@ use super::{CutError, GlobalLedger, StoreError, check_rules};
 use crate::contract::{SystemEvent, SystemState, Visibility};
 use crate::epochs::Terms;
 use crate::findings::{Check, Finding, Subject};
-use crate::partition::{BlockRow, ChainEnd, Tip, VerifiedBlock, VerifyError, verify_headers, verify_range};
+use crate::partition::{BlockRow, ChainEnd, Tip, VerifiedBlock, VerifyError, verify_headers, verify_range_by};
 use crate::scrutiny::{Forgery, Scrutiny};
 use bytes::Bytes;
 use std::slice;
@@ -267,8 +267,9 @@ impl GlobalLedger {
         stage: &mut Stage<'_>,
         change: &mut Change,
     ) -> Decided {
-        let orderers = &terms.at(row.tip.height + 1).membership;
-        let (tip, verified) = match verify_range(&row.tip, blocks, certificate, orderers) {
+        let orderers = &self.term_after(&row.tip, terms).membership;
+        let verified = verify_range_by(&scrutiny.keyring(), &row.tip, blocks, certificate, orderers);
+        let (tip, verified) = match verified {
             Ok(verified) => verified.into_parts(),
             Err(error) => return Ok(Err((Reason::Unproved, error.to_string()))),
         };

@@ -60,7 +60,7 @@ pub struct Headers {
 }
 codec_struct!(Headers { ledger, headers, certificate });
 
-/// Proves the vote that ended an epoch at the last stored header, for nodes that do not have the block containing it.
+/// Proves the vote or takeover that ended an epoch at the last stored header, for nodes that do not have the block containing it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Succession {
     /// The ledger.
@@ -69,7 +69,7 @@ pub struct Succession {
     pub leaf_index: u64,
     /// The vote, which names the next replicas.
     pub leaf: Leaf,
-    /// The inclusion path from the leaf to the root in the last header.
+    /// The inclusion path from the leaf to the root in the last header. A takeover has none: it has its root's signature.
     pub path: Vec<Digest>,
 }
 codec_struct!(Succession { ledger, leaf_index, leaf, path });

@@ -3,7 +3,8 @@
 use super::GlobalLedger;
 use super::keys::Key;
 use super::stage::Stage;
-use crate::epochs::{Term, Terms, decided};
+use crate::epochs::{Term, Terms};
+use crate::partition::Tip;
 use std::sync::Arc;
 use waybill_types::{Epoch, Leaf, LedgerId, Membership, NodeId, codec_struct};
 
@@ -12,11 +13,11 @@ use waybill_types::{Epoch, Leaf, LedgerId, Membership, NodeId, codec_struct};
 pub struct KnownEpoch {
     /// The ledger.
     pub ledger: LedgerId,
-    /// The leaf that started it, in the last block of the previous epoch.
+    /// The leaf that started it: a vote in the last block of the previous epoch, or a takeover.
     pub leaf_index: u64,
     /// Executed time of that block, in milliseconds since 1970.
     pub time_ms: u64,
-    /// That block's height, and the membership.
+    /// Where it begins, and the membership.
     pub term: Term,
 }
 codec_struct!(KnownEpoch { ledger, leaf_index, time_ms, term });
@@ -28,9 +29,8 @@ pub(super) fn stage_epoch(
     leaf_index: u64,
     leaf: &Leaf,
 ) -> Option<Arc<KnownEpoch>> {
-    let next = decided(leaf)?;
-    let known = KnownEpoch { ledger, leaf_index, time_ms: leaf.time_ms, term: Term::new(leaf.height, next) };
-    stage.put(&Key::Epoch(ledger, next.membership.epoch), &known);
+    let known = KnownEpoch { ledger, leaf_index, time_ms: leaf.time_ms, term: Term::begun_by(leaf)? };
+    stage.put(&Key::Epoch(ledger, known.term.membership.epoch), &known);
     Some(Arc::new(known))
 }
 
@@ -55,6 +55,12 @@ impl GlobalLedger {
         let current = memory.epochs.iter().filter_map(|(ledger, epochs)| Some((ledger, &epochs.last()?.term)));
         let joined = current.filter(|(_, term)| term.membership.index_of(node).is_some());
         joined.map(|(ledger, _)| *ledger).collect()
+    }
+
+    /// The epoch that a chain is in by its own leaves. A command may have told us of later ones.
+    pub(super) fn term_after<'t>(&self, tip: &Tip, terms: &'t Terms) -> &'t Term {
+        let begun = self.epochs_of(tip.ledger).iter().take_while(|known| known.leaf_index < tip.tree.size()).count();
+        terms.iter().nth(begun).unwrap_or(terms.current())
     }
 
     /// Where an epoch of a ledger began.

@@ -50,7 +50,7 @@ impl Memory {
             return;
         }
         let epochs = self.epochs.entry(known.ledger).or_default();
-        if epochs.last().is_none_or(|last| last.term.base < known.term.base) {
+        if epochs.last().is_none_or(|last| last.term.membership.epoch < known.term.membership.epoch) {
             epochs.push(known);
         }
     }

@@ -14,7 +14,7 @@ use super::keys::Key;
 use super::rows::LedgerRow;
 use super::stage::Stage;
 use crate::contract::Visibility;
-use crate::epochs::{Terms, decided, may_follow};
+use crate::epochs::{Term, Terms, may_follow, taken_over};
 use crate::evidence::{LedgerSource, SourceError};
 use crate::partition::verify_headers;
 use waybill_types::merkle::verify_inclusion;
@@ -25,7 +25,11 @@ impl Succession {
     /// `source` has no such epoch.
     pub fn prove(source: &impl LedgerSource, epoch: Epoch, tree_size: u64) -> Result<Option<Self>, SourceError> {
         let Some(leaf_index) = source.leaf_of_epoch(epoch)? else { return Ok(None) };
-        let (leaf, path) = (source.signed_leaf(leaf_index)?, source.inclusion(leaf_index, tree_size)?);
+        let leaf = source.signed_leaf(leaf_index)?;
+        let path = match leaf.as_ref().and_then(|signed| taken_over(&signed.leaf)) {
+            Some(_) => Some(Vec::new()),
+            None => source.inclusion(leaf_index, tree_size)?,
+        };
         let ledger = source.ledger();
         Ok(leaf.zip(path).map(|(signed, path)| Succession { ledger, leaf_index, leaf: signed.leaf, path }))
     }
@@ -85,7 +89,7 @@ impl GlobalLedger {
         change: &mut Change,
     ) -> Decided {
         let unproved = |detail: &str| Ok(Err((Reason::Unproved, detail.to_owned())));
-        let Some(next) = decided(&new.leaf).map(|next| &next.membership) else {
+        let Some(Term { membership: next, .. }) = Term::begun_by(&new.leaf) else {
             return unproved("the leaf begins no epoch");
         };
         let current = &self.shared_term(row, terms)?.membership;
@@ -93,17 +97,29 @@ impl GlobalLedger {
             return Ok(Ok(()));
         }
         let end = row.shared().height;
-        let last = self.header(new.ledger, end)?.filter(|last| last.height == new.leaf.height);
+        let last = self.header(new.ledger, end)?;
         let is_in_tree = |last: &Header| {
             verify_inclusion(&new.leaf.hash(), new.leaf_index, last.tree_size, &new.path, &last.tree_root)
         };
-        if !last.as_ref().is_some_and(is_in_tree) || !may_follow(current, next) {
+        let is_proved = match taken_over(&new.leaf) {
+            // No header has the leaf yet. The root's signature says where it will be, and that no shared header is left out.
+            Some(takeover) => {
+                let Header { height, tree_size, .. } = takeover.last;
+                takeover.follows(row.tip.cluster, current)
+                    && self.shared_scrutiny(new.ledger).keyring().knows_parties_of(takeover)
+                    && (takeover.certified..=height).contains(&end)
+                    && (new.leaf.height.checked_sub(1), new.leaf_index) == (Some(height), tree_size)
+                    && last.is_none_or(|last| end < height || last == takeover.last)
+            }
+            None => end == new.leaf.height && last.as_ref().is_some_and(is_in_tree) && may_follow(current, &next),
+        };
+        if !is_proved {
             return unproved("the leaf is not proved to have ended the epoch here");
         }
         if let Err(forgery) = self.shared_scrutiny(new.ledger).check_members(new.ledger, &next.members) {
             return Ok(Err(refusal(&forgery)));
         }
-        stage.put(&Key::Succession(new.ledger, end), new);
+        stage.put(&Key::Succession(new.ledger, new.leaf.height), new);
         change.epochs.extend(stage_epoch(stage, new.ledger, new.leaf_index, &new.leaf));
         Ok(Ok(()))
     }

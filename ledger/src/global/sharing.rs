@@ -35,11 +35,11 @@ impl GlobalLedger {
     pub fn next_command(&self, ledger: LedgerId, after: Height) -> Result<Option<Command>, CutError> {
         let Some((row, terms)) = self.known_to_all(ledger) else { return Ok(None) };
         let is_for_all = self.visibility(ledger) == Visibility::Network;
-        let term = terms.at(after + 1);
         if is_for_all && after < row.cut.height {
             return Ok(self.cut_of(ledger)?.map(|cut| Command::Skip(Box::new(Skip { ledger, cut }))));
         }
-        if !is_for_all && !self.has_succeeded(ledger, term)? {
+        let untold = terms.of(self.told_term(ledger, after, &terms)?.membership.epoch + 1);
+        if let Some(term) = untold.filter(|term| term.base <= after) {
             let Some(last) = self.header(ledger, term.base)? else { return Ok(None) };
             let succession = Succession::prove(&self.view(ledger), term.membership.epoch, last.tree_size)?;
             return Ok(succession.map(Command::Succession));
@@ -89,14 +89,18 @@ impl GlobalLedger {
 
     /// The newest epoch of a ledger that all nodes know.
     pub(super) fn shared_term<'t>(&self, row: &LedgerRow, terms: &'t Terms) -> Result<&'t Term, StoreError> {
-        let (ledger, height) = (row.tip.ledger, row.shared().height);
-        let next = terms.at(height + 1);
-        let is_told = self.visibility(ledger) == Visibility::Network || self.has_succeeded(ledger, next)?;
-        Ok(if is_told { next } else { terms.at(next.base) })
+        self.told_term(row.tip.ledger, row.shared().height, terms)
     }
 
-    /// Whether a command has told all nodes of an epoch of a parties-only ledger.
-    fn has_succeeded(&self, ledger: LedgerId, term: &Term) -> Result<bool, StoreError> {
-        Ok(term.base == 0 || Stage::new(&self.archive).has(&Key::Succession(ledger, term.base))?)
+    /// The same once the ledger is shared up to a height. The epochs of a parties-only ledger need commands of their own.
+    fn told_term<'t>(&self, ledger: LedgerId, height: Height, terms: &'t Terms) -> Result<&'t Term, StoreError> {
+        let next = terms.at(height + 1);
+        if next.base == 0 || self.visibility(ledger) == Visibility::Network {
+            return Ok(next);
+        }
+        let newest = Stage::new(&self.archive).at_or_before::<Succession>(&Key::Succession(ledger, Height::MAX))?;
+        let told = newest.and_then(|(_, succession)| Term::begun_by(&succession.leaf));
+        let told = told.and_then(|told| terms.of(told.membership.epoch.min(next.membership.epoch)));
+        Ok(told.unwrap_or(terms.at(0)))
     }
 }

@@ -11,16 +11,17 @@
 //! followed by *blocks* and *certificates* in height order. The *end* frame holds the SHA-256 of everything before it.
 //!
 //! The system ledger comes first, since it names the other ledgers' replicas. A parties-only ledger has *headers*
-//! instead of blocks, and a *succession* before each certificate that ends an epoch. Any other ledger that has been cut
+//! instead of blocks, and a *succession* before each certificate that ends an epoch or covers a takeover. Any other ledger that has been cut
 //! starts with its *cut*.
 
 use super::anchor::Change;
 use super::command::{ANCHOR_BYTES_MAX, Anchor, Answer, BLOCKS_PER_ANCHOR_MAX, Command, Headers, Rejected, Succession};
 use super::keys::Key;
 use super::rows::LedgerRow;
-use super::stage::Stage;
+use super::stage::{Stage, stored};
 use super::{CutError, GlobalLedger, StoreError};
 use crate::contract::Visibility;
+use crate::epochs::taken_over;
 use crate::partition::Cut;
 use bytes::Bytes;
 use std::io::{self, Read, Write};
@@ -56,6 +57,8 @@ codec_struct!(LedgerHeading { ledger, height, rejected });
 
 /// A range of a ledger that ends with one certificate.
 struct Range {
+    /// It names the certificate's signer, so it is applied first.
+    takeover: Option<Succession>,
     command: Command,
     succession: Option<Succession>,
     end: Height,
@@ -198,8 +201,9 @@ impl GlobalLedger {
                     out.frame(kind::HEADER, &self.header(part.ledger, height)?.ok_or_else(missing)?)?;
                 }
             }
-            if let Some(succession) = stage.get::<Succession>(&Key::Succession(part.ledger, height))? {
-                out.frame(kind::SUCCESSION, &succession)?;
+            let [first, last] = [next, height].map(|height| Key::Succession(part.ledger, height));
+            for succession in stored::<Succession>(&self.archive, &first, &last) {
+                out.frame(kind::SUCCESSION, &succession?.1)?;
             }
             out.frame(kind::CERTIFICATE, &certificate)?;
             next = height + 1;
@@ -225,7 +229,8 @@ impl GlobalLedger {
             height = range.end;
             // Blocks that are already stored are still read, because the digest covers them.
             let wanted = Some(range.command).filter(|_| height > self.shared_height(part.ledger));
-            for command in wanted.into_iter().chain(range.succession.map(Command::Succession)) {
+            let [before, after] = [range.takeover, range.succession].map(|step| step.map(Command::Succession));
+            for command in [before, wanted, after].into_iter().flatten() {
                 if let Answer::Rejected(rejected) = self.apply_decoded(None, Some(command))? {
                     return Err(SnapshotError::Refused { ledger: part.ledger, rejected });
                 }
@@ -242,14 +247,18 @@ impl GlobalLedger {
         frames: &mut FrameReader<'_>,
     ) -> Result<Range, SnapshotError> {
         let (mut blocks, mut headers, mut succession, mut bytes) = (Vec::new(), Vec::new(), None, 0);
-        let (mut kind, mut content) = first;
+        let ((mut kind, mut content), mut takeover) = (first, None);
         loop {
             let has_room = blocks.len() + headers.len() < BLOCKS_PER_ANCHOR_MAX && bytes <= ANCHOR_BYTES_MAX;
             bytes += content.len();
             match kind {
                 kind::BLOCK if has_room => blocks.push(Block::from_bytes(&content)?),
                 kind::HEADER if has_room => headers.push(Header::from_bytes(&content)?),
-                kind::SUCCESSION if succession.is_none() => succession = Some(Succession::from_bytes(&content)?),
+                kind::SUCCESSION if succession.is_none() => {
+                    let step = Succession::from_bytes(&content)?;
+                    let is_takeover = takeover.is_none() && taken_over(&step.leaf).is_some();
+                    *if is_takeover { &mut takeover } else { &mut succession } = Some(step);
+                }
                 kind::CERTIFICATE => {
                     let certificate = Certificate::from_bytes(&content)?;
                     let end = certificate.checkpoint.height;
@@ -258,7 +267,7 @@ impl GlobalLedger {
                     } else {
                         Command::Headers(Headers { ledger, headers, certificate })
                     };
-                    return Ok(Range { command, succession, end });
+                    return Ok(Range { takeover, command, succession, end });
                 }
                 _ => return Err(SnapshotError::Damaged("a certificate is missing")),
             }

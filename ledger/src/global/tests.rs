@@ -7,6 +7,7 @@ mod feed;
 mod owner;
 mod parties;
 mod rules;
+mod takeovers;
 mod txns;
 
 use super::*;

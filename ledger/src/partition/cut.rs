@@ -13,7 +13,7 @@
 use super::head::{Head, Snapshot, SnapshotError};
 use super::{SignedLeaf, Tip};
 use crate::contract::Cluster;
-use crate::epochs::{Term, Terms, decided, may_follow};
+use crate::epochs::{Term, Terms, decided, may_follow, taken_over};
 use crate::evidence::Proof;
 use bytes::Bytes;
 use waybill_types::merkle::verify_inclusion;
@@ -29,7 +29,7 @@ pub struct Cut {
     pub(crate) tip: Tip,
     /// The contract's state. Kept encoded, since most users do not need it.
     contract: Bytes,
-    /// The votes that ended epochs, in order, each under the certificate of its block.
+    /// The votes and takeovers that ended epochs, in order, each under the certificate of its block.
     pub(crate) epoch_ends: Vec<Proved>,
     /// The `Advance` that moved the log start to the cut or beyond. `None` if the whole topic is deleted.
     pub(crate) advance: Option<Proved>,
@@ -89,6 +89,11 @@ impl Cut {
         self.tip.height
     }
 
+    /// Its header.
+    pub fn header(&self) -> &Header {
+        &self.header
+    }
+
     /// The first offset after the cut.
     pub fn next_offset(&self) -> Offset {
         self.tip.next_offset
@@ -112,6 +117,15 @@ impl Cut {
         let mut terms = Terms::new(ordered_by.membership.clone());
         for end in &self.epoch_ends {
             let (leaf, current) = (&end.signed.leaf, terms.current());
+            if let Some(takeover) = taken_over(leaf) {
+                let follows =
+                    takeover.follows(ordered_by.id, &current.membership) && takeover.certified >= current.base;
+                terms.push(Term::after(takeover));
+                if follows && end.is_signed_by(&takeover.membership()) && end.holds(ledger, &ordered_by, &terms) {
+                    continue;
+                }
+                return Err(SnapshotError::Unproved("a takeover"));
+            }
             let is_last = leaf.height == end.certificate.checkpoint.height && leaf.height > current.base;
             let next = decided(leaf).filter(|next| may_follow(&current.membership, &next.membership));
             let next = next

@@ -84,6 +84,9 @@ pub enum VerifyError {
     /// The blocks span two epochs: the first one ends at this height.
     #[error("the epoch ends at height {0}, but more blocks follow")]
     CrossesEpoch(Height),
+    /// The blocks have a takeover that does not fit them, or that no known root has signed.
+    #[error("the takeover around height {0} is not what the root of the lost replicas has signed")]
+    NotTakenOver(Height),
     /// The heights are not consecutive.
     #[error("height {got} does not follow height {height}")]
     NotContiguous {

@@ -3,7 +3,7 @@
 use super::chain::{Execution, Place};
 use super::overlay::Delivery;
 use super::rows::{TimedEntry, Totals};
-use super::txns::control_batch;
+use super::txns::{control_batch, gap};
 use super::{Entry, InTxn};
 use crate::contract::{Call, Contract, Notice, RefuseReason, SystemEvent};
 use crate::keys::DeliveryKind;
@@ -175,6 +175,7 @@ impl<'a> Executing<'a> {
                         self.executed.aborted.extend((marker.ending == Ending::Abort).then_some(first_offset));
                         control_batch(&marker, origin.origin, leaf.time_ms)
                     }
+                    Transaction::TakeOver(_) => gap(origin.origin, leaf.time_ms),
                     _ => return,
                 };
                 let txn = send.txn_number().map(|_| InTxn { first_offset, ending: None });

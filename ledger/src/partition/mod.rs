@@ -15,7 +15,7 @@
 //! An epoch ends with the block in which a quorum of its members agrees on the next membership. The next block and its
 //! checkpoint belong to the next epoch. So an epoch's own replicas certify its last height, and the certified state
 //! includes their successors. [`Applied::next_membership`] reports the change, and [`Partition::ended`] reports the old
-//! epoch until that certificate arrives.
+//! epoch until that certificate arrives. Only a [takeover](waybill_types::takeover) ends an epoch after the fact.
 //!
 //! # Catching up from far behind
 //! A replica that is far behind takes a peer's [snapshot](Reader::snapshot) of a certified height, and executes later
@@ -60,6 +60,7 @@ pub use flush::{Flush, Flushed};
 pub use head::{Advanced, Head, SnapshotError};
 pub use reader::Reader;
 pub(crate) use shortened::remove_before;
+pub(crate) use verify::verify_range_by;
 pub use verify::{ChainEnd, Verified, VerifiedBlock, verify_headers, verify_range};
 
 use crate::archive::Archive;
@@ -205,8 +206,12 @@ impl Partition {
         let BlockEnd { next_membership, expired_txns, notices } = contract.end_block(header.height, header.time_ms);
         executed.aborted.extend(expired_txns);
         executed.notices = notices;
+        if contract.terms().at(sequence).membership.epoch != self.membership().epoch {
+            // After a takeover, nobody will certify the lost replicas' checkpoints.
+            self.pending.clear();
+        }
         let checkpoint = checkpoint_falls.then(|| self.make_checkpoint(&mut contract, &header));
-        if next_membership.is_some() {
+        if contract.terms().current().membership.epoch != self.membership().epoch {
             self.terms = contract.terms().clone();
             *self.shared.terms.write() = self.terms.clone();
         }

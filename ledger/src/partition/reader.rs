@@ -8,7 +8,7 @@ use super::rows::{BlockRow, TimedEntry, row_entries, tile_hashes};
 use crate::archive::Archive;
 use crate::archive::ReadError;
 use crate::contract::{Cluster, Demands, Erasure, Erasures};
-use crate::epochs::Terms;
+use crate::epochs::{Term, Terms};
 use crate::evidence::SignedLeaf;
 use crate::keys::{self, DeliveryKind, Key};
 use crate::tiles::{self, TileId, Tiles};
@@ -22,7 +22,7 @@ use waybill_types::merkle::Frontier;
 use waybill_types::transaction::{Config, Retention};
 use waybill_types::{
     Block, Certificate, ClusterId, Codec, Digest, Epoch, Header, Height, Leaf, LedgerId, Membership, NetworkId, Offset,
-    OrgId, Outcome, Rules, Transaction,
+    OrgId, Rules, Transaction,
 };
 
 /// Reads everything that has been executed. Cheap to clone. Each call sees a consistent state, but the ledger may
@@ -448,13 +448,18 @@ impl Reader {
         Ok(certificate.filter(|certificate| certificate.checkpoint.height == last))
     }
 
-    /// The leaf that started an epoch: the deciding vote, in the last block of the previous epoch. `None` for the first
-    /// epoch, or one that has not started.
+    /// The leaf that started an epoch: the deciding vote in the last block of the previous epoch, or a takeover in one of the next
+    /// blocks. `None` for the first epoch, or one that has not started.
     pub fn leaf_of_epoch(&self, epoch: Epoch) -> Result<Option<u64>, ReadError> {
         let base = self.shared.terms.read().of(epoch).map(|term| term.base).filter(|base| *base > 0);
-        let Some(row) = base.map(|base| self.row(base)).transpose()?.flatten() else { return Ok(None) };
-        let place = row.block.outcomes.iter().position(|outcome| *outcome == Outcome::Reconfigured);
-        Ok(place.map(|place| row.first_leaf() + place as u64))
+        let begins_it = |leaf: &Leaf| Term::begun_by(leaf).is_some_and(|term| term.membership.epoch == epoch);
+        for height in base.into_iter().flat_map(|base| base..) {
+            let Some(row) = self.row(height)? else { break };
+            if let Some(place) = row.leaves()?.iter().position(begins_it) {
+                return Ok(Some(row.first_leaf() + place as u64));
+            }
+        }
+        Ok(None)
     }
 
     /// The first certificate whose tree has this leaf.

@@ -11,6 +11,7 @@ use crate::table::TableError;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use waybill_types::takeover::GAP;
 use waybill_types::transaction::{Producer, Send};
 use waybill_types::txn::{Ending, Marker};
 use waybill_types::{Codec, Commitment, Digest, Height, LedgerId, NodeId, Offset, OrgId};
@@ -86,22 +87,28 @@ impl Reader {
 
 /// The metadata of the control batch that represents a marker.
 pub(super) fn control_batch(marker: &Marker, origin: NodeId, time_ms: u64) -> Send {
-    let time_ms = i64::try_from(time_ms).unwrap_or(i64::MAX);
     let producer = Producer {
         id: marker.producer_id,
         epoch: marker.producer_epoch,
         base_sequence: -1,
         txn_number: Some(marker.number),
     };
+    let attributes = Send::TRANSACTIONAL | Send::CONTROL;
+    Send { record_count: 1, attributes, producer: Some(producer), ..gap(origin, time_ms) }
+}
+
+/// The metadata of the offsets that a takeover skips. Like a marker, they have no payload.
+pub(super) fn gap(origin: NodeId, time_ms: u64) -> Send {
+    let time_ms = i64::try_from(time_ms).unwrap_or(i64::MAX);
     Send {
         connector: origin,
         commitment: Commitment(Digest::ZERO),
         size_bytes: 0,
-        record_count: 1,
-        attributes: Send::TRANSACTIONAL | Send::CONTROL,
+        record_count: GAP,
+        attributes: Send::CONTROL,
         base_timestamp_ms: time_ms,
         max_timestamp_ms: time_ms,
-        producer: Some(producer),
+        producer: None,
         declaration: None,
     }
 }

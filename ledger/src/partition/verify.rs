@@ -3,11 +3,12 @@
 
 use super::chain::{Execution, Place, Tip, decode_body};
 use super::error::VerifyError;
-use crate::epochs::{decided, may_follow};
+use crate::epochs::{decided, may_follow, taken_over};
+use crate::keyring::Keyring;
 use std::slice;
 use waybill_types::envelope::EnvelopeHeader;
 use waybill_types::{
-    Block, Body, Certificate, Checkpoint, Digest, Header, Height, Leaf, LedgerId, Membership, Outcome, Rules,
+    Block, Body, Certificate, Checkpoint, Digest, Header, Height, Leaf, LedgerId, Membership, Outcome, Rules, Takeover,
     Transaction, codec_struct,
 };
 
@@ -132,17 +133,47 @@ fn check_certificate<'c>(
 /// Bodies are checked against the headers, transactions and outcomes against the tree, and times and offsets against
 /// the bodies. The contract is not run: the quorum vouches for the outcomes.
 ///
-/// `membership` is that of the blocks' epoch. Only the last block may end the epoch.
+/// `membership` is that of the blocks' epoch. Only the last block may end the epoch. A takeover is refused, since it needs
+/// a [`Scrutiny`](crate::scrutiny::Scrutiny) to know the root.
 pub fn verify_range(
     tip: &Tip,
     blocks: &[Block],
     certificate: &Certificate,
     membership: &Membership,
 ) -> Result<Verified, VerifyError> {
+    verify_range_by(&Keyring::default(), tip, blocks, certificate, membership)
+}
+
+/// Like [`verify_range`]. The blocks may also include a takeover from `membership` by a root in the keyring, and then have
+/// the successor's certificate.
+pub(crate) fn verify_range_by(
+    keyring: &Keyring,
+    tip: &Tip,
+    blocks: &[Block],
+    certificate: &Certificate,
+    membership: &Membership,
+) -> Result<Verified, VerifyError> {
     let last = blocks.last().ok_or(VerifyError::Empty)?;
+    let takeover = (certificate.checkpoint.epoch > membership.epoch).then(|| first_takeover(blocks)).flatten();
+    if let Some(takeover) = &takeover {
+        if !takeover.follows(tip.cluster, membership) || !keyring.knows_parties_of(takeover) {
+            return Err(VerifyError::NotTakenOver(takeover.last.height));
+        }
+        if tip.height < takeover.certified {
+            return Err(VerifyError::CrossesEpoch(takeover.certified));
+        }
+    }
+    let successor = takeover.as_ref().map(Takeover::membership);
+    let membership = successor.as_ref().unwrap_or(membership);
     let checkpoint = check_certificate(tip, &last.header, certificate, membership)?;
     let mut tip = tip.clone();
     let blocks = blocks.iter().map(|block| tip.verify(block)).collect::<Result<Vec<_>, _>>()?;
+    let taken = blocks
+        .iter()
+        .flat_map(|block| block.leaves.iter().filter_map(taken_over).map(|takeover| (takeover, block.header.previous)));
+    if !taken.eq(takeover.iter().map(|takeover| (takeover, takeover.last.hash()))) {
+        return Err(VerifyError::NotTakenOver(tip.height));
+    }
     if let Some(end) = blocks.iter().position(|block| block.next_membership().is_some())
         && let Some(block) = blocks[..blocks.len() - 1].get(end)
     {
@@ -158,6 +189,14 @@ pub fn verify_range(
         return Err(VerifyError::WrongOutcomes(tip.height));
     }
     Ok(Verified { tip, blocks, next_membership })
+}
+
+fn first_takeover(blocks: &[Block]) -> Option<Takeover> {
+    let envelopes = blocks.iter().filter_map(|block| decode_body(&block.body).ok()).flat_map(|body| body.envelopes);
+    envelopes.flat_map(|envelope| envelope.transactions).find_map(|transaction| match transaction {
+        Transaction::TakeOver(takeover) => Some(*takeover),
+        _ => None,
+    })
 }
 
 impl VerifiedBlock {

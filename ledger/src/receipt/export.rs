@@ -161,7 +161,15 @@ fn steps<S: LedgerSource + ?Sized>(
         let index = source.leaf_of_epoch(epoch)?.ok_or_else(missing("a change of replicas"))?;
         let last = source.certificate_covering(index)?.ok_or_else(missing("the certificate of an epoch's end"))?;
         let (proof, leaf) = prove(source, index, last.checkpoint.tree_size)?;
-        let Transaction::Reconfigure(next) = leaf.transaction else { return Err(missing("a change of replicas")()) };
+        let next = match leaf.transaction {
+            Transaction::Reconfigure(next) => next,
+            Transaction::TakeOver(takeover) => {
+                // The successor has signed the certificate.
+                membership = takeover.membership();
+                membership.clone().into()
+            }
+            _ => return Err(missing("a change of replicas")()),
+        };
         steps.push(Step { epoch, proof, note: note(&last, &membership, source)? });
         nodes.extend(next.origins.into_iter().chain(next.membership.members.iter().cloned()));
         membership = next.membership;

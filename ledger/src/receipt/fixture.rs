@@ -3,6 +3,7 @@
 use super::{Deliveries, LedgerSource, Level, Selection, SourceError, SystemSource, export_bundle};
 use crate::archive::Archive;
 use crate::contract::{Call, Cluster, Contract, SystemState};
+use crate::epochs::Term;
 use crate::genesis::Genesis;
 use crate::global::{Anchor, Answer, Command, GlobalLedger};
 use crate::partition::SignedLeaf;
@@ -22,7 +23,7 @@ use waybill_types::vote::{Kind, preimage};
 use waybill_types::{
     Block, Body, Certificate, Checkpoint, ClusterId, Codec, Commitment, Digest, Envelope, Epoch, Equivocation, Header,
     Height, Leaf, LedgerId, Member, Membership, NodeId, Offset, OrgId, Origins, Outcome, PublicKey, Rules, Salt,
-    Signature, TopicId, Transaction,
+    Signature, Takeover, TopicId, Transaction,
 };
 
 /// 2023-11-14T22:13:20Z.
@@ -315,6 +316,23 @@ impl Chain {
         )
     }
 
+    /// The step to acme's node 5 after the last block, which the root of this name has signed.
+    pub(crate) fn takeover(&self, root_name: &str, change: impl FnOnce(&mut Takeover)) -> Transaction {
+        let mut takeover = Takeover {
+            cluster: self.cluster,
+            epoch: self.contract.terms().current().membership.epoch + 1,
+            successor: member(5, "acme"),
+            certified: self.certificates.last().unwrap().checkpoint.height,
+            last: self.blocks.last().unwrap().header.clone(),
+            without: vec![org("initech")],
+            root: root(root_name),
+            signature: Signature([0; 64]),
+        };
+        change(&mut takeover);
+        takeover.signature = Signature(root_pair(root_name).sign(&takeover.signed().0).as_ref().try_into().unwrap());
+        Transaction::TakeOver(Box::new(takeover))
+    }
+
     pub(crate) fn signed(&self, checkpoint: Checkpoint, signers: &[u8]) -> Certificate {
         let text = checkpoint.text();
         let terms = self.contract.terms();
@@ -349,10 +367,7 @@ impl LedgerSource for Chain {
         Ok(self.certificates.iter().find(|certificate| certificate.checkpoint.tree_size > index).cloned())
     }
     fn leaf_of_epoch(&self, epoch: Epoch) -> Result<Option<u64>, SourceError> {
-        let begins = |leaf: &Leaf| {
-            leaf.outcome == Outcome::Reconfigured
-                && matches!(&leaf.transaction, Transaction::Reconfigure(next) if next.membership.epoch == epoch)
-        };
+        let begins = |leaf: &Leaf| Term::begun_by(leaf).is_some_and(|term| term.membership.epoch == epoch);
         Ok(self.leaves.iter().position(begins).map(|at| at as u64))
     }
 }

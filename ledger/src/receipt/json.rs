@@ -4,7 +4,7 @@ use super::{Event, Orderers, Story};
 use crate::witness::Countersignature;
 use serde_json::{Value, json};
 use waybill_types::conditions::Ruling;
-use waybill_types::{OrgId, Transaction};
+use waybill_types::{OrgId, Takeover, Transaction};
 
 impl Story {
     /// The story as a JSON object.
@@ -23,6 +23,7 @@ impl Story {
             "keys_certified": self.keys_are_certified,
             "ordered_by": self.orderers.iter().map(orderers).collect::<Vec<_>>(),
             "countersigned_by": self.countersignatures.iter().map(countersignature).collect::<Vec<_>>(),
+            "takeovers": self.handovers.iter().filter_map(|step| step.takeover.as_ref()).map(takeover).collect::<Vec<_>>(),
             "events": self.events.iter().map(event).collect::<Vec<_>>(),
         })
     }
@@ -34,6 +35,15 @@ fn orderers(Orderers { organisations, replicas }: &Orderers) -> Value {
 
 fn countersignature(signed: &Countersignature) -> Value {
     json!({ "organisation": signed.org.as_str(), "node": signed.node.0, "time_ms": signed.time_ms() })
+}
+
+fn takeover(takeover: &Takeover) -> Value {
+    json!({
+        "organisation": takeover.successor.org.as_str(),
+        "node": takeover.successor.node.0,
+        "first_skipped_offset": takeover.last.next_offset,
+        "without": takeover.without.iter().map(OrgId::as_str).collect::<Vec<_>>(),
+    })
 }
 
 fn event(event: &Event) -> Value {

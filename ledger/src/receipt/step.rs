@@ -1,13 +1,14 @@
 //! A step from one epoch of a ledger to the next: the transaction that decided the new replicas, with the old replicas'
-//! certificate for their last height.
+//! certificate for their last height. Or a takeover that their root has signed, with the successor's certificate.
 
+use super::signers::UNCERTIFIED_KEY;
 use super::story::{Handover, Witnesses};
 use super::text::{Lines, ParseError, line};
 use super::verify::{Trusted, VerifyError};
 use super::{Note, Orderers};
-use crate::epochs::{self, may_follow};
+use crate::epochs::{self, may_follow, taken_over};
 use crate::evidence::Proof;
-use waybill_types::{Certificate, Epoch, Leaf, Member, Membership, Reconfiguration};
+use waybill_types::{Certificate, Codec, Epoch, Leaf, Member, Membership, Reconfiguration, Takeover};
 
 /// More epochs than any honest ledger has. Bounds the work that a file can cause.
 const STEPS_MAX: usize = 1024;
@@ -19,9 +20,9 @@ const LABEL: &str = "epoch";
 pub struct Step {
     /// The epoch that began.
     pub epoch: Epoch,
-    /// The deciding vote.
+    /// The deciding vote, or the takeover.
     pub proof: Proof,
-    /// The checkpoint of the previous epoch's last height.
+    /// The checkpoint of the previous epoch's last height, or the successor's that covers the takeover.
     pub note: Note,
 }
 
@@ -58,6 +59,9 @@ pub(super) fn follow(steps: &[Step], trusted: &mut Trusted) -> Result<(), Verify
 
 fn take(step: &Step, trusted: &mut Trusted) -> Result<(), VerifyError> {
     let error = |reason| VerifyError::Evidence { section: format!("{LABEL} {}", step.epoch), reason };
+    if let Some(takeover) = Leaf::from_bytes(&step.proof.leaf).ok().as_ref().and_then(taken_over) {
+        take_over(trusted, takeover).map_err(error)?;
+    }
     let certificate = trusted.certified(&step.note)?;
     let (leaf, actor) = trusted.proved(&step.proof, &certificate).map_err(error)?;
     hand_over(trusted, &leaf, actor, &certificate).map_err(error)?;
@@ -67,22 +71,43 @@ fn take(step: &Step, trusted: &mut Trusted) -> Result<(), VerifyError> {
     Ok(())
 }
 
-/// Moves on to the epoch that a proved leaf has decided on.
+/// Moves on to a successor's epoch. This comes before its leaf is proved, since the successor has signed the proof.
+pub(super) fn take_over(trusted: &mut Trusted, takeover: &Takeover) -> Result<(), &'static str> {
+    if !takeover.follows(trusted.cluster, &trusted.membership) {
+        return Err("the takeover does not follow these replicas, or its root has not signed it");
+    }
+    if !trusted.signers.keyring().knows_parties_of(takeover) {
+        return Err(UNCERTIFIED_KEY);
+    }
+    trusted.signers.add([takeover.successor.clone()], &trusted.membership, None);
+    trusted.earlier.push((takeover.last.height, Orderers::new(&trusted.membership)));
+    trusted.membership = takeover.membership();
+    Ok(())
+}
+
+/// Moves on to the epoch that a proved leaf has decided on. A takeover must have been through [`take_over`].
 pub(super) fn hand_over(
     trusted: &mut Trusted,
     leaf: &Leaf,
     actor: Member,
     certificate: &Certificate,
 ) -> Result<(), &'static str> {
-    let Reconfiguration { membership: next, origins, left } = decided(leaf, certificate, &trusted.membership)?;
-    let handover = Handover {
+    let mut handover = Handover {
         ledger: trusted.ledger,
-        members: next.members.clone(),
+        members: trusted.membership.members.clone(),
         actor,
         time_ms: leaf.time_ms,
         height: leaf.height,
         witnesses: Witnesses::new(certificate, &trusted.membership),
+        takeover: taken_over(leaf).cloned(),
     };
+    if let Some(takeover) = &handover.takeover {
+        handover.height = takeover.last.height;
+        trusted.handovers.push(handover);
+        return Ok(());
+    }
+    let Reconfiguration { membership: next, origins, left } = decided(leaf, certificate, &trusted.membership)?;
+    handover.members.clone_from(&next.members);
     trusted.signers.add(next.members.iter().cloned().chain(origins), &trusted.membership, epochs::wanted_rules(&left));
     next.members.iter().try_for_each(|member| trusted.signers.check(member))?;
     trusted.earlier.push((leaf.height, Orderers::new(&trusted.membership)));

@@ -11,8 +11,8 @@ use waybill_types::conditions::Ruling;
 use waybill_types::request::Request;
 use waybill_types::txn::TxnId;
 use waybill_types::{
-    Certificate, Checkpoint, Height, Leaf, LedgerId, Member, Membership, NetworkId, NodeId, Offset, OrgId, TopicId,
-    Transaction,
+    Certificate, Checkpoint, Height, Leaf, LedgerId, Member, Membership, NetworkId, NodeId, Offset, OrgId, Takeover,
+    TopicId, Transaction,
 };
 
 /// What a receipt proves. Only verification creates one.
@@ -62,14 +62,16 @@ pub struct Handover {
     pub ledger: LedgerId,
     /// The replicas from then on.
     pub members: Vec<Member>,
-    /// The node whose vote completed the quorum.
+    /// The node whose vote completed the quorum, or the successor.
     pub actor: Member,
     /// When the ledger recorded it, in milliseconds since 1970.
     pub time_ms: u64,
     /// The last block of the previous replicas.
     pub height: Height,
-    /// The previous replicas that certified that block.
+    /// The previous replicas that certified that block, or else the successor.
     pub witnesses: Witnesses,
+    /// What their root has signed in place of their votes, if they were lost.
+    pub takeover: Option<Takeover>,
 }
 
 /// One proved event.
@@ -160,7 +162,8 @@ impl fmt::Display for Story {
         self.who_countersigned().iter().try_for_each(|sentence| writeln!(f, "{sentence}"))?;
         writeln!(f, "The topic was created by {} at {},", self.owner, utc(self.created_ms))?;
         writeln!(f, "    witnessed by {}", self.system_witnesses)?;
-        self.handovers.iter().try_for_each(|handover| write!(f, "{handover}"))?;
+        let mut voted = self.handovers.iter().filter(|handover| handover.takeover.is_none());
+        voted.try_for_each(|handover| write!(f, "{handover}"))?;
         self.warnings().try_for_each(|warning| writeln!(f, "{warning}"))?;
         self.meaning(f)
     }
@@ -185,7 +188,8 @@ impl Story {
     pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
         const KEYS: &str =
             "KEYS NOT CERTIFIED: the replicas have named keys for which the receipt has no root's signature.";
-        self.trust_warnings().chain((!self.keys_are_certified).then(|| KEYS.to_owned()))
+        let takeovers = self.handovers.iter().filter(|handover| handover.takeover.is_some()).map(Handover::to_string);
+        takeovers.chain(self.trust_warnings()).chain((!self.keys_are_certified).then(|| KEYS.to_owned()))
     }
 
     /// Warnings for cases where fewer independent parties were involved than a reader would assume.
@@ -297,6 +301,16 @@ impl Handover {
 
 impl fmt::Display for Handover {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(takeover @ Takeover { successor: Member { node, org, .. }, without, .. }) = &self.takeover {
+            let (height, time, gap) = (self.height, utc(self.time_ms), takeover.gap());
+            writeln!(
+                f,
+                "TAKEN OVER after block {height} by node {node} at {time}: the root of {org} signed that its replicas were lost."
+            )?;
+            write!(f, "    Offsets {} to {} were skipped", gap.start(), gap.end())?;
+            without.iter().try_for_each(|org| write!(f, "; {org} was not waited for"))?;
+            return write!(f, ".");
+        }
         write!(
             f,
             "From block {} of the {} on, its replicas were those of",

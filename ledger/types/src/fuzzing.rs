@@ -292,6 +292,31 @@ fn sample_outcomes() -> Vec<Outcome> {
     others.into_iter().chain(rejections).collect()
 }
 
+/// A takeover that nobody has signed.
+pub fn sample_takeover() -> crate::Takeover {
+    let (checkpoint, successor) = (sample_certificate().checkpoint, sample_membership().members.remove(0));
+    let (ledger, zero) = (checkpoint.ledger, Digest::ZERO);
+    crate::Takeover {
+        cluster: checkpoint.cluster,
+        epoch: 2,
+        root: successor.key,
+        successor,
+        certified: 1,
+        last: crate::Header {
+            ledger,
+            height: 2,
+            previous: zero,
+            body: zero,
+            time_ms: 1,
+            next_offset: 3,
+            tree_size: 2,
+            tree_root: zero,
+        },
+        without: vec![org("globex")],
+        signature: Signature([2; 64]),
+    }
+}
+
 /// One transaction of each kind.
 pub fn sample_transactions() -> Vec<Transaction> {
     let digest = Digest([7; 32]);
@@ -393,6 +418,7 @@ pub fn sample_transactions() -> Vec<Transaction> {
             })),
         })),
         Transaction::System(SystemChange::AddPartitions(AddPartitions { topic, created_ms: 9, created_height: 2 })),
+        Transaction::TakeOver(Box::new(sample_takeover())),
         Transaction::Equivocation(Box::new(sample_equivocation())),
         Transaction::Reconfigure(Reconfiguration {
             membership: Membership { epoch: 2, ..sample_membership() },

@@ -19,6 +19,7 @@
 //! | [`digest`] | SHA-256 with domain tags, the payload [`Commitment`] |
 //! | [`keys`] | public keys and signatures |
 //! | [`membership`] | the replicas of an epoch, and the quorum size |
+//! | [`takeover`] | the step to a successor of lost replicas, which their organisation's root signs |
 //! | [`network`] | the organisations and nodes of a network, and changes to them |
 //! | [`access`] | access rules between organisations |
 //! | [`conditions`] | contracts, sealing and deadlines of a topic |
@@ -68,6 +69,7 @@ pub mod ordering;
 pub mod request;
 pub mod rules;
 pub mod sealing;
+pub mod takeover;
 pub mod transaction;
 pub mod txn;
 pub mod vote;
@@ -82,5 +84,6 @@ pub use keys::{PublicKey, Signature};
 pub use membership::{Member, Membership, Reconfiguration};
 pub use network::{NetworkChange, NodeEntry, OrgEntry, OrganisationNodes};
 pub use rules::Rules;
+pub use takeover::Takeover;
 pub use transaction::Transaction;
 pub use vote::Equivocation;

@@ -27,6 +27,7 @@ impl Rules {
             Transaction::System(SystemChange::InstallContract(_))
             | Transaction::LoadContract(_)
             | Transaction::Decide(_) => true,
+            Transaction::TakeOver(_) => return Rules::THIRD,
             Transaction::Config(config) if config.timestamp_after_ms_max.is_some() => return Rules::THIRD,
             Transaction::Config(config) => {
                 config.rules != Rules::FIRST
@@ -54,8 +55,8 @@ impl Rules {
         first.chain(transactions.map(Rules::of)).max().unwrap_or(Rules::FIRST)
     }
 
-    /// Whether these rules allow the transaction. Replicas neither propose nor accept one that they do not allow.
+    /// Whether these rules let replicas order the transaction. They neither propose nor accept any other.
     pub fn allow(self, transaction: &Transaction) -> bool {
-        Rules::of(transaction) <= self
+        Rules::of(transaction) <= self && !matches!(transaction, Transaction::TakeOver(_))
     }
 }

@@ -13,6 +13,7 @@ use crate::membership::{Member, Reconfiguration};
 use crate::network::{Founding, NetworkChange};
 use crate::ordering::{Consent, Numbered, PublishTopic};
 use crate::rules::{Rules, decode_with_rules, encode_with_rules};
+use crate::takeover::{GAP, Takeover};
 use crate::txn::{Marker, TxnId};
 use crate::vote::Equivocation;
 use crate::{codec_enum, codec_struct};
@@ -69,6 +70,8 @@ pub enum Transaction {
     NotServed(NotServed),
     /// Their sender replies.
     Answer(Answer),
+    /// A successor continues the ledger. It is not ordered: the successor appends it in a block of its own.
+    TakeOver(Box<Takeover>),
 }
 codec_enum!(Transaction {
     1 => Send(it),
@@ -92,6 +95,7 @@ codec_enum!(Transaction {
     21 => Demand(it),
     22 => NotServed(it),
     23 => Answer(it),
+    35 => TakeOver(it),
 });
 
 impl Transaction {
@@ -100,6 +104,7 @@ impl Transaction {
         match self {
             Transaction::Send(send) => send.record_count,
             Transaction::Marker(_) => 1,
+            Transaction::TakeOver(_) => GAP,
             _ => 0,
         }
     }

@@ -6,14 +6,19 @@
 //! | `witness` | as another organisation: countersigns what extends all that it has signed before |
 //! | `forks`, `doubt` | proves that two histories were signed, and stops the partition; finds where they part |
 //! | `unordered` | notices that the orderer leaves out our transactions |
+//! | `orphans`, `takeover` | follows a ledger whose replicas are lost to its successor; becomes that successor |
 //! | `wire` | the calls between them |
 
 mod doubt;
 mod forks;
 mod offering;
+mod orphans;
+mod takeover;
 mod unordered;
 pub(crate) mod wire;
 mod witness;
+
+pub use takeover::{Obstacle, Plan};
 
 use super::network::Network;
 use super::pings::Liveness;
@@ -65,6 +70,8 @@ impl Oversight {
         witness.register(services);
         tasks.restarting("forks", forks.clone(), Forks::drive);
         tasks.restarting("countersigning", context.clone(), offering::drive);
+        orphans::register(&context, services);
+        tasks.restarting("orphans", context.clone(), orphans::drive);
         tasks.restarting("unordered", context.clone(), unordered::drive);
         Oversight { context, witness, forks }
     }

@@ -1,4 +1,4 @@
-//! The requests and answers of countersigning and of forks.
+//! The requests and answers of countersigning, forks and takeovers.
 //!
 //! | service | request | answer |
 //! |---|---|---|
@@ -7,9 +7,10 @@
 //! | `Witnessed` | a ledger | the highest `Countersigned` that the node has signed itself, if any |
 //! | `Headers` | a ledger and a height | a [`Stretch`] that includes the height |
 //! | `Fork` | a `Fork` | `true` |
+//! | `Standing` | an [`Enquiry`] | a [`Standing`] |
 
 use waybill_ledger::witness::{Countersignature, Extension};
-use waybill_types::{Certificate, Header, Height, codec_enum, codec_struct};
+use waybill_types::{Certificate, Epoch, Header, Height, LedgerId, Takeover, codec_enum, codec_struct};
 
 /// How many ledgers one call is about. With a call a second, it bounds what an orderer makes each witness sign.
 pub(super) const LEDGERS_PER_CALL_MAX: usize = 256;
@@ -42,13 +43,36 @@ pub(super) struct Stretch {
 }
 codec_struct!(Stretch { headers, certificate });
 
+/// Asks about a ledger whose replicas are lost.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Enquiry {
+    pub ledger: LedgerId,
+    /// The epoch of those replicas.
+    pub epoch: Epoch,
+    /// The caller's last certified block.
+    pub reached: Option<(Header, Certificate)>,
+}
+codec_struct!(Enquiry { ledger, epoch, reached });
+
+/// What a node knows of such a ledger.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Standing {
+    /// The last certified height that it has.
+    pub height: Height,
+    /// The takeover that ended the epoch.
+    pub takeover: Option<Takeover>,
+}
+codec_struct!(Standing { height, takeover });
+
 /// A byte that chooses the type, and a value of it.
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing {
     use super::*;
     use waybill_ledger::fork::Fork;
     use waybill_ledger::witness::Countersigned;
-    use waybill_types::fuzzing::{DECODER_MEMORY_BYTES, Target, canonical, sample_certificate, sample_membership};
+    use waybill_types::fuzzing::{
+        DECODER_MEMORY_BYTES, Target, canonical, sample_certificate, sample_membership, sample_takeover,
+    };
     use waybill_types::{Codec, Digest, Signature};
 
     pub(crate) const OVERSIGHT: Target =
@@ -68,6 +92,8 @@ pub(crate) mod fuzzing {
             Some((4, bytes)) => canonical::<Fork>(bytes)
                 .inspect(|fork| assert!(!fork.conflicts() || fork.earlier != fork.later))
                 .is_some(),
+            Some((5, bytes)) => canonical::<Enquiry>(bytes).is_some(),
+            Some((6, bytes)) => canonical::<Standing>(bytes).is_some(),
             _ => false,
         }
     }
@@ -93,7 +119,9 @@ pub(crate) mod fuzzing {
                 .to_bytes(),
             vec![Countersigned { certificate: certificate.clone(), countersignatures: vec![signed] }].to_bytes(),
             Stretch { headers: headers.clone(), certificate: certificate.clone() }.to_bytes(),
-            Fork { earlier: certificate.clone(), headers, later: certificate }.to_bytes(),
+            Fork { earlier: certificate.clone(), headers, later: certificate.clone() }.to_bytes(),
+            Enquiry { ledger, epoch: 1, reached: Some((sample_takeover().last, certificate)) }.to_bytes(),
+            Standing { height: 3, takeover: Some(sample_takeover()) }.to_bytes(),
         ];
         (0u8..).zip(values).map(|(kind, value)| [&[kind], &value[..]].concat()).collect()
     }

@@ -31,6 +31,8 @@ impl Task {
                     self.progress.send_modify(|progress| progress.forked = true);
                     return self.halt(&reason);
                 }
+                Some(Arrived::FetchFrom(node)) => self.fetch_from(node),
+                Some(Arrived::TakeOver(takeover)) => self.succeed_lost_replicas(takeover),
                 None => break,
             }
         }

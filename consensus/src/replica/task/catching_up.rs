@@ -53,6 +53,12 @@ impl Task {
         }
     }
 
+    /// Fetches what a node has that is not one of the replicas.
+    pub(super) fn fetch_from(&mut self, node: NodeId) {
+        self.participants.add_source(node);
+        self.fetch(Height::MAX, vec![node]);
+    }
+
     /// The last executed block of the state in which we vote.
     pub(super) fn reached(&self) -> Height {
         self.ahead.as_ref().map_or(self.execution.height(), Ahead::height)
@@ -168,7 +174,11 @@ impl Task {
             return;
         }
         if self.apply_blocks(fetched.blocks) {
+            let is_taken_over = fetched.certificate.checkpoint.epoch > self.voting.epoch();
             self.on_stable(fetched.certificate);
+            if is_taken_over && self.voting.is_member() {
+                return self.next_epoch();
+            }
             self.core_follows_ledger();
         }
     }

@@ -5,11 +5,13 @@
 //! | a replica of the current epoch | votes, until the epoch's last block is stable |
 //! | a replica of a later epoch | copies certified blocks, epoch by epoch, until that epoch starts |
 //! | a learner | copies certified blocks when replicas announce them |
+//! | the successor of lost replicas | appends the takeover, and votes alone once that is durable |
 //! | none of these | keeps the ledger as it is, and serves it to others |
 
 use super::Task;
 use crate::replica::term::Term;
 use waybill_pbft::{Input, Restored};
+use waybill_types::{Body, Codec, Takeover};
 
 impl Task {
     /// The core's epoch is over, and the next one begins.
@@ -24,6 +26,30 @@ impl Task {
         self.enter(&term);
     }
 
+    /// Ends the epoch without its replicas, unless the ledger has moved on since the root signed.
+    pub(super) fn succeed_lost_replicas(&mut self, takeover: Box<Takeover>) {
+        let ledger = self.execution.ledger();
+        let is_current = (ledger.tip().head, ledger.stable_height()) == (takeover.last.hash(), takeover.certified);
+        if !is_current || self.ahead.is_some() || !self.fetching.begin() {
+            return;
+        }
+        let (height, epoch) = (takeover.last.height + 1, takeover.epoch);
+        self.voting.end();
+        drop((self.voting.take_submissions(), self.relaying.take_underway()));
+        let envelopes = vec![self.submitting.begin_anew(takeover)];
+        let body = Body { proposed_time_ms: self.clock.now_ms(), checkpoint: true, config: None, envelopes }.to_bytes();
+        if self.or_halt(self.recorder.note_body(height, body.clone())).and_then(|()| self.apply(height, body)).is_none()
+        {
+            return;
+        }
+        if self.execution.ledger().membership().epoch != epoch {
+            return self.halt("the ledger has rejected its takeover");
+        }
+        tracing::warn!(ledger = %self.voting.config().ledger, epoch, height, "this node takes the ledger over from its lost replicas");
+        // Signing a block that a crash could still undo would be the beginning of two histories.
+        self.or_halt(self.recorder.end_fetch_when_durable());
+    }
+
     /// Enters an epoch, at its beginning or at a cut, and starts a core if we have a vote.
     pub(super) fn enter(&mut self, term: &Term) {
         self.voting.enter(term.membership.as_ref().clone());
@@ -34,7 +60,8 @@ impl Task {
         self.fetching.set_retry(None);
         let (executed, origins) = (ledger.executed_height(), ledger.tip().origins.clone());
         let stable = self.execution.newest_certificate().as_deref().cloned();
-        let restored = Restored { stable, executed, origins, ..Restored::default() };
+        let checkpoints = ledger.uncertified().cloned().collect();
+        let restored = Restored { stable, executed, origins, checkpoints, ..Restored::default() };
         let mut outputs = Vec::new();
         if let Err(error) = self.voting.start(config, restored, self.clock.now_ms(), &mut outputs) {
             return self.halt(&format!("the next epoch's replica cannot start: {error}"));

@@ -26,6 +26,7 @@ mod receipts;
 mod reply;
 mod routes;
 mod rules;
+mod takeovers;
 
 pub use crate::orders::AccessChange;
 pub use alerts::Expecting;
@@ -35,6 +36,7 @@ pub use erasures::Erasing;
 pub use losses::GivingUp;
 pub use partner_holds::HoldOrder;
 pub use routes::{Route, routes};
+pub use takeovers::Planned;
 
 use crate::web::{self, Connection, Server, Site};
 use axum::extract::Request;

@@ -3,8 +3,8 @@
 use super::call::Call;
 use super::reply::{Refused, Reply, text};
 use super::{
-    Deciding, Expecting, GivingUp, HoldOrder, Installing, access, alerts, audit, contracts, delivery, detector,
-    erasures, events, health, losses, metrics, network, partner_holds, receipts, rules,
+    Deciding, Expecting, GivingUp, HoldOrder, Installing, Planned, access, alerts, audit, contracts, delivery,
+    detector, erasures, events, health, losses, metrics, network, partner_holds, receipts, rules, takeovers,
 };
 use axum::http::Method;
 use serde::de::DeserializeOwned;
@@ -16,7 +16,7 @@ use waybill_tasks::BoxFuture;
 const ORDER_BYTES_MAX: usize = 512 << 10;
 
 /// The body of a 404.
-pub(super) const HINT: &str = "try /livez, /readyz, /metrics, /events, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/forks/TOPIC/PARTITION, /v1/permissions, /v1/access, /v1/alerts, /v1/delivery/TOPIC, /v1/detector, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/losses, /v1/partner-holds, /v1/network, /v1/rules";
+pub(super) const HINT: &str = "try /livez, /readyz, /metrics, /events, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/forks/TOPIC/PARTITION, /v1/permissions, /v1/access, /v1/alerts, /v1/delivery/TOPIC, /v1/detector, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/losses, /v1/partner-holds, /v1/network, /v1/rules, /v1/takeovers";
 
 /// One method at one path.
 pub struct Route {
@@ -66,6 +66,9 @@ pub fn routes() -> Vec<Route> {
         get("/v1/network", network::tell),
         // The organisations' roots have signed these changes, so anyone may submit them.
         Route { trusts_loopback: false, ..post("/v1/network", network::take) },
+        get(Planned::PATH, takeovers::plan),
+        // So has the root these.
+        Route { trusts_loopback: false, ..post(Planned::PATH, takeovers::carry_out) },
     ]
 }
 

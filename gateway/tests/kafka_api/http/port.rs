@@ -85,7 +85,7 @@ fn what_has_no_route_is_told_so() {
 fn orders_are_refused_if_malformed_too_long_or_from_a_web_page() {
     let port = network().acme.http;
     for route in routes().iter().filter(|route| route.method == "POST") {
-        assert_eq!(route.trusts_loopback, route.path != "/v1/network", "{}", route.path);
+        assert_eq!(route.trusts_loopback, !["/v1/network", "/v1/takeovers"].contains(&route.path), "{}", route.path);
         let request = format!("POST {}", route.path);
         assert_eq!(ask(port, &request, "?").status, 400, "{request}");
         let from_page = exchange(connect(port), &request, "Host: localhost\r\nOrigin: http://localhost\r\n", "");

@@ -3,8 +3,9 @@
 use super::frames::{FrameReader, TITLE, decode, read_up_to};
 use super::{Certified, Claim, Head, Section};
 use crate::contract::Topic;
+use crate::epochs::takeover_in;
 use crate::genesis::Genesis;
-use crate::receipt::step::hand_over;
+use crate::receipt::step::{hand_over, take_over};
 use crate::receipt::verify::{Created, Trusted, event, verify_with};
 use crate::receipt::{Event, ParseError, RECEIPT_BYTES_MAX, Story, VerifyError};
 use bytes::Bytes;
@@ -146,6 +147,10 @@ impl Verifier {
 pub(super) fn follow(steps: &[Certified], trusted: &mut Trusted) -> Result<(), VerifyError> {
     steps.iter().try_for_each(|step| {
         let section = format!("the end of epoch {}", step.epoch);
+        let entry = step.extracts.iter().find_map(|extract| extract.entries.first());
+        if let Some(takeover) = entry.and_then(|entry| takeover_in(&entry.transaction, entry.outcome)) {
+            take_over(trusted, takeover).map_err(|reason| error(&section, reason))?;
+        }
         let (certificate, leaf, actor) = only_leaf(step, trusted, &section)?;
         hand_over(trusted, &leaf, actor, &certificate).map_err(|reason| error(&section, reason))
     })

@@ -7,7 +7,7 @@ use crate::genesis::Agreement;
 use crate::receipt::fixture::{change, countersign, member, root, rooted, sign};
 use waybill_types::request::PullRequest;
 use waybill_types::transaction::{Beginning, Founders, Retrieve, SystemChange};
-use waybill_types::{Member, Membership, NodeId, Reconfiguration, Rules, Transaction};
+use waybill_types::{Member, Membership, NodeId, Outcome, Reconfiguration, Rules, Takeover, Transaction};
 
 /// A delivery in the second epoch of a partition that acme orders on node 1. It began with these nodes besides the genesis'.
 fn by_acme(genesis: Genesis, added: Option<Member>) -> Draft {
@@ -195,4 +195,37 @@ fn a_receipt_says_who_ordered_and_who_countersigned_when() {
             "Ordered by acme alone, on one node, then by 4 organisations together (acme, globex, initech, umbrella).";
         assert!(draft.story().explain().contains(said), "{}", draft.story());
     });
+}
+
+#[test]
+fn a_takeover_counts_only_by_the_root_of_the_lost_replicas() {
+    let mut good = by_acme(rooted(), None);
+    let mut system = Chain::system(&rooted());
+    system.execute(START_MS, vec![(1, vec![fixture::create_orders(&[1])])]);
+    let mut orders = Chain::partition(&rooted(), &system, fixture::ORDERS_0);
+    orders.certify(&[0]);
+    let signed_by = |draft: &mut Draft, root_name, change: fn(&mut Takeover)| {
+        let takeover = orders.takeover(root_name, change);
+        let Transaction::TakeOver(step) = &takeover else { unreachable!() };
+        (draft.steps[0].membership, draft.evidence.membership) = (step.membership(), step.membership());
+        draft.steps[0].leaves[0].1.leaf.outcome = Outcome::Appended { base_offset: 0 };
+        draft.steps[0].reissue(0, step.successor.node.0, 1, |vote| *vote = takeover.clone());
+        draft.steps[0].certify(&[0]);
+        draft.evidence.certify(&[0]);
+    };
+    signed_by(&mut good, "acme", |_| {});
+    good.check("valid.taken-over", |draft| {
+        let said = "TAKEN OVER after block 1 by node 5";
+        assert!(
+            draft.story().to_string().contains(said) && draft.story().explain().contains("initech was not waited for")
+        );
+    });
+    good.check("key.takeover-by-another-root", |draft| signed_by(draft, "globex", |_| {}));
+    good.check("key.takeover-by-an-invented-node", |draft| {
+        signed_by(draft, "acme", |it| it.successor = member(7, "acme"))
+    });
+    good.check("statement.takeover-by-a-partner", |draft| {
+        signed_by(draft, "globex", |it| it.successor = member(2, "globex"))
+    });
+    good.check("statement.takeover-not-signed", |draft| signed_by(draft, "forger", |it| it.root = root("acme")));
 }

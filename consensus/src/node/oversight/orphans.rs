@@ -1,0 +1,147 @@
+//! *Orphans*: ledgers of one organisation's replicas, so many of which it has dismissed that no quorum is left.
+//!
+//! Their replicas can announce nothing any more, so whoever keeps such a ledger asks the organisation's nodes until one has
+//! [taken it over](super::takeover). Each side then learns whether the takeover has left certified blocks out.
+
+use super::wire::{Enquiry, Standing};
+use super::{Context, ROUND};
+use crate::node::Services;
+use crate::peers::{CallError, Service};
+use crate::replica::ReplicaHandle;
+use futures_util::stream::{self, StreamExt};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use waybill_ledger::epochs::taken_over;
+use waybill_ledger::evidence::LedgerSource;
+use waybill_ledger::findings::{Check, Finding, Subject};
+use waybill_ledger::roster::Roster;
+use waybill_types::{Certificate, Codec, Header, Height, LedgerId, Membership, NodeId, Takeover};
+
+/// How many ledgers are asked about concurrently.
+pub(super) const LEDGERS_AT_A_TIME: usize = 32;
+
+/// Whether too few of these replicas are left in the network, and one organisation ran them all.
+pub(super) fn are_lost(replicas: &Membership, roster: &Roster) -> bool {
+    let left = replicas.members.iter().filter(|member| roster.member(member.node).is_some());
+    replicas.is_of_one_organisation() && left.count() < replicas.quorum()
+}
+
+/// Our replicas of orphans, each with its lost replicas.
+pub(super) fn all(context: &Context) -> Vec<(ReplicaHandle, Arc<Membership>)> {
+    let (roster, mut orphans) = (context.network.roster(), Vec::new());
+    context.replicas.for_each(|replica| {
+        let lost = replica.reader.membership();
+        if replica.ledger != LedgerId::SYSTEM && are_lost(&lost, &roster) {
+            orphans.push((replica.clone(), lost));
+        }
+    });
+    orphans
+}
+
+pub(super) fn register(context: &Context, services: &Services) {
+    let context = context.clone();
+    services.register_blocking(Service::Standing, move |from, request| {
+        Some(answer(&context, from.node, &Enquiry::from_bytes(&request).ok()?)?.to_bytes())
+    });
+}
+
+pub(super) async fn drive(context: Context) {
+    // Those of which we have the longer history. They cannot follow their successor.
+    let mut stranded = BTreeSet::new();
+    loop {
+        tokio::time::sleep(ROUND).await;
+        if context.network.roster().revision() == 0 {
+            continue;
+        }
+        let mut looks = Vec::new();
+        for (replica, lost) in all(&context).into_iter().filter(|(replica, _)| !stranded.contains(&replica.ledger)) {
+            looks.push(look_for_successor(&context, replica, lost));
+        }
+        let found: Vec<_> = stream::iter(looks).buffer_unordered(LEDGERS_AT_A_TIME).collect().await;
+        stranded.extend(found.into_iter().flatten());
+    }
+}
+
+/// Returns the ledger if it was taken over without blocks that we have.
+async fn look_for_successor(context: &Context, replica: ReplicaHandle, lost: Arc<Membership>) -> Option<LedgerId> {
+    let (roster, responding) = (context.network.roster(), context.responding());
+    let nodes: Vec<NodeId> = roster.nodes_of(&lost.members.first()?.org).iter().map(|node| node.id).collect();
+    for node in nodes.into_iter().filter(|node| responding.contains(node)) {
+        let Ok(Standing { takeover: Some(takeover), .. }) = ask(context, node, &replica, &lost).await else { continue };
+        let is_known = context.network.global().scrutiny().keyring().knows_parties_of(&takeover);
+        if is_known && takeover.follows(replica.cluster, &lost) {
+            if reached(context, &replica)
+                .is_some_and(|ours| report_if_longer(context, &takeover, &ours, context.network.me()))
+            {
+                return Some(replica.ledger);
+            }
+            replica.inbox.fetch_from(node);
+            break;
+        }
+    }
+    None
+}
+
+/// Asks a node how far it has a ledger, and tells it the same.
+pub(super) async fn ask(
+    context: &Context,
+    node: NodeId,
+    replica: &ReplicaHandle,
+    lost: &Membership,
+) -> Result<Standing, CallError> {
+    let enquiry = Enquiry { ledger: replica.ledger, epoch: lost.epoch, reached: reached(context, replica) };
+    context.call(node, Service::Standing, &enquiry).await
+}
+
+fn answer(context: &Context, from: NodeId, Enquiry { ledger, epoch, reached }: &Enquiry) -> Option<Standing> {
+    let replica = context.replicas.get(*ledger).filter(|replica| replica.keeps_it(from))?;
+    let view = context.network.global().view(*ledger);
+    let index = view.leaf_of_epoch(epoch.checked_add(1)?).ok()?;
+    let leaf = index.and_then(|index| view.signed_leaf(index).ok()?);
+    let takeover = leaf.and_then(|signed| taken_over(&signed.leaf).cloned());
+    if let (Some(takeover), Some(theirs)) = (&takeover, reached) {
+        report_if_longer(context, takeover, theirs, from);
+    }
+    Some(Standing {
+        height: replica.reader.latest_certificate().map_or(0, |newest| newest.checkpoint.height),
+        takeover,
+    })
+}
+
+/// Raises an alert if the lost replicas have certified this block of `holder`, and the takeover has left it out.
+fn report_if_longer(
+    context: &Context,
+    takeover: &Takeover,
+    (header, certificate): &(Header, Certificate),
+    holder: NodeId,
+) -> bool {
+    let (checkpoint, last) = (&certificate.checkpoint, &takeover.last);
+    let is_longer = (checkpoint.ledger, checkpoint.epoch.checked_add(1)) == (last.ledger, Some(takeover.epoch))
+        && checkpoint.height > last.height
+        && checkpoint.head == header.hash()
+        && context.signers_of(certificate).is_some();
+    if is_longer {
+        let offsets = match header.next_offset > last.next_offset {
+            true => format!("{} to {}", last.next_offset, header.next_offset - 1),
+            false => "none: the blocks have only evidence about earlier ones".to_owned(),
+        };
+        let finding =
+            Finding::failed(Check::LongerHistory, Subject::Topic).on(last.ledger).with("offsets left out", offsets);
+        let blocks = format!("{} to {}", last.height + 1, header.height);
+        context.findings.raise(finding.with("blocks", blocks).with("kept by node", holder));
+    }
+    is_longer
+}
+
+fn reached(context: &Context, replica: &ReplicaHandle) -> Option<(Header, Certificate)> {
+    let certificate = replica.reader.latest_certificate()?;
+    Some((header_at(context, replica, certificate.checkpoint.height)?, certificate.as_ref().clone()))
+}
+
+/// The header of a block, also if the ledger is cut after it.
+pub(super) fn header_at(context: &Context, replica: &ReplicaHandle, height: Height) -> Option<Header> {
+    replica.reader.header(height).ok()?.or_else(|| {
+        let cuts = [replica.reader.cut().ok()?, context.network.global().cut_of(replica.ledger).ok()?];
+        cuts.iter().flatten().find(|cut| cut.height() == height).map(|cut| cut.header().clone())
+    })
+}

@@ -1,0 +1,227 @@
+//! Makes this node the successor of the lost replicas of [orphans](super::orphans).
+//!
+//! ```text
+//! plan: ask parties and witnesses how far the ledger got -> fetch up to there -> the step -> the root signs it -> carry it out
+//! ```
+//! Each orphan has one possible successor, so that two operators cannot begin two histories.
+
+use super::orphans::{self, LEDGERS_AT_A_TIME};
+use super::{Context, Oversight, registered};
+use crate::replica::ReplicaHandle;
+use futures_util::future::join_all;
+use futures_util::stream::{self, StreamExt};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+use waybill_ledger::contract::Visibility;
+use waybill_ledger::roster::Roster;
+use waybill_types::{Height, LedgerId, Member, Membership, NodeId, OrgId, Signature, Takeover};
+
+/// How long planning or carrying out may take in all. What was fetched meanwhile helps the next attempt.
+const LIMIT: Duration = Duration::from_secs(15);
+/// How long a node may fail to deliver blocks that it claims to have.
+const PATIENCE: Duration = Duration::from_secs(2);
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+
+/// An orphan of our organisation, with the step that its root is to sign.
+pub type Plan = (LedgerId, Result<Takeover, Obstacle>);
+
+/// Why a partition cannot be taken over, and what to do.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Obstacle {
+    /// It is no orphan.
+    #[error("it has enough replicas: only one whose lost nodes are dismissed can be taken over")]
+    NotLost,
+    /// This node is not its successor.
+    #[error("node {0} is its successor: run the command against that node")]
+    OtherSuccessor(NodeId),
+    /// Its rules do not know takeovers.
+    #[error("its replicas were lost before it followed rules 0.3: delete the topic, and create it again")]
+    OldRules,
+    /// Nobody has a certified block of its last epoch's beginning.
+    #[error("no node that answers has a certified copy of it: bring one back, or delete the topic and create it again")]
+    NoCopy,
+    /// A party's node has not said how far it is.
+    #[error("node {0} of {1} has not said how far its copy goes: wait for it, or go on --without {1}")]
+    Unanswered(NodeId, OrgId),
+    /// Another of our nodes has not.
+    #[error("node {0} has not said how far its copy goes: start it, or dismiss it if it is lost too")]
+    SiblingAway(NodeId),
+    /// A node has or has countersigned more than we could fetch.
+    #[error(
+        "{0} knows of block {1}, and only {2} could be fetched: try again, or go on --without {0} and give the rest up"
+    )]
+    Behind(OrgId, Height, Height),
+    /// All nodes have headers beyond what we could fetch.
+    #[error(
+        "the network knows of block {0}, and only {1} could be fetched: try again, bring back a node that has the rest, or delete the \
+         topic and create it again"
+    )]
+    BehindNetwork(Height, Height),
+    /// The signature is not that of our root, or the step is for another node or epoch.
+    #[error("the step is not signed by this organisation's root, or is not the next of this partition")]
+    NotSigned,
+    /// The replica has not carried it out.
+    #[error("its replica is busy or has stopped, or has got more blocks since: try again")]
+    NotCarriedOut,
+}
+
+impl Oversight {
+    /// See [`Node::plan_takeovers`](crate::node::Node::plan_takeovers).
+    pub async fn plan_takeovers(&self, without: &BTreeSet<OrgId>) -> Vec<Plan> {
+        let (deadline, mut plans) = (Instant::now() + LIMIT, Vec::new());
+        for (replica, lost) in orphans::all(&self.context) {
+            if lost.members.iter().all(|member| member.org == *self.context.network.org()) {
+                plans.push(async move { (replica.ledger, self.plan(&replica, &lost, without, deadline).await) });
+            }
+        }
+        stream::iter(plans).buffer_unordered(LEDGERS_AT_A_TIME).collect().await
+    }
+
+    /// See [`Node::take_over`](crate::node::Node::take_over).
+    pub async fn take_over(&self, takeover: Takeover) -> Result<(), Obstacle> {
+        let context = &self.context;
+        let replica = context.replicas.get(takeover.last.ledger).ok_or(Obstacle::NotLost)?;
+        let (successor, lost) = check(context, &replica)?;
+        let root = context.network.roster().part(&successor.org).map(|part| part.org.root_key);
+        if takeover.successor != successor || Some(takeover.root) != root || !takeover.follows(replica.cluster, &lost) {
+            return Err(Obstacle::NotSigned);
+        }
+        let deadline = Instant::now() + LIMIT;
+        while replica.reader.latest_certificate().is_none_or(|newest| newest.checkpoint.epoch < takeover.epoch) {
+            if Instant::now() >= deadline {
+                return Err(Obstacle::NotCarriedOut);
+            }
+            replica.inbox.take_over(takeover.clone());
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        Ok(())
+    }
+
+    async fn plan(
+        &self,
+        replica: &ReplicaHandle,
+        lost: &Membership,
+        without: &BTreeSet<OrgId>,
+        deadline: Instant,
+    ) -> Result<Takeover, Obstacle> {
+        let (context, roster) = (&self.context, self.context.network.roster());
+        let (global, own) = (context.network.global(), context.network.org());
+        check_successor(context, lost, &roster)?;
+        let copies = copies(context, replica, lost).await;
+        let mut sources: Vec<(Height, NodeId)> =
+            copies.iter().filter_map(|(node, height)| Some(((*height)?, *node))).collect();
+        sources.sort_unstable_by(|left, right| right.cmp(left));
+        if global.visibility(replica.ledger) == Visibility::Network {
+            let shared = global.shared_height(replica.ledger);
+            sources.extend(context.responding().into_iter().map(|node| (shared, node)));
+        }
+        for (height, node) in sources {
+            fetch(replica, node, height, deadline).await;
+        }
+
+        let certified = certified(replica);
+        let mut left_out = BTreeSet::new();
+        for (node, height) in copies.into_iter().chain(self.witnessed(replica.ledger).await) {
+            let Some(Member { org, .. }) = roster.member(node) else { continue };
+            match height {
+                Some(height) if height <= certified => {}
+                _ if without.contains(org) && org != own => drop(left_out.insert(org.clone())),
+                Some(height) => return Err(Obstacle::Behind(org.clone(), height, certified)),
+                None if org == own => return Err(Obstacle::SiblingAway(node)),
+                None => return Err(Obstacle::Unanswered(node, org.clone())),
+            }
+        }
+        if global.height(replica.ledger) > certified {
+            return Err(Obstacle::BehindNetwork(global.height(replica.ledger), certified));
+        }
+        // The blocks may have brought later epochs.
+        let (successor, lost) = check(context, replica)?;
+        Ok(Takeover {
+            cluster: replica.cluster,
+            epoch: lost.epoch + 1,
+            root: roster.part(own).ok_or(Obstacle::NotLost)?.org.root_key,
+            successor,
+            certified,
+            last: orphans::header_at(context, replica, replica.reader.executed_height()).ok_or(Obstacle::NoCopy)?,
+            without: left_out.into_iter().collect(),
+            signature: Signature([0; 64]),
+        })
+    }
+
+    /// The heights that other organisations' nodes have countersigned. Only those that respond are asked, and none about a private topic.
+    async fn witnessed(&self, ledger: LedgerId) -> Vec<(NodeId, Option<Height>)> {
+        let network = &self.context.network;
+        let (roster, mut nodes) = (network.roster(), self.context.responding());
+        let is_registered = registered(&network.system(), ledger).is_some();
+        nodes.retain(|node| is_registered && roster.owner(*node) != Some(network.org()));
+        let mut calls = Vec::new();
+        for node in &nodes {
+            calls.push(self.countersigned_by(*node, ledger));
+        }
+        let answers = nodes.into_iter().zip(join_all(calls).await);
+        answers.filter_map(|(node, signed)| Some((node, Some(signed.ok()??.certificate.checkpoint.height)))).collect()
+    }
+}
+
+/// This node as the successor, and the lost replicas, if our copy of the ledger can be taken over as it is.
+fn check(context: &Context, replica: &ReplicaHandle) -> Result<(Member, Arc<Membership>), Obstacle> {
+    let (terms, roster) = (replica.reader.terms(), context.network.roster());
+    let lost = terms.current();
+    if !orphans::are_lost(&lost.membership, &roster) {
+        return Err(Obstacle::NotLost);
+    }
+    let successor = check_successor(context, &lost.membership, &roster)?;
+    if certified(replica) < lost.base.max(1) {
+        return Err(Obstacle::NoCopy);
+    }
+    if !replica.reader.rules().is_some_and(|rules| rules.know_takeovers()) {
+        return Err(Obstacle::OldRules);
+    }
+    Ok((successor, lost.membership.clone()))
+}
+
+/// The successor is a replica that is left, since it may have blocks that nobody has certified. Otherwise it is the organisation's
+/// node with the lowest number.
+fn check_successor(context: &Context, lost: &Membership, roster: &Roster) -> Result<Member, Obstacle> {
+    let nodes = lost.members.first().into_iter().flat_map(|member| roster.nodes_of(&member.org));
+    match nodes.min_by_key(|node| (lost.index_of(node.id).is_none(), node.id)) {
+        Some(node) if node.id == context.network.me() => Ok(node.member()),
+        Some(node) => Err(Obstacle::OtherSuccessor(node.id)),
+        None => Err(Obstacle::NotLost),
+    }
+}
+
+/// How far each other node that keeps the ledger says that it has it. Nobody gains by naming too high a block: it must then deliver it,
+/// or be named as left out.
+async fn copies(context: &Context, replica: &ReplicaHandle, lost: &Membership) -> BTreeMap<NodeId, Option<Height>> {
+    let (roster, responding) = (context.network.roster(), context.responding());
+    let mut calls = Vec::new();
+    for node in roster.members().iter().map(|member| member.node) {
+        if node != context.network.me() && replica.keeps_it(node) {
+            let responds = responding.contains(&node);
+            calls.push(async move {
+                let standing = if responds { orphans::ask(context, node, replica, lost).await.ok() } else { None };
+                (node, standing.map(|standing| standing.height))
+            });
+        }
+    }
+    join_all(calls).await.into_iter().collect()
+}
+
+/// Fetches from a node up to a height, for as long as that brings blocks.
+async fn fetch(replica: &ReplicaHandle, node: NodeId, height: Height, deadline: Instant) {
+    let (mut reached, mut since) = (certified(replica), Instant::now());
+    while reached < height && Instant::now() < deadline.min(since + PATIENCE) {
+        replica.inbox.fetch_from(node);
+        tokio::time::sleep(LOOK_EVERY).await;
+        if certified(replica) > reached {
+            (reached, since) = (certified(replica), Instant::now());
+        }
+    }
+}
+
+fn certified(replica: &ReplicaHandle) -> Height {
+    replica.reader.latest_certificate().map_or(0, |newest| newest.checkpoint.height)
+}

@@ -1,0 +1,70 @@
+//! The two halves of `waybill network take-over`: the steps for the root to sign, and the signed steps.
+
+use super::call::Call;
+use super::reply::{Refused, Reply, json};
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use waybill_node::ledgers::Ledgers;
+use waybill_types::{Codec, LedgerId, OrgId, Takeover, hex};
+
+/// Enough for the steps of 20,000 partitions.
+const BODY_BYTES_MAX: usize = 16 << 20;
+
+/// A partition whose replicas are lost. A GET lists them, a POST of a list of signed steps answers with the same.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Planned {
+    /// The topic's name.
+    pub topic: String,
+    /// The partition.
+    pub partition: u32,
+    /// The encoded [`Takeover`] in hexadecimal, or why it cannot be taken over.
+    pub step: Result<String, String>,
+}
+
+impl Planned {
+    /// The route. Its query is `without=ORG,ORG`, or empty.
+    pub const PATH: &str = "/v1/takeovers";
+
+    fn new(ledgers: &Ledgers, ledger: LedgerId, step: Result<Takeover, impl ToString>) -> Self {
+        let topic =
+            ledgers.system().topic(ledger.topic).map_or_else(|| ledger.topic.to_string(), |topic| topic.name.clone());
+        let step = step.map(|step| hex::encode(&step.to_bytes())).map_err(|obstacle| obstacle.to_string());
+        Planned { topic, partition: ledger.partition, step }
+    }
+
+    /// Decodes a step.
+    pub fn decode(step: &str) -> Result<Takeover, String> {
+        let bytes = hex::decode(step).ok_or("a takeover's step is not hexadecimal")?;
+        Takeover::from_bytes(&bytes.into()).map_err(|error| format!("a takeover's step is damaged: {error}"))
+    }
+}
+
+pub(super) async fn plan(call: Call) -> Reply {
+    let (ledgers, query) = (call.ledgers(), call.query());
+    let names = query.strip_prefix("without=").or(query.is_empty().then_some(""));
+    let names = names.ok_or_else(|| Refused::bad_request("the only parameter is without=ORG,ORG"))?;
+    let roster = ledgers.consensus.roster();
+    let partner = |name: &str| -> Result<OrgId, Refused> {
+        let found = roster.organisations().find(|org| org.as_str() == name && **org != ledgers.org);
+        found.cloned().ok_or_else(|| Refused::bad_request(format!("{name} is not another organisation of the network")))
+    };
+    let without = names.split(',').filter(|name| !name.is_empty()).map(partner).collect::<Result<_, _>>()?;
+    let plans = ledgers.consensus.plan_takeovers(without).await;
+    let mut planned: Vec<_> = plans.into_iter().map(|(ledger, step)| Planned::new(ledgers, ledger, step)).collect();
+    planned.sort_by(|left, right| (&left.topic, left.partition).cmp(&(&right.topic, right.partition)));
+    json(&planned)
+}
+
+pub(super) async fn carry_out(mut call: Call) -> Reply {
+    let body = call.read(BODY_BYTES_MAX, "too many takeovers in one request").await?;
+    let steps: Vec<String> = serde_json::from_slice(&body).map_err(Refused::bad_request)?;
+    let (ledgers, mut under_way) = (call.ledgers(), Vec::new());
+    for step in steps {
+        let step = Planned::decode(&step).map_err(Refused::bad_request)?;
+        under_way.push(async move {
+            let done = ledgers.consensus.take_over(step.clone()).await;
+            Planned::new(ledgers, step.last.ledger, done.map(|()| step))
+        });
+    }
+    json(&join_all(under_way).await)
+}

@@ -1,0 +1,74 @@
+//! `waybill network take-over`: the organisation's root signs that a node continues the partitions of lost ones.
+
+use super::client::{Preferred, get_text, post};
+use super::node::organisation;
+use super::{NodeArguments, Reason};
+use std::path::PathBuf;
+use waybill_admin::http::Planned;
+use waybill_gateway::credentials::Root;
+use waybill_types::{Codec, Takeover, hex};
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Arguments {
+    /// The root's directory. Without it, the command only shows what it would do.
+    #[arg(long, value_name = "DIR")]
+    root: Option<PathBuf>,
+    /// Do not wait for this organisation. If it has later blocks, they are given up, and its nodes cannot follow these partitions
+    /// any more. May be repeated.
+    #[arg(long, value_name = "ORG")]
+    without: Vec<String>,
+    #[command(flatten)]
+    node: NodeArguments,
+}
+
+pub(super) fn run(Arguments { root, without, node }: &Arguments) -> Result<(), Reason> {
+    let root = root.as_deref().map(Root::load).transpose().map_err(|error| error.to_string())?;
+    without.iter().try_for_each(|name| organisation(name).map(drop))?;
+    let (address, runtime) = (node.address(Preferred::Trader)?, super::runtime()?);
+    let parse =
+        |text: String| serde_json::from_str::<Vec<Planned>>(&text).map_err(|error| format!("{address}: {error}"));
+    let path = format!("{}?without={}", Planned::PATH, without.join(","));
+    let mut planned = parse(runtime.block_on(get_text(&address, &path))?.map_err(|(_, reason)| reason)?)?;
+    if planned.is_empty() {
+        return super::say(format_args!(
+            "Nothing to take over: no partition of this organisation has lost its quorum to dismissed nodes. If nodes are lost, dismiss them first."
+        ));
+    }
+    if let Some(root) = &root {
+        let steps = planned.iter().flat_map(|planned| &planned.step).map(|step| sign(root, step));
+        let steps = serde_json::json!(steps.collect::<Result<Vec<_>, _>>()?).to_string();
+        planned.retain(|planned| planned.step.is_err());
+        planned.splice(0..0, parse(runtime.block_on(post(&address, Planned::PATH, steps))?)?);
+    }
+    for Planned { topic, partition, step } in &planned {
+        let outcome = match step {
+            Ok(step) => describe(&Planned::decode(step)?, if root.is_some() { "is" } else { "can be" }),
+            Err(obstacle) => format!("is NOT taken over: {obstacle}"),
+        };
+        super::say(format_args!("{topic}, partition {partition}, {outcome}"))?;
+    }
+    match planned.iter().filter(|planned| planned.step.is_err()).count() {
+        0 => Ok(()),
+        left => Err(format!("{left} partition(s) cannot be taken over yet")),
+    }
+}
+
+fn sign(root: &Root, step: &str) -> Result<String, Reason> {
+    let (mut takeover, org) = (Planned::decode(step)?, &root.part().org);
+    if (&takeover.successor.org, takeover.root) != (&org.id, org.root_key) {
+        return Err(format!("this is not the current root of {}: check --root and --node", takeover.successor.org));
+    }
+    takeover.signature = root.sign(&takeover.signed().0);
+    Ok(hex::encode(&takeover.to_bytes()))
+}
+
+fn describe(takeover: &Takeover, verb: &str) -> String {
+    let (node, gap) = (takeover.successor.node, takeover.gap());
+    let without: Vec<_> = takeover.without.iter().map(|org| format!(", without {org}")).collect();
+    format!(
+        "{verb} taken over by node {node}{}: offsets {} to {} are skipped",
+        without.concat(),
+        gap.start(),
+        gap.end()
+    )
+}

@@ -1,0 +1,165 @@
+//! Acme's node 5 takes a partition over from its node 1: in commands, snapshots, cuts and receipts, and on a learner.
+
+use super::*;
+use crate::partition::{VerifyError, verify_range};
+use crate::receipt::fixture::{advance, anchored, member, rooted};
+use crate::receipt::{stories, verify};
+use waybill_types::takeover::GAP;
+use waybill_types::{Offset, Rejection, Takeover};
+
+/// The first offset after the gap in [`taken_over`].
+const NEXT: Offset = 3 + GAP as Offset;
+
+/// The system ledger, and the partition with two records in its certified block 2.
+fn lost(visibility: &str) -> (Chain, Chain) {
+    let (mut system, mut create) = (Chain::system(&rooted()), fixture::create_orders(&[1]));
+    if let Transaction::System(SystemChange::CreateTopic(create)) = &mut create {
+        create.settings.push(("waybill.visibility".into(), visibility.into()));
+    }
+    assert_eq!(system.execute(START_MS, vec![(1, vec![create])]), [Outcome::Recorded]);
+    system.certify(&[0, 1, 2]);
+    let mut orders = Chain::partition(&rooted(), &system, ORDERS_0);
+    orders.execute(START_MS, vec![(1, vec![send(1, 2)])]);
+    orders.certify(&[0]);
+    (system, orders)
+}
+
+/// A third record that node 1 has not certified, the takeover, and a fourth record.
+fn taken_over(orders: &mut Chain, root: &str, change: impl FnOnce(&mut Takeover)) -> Outcome {
+    orders.execute(START_MS, vec![(1, vec![send(1, 1)])]);
+    let outcome = orders.execute(START_MS, vec![(5, vec![orders.takeover(root, change)])])[0];
+    orders.certify(&[0]);
+    orders.execute(START_MS, vec![(5, vec![send(5, 1)])]);
+    orders.certify(&[0]);
+    outcome
+}
+
+/// The blocks of each certificate.
+fn ranges(chain: &Chain) -> Vec<Anchor> {
+    let mut from = 0;
+    let range = |certificate: &Certificate| {
+        let to = certificate.checkpoint.height as usize;
+        anchor(chain, std::mem::replace(&mut from, to), to, certificate)
+    };
+    chain.certificates.iter().map(range).collect()
+}
+
+fn copy_of(global: &GlobalLedger) -> GlobalLedger {
+    let (mut snapshot, copy) = (Vec::new(), open(&Archive::temporary(), &rooted()));
+    global.write_snapshot(&mut snapshot).unwrap();
+    copy.install_snapshot(&mut snapshot.as_slice()).unwrap();
+    copy
+}
+
+#[test]
+fn receipts_from_both_sides_of_the_gap_verify_also_after_a_cut() {
+    let (system, mut orders) = lost("network");
+    assert_eq!(taken_over(&mut orders, "acme", |_| {}), Outcome::Appended { base_offset: 3 });
+    let global = copy_of(&anchored(Archive::temporary(), &[&system, &orders]));
+    assert_eq!(global.membership_of(ORDERS_0).unwrap().members, [member(5, "acme")]);
+    let takeovers = |global: &GlobalLedger, offset| {
+        let receipt = export(&rooted(), &global.view(LedgerId::SYSTEM), &global.view(ORDERS_0), "orders", offset);
+        let story = verify(&receipt.unwrap().to_text(), &rooted()).unwrap();
+        let file = fixture::bundle(global, offset..=offset);
+        assert_eq!(stories(&file[..], &rooted()).unwrap().next().unwrap().unwrap(), story);
+        story.handovers.iter().filter_map(|step| Some(step.takeover.as_ref()?.gap())).collect::<Vec<_>>()
+    };
+    assert_eq!([1, 2, NEXT].map(|offset| takeovers(&global, offset)), [vec![], vec![3..=NEXT - 1], vec![3..=NEXT - 1]]);
+    let all = stories(&fixture::bundle(&global, 0..=Offset::MAX)[..], &rooted()).unwrap().count();
+    assert_eq!(all, 3);
+
+    assert_eq!(orders.execute(START_MS, vec![(5, vec![advance(NEXT)])]), [Outcome::Recorded]);
+    orders.certify(&[0]);
+    assert_eq!(apply(&global, 9, ranges(&orders).last().unwrap()), Answer::Anchored(6));
+    while global.cut(ORDERS_0, &org("globex"), CutLimits { time_ms: u64::MAX, offset: Offset::MAX }).unwrap() {}
+    let copy = copy_of(&global);
+    assert_eq!((copy.cut_at(ORDERS_0).next_offset, takeovers(&copy, NEXT).len()), (NEXT, 1));
+}
+
+#[test]
+fn a_learner_follows_and_has_the_gap_as_one_entry() {
+    let (system, mut orders) = lost("network");
+    let global = anchored(Archive::temporary(), &[&system]);
+    taken_over(&mut orders, "acme", |_| {});
+    let (network, first) = (rooted().network_id(), orders.membership.clone());
+    let (mut learner, reader) =
+        Partition::open(Archive::temporary(), network, ORDERS_0, orders.cluster, first, 128).unwrap();
+    for (at, Anchor { blocks, certificate, .. }) in ranges(&orders).into_iter().enumerate() {
+        let (tip, orderers) = (learner.tip(), learner.membership());
+        global.scrutiny().verify_range(tip, &blocks, &certificate, orderers).unwrap();
+        let without_roots = verify_range(tip, &blocks, &certificate, orderers).err();
+        assert_eq!(without_roots, (at == 1).then_some(VerifyError::NotTakenOver(3)));
+        for block in blocks {
+            learner.apply(block.header.height, block.body).unwrap();
+        }
+        learner.certified(&certificate).unwrap();
+    }
+    let entries = reader.entries(2, 9).unwrap();
+    let entries = entries.iter().map(|entry| (entry.base_offset, entry.last_offset(), entry.is_marker()));
+    assert_eq!(entries.collect::<Vec<_>>(), [(2, 2, false), (3, NEXT - 1, true), (NEXT, NEXT, false)]);
+    assert_eq!(reader.leaf_of_epoch(2).unwrap(), orders.leaf_of_epoch(2).unwrap());
+}
+
+#[test]
+fn a_takeover_needs_its_root_and_cannot_roll_back() {
+    let answer = |root, change: fn(&mut Takeover)| {
+        let (system, mut orders) = lost("network");
+        let global = anchored(Archive::temporary(), &[&system, &orders]);
+        assert!(matches!(taken_over(&mut orders, root, change), Outcome::Appended { .. }));
+        reason(apply(&global, 3, &ranges(&orders)[1]))
+    };
+    assert_eq!(answer("globex", |_| {}), (2, Reason::Unproved));
+    assert_eq!(answer("acme", |step| step.last.body = Digest::ZERO), (2, Reason::Unproved), "another history");
+    assert_eq!(answer("acme", |step| step.certified = 3), (2, Reason::Unproved), "a certificate that nobody has");
+
+    let ((system, mut longer), (_, mut shorter)) = (lost("network"), lost("network"));
+    longer.execute(START_MS, vec![(1, vec![send(1, 9)])]);
+    longer.certify(&[0]);
+    taken_over(&mut shorter, "acme", |_| {});
+    let global = anchored(Archive::temporary(), &[&system, &longer]);
+    assert_eq!(reason(apply(&global, 3, &ranges(&shorter)[1])), (3, Reason::Conflict));
+
+    let changes: [fn(&mut Takeover); 4] = [
+        |it| it.epoch += 1,
+        |it| it.last.height += 1,
+        |it| it.successor.node.0 += 1,
+        |it| it.root = fixture::root("x"),
+    ];
+    for change in changes {
+        assert_eq!(taken_over(&mut lost("network").1, "acme", change), Outcome::Rejected(Rejection::Invalid));
+    }
+    let (_, mut by_four) = story(&rooted());
+    assert_eq!(taken_over_at_once(&mut by_four), Outcome::Rejected(Rejection::Invalid), "others order it too");
+    assert!(!Rules::NEWEST.allow(&by_four.takeover("acme", |_| {})), "replicas never order one");
+}
+
+fn taken_over_at_once(orders: &mut Chain) -> Outcome {
+    orders.execute(START_MS, vec![(5, vec![orders.takeover("acme", |_| {})])])[0]
+}
+
+#[test]
+fn outsiders_follow_the_headers_also_past_an_epoch_without_blocks() {
+    let (system, mut orders) = lost("parties");
+    orders.vote(START_MS, &[1], &[member(6, "acme")]);
+    orders.certify(&[0]);
+    assert_eq!(taken_over_at_once(&mut orders), Outcome::Appended { base_offset: 2 });
+    orders.certify(&[0]);
+    let [successor, late_party] = [(); 2].map(|()| anchored(Archive::temporary(), &[&system]));
+    ranges(&orders).iter().for_each(|range| assert!(successor.feed(range).unwrap().is_ok()));
+    let mut successions = 0;
+    while successor.has_unshared(ORDERS_0).unwrap() {
+        let command = successor.next_command(ORDERS_0, successor.shared_height(ORDERS_0)).unwrap().unwrap();
+        successions += usize::from(matches!(command, Command::Succession(_)));
+        for global in [&successor, &late_party] {
+            let answer = Answer::from_bytes(&global.apply(&[], &command.to_bytes()).unwrap()).unwrap();
+            assert!(matches!(answer, Answer::Anchored(_)), "{answer:?}");
+        }
+    }
+    assert_eq!(successions, 2);
+    for outsider in [&copy_of(&successor), &copy_of(&late_party), &late_party] {
+        assert_eq!((outsider.height(ORDERS_0), outsider.whole_height(ORDERS_0)), (4, 0));
+        assert_eq!(outsider.terms_of(ORDERS_0), successor.terms_of(ORDERS_0));
+    }
+    ranges(&orders).iter().for_each(|range| assert!(late_party.feed(range).unwrap().is_ok()));
+    assert_eq!(late_party.head(ORDERS_0), successor.head(ORDERS_0));
+}
