@@ -18,6 +18,9 @@ use waybill_compat_tests::wait::{LIMIT, eventually};
 use crate::report::{Rate, Window};
 use crate::scenarios::Production;
 
+/// How long each of some records took.
+pub type Times = Vec<Duration>;
+
 /// Where a load goes.
 #[derive(Clone, Copy)]
 pub struct Target<'a> {
@@ -254,16 +257,74 @@ pub fn produce_paced(target: Target, pace: Pace, timing: Timing, clock: Instant)
     (times, rate)
 }
 
-/// Times of a thousand records a second: until acknowledged at `from`, and until read at the broker `to`.
-pub fn latency(from: Target, to: &str, timing: Timing) -> (Vec<Duration>, Vec<Duration>) {
+/// Times of a thousand records a second: until acknowledged at `from`, and until read at a broker, which has them in this topic.
+pub fn latency(from: Target, (to, topic): (&str, &str), timing: Timing) -> (Times, Times) {
     let (pace, clock) = (Pace { per_second: 1_000, unbatched: false }, Instant::now());
     let skipped = pace.records_in(timing.warm_up);
-    let consumer = reader(to, from.topic, &[0]);
+    let consumer = reader(to, topic, &[0]);
+    // A reader that is not ready yet would add its start to the times.
+    while next_record(&consumer, true).is_some() {}
     thread::scope(|scope| {
         let reading = scope.spawn(|| read_times(&consumer, &clock, skipped + pace.records_in(timing.length)));
         let (produced, _) = produce_paced(from, pace, timing, clock);
         (produced, reading.join().expect("the reader").split_off(skipped))
     })
+}
+
+/// The same times by partition, with one record under way at a time and a pause after each.
+pub fn one_by_one(from: Target, (to, topic): (&str, &str), timing: Timing) -> (Vec<Times>, Vec<Times>) {
+    const PAUSE: Duration = Duration::from_millis(50);
+    let config = config(from.broker, &[("linger.ms", "0"), ("acks", "all"), ("socket.nagle.disable", "true")]);
+    let producer: ThreadedProducer<Timed> =
+        config.create_with_context(Timed::default()).expect("a producer's configuration");
+    let (partitions, value): (Vec<_>, _) = ((0..from.partitions).collect(), incompressible(1_024));
+    let consumer = reader_with(to, topic, &partitions, &[("fetch.wait.max.ms", "500")]);
+    let send = |&partition: &i32| {
+        let (sent, timed) = (Instant::now(), producer.context());
+        let record = BaseRecord::<(), [u8], _>::with_opaque_to(from.topic, Box::new(sent));
+        producer.send(record.partition(partition).payload(&value)).map_err(|(error, _)| error).expect("sent");
+        while next_record(&consumer, false) != Some(value.len()) {}
+        let arrived = sent.elapsed();
+        let acknowledged = eventually("an acknowledgement", LIMIT, || timed.took.lock().expect("a lock").pop());
+        timed.acknowledged.count();
+        thread::sleep(PAUSE);
+        (acknowledged, arrived)
+    };
+    let send_for = |time| {
+        let (started, mut times) = (Instant::now(), vec![(Times::new(), Times::new()); partitions.len()]);
+        while times[0].0.is_empty() || started.elapsed() < time {
+            times.iter_mut().zip(&partitions).for_each(|(times, partition)| times.extend([send(partition)]));
+        }
+        times
+    };
+    send_for(timing.warm_up);
+    send_for(timing.length).into_iter().unzip()
+}
+
+/// Reads up to so many records that are not empty from partition 0, for at most `limit` after the first. Returns how many came, and
+/// the time since the first.
+pub fn read_for(broker: &str, topic: &str, records: usize, limit: Duration) -> (usize, Duration) {
+    let consumer = reader_with(broker, topic, &[0], &[("fetch.queue.backoff.ms", "1")]);
+    let (mut read, mut first) = (0, None::<Instant>);
+    while read < records && first.is_none_or(|first| first.elapsed() < limit) {
+        if next_record(&consumer, false) != Some(0) {
+            first.get_or_insert_with(Instant::now);
+            read += 1;
+        }
+    }
+    (read, first.map_or(Duration::ZERO, |first| first.elapsed()))
+}
+
+/// The size of the next record. None if the partition ends first, and the caller `stops_at_end`.
+fn next_record(consumer: &BaseConsumer, stops_at_end: bool) -> Option<usize> {
+    let started = Instant::now();
+    loop {
+        match consumer.poll(Duration::from_millis(100)) {
+            Some(Ok(message)) => return Some(message.payload_len()),
+            Some(Err(KafkaError::PartitionEOF(_))) if stops_at_end => return None,
+            other => assert!(started.elapsed() < LIMIT, "no record has come: {other:?}"),
+        }
+    }
 }
 
 /// How old each record is when it is read; each carries the time of its making.
@@ -272,7 +333,7 @@ fn read_times(consumer: &BaseConsumer, clock: &Instant, total: usize) -> Vec<Dur
     let mut last = Instant::now();
     while times.len() < total {
         match consumer.poll(Duration::from_millis(100)) {
-            Some(Ok(message)) => {
+            Some(Ok(message)) if message.payload_len() > 0 => {
                 let value = message.payload().and_then(|value| value.first_chunk()).expect("a time in each record");
                 times.push(clock.elapsed().saturating_sub(Duration::from_nanos(u64::from_le_bytes(*value))));
                 last = Instant::now();

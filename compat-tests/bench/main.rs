@@ -18,10 +18,13 @@
 //!
 //! `--balance` compares the values of `load.policy` in a network with slow nodes: see [`balance`].
 //!
+//! `--distance 80` measures with so many milliseconds of round trip between organisations: see [`distance`].
+//!
 //! `--against kafka` compares with Apache Kafka instead, and `--against PATH` with another build of `waybill`: see [`against`].
 
 mod against;
 mod balance;
+mod distance;
 mod load;
 mod options;
 mod report;
@@ -51,6 +54,11 @@ fn main() {
     }
     if options.balance {
         return balance::compare(&options);
+    }
+    if let Some(round_trip) = options.distance {
+        let table = distance::measure(round_trip, &options).unwrap_or_else(|reason| fail(&reason));
+        println!("{table}");
+        return write(options.json.as_deref(), || table.to_json());
     }
     if options.sizing {
         return sizing::measure();
@@ -116,7 +124,7 @@ fn measure(options: &Options) -> Report {
     }
     if wanted("latency") {
         create_topic(acme, "latency", 1, &[]).expect("a topic");
-        let (produced, end_to_end) = latency(target(acme, "latency"), globex, timing);
+        let (produced, end_to_end) = latency(target(acme, "latency"), (globex, "latency"), timing);
         report.latency("latency-produce-1000/s", produced);
         report.latency("latency-end-to-end-1000/s", end_to_end);
     }
@@ -144,7 +152,8 @@ fn measure_sealing(network: &Network<'_>, name: &str, sealing: &str, timing: Tim
         report.rate(&format!("{topic}-consume"), consume(target(globex)));
     }
     create(name);
-    let (produced, end_to_end) = latency(Target { broker: acme, pids, topic: name, partitions: 1 }, globex, timing);
+    let (produced, end_to_end) =
+        latency(Target { broker: acme, pids, topic: name, partitions: 1 }, (globex, name), timing);
     report.latency(&format!("{name}-produce"), produced);
     report.latency(&format!("{name}-end-to-end"), end_to_end);
 }

@@ -13,7 +13,7 @@ use crate::starts::History;
 /// What is printed after a mistake.
 pub const USAGE: &str = "usage: bench [--seconds N] [--short] [--only WORD,...] [--json FILE]
              [--against kafka|PATH [--rounds N] [--plot FILE] [--three-nodes]] [--starts GB:BATCHES,...] [--soak GB]
-             [--balance [--pause-ms N]] [--sizing]";
+             [--balance [--pause-ms N]] [--sizing] [--distance MS [--loss PERCENT] [--backlog-mb N] [--minutes N]]";
 
 const WARM_UP_MAX: Duration = Duration::from_secs(3);
 
@@ -41,6 +41,12 @@ pub struct Options {
     pause: Option<Duration>,
     /// Whether disk, memory and traffic are measured.
     pub sizing: bool,
+    /// The round trip between organisations.
+    pub distance: Option<Duration>,
+    /// The share of the packets between them that is lost.
+    pub loss: f64,
+    backlog_megabytes: Option<NonZeroUsize>,
+    load_length: Option<Duration>,
     length: Option<Duration>,
     rounds: Option<NonZeroUsize>,
 }
@@ -62,6 +68,21 @@ impl Options {
                     options.length =
                         Some(length.filter(|length| !length.is_zero()).ok_or("--seconds must be above 0")?);
                 }
+                "--distance" => {
+                    let ms = Some(parsed(&flag, &value()?)?).filter(|ms| *ms <= 2_000);
+                    options.distance = Some(Duration::from_millis(ms.ok_or("--distance must be at most 2000")?));
+                }
+                "--loss" => {
+                    let percent =
+                        Some(parsed::<f64>(&flag, &value()?)?).filter(|percent| (0.0..=20.0).contains(percent));
+                    options.loss = percent.ok_or("--loss is a percentage from 0 to 20")? / 100.0;
+                }
+                "--backlog-mb" => options.backlog_megabytes = Some(parsed(&flag, &value()?)?),
+                "--minutes" => {
+                    let length = Duration::try_from_secs_f64(parsed::<f64>(&flag, &value()?)? * 60.0).ok();
+                    options.load_length =
+                        Some(length.filter(|length| !length.is_zero()).ok_or("--minutes must be above 0")?);
+                }
                 "--rounds" => options.rounds = Some(parsed(&flag, &value()?)?),
                 "--only" => options.only = value()?.split_terminator(',').map(String::from).collect(),
                 "--json" => options.json = Some(value()?.into()),
@@ -80,6 +101,10 @@ impl Options {
         }
         if !options.balance && options.pause.is_some() {
             return Err("--pause-ms needs --balance".into());
+        }
+        let is_far = options.loss > 0.0 || options.backlog_megabytes.is_some() || options.load_length.is_some();
+        if is_far && options.distance.is_none() {
+            return Err("--loss, --backlog-mb and --minutes need --distance".into());
         }
         Ok(options)
     }
@@ -103,6 +128,16 @@ impl Options {
     /// How long each sender of `--balance` pauses between batches.
     pub fn pause(&self) -> Duration {
         self.pause.unwrap_or(Duration::from_millis(100))
+    }
+
+    /// The size of the backlog at a distance.
+    pub fn backlog_megabytes(&self) -> usize {
+        self.backlog_megabytes.map_or(if self.short { 100 } else { 1_000 }, NonZeroUsize::get)
+    }
+
+    /// For how long view changes are counted at each distance.
+    pub fn load_length(&self) -> Duration {
+        self.load_length.unwrap_or(Duration::from_secs(if self.short { 10 } else { 600 }))
     }
 
     /// How often each system does each workload.

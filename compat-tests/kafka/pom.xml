@@ -4,7 +4,7 @@
          xsi:schemaLocation="http://maven.apache.org/POM/4.0.0 https://maven.apache.org/xsd/maven-4.0.0.xsd">
   <modelVersion>4.0.0</modelVersion>
 
-  <!-- The broker and the tools of Apache Kafka, with the logger of its distribution, for the benchmark:
+  <!-- The broker, the tools and MirrorMaker of Apache Kafka, with the logger of its distribution, for the benchmark:
        `mvn package` leaves them and all that they need in target/dependency. -->
   <groupId>waybill.compat</groupId>
   <artifactId>kafka</artifactId>
@@ -25,6 +25,11 @@
     <dependency>
       <groupId>org.apache.kafka</groupId>
       <artifactId>kafka-tools</artifactId>
+      <version>${kafka.version}</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.kafka</groupId>
+      <artifactId>connect-mirror</artifactId>
       <version>${kafka.version}</version>
     </dependency>
     <dependency>

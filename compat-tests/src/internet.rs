@@ -7,11 +7,13 @@
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
+use crate::detour::{Conditions, Detour};
 use crate::network::ORGANISATIONS;
 use crate::wait::LIMIT;
-use crate::{binary, command, detour, turn};
+use crate::{binary, command, turn};
 
 /// Set when the process has re-executed itself in the namespaces.
 const INSIDE: &str = "WAYBILL_TEST_INSIDE";
@@ -24,21 +26,16 @@ const DETOUR: &str = "101";
 
 /// The router.
 #[derive(Debug)]
-pub struct Internet(());
+pub struct Internet(OnceLock<Detour>);
 
 /// Runs a story in an internet of its own. `test` is the ignored test's name as `--exact` wants it.
 pub fn story(test: &str, story: impl FnOnce(&Internet)) {
     if std::env::var_os(INSIDE).is_some() {
         return story(&Internet::new());
     }
-    command::require(&["ip", "-V"], "iproute2");
-    command::require(&["unshare", "--map-root-user", "--net", "true"], "root, or user namespaces");
     let _turn = turn::take();
-    let mut again = Command::new("unshare");
-    // Root inside a user namespace is enough, and needs no privileges.
-    again.args(["--map-root-user", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]);
-    again.arg(std::env::current_exe().expect("a running test")).args(["--ignored", "--exact", test, "--nocapture"]);
-    again.env(INSIDE, "yes").env("WAYBILL_BIN", binary::waybill());
+    let mut again = this_program_inside();
+    again.args(["--ignored", "--exact", test, "--nocapture"]);
     let ended = command::run(&mut again, b"", STORY_LIMIT);
     // Reports often show only the first line of a failure.
     let reason: Vec<&str> = ended.stderr.lines().skip_while(|line| !line.contains("panicked at")).take(2).collect();
@@ -46,6 +43,26 @@ pub fn story(test: &str, story: impl FnOnce(&Internet)) {
     let ended = ended.expect_success(&reason);
     print!("{}", ended.text());
     assert!(ended.text().contains("test result: ok. 1 passed"), "no test is called {test}");
+}
+
+/// Gives a whole program an internet of its own. It runs again from its beginning there, and only that run returns from this call.
+pub fn enter() -> Internet {
+    if std::env::var_os(INSIDE).is_some() {
+        return Internet::new();
+    }
+    let ended = this_program_inside().args(std::env::args_os().skip(1)).status().expect("unshare starts");
+    std::process::exit(ended.code().unwrap_or(1))
+}
+
+fn this_program_inside() -> Command {
+    command::require(&["ip", "-V"], "iproute2");
+    command::require(&["unshare", "--map-root-user", "--net", "true"], "root, or user namespaces");
+    let mut again = Command::new("unshare");
+    // Root inside a user namespace is enough, and needs no privileges.
+    again.args(["--map-root-user", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]);
+    again.arg(std::env::current_exe().expect("a running program"));
+    again.env(INSIDE, "yes").env("WAYBILL_BIN", binary::waybill());
+    again
 }
 
 /// An organisation's machine.
@@ -85,7 +102,7 @@ impl Internet {
             ];
             cable.iter().for_each(|words| ip(words));
         }
-        Internet(())
+        Internet(OnceLock::new())
     }
 
     /// Silently drops everything that one organisation sends to another.
@@ -101,11 +118,17 @@ impl Internet {
         }
     }
 
-    /// From now on, delays every packet between organisations and drops one in `one_lost_in`.
-    pub fn slow_down(&self, delay: Duration, one_lost_in: u32) {
-        detour::open("detour", delay, one_lost_in);
-        ip("link set detour up");
-        ip(&format!("route add default dev detour table {DETOUR}"));
+    /// From now on, every packet between organisations meets these conditions.
+    pub fn slow_down(&self, conditions: Conditions) {
+        let detour = self.0.get_or_init(|| {
+            let detour = Detour::open("detour");
+            // The default queue would drop packets of a burst whenever the device's thread waits for a processor.
+            ip("link set detour up txqueuelen 20000");
+            ip(&format!("route add default dev detour table {DETOUR}"));
+            detour
+        });
+        detour.set(conditions);
+        remove_rules(DETOUR);
         for name in ORGANISATIONS {
             ip(&format!("rule add pref {DETOUR} iif {name} lookup {DETOUR}"));
         }
@@ -122,10 +145,12 @@ impl Internet {
 
     /// Restores normal connectivity.
     pub fn heal(&self) {
-        for rules in [CUT, DETOUR] {
-            while command::run(Command::new("ip").args(["rule", "del", "pref", rules]), b"", LIMIT).status.success() {}
-        }
+        [CUT, DETOUR].into_iter().for_each(remove_rules);
     }
+}
+
+fn remove_rules(priority: &str) {
+    while command::run(Command::new("ip").args(["rule", "del", "pref", priority]), b"", LIMIT).status.success() {}
 }
 
 fn number(organisation: &str) -> usize {

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use tempfile::NamedTempFile;
 use waybill_compat_tests::client::{Installed, Toolchain};
-use waybill_compat_tests::process;
 use waybill_compat_tests::wait::{LIMIT, eventually};
+use waybill_compat_tests::{internet, process};
 
 use crate::load::{Target, Timing};
 
@@ -33,8 +33,13 @@ pub fn install() -> Result<&'static Installed, String> {
 
 /// `java` with these options and Kafka's jars.
 pub fn command(options: &[&str]) -> Command {
+    command_on(None, options)
+}
+
+/// The same, on an organisation's machine if one is named.
+pub fn command_on(machine: Option<&str>, options: &[&str]) -> Command {
     let kafka = install().expect("Kafka's jars");
-    let mut command = Command::new("java");
+    let mut command = machine.map_or_else(|| Command::new("java"), |name| internet::on_machine(name, "java".as_ref()));
     command.args(options).arg("-cp").arg(kafka.class_path()).env_remove("LD_LIBRARY_PATH");
     command.arg(format!("-Dlog4j2.configurationFile={}", kafka.folder().join("log4j2.properties").display()));
     command

@@ -46,7 +46,8 @@ impl System for Kafka {
         let addresses: Vec<_> = (0..2 * self.size).map(free).collect();
         let (listeners, controllers) = addresses.split_at(self.size);
         self.bootstrap = listeners.join(",");
-        self.brokers = listeners.iter().enumerate().map(|(id, listener)| spawn(id, listener, controllers)).collect();
+        self.brokers =
+            listeners.iter().enumerate().map(|(id, listener)| spawn(id, listener, controllers, None)).collect();
         for listener in listeners {
             let client: BaseConsumer = config(listener, &[]).create().expect("a consumer's configuration");
             eventually("Kafka's brokers know each other", LIMIT, || {
@@ -76,14 +77,15 @@ impl System for Kafka {
     }
 }
 
-fn spawn(id: usize, listener: &str, controllers: &[String]) -> (Jvm, TempDir) {
+/// Starts one broker without any data, on an organisation's machine if one is named.
+pub fn spawn(id: usize, listener: &str, controllers: &[String], machine: Option<&str>) -> (Jvm, TempDir) {
     let directory = TempDir::with_prefix("waybill-bench-kafka-").expect("a temporary directory");
     let file = directory.path().join("server.properties");
     fs::write(&file, properties(id, listener, controllers, &directory.path().join("data"))).expect("a file of ours");
     let mut format = java::command(&JAVA_OPTIONS);
     format.args(["kafka.tools.StorageTool", "format", "--cluster-id", CLUSTER_ID, "--config"]).arg(&file);
     command::run(&mut format, b"", LIMIT).expect_success("formatting Kafka's storage");
-    (Jvm::spawn(java::command(&java::PERFORMANCE).args(HEAP).arg("kafka.Kafka").arg(file)), directory)
+    (Jvm::spawn(java::command_on(machine, &java::PERFORMANCE).args(HEAP).arg("kafka.Kafka").arg(file)), directory)
 }
 
 fn properties(id: usize, listener: &str, controllers: &[String], data: &Path) -> String {

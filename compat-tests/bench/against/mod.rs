@@ -9,8 +9,8 @@
 //! With `--three-nodes`, the sender has three nodes in both builds.
 
 mod disk;
-mod java;
-mod kafka;
+pub mod java;
+pub mod kafka;
 mod measure;
 pub mod plot;
 mod results;
@@ -171,7 +171,7 @@ impl Run<'_> {
 }
 
 /// Clients and waits fail by panicking: this makes an error of the panic's first line.
-fn caught(work: impl FnOnce()) -> Result<(), String> {
+pub fn caught(work: impl FnOnce()) -> Result<(), String> {
     catch_unwind(AssertUnwindSafe(work)).map_err(|panic| {
         let words = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref().copied());
         words.and_then(|words| words.lines().next()).unwrap_or("a panic").to_owned()

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use waybill_compat_tests::detour::Conditions;
 use waybill_compat_tests::http;
 use waybill_compat_tests::internet;
 use waybill_compat_tests::network::ORGANISATIONS;
@@ -66,7 +67,7 @@ fn an_exchange_survives_cuts_slow_links_and_the_death_of_its_primaries() {
             });
             under_load(&organisations, "slow", 3, |exchange| {
                 exchange.during("every packet takes 100 ms, and one in a hundred is lost", || {
-                    internet.slow_down(Duration::from_millis(100), 100);
+                    internet.slow_down(Conditions { delay: Duration::from_millis(100), loss: 0.01 });
                     let there_and_back = internet.connect("globex", "notary", LIMIT).expect("a slow link");
                     assert!(there_and_back >= Duration::from_millis(200), "{there_and_back:?}");
                     (0..10).for_each(|_| exchange.goes_on("slowly"));
