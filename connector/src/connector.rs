@@ -20,6 +20,7 @@ use crate::model::{
 use crate::options::Options;
 use crate::outbox::{Outbox, Stored};
 use crate::proposals::Proposals;
+use crate::pull::open::Awaited;
 use crate::request::SignedPullRequest;
 use crate::sealing::{Keyring, Slot};
 use crate::serve::Port;
@@ -31,6 +32,7 @@ use receipts::Receipts;
 use rewrites::Rewrites;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::time::Instant;
 use waybill_ledger::contract::Grant;
@@ -205,6 +207,12 @@ impl Connector {
     /// Starts to read batches that will probably be asked for next. Never blocks, and never pulls: a pull is a delivery.
     pub fn read_ahead(&self, grants: &[Grant]) {
         self.delivery.read_ahead(grants.iter().map(|grant| self.delivery.consignment(grant)).collect());
+    }
+
+    /// Keeps a pull open for the batches that a partner's connector will add to a ledger, until `linger` after the result is dropped.
+    /// Each batch that it brings counts as served. `None` if too many are open.
+    pub fn await_batches(&self, ledger: LedgerId, connector: NodeId, linger: Duration) -> Option<Awaited> {
+        self.delivery.puller.await_batches((connector, ledger), linger, &self.delivery.ledgers)
     }
 
     /// Stops the connector: finishes responses in flight, abandons pulls, reports pending evidence and syncs the

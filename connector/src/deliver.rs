@@ -270,7 +270,7 @@ impl Delivery {
         waiting
     }
 
-    /// Fetches batches of one ledger and one connector. Inbox hits resolve at once, and the rest are pulled.
+    /// Fetches batches of one ledger and one connector. Inbox hits resolve at once, and what no open pull brings is pulled.
     async fn fetch_group(self: Arc<Self>, group: Vec<(Consignment, FlightGuard)>, deadline: Instant, cause: Cause) {
         let mut missing = Vec::new();
         for group in read_groups(group, |(batch, _)| batch.size_bytes) {
@@ -293,7 +293,15 @@ impl Delivery {
                 }
             }
         }
-        for request in self.puller.requests(missing, |(batch, _)| batch.size_bytes) {
+        let mut unsent = Vec::new();
+        for (batch, flight) in missing {
+            match self.puller.take_arrived(&batch).await {
+                Some(pulled) => self.land(batch, pulled, flight),
+                None => unsent.push((batch, flight)),
+            }
+        }
+        let is_far = unsent.first().is_some_and(|(batch, _)| self.ledgers.is_far(batch.connector));
+        for request in self.puller.requests(unsent, |(batch, _)| batch.size_bytes, is_far) {
             self.tasks.job("pull", self.clone().pull(request, deadline));
         }
     }
@@ -304,14 +312,17 @@ impl Delivery {
         let hand_over = |index: usize, outcome: Result<Pulled, PullError>| {
             let Some(flight) = landings.get_mut(index).and_then(Option::take) else { return };
             match outcome {
-                Ok(pulled) => {
-                    flight.resolve(Ok(pulled.payload.clone()));
-                    self.tasks.job("inbox-write", self.clone().keep(wanted[index].clone(), pulled, flight));
-                }
+                Ok(pulled) => self.land(wanted[index].clone(), pulled, flight),
                 Err(error) => flight.resolve(Err(error.into())),
             }
         };
         self.pull_from_best(&wanted, deadline, hand_over).await;
+    }
+
+    /// Gives a pulled payload to its waiters, and has it stored.
+    fn land(self: &Arc<Self>, batch: Consignment, pulled: Pulled, flight: FlightGuard) {
+        flight.resolve(Ok(pulled.payload.clone()));
+        self.tasks.job("inbox-write", self.clone().keep(batch, pulled, flight));
     }
 
     /// Stores a pulled payload, which waiters already have. The flight ends only once it is in the inbox, so that it is

@@ -30,7 +30,7 @@
 //! | [`outbox`], [`inbox`] | sent and received payloads |
 //! | [`evidence`] | reporting deliveries and refusals to the ledger |
 //! | `storage` | outbox, inbox and keys as one |
-//! | [`pull`] | fetching payloads from other connectors, with retries, resumption and limits |
+//! | [`pull`] | fetching payloads from other connectors, with retries, resumption and limits; open pulls |
 //! | `deliver` | from a grant to bytes, on demand or in advance |
 //! | `intake` | storing our clients' batches, here and on our other nodes |
 //! | `serve` | the HTTPS server |
@@ -43,7 +43,7 @@
 //! | group | lasting tasks | jobs, whose panic affects nothing else | at shutdown |
 //! |---|---|---|---|
 //! | serving | the listener | connections, responses | drained for 5 s |
-//! | pulling | | pulls, handovers, key fetches, reading ahead | cancelled |
+//! | pulling | | pulls, open pulls (restart), handovers, key fetches, reading ahead | cancelled |
 //! | evidence | the reporter | | reports what is queued |
 //! | stores | the mover of segments (restarts), copies to a bucket, commits to a database | connections, writes | accepted writes end |
 //!
@@ -89,5 +89,6 @@ pub use model::{
 pub use options::Options;
 pub use outbox::{Outbox, Stored};
 pub use proposals::{Proposal, Proposals};
+pub use pull::open::Awaited;
 pub use separate::{OrderError, Ordering, SeparateConnector};
 pub use storage::{Decided, Holding};

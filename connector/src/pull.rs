@@ -3,7 +3,7 @@
 //! A pull asks one connector for some batches of one ledger. Bytes are hashed as they arrive. A transfer that breaks
 //! off inside a batch resumes with a ranged `GET`. Payloads count against the in-flight limits until they are stored.
 
-use crate::model::{Consignment, Incoming, NetworkContext, Refusal, Verified, cut};
+use crate::model::{Consignment, Incoming, NetworkContext, Payload, Refusal, Verified, cut};
 use crate::options::PullOptions;
 use crate::request::{HeaderEncoding, PULL_HEADER, Runs, SignedPullRequest};
 use crate::wire::{ERROR_HEADER, ErrorCode, REVISIONS_HEADER, Route, SALT_BYTES, etag};
@@ -25,6 +25,7 @@ pub(crate) mod courier;
 pub(crate) mod fuzzing;
 pub(crate) mod handover;
 mod keys;
+pub(crate) mod open;
 mod pieces;
 mod pool;
 pub(crate) mod unpack;
@@ -36,6 +37,9 @@ use pieces::Pieces;
 use pool::{PeerPool, Pools};
 use unpack::Unpacker;
 use waybill_tasks::Backoff;
+
+/// Less is not worth another connection to a distant connector.
+const SPREAD_BYTES_MIN: usize = 256 << 10;
 
 /// A payload that has arrived. It counts against the limits until `hold` is dropped.
 #[derive(Debug)]
@@ -51,6 +55,8 @@ pub(crate) struct Puller {
     pub findings: Findings,
     options: PullOptions,
     pools: Pools,
+    /// At most one for each node.
+    open: dashmap::DashMap<NodeId, Arc<open::OpenPulls>>,
     runs: Runs,
     in_flight: ByteBudget,
     pace: Option<Pace>,
@@ -85,12 +91,32 @@ impl Puller {
     pub fn new(context: NetworkContext, findings: Findings, options: PullOptions) -> Self {
         let in_flight = ByteBudget::new(options.in_flight_bytes_limit);
         let pace = options.bytes_per_second_limit.map(Pace::new);
-        Puller { context, findings, options, pools: Pools::default(), runs: Runs::default(), in_flight, pace }
+        Puller {
+            context,
+            findings,
+            options,
+            pools: Pools::default(),
+            open: Default::default(),
+            runs: Runs::default(),
+            in_flight,
+            pace,
+        }
     }
 
     /// Splits the wanted batches of one connector and ledger, in ascending order, into requests within the limits.
-    pub fn requests<T>(&self, wanted: Vec<T>, size_bytes: impl Fn(&T) -> u32) -> Vec<Vec<T>> {
-        cut(wanted, size_bytes, self.options.request_bytes_limit, self.options.batches_per_request_limit)
+    ///
+    /// If it is far, they are spread over all connections: each brings at most one TCP window per round trip, and a lost packet shrinks
+    /// only one window.
+    pub fn requests<T>(&self, wanted: Vec<T>, size_bytes: impl Fn(&T) -> u32, is_far: bool) -> Vec<Vec<T>> {
+        let PullOptions { mut request_bytes_limit, requests_per_peer_limit, batches_per_request_limit, .. } =
+            self.options;
+        if is_far {
+            let sizes = wanted.iter().map(|batch| size_bytes(batch) as usize);
+            // Batches are whole, so an even share alone could leave some for a further round trip.
+            let share = sizes.clone().sum::<usize>() / requests_per_peer_limit.max(1) + sizes.max().unwrap_or(0);
+            request_bytes_limit = request_bytes_limit.min(share.saturating_sub(1).max(SPREAD_BYTES_MIN));
+        }
+        cut(wanted, size_bytes, request_bytes_limit, batches_per_request_limit)
     }
 
     /// Pulls batches of one ledger from one connector, in ascending order. Each batch is reported exactly once, as soon
@@ -246,26 +272,35 @@ impl Puller {
                 Err(_) => return Err(Setback::Transient(broken_off(node, "it stopped responding"))),
             };
             let Ok(mut chunk) = frame.into_data() else { continue };
-            if let Some(pace) = &self.pace {
-                pace.take(chunk.len()).await;
-            }
-            counter!("waybill_connector_pulled_bytes_total").increment(chunk.len() as u64);
+            self.count_pulled(chunk.len()).await;
             while !chunk.is_empty() {
                 let misbehaved = |reason: String| PullError::PeerMisbehaved { node, reason };
                 let fed = unpacker.feed(&mut chunk).map_err(|error| Setback::All(misbehaved(error.to_string())))?;
                 let (Some(payload), Some(expected)) = (fed, wanted.get(*done)) else { continue };
-                let verified = expected.verify(payload);
-                if let Err(mismatch) = &verified {
-                    counter!("waybill_connector_wrong_payloads_total", "node" => node.to_string()).increment(1);
-                    tracing::error!(%node, ledger = %expected.ledger, offset = expected.first, %mismatch, "a connector sent wrong bytes");
-                    let finding = Finding::failed(Check::WrongPayload, Subject::Node(node)).on(expected.ledger);
-                    let finding = finding.with("offset", expected.first).with("commitment", expected.commitment);
-                    self.findings.raise(finding.with("mismatch", mismatch));
-                }
-                hand_over(*done, verified.map_err(|mismatch| misbehaved(mismatch.to_string())));
+                hand_over(*done, self.verify(node, expected, payload));
                 *done += 1;
             }
         }
+    }
+
+    /// Waits until the rate allows these bytes.
+    async fn count_pulled(&self, bytes: usize) {
+        if let Some(pace) = &self.pace {
+            pace.take(bytes).await;
+        }
+        counter!("waybill_connector_pulled_bytes_total").increment(bytes as u64);
+    }
+
+    /// Raises an alert if a node has sent wrong bytes.
+    fn verify(&self, node: NodeId, expected: &Consignment, payload: Payload) -> Result<Verified, PullError> {
+        expected.verify(payload).map_err(|mismatch| {
+            counter!("waybill_connector_wrong_payloads_total", "node" => node.to_string()).increment(1);
+            tracing::error!(%node, ledger = %expected.ledger, offset = expected.first, %mismatch, "a connector sent wrong bytes");
+            let finding = Finding::failed(Check::WrongPayload, Subject::Node(node)).on(expected.ledger);
+            let finding = finding.with("offset", expected.first).with("commitment", expected.commitment);
+            self.findings.raise(finding.with("mismatch", mismatch));
+            PullError::PeerMisbehaved { node, reason: mismatch.to_string() }
+        })
     }
 
     /// Sends a request on an idle connection or a new one. The response must begin within the timeout.

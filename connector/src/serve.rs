@@ -39,6 +39,7 @@ mod handover;
 mod keys;
 mod limits;
 mod observer;
+mod open;
 mod outgoing;
 mod range;
 

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `GET /v1/ledgers/{topic-hex}/{partition}/batches/{offset}` | `batch`, `salt[32]`; RFC 9110 ranges cover both together, the commitment as `ETag` |
 //! | `POST /v1/ledgers/{topic-hex}/{partition}/batches` with first offsets, `i64` big-endian each, ascending | for each batch `offset i64`, `length u32`, `batch`, `salt[32]` |
+//! | `POST /v2/open-pulls` with signed requests for the offsets to come | their batches, as they are ordered: see [`open`] |
 //! | `POST /v1/ledgers/{topic-hex}/{partition}/keys` with offsets and commitments of sealed batches | their data keys, wrapped for the caller |
 //! | `POST /v2/outbox` with, for each batch, `commitment[32]`, `length u32`, `label[41]`, `acks u8`, `sealed u8`, `key[32]`, `batch`, `salt[32]` | one byte for each, once it is durable and copied: 0, or why not |
 //! | `POST /v2/copies`, with the same | the same, once it is durable |
@@ -14,8 +15,10 @@
 //! The first two carry the header [`PULL_HEADER`](crate::request::PULL_HEADER). Offsets are those of batches' first
 //! records. A multi-get that cannot continue ends after a whole batch, and a new request from there gets the reason as
 //! its status. An error carries its code in the header [`ERROR_HEADER`], and in a JSON body with a readable message.
-//! All from the fourth on are only for the connector's own organisation, and `/v1/outbox` is how releases up to 0.2 hand over
+//! All from the fifth on are only for the connector's own organisation, and `/v1/outbox` is how releases up to 0.2 hand over
 //! batches. Gateways may also ask for batches that others sent, which the connector fetches for them.
+
+pub(crate) mod open;
 
 use crate::model::{Acks, KeepError, Label, Refusal, StoreError, Verified};
 use crate::sealing::cipher::DataKey;
@@ -103,6 +106,8 @@ pub(crate) enum Route {
     Batch(LedgerId, Offset),
     /// Several batches, named in the body.
     Batches(LedgerId),
+    /// The coming batches of any ledgers.
+    OpenPulls,
     /// Gateways hand over their clients' batches.
     Parcels,
     /// Connectors send each other copies of those.
@@ -120,7 +125,7 @@ pub(crate) enum Route {
 impl Route {
     /// Accepts only the canonical form that [`path`](Self::path) produces.
     pub fn parse(path: &str) -> Option<Self> {
-        let fixed = [Route::Parcels, Route::Copies, Route::Outbox, Route::OutboxKeys];
+        let fixed = [Route::OpenPulls, Route::Parcels, Route::Copies, Route::Outbox, Route::OutboxKeys];
         let Some(rest) = path.strip_prefix("/v1/ledgers/") else {
             return fixed.into_iter().find(|route| route.path() == path);
         };
@@ -147,6 +152,7 @@ impl Route {
             Route::Sends(ledger) => format!("/v1/ledgers/{}/{}/sends", ledger.topic, ledger.partition),
             Route::Keys(ledger) => format!("/v1/ledgers/{}/{}/keys", ledger.topic, ledger.partition),
             Route::OutboxKeys => "/v1/outbox/keys".into(),
+            Route::OpenPulls => "/v2/open-pulls".into(),
             Route::Outbox => "/v1/outbox".into(),
             Route::Parcels => "/v2/outbox".into(),
             Route::Copies => "/v2/copies".into(),

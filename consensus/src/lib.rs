@@ -7,7 +7,7 @@
 //! | term | meaning |
 //! |---|---|
 //! | replica, member | a node that votes on a ledger's blocks in the current epoch |
-//! | learner | a node that keeps a ledger by fetching its certified blocks, without voting |
+//! | learner | a node that keeps a ledger from its certified blocks, without voting |
 //! | core | the PBFT state machine of one replica for one epoch |
 //! | anchor | the task that copies certified blocks into the global ledger |
 //! | generation | one of the successive sets of nodes that a Raft group is to consist of |

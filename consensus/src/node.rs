@@ -36,6 +36,7 @@ mod probes;
 mod reclaim;
 mod recovery;
 mod replicas;
+mod round_trips;
 mod router;
 mod rules;
 mod selection;
@@ -363,6 +364,16 @@ impl Node {
     /// Whether `node` is this node, or among its [`contacts`](Self::contacts).
     pub fn responds(&self, node: NodeId) -> bool {
         node == self.id() || self.0.liveness.contact(node).is_some() && self.connected().contains(&node)
+    }
+
+    /// The round trip to a peer, without the time in queues. `None` before it is measured, and if the peer runs a release up to 0.2.
+    pub fn round_trip(&self, node: NodeId) -> Option<Duration> {
+        self.0.liveness.round_trip(node)
+    }
+
+    /// The longest of these.
+    pub fn longest_round_trip(&self) -> Duration {
+        self.0.liveness.longest_round_trip()
     }
 
     /// The links, for their traffic and queue statistics.

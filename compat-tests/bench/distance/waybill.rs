@@ -86,7 +86,7 @@ impl<'a> Waybill<'a> {
         let (before, timing) = (count(), Timing { warm_up: Duration::ZERO, length });
         // Retention keeps ten minutes of load from filling the disk.
         let target = self.topic_with(topic, partitions, &[("retention.bytes", "50000000")]);
-        let rate = produce_bulk(target, Production::named("produce-1KiB-16KiB-idempotent"), timing);
+        let rate = produce_bulk(target, Production::named("produce-1KiB-16KiB"), timing);
         (count() - before, rate.mb_per_second())
     }
 

@@ -71,6 +71,10 @@ fn an_exchange_survives_cuts_slow_links_and_the_death_of_its_primaries() {
                     let there_and_back = internet.connect("globex", "notary", LIMIT).expect("a slow link");
                     assert!(there_and_back >= Duration::from_millis(200), "{there_and_back:?}");
                     (0..10).for_each(|_| exchange.goes_on("slowly"));
+                    eventually("an open pull brings a payload", LIMIT, || {
+                        exchange.goes_on("slowly");
+                        http::metric(&organisations.http("globex"), "waybill_connector_open_pull_payloads_total")
+                    });
                     internet.heal();
                 });
             });

@@ -108,7 +108,7 @@ impl Delivery {
                 }
             }
             for (node, asked) in by_source {
-                for request in self.puller.requests(asked, |one| one.batch.size_bytes) {
+                for request in self.puller.requests(asked, |one| one.batch.size_bytes, false) {
                     wanted.extend(self.restore_from(node, request).await);
                 }
             }

@@ -71,6 +71,11 @@ pub trait NodeLedgers: Send + Sync + 'static {
         true
     }
 
+    /// Whether the round trip to a node is so long that it, and not the work, decides how long a pull takes.
+    fn is_far(&self, _node: NodeId) -> bool {
+        false
+    }
+
     /// The other nodes of our organisation that store payloads. None until all its nodes run a release that takes copies.
     fn copy_takers(&self) -> Vec<NodeId> {
         Vec::new()

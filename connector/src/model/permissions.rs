@@ -1,7 +1,9 @@
 //! What the connector asks its own node: whether it may serve a batch, and to order batches that gateways handed over.
 //! No other node's answer is trusted.
 
+use std::sync::Arc;
 use waybill_ledger::contract::Grant;
+use waybill_ledger::partition::Entry;
 use waybill_tasks::BoxFuture;
 use waybill_types::transaction::Send as SendTransaction;
 use waybill_types::{Height, LedgerId, Offset, OrgId, Outcome};
@@ -17,6 +19,18 @@ pub trait Permissions: Send + Sync + 'static {
     /// Whether `org` may go on receiving a batch that it was allowed. Asked again before every write.
     fn still_allows(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> bool {
         self.authorise(org, ledger, offset).is_ok()
+    }
+
+    /// For an open pull: up to `limit` entries from this offset on, as soon as the ledger has one. `None` if `org` may not read now, or
+    /// the ledger's rules know no open pulls.
+    fn await_entries<'a>(
+        &'a self,
+        _org: &'a OrgId,
+        _ledger: LedgerId,
+        _from: Offset,
+        _limit: usize,
+    ) -> BoxFuture<'a, Option<Vec<Arc<Entry>>>> {
+        Box::pin(async { None })
     }
 
     /// The block of a ledger's newest erasure. A response that began before it is aborted, as it may carry erased

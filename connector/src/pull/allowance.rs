@@ -38,7 +38,7 @@ impl ByteBudget {
 #[derive(Debug)]
 pub(crate) struct Hold {
     _of_peer: OwnedSemaphorePermit,
-    _of_all: OwnedSemaphorePermit,
+    _of_all: Option<OwnedSemaphorePermit>,
 }
 
 impl Hold {
@@ -46,7 +46,12 @@ impl Hold {
         let closed = || PullError::PeerUnavailable { node, reason: "the connector is shutting down".into() };
         let of_peer = of_peer.take(bytes).await.ok_or_else(closed)?;
         let of_all = of_all.take(bytes).await.ok_or_else(closed)?;
-        Ok(Hold { _of_peer: of_peer, _of_all: of_all })
+        Ok(Hold { _of_peer: of_peer, _of_all: Some(of_all) })
+    }
+
+    /// Room for a payload that has come already, if there is some now.
+    pub fn try_take(of_peer: &ByteBudget, bytes: u32) -> Option<Self> {
+        Some(Hold { _of_peer: of_peer.bytes.clone().try_acquire_many_owned(bytes).ok()?, _of_all: None })
     }
 }
 

@@ -5,11 +5,13 @@ use super::allowance::ByteBudget;
 use super::pieces::Pieces;
 use crate::model::NetworkContext;
 use crate::options::PullOptions;
-use hyper::body::Incoming;
+use bytes::Bytes;
+use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -82,37 +84,44 @@ impl PeerPool {
         }
     }
 
-    /// Dials the connector and makes sure that it is the one that the ledger names.
+    /// A new connection.
     pub async fn connect(&self, context: &NetworkContext, options: &PullOptions) -> Result<Connection, PullError> {
-        let NetworkContext { identity, directory, tasks, .. } = context;
-        let node = self.node;
-        let unavailable = |reason: String| PullError::PeerUnavailable { node, reason };
-        let version = directory.version();
-        let address = directory.connector_address(node).ok_or(PullError::NoConnector { node })?;
-        let name = directory.server_name(node).map_err(|error| unavailable(error.to_string()))?;
-        let tls = directory.client_config(identity, node).map_err(|error| unavailable(error.to_string()))?;
-        let dialled = timeout(options.connect_timeout, async {
-            let tcp = TcpStream::connect(&address).await?;
-            tcp.set_nodelay(true)?;
-            TlsConnector::from(tls.config.clone()).connect(name, tcp).await
-        });
-        let tls = match dialled.await {
-            Ok(Ok(stream)) => stream,
-            Ok(Err(error)) => return Err(unavailable(format!("{address}: {}", tls.explain(error)))),
-            Err(_) => {
-                return Err(unavailable(format!("{address}: no connection within {:?}", options.connect_timeout)));
-            }
-        };
-        let handshake = http1::Builder::new().handshake(TokioIo::new(tls)).await;
-        let (sender, driver) = handshake.map_err(|error| unavailable(error.to_string()))?;
-        tasks.job("pull-connection", async move {
-            // The caller that awaits the response gets the same error, and handles it.
-            if let Err(error) = driver.await {
-                tracing::debug!(%node, %error, "a connection to a connector has ended");
-            }
-        });
-        Ok(Connection(sender, version))
+        let version = context.directory.version();
+        Ok(Connection(dial(self.node, context, options).await?, version))
     }
+}
+
+/// Dials a connector and makes sure that it is the one that the ledger names.
+pub async fn dial<B>(node: NodeId, context: &NetworkContext, options: &PullOptions) -> Result<SendRequest<B>, PullError>
+where
+    B: Body<Data = Bytes, Error = Infallible> + Send + 'static,
+{
+    let NetworkContext { identity, directory, tasks, .. } = context;
+    let unavailable = |reason: String| PullError::PeerUnavailable { node, reason };
+    let address = directory.connector_address(node).ok_or(PullError::NoConnector { node })?;
+    let name = directory.server_name(node).map_err(|error| unavailable(error.to_string()))?;
+    let tls = directory.client_config(identity, node).map_err(|error| unavailable(error.to_string()))?;
+    let dialled = timeout(options.connect_timeout, async {
+        let tcp = TcpStream::connect(&address).await?;
+        tcp.set_nodelay(true)?;
+        TlsConnector::from(tls.config.clone()).connect(name, tcp).await
+    });
+    let tls = match dialled.await {
+        Ok(Ok(stream)) => stream,
+        Ok(Err(error)) => return Err(unavailable(format!("{address}: {}", tls.explain(error)))),
+        Err(_) => {
+            return Err(unavailable(format!("{address}: no connection within {:?}", options.connect_timeout)));
+        }
+    };
+    let handshake = http1::Builder::new().handshake(TokioIo::new(tls)).await;
+    let (sender, driver) = handshake.map_err(|error| unavailable(error.to_string()))?;
+    tasks.job("pull-connection", async move {
+        // The caller that awaits the response gets the same error, and handles it.
+        if let Err(error) = driver.await {
+            tracing::debug!(%node, %error, "a connection to a connector has ended");
+        }
+    });
+    Ok(sender)
 }
 
 /// A pool for every connector pulled from so far, so at most one per node.

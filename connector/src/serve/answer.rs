@@ -5,7 +5,7 @@ use super::gate::{AccessCheck, Gate};
 use super::limits::{Share, try_take};
 use super::outgoing::Outgoing;
 use super::range::{self, Wanted};
-use super::{Server, handover, keys};
+use super::{Server, handover, keys, open};
 use crate::evidence::Event;
 use crate::model::{Consignment, DeliverError, Fate, OutboxError, PullError, Refusal, Verified};
 use crate::request::{HeaderEncoding, PULL_HEADER, RequestError, SignedPullRequest};
@@ -38,6 +38,16 @@ pub(super) struct Caller {
     pub gate: Arc<Gate>,
 }
 
+impl Caller {
+    /// Raises an alert about an invalid request. It names no topic: the caller may name any, and each would be another alert.
+    pub fn blame(&self, server: &Server, reason: &impl std::fmt::Display) {
+        let Peer { org, node } = &*self.peer;
+        tracing::info!(%org, %node, %reason, "refused a pull request");
+        let finding = Finding::failed(Check::BadRequest, Subject::Node(*node)).with("reason", reason);
+        server.delivery.puller.findings.raise(finding);
+    }
+}
+
 /// Handles one request. Every error becomes a response.
 pub(super) async fn answer(server: Arc<Server>, caller: Caller, request: Request<Incoming>) -> Response<AnswerBody> {
     let peer = caller.peer.clone();
@@ -68,6 +78,7 @@ async fn try_answer(
         }
         _ if head.method != Method::POST => return Err(ErrorCode::BadRequest),
         Route::Parcels | Route::Copies | Route::Outbox => return handover::keep(&server, peer, route, body).await,
+        Route::OpenPulls => return Ok(open::answer(server, caller, body)),
         Route::OutboxKeys => return keys::keep(&server, body).await,
         #[cfg(feature = "misbehave")]
         Route::Keys(_) if crate::misbehave::withholds_key() => return Err(ErrorCode::Refused(Refusal::Denied)),
@@ -75,28 +86,17 @@ async fn try_answer(
         Route::Sends(ledger) => return handover::order(&server, &caller, ledger, body).await,
     };
     let signed = signed_request(&server, peer, &head.headers).map_err(|error| {
-        tracing::info!(org = %peer.org, node = %peer.node, %error, "refused a pull request");
-        // No topic: the caller may name any, and each would be another alert.
-        let finding = Finding::failed(Check::BadRequest, Subject::Node(peer.node)).with("reason", error);
-        server.delivery.puller.findings.raise(finding);
+        caller.blame(&server, &error);
         ErrorCode::BadPullRequest
     })?;
-    if signed.request.ledger != ledger {
+    // With an open request a caller could get batches whose `Retrieve` the contract rejects.
+    if signed.request.ledger != ledger || signed.request.is_open() {
         return Err(ErrorCode::BadPullRequest);
     }
     #[cfg(feature = "misbehave")]
     crate::misbehave::refuse()?;
     let turn = try_take(&caller.share.pulls).ok_or(ErrorCode::Busy)?;
-    let newest_erasure = server.permissions.newest_erasure(ledger);
-    let mut pull = Pull {
-        server,
-        caller,
-        ledger,
-        signed: Arc::new(signed),
-        revisions: HashMap::new(),
-        newest_erasure,
-        _turn: turn,
-    };
+    let mut pull = Pull::new(server, caller, Arc::new(signed), Some(turn));
     match (head.method, route) {
         (Method::GET, Route::Batch(_, offset)) => {
             pull.revisions = revisions(&head.headers, &[offset]).ok_or(ErrorCode::BadRequest)?;
@@ -142,7 +142,7 @@ impl Server {
 }
 
 /// A pull request that has passed its checks.
-struct Pull {
+pub(super) struct Pull {
     server: Arc<Server>,
     caller: Caller,
     ledger: LedgerId,
@@ -150,12 +150,13 @@ struct Pull {
     /// How many rewrites of each batch the caller knows of.
     revisions: HashMap<Offset, usize>,
     newest_erasure: Height,
-    _turn: OwnedSemaphorePermit,
+    /// Open pulls take none: their connection is their limit.
+    _turn: Option<OwnedSemaphorePermit>,
 }
 
 /// A batch that may be served.
-struct Fetched {
-    batch: Consignment,
+pub(super) struct Fetched {
+    pub batch: Consignment,
     payload: Verified,
     /// Accounts for the memory of all that was fetched together.
     _memory: Arc<Option<OwnedSemaphorePermit>>,
@@ -171,9 +172,20 @@ const FETCH_COUNT_LIMIT: usize = 256;
 const SENDER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Pull {
+    pub fn new(
+        server: Arc<Server>,
+        caller: Caller,
+        signed: Arc<SignedPullRequest>,
+        turn: Option<OwnedSemaphorePermit>,
+    ) -> Self {
+        let ledger = signed.request.ledger;
+        let newest_erasure = server.permissions.newest_erasure(ledger);
+        Pull { server, caller, ledger, signed, revisions: HashMap::new(), newest_erasure, _turn: turn }
+    }
+
     /// Authorises the first batches of `offsets` with our own node, then reads them from the outbox together. Stops
     /// before the first batch that cannot be served, and returns the error only if that is the very first.
-    async fn fetch(&self, offsets: &[Offset]) -> Result<Vec<Fetched>, ErrorCode> {
+    pub async fn fetch(&self, offsets: &[Offset]) -> Result<Vec<Fetched>, ErrorCode> {
         let (mut batches, mut bytes): (Vec<Consignment>, u64) = (Vec::new(), 0);
         let goes_with = |last: &Consignment, next: &Consignment, bytes: u64| {
             bytes + u64::from(next.size_bytes) <= FETCH_BYTES_LIMIT
@@ -298,6 +310,10 @@ impl Pull {
     }
 
     fn note_refusal(&self, offset: Offset, reason: RefuseReason) {
+        // An open pull was signed before its reader knew of the batch, so a refusal is not held against either side.
+        if self.signed.request.is_open() {
+            return;
+        }
         let (ledger, to) = (self.ledger, self.caller.peer.org.clone());
         self.server.delivery.evidence.note_if_room(Event::Refused { ledger, to, offset, reason });
     }
@@ -329,10 +345,12 @@ impl Pull {
     }
 
     fn outgoing(&self, chunks: ChunkSender, offset: Offset) -> Outgoing {
+        Outgoing::new(chunks, self.server.options.chunk_bytes, Some(self.access_check(offset)))
+    }
+
+    pub fn access_check(&self, offset: Offset) -> AccessCheck {
         let (permissions, org) = (self.server.permissions.clone(), self.caller.peer.org.clone());
-        let question =
-            AccessCheck { permissions, org, ledger: self.ledger, offset, newest_erasure: self.newest_erasure };
-        Outgoing::new(chunks, self.server.options.chunk_bytes, question)
+        AccessCheck { permissions, org, ledger: self.ledger, offset, newest_erasure: self.newest_erasure }
     }
 
     /// Sends bytes `first..=last` of batch and salt.
@@ -360,7 +378,7 @@ impl Pull {
         if sent.is_ok() && last == whole_end && !self.was_sent_by_caller(&fetched.batch) {
             outgoing.note_end(&fetched.batch);
         }
-        self.end(outgoing).await;
+        self.report(&mut outgoing).await;
     }
 
     /// Reads the body's ascending first offsets, within the limits on count and time.
@@ -387,25 +405,29 @@ impl Pull {
         let mut sent = Ok(());
         while sent.is_ok() && !fetched.is_empty() {
             left = left.get(fetched.len()..).unwrap_or_default();
-            sent = self.send_all(&mut outgoing, fetched).await;
+            sent = self.send_all(&mut outgoing, fetched, frame_head).await;
             fetched = if left.is_empty() { Vec::new() } else { self.fetch(left).await.unwrap_or_default() };
         }
-        self.end(outgoing).await;
+        self.report(&mut outgoing).await;
     }
 
-    async fn send_all(&self, outgoing: &mut Outgoing, fetched: Vec<Fetched>) -> Result<(), ReceiverGone> {
+    /// Sends each batch after the `head` for its offset and size.
+    pub async fn send_all(
+        &self,
+        outgoing: &mut Outgoing,
+        fetched: Vec<Fetched>,
+        head: impl Fn(Offset, u32) -> Bytes,
+    ) -> Result<(), ReceiverGone> {
         for fetched in fetched {
-            self.send_framed(outgoing, fetched).await?;
+            let head = head(fetched.batch.first, fetched.payload.size_bytes() as u32);
+            self.send_framed(outgoing, head, fetched).await?;
         }
         outgoing.flush().await
     }
 
-    async fn send_framed(&self, outgoing: &mut Outgoing, fetched: Fetched) -> Result<(), ReceiverGone> {
-        let mut head = BytesMut::with_capacity(FRAME_HEAD_BYTES);
-        head.put_i64(fetched.batch.first);
-        head.put_u32(fetched.payload.size_bytes() as u32);
+    async fn send_framed(&self, outgoing: &mut Outgoing, head: Bytes, fetched: Fetched) -> Result<(), ReceiverGone> {
         let salt = Bytes::copy_from_slice(&fetched.payload.salt().0);
-        for piece in [&head.freeze()].into_iter().chain(fetched.payload.parts()).chain([&salt]) {
+        for piece in [&head].into_iter().chain(fetched.payload.parts()).chain([&salt]) {
             outgoing.push(piece.clone(), fetched.batch.first).await?;
         }
         if !self.was_sent_by_caller(&fetched.batch) {
@@ -414,8 +436,8 @@ impl Pull {
         Ok(())
     }
 
-    /// Reports what was served, and ends the body.
-    async fn end(self, mut outgoing: Outgoing) {
+    /// Reports what was served, once it is written.
+    pub async fn report(&self, outgoing: &mut Outgoing) {
         let served = outgoing.served().await;
         // No evidence is needed between nodes of one organisation.
         let foreign = self.caller.peer.org != self.server.identity.org;
@@ -426,7 +448,15 @@ impl Pull {
     }
 }
 
-fn payload_answer(status: StatusCode, body: AnswerBody) -> Response<AnswerBody> {
+/// What precedes a batch in the response to a multi-get.
+fn frame_head(offset: Offset, size_bytes: u32) -> Bytes {
+    let mut head = BytesMut::with_capacity(FRAME_HEAD_BYTES);
+    head.put_i64(offset);
+    head.put_u32(size_bytes);
+    head.freeze()
+}
+
+pub(super) fn payload_answer(status: StatusCode, body: AnswerBody) -> Response<AnswerBody> {
     counter!("waybill_connector_pulls_served_total").increment(1);
     let mut answer = Response::new(body);
     *answer.status_mut() = status;

@@ -18,6 +18,7 @@ use crate::storage::Storage;
 use crate::store::memory::MemoryStore;
 use crate::store::nowhere::Nowhere;
 use crate::wire::Route;
+use crate::wire::open::{Frame, Opening, Order};
 use bytes::Bytes;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -37,7 +38,8 @@ use waybill_types::sealing::SealingKey;
 use waybill_types::transaction::{Config, Send};
 use waybill_types::{LedgerId, NodeId, Offset, OrgId, Rules, TopicId};
 
-/// `p` and a path, `r` and a range, `k` and a request for keys with its replies, or `h` and the header of a signed pull request.
+/// `p` and a path, `r` and a range, `k` and a request for keys with its replies, `h` and the header of a signed pull request, or `o` and
+/// an order or `f` and a frame of open pulls.
 pub(crate) const REQUESTS: Target =
     Target { name: "connector_requests", run: run_request, seeds: request_seeds, memory_bytes: (256 << 10, 16) };
 
@@ -48,6 +50,8 @@ pub(crate) const HTTP: Target =
 fn run_request(input: &[u8]) -> bool {
     match input.split_first() {
         Some((b'k', keys)) => waybill_types::fuzzing::canonical::<(KeyRequest, Vec<KeyReply>)>(keys).is_some(),
+        Some((b'o', order)) => Order::cut(&mut order.into()).is_ok_and(|order| order.is_some()),
+        Some((b'f', frame)) => Frame::cut(&mut frame.into()).is_ok_and(|frame| frame.is_some()),
         Some((b'p', path)) => std::str::from_utf8(path).ok().and_then(Route::parse).is_some_and(|route| {
             assert_eq!(route.path().as_bytes(), path, "one route has one path");
             true
@@ -76,6 +80,7 @@ fn request_seeds() -> Vec<Vec<u8>> {
     let routes = [
         Route::Keys(LEDGER),
         Route::OutboxKeys,
+        Route::OpenPulls,
         Route::Batches(LEDGER),
         Route::Batch(LEDGER, 0),
         Route::Batch(LedgerId::SYSTEM, i64::MAX),
@@ -89,6 +94,12 @@ fn request_seeds() -> Vec<Vec<u8>> {
         signature: waybill_types::Signature([7; 64]),
     };
     seeds.push(format!("h{}", stale.to_header()).into_bytes());
+    for order in [Order::Open(Box::new(Opening { from: 3, signed: stale })), Order::Withdraw(LEDGER)] {
+        let mut seed = vec![b'o'];
+        order.write(&mut seed);
+        seeds.push(seed);
+    }
+    seeds.extend([0, 5].map(|size| [&b"f"[..], &Frame::head(LEDGER, 3, size), &[7; 37]].concat()));
     seeds
 }
 

@@ -15,7 +15,7 @@ pub(super) struct Outgoing {
     chunks: ChunkSender,
     chunk_bytes: usize,
     /// The check for the batch of the last piece. All batches are of one topic, so one check covers a chunk of several.
-    question: AccessCheck,
+    question: Option<AccessCheck>,
     pending: BytesMut,
     sent_chunks: usize,
     /// Served offset ranges, each with the number of chunks after which its last byte is out.
@@ -23,16 +23,21 @@ pub(super) struct Outgoing {
 }
 
 impl Outgoing {
-    pub fn new(chunks: ChunkSender, chunk_bytes: usize, question: AccessCheck) -> Self {
+    pub fn new(chunks: ChunkSender, chunk_bytes: usize, question: Option<AccessCheck>) -> Self {
         let chunk_bytes = chunk_bytes.max(1);
         Outgoing { chunks, chunk_bytes, question, pending: BytesMut::new(), sent_chunks: 0, ends: Vec::new() }
+    }
+
+    /// Changes the check for what follows: `None` if that is no payload. Earlier payloads must be [served](Self::served).
+    pub fn check_by(&mut self, question: Option<AccessCheck>) {
+        self.question = question;
     }
 
     /// Queues a piece of the batch at this offset.
     pub async fn push(&mut self, mut piece: Bytes, offset: Offset) -> Result<(), ReceiverGone> {
         #[cfg(feature = "misbehave")]
         crate::misbehave::spoil(&mut piece);
-        self.question.offset = offset;
+        self.question.iter_mut().for_each(|question| question.offset = offset);
         if piece.len() < COPY_BELOW_BYTES.min(self.chunk_bytes) {
             self.pending.extend_from_slice(&piece);
             if self.pending.len() < self.chunk_bytes {
@@ -58,7 +63,7 @@ impl Outgoing {
 
     async fn send(&mut self, chunk: Bytes) -> Result<(), ReceiverGone> {
         let bytes = chunk.len() as u64;
-        self.chunks.send(chunk, Some(self.question.clone())).await?;
+        self.chunks.send(chunk, self.question.clone()).await?;
         self.sent_chunks += 1;
         counter!("waybill_connector_served_bytes_total").increment(bytes);
         Ok(())

@@ -4,6 +4,7 @@ mod copies;
 mod corpus;
 mod exchange;
 mod network;
+mod open;
 mod port;
 mod revocation;
 mod sealing;

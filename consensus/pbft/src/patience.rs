@@ -10,13 +10,16 @@
 //! | has been silent for the base timeout plus our own delay | [`SILENT_MS`] |
 //! | otherwise | the base timeout plus our own delay, or four times the median time to execution under the other leaders; at most [`TIMEOUT_MS_MAX`] |
 //!
+//! Unless the leader is silent, the timeout is also at least the base plus three round trips to a quorum of the replicas.
+//!
 //! Timeouts only decide when a view ends, never what is executed.
 
 use crate::{Input, Output, Replica, Signatures};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::ops::DerefMut;
-use waybill_types::NodeId;
+use waybill_types::membership::quorum;
+use waybill_types::{Membership, NodeId};
 
 /// How often a node pings its peers and probes its own delay.
 pub const PING_INTERVAL_MS: u64 = 250;
@@ -28,6 +31,8 @@ pub const TIMEOUT_MS_MAX: u64 = 10_000;
 const SLOWER_MAX: u64 = 4;
 /// How many queues a block passes through: submit, pre-prepare, prepare, sync and commit, plus a margin.
 const HOPS: u64 = 8;
+/// How many round trips a leader gets on top of the base timeout: two for a block, and one for a lost packet.
+const ROUND_TRIPS: u64 = 3;
 /// How many measurements of each kind are kept.
 const SAMPLES_MAX: usize = 16;
 
@@ -43,13 +48,14 @@ pub struct Patience {
     heard: BTreeMap<NodeId, u64>,
     /// Times to execution, by leader.
     executions: BTreeMap<NodeId, Samples>,
+    round_trips_ms: BTreeMap<NodeId, u64>,
 }
 
 impl Patience {
     /// `base_ms` is the timeout on an idle machine.
     pub fn new(base_ms: u64) -> Self {
-        let (heard, executions) = Default::default();
-        Patience { base_ms, delays: Samples::default(), probe_due: None, heard, executions }
+        let (heard, executions, round_trips_ms) = Default::default();
+        Patience { base_ms, delays: Samples::default(), probe_due: None, heard, executions, round_trips_ms }
     }
 
     /// Records that a probe has passed through this node's CPU and disk queues. The next is due [`PING_INTERVAL_MS`]
@@ -73,6 +79,35 @@ impl Patience {
     /// Records that a message arrived from a peer.
     pub fn on_heard(&mut self, peer: NodeId, now: u64) {
         self.heard.entry(peer).and_modify(|at| *at = now);
+    }
+
+    /// Records the round trip to a peer.
+    pub fn on_round_trip(&mut self, peer: NodeId, round_trip_ms: u64) {
+        self.round_trips_ms.insert(peer, round_trip_ms);
+    }
+
+    /// The round trip to a peer, if it is measured.
+    pub fn round_trip_ms(&self, peer: NodeId) -> Option<u64> {
+        self.round_trips_ms.get(&peer).copied()
+    }
+
+    /// The longest round trip to any peer.
+    pub fn longest_round_trip_ms(&self) -> u64 {
+        self.round_trips_ms.values().copied().max().unwrap_or(0)
+    }
+
+    /// The round trip within which this node reaches a quorum of some replicas, which may include itself. The faulty ones cannot raise
+    /// it by pretending to be far, since a quorum does not need them.
+    pub fn quorum_round_trip_ms(&self, replicas: &Membership) -> u64 {
+        let to = |node| self.round_trip_ms(node).unwrap_or(0);
+        let mut round_trips_ms: Vec<u64> = replicas.members.iter().map(|member| to(member.node)).collect();
+        round_trips_ms.sort_unstable();
+        round_trips_ms.get(quorum(replicas.size()).saturating_sub(1)).copied().unwrap_or(0)
+    }
+
+    /// The shortest timeout for a leader of these replicas.
+    pub(crate) fn distant_timeout_ms(&self, leader: NodeId, replicas: &Membership, now: u64) -> u64 {
+        if self.is_silent(leader, now) { 0 } else { self.base_ms + ROUND_TRIPS * self.quorum_round_trip_ms(replicas) }
     }
 
     /// Records how long we waited for a block of this leader to execute.
@@ -131,7 +166,8 @@ impl<S: Signatures> Replica<S> {
 
     /// Applies the node's current timeout for our leader. Call this when a peer has fallen silent.
     pub fn fit_timeout(&mut self, patience: &Patience, now_ms: u64) {
-        self.set_view_timeout(patience.timeout_ms(self.leader(), now_ms));
+        let least_ms = patience.distant_timeout_ms(self.leader(), &self.config.membership, now_ms);
+        self.set_view_timeout(patience.timeout_ms(self.leader(), now_ms).max(least_ms));
     }
 
     fn leader(&self) -> NodeId {

@@ -3,10 +3,10 @@
 use super::contacts::{Contact, Contacts};
 use super::network::Network;
 use super::replicas::Replicas;
+use super::round_trips::RoundTrips;
 use crate::clock::Clock;
 use crate::load::Load;
 use crate::peers::Peers;
-use bytes::Bytes;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,7 +17,7 @@ use waybill_tasks::Tasks;
 use waybill_types::{ClusterId, Digest, NodeId};
 
 /// A ping is a message for this cluster, which does not exist. It begins with the sender's time, in milliseconds since 1970.
-/// Release 0.1 ignores it, and sends none.
+/// [`RoundTrips`] has the rest. Release 0.1 ignores it, and sends none.
 const PING: ClusterId = ClusterId(Digest::ZERO);
 const INTERVAL: Duration = Duration::from_millis(PING_INTERVAL_MS);
 
@@ -26,12 +26,13 @@ pub(super) struct Liveness {
     clock: Clock,
     patience: Arc<Mutex<Patience>>,
     contacts: Contacts,
+    round_trips: Mutex<RoundTrips>,
 }
 
 impl Liveness {
     pub(super) fn new(view_timeout_ms: u64) -> Self {
         let patience = Arc::new(Mutex::new(Patience::new(view_timeout_ms)));
-        Liveness { clock: Clock::start(), patience, contacts: Contacts::default() }
+        Liveness { clock: Clock::start(), patience, contacts: Contacts::default(), round_trips: Mutex::default() }
     }
 
     pub(super) fn clock(&self) -> Clock {
@@ -45,6 +46,14 @@ impl Liveness {
     /// `None` if the peer has stopped pinging.
     pub(super) fn contact(&self, peer: NodeId) -> Option<Contact> {
         self.contacts.contact(peer, self.clock.now_ms())
+    }
+
+    pub(super) fn round_trip(&self, peer: NodeId) -> Option<Duration> {
+        self.patience.lock().round_trip_ms(peer).map(Duration::from_millis)
+    }
+
+    pub(super) fn longest_round_trip(&self) -> Duration {
+        Duration::from_millis(self.patience.lock().longest_round_trip_ms())
     }
 
     pub(super) fn start(
@@ -74,6 +83,9 @@ impl Liveness {
             if let Some(sent_ms) = message.first_chunk() {
                 self.contacts.on_ping(peer, u64::from_be_bytes(*sent_ms), now);
             }
+            if let Some(round_trip_ms) = self.round_trips.lock().on_ping(peer, message, now) {
+                patience.on_round_trip(peer, round_trip_ms);
+            }
             patience.expect(peer, now);
         }
         patience.on_heard(peer, now);
@@ -91,8 +103,7 @@ impl Liveness {
             others.clone().filter(|peer| !connected.contains(peer)).for_each(|peer| patience.expect(peer, now));
             let silent: Vec<_> = others.filter(|peer| patience.is_silent(*peer, now)).collect();
             drop(patience);
-            let ping = Bytes::copy_from_slice(&now.to_be_bytes());
-            connected.into_iter().for_each(|peer| peers.send(peer, PING, ping.clone()));
+            connected.into_iter().for_each(|peer| peers.send(peer, PING, self.round_trips.lock().ping(peer, now)));
             if silent.iter().any(|peer| !were_silent.contains(peer)) {
                 replicas.for_each(|replica| replica.inbox.peer_fell_silent());
             }

@@ -208,6 +208,17 @@ impl View {
     }
 }
 
+/// Sends heartbeats whenever this member leads, until the group stops.
+pub(super) async fn send_heartbeats(raft: Raft, heartbeat: Duration) {
+    loop {
+        tokio::time::sleep(heartbeat * 3 / 2).await;
+        // A follower ignores it.
+        if raft.trigger().heartbeat().await.is_err() {
+            return;
+        }
+    }
+}
+
 /// The leader, as far as this member knows.
 pub(super) fn leader_of(metrics: &Metrics) -> Option<u64> {
     // A removed leader keeps naming itself, because its own vote is the last that it knows.

@@ -14,7 +14,9 @@ use tokio::time::{sleep, timeout};
 use waybill_tasks::{Tasks, spawn_blocking};
 
 use super::changes::Changes;
-use super::election::{Contact, Election, View, changed_within, has_majority_soon, leader_of, stopped, would_vote};
+use super::election::{
+    Contact, Election, View, changed_within, has_majority_soon, leader_of, send_heartbeats, stopped, would_vote,
+};
 use super::guard::Guard;
 use super::housekeeping::Housekeeping;
 use super::incoming::Incoming;
@@ -285,6 +287,8 @@ impl Group {
         tasks.restarting("raft-outliving", outliving, |outliving| then_idle(outliving.drive()));
         tasks.essential("raft-proposer", then_idle(proposer.drive(waiting, tasks.clone())));
         tasks.restarting("raft-election", election, |election| then_idle(election.drive()));
+        let beating = (raft.clone(), options.heartbeat);
+        tasks.restarting("raft-heartbeats", beating, |(raft, heartbeat)| then_idle(send_heartbeats(raft, heartbeat)));
         tasks.restarting("raft-housekeeping", housekeeping, |housekeeping| then_idle(housekeeping.drive()));
         tasks.restarting("raft-membership", changes, |changes| then_idle(changes.drive()));
         tasks.graceful_job("raft-shutdown", stop_core(raft.clone(), tasks.clone(), options.name.clone()));

@@ -25,7 +25,7 @@
 //! | [`record`], [`index`], [`recovery`], [`log`] | the log: its journal records, their index, recovery, and openraft's storage interface |
 //! | [`snapshot`], [`state_machine`] | snapshot files; openraft's interface to a machine |
 //! | [`network`], [`incoming`] | sending to peers; receiving snapshots from them |
-//! | [`election`] | when to campaign |
+//! | [`election`] | when to campaign, and heartbeats |
 //! | [`housekeeping`] | when to make a snapshot and purge the log |
 //!
 //! # Workarounds for openraft 0.9.25
@@ -34,7 +34,8 @@
 //!   each time, and uses pre-vote, so that a node that was cut off does not depose the leader when it returns.
 //! - It purges the log before the snapshot that replaces it is installed. [`incoming`] makes the snapshot durable
 //!   before telling openraft.
-//! - It gives up an append after one heartbeat interval and sends it again. [`network`] lets the first one finish.
+//! - It waits only one heartbeat interval for an answer, which is too short between continents. [`election`] sends the heartbeats.
+//! - It gives up an append after that time and sends it again. [`network`] lets the first one finish.
 //! - It triggers snapshots by the number of entries only. [`housekeeping`] also considers their size, and that of the
 //!   last snapshot.
 //! - It queues entries for the state machine without a limit. [`group`] holds appends back while the queue is too long.

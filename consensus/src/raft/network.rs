@@ -131,7 +131,7 @@ pub(super) struct Link {
 
 /// An append that is in flight.
 ///
-/// openraft cancels an append that takes longer than a heartbeat interval, and resends the same entries. On a slow link
+/// openraft cancels an append that takes longer than `answer_timeout`, and resends the same entries. On a slow link
 /// that would repeat forever and saturate it. So an append with entries keeps running when openraft cancels it, and the
 /// next one that starts at the same entry waits for its answer.
 struct Sending {

@@ -10,8 +10,11 @@ use openraft::SnapshotPolicy;
 pub struct Options {
     /// Names the group in log lines.
     pub name: String,
-    /// How long a leader waits for the answer to an append. It sends a heartbeat every 1.5 times this (openraft's tick).
+    /// A leader sends a heartbeat every 1.5 times this.
     pub heartbeat: Duration,
+    /// How long it waits for the answer to one. Over a longer round trip it could never confirm that it leads. Must be below
+    /// `election_min`.
+    pub answer_timeout: Duration,
     /// A follower campaigns if it has not heard from its leader for a random time between this and `election_max`. For
     /// this long after hearing from a leader, it votes for nobody else.
     pub election_min: Duration,
@@ -46,12 +49,13 @@ pub struct Options {
 }
 
 impl Options {
-    /// Heartbeat 250 ms, elections after 1 to 2 s, a snapshot every 10,000 entries or 256 MiB with 1,000 or 64 MiB kept, appends
+    /// Heartbeat 250 ms with 750 ms for the answer, elections after 1 to 2 s, a snapshot every 10,000 entries or 256 MiB with 1,000 or 64 MiB kept, appends
     /// of 1 MiB.
     pub fn new(name: impl Into<String>) -> Self {
         Self {
             name: name.into(),
             heartbeat: Duration::from_millis(250),
+            answer_timeout: Duration::from_millis(750),
             election_min: Duration::from_secs(1),
             election_max: Duration::from_secs(2),
             snapshot_after_entries: 10_000,
@@ -73,7 +77,9 @@ impl Options {
         let election_ms = millis(self.election_min);
         let config = openraft::Config {
             cluster_name: self.name.clone(),
-            heartbeat_interval: millis(self.heartbeat),
+            // openraft has one value for the interval and the timeout, so we send heartbeats ourselves.
+            enable_heartbeat: false,
+            heartbeat_interval: millis(self.answer_timeout),
             // We run elections ourselves. openraft only uses these two values for the timeout of a vote request, and
             // for the lease during which a follower votes only for its leader. That is just above the shortest election
             // timeout.

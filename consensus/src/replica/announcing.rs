@@ -1,6 +1,7 @@
 //! Announces certificates: to the anchor, to learners, and to nodes that have missed the end of an epoch. Announces other changes to our own node.
 
 use super::Progress;
+use super::pushes::Push;
 use crate::events::EventSender;
 use crate::peers::Peers;
 use bytes::Bytes;
@@ -101,6 +102,17 @@ impl Announcing {
         let message = Message::Stable(certificate.clone()).to_wire(certificate.checkpoint.epoch);
         for learner in learners {
             self.peers.send(learner, self.reader.cluster(), message.clone());
+        }
+    }
+
+    /// Sends learners a certificate with its blocks after a height, or else alone.
+    pub(super) fn push_to_learners(&self, learners: Vec<NodeId>, after: Height, certificate: &Certificate) {
+        if learners.is_empty() {
+            return;
+        }
+        match Push::after(after, certificate, &self.reader) {
+            Some(push) => learners.into_iter().for_each(|to| self.peers.send(to, self.reader.cluster(), push.clone())),
+            None => self.tell_learners(learners, certificate),
         }
     }
 

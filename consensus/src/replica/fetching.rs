@@ -1,7 +1,8 @@
 //! Fetches blocks and snapshots from other nodes, and decides when to ask again and whom first.
 //!
-//! A learner asks when a replica announces new blocks. It does not poll, so that an idle ledger costs nothing.
+//! A learner asks when a replica announces blocks that it has not pushed. It does not poll, so that an idle ledger costs nothing.
 
+use super::pushes::{Early, Push};
 use super::wake::{Wake, Waker};
 use crate::peers::Peers;
 use crate::replica::catch_up::{self, Fetched, Wanted};
@@ -33,6 +34,7 @@ pub(super) struct Fetching {
     announced_by: Option<NodeId>,
     /// When we last found that nobody had the announced blocks.
     misled_at: Option<Instant>,
+    early: Early,
 }
 
 /// A snapshot, or the blocks to ask for if nobody had a useful one.
@@ -55,6 +57,7 @@ impl Fetching {
             announced: 0,
             announced_by: None,
             misled_at: None,
+            early: Early::default(),
         }
     }
 
@@ -163,6 +166,20 @@ impl Fetching {
             self.retry_by(at + RETRY_INTERVAL);
         }
         misled_at.is_none()
+    }
+
+    /// A learner has executed pushed blocks up to this height.
+    pub(super) fn on_pushed(&mut self, executed: Height) {
+        self.announced = self.announced.max(executed);
+    }
+
+    /// Keeps a push that may continue the fetch that is under way.
+    pub(super) fn keep_early(&mut self, push: Push) {
+        self.early.keep(push);
+    }
+
+    pub(super) fn take_early(&mut self) -> impl Iterator<Item = Push> + use<> {
+        self.early.take()
     }
 
     /// Handles the end of a learner's fetch: it has copied blocks up to `executed` or, without `progress`, no peer had

@@ -32,6 +32,7 @@
 //! | `task` | the loop, and the routes between roles |
 //! | `start` | recovers a replica from the journal and the archive |
 //! | `catch_up` | the calls for blocks, cuts and snapshots: asking, verifying and answering |
+//! | `pushes` | certified blocks that learners get without asking |
 //! | `inbox`, `wake` | how other nodes and background work reach the task |
 //! | `turns` | how the partitions of a node take turns to submit |
 //! | `records` | the format of the journal's records, and how they are read back |
@@ -49,6 +50,7 @@ mod fetching;
 mod inbox;
 mod overhead;
 mod participants;
+mod pushes;
 mod recorder;
 mod records;
 mod relaying;

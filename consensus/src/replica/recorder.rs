@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use waybill_ledger::journal::{AppendError, Journal, Position, StreamId};
 use waybill_pbft::{PersistId, record};
-use waybill_types::{Certificate, Digest, Height, LedgerId};
+use waybill_types::{Block, Certificate, Digest, Height, LedgerId};
 
 /// Writes records, and knows where the bodies in them are.
 pub(super) struct Recorder {
@@ -127,6 +127,11 @@ impl Recorder {
     /// A body that no core has recorded, and that the ledger is about to execute.
     pub(super) fn note_body(&self, height: Height, body: Bytes) -> Result<(), Halt> {
         self.note(records::fetched_record(height, body))
+    }
+
+    /// Pushed blocks, which the ledger is about to execute.
+    pub(super) fn note_pushed(&self, blocks: &[Block]) -> Result<(), Halt> {
+        blocks.iter().try_for_each(|block| self.note_body(block.header.height, block.body.clone()))
     }
 
     /// The ledger has executed this body.

@@ -16,6 +16,8 @@ use waybill_types::{ClusterId, Envelope, Membership, NodeId};
 
 /// How long we wait for the first replicas before complaining to all.
 const COMPLAIN_AFTER: Duration = Duration::from_secs(1);
+/// It waits so many round trips longer: to a replica, on to the primary, the votes, the checkpoint, and back.
+const ROUND_TRIPS: u32 = 4;
 
 /// Sends our envelopes to replicas until they are executed here.
 pub(super) struct Relaying {
@@ -27,15 +29,18 @@ pub(super) struct Relaying {
     underway: VecDeque<Envelope>,
     /// When we last sent the pending envelopes to replicas.
     told_at: Option<Instant>,
+    /// How long after that we complain.
+    patience: Duration,
 }
 
 impl Relaying {
     pub(super) fn new(me: NodeId, cluster: ClusterId, peers: Peers, load: Arc<Load>) -> Self {
-        Relaying { me, cluster, peers, load, underway: VecDeque::new(), told_at: None }
+        Relaying { me, cluster, peers, load, underway: VecDeque::new(), told_at: None, patience: COMPLAIN_AFTER }
     }
 
     /// Sends a new envelope.
-    pub(super) fn submit(&mut self, envelope: Envelope, members: &Membership) {
+    pub(super) fn submit(&mut self, envelope: Envelope, members: &Membership, round_trip: Duration) {
+        self.patience = COMPLAIN_AFTER + round_trip * ROUND_TRIPS;
         self.tell_contacts(&Message::Submit(envelope.clone()), members);
         self.underway.push_back(envelope);
         self.told_at.get_or_insert_with(Instant::now);
@@ -68,12 +73,12 @@ impl Relaying {
 
     /// When to tell all replicas.
     pub(super) fn complain_at(&self) -> Option<Instant> {
-        self.told_at.map(|told_at| told_at + COMPLAIN_AFTER)
+        self.told_at.map(|told_at| told_at + self.patience)
     }
 
     /// Tells all replicas of envelopes that were not executed in time.
     pub(super) fn complain_if_late(&mut self, members: &Membership) {
-        if self.told_at.is_none_or(|told_at| told_at.elapsed() < COMPLAIN_AFTER) {
+        if self.told_at.is_none_or(|told_at| told_at.elapsed() < self.patience) {
             return;
         }
         for envelope in &self.underway {

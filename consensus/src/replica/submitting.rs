@@ -35,6 +35,11 @@ const TRANSACTIONS_MAX: usize = 1024;
 const LARGE_BYTES_MAX: usize = 64 << 10;
 /// At this many outstanding envelopes, submissions wait in their queue.
 const ENVELOPES_OUTSTANDING_MAX: usize = 8;
+/// Far from the replicas, the outstanding envelopes are spread over so many round trips, which is as long as one takes to execute.
+/// Sent as they come, they would all be out early in that time, and everything else would wait until its end.
+const ROUND_TRIPS: u32 = 2;
+/// So many are not spread, so that a batch does not wait behind a report of the connector.
+const UNSPREAD_MAX: usize = 2;
 
 /// Builds envelopes, and tracks the callers that wait for outcomes.
 pub(super) struct Submitting {
@@ -46,6 +51,8 @@ pub(super) struct Submitting {
     large_bytes: usize,
     /// The current turn and its deadline.
     turn: Option<(Turn, Instant)>,
+    /// When the next envelope is due, if they are spread.
+    spread_to: Instant,
     /// How many transactions the next envelope waits for if none is outstanding, and until when.
     refill: (usize, Instant),
     waiters: Waiters,
@@ -59,6 +66,7 @@ impl Submitting {
             gathered: Vec::new(),
             large_bytes: 0,
             turn: None,
+            spread_to: Instant::now(),
             refill: (0, Instant::now()),
             waiters,
         }
@@ -88,12 +96,15 @@ impl Submitting {
             ENVELOPES_OUTSTANDING_MAX.. => None,
             _ if self.is_full() => Some(now),
             0 if self.gathered.len() < expected => Some(expected_by),
-            _ => self.turn_ends_at().or(Some(now)),
+            ..UNSPREAD_MAX => self.turn_ends_at().or(Some(now)),
+            _ => Some(self.turn_ends_at().unwrap_or(now).max(self.spread_to)),
         }
     }
 
-    /// Starts a turn, in which the next envelope may be sent. `own_delay` is how long work waits in this node.
-    pub(super) fn begin_turn(&mut self, turn: Turn, own_delay: Duration) {
+    /// Starts a turn, in which the next envelope may be sent. `own_delay` is how long work waits in this node, and `round_trip` is
+    /// that to a quorum of the replicas.
+    pub(super) fn begin_turn(&mut self, turn: Turn, own_delay: Duration, round_trip: Duration) {
+        self.spread_to = Instant::now() + round_trip * ROUND_TRIPS / ENVELOPES_OUTSTANDING_MAX as u32;
         self.turn = Some((turn, Instant::now() + (own_delay * TURN_DELAYS).clamp(TURN, TURN_MAX)));
     }
 

@@ -10,12 +10,14 @@
 //! | `epochs` | the end of an epoch and the beginning of the next |
 //! | `catching_up` | blocks and snapshots fetched from other nodes |
 //! | `following` | a ledger that catches up while the replica votes ahead of it |
+//! | `learning` | blocks that are pushed to a learner |
 
 mod arriving;
 mod catching_up;
 mod deciding;
 mod epochs;
 mod following;
+mod learning;
 
 use super::accusations::Accusations;
 use super::ahead::Ahead;
@@ -41,7 +43,7 @@ use tokio::time::Instant;
 use waybill_ledger::scrutiny::Scrutiny;
 use waybill_pbft::{Input, Output};
 use waybill_tasks::{Tasks, contain};
-use waybill_types::{LedgerId, Rules};
+use waybill_types::{LedgerId, OrgId, Rules};
 
 /// How many messages, or results of background work, are taken before the core handles them.
 const INPUTS_PER_TURN: usize = 64;
@@ -112,7 +114,7 @@ impl Task {
                     self.submitting.gather(first, &mut channels.submissions);
                 }
                 Some(turn) = channels.turns.next(envelope_at.is_some_and(|at| at <= now)) => {
-                    self.submitting.begin_turn(turn, Duration::from_millis(self.voting.own_delay_ms(self.clock.now_ms())));
+                    self.submitting.begin_turn(turn, Duration::from_millis(self.voting.own_delay_ms(self.clock.now_ms())), self.voting.round_trip());
                     self.submit_gathered();
                 }
                 () = &mut alarm, if is_set => {
@@ -161,12 +163,19 @@ impl Task {
         // Learners follow a ledger through its certificates, and every node follows the system ledger that way.
         let is_awaited =
             self.voting.config().ledger == LedgerId::SYSTEM || !self.participants.learners_only().is_empty();
-        self.voting.set_lazy_checkpoints(!is_awaited);
+        self.voting.pace_checkpoints(!is_awaited, is_awaited && self.has_reader_without_replica());
         let mut outputs = std::mem::take(&mut self.outputs);
         while self.voting.handle_next(self.clock.now_ms(), &mut outputs) {
             outputs.drain(..).for_each(|output| self.perform(output));
         }
         self.outputs = outputs;
+    }
+
+    /// Whether an organisation may read whose nodes are all learners.
+    fn has_reader_without_replica(&self) -> bool {
+        let members = &self.voting.config().membership.members;
+        let has_replica = |org: &OrgId| members.iter().any(|member| member.org == *org);
+        self.execution.ledger().config().is_some_and(|config| !config.readers.iter().all(has_replica))
     }
 
     fn on_wakes(&mut self, first: Wake, more: &mut mpsc::UnboundedReceiver<Wake>) {

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 use waybill_ledger::identity::Identity;
 use waybill_ledger::partition::Partition;
 use waybill_pbft::patience::Patience;
@@ -143,10 +144,16 @@ impl Voting {
         self.patience.lock().own_delay_ms(now_ms)
     }
 
-    /// See [`Replica::set_lazy_checkpoints`].
-    pub(super) fn set_lazy_checkpoints(&mut self, lazy: bool) {
+    /// The round trip from this node to a quorum of the replicas.
+    pub(super) fn round_trip(&self) -> Duration {
+        Duration::from_millis(self.patience.lock().quorum_round_trip_ms(&self.config.membership))
+    }
+
+    /// See [`Replica::set_lazy_checkpoints`] and [`Replica::set_prompt_checkpoints`].
+    pub(super) fn pace_checkpoints(&mut self, lazy: bool, prompt: bool) {
         if let Some(core) = &mut self.core {
             core.set_lazy_checkpoints(lazy);
+            core.set_prompt_checkpoints(prompt);
         }
     }
 

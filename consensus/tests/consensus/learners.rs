@@ -5,7 +5,7 @@ use crate::world::{ORDERS, World, send_all_the_while};
 use tokio::sync::watch;
 use waybill_consensus::node::{Activity, Node};
 use waybill_consensus::peers::{CallError, Service};
-use waybill_types::transaction::{CreateTopic, SystemChange};
+use waybill_types::transaction::{CreateTopic, Send, SystemChange};
 use waybill_types::{Codec, LedgerId, NodeId, Outcome, TopicId, Transaction};
 
 const NAMES: [&str; 5] = ["acme", "bolt", "cogs", "dyne", "ecma"];
@@ -37,6 +37,26 @@ async fn an_organisation_without_a_replica_misses_nothing_while_replicas_fail_an
     stop.send_replace(true);
     sender.await.unwrap();
     world.agree(&[1, 3, 4, 5]).await;
+    for node in &world.nodes {
+        node.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_learner_that_is_level_gets_blocks_without_fetching_them_and_every_node_knows_its_round_trips() {
+    let world = World::start(&NAMES, 4).await;
+    world.create_orders(&[1, 2, 3, 4], &["ecma"]).await;
+    let replica = eventually("the learner's ledger", || world.node(5).replica(ORDERS)).await;
+    let batch = || Send { connector: NodeId(5), ..batch() };
+    let send = async || in_time("a batch", replica.submit(Transaction::Send(batch())).unwrap()).await.unwrap().outcome;
+    send().await;
+    for node in &world.nodes {
+        node.services().register(Service::Blocks, |_, _| async { None });
+    }
+    for base_offset in 1..20 {
+        assert_eq!(send().await, Outcome::Appended { base_offset });
+    }
+    eventually("a round trip", || world.node(5).round_trip(NodeId(1))).await;
     for node in &world.nodes {
         node.shutdown().await;
     }

@@ -1,5 +1,6 @@
 //! The contract of a topic's partition: who may send, what was delivered, exactly-once appends.
 
+use super::append_times::AppendTimes;
 use super::custom::{Custom, Hooks, InBlock};
 use super::demands::Demands;
 use super::erasures::{Erasure, Erasures};
@@ -51,6 +52,8 @@ pub struct Exchange {
     log_start: Offset,
     /// Empty if the topic has no retention limit.
     marks: Marks,
+    /// Empty before rules 0.3.
+    append_times: AppendTimes,
     custom: Custom,
     /// Empty between blocks.
     in_block: InBlock,
@@ -79,6 +82,7 @@ impl Exchange {
             txns: Txns::default(),
             log_start: 0,
             marks: Marks::default(),
+            append_times: AppendTimes::default(),
             custom: Custom::default(),
             in_block: InBlock::default(),
             demands: Demands::default(),
@@ -102,6 +106,11 @@ impl Exchange {
     /// The marks from which any replica can tell what retention has made due for deletion.
     pub fn marks(&self) -> &Marks {
         &self.marks
+    }
+
+    /// A time by which an offset was ordered, if the state knows one.
+    pub(super) fn ordered_by_ms(&self, offset: Offset) -> Option<u64> {
+        self.append_times.ordered_by_ms(offset)
     }
 
     /// The batches that are held.
@@ -226,6 +235,10 @@ impl Exchange {
             rest.extend_from_slice(b"txns");
             self.txns.root().encode(&mut rest);
         }
+        if !self.append_times.is_empty() {
+            rest.extend_from_slice(b"append-times");
+            self.append_times.encode(&mut rest);
+        }
         Hasher::digest(b"waybill-exchange-v1", &rest)
     }
 
@@ -236,6 +249,7 @@ impl Exchange {
             txns: self.txns.clone(),
             log_start: self.log_start,
             marks: self.marks.clone(),
+            append_times: self.append_times.clone(),
             custom: self.custom.clone(),
             demands: self.demands.clone(),
             erasures: self.erasures.clone(),
@@ -251,6 +265,7 @@ impl Exchange {
             txns: snapshot.txns,
             log_start: snapshot.log_start,
             marks: snapshot.marks,
+            append_times: snapshot.append_times,
             custom: snapshot.custom,
             demands: snapshot.demands,
             erasures: snapshot.erasures,
@@ -302,6 +317,9 @@ impl Exchange {
     fn append(&mut self, call: &Call, offsets: u32, size_bytes: u32) -> Outcome {
         if let Some(retention) = self.config.retention {
             self.marks.append(retention, call.next_offset + i64::from(offsets), call.time_ms, size_bytes.into());
+        }
+        if self.rules.deliver_at_once() {
+            self.append_times.append(call.next_offset + i64::from(offsets), call.time_ms);
         }
         Outcome::Appended { base_offset: call.next_offset }
     }
@@ -606,6 +624,7 @@ pub(crate) struct Snapshot {
     txns: Txns,
     log_start: Offset,
     marks: Marks,
+    append_times: AppendTimes,
     custom: Custom,
     demands: Demands,
     erasures: Erasures,
@@ -626,8 +645,15 @@ const TXNS_FOLLOW: u32 = 0x1000_0000;
 const CUSTOM_FOLLOWS: u32 = 0x0800_0000;
 /// The same for demands.
 const DEMANDS_FOLLOW: u32 = 0x0400_0000;
-const FLAGS: u32 =
-    FORMER_READERS_FOLLOW | MARKS_FOLLOW | ERASURES_FOLLOW | TXNS_FOLLOW | CUSTOM_FOLLOWS | DEMANDS_FOLLOW;
+/// The same for the times of the last appends.
+const APPEND_TIMES_FOLLOW: u32 = 0x0020_0000;
+const FLAGS: u32 = FORMER_READERS_FOLLOW
+    | MARKS_FOLLOW
+    | ERASURES_FOLLOW
+    | TXNS_FOLLOW
+    | CUSTOM_FOLLOWS
+    | DEMANDS_FOLLOW
+    | APPEND_TIMES_FOLLOW;
 
 impl Codec for Snapshot {
     fn encode(&self, out: &mut Vec<u8>) {
@@ -641,7 +667,8 @@ impl Codec for Snapshot {
                 | encode_unless(self.demands.is_empty(), &self.demands, DEMANDS_FOLLOW, &mut rest)
                 | encode_unless(self.erasures.is_empty(), &self.erasures, ERASURES_FOLLOW, &mut rest)
                 | encode_unless(self.txns.is_empty(), &self.txns, TXNS_FOLLOW, &mut rest)
-                | encode_unless(self.custom.is_empty(), &self.custom, CUSTOM_FOLLOWS, &mut rest);
+                | encode_unless(self.custom.is_empty(), &self.custom, CUSTOM_FOLLOWS, &mut rest)
+                | encode_unless(self.append_times.is_empty(), &self.append_times, APPEND_TIMES_FOLLOW, &mut rest);
         (self.senders.len() as u32 | flags).encode(out);
         self.senders.iter().for_each(|org| org.encode(out));
         self.committed.encode(out);
@@ -666,6 +693,7 @@ impl Codec for Snapshot {
             erasures: decode_if(count & ERASURES_FOLLOW, input)?,
             txns: decode_if(count & TXNS_FOLLOW, input)?,
             custom: decode_if(count & CUSTOM_FOLLOWS, input)?,
+            append_times: decode_if(count & APPEND_TIMES_FOLLOW, input)?,
         })
     }
 }

@@ -14,6 +14,7 @@
 //! and votes for the next epoch (`epochs`).
 
 mod access;
+mod append_times;
 mod custom;
 mod demands;
 mod directory;

@@ -14,6 +14,11 @@ impl Contract {
         if retrieve.first < request.first || request.last < retrieve.last {
             return false;
         }
+        // The offsets before the last were ordered no later.
+        let ordered_ms = self.exchange().and_then(|exchange| exchange.ordered_by_ms(retrieve.last));
+        if self.rules().deliver_at_once() && !request.covers_time(ordered_ms.unwrap_or(call.time_ms)) {
+            return false;
+        }
         let members = self.terms().later_members().rev().chain(&config.origins);
         let mut keys = members
             .filter(|member| member.node == request.signer && member.org == retrieve.receiver)

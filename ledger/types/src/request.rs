@@ -22,7 +22,7 @@ pub struct PullRequest {
     pub connector: NodeId,
     /// The first offset asked for, now or by the requests just before this one.
     pub first: Offset,
-    /// The last offset asked for. Release 0.1 names the first offset of the last batch.
+    /// The last offset asked for. Release 0.1 names the first offset of the last batch. `Offset::MAX` in an open pull.
     pub last: Offset,
     /// The receiver's clock, in milliseconds since 1970.
     pub time_ms: u64,
@@ -42,6 +42,20 @@ pub struct SignedPullRequest {
 codec_struct!(SignedPullRequest { request, signature });
 
 impl PullRequest {
+    /// An open pull covers only batches that are ordered at most this long after its time. Otherwise one signature would let a sender
+    /// claim every later delivery.
+    pub const OPEN_FOR_MS: u64 = 10_000;
+
+    /// Whether it asks for the offsets to come.
+    pub fn is_open(&self) -> bool {
+        self.last == Offset::MAX
+    }
+
+    /// Whether a batch that was ordered at this time is early enough for it.
+    pub fn covers_time(&self, ordered_ms: u64) -> bool {
+        !self.is_open() || ordered_ms <= self.time_ms.saturating_add(Self::OPEN_FOR_MS)
+    }
+
     /// The bytes that are signed.
     pub fn preimage(&self) -> Vec<u8> {
         let mut preimage = b"waybill-pull-request-v1\0".to_vec();

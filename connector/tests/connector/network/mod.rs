@@ -158,6 +158,8 @@ pub struct View {
     asked: Mutex<Asked>,
     /// What gateways had ordered.
     ordered: Mutex<Vec<Send>>,
+    /// Its receivers are the open pulls that wait.
+    appended: watch::Sender<()>,
 }
 
 #[derive(Default)]
@@ -171,11 +173,23 @@ type Action = Box<dyn FnOnce(&View) + std::marker::Send>;
 impl View {
     pub fn new(readers: &[&str]) -> Arc<Self> {
         let readers = RwLock::new(readers.iter().map(|name| org(name)).collect());
-        Arc::new(View { entries: RwLock::default(), readers, asked: Mutex::default(), ordered: Mutex::default() })
+        Arc::new(View {
+            entries: RwLock::default(),
+            readers,
+            asked: Mutex::default(),
+            ordered: Mutex::default(),
+            appended: watch::Sender::new(()),
+        })
     }
 
     pub fn append(&self, entry: Arc<Entry>) {
         self.entries.write().insert(entry.base_offset, entry);
+        self.appended.send_replace(());
+    }
+
+    /// How many open pulls wait for the next entry.
+    pub fn open_pulls(&self) -> usize {
+        self.appended.receiver_count()
     }
 
     pub fn forget(&self, offset: Offset) {
@@ -244,6 +258,21 @@ impl Permissions for View {
             action(self);
         }
         self.decide(org, ledger, offset)
+    }
+
+    fn await_entries<'a>(
+        &'a self,
+        org: &'a OrgId,
+        _: LedgerId,
+        from: Offset,
+        limit: usize,
+    ) -> Pending<'a, Option<Vec<Arc<Entry>>>> {
+        Box::pin(async move {
+            let mut appended = self.appended.subscribe();
+            appended.wait_for(|()| self.entries.read().range(from..).next().is_some()).await.ok()?;
+            let entries = self.entries.read().range(from..).take(limit).map(|(_, entry)| entry.clone()).collect();
+            self.readers.read().contains(org).then_some(entries)
+        })
     }
 
     /// As the contract does: an idempotent producer's batch that comes again has its first offset.

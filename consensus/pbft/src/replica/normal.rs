@@ -71,7 +71,7 @@ impl<S: Signatures> Replica<S> {
         // An origin without a replica only learns of a block through its certificate, so it is waiting for one.
         let has_replica = |origin| self.config.membership.index_of(origin).is_some();
         let all_have = body.envelopes.iter().all(|envelope| has_replica(envelope.header.origin));
-        let idle_ms = self.config.timing.checkpoint_idle_ms;
+        let idle_ms = self.checkpoint_idle_ms();
         let idle_ms = if all_have { idle_ms.max(self.lazy_ms()) } else { idle_ms.min(LEARNERS_WAIT_MS) };
         let flagged_long_ago = self.timers.flagged_at.is_none_or(|at| self.now >= at + idle_ms);
         (runs_empty && flagged_long_ago) || self.covering_is_late()

@@ -12,6 +12,9 @@ use alloc::vec::Vec;
 /// The interval of lazy checkpoints. A block waits for its checkpoint at most twice as long.
 const LAZY_CHECKPOINT_MS: u64 = 500;
 
+/// The interval of prompt checkpoints, unless the configured one is shorter.
+const PROMPT_CHECKPOINT_MS: u64 = 10;
+
 /// Deadlines, in milliseconds.
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
@@ -19,6 +22,8 @@ pub(crate) struct Timers {
     pub view_timeout_ms: u64,
     /// Whether checkpoints may be delayed, because no node is waiting for this ledger's certificates.
     pub lazy_checkpoints: bool,
+    /// Whether checkpoints are urgent, because consumers see a block only once it is certified.
+    pub prompt_checkpoints: bool,
     /// A proposal of this view must be executed by then.
     pub execution: Option<u64>,
     /// What we have executed must have a stable checkpoint by then.
@@ -102,6 +107,17 @@ impl<S: Signatures> Replica<S> {
     /// follows through their certificates.
     pub fn set_lazy_checkpoints(&mut self, lazy: bool) {
         self.timers.lazy_checkpoints = lazy && self.config.rules.let_checkpoints_wait();
+    }
+
+    /// Certifies blocks within milliseconds. Meant for ledgers that an organisation reads through its learners alone.
+    pub fn set_prompt_checkpoints(&mut self, prompt: bool) {
+        self.timers.prompt_checkpoints = prompt;
+    }
+
+    /// The minimum time between checkpoints that are not lazy.
+    pub(crate) fn checkpoint_idle_ms(&self) -> u64 {
+        let configured_ms = self.config.timing.checkpoint_idle_ms;
+        if self.timers.prompt_checkpoints { configured_ms.min(PROMPT_CHECKPOINT_MS) } else { configured_ms }
     }
 
     /// For how long a proposal of this view has been waiting for execution, if one is.
@@ -297,7 +313,7 @@ impl<S: Signatures> Replica<S> {
             // last progress, or with slow rounds each request would trigger the next.
             return Some(self.timers.progress_at + self.repeat_after(timing.view_timeout_ms / 2));
         }
-        Some(self.timers.proposed_at + timing.checkpoint_idle_ms.max(self.lazy_ms()))
+        Some(self.timers.proposed_at + self.checkpoint_idle_ms().max(self.lazy_ms()))
     }
 
     pub(crate) fn idle_checkpoint_due(&self) -> bool {

@@ -107,6 +107,20 @@ fn a_timeout_follows_the_other_leaders_up_to_a_limit_and_for_a_while() {
 }
 
 #[test]
+fn the_distance_to_a_quorum_counts_and_that_to_one_replica_does_not() {
+    let replicas = Cluster::with(4, |_| ()).nodes[0].config.membership.clone();
+    let [_, near, far, liar] = [0, 1, 2, 3].map(|index| replicas.members[index].node);
+    let mut patience = Patience::new(1_000);
+    patience.on_round_trip(liar, 1_000);
+    assert_eq!(patience.distant_timeout_ms(liar, &replicas, 0), 1_000);
+    patience.on_round_trip(near, 80);
+    patience.on_round_trip(far, 300);
+    assert_eq!(patience.distant_timeout_ms(liar, &replicas, 0), 1_900);
+    patience.expect(far, 0);
+    assert_eq!(patience.distant_timeout_ms(far, &replicas, 1_000), 0, "a silent leader gains nothing");
+}
+
+#[test]
 fn back_off_ends_when_all_is_executed_that_waited_at_the_start_of_the_view() {
     let mut cluster = Cluster::with(4, |config| config.limits.body_envelopes = 1);
     let (dead, me, first) = (cluster.primary_of(0), cluster.primary_of(2), cluster.heights()[0] + 1);

@@ -268,6 +268,19 @@ async fn an_append_that_takes_longer_than_a_heartbeat_is_sent_once() {
 }
 
 #[tokio::test]
+async fn a_leader_confirms_itself_over_a_round_trip_that_is_longer_than_a_heartbeat() {
+    let mut cluster = Cluster::off(3);
+    cluster.options.answer_timeout = Duration::from_secs(4);
+    cluster.options.election_min = Duration::from_secs(5);
+    cluster.options.election_max = Duration::from_secs(10);
+    cluster.start_all().await;
+    let leader = cluster.leader().await;
+    cluster.net.large_delay_ms.store(cluster.options.heartbeat.as_millis() as u64 * 2, Ordering::Relaxed);
+    cluster.net.large_bytes.store(1, Ordering::Relaxed);
+    cluster.group(leader).barrier(PATIENCE).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_crash_between_a_received_snapshot_and_its_installation_loses_nothing() {
     let mut cluster = Cluster::off(3);
     cluster.options.snapshot_after_entries = 20;

@@ -312,6 +312,7 @@ impl Cluster {
     pub fn off(size: u64) -> Self {
         let mut options = Options::new("test");
         options.heartbeat = Duration::from_millis(60);
+        options.answer_timeout = options.heartbeat;
         options.election_min = Duration::from_millis(300);
         options.election_max = Duration::from_millis(600);
         options.snapshot_timeout = Duration::from_secs(5);

@@ -1,6 +1,7 @@
 //! Fuzzing the questions and answers of catching up.
 
 use super::{ANSWER_BYTES, Answer, RANGE_BYTES_MAX, Range, Request};
+use crate::replica::pushes::Push;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use std::sync::LazyLock;
 use waybill_ledger::partition::{Tip, verify_range};
@@ -11,7 +12,7 @@ use waybill_types::{
 };
 
 /// 0 and a request; or 1 and what one peer answers, each behind its length: its certificates are signed by the quorum where
-/// the byte before says so.
+/// the byte before says so; or 2 and a push.
 pub(crate) const CATCH_UP: Target =
     Target { name: "consensus_catch_up", run: run_catch_up, seeds: catch_up_seeds, memory_bytes: DECODER_MEMORY_BYTES };
 
@@ -35,8 +36,17 @@ fn run_catch_up(input: &[u8]) -> bool {
     match input.split_first() {
         Some((0, request)) => canonical::<Request>(request).is_some(),
         Some((1, answers)) => run_answers(Choices::new(answers)),
+        Some((2, push)) => run_push(bytes::Bytes::copy_from_slice(push)),
         _ => false,
     }
+}
+
+fn run_push(message: bytes::Bytes) -> bool {
+    let Cluster { tip, membership, .. } = &*CLUSTER;
+    let Some(push) = Push::decode(&message) else { return false };
+    let Some(blocks) = push.blocks_after(tip.height) else { return false };
+    assert!(verify_range(tip, &blocks, &push.certificate, membership).is_err(), "nobody has signed that");
+    true
 }
 
 fn run_answers(mut choices: Choices<'_>) -> bool {
@@ -82,6 +92,7 @@ fn catch_up_seeds() -> Vec<Vec<u8>> {
         checkpoint: Checkpoint { height: 3, ..waybill_types::fuzzing::sample_certificate().checkpoint },
         signatures: vec![(0, Signature([0; 64]))],
     };
+    seeds.push([&[2], &Push::encode(&certificate, &(1..=3).map(block).collect())[..]].concat());
     let first = Answer { blocks: vec![block(1), block(2)], certificate: Some(certificate) };
     let second = Answer { blocks: vec![block(3)], certificate: None };
     // Begun, but not ended: without its last block the range proves nothing yet.

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   replica -> replica: PBFT
-//!   replica -> learner: each new certificate; the learner fetches the blocks up to it
+//!   replica -> learner: each new certificate with its blocks (`learning`), or alone: then the learner fetches them
 //!   learner -> replica: the learner's envelopes, which the replica submits to its core
 //! ```
 //! Messages may be lost with a link. When it is up again, certificates and envelopes are sent again.
@@ -10,10 +10,11 @@
 use super::{INPUTS_PER_TURN, Task};
 use crate::replica::Placement;
 use crate::replica::inbox::{Arrived, InboxReader};
+use crate::replica::pushes::Push;
 use bytes::Bytes;
 use waybill_pbft::message::Message;
 use waybill_pbft::{Input, ReplicaIndex};
-use waybill_types::{Certificate, Envelope, NodeId};
+use waybill_types::{Certificate, Envelope, Height, NodeId};
 
 impl Task {
     pub(super) fn on_arrivals(&mut self, inbox: &InboxReader) {
@@ -46,6 +47,13 @@ impl Task {
         }
         let Some(epoch) = Message::epoch_of(&bytes) else { return };
         let now = self.voting.epoch();
+        if let Some(push) = Push::decode(&bytes) {
+            self.on_push(from, push);
+            if epoch > self.voting.epoch() && !self.voting.is_member() {
+                self.catch_up();
+            }
+            return;
+        }
         if epoch < now {
             return self.announcing.answer_straggler(from, epoch, &bytes);
         }
@@ -67,9 +75,15 @@ impl Task {
         if !self.participants.is_member_or_placed(from) {
             return;
         }
-        let Ok((_, Message::Stable(certificate))) = Message::from_wire(bytes) else { return };
+        if let Ok((_, Message::Stable(certificate))) = Message::from_wire(bytes) {
+            self.on_announced(from, &certificate);
+        }
+    }
+
+    /// Fetches the blocks up to a certificate, if it is valid and new.
+    pub(super) fn on_announced(&mut self, from: NodeId, certificate: &Certificate) {
         let (executed, members) = (self.execution.height(), &self.voting.config().membership);
-        if self.fetching.on_announced(from, &certificate, executed, members) {
+        if self.fetching.on_announced(from, certificate, executed, members) {
             self.catch_up();
         }
     }
@@ -113,15 +127,24 @@ impl Task {
     }
 
     /// As a replica: sends a certificate to all learners.
-    pub(super) fn tell_learners(&self, certificate: &Certificate) {
+    fn tell_learners(&self, certificate: &Certificate) {
         if self.voting.is_member() {
             self.announcing.tell_learners(self.participants.learners_only(), certificate);
         }
     }
 
+    /// The same with the blocks after the height of the certificate before, where the rules allow that.
+    pub(super) fn push_to_learners(&self, after: Height, certificate: &Certificate) {
+        if self.voting.is_member() && self.voting.config().rules.deliver_at_once() {
+            self.announcing.push_to_learners(self.participants.learners_only(), after, certificate);
+        } else {
+            self.tell_learners(certificate);
+        }
+    }
+
     /// As a learner: sends one of our envelopes to replicas for ordering.
     pub(super) fn relay(&mut self, envelope: Envelope) {
-        self.relaying.submit(envelope, &self.participants.current());
+        self.relaying.submit(envelope, &self.participants.current(), self.voting.round_trip());
         self.complain_in_time();
     }
 

@@ -6,7 +6,6 @@ use crate::replica::catch_up::{Certified, Fetched, Wanted};
 use crate::replica::fetching::FetchedSnapshot;
 use crate::replica::term::Term;
 use crate::replica::wake::Wake;
-use waybill_ledger::journal::Position;
 use waybill_ledger::partition::VerifiedCut;
 use waybill_pbft::Input;
 use waybill_types::{Block, Height, NodeId};
@@ -124,6 +123,7 @@ impl Task {
             }
             None => self.go_on_alone(),
         };
+        let progress = self.apply_early_pushes() || progress;
         if !self.voting.is_member() {
             self.on_copied(progress);
         }
@@ -173,7 +173,7 @@ impl Task {
             // They were requested for a head that was dropped when its epoch ended.
             return;
         }
-        if self.apply_blocks(fetched.blocks) {
+        if self.apply_blocks(fetched.blocks.into_iter().map(|(block, _)| block)) {
             let is_taken_over = fetched.certificate.checkpoint.epoch > self.voting.epoch();
             self.on_stable(fetched.certificate);
             if is_taken_over && self.voting.is_member() {
@@ -184,8 +184,8 @@ impl Task {
     }
 
     /// Executes those certified blocks that the ledger lacks. False if the result differs, and the replica has to stop.
-    pub(super) fn apply_blocks(&mut self, blocks: Vec<(Block, Position)>) -> bool {
-        for (block, _) in blocks {
+    pub(super) fn apply_blocks(&mut self, blocks: impl IntoIterator<Item = Block>) -> bool {
+        for block in blocks {
             let height = block.header.height;
             if height <= self.execution.height() {
                 continue;
@@ -220,8 +220,8 @@ impl Task {
         true
     }
 
-    /// Without a vote: a fetch has ended. Asks again only if there is a reason to.
-    fn on_copied(&mut self, progress: bool) {
+    /// Without a vote: a fetch has ended, or pushed blocks are executed. Asks again only if there is a reason to.
+    pub(super) fn on_copied(&mut self, progress: bool) {
         let term = Term::of(self.execution.ledger());
         if term.membership.epoch > self.voting.epoch() {
             self.enter(&term);

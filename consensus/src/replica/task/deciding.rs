@@ -120,11 +120,12 @@ impl Task {
         if self.ahead.is_some() {
             return self.recorder.on_certified_ahead(&certificate);
         }
+        let certified_before = self.execution.ledger().stable_height();
         if !self.certify(&certificate) {
             return;
         }
         self.note_progress();
-        self.tell_learners(&certificate);
+        self.push_to_learners(certified_before, &certificate);
         self.announcing.tell_anchor();
         self.prepare_flush();
     }

@@ -38,7 +38,7 @@ impl Task {
                 true
             }
             Some(Fetched::Blocks(fetched)) => {
-                self.apply_blocks(fetched.blocks)
+                self.apply_blocks(fetched.blocks.into_iter().map(|(block, _)| block))
                     && self.or_halt(self.recorder.note_certificate(&fetched.certificate)).is_some()
                     && self.certify(&fetched.certificate)
             }

@@ -80,6 +80,10 @@ fn peers(page: &mut Page, ledgers: &Ledgers) {
     for (peer, offset_ms) in peers.iter().filter_map(|peer| Some((peer, peer.clock_offset_ms?))) {
         offsets.add(&[("node", &peer.node), ("organisation", &peer.org)], seconds(offset_ms));
     }
+    let mut round_trips = page.metric("waybill_peer_round_trip_seconds");
+    for (peer, time) in peers.iter().filter_map(|peer| Some((peer, ledgers.consensus.round_trip(peer.node)?))) {
+        round_trips.add(&[("node", &peer.node), ("organisation", &peer.org)], time.as_secs_f64());
+    }
     let mut releases = page.metric("waybill_peer_info");
     for (peer, release) in peers.iter().filter_map(|peer| Some((peer, peer.release.as_ref()?))) {
         releases.add(&[("node", &peer.node), ("organisation", &peer.org), ("version", release)], 1);

@@ -41,7 +41,8 @@ use waybill_protocol::wire::frame::Budget;
 use waybill_tasks::{BoxFuture, Tasks};
 
 /// The minimum interval between certificates while blocks keep coming. Each costs signatures at every replica and a
-/// copy into the global ledger. A lone block is certified at once. Ledgers without learners wait longer.
+/// copy into the global ledger. A lone block is certified at once. Ledgers without learners wait longer, and those with a
+/// reader that has no replica wait less.
 const CHECKPOINT_IDLE_MS: u64 = 100;
 
 /// Everything needed to start a node.

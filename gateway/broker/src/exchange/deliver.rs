@@ -8,9 +8,10 @@ use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
 use waybill_connector::outbox::OutboxError;
 use waybill_connector::pull::PullError;
-use waybill_connector::{DeliverError, Verified};
+use waybill_connector::{Awaited, DeliverError, Verified};
 use waybill_ledger::contract::{Erasures, FetchDenied, authorise};
 use waybill_ledger::partition::{Entry, Reader};
+use waybill_node::delivery::awaiting;
 use waybill_node::delivery::claims::skip;
 use waybill_node::holds;
 use waybill_node::ledgers::Partition;
@@ -165,6 +166,13 @@ pub async fn read(
             ));
         }
     }
+}
+
+/// Keeps pulls open for a consumer at this offset, for as long as the result is held.
+pub fn await_batches(exchange: &Exchange, partition: &Partition, offset: Offset) -> Vec<Awaited> {
+    let Some(connector) = &exchange.connector else { return Vec::new() };
+    let (sources, linger) = awaiting::sources(&exchange.ledgers.consensus, partition, offset);
+    sources.into_iter().filter_map(|source| connector.await_batches(partition.replica.ledger, source, linger)).collect()
 }
 
 /// Has the connector prepare the next response, of about `bytes_max`, while this one is sent.

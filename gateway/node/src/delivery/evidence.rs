@@ -1,7 +1,7 @@
 //! The connector's evidence on the node's ledgers.
 
 use super::denials::{self, Denial};
-use super::{Deleted, retrieves};
+use super::{Deleted, awaiting, retrieves};
 use crate::ledgers::submit_when_ready;
 use crate::siblings::{self, CopyRule};
 use std::collections::BTreeMap;
@@ -68,6 +68,10 @@ impl NodeLedgers for EvidenceLedgers {
 
     fn is_reachable(&self, node: NodeId) -> bool {
         self.0.responds(node)
+    }
+
+    fn is_far(&self, node: NodeId) -> bool {
+        self.0.round_trip(node).is_some_and(|round_trip| round_trip >= awaiting::FAR)
     }
 
     fn copy_takers(&self) -> Vec<NodeId> {

@@ -4,10 +4,12 @@
 //! |---|---|
 //! | [`permissions`] | decides who may pull |
 //! | [`evidence`], `retrieves` | put what was served and received on the ledgers |
+//! | [`awaiting`] | decides which pulls are kept open for a consumer |
 //! | `unsigned` | finds what was stored just before a crash, and not signed for |
 //! | `denials` | raises alerts about pulls that were not allowed |
 //! | [`claims`] | demands missing batches, and disputes false receipts |
 
+pub mod awaiting;
 pub mod claims;
 mod denials;
 pub mod evidence;

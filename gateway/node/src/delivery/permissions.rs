@@ -9,10 +9,11 @@ use waybill_connector::{Permissions, Refusal, Submitted};
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::contract::{Denied, FetchDenied, Grant, authorise_sender, may_read};
-use waybill_ledger::partition::Withheld;
+use waybill_ledger::partition::{Entry, Withheld};
+use waybill_tasks::BoxFuture;
 use waybill_types::access::PartnerOperation;
 use waybill_types::transaction::{Config, Send};
-use waybill_types::{Height, LedgerId, Offset, OrgId, Transaction};
+use waybill_types::{Height, LedgerId, Offset, OrgId, Rules, Transaction};
 
 /// How long a gateway waits for the outcome of its batches.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -83,6 +84,27 @@ impl Permissions for OwnLedgers {
 
     fn still_allows(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> bool {
         self.readable(org, ledger, offset).is_ok()
+    }
+
+    fn await_entries<'a>(
+        &'a self,
+        org: &'a OrgId,
+        ledger: LedgerId,
+        from: Offset,
+        limit: usize,
+    ) -> BoxFuture<'a, Option<Vec<Arc<Entry>>>> {
+        Box::pin(async move {
+            let mut progress = self.0.replica(ledger)?.progress();
+            loop {
+                let reader = self.readable(org, ledger, from).ok()?.0.reader;
+                let entries =
+                    reader.rules().is_some_and(Rules::deliver_at_once).then(|| reader.entries(from, limit).ok())??;
+                if !entries.is_empty() {
+                    return Some(entries);
+                }
+                progress.changed().await.ok()?;
+            }
+        })
     }
 
     fn newest_erasure(&self, ledger: LedgerId) -> Height {

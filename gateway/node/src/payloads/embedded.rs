@@ -3,14 +3,15 @@
 use super::{Payloads, Submitted, Submitter};
 use bytes::Bytes;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::Instant;
-use waybill_connector::{Connector, DeliverError, KeepError, Keeping, Stored, Verified};
+use waybill_connector::{Awaited, Connector, DeliverError, KeepError, Keeping, Stored, Verified};
 use waybill_consensus::replica::{ReplicaHandle, SubmitError};
 use waybill_ledger::contract::Grant;
 use waybill_protocol::error::Refusal;
 use waybill_tasks::BoxFuture;
 use waybill_types::transaction::Send;
-use waybill_types::{Outcome, Transaction};
+use waybill_types::{LedgerId, NodeId, Outcome, Transaction};
 
 /// A connector in this process.
 pub struct Embedded(pub Arc<Connector>);
@@ -37,6 +38,10 @@ impl Payloads for Embedded {
         if !grants.is_empty() {
             self.0.read_ahead(&grants);
         }
+    }
+
+    fn await_batches(&self, ledger: LedgerId, connector: NodeId, linger: Duration) -> Option<Awaited> {
+        self.0.await_batches(ledger, connector, linger)
     }
 
     fn shutdown(&self) -> BoxFuture<'_, ()> {

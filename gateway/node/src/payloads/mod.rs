@@ -10,15 +10,16 @@ pub use separate::Separate;
 
 use bytes::Bytes;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::Instant;
-use waybill_connector::{DeliverError, KeepError, Keeping, Stored, Verified};
+use waybill_connector::{Awaited, DeliverError, KeepError, Keeping, Stored, Verified};
 use waybill_consensus::replica::{Executed, ReplicaHandle};
 use waybill_ledger::contract::Grant;
 use waybill_ledger::partition::Entry;
 use waybill_protocol::batch::{BatchError, Canonical, HEADER_BYTES};
 use waybill_protocol::error::Refusal;
 use waybill_tasks::BoxFuture;
-use waybill_types::transaction;
+use waybill_types::{LedgerId, NodeId, transaction};
 
 /// How many bytes are asked of the connector at a time, unless the first batch alone is larger.
 const BYTES_AT_ONCE: usize = 16 << 20;
@@ -37,6 +38,11 @@ pub trait Payloads: Send + Sync {
 
     /// Prepares batches that are about to be read, if the connector can.
     fn read_ahead(&self, _grants: &mut dyn Iterator<Item = Grant>) {}
+
+    /// Keeps a pull open, if the connector can: see [`Connector::await_batches`](waybill_connector::Connector::await_batches).
+    fn await_batches(&self, _ledger: LedgerId, _connector: NodeId, _linger: Duration) -> Option<Awaited> {
+        None
+    }
 
     /// Stops the connector when the node stops.
     fn shutdown(&self) -> BoxFuture<'_, ()>;

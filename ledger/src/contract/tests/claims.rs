@@ -86,6 +86,29 @@ fn a_retrieve_needs_the_receivers_signature_for_these_offsets_from_this_connecto
 }
 
 #[test]
+fn an_open_pull_covers_what_is_ordered_within_ten_seconds_however_late_it_is_reported() {
+    let mut contract = contract(None);
+    let open = PullRequest { first: 1000, last: Offset::MAX, time_ms: 50_000, ..request() };
+    let mut run = |time_ms, next_offset, transaction: Transaction| {
+        // Any transaction restarts the replica from its snapshot.
+        execute(&mut contract, time_ms, READER, demand(0, 0));
+        contract.execute(&Call { time_ms, ..call(WRITER, next_offset) }, &transaction).0
+    };
+    let send = || Transaction::Send(Send { record_count: 1, ..batch(WRITER) });
+    let served = |last| Transaction::Retrieve(Retrieve { first: 1000, last, ..retrieve(open.clone(), READER) });
+    for (offset, time_ms) in (1000..).zip([51_000, 60_000, 61_000]) {
+        assert_eq!(run(time_ms, offset, send()), Outcome::Appended { base_offset: offset });
+    }
+    assert_eq!(run(900_000, 1003, served(1001)), Recorded);
+    assert_eq!(run(900_000, 1003, served(1002)), Rejected(NotRequested));
+    // The state forgets old times, and then assumes the worst.
+    for offset in 1003..1100 {
+        run(offset as u64 * 1000, offset, send());
+    }
+    assert_eq!(run(2_000_000, 1100, served(1001)), Rejected(NotRequested));
+}
+
+#[test]
 fn a_request_outlives_the_rotation_of_its_key() {
     let (mut contract, mut membership) = (contract(None), Membership::clone(&cluster().membership));
     membership.epoch += 1;

@@ -24,8 +24,10 @@ use plan::{Plan, PlannedPartition};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
+use waybill_connector::Awaited;
 use waybill_consensus::replica::Progress;
 use waybill_ledger::organisation::{AclOperation, QuotaKey};
+use waybill_node::delivery::awaiting::FAR;
 use waybill_node::ledgers::Partition;
 use waybill_node::names::NamedTopic;
 use waybill_protocol::batch::Stamped;
@@ -76,11 +78,13 @@ pub async fn handle(
     let mut new_events = named.iter().any(|topic| topic.is_events()).then(|| Changes::of(&exchange.ledgers));
     let events_opened =
         if new_events.is_some() { open_events(events, &request).await } else { Err(Refusal::GatewayBehind) };
+    let mut awaited = None;
     loop {
         // Subscribe before checking, so that no change between the check and the wait is missed.
         let mut system = exchange.ledgers.consensus.system_changed();
         let mut progress = subscriptions(session, exchange, &request);
         let plan = Plan::make(session, exchange, &request, events_opened);
+        awaited.get_or_insert_with(|| await_batches(exchange, &plan));
         let at_once = plan.is_empty() || plan.refused || stop.is_stopping();
         if at_once || plan.bytes >= min_bytes || Instant::now() >= deadline {
             let mut answer = read(exchange, context.version, plan, deadline.max(started + PULL_WAIT_MIN)).await;
@@ -109,6 +113,16 @@ pub async fn handle(
             () = stop.stopping() => {}
         }
     }
+}
+
+/// Keeps pulls open for the partitions that the fetch may read.
+fn await_batches(exchange: &Exchange, plan: &Plan) -> Vec<Awaited> {
+    if exchange.ledgers.consensus.longest_round_trip() < FAR {
+        return Vec::new();
+    }
+    let planned = plan.topics.iter().flat_map(|topic| &topic.partitions);
+    let found = planned.filter_map(|planned| planned.found.as_ref().ok()?.batches.as_ref());
+    found.flat_map(|(partition, wanted)| deliver::await_batches(exchange, partition, wanted.offsets.start)).collect()
 }
 
 async fn open_events(events: &Events, request: &FetchRequest) -> Result<(), Refusal> {

@@ -1,0 +1,274 @@
+//! Keeps pulls open for the batches that consumers wait for, so that a payload arrives together with its block and not a round trip later.
+//!
+//! What arrives is only set aside. It is verified, stored and signed for when somebody asks for it with a grant, as if it had been
+//! pulled then. Whatever goes wrong ends the connection for a while, and ordinary pulls do the work.
+
+use super::allowance::{ByteBudget, Hold};
+use super::{PullError, Pulled, Puller, broken_off, pool};
+use crate::model::{Consignment, NodeLedgers, Payload};
+use crate::request::{HeaderEncoding, SignedPullRequest};
+use crate::wire::Route;
+use crate::wire::open::{CLOSED, Frame, LEDGERS_MAX, Opening, Order};
+use bytes::{Bytes, BytesMut};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::Incoming;
+use hyper::header::HOST;
+use hyper::{Request, StatusCode};
+use metrics::counter;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, mpsc, watch};
+use tokio::time::{Instant, interval, sleep, timeout, timeout_at};
+use waybill_tasks::Backoff;
+use waybill_types::{LedgerId, NodeId, Offset};
+
+/// A request is good for ten seconds. The rest is for clocks that differ.
+const RENEW_AFTER: Duration = Duration::from_secs(3);
+/// How often pulls are looked at, to renew or withdraw them.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// How long after its block a payload may come. Then the connection counts as broken.
+const LATE_AFTER: Duration = Duration::from_secs(1);
+/// What one connector's payloads may take until they are stored, and how long they wait for somebody to ask.
+const ASIDE_BYTES: usize = 16 << 20;
+const ASIDE_FOR: Duration = Duration::from_secs(5);
+/// What a payload counts at least, so that tiny ones cannot make the list endless.
+const PAYLOAD_BYTES_MIN: u32 = 1024;
+/// The pauses after a connection has failed.
+const PAUSE_FIRST: Duration = Duration::from_millis(500);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// Looks whose orders the connection has not taken yet.
+const ORDERS_QUEUED: usize = 64;
+
+/// Keeps a pull open until it is dropped, and for a while longer.
+#[derive(Debug)]
+pub struct Awaited(#[expect(dead_code, reason = "its clones are counted")] Arc<()>);
+
+/// The open pulls from one connector.
+#[derive(Debug)]
+pub(super) struct OpenPulls {
+    node: NodeId,
+    state: Mutex<State>,
+    room: ByteBudget,
+    /// Tells the connection's task that there is a new pull, or a late payload.
+    look: Notify,
+    /// Tells those who wait for payloads that the state has changed.
+    changed: watch::Sender<()>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    pulls: HashMap<LedgerId, Pull>,
+    aside: HashMap<(LedgerId, Offset), (Payload, Hold, Instant)>,
+    is_late: bool,
+}
+
+#[derive(Debug)]
+struct Pull {
+    /// Shared with each [`Awaited`].
+    waiters: Arc<()>,
+    awaited_at: Instant,
+    linger: Duration,
+    signed_at: Option<Instant>,
+    /// Where its requests begin.
+    first: Offset,
+    /// Batches from here on may still come.
+    next: Offset,
+}
+
+impl Puller {
+    /// Opens a pull for a ledger's coming batches, unless too many are open.
+    pub fn await_batches(
+        self: &Arc<Self>,
+        (node, ledger): (NodeId, LedgerId),
+        linger: Duration,
+        ledgers: &Arc<dyn NodeLedgers>,
+    ) -> Option<Awaited> {
+        let start = || {
+            let (state, look, changed) = Default::default();
+            let open = Arc::new(OpenPulls { node, state, room: ByteBudget::new(ASIDE_BYTES), look, changed });
+            let parts = (open.clone(), self.clone(), ledgers.clone());
+            self.context.tasks.restarting_job("open-pulls", parts, |(open, puller, ledgers)| async move {
+                open.drive(&puller, &*ledgers).await;
+            });
+            open
+        };
+        let open = self.open.entry(node).or_insert_with(start).clone();
+        let (mut state, awaited_at) = (open.state.lock(), Instant::now());
+        if !state.pulls.contains_key(&ledger) {
+            (state.pulls.len() < LEDGERS_MAX).then(|| open.look.notify_one())?;
+        }
+        let new = || Pull { waiters: Arc::default(), awaited_at, linger, signed_at: None, first: 0, next: CLOSED };
+        let pull = state.pulls.entry(ledger).or_insert_with(new);
+        (pull.awaited_at, pull.linger) = (awaited_at, linger);
+        Some(Awaited(pull.waiters.clone()))
+    }
+
+    /// The payload of a batch, if an open pull has brought it or is about to.
+    pub async fn take_arrived(&self, batch: &Consignment) -> Option<Pulled> {
+        let open = self.open.get(&batch.connector).filter(|_| batch.former.is_empty())?.clone();
+        let (payload, hold) = open.take(batch).await?;
+        let payload = self.verify(open.node, batch, payload).ok()?;
+        counter!("waybill_connector_open_pull_payloads_total").increment(1);
+        Some(Pulled { payload, hold: Arc::new(hold) })
+    }
+}
+
+impl OpenPulls {
+    async fn take(&self, batch: &Consignment) -> Option<(Payload, Hold)> {
+        let (mut changed, late_at) = (self.changed.subscribe(), Instant::now() + LATE_AFTER);
+        loop {
+            {
+                let mut state = self.state.lock();
+                if let Some((payload, hold, _)) = state.aside.remove(&(batch.ledger, batch.first)) {
+                    return Some((payload, hold));
+                }
+                state.pulls.get(&batch.ledger).filter(|pull| pull.next <= batch.first)?;
+            }
+            if timeout_at(late_at, changed.changed()).await.is_err() {
+                self.state.lock().is_late = true;
+                self.look.notify_one();
+                return None;
+            }
+        }
+    }
+
+    /// Keeps a connection whenever a pull is wanted.
+    async fn drive(&self, puller: &Puller, ledgers: &dyn NodeLedgers) {
+        let mut backoff = Backoff::new(PAUSE_FIRST, PAUSE_MAX);
+        loop {
+            self.close_all();
+            while self.state.lock().pulls.is_empty() {
+                self.look.notified().await;
+            }
+            let began = Instant::now();
+            let Err(error) = self.carry(puller, ledgers).await else { continue };
+            tracing::debug!(node = %self.node, %error, "open pulls have ended");
+            counter!("waybill_connector_open_pull_failures_total", "node" => self.node.to_string()).increment(1);
+            self.close_all();
+            if began.elapsed() > PAUSE_MAX {
+                backoff.reset();
+            }
+            sleep(backoff.pause()).await;
+        }
+    }
+
+    fn close_all(&self) {
+        let mut state = self.state.lock();
+        state.pulls.retain(|_, pull| {
+            (pull.signed_at, pull.next) = (None, CLOSED);
+            pull.is_wanted()
+        });
+        (state.aside, state.is_late) = (HashMap::new(), false);
+        self.changed.send_replace(());
+    }
+
+    /// Runs one connection, until it fails or nothing is wanted any more.
+    async fn carry(&self, puller: &Puller, ledgers: &dyn NodeLedgers) -> Result<(), PullError> {
+        let known_as_of = puller.context.directory.version();
+        let (orders, mut frames) = self.connect(puller).await?;
+        let (mut buffer, mut looks) = (BytesMut::new(), interval(LOOK_EVERY));
+        loop {
+            tokio::select! {
+                frame = frames.frame() => {
+                    let bytes = frame.and_then(|frame| frame.ok()?.into_data().ok());
+                    let bytes = bytes.ok_or_else(|| broken_off(self.node, "it has ended its response"))?;
+                    puller.count_pulled(bytes.len()).await;
+                    buffer.extend_from_slice(&bytes);
+                    self.on_frames(&mut buffer)?;
+                    continue;
+                }
+                _ = looks.tick() => {}
+                () = self.look.notified() => {}
+            }
+            // After a change the peer may no longer be who it was.
+            if puller.context.directory.version() != known_as_of {
+                return Ok(());
+            }
+            let Some(due) = self.due_orders(puller, ledgers)? else { return Ok(()) };
+            if !due.is_empty() {
+                orders.try_send(due.into()).map_err(|_| broken_off(self.node, "it does not read"))?;
+            }
+        }
+    }
+
+    async fn connect(&self, puller: &Puller) -> Result<(mpsc::Sender<Bytes>, Incoming), PullError> {
+        let (node, (orders, mut queued)) = (self.node, mpsc::channel::<Bytes>(ORDERS_QUEUED));
+        let body = StreamBody::new(futures_util::stream::poll_fn(move |context| {
+            queued.poll_recv(context).map(|bytes| Some(Ok::<_, Infallible>(hyper::body::Frame::data(bytes?))))
+        }));
+        let request = Request::post(Route::OpenPulls.path()).header(HOST, format!("node-{node}")).body(body);
+        let request = request.map_err(|error| broken_off(node, error))?;
+        let mut connection = pool::dial(node, &puller.context, &puller.options).await?;
+        let response = timeout(puller.options.silence_timeout, connection.send_request(request)).await;
+        let response = response.map_err(|error| broken_off(node, error))?.map_err(|error| broken_off(node, error))?;
+        match response.status() {
+            StatusCode::OK => Ok((orders, response.into_body())),
+            status => Err(broken_off(node, format!("unexpected HTTP status {status}"))),
+        }
+    }
+
+    fn on_frames(&self, buffer: &mut BytesMut) -> Result<(), PullError> {
+        let misbehaved = |error| PullError::PeerMisbehaved { node: self.node, reason: format!("{error}") };
+        while let Some(Frame { ledger, offset, batch }) = Frame::cut(buffer).map_err(misbehaved)? {
+            let mut state = self.state.lock();
+            // It may have been on its way when the pull was withdrawn.
+            let Some(pull) = state.pulls.get_mut(&ledger) else { continue };
+            pull.next = offset.saturating_add(batch.is_some().into());
+            if let Some((payload, size_bytes)) = batch {
+                let hold = Hold::try_take(&self.room, size_bytes.max(PAYLOAD_BYTES_MIN));
+                let hold = hold.ok_or_else(|| broken_off(self.node, "it sends more than is read here"))?;
+                state.aside.insert((ledger, offset), (payload, hold, Instant::now()));
+            }
+        }
+        self.changed.send_replace(());
+        Ok(())
+    }
+
+    /// Opens, renews and withdraws what is due. `None` if the connection is no longer needed.
+    fn due_orders(&self, puller: &Puller, ledgers: &dyn NodeLedgers) -> Result<Option<Vec<u8>>, PullError> {
+        let (mut orders, mut due) = (Vec::new(), Vec::new());
+        let mut state = self.state.lock();
+        if state.is_late {
+            return Err(broken_off(self.node, "a payload has not come in time"));
+        }
+        if state.pulls.is_empty() && state.aside.is_empty() {
+            return Ok(None);
+        }
+        state.aside.retain(|_, (.., since)| since.elapsed() < ASIDE_FOR);
+        for (ledger, _) in state.pulls.extract_if(|_, pull| !pull.is_wanted()) {
+            Order::Withdraw(ledger).write(&mut orders);
+        }
+        for (ledger, pull) in &mut state.pulls {
+            if pull.signed_at.is_none_or(|at| at.elapsed() >= RENEW_AFTER) {
+                let (_, log_end) = ledgers.position(*ledger);
+                if pull.next == CLOSED {
+                    (pull.first, pull.next) = (log_end, log_end);
+                }
+                pull.signed_at = Some(Instant::now());
+                due.push((*ledger, pull.first, pull.next.max(log_end)));
+            }
+        }
+        drop(state);
+        self.changed.send_replace(());
+        for (ledger, first, from) in due {
+            let (identity, network) = (&puller.context.identity, puller.context.network);
+            let signed = SignedPullRequest::sign(identity, network, self.node, ledger, first, Offset::MAX);
+            let signed = signed.ok_or_else(|| broken_off(self.node, "the system's random number generator failed"))?;
+            Order::Open(Box::new(Opening { from, signed })).write(&mut orders);
+        }
+        Ok(Some(orders))
+    }
+}
+
+impl Pull {
+    fn is_wanted(&mut self) -> bool {
+        if Arc::strong_count(&self.waiters) > 1 {
+            self.awaited_at = Instant::now();
+            return true;
+        }
+        self.awaited_at.elapsed() < self.linger
+    }
+}

@@ -1,0 +1,79 @@
+//! Certified blocks that replicas send to learners unasked, which saves the round trip of a fetch.
+//!
+//! Every replica pushes, so no single one can delay a learner. A push is only a shortcut: one that is too large is sent as a bare
+//! certificate, and a learner fetches whatever it does not continue. It is trusted no more than the answer to a fetch.
+
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use waybill_ledger::partition::Reader;
+use waybill_types::codec::Reader as Input;
+use waybill_types::{Block, Certificate, Codec, Epoch, Height};
+
+/// Follows the epoch where a PBFT message has its kind. No kind is that high.
+const TAG: u8 = 0x80;
+/// The most that one push carries, and that a learner keeps of those that it cannot use yet.
+const BYTES_MAX: usize = 256 << 10;
+
+/// `epoch u32 | 0x80 | certificate | blocks`. The blocks are decoded only if they are news, since most pushes are not.
+#[derive(Clone, Debug)]
+pub(super) struct Push {
+    pub(super) certificate: Certificate,
+    blocks: Bytes,
+}
+
+impl Push {
+    /// The message for the blocks after a height, up to a certificate. None if they are too large, or of two epochs.
+    pub(super) fn after(height: Height, certificate: &Certificate, reader: &Reader) -> Option<Bytes> {
+        let (first, last) = (height + 1, certificate.checkpoint.height);
+        if reader.membership_at(first).epoch != certificate.checkpoint.epoch {
+            return None;
+        }
+        let blocks = reader.blocks(first, last, BYTES_MAX).ok()?;
+        let is_whole = blocks.last().is_some_and(|block| block.header.height == last);
+        is_whole.then(|| Push::encode(certificate, &blocks)).filter(|message| message.len() <= BYTES_MAX)
+    }
+
+    pub(super) fn encode(certificate: &Certificate, blocks: &Vec<Block>) -> Bytes {
+        let mut message = Vec::new();
+        (certificate.checkpoint.epoch, TAG).encode(&mut message);
+        certificate.encode(&mut message);
+        blocks.encode(&mut message);
+        message.into()
+    }
+
+    /// None if the message is something else.
+    pub(super) fn decode(message: &Bytes) -> Option<Self> {
+        let mut input = Input::new(message.clone());
+        let (_, TAG) = <(Epoch, u8)>::decode(&mut input).ok()? else { return None };
+        let certificate = Certificate::decode(&mut input).ok().filter(|_| message.len() <= BYTES_MAX)?;
+        Some(Push { certificate, blocks: input.take(input.remaining()).ok()? })
+    }
+
+    /// The blocks after a height, not verified yet. None unless they begin right after it.
+    pub(super) fn blocks_after(&self, height: Height) -> Option<Vec<Block>> {
+        let mut blocks = Vec::<Block>::from_bytes(&self.blocks).ok()?;
+        blocks.retain(|block| block.header.height > height);
+        (blocks.first()?.header.height - 1 == height).then_some(blocks)
+    }
+}
+
+/// Pushes that came while a fetch was under way, by their certificates' heights. Without them a learner of a busy ledger would lack
+/// the blocks of that time when the fetch ends, and would never stop fetching.
+#[derive(Debug, Default)]
+pub(super) struct Early(BTreeMap<Height, Push>);
+
+impl Early {
+    /// The oldest make room, since the fetch is likeliest to bring those.
+    pub(super) fn keep(&mut self, push: Push) {
+        self.0.entry(push.certificate.checkpoint.height).or_insert(push);
+        let size = |push: &Push| push.blocks.len() + size_of::<Push>() + size_of_val(&push.certificate.signatures[..]);
+        while self.0.values().map(size).sum::<usize>() > BYTES_MAX {
+            self.0.pop_first();
+        }
+    }
+
+    /// Takes them all, in ascending order.
+    pub(super) fn take(&mut self) -> impl Iterator<Item = Push> + use<> {
+        std::mem::take(&mut self.0).into_values()
+    }
+}

@@ -1,0 +1,49 @@
+//! When the last batches were ordered, which decides whether an open pull covers them.
+//!
+//! The time of the `Retrieve` itself would not do: while a partition has no quorum, an honest report waits for any length of time.
+
+use std::collections::VecDeque;
+use waybill_types::Offset;
+use waybill_types::codec::{Codec, DecodeError, Reader};
+
+/// For how many of the last seconds that had an append the state keeps a time.
+const SECONDS_MAX: usize = 64;
+
+/// For each such second, where the log ended after it and the time of its last append. Ascending.
+#[derive(Clone, Debug, Default)]
+pub(super) struct AppendTimes(VecDeque<(Offset, u64)>);
+
+impl AppendTimes {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The log has grown to `end`.
+    pub(super) fn append(&mut self, end: Offset, time_ms: u64) {
+        if self.0.back().is_some_and(|(_, last_ms)| last_ms / 1000 == time_ms / 1000) {
+            self.0.pop_back();
+        } else if self.0.len() == SECONDS_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back((end, time_ms));
+    }
+
+    /// A time by which an offset was ordered. It is less than a second too late, unless the offset's second is forgotten.
+    pub(super) fn ordered_by_ms(&self, offset: Offset) -> Option<u64> {
+        self.0.iter().find(|(end, _)| offset < *end).map(|(_, time_ms)| *time_ms)
+    }
+}
+
+impl Codec for AppendTimes {
+    fn encode(&self, out: &mut Vec<u8>) {
+        (self.0.len() as u32).encode(out);
+        self.0.iter().for_each(|second| second.encode(out));
+    }
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        let seconds: Vec<(Offset, u64)> = Codec::decode(input)?;
+        if seconds.len() > SECONDS_MAX {
+            return Err(DecodeError::Invalid("too many times of appends"));
+        }
+        Ok(AppendTimes(seconds.into()))
+    }
+}
