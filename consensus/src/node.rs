@@ -85,7 +85,7 @@ use waybill_ledger::organisation::Organisation;
 use waybill_ledger::roster::Roster;
 use waybill_ledger::witness::Countersigned;
 use waybill_tasks::{BoxFuture, Tasks};
-use waybill_types::{LedgerId, NetworkId, NodeId, OrgId, Takeover};
+use waybill_types::{Codec, Height, LedgerId, NetworkId, NodeId, OrgId, Takeover};
 
 /// A running node, without its gateway and connector. Clones are the same node.
 #[derive(Clone)]
@@ -298,6 +298,11 @@ impl Node {
     /// restart it may not: the commit index is not always synced, and is only known again once the group has a leader.
     pub fn organisation_barrier(&self, timeout: Duration) -> BoxFuture<'_, Result<(), raft::BarrierError>> {
         Box::pin(self.0.groups.organisation.barrier(timeout))
+    }
+
+    /// How far another node has executed a ledger. `None` if it does not keep it, or does not answer in time.
+    pub async fn height_at(&self, other: NodeId, ledger: LedgerId, timeout: Duration) -> Option<Height> {
+        Height::from_bytes(&self.call(other, Service::Height, ledger.to_bytes(), timeout).await.ok()?).ok()
     }
 
     /// The network's rules, and the nodes that hold back newer ones.

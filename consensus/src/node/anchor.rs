@@ -5,6 +5,7 @@
 //!
 //! Of a parties-only topic, only headers and the votes that ended epochs are shared. Of a private one, nothing is until it is published.
 
+use super::feed::next_range;
 use super::network::Network;
 use super::replicas::Replicas;
 use crate::raft::Group;
@@ -16,7 +17,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::Instant;
-use waybill_ledger::global::{Answer, GlobalLedger};
+use waybill_ledger::contract::Visibility;
+use waybill_ledger::global::{Answer, Command, GlobalLedger};
+use waybill_ledger::partition::Reader;
 use waybill_tasks::spawn_blocking;
 use waybill_types::{Codec, Height, LedgerId};
 
@@ -139,17 +142,21 @@ impl Anchoring {
         }
         let is_over = !self.replicas.contains(ledger) && known.since.elapsed() > AFTER_DELETION;
         // Learners leave sharing to the members, which see each certificate no later than they do.
-        if is_over || progress.learner || matches!(self.global.has_unshared(ledger), Ok(false)) {
+        let is_shared = progress.stable <= shared && matches!(self.global.has_unshared(ledger), Ok(false));
+        if is_over || progress.learner || is_shared {
             return Next::Nothing;
         }
         #[cfg(feature = "misbehave")]
-        crate::misbehave::offer_forged(&self.group, || self.global.next_command(ledger, shared).ok()?).await;
+        crate::misbehave::offer_forged(&self.group, || {
+            next_command(&self.global, &known.replica.reader, shared).ok()?
+        })
+        .await;
         let stands_still = known.since.elapsed() >= STEP_IN_AFTER;
         if !progress.primary && !stands_still || self.group.leader().is_none() {
             return Next::Later;
         }
         let from = if stands_still { shared } else { shared.max(known.told) };
-        match self.share(ledger, from).await {
+        match self.share(&known.replica, from).await {
             Ok((height, more)) => {
                 known.told = height;
                 if stands_still {
@@ -168,13 +175,13 @@ impl Anchoring {
     /// may be more.
     async fn share(
         &self,
-        ledger: LedgerId,
+        replica: &ReplicaHandle,
         mut shared: Height,
     ) -> Result<(Height, bool), Box<dyn Error + Send + Sync>> {
         let since = Instant::now();
         while since.elapsed() < TURN {
-            let global = self.global.clone();
-            let Some(command) = spawn_blocking("anchor", move || global.next_command(ledger, shared)).await?? else {
+            let (global, reader) = (self.global.clone(), replica.reader.clone());
+            let Some(command) = spawn_blocking("anchor", move || next_command(&global, &reader, shared)).await?? else {
                 return Ok((shared, false));
             };
             let answer = self.group.write(command.to_bytes(), WRITE_TIMEOUT).await?;
@@ -187,4 +194,21 @@ impl Anchoring {
         }
         Ok((shared, true))
     }
+}
+
+/// The command that shares what follows a height. Blocks that the feed has not copied, as under rules before 0.3, come from the replica.
+fn next_command(
+    global: &GlobalLedger,
+    reader: &Reader,
+    shared: Height,
+) -> Result<Option<Command>, Box<dyn Error + Send + Sync>> {
+    let ledger = reader.ledger();
+    if global.whole_height(ledger) > shared || global.visibility(ledger) != Visibility::Network {
+        return Ok(global.next_command(ledger, shared)?);
+    }
+    let newest = reader.latest_certificate().map(|certificate| certificate.checkpoint.height);
+    newest
+        .filter(|newest| *newest > shared)
+        .map(|newest| next_range(reader, shared, newest).map(Command::Anchor))
+        .transpose()
 }

@@ -112,6 +112,10 @@ impl Feed {
     /// Copies the next range. Returns true if there are more.
     fn step(&self, reader: &Reader) -> Result<bool> {
         let (global, ledger) = (&self.global, reader.ledger());
+        // Until the rules change, release 0.2 may open our copy again. It would take these blocks for ones that all nodes have.
+        if !global.system().rules().know_owner_ordering() && global.visibility(ledger) == Visibility::Network {
+            return Ok(false);
+        }
         if reader.skipped_height() > global.whole_height(ledger) {
             if global.visibility(ledger) == Visibility::Network && !global.system().is_at_home(ledger.topic) {
                 return Err("our replica has skipped blocks that Raft will bring".into());
@@ -130,7 +134,7 @@ impl Feed {
 }
 
 /// Blocks of one epoch after a height, up to a certificate that covers them.
-fn next_range(reader: &Reader, copied: Height, newest: Height) -> Result<Anchor> {
+pub(super) fn next_range(reader: &Reader, copied: Height, newest: Height) -> Result<Anchor> {
     let last = newest.min(copied + STEP_BLOCKS).min(reader.terms().end_of(copied + 1).unwrap_or(Height::MAX));
     let mut blocks = reader.blocks(copied + 1, last, STEP_BYTES)?;
     let fits = blocks.last().ok_or("the next block is missing")?.header.height;

@@ -503,7 +503,7 @@ mod tests {
             assert!(Range::new(&tip).take(answer.clone(), &tip, by_other).is_none(), "another epoch's replicas");
             range.take(answer, &tip, membership).unwrap();
             let (blocks, certificate) = range.take_whole().unwrap();
-            let verified = verify_range(&tip, &blocks, &certificate, membership).unwrap();
+            let verified = waybill_ledger::partition::verify_range(&tip, &blocks, &certificate, membership).unwrap();
             assert_eq!(verified.tip().height, end);
             assert_eq!(verified.next_membership(), memberships.get(membership.epoch as usize));
             tip = verified.tip().clone();

@@ -1,6 +1,6 @@
 //! A node's access to its ledgers: reading their state, and submitting changes.
 
-use super::{introduction, registry};
+use super::introduction;
 use crate::listener::{Address, Listener};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,6 @@ use waybill_ledger::contract::{SystemState, Topic};
 use waybill_ledger::organisation::{Answer, Command, Organisation};
 use waybill_ledger::partition::ReadError;
 use waybill_protocol::error::{Failure, Refusal};
-use waybill_tasks::BoxFuture;
 use waybill_types::transaction::{Config, SystemChange};
 use waybill_types::{Codec, LedgerId, NodeId, OrgId, Outcome, Transaction};
 
@@ -139,12 +138,7 @@ impl Ledgers {
         preferred.or_else(next).unwrap_or(self.node)
     }
 
-    /// Orders a change of topics, access or the network on [the ledger that registers it](registry), and returns the contract's
-    /// outcome.
-    pub fn order(&self, change: SystemChange, deadline: Instant) -> BoxFuture<'_, Result<Outcome, Failure>> {
-        Box::pin(registry::order(self, change, deadline))
-    }
-
+    /// Orders a change on the system ledger, and returns the contract's outcome.
     pub(crate) async fn order_on_system(&self, change: SystemChange, deadline: Instant) -> Result<Outcome, Failure> {
         let unavailable =
             || Failure::new(Refusal::QuorumUnavailable, "the system ledger's cluster cannot be reached now");

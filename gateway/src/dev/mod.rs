@@ -45,6 +45,8 @@ pub use users::{NotAUser, User};
 
 /// How long the network may take to form.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a node that can work alone waits for the others at its start.
+const OTHERS_TIMEOUT: Duration = Duration::from_secs(3);
 /// The default time that a client has to log in.
 const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(30);
 /// Kafka's default.
@@ -314,7 +316,7 @@ impl Dev {
                 http::serve(node.broker.clone(), metrics.clone(), listener, Vec::new(), &serving);
             }
         }
-        wait_until_ready(&nodes).await?;
+        wait_until_ready(&nodes, shared.default_ordering).await?;
         if secure {
             for node in &nodes {
                 users::write(&node.broker.ledgers, &users).await?;
@@ -474,8 +476,16 @@ async fn start_node(
     Ok(Started { broker, endpoint, doors: doors.all, http: Some(http), web: doors.web })
 }
 
-async fn wait_until_ready(nodes: &[Started]) -> Result<(), DevError> {
-    let all = join_all(nodes.iter().map(|node| node.broker.health.joined()));
+async fn wait_until_ready(nodes: &[Started], ordering: Ordering) -> Result<(), DevError> {
+    let all = join_all(nodes.iter().map(|node| async move {
+        let health = &node.broker.health;
+        if ordering == Ordering::Network {
+            return health.joined().await;
+        }
+        // An organisation that orders its own topics works without the others.
+        health.serves_reads().await;
+        let _ = tokio::time::timeout(OTHERS_TIMEOUT, health.joined()).await;
+    }));
     tokio::time::timeout(READY_TIMEOUT, all).await.map(drop).map_err(|_| {
         let missing =
             nodes.iter().filter(|node| !node.broker.health.has_joined()).map(|node| node.endpoint.name.as_str());

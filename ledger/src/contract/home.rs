@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::conditions::InstallContract;
-use waybill_types::ordering::{Numbered, PublishTopic};
+use waybill_types::transaction::{Numbered, PublishTopic};
 use waybill_types::transaction::{Policy, SystemChange};
 use waybill_types::{Digest, NodeId, OrgId, Outcome, Rejection, Rules, TopicId, codec_enum, codec_struct};
 

@@ -10,7 +10,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 use waybill_types::access::PartnerOperation;
 use waybill_types::codec::{Codec, DecodeError, Reader};
-use waybill_types::ordering::Consent;
+use waybill_types::transaction::Consent;
 use waybill_types::{LedgerId, NodeId, OrgId, Rejection, TopicId};
 
 /// The topic setting.

@@ -6,8 +6,8 @@
 use super::system::check_settings;
 use super::{Call, Settings, SystemState, Topic};
 use std::sync::Arc;
-use waybill_types::ordering::PublishTopic;
 use waybill_types::transaction::Beginning;
+use waybill_types::transaction::PublishTopic;
 use waybill_types::{Member, OrgId, Rejection};
 
 impl SystemState {

@@ -6,12 +6,14 @@
 use crate::codec::{Reader, decode_items};
 use crate::digest::{Digest, Hasher};
 use crate::envelope::{Envelope, EnvelopeHeader};
-use crate::ids::{Height, LedgerId, Offset};
+use crate::ids::{Height, Offset};
 use crate::transaction::{Config, Transaction};
 use crate::{Codec, DecodeError, codec_struct};
 use crate::{codec_enum, merkle};
 use alloc::vec::Vec;
 use bytes::Bytes;
+
+pub use crate::header::Header;
 
 /// What the primary proposes for one sequence.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -60,35 +62,6 @@ impl Body {
     /// The digest that PBFT votes on, over the body's bytes as they were received.
     pub fn digest(encoded: &[u8]) -> Digest {
         Hasher::digest(b"waybill-body-v1", encoded)
-    }
-}
-
-/// The part of a block that execution computes. Its hash is the chain head.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Header {
-    /// The ledger.
-    pub ledger: LedgerId,
-    /// The position in the chain, from 1. Also the PBFT sequence number.
-    pub height: Height,
-    /// The hash of the previous header, or zero in the first block.
-    pub previous: Digest,
-    /// The digest of the body.
-    pub body: Digest,
-    /// The block's time, in milliseconds since 1970. Never decreases.
-    pub time_ms: u64,
-    /// The offset that the next batch will get.
-    pub next_offset: Offset,
-    /// How many leaves the ledger's Merkle tree has after this block.
-    pub tree_size: u64,
-    /// The root of that tree.
-    pub tree_root: Digest,
-}
-codec_struct!(Header { ledger, height, previous, body, time_ms, next_offset, tree_size, tree_root });
-
-impl Header {
-    /// The chain head after this block.
-    pub fn hash(&self) -> Digest {
-        Hasher::digest(b"waybill-header-v1", &self.to_bytes())
     }
 }
 

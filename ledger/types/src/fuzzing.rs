@@ -403,14 +403,14 @@ pub fn sample_transactions() -> Vec<Transaction> {
             topic: topic.id,
             placements: vec![(0, vec![NodeId(2)]), (1, Vec::new())],
         })),
-        Transaction::System(SystemChange::PublishTopic(crate::ordering::PublishTopic {
+        Transaction::System(SystemChange::PublishTopic(crate::transaction::PublishTopic {
             topic: topic.clone(),
             created_ms: 9,
             settings: topic.settings.clone(),
             placements: vec![(0, vec![NodeId(2)])],
         })),
-        Transaction::System(SystemChange::Consent(crate::ordering::Consent { topic: topic.id, given: true })),
-        Transaction::System(SystemChange::Numbered(crate::ordering::Numbered {
+        Transaction::System(SystemChange::Consent(crate::transaction::Consent { topic: topic.id, given: true })),
+        Transaction::System(SystemChange::Numbered(crate::transaction::Numbered {
             number: 9,
             change: Box::new(SystemChange::AlterAccess(AlterAccess {
                 removed: Vec::new(),

@@ -24,7 +24,7 @@
 //! | [`access`] | access rules between organisations |
 //! | [`conditions`] | contracts, sealing and deadlines of a topic |
 //! | [`holds`] | holds on partners |
-//! | [`ordering`] | publication of private topics, consent to an owner's ordering, numbered changes of access |
+//! | `system` | the changes of the system ledger, which [`transaction`] exports |
 //! | [`rules`] | the rules that a ledger follows, and what each version of them adds |
 //! | [`transaction`] | the transactions that an organisation can submit |
 //! | `needs` | which rules a transaction or a body needs |
@@ -32,7 +32,7 @@
 //! | [`sealing`] | the flags of encrypted batches |
 //! | [`request`], [`claims`] | a receiver's signed request; demands, claims of non-delivery, disputes |
 //! | [`envelope`] | signed groups of transactions, and their execution order |
-//! | [`block`] | ordered bodies, derived headers, outcomes, Merkle leaves |
+//! | [`block`], `header` | ordered bodies, derived headers, outcomes, Merkle leaves |
 //! | [`vote`] | what a replica signs when it votes; proof that it signed conflicting votes |
 //! | [`merkle`] | the RFC 6962 tree arithmetic: frontier, inclusion proofs |
 //! | [`checkpoint`] | signed notes over tree heads; certificates signed by a quorum |
@@ -57,6 +57,7 @@ pub mod envelope;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
+mod header;
 pub mod hex;
 pub mod holds;
 pub mod ids;
@@ -65,10 +66,10 @@ pub mod membership;
 pub mod merkle;
 mod needs;
 pub mod network;
-pub mod ordering;
 pub mod request;
 pub mod rules;
 pub mod sealing;
+mod system;
 pub mod takeover;
 pub mod transaction;
 pub mod txn;

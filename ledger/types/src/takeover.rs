@@ -9,10 +9,10 @@
 //! epoch        lost      | the successor's
 //! ```
 
-use crate::block::Header;
 use crate::codec::Codec;
 use crate::codec_struct;
 use crate::digest::{Digest, Hasher};
+use crate::header::Header;
 use crate::ids::{ClusterId, Epoch, Height, LedgerId, Offset, OrgId};
 use crate::keys::{PublicKey, Signature};
 use crate::membership::{Member, Membership};

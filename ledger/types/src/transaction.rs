@@ -1,17 +1,15 @@
 //! The transactions that an organisation can submit to a ledger. They name neither their author, which is in the
 //! enclosing [`Envelope`](crate::Envelope), nor the ledger.
 
-use crate::access::{AlterAccess, AlterSettings, AskAccess, DeclineAccess, OfferTopics, PartnerOperation};
+use crate::access::PartnerOperation;
 use crate::claims::{Answer, Demand, Dispute, NotServed};
 use crate::codec::{Codec, DecodeError, Reader};
-use crate::conditions::{Conditions, Decide, Declaration, InstallContract};
+use crate::conditions::{Conditions, Decide, Declaration};
 use crate::digest::{Commitment, Digest};
-use crate::holds::{EndPartnerHold, HoldPartner, HoldScope};
-use crate::ids::{Height, LedgerId, NodeId, Offset, OrgId, TopicId};
-use crate::keys::SealingKey;
+use crate::holds::HoldScope;
+use crate::ids::{Height, LedgerId, NodeId, Offset, OrgId};
 use crate::membership::{Member, Reconfiguration};
-use crate::network::{Founding, NetworkChange};
-use crate::ordering::{Consent, Numbered, PublishTopic};
+use crate::network::Founding;
 use crate::rules::{Rules, decode_with_rules, encode_with_rules};
 use crate::takeover::{GAP, Takeover};
 use crate::txn::{Marker, TxnId};
@@ -21,6 +19,10 @@ use alloc::{boxed::Box, collections::BTreeMap, string::String, vec::Vec};
 use bytes::Bytes;
 
 pub use crate::request::Retrieve;
+pub use crate::system::{
+    AddPartitions, Beginning, Consent, CreateTopic, Founders, MovePartitions, Numbered, Policy, PublishTopic,
+    SystemChange,
+};
 
 /// One transaction. The contract of the ledger decides its [`Outcome`](crate::Outcome).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -459,181 +461,6 @@ impl Codec for Config {
         })
     }
 }
-
-/// A change of the system ledger, by the organisation whose node signed the envelope.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum SystemChange {
-    /// A new topic, owned by the origin's organisation.
-    CreateTopic(CreateTopic),
-    /// The owner deletes its topic.
-    DeleteTopic(TopicId),
-    /// The owner adds partitions to its topic.
-    AddPartitions(AddPartitions),
-    /// The owner moves partitions of its topic to other nodes. The current replicas then vote for the new ones.
-    MovePartitions(MovePartitions),
-    /// An organisation joins, changes or leaves. Any node may submit this, because root keys have signed it.
-    ChangeNetwork(NetworkChange),
-    /// The owner changes the access rules of its topics.
-    AlterAccess(AlterAccess),
-    /// The owner changes its topic's settings.
-    AlterSettings(AlterSettings),
-    /// The owner advertises topics that others can request access to.
-    OfferTopics(OfferTopics),
-    /// An organisation asks an owner for access.
-    AskAccess(AskAccess),
-    /// The owner declines an access request.
-    DeclineAccess(DeclineAccess),
-    /// An organisation publishes a contract.
-    InstallContract(InstallContract),
-    /// The origin publishes or replaces its own key for sealed topics.
-    PublishSealingKey(SealingKey),
-    /// The owner pauses a partner's pulls or writes.
-    HoldPartner(HoldPartner),
-    /// The owner releases that partner, or has revoked its access.
-    EndPartnerHold(EndPartnerHold),
-    /// The owner makes a private topic known to the network.
-    PublishTopic(PublishTopic),
-    /// A reader or writer lets a topic's owner order it alone.
-    Consent(Consent),
-    /// A change of access, in its owner's order.
-    Numbered(Numbered),
-}
-codec_enum!(SystemChange {
-    1 => CreateTopic(it),
-    2 => DeleteTopic(it),
-    3 => AddPartitions(it),
-    4 => MovePartitions(it),
-    5 => ChangeNetwork(it),
-    6 => AlterAccess(it),
-    7 => AlterSettings(it),
-    8 => OfferTopics(it),
-    9 => AskAccess(it),
-    10 => DeclineAccess(it),
-    11 => InstallContract(it),
-    12 => PublishSealingKey(it),
-    13 => HoldPartner(it),
-    14 => EndPartnerHold(it),
-    15 => PublishTopic(it),
-    16 => Consent(it),
-    17 => Numbered(it),
-});
-
-/// A new topic: its name, settings and placement.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CreateTopic {
-    /// Unique among the owner's existing topics (under rules 0.1, among those of the whole network). Kafka's rules for
-    /// topic names apply.
-    pub name: String,
-    /// Random, so that a topic recreated under the same name is a different topic.
-    pub id: TopicId,
-    /// For each partition the nodes that run its replicas, in the order of their indices.
-    pub partitions: Vec<Vec<NodeId>>,
-    /// Who may read besides the owner.
-    pub readers: Vec<OrgId>,
-    /// Who may write besides the owner.
-    pub writers: Vec<OrgId>,
-    /// The Kafka topic settings that were set explicitly, as text.
-    pub settings: Vec<(String, String)>,
-    /// The initial state of its partitions, where it differs from the network's genesis. In partition order.
-    pub beginnings: Vec<Beginning>,
-}
-codec_struct!(CreateTopic { name, id, partitions, readers, writers, settings, beginnings });
-
-impl CreateTopic {
-    /// Whether any partition starts with rules other than 0.1, or with a changed policy. Release 0.1 cannot decode
-    /// that.
-    pub(crate) fn says_rules(&self) -> bool {
-        let is_new = |beginning: &Beginning| beginning.with.rules != Rules::FIRST || beginning.policy.is_some();
-        self.beginnings.iter().any(is_new)
-    }
-}
-
-/// A topic's readers, writers and settings.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Policy {
-    /// Who may read besides the owner.
-    pub readers: Vec<OrgId>,
-    /// Who may write besides the owner.
-    pub writers: Vec<OrgId>,
-    /// The Kafka topic settings that were set explicitly, as text.
-    pub settings: Vec<(String, String)>,
-}
-codec_struct!(Policy { readers, writers, settings });
-
-/// The initial state of a range of partitions, where it differs from the network's genesis. It is included so that the
-/// topic's transaction alone proves who orders each partition and who may submit to it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Beginning {
-    /// The first partition of the range, which extends to the next `Beginning`.
-    pub partition: u32,
-    /// The network's nodes and rules when these partitions were created.
-    pub with: Founders,
-    /// The topic's policy at that time, if it differed from that of the preceding partitions.
-    pub policy: Option<Policy>,
-}
-
-impl Beginning {
-    /// Flag in the partition number: a policy follows. No topic has that many partitions, so release 0.1 rejects it.
-    const POLICY_FOLLOWS: u32 = 0x8000_0000;
-}
-
-impl Codec for Beginning {
-    fn encode(&self, out: &mut Vec<u8>) {
-        let mark = if self.policy.is_some() { Self::POLICY_FOLLOWS } else { 0 };
-        (self.partition | mark).encode(out);
-        self.with.encode(out);
-        if let Some(policy) = &self.policy {
-            policy.encode(out);
-        }
-    }
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let (partition, with) = (u32::decode(input)?, Codec::decode(input)?);
-        let policy = if partition & Self::POLICY_FOLLOWS == 0 { None } else { Some(Policy::decode(input)?) };
-        Ok(Beginning { partition: partition & !Self::POLICY_FOLLOWS, with, policy })
-    }
-}
-
-/// The network's nodes and rules at the time a ledger was created.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Founders {
-    /// Every node of the network, in ascending order.
-    pub nodes: Vec<Member>,
-    /// The rules in force in the network.
-    pub rules: Rules,
-}
-
-impl Codec for Founders {
-    fn encode(&self, out: &mut Vec<u8>) {
-        encode_with_rules(&self.nodes, self.rules, out);
-    }
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let (nodes, rules) = decode_with_rules(input)?;
-        Ok(Founders { nodes, rules })
-    }
-}
-
-/// Adds partitions to a topic. It repeats the whole topic, so that this transaction alone proves, like the topic's
-/// creation, who orders each partition and what its first block is.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AddPartitions {
-    /// The topic, unchanged except that the new partitions follow the existing ones.
-    pub topic: CreateTopic,
-    /// When it was created: the system block's time, in milliseconds since 1970.
-    pub created_ms: u64,
-    /// The system block that created it.
-    pub created_height: Height,
-}
-codec_struct!(AddPartitions { topic, created_ms, created_height });
-
-/// Assigns partitions of a topic to other nodes.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MovePartitions {
-    /// The topic.
-    pub topic: TopicId,
-    /// For each partition to move, its index and the nodes that should run its replicas. No index appears twice.
-    pub placements: Vec<(u32, Vec<NodeId>)>,
-}
-codec_struct!(MovePartitions { topic, placements });
 
 #[cfg(test)]
 mod tests {

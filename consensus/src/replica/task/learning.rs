@@ -2,7 +2,6 @@
 
 use super::Task;
 use crate::replica::pushes::Push;
-use waybill_ledger::partition::verify_range;
 use waybill_types::NodeId;
 
 impl Task {
@@ -37,7 +36,7 @@ impl Task {
             return false;
         }
         let Some(blocks) = push.blocks_after(ledger.tip().height) else { return false };
-        if let Err(error) = verify_range(ledger.tip(), &blocks, certificate, ledger.membership()) {
+        if let Err(error) = self.scrutiny.verify_range(ledger.tip(), &blocks, certificate, ledger.membership()) {
             tracing::debug!(ledger = %self.voting.config().ledger, %error, "pushed blocks are invalid");
             return false;
         }

@@ -9,6 +9,7 @@ use waybill_broker::broker::Broker;
 use waybill_ledger::genesis::{is_same_change, parse_changes, render_changes};
 use waybill_node::ledgers::Ledgers;
 use waybill_node::reconcile::only_copies::{self, Dismissal};
+use waybill_node::registry;
 use waybill_tasks::spawn_blocking;
 use waybill_types::transaction::SystemChange;
 use waybill_types::{NetworkChange, NodeId, Outcome, Rejection};
@@ -55,7 +56,7 @@ async fn apply(broker: &Broker, change: NetworkChange, is_forced: bool) -> Resul
     }
     let deadline = Instant::now() + TIMEOUT;
     let unavailable = || "the system ledger did not take it in time: try again".to_owned();
-    match ledgers.order(SystemChange::ChangeNetwork(change), deadline).await.map_err(|_| unavailable())? {
+    match registry::order(ledgers, SystemChange::ChangeNetwork(change), deadline).await.map_err(|_| unavailable())? {
         Outcome::Recorded => {
             let in_force = || (ledgers.system().roster().revision() > before.revision()).then_some(());
             ledgers.wait_for(deadline, in_force).await.map_err(|_| unavailable())

@@ -10,10 +10,11 @@ use waybill_ledger::receipt::parse_utc;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::names::{Naming, events_topic};
 use waybill_node::policy::INTERNAL;
+use waybill_node::registry;
 use waybill_types::access::{
     AccessRequest, AlterAccess, AskAccess, DeclineAccess, OfferTopics, PartnerOperation, PartnerRule, TopicPattern,
 };
-use waybill_types::ordering::Consent;
+use waybill_types::transaction::Consent;
 use waybill_types::transaction::SystemChange;
 use waybill_types::{OrgId, Outcome};
 
@@ -239,7 +240,7 @@ async fn order(ledgers: &Ledgers, Proposal { change, done, rejected }: Proposal)
         return Err(AccessError::RulesTooOld);
     }
     let (deadline, before) = (Instant::now() + TIMEOUT, ledgers.consensus.global().system_version());
-    if let Outcome::Rejected(_) = ledgers.order(change, deadline).await.map_err(AccessError::NotOrdered)? {
+    if let Outcome::Rejected(_) = registry::order(ledgers, change, deadline).await.map_err(AccessError::NotOrdered)? {
         return Err(rejected);
     }
     // Wait, so that the next listing shows the change.

@@ -10,6 +10,7 @@ use waybill_ledger::organisation::{
 use waybill_ledger::receipt::utc;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::names::events_topic;
+use waybill_node::registry;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::access::{AlterAccess, PartnerOperation, PartnerRule, TopicPattern};
 use waybill_types::transaction::SystemChange;
@@ -193,7 +194,7 @@ impl Session {
             added_rules.iter().filter(|rule| rule.allow).try_for_each(|rule| check_partner(ledgers, rule))?;
             let removed = removed_rules.into_iter().chain(replaced(ledgers, &added_rules)).collect();
             let change = AlterAccess { removed, added: added_rules };
-            match ledgers.order(SystemChange::AlterAccess(change.clone()), deadline).await? {
+            match registry::order(ledgers, SystemChange::AlterAccess(change.clone()), deadline).await? {
                 Outcome::Rejected(_) => {
                     let reason = "the system ledger refused it: the topic name is invalid, or the organisation has too many rules";
                     return Err(Failure::new(Refusal::InvalidRequest, reason));

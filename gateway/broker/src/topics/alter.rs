@@ -9,6 +9,7 @@ use waybill_ledger::contract::{Orderer, Ordering, Topic, Visibility, conditions}
 use waybill_node::names::NamedTopic;
 use waybill_node::policy::placement::{self, Placer, check_ordering, orderer_of};
 use waybill_node::policy::{PARTITIONS_MAX, ordering, settings};
+use waybill_node::registry;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::access::AlterSettings;
 use waybill_types::transaction::{AddPartitions, MovePartitions, SystemChange};
@@ -51,7 +52,7 @@ impl Topics {
         self.naming.free_name(&topic.name).await?;
         self.naming.keep_name(&topic.name).await?;
         let topic = &topic.topic;
-        match self.ledgers.order(SystemChange::DeleteTopic(topic.id), deadline).await? {
+        match registry::order(&self.ledgers, SystemChange::DeleteTopic(topic.id), deadline).await? {
             Outcome::Rejected(Rejection::UnknownTopic) => return Err(Refusal::UnknownTopicOrPartition.into()),
             Outcome::Rejected(Rejection::NotAuthorised) => return Err(Refusal::TopicDenied.into()),
             Outcome::Rejected(_) => return Err(Refusal::InvalidRequest.into()),
@@ -115,7 +116,7 @@ impl Topics {
     pub async fn add_partitions(&self, planned: AddPartitions, timeout: Duration) -> Result<(), Failure> {
         let deadline = Instant::now() + timeout;
         let (id, count) = (planned.topic.id, planned.topic.partitions.len());
-        match self.ledgers.order(SystemChange::AddPartitions(planned), deadline).await? {
+        match registry::order(&self.ledgers, SystemChange::AddPartitions(planned), deadline).await? {
             Outcome::Rejected(Rejection::UnknownTopic) => return Err(Refusal::UnknownTopicOrPartition.into()),
             Outcome::Rejected(Rejection::NotAuthorised) => return Err(self.not_authorised(id)),
             // Use a code that clients retry.
@@ -150,7 +151,7 @@ impl Topics {
         let system = self.ledgers.system();
         placements.iter().try_for_each(|(_, nodes)| check_ordering(&system, &topic.topic, nodes))?;
         let moves = MovePartitions { topic: topic.topic.id, placements };
-        match self.ledgers.order(SystemChange::MovePartitions(moves), Instant::now() + timeout).await? {
+        match registry::order(&self.ledgers, SystemChange::MovePartitions(moves), Instant::now() + timeout).await? {
             Outcome::Rejected(Rejection::UnknownTopic) => Err(Refusal::UnknownTopicOrPartition.into()),
             Outcome::Rejected(Rejection::NotAuthorised) => Err(self.not_authorised(topic.topic.id)),
             Outcome::Rejected(_) => Err(Refusal::InvalidReplicaAssignment.into()),
@@ -234,7 +235,7 @@ impl Topics {
             return Err(Failure::new(Refusal::InvalidRequest, reason));
         }
         let change = AlterSettings { topic: topic.id, changes };
-        match self.ledgers.order(SystemChange::AlterSettings(change.clone()), deadline).await? {
+        match registry::order(&self.ledgers, SystemChange::AlterSettings(change.clone()), deadline).await? {
             Outcome::Rejected(Rejection::UnknownTopic) => return Err(Refusal::UnknownTopicOrPartition.into()),
             Outcome::Rejected(Rejection::NotAuthorised) => {
                 return Err(Failure { refusal: Refusal::InvalidConfig, ..self.not_authorised(topic.id) });

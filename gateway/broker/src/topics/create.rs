@@ -9,7 +9,9 @@ use waybill_ledger::organisation::NameTarget;
 use waybill_node::names::events_topic;
 use waybill_node::policy::placement::{Placer, check_ordering, orderer_of};
 use waybill_node::policy::{INTERNAL, NewTopic, PARTITIONS_MAX, check_name, is_own_state, random_id, settings};
+use waybill_node::registry;
 use waybill_protocol::error::{Failure, Refusal};
+use waybill_types::access::{AlterAccess, PartnerOperation, PartnerRule, TopicPattern};
 use waybill_types::transaction::{CreateTopic, SystemChange};
 use waybill_types::{OrgId, Outcome, Rejection};
 
@@ -19,6 +21,11 @@ const STALE_PAUSE: Duration = Duration::from_millis(50);
 impl Topics {
     /// Plans the transaction that creates this topic: validated, placed, and with a fresh id.
     pub fn plan(&self, new: &NewTopic) -> Result<CreateTopic, Failure> {
+        self.plan_with(new, true).map(|(create, _)| create)
+    }
+
+    /// Without the system ledger, a topic that may be private begins so. The second value then has the readers that it lacks.
+    fn plan_with(&self, new: &NewTopic, reaches_system: bool) -> Result<(CreateTopic, Option<Vec<OrgId>>), Failure> {
         self.check_new_name(&new.name)?;
         self.check_conditions(&new.settings)?;
         let chosen = new.assigned.as_ref().map(|assigned| i32::try_from(assigned.len()).unwrap_or(i32::MAX));
@@ -35,19 +42,21 @@ impl Topics {
             Some(NameTarget::Awaited(awaited)) => awaited.id,
             _ => random_id()?,
         };
-        let readers: Vec<OrgId> =
+        let mut readers: Vec<OrgId> =
             if is_own_state(&new.name, &new.settings) { Vec::new() } else { self.default_readers().collect() };
         let system = self.ledgers.system();
         let mut settings = settings::stored(&[], new.settings.clone(), self.copy_rule.is_in_force());
         // An assignment to other organisations' nodes says more than our default does.
         let is_ours = new.assigned.iter().flatten().all(|nodes| system.are_own(&self.ledgers.org, nodes));
         let default = Some(self.settings.default_ordering).filter(|_| is_ours && system.rules().know_owner_ordering());
-        if let Some(ordering) = Ordering::of(&settings).or(default).filter(|ordering| *ordering != Ordering::Network) {
-            settings.push((DEFAULT_ORDERING.to_owned(), ordering.to_string()));
-        }
+        let ordering = Ordering::of(&settings).or(default).filter(|ordering| *ordering != Ordering::Network);
+        settings.extend(ordering.map(|ordering| (DEFAULT_ORDERING.to_owned(), ordering.to_string())));
+        let begins_private = !reaches_system && default.and(ordering).is_some();
+        let later_readers = begins_private.then(|| std::mem::take(&mut readers));
         let (name, writers, beginnings) = (new.name.clone(), Vec::new(), system.beginnings(None));
         let mut create = CreateTopic { name, id, partitions: Vec::new(), readers, writers, settings, beginnings };
-        let topic = system.as_ruled(Topic::new(self.ledgers.org.clone(), &create, 0, 0));
+        let topic = Topic::new(self.ledgers.org.clone(), &create, 0, 0);
+        let topic = if begins_private { topic } else { system.as_ruled(topic) };
         create.partitions = match &new.assigned {
             Some(assigned) => {
                 assigned.iter().try_for_each(|nodes| check_ordering(&system, &topic, nodes))?;
@@ -58,7 +67,26 @@ impl Topics {
                 (0..partitions as u32).map(|partition| placer.place(partition)).collect()
             }
         };
-        Ok(create)
+        Ok((create, later_readers))
+    }
+
+    /// Creates a private topic, and queues the grants that will publish it.
+    async fn create_at_home(&self, create: CreateTopic, readers: Vec<OrgId>) -> Result<Outcome, Failure> {
+        let topics = TopicPattern::Literal(create.name.clone());
+        let outcome = registry::order_at_home(&self.ledgers, SystemChange::CreateTopic(create)).await?;
+        if readers.is_empty() || matches!(outcome, Outcome::Rejected(_)) {
+            return Ok(outcome);
+        }
+        let operation = PartnerOperation::Read;
+        let rule =
+            |org| PartnerRule { topics: topics.clone(), partner: Some(org), operation, allow: true, until_ms: None };
+        let grants = AlterAccess { removed: Vec::new(), added: readers.into_iter().map(rule).collect() };
+        if let Outcome::Rejected(rejection) =
+            registry::order_at_home(&self.ledgers, SystemChange::AlterAccess(grants)).await?
+        {
+            tracing::warn!(%topics, ?rejection, "a new topic is not shared with default.readers: grant them access");
+        }
+        Ok(outcome)
     }
 
     /// Those of `default.readers` that are in the network.
@@ -128,10 +156,14 @@ impl Topics {
     pub async fn create(&self, new: &NewTopic, timeout: Duration) -> Result<Arc<Topic>, Failure> {
         let deadline = Instant::now() + timeout;
         let (id, outcome) = loop {
-            let planned = self.plan(new)?;
+            let (planned, later_readers) = self.plan_with(new, registry::reaches_system(&self.ledgers))?;
             let id = planned.id;
             let awaited = matches!(self.ledgers.organisation().meaning(&new.name), Some(NameTarget::Awaited(_)));
-            match self.ledgers.order(SystemChange::CreateTopic(planned), deadline).await? {
+            let outcome = match later_readers {
+                Some(readers) => self.create_at_home(planned, readers).await?,
+                None => registry::order(&self.ledgers, SystemChange::CreateTopic(planned), deadline).await?,
+            };
+            match outcome {
                 // Another organisation may have used the id. Retry with a fresh one: if that fails too, the cause is
                 // something else.
                 Outcome::Rejected(Rejection::Invalid) if awaited && Instant::now() < deadline => {

@@ -4,7 +4,7 @@ use crate::topics::Topics;
 use bytes::Bytes;
 use tokio::time::Instant;
 use waybill_ledger::contract::{MODULE_BYTES_PER_ORGANISATION_MAX, Ordering, check_topic_name};
-use waybill_node::registry::order_at_home;
+use waybill_node::registry::{self, order_at_home};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_sandbox::Module;
 use waybill_types::conditions::{Binding, InstallContract, Runtime};
@@ -47,7 +47,11 @@ pub async fn install(
             false => bound.iter().all(|named| named.topic.is_at_home()),
         };
         let change = SystemChange::InstallContract(InstallContract { name, module });
-        match if is_private { order_at_home(ledgers, change).await? } else { ledgers.order(change, deadline).await? } {
+        match if is_private {
+            order_at_home(ledgers, change).await?
+        } else {
+            registry::order(ledgers, change, deadline).await?
+        } {
             Outcome::Recorded | Outcome::Rejected(Rejection::AlreadyRecorded) => {}
             Outcome::Rejected(Rejection::TooLarge) => {
                 let mebibytes = MODULE_BYTES_PER_ORGANISATION_MAX >> 20;

@@ -93,7 +93,9 @@ fn online(node: &Node) -> Vec<NodeId> {
 
 /// Waits until the global ledger is as far as its leader's is now, and then each replica as far as the global ledger.
 async fn catch_up(node: &Node, leader_timeout: Duration) {
-    if let Some(committed) = node.global_committed(leader_timeout).await {
+    // The organisation's ledger has the private topics, and restrictions that no other ledger may have yet.
+    let (committed, _) = tokio::join!(node.global_committed(leader_timeout), node.organisation_barrier(leader_timeout));
+    if let Some(committed) = committed {
         let applied = || node.global_status().current().applied_index.unwrap_or(0);
         let (mut reached, mut since) = (applied(), Instant::now());
         while (reached < committed || node.has_unstarted()) && since.elapsed() < LEADER_STALL_MAX {

@@ -4,6 +4,7 @@
 
 use super::{HoldScope, NEEDS_NEWER_RULES};
 use crate::ledgers::Ledgers;
+use crate::registry;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -170,7 +171,7 @@ fn checked(ledgers: &Ledgers, topic: TopicId, reason: &str) -> Result<(Arc<Topic
 
 /// The contract's objection, if it has one. Otherwise the change shows on this node when this returns.
 async fn order(ledgers: &Ledgers, change: SystemChange, deadline: Instant) -> Result<Option<Rejection>, String> {
-    let outcome = ledgers.order(change, deadline).await;
+    let outcome = registry::order(ledgers, change, deadline).await;
     if let Outcome::Rejected(rejection) =
         outcome.map_err(|failure| failure.into_parts().1 + ": see `waybill hold`, and try again")?
     {

@@ -7,7 +7,7 @@
 use super::placement::Placer;
 use crate::ledgers::Ledgers;
 use crate::log_limiter::LogLimiter;
-use crate::registry::{publishing, reaches_system};
+use crate::registry::{self, publishing, reaches_system};
 use futures_util::stream::{self, StreamExt};
 use std::sync::Arc;
 use std::time::Duration;
@@ -95,7 +95,13 @@ async fn move_to(
     let Some((_, orderer)) = moves.first() else { return Ok(()) };
     let placer = Placer::new(ledgers, topic, *orderer, -1)?;
     let placements = moves.iter().map(|(partition, _)| (*partition, placer.place(*partition))).collect();
-    match ledgers.order(SystemChange::MovePartitions(MovePartitions { topic: topic.id, placements }), deadline).await? {
+    match registry::order(
+        ledgers,
+        SystemChange::MovePartitions(MovePartitions { topic: topic.id, placements }),
+        deadline,
+    )
+    .await?
+    {
         Outcome::Rejected(rejection) => {
             Err(Failure::new(Refusal::InvalidReplicaAssignment, format!("its move was refused: {rejection:?}")))
         }

@@ -12,6 +12,7 @@ use std::{fs, io};
 use tokio::time::{sleep, timeout};
 use waybill_connector::Lack;
 use waybill_consensus::node::Node;
+use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::files::{self, Readers};
 use waybill_ledger::journal::Journal;
 use waybill_types::access::PartnerOperation;
@@ -161,10 +162,16 @@ impl Reconciler {
         system.roster().member(node.id())?;
         let ours = system.topics().filter(|topic| topic.parties().any(|org| org == node.org()));
         let mut ends = Vec::new();
-        for ledger in
-            ours.flat_map(|topic| topic.ledgers()).filter(|ledger| global.height(*ledger) > 1).collect::<Vec<_>>()
-        {
-            let height = global.height(ledger);
+        for ledger in ours.flat_map(|topic| topic.ledgers()).collect::<Vec<_>>() {
+            // Raft brings nothing of a private topic.
+            let others = system.roster().nodes_of(node.org()).iter().map(|other| other.id);
+            let asked =
+                others.filter(|other| system.is_at_home(ledger.topic) && *other != node.id() && node.responds(*other));
+            let told = join_all(asked.map(|other| node.height_at(other, ledger, LEADER_TIMEOUT))).await;
+            let height = told.into_iter().flatten().fold(global.height(ledger), Ord::max);
+            if height <= 1 {
+                continue;
+            }
             timeout(LEADER_TIMEOUT, node.replica(ledger)?.progress().wait_for(|it| it.executed >= height || it.halted))
                 .await
                 .ok()?
@@ -199,19 +206,32 @@ impl Reconciler {
 
 /// Returns when a new node has all that its organisation had sent at its start, as far as that can be had from its other nodes.
 pub(super) async fn await_payloads(all: Arc<Reconciler>) {
+    if all.status.lock().copying.is_none() {
+        return;
+    }
+    await_copies(&all).await;
+    await_vote(&all.node).await;
+    // Only the organisation's ledger knows its private topics.
+    let _ = all.node.organisation_barrier(LEADER_TIMEOUT).await;
+    let system = all.node.global().system();
+    if system.topics().any(|topic| topic.is_at_home()) {
+        await_copies(&all).await;
+    }
+    if let Err(error) = fs::remove_file(all.dir.join(NEW_FILE)) {
+        tracing::warn!(%error, dir = %all.dir.display(), "the next start will take this node for a new one again");
+    }
+    all.status.lock().copying = None;
+}
+
+async fn await_copies(all: &Reconciler) {
     let mut ends = None;
-    while all.status.lock().copying.is_some() {
+    loop {
         if ends.is_none() {
             ends = all.log_ends().await;
         }
         let offsets_left =
             ends.as_ref().map(|ends| ends.iter().map(|(ledger, end)| all.offsets_left(*ledger, *end)).sum());
         if offsets_left == Some(0) {
-            await_vote(&all.node).await;
-            if let Err(error) = fs::remove_file(all.dir.join(NEW_FILE)) {
-                tracing::warn!(%error, dir = %all.dir.display(), "the next start will take this node for a new one again");
-            }
-            all.status.lock().copying = None;
             return;
         }
         all.status.lock().copying.iter_mut().for_each(|copying| copying.offsets_left = offsets_left);
@@ -219,11 +239,18 @@ pub(super) async fn await_payloads(all: Arc<Reconciler>) {
     }
 }
 
-/// Once a new node is ready the next one may be replaced, and the organisation's ledger then needs this one's vote.
+/// Once a new node is ready the next one may be replaced. The organisation's ledger then needs this one's vote, and so do the
+/// partitions that the organisation orders alone.
 async fn await_vote(node: &Node) {
+    let has_vacancy = |replica: &ReplicaHandle| {
+        let (replicas, roster) = (replica.membership(), node.roster());
+        let left = replicas.members.iter().filter(|member| roster.member(member.node).is_some()).count();
+        replicas.members.iter().all(|member| member.org == *node.org())
+            && (replicas.quorum()..replicas.size()).contains(&left)
+    };
     let votes = || {
         let status = node.organisation_status().current();
-        status.member && status.is_settled
+        status.member && status.is_settled && !node.has_unstarted() && !node.replicas().iter().any(has_vacancy)
     };
     let waiting = async {
         while !votes() {
@@ -232,7 +259,7 @@ async fn await_vote(node: &Node) {
     };
     if timeout(VOTE_TIMEOUT, waiting).await.is_err() {
         tracing::warn!(
-            "this new node has no vote on its organisation's ledger yet: replace no other node until it has"
+            "this new node has no vote on its organisation's ledgers yet: replace no other node until it has"
         );
     }
 }

@@ -12,13 +12,12 @@ use futures_util::future::join_all;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use waybill_consensus::peers::Service;
 use waybill_ledger::contract::SystemState;
 use waybill_ledger::contract::home::{HomeAnswer, HomeStep, QUEUED_MAX, Queued};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::access::{PartnerOperation, PartnerRule};
 use waybill_types::transaction::SystemChange;
-use waybill_types::{Codec, Height, LedgerId, NodeId, OrgId, Outcome, Rejection, Transaction};
+use waybill_types::{LedgerId, NodeId, OrgId, Outcome, Rejection, Transaction};
 
 /// How long a restriction, which is in force already, waits for a system ledger that is within reach.
 const RESTRICTION_WAIT: Duration = Duration::from_secs(5);
@@ -127,8 +126,7 @@ pub async fn uninformed(ledgers: &Ledgers, system: &SystemState) -> BTreeSet<Org
     let ours = system.topics().filter(|topic| topic.owner == ledgers.org);
     let writers: BTreeSet<&OrgId> = ours.flat_map(|topic| &topic.policy.writers).collect();
     let knows = |other: NodeId| async move {
-        let answer = node.call(other, Service::Height, LedgerId::SYSTEM.to_bytes(), ASK_TIMEOUT).await;
-        answer.is_ok_and(|answer| Height::from_bytes(&answer).is_ok_and(|theirs| theirs >= height))
+        node.height_at(other, LedgerId::SYSTEM, ASK_TIMEOUT).await.is_some_and(|theirs| theirs >= height)
     };
     let nodes: Vec<_> = writers.into_iter().flat_map(|org| system.roster().nodes_of(org)).collect();
     let answers = join_all(nodes.iter().map(|other| other.id).map(knows)).await;

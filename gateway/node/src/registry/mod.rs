@@ -17,11 +17,16 @@ use waybill_ledger::contract::home::{HomeAnswer, HomeCommand, HomeStep};
 use waybill_ledger::contract::{Ordering, SystemState, Topic, conditions};
 use waybill_ledger::organisation::{Answer, Command};
 use waybill_protocol::error::{Failure, Refusal};
+use waybill_tasks::BoxFuture;
 use waybill_types::transaction::SystemChange;
 use waybill_types::{LedgerId, OrgId, Outcome, Rejection, TopicId};
 
-/// See [`Ledgers::order`].
-pub(crate) async fn order(ledgers: &Ledgers, mut change: SystemChange, deadline: Instant) -> Result<Outcome, Failure> {
+/// Orders a change of topics, access or the network on the ledger that registers it, and returns the contract's outcome.
+pub fn order(ledgers: &Ledgers, change: SystemChange, deadline: Instant) -> BoxFuture<'_, Result<Outcome, Failure>> {
+    Box::pin(route(ledgers, change, deadline))
+}
+
+async fn route(ledgers: &Ledgers, mut change: SystemChange, deadline: Instant) -> Result<Outcome, Failure> {
     let system = ledgers.system();
     if !system.rules().know_owner_ordering() {
         return ledgers.order_on_system(change, deadline).await;
@@ -87,9 +92,10 @@ async fn write(ledgers: &Ledgers, step: HomeStep) -> Result<HomeAnswer, Failure>
 
 /// Whether a quorum of the system ledger's replicas is connected.
 pub fn reaches_system(ledgers: &Ledgers) -> bool {
-    ledgers.consensus.replica(LedgerId::SYSTEM).is_some_and(|system| {
+    let node = &ledgers.consensus;
+    node.replica(LedgerId::SYSTEM).is_some_and(|system| {
         let replicas = system.membership();
-        replicas.members.iter().filter(|member| ledgers.consensus.responds(member.node)).count() >= replicas.quorum()
+        replicas.members.iter().filter(|member| node.responds(member.node)).count() >= replicas.quorum()
     })
 }
 

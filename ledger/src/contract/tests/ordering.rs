@@ -7,7 +7,7 @@ use super::*;
 use Rejection::*;
 use waybill_types::access::{AlterAccess, AlterSettings, PartnerOperation, PartnerRule};
 use waybill_types::holds::{EndPartnerHold, HoldPartner, HoldScope};
-use waybill_types::ordering::{Consent, PublishTopic};
+use waybill_types::transaction::{Consent, PublishTopic};
 use waybill_types::transaction::{CreateTopic, MovePartitions, SystemChange};
 
 const SHARED: TopicId = TopicId([1; 16]);

@@ -1,9 +1,9 @@
 //! The changes of the system ledger that let an organisation work without the others. All need rules 0.3.
 
+use super::{CreateTopic, SystemChange};
 use crate::codec::{Codec, DecodeError, Reader};
 use crate::codec_struct;
 use crate::ids::{NodeId, TopicId};
-use crate::transaction::{CreateTopic, SystemChange};
 use alloc::{boxed::Box, string::String, vec::Vec};
 
 /// Registers a topic that only its owner's organisation has known so far. Its ledgers keep their ids and their blocks.
