@@ -1,5 +1,6 @@
 //! `waybill dev` as a process under test: a network of four organisations on ports that the system chooses.
 
+use std::env;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -186,6 +187,11 @@ impl Data {
         let mut command = self.command();
         command.args(["dev", "--port", "0", "--data-dir"]);
         command.arg(self.path()).args(options);
+        // Earlier releases lack the option.
+        let may_choose = self.binary.is_none() && !options.contains(&"--default-ordering");
+        if let Some(ordering) = env::var_os("WAYBILL_COMPAT_ORDERING").filter(|_| may_choose) {
+            command.arg("--default-ordering").arg(ordering);
+        }
         let misdeeds = self.beside("misdeeds");
         command.envs(misdeeds.exists().then_some(("WAYBILL_MISBEHAVE", misdeeds)));
         let child = command

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use waybill_compat_tests::command;
 use waybill_compat_tests::organisations::{Organisations, Process, take};
-use waybill_compat_tests::wait::LIMIT;
+use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_test_servers::postgres::Postgres;
 use waybill_test_servers::s3::{BUCKET, S3};
 
@@ -135,6 +135,17 @@ impl<'round> Cluster<'round> {
         self.configure(site, slot);
         self.spawn(site, slot);
         self.wait_until_ready();
+    }
+
+    /// The successor of a site's only node continues the partitions that this one has ordered.
+    pub fn take_over(&self, site: usize) {
+        let (root, node) =
+            (format!("{}/root", self.plan.sites[site].name), self.organisations.http(self.nodes[site][0]));
+        eventually("the partitions are taken over", LIMIT, || {
+            let ended = self.organisations.try_waybill(&["network", "take-over", "--root", &root, "--node", &node]);
+            print!("{}", ended.text());
+            ended.status.success().then_some(())
+        });
     }
 
     /// The markers in a site's files, bucket and table, each with where it is.

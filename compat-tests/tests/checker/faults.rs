@@ -3,11 +3,13 @@
 use std::thread::{self, sleep};
 use std::time::Duration;
 
+use waybill_compat_tests::librdkafka::{alter_topic, topic_setting};
+use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire::set_read_acl;
 use waybill_test_servers::s3;
 
 use super::cluster::{Cluster, Server};
-use super::plan::{ACME, Fault, Nodes, Store};
+use super::plan::{ACME, Fault, GLOBEX, Nodes, Store, Topic};
 use super::workload::Workload;
 
 /// The age of a backup when it is needed.
@@ -52,6 +54,9 @@ pub fn inflict(fault: &Fault, cluster: &mut Cluster<'_>, workload: &Workload<'_>
                 let backup = cluster.back_up(site, 0);
                 cluster.replace(site, 0, Some(backup));
             }
+            if cluster.plan.topics.iter().any(|topic| topic.site == site && topic.is_ordered_by_owner) {
+                cluster.take_over(site);
+            }
         }
         Fault::StoreFails { site, lasts, kills } => {
             match &servers[site] {
@@ -87,8 +92,29 @@ pub fn inflict(fault: &Fault, cluster: &mut Cluster<'_>, workload: &Workload<'_>
             sleep(lasts);
             topics.iter().for_each(|topic| set_read_acl(&acme, "Org:globex", topic, true));
         }
+        Fault::Reordering(name) => {
+            let topic = cluster.plan.topics.iter().find(|topic| topic.name == name).expect("a topic of the plan");
+            reorder(cluster, topic, !topic.is_ordered_by_owner);
+            stop_for(cluster, &Nodes { site: ACME, slots: vec![0] }, || workload.on_fault());
+            cluster.wait_until_ready();
+            reorder(cluster, topic, topic.is_ordered_by_owner);
+        }
     }
     cluster.wait_until_ready();
+}
+
+fn reorder(cluster: &Cluster<'_>, topic: &Topic, is_ordered_by_owner: bool) {
+    let (organisations, ordering) = (cluster.organisations, if is_ordered_by_owner { "owner" } else { "network" });
+    let (acme, at_globex) = (organisations.kafka(cluster.nodes[ACME][0]), organisations.http(cluster.nodes[GLOBEX][0]));
+    let settings = Topic { is_ordered_by_owner: false, ..topic.clone() }.settings();
+    let settings = [&settings[..], &[("waybill.ordering", ordering)]].concat();
+    eventually("the ordering is changed", LIMIT, || {
+        if is_ordered_by_owner {
+            organisations.try_waybill(&["access", "consent", &format!("acme.{}", topic.name), "--node", &at_globex]);
+        }
+        alter_topic(&acme, topic.name, &settings);
+        topic_setting(&acme, topic.name, "waybill.ordering").filter(|now| now == ordering)
+    });
 }
 
 fn stop_for(cluster: &mut Cluster<'_>, Nodes { site, slots }: &Nodes, meanwhile: impl FnOnce()) {

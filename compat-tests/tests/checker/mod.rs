@@ -31,7 +31,7 @@ use waybill_compat_tests::{binary, turn};
 
 use cluster::Cluster;
 use history::{Finding, Kind};
-use plan::Plan;
+use plan::{Orderings, Plan};
 use workload::Workload;
 
 /// What rounds have done and found.
@@ -42,8 +42,8 @@ struct Report {
 }
 
 impl Report {
-    fn run(&mut self, seed: u64) {
-        let plan = Plan::new(seed);
+    fn run(&mut self, seed: u64, orderings: Orderings) {
+        let plan = Plan::new(seed, orderings);
         println!("round {seed}: {:?}", plan.sites);
         let (organisations, mut findings) = (cluster::found(&plan), Vec::new());
         let round = catch_unwind(AssertUnwindSafe(|| {
@@ -102,7 +102,7 @@ impl Report {
 #[ignore = "slow: takes about five minutes"]
 fn acknowledged_means_kept_and_erased_means_gone() {
     let (_turn, mut report) = (turn::take(), Report::default());
-    report.run(0);
+    report.run(0, Orderings::Mixed);
     report.expect_no_findings();
 }
 
@@ -115,9 +115,15 @@ mod full_run {
     fn rounds_follow_each_other() {
         let number = |name, default| env::var(name).map_or(default, |text| text.parse().expect("a whole number"));
         let (minutes, first) = (number("WAYBILL_TORTURE_MINUTES", 60), number("WAYBILL_TORTURE_SEED", 100));
+        let orderings = match env::var("WAYBILL_COMPAT_ORDERING").as_deref() {
+            Err(_) => Orderings::Mixed,
+            Ok("network") => Orderings::Network,
+            Ok("owner") => Orderings::Owner,
+            Ok(other) => panic!("WAYBILL_COMPAT_ORDERING is '{other}': the checker knows network and owner"),
+        };
         let (mut report, started) = (Report::default(), Instant::now());
         for seed in (first..).take_while(|seed| *seed == first || started.elapsed().as_secs() < 60 * minutes) {
-            report.run(seed);
+            report.run(seed, orderings);
         }
         report.expect_no_findings();
     }

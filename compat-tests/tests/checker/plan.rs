@@ -72,6 +72,8 @@ pub enum Fault {
     StoreStalls { site: usize, lasts: Duration, kills: Option<usize> },
     /// Globex may not read these topics for a while.
     Revocation(&'static [&'static str], Duration),
+    /// One of acme's topics gets the other ordering, and then its own again. A node is killed during the first change.
+    Reordering(&'static str),
 }
 
 impl Fault {
@@ -85,6 +87,7 @@ impl Fault {
             Fault::StoreFails { .. } => "failing stores",
             Fault::StoreStalls { .. } => "stalling stores",
             Fault::Revocation(..) => "revocations",
+            Fault::Reordering(..) => "changes of ordering",
         }
     }
 }
@@ -120,6 +123,7 @@ pub struct Topic {
     pub is_compacted: bool,
     pub deletion: Deletion,
     pub sealing: &'static str,
+    pub is_ordered_by_owner: bool,
 }
 
 impl Topic {
@@ -128,9 +132,37 @@ impl Topic {
         self.name.starts_with('_')
     }
 
+    pub fn settings(&self) -> Vec<(&'static str, &'static str)> {
+        let mut settings =
+            vec![("waybill.sealing", self.sealing), ("file.delete.delay.ms", "0"), ("min.insync.replicas", "2")];
+        if self.is_compacted {
+            settings.extend([
+                ("cleanup.policy", "compact"),
+                ("max.compaction.lag.ms", "2000"),
+                ("delete.retention.ms", "1000"),
+            ]);
+        }
+        settings.extend((self.deletion == Deletion::ByAge).then_some(("retention.ms", "5000")));
+        // On other topics it would hide the values from the search of the disks.
+        settings.extend((self.sealing != "none").then_some(("compression.type", "lz4")));
+        settings.extend(self.is_ordered_by_owner.then_some(("waybill.ordering", "owner")));
+        settings
+    }
+
     pub fn partitions(&self) -> i32 {
         if self.writer == Writer::Transactional { 2 } else { 1 }
     }
+}
+
+/// Which topics their owners order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Orderings {
+    /// None, as release 0.2 requires.
+    Network,
+    /// Some, where the owner has three nodes.
+    Mixed,
+    /// All but the private ones of a single node, which would be lost with it.
+    Owner,
 }
 
 pub struct Plan {
@@ -145,7 +177,7 @@ pub struct Plan {
 
 impl Plan {
     /// 64 consecutive seeds have every pair of sites, and each round has every kind of fault that its sites allow.
-    pub fn new(seed: u64) -> Self {
+    pub fn new(seed: u64, orderings: Orderings) -> Self {
         use Store::*;
         const SHAPES: [(usize, Store); 8] = [
             (3, Disk),
@@ -164,7 +196,7 @@ impl Plan {
         let sites =
             [site(&["acme", "acme-2", "acme-3"], seed), site(&["globex", "globex-2", "globex-3"], seed + 2 + seed / 8)];
         let mut random = Random(seed);
-        let (topics, mut faults) = (topics(seed, &mut random), faults(&sites, seed, &mut random));
+        let (mut topics, mut faults) = (topics(seed, &mut random), faults(&sites, seed, &mut random));
         random.shuffle(&mut faults);
         let replaced = faults.iter().flat_map(|fault| match fault {
             Fault::LostDisks(Nodes { site, slots }) => slots.iter().map(|slot| (*site, *slot)).collect(),
@@ -176,7 +208,20 @@ impl Plan {
             (&*format!("{first}-new").leak(), sites[site].name, first)
         };
         let successors = replaced.map(successor).collect();
-        let faults = faults.into_iter().map(|fault| (random.millis(1_500, 3_500), fault)).collect();
+        let mut faults: Vec<_> = faults.into_iter().map(|fault| (random.millis(1_500, 3_500), fault)).collect();
+        for topic in &mut topics {
+            let has_three = sites[topic.site].nodes.len() == 3;
+            topic.is_ordered_by_owner = match orderings {
+                Orderings::Network => false,
+                Orderings::Mixed => has_three && ["payments", "stock", "_notes", BRIEF[0]].contains(&topic.name),
+                Orderings::Owner => has_three || !topic.is_private(),
+            };
+        }
+        if orderings != Orderings::Network {
+            let private = Topic { name: "_drafts", site: ACME, writer: Writer::Steady, ..topics[0].clone() };
+            topics.push(Topic { is_ordered_by_owner: sites[ACME].nodes.len() == 3, ..private });
+            faults.insert(random.below(faults.len()), (random.millis(1_500, 3_500), Fault::Reordering("orders")));
+        }
         Plan { seed, sites, topics, faults, successors }
     }
 
@@ -199,6 +244,7 @@ fn topics(seed: u64, random: &mut Random) -> Vec<Topic> {
         is_compacted: false,
         deletion: Deletion::Never,
         sealing: "none",
+        is_ordered_by_owner: false,
     };
     let sealing = ["key-on-receipt", "key-on-pull"][seed as usize % 2];
     let mut topics = vec![

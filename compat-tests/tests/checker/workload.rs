@@ -54,20 +54,8 @@ impl<'round> Workload<'round> {
     /// Creates the topics, and lets the other site read them.
     pub fn prepare(plan: &'round Plan, organisations: &'round Organisations) -> Self {
         for topic in &plan.topics {
-            let mut settings =
-                vec![("waybill.sealing", topic.sealing), ("file.delete.delay.ms", "0"), ("min.insync.replicas", "2")];
-            if topic.is_compacted {
-                settings.extend([
-                    ("cleanup.policy", "compact"),
-                    ("max.compaction.lag.ms", "2000"),
-                    ("delete.retention.ms", "1000"),
-                ]);
-            }
-            settings.extend((topic.deletion == Deletion::ByAge).then_some(("retention.ms", "5000")));
-            // On other topics it would hide the values from the search of the disks.
-            settings.extend((topic.sealing != "none").then_some(("compression.type", "lz4")));
             let broker = organisations.kafka(plan.sites[topic.site].name);
-            create_topic(&broker, topic.name, topic.partitions(), &settings).expect("a new topic");
+            create_topic(&broker, topic.name, topic.partitions(), &topic.settings()).expect("a new topic");
             if !topic.is_private() {
                 set_read_acl(&broker, &format!("Org:{}", plan.sites[1 - topic.site].name), topic.name, true);
             }
@@ -149,7 +137,10 @@ impl<'round> Workload<'round> {
         while self.goes_on() {
             sleep(random.millis(300, 1_200));
             let at = random.below(self.logs.len());
-            if self.plan.topics[at].writer != Writer::Once {
+            let topic = &self.plan.topics[at];
+            // An order that only a lost node has is lost with it.
+            let _writing = topic.is_ordered_by_owner.then(|| self.writing[topic.site].read());
+            if topic.writer != Writer::Once {
                 self.erase_one(&self.logs[at], &mut random);
             }
         }

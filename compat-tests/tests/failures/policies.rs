@@ -8,11 +8,17 @@ use waybill_compat_tests::organisations::{Organisations, Process, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire;
 
-const NODES: [(&str, &str); 5] =
-    [("acme", "acme"), ("globex", "globex"), ("notary", "notary"), ("observer", "observer"), ("acme-2", "acme")];
+const NODES: [(&str, &str); 6] = [
+    ("acme", "acme"),
+    ("globex", "globex"),
+    ("notary", "notary"),
+    ("observer", "observer"),
+    ("acme-2", "acme"),
+    ("initech", "initech"),
+];
 const PARTITIONS: i32 = 20;
-/// The notary and the observer: each partition is ordered by one of them alone.
-const WITNESSES: [i32; 2] = [3, 4];
+/// Without the observer and initech, the first still have a quorum, as the system ledger does, and the second have none.
+const REPLICAS: [&[i32]; 2] = [&[1, 2, 3, 4], &[1, 2, 4, 6]];
 
 #[test]
 fn a_changed_policy_reaches_every_partition_whichever_node_is_killed() {
@@ -20,7 +26,7 @@ fn a_changed_policy_reaches_every_partition_whichever_node_is_killed() {
     let mut nodes = organisations.start();
     let (acme, globex) = (organisations.kafka("acme"), organisations.kafka("globex"));
     let partitions: Vec<i32> = (0..PARTITIONS).collect();
-    let placed: Vec<&[i32]> = WITNESSES.chunks(1).cycle().take(partitions.len()).collect();
+    let placed: Vec<&[i32]> = REPLICAS.into_iter().cycle().take(partitions.len()).collect();
     let records = |size| partitions.iter().map(move |&partition| record(partition, size));
     create_partitions_on(&acme, "invoices", &placed, &[]).expect("a new topic");
     // What has such a name is shared with nobody by itself.
@@ -31,8 +37,8 @@ fn a_changed_policy_reaches_every_partition_whichever_node_is_killed() {
     organisations.waybill(&["access", "ask", "globex._prices", "--purpose", "to buy some", "--node", &via_acme]);
     assert!(wire::fetch_batches(&acme, "globex._prices", 0, 0).is_err(), "acme may not read yet");
 
-    // Half of the partitions hear of nothing while the observer is away.
-    take(&mut nodes, "observer").kill();
+    // Half of the partitions hear of nothing while these are away.
+    ["observer", "initech"].into_iter().for_each(|name| take(&mut nodes, name).kill());
     let approve = ["access", "approve", "acme", "_prices", "--node", &via_globex];
     eventually("globex hears of the request, and approves", LIMIT, || {
         organisations.try_waybill(&approve).status.success().then_some(())

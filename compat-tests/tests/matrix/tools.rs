@@ -3,6 +3,7 @@
 //! Each story asserts on what a tool really prints, and that it complains of nothing that it would not complain of
 //! before Kafka itself. Stories share a network and have topics and groups of their own.
 
+mod alone;
 mod apicurio;
 mod cluster;
 mod comparison;
@@ -92,6 +93,7 @@ mod full_run {
         mirror_maker_follows_kafka_through_two_networks: mirror::follows_kafka_through_two_networks,
         flink_copies_exactly_once_across_a_failure: flink::copies_exactly_once_across_a_failure,
         debezium_streams_a_table_to_a_partner: debezium::streams_a_table_to_a_partner,
+        streams_and_connect_run_while_all_others_have_been_off_for_a_day: alone::streams_and_connect_run,
         leaders_move_by_hand_under_a_transactional_producer: leaders::move_by_hand,
         apicurio_keeps_its_schemas_in_a_topic: apicurio::keeps_its_schemas_in_a_topic,
     }

@@ -15,7 +15,7 @@ use super::service::Service;
 use super::{Tools, numbers};
 
 /// The topic to which both connectors write, each organisation having its own, and the connectors' own name.
-const LINES: &str = "tools-connect-lines";
+pub const LINES: &str = "tools-connect-lines";
 
 /// What a worker says while its group takes in a change: it is to be asked again.
 const BUSY: u16 = 409;
@@ -133,7 +133,7 @@ impl Worker {
 }
 
 /// Has a worker copy an organisation's file of two lines to the topic.
-fn connect(worker: &str, folder: &Path, organisation: &str) {
+pub fn connect(worker: &str, folder: &Path, organisation: &str) {
     let file = folder.join(format!("{organisation}.txt"));
     fs::write(&file, format!("{organisation} 1\n{organisation} 2\n")).expect("a file of lines");
     let settings = json!({

@@ -94,7 +94,7 @@ pub fn counts_exactly_through_kills_and_lost_state(tools: &Tools, _: &Network<'_
 }
 
 /// The last count of each word.
-fn counts(broker: &str, topic: &str) -> String {
+pub fn counts(broker: &str, topic: &str) -> String {
     let text = |bytes: Option<Vec<u8>>| String::from_utf8(bytes.expect("no null")).expect("text");
     let read = read_all(broker, topic, &[0], 6).into_iter();
     let last: BTreeMap<_, _> = read.map(|read| (text(read.record.key), text(read.record.value))).collect();
