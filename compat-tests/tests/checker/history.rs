@@ -205,6 +205,7 @@ fn each_broken_promise_is_found_and_nothing_else() {
         (false, &[0, 1, 2, 5], Some((Kind::Uncommitted, 6))),
     ] {
         let topic = Topic {
+            is_ordered_by_owner: false,
             name: "t",
             site: 0,
             writer: Writer::Steady,

@@ -19,6 +19,7 @@ const REQUEST_TIMED_OUT: i16 = 7;
 fn producers_are_answered_and_go_on_with_healthy_partitions() {
     let names = ["acme", "globex", "notary", "observer", "initech"];
     let organisations = Organisations::with_nodes(&names.map(|name| (name, name)));
+    organisations.configure("acme", "super.users = 'User:ANONYMOUS'");
     let (mut nodes, acme) = (organisations.start(), organisations.kafka("acme"));
     let number = |name| organisations.number(name) as i32;
     // Two nodes will go: both are replicas of one topic, and one of the other.

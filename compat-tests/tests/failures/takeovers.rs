@@ -39,6 +39,7 @@ fn the_last_of_three_nodes_continues_shared_and_private_topics() {
         let text = fs::read_to_string(&config).expect("a configuration");
         fs::write(config, text.replace("default.readers", "# default.readers")).expect("a file of ours");
     }
+    organisations.configure("acme", "super.users = 'User:ANONYMOUS'");
     let (mut nodes, acme) = (organisations.start(), organisations.kafka("acme"));
     for topic in ["orders", "notes"] {
         create_topic(&acme, topic, 1, &[BY_OWNER]).expect("a new topic");
@@ -87,7 +88,8 @@ fn the_last_of_three_nodes_continues_shared_and_private_topics() {
 
 #[test]
 fn a_new_node_continues_from_partners_and_a_longer_history_raises_alerts() {
-    let names = ["acme", "globex", "notary", "observer", "initech"];
+    // The fourth has no replica of the system ledger, which therefore goes on without it and acme.
+    let names = ["acme", "globex", "notary", "initech", "observer"];
     let organisations = Organisations::with_successors(&names.map(|name| (name, name)), &[("acme-2", "acme", "acme")]);
     let (mut nodes, acme) = (organisations.start(), organisations.kafka("acme"));
     create_topic(&acme, "orders", 1, &[BY_OWNER]).expect("a new topic");

@@ -13,26 +13,26 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::{Message, Offset, TopicPartitionList};
 use waybill_compat_tests::alerts;
 use waybill_compat_tests::librdkafka::{
-    Deliveries, Record, committed, config, create_topic, create_topic_on, produce, read_all, texts,
+    Deliveries, Record, committed, config, create_topic, create_topic_on, produce, read_all, texts, topics,
 };
-use waybill_compat_tests::organisations::{ACME_NODES, Organisations, Process, take};
+use waybill_compat_tests::network::ORGANISATIONS;
+use waybill_compat_tests::organisations::{ACME_NODES, Organisations, Process, take, three_at_acme};
 use waybill_compat_tests::transactions::{self, abort, begin_with, commit, retrying};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{clock, http, turn, wire};
 
 use crate::failures::load::{PARTITIONS, StopOnDrop, by_partition, numbered};
 
-/// The observer alone orders `invoices`. While it is down, a commit reaches `orders` only, and no replica holds the other marker.
+/// Initech owns `invoices`, and orders it alone. While it is down, a commit reaches `orders` only, and no replica holds the other marker.
 const TOPICS: [&str; 2] = ["orders", "invoices"];
-const OBSERVER: i32 = 4;
 const ID: &str = "billing";
 
 #[test]
 fn a_transaction_survives_the_kill_of_its_coordinator_in_each_phase() {
-    let organisations = Organisations::with_three_nodes_at_acme();
+    let organisations = with_initech(three_at_acme());
     let mut nodes = organisations.start();
     let acme = organisations.brokers("acme");
-    create_topics(&acme);
+    create_topics(&organisations);
     let producer = transactions::producer(&acme, ID);
 
     without_coordinator(&organisations, &mut nodes, "Empty", |_, _| begin_with(&producer, &TOPICS, "one"));
@@ -41,10 +41,10 @@ fn a_transaction_survives_the_kill_of_its_coordinator_in_each_phase() {
     abort(&producer);
 
     begin_with(&producer, &TOPICS, "two");
-    take(&mut nodes, "observer").kill();
+    take(&mut nodes, "initech").kill();
     prepare_commit(&organisations, &ACME_NODES, producer);
     without_coordinator(&organisations, &mut nodes, "PrepareCommit", |nodes, survivors| {
-        nodes.push(organisations.spawn("observer"));
+        nodes.push(organisations.spawn("initech"));
         wait_for_state(&organisations, survivors, "CompleteCommit");
     });
 
@@ -112,10 +112,10 @@ fn a_consume_transform_produce_loop_stays_exact_while_gateways_are_killed() {
 #[test]
 #[ignore = "slow: waits for time-outs"]
 fn the_contract_aborts_what_an_absent_organisation_left_open_and_a_contradicted_commit_is_reported() {
-    let organisations = Organisations::new();
+    let organisations = with_initech(ORGANISATIONS.map(|name| (name, name)).into());
     let mut nodes = organisations.start();
     let (acme, globex) = (organisations.kafka("acme"), organisations.kafka("globex"));
-    create_topics(&acme);
+    create_topics(&organisations);
     create_topic(&acme, "quotes", 1, &[]).expect("a new topic");
     begin_with(&transactions::producer(&acme, "abandoned"), &["quotes"], "open");
     produce(&acme, "quotes", &[], &[Record { value: Some("held back".into()), ..Record::default() }]);
@@ -127,7 +127,7 @@ fn the_contract_aborts_what_an_absent_organisation_left_open_and_a_contradicted_
 
     let producer = transactions::producer(&acme, ID);
     begin_with(&producer, &TOPICS, "half");
-    take(&mut nodes, "observer").kill();
+    take(&mut nodes, "initech").kill();
     prepare_commit(&organisations, &["acme"], producer);
     assert_eq!(texts(&read_all(&globex, "orders", &[0], 1)), ["half"]);
     take(&mut nodes, "acme").kill();
@@ -136,7 +136,7 @@ fn the_contract_aborts_what_an_absent_organisation_left_open_and_a_contradicted_
     let library = organisations.path().join("clock.so");
     clock::wrong_by(15 * 60, &library);
     let later = |name| organisations.spawn_with(name, &[("LD_PRELOAD", library.to_str().expect("a plain path"))]);
-    let others = ["globex", "notary", "observer"].map(later);
+    let others = ["globex", "notary", "observer", "initech"].map(later);
     others.iter().for_each(Process::wait_until_open);
     assert_eq!(texts(&read_all(&globex, "quotes", &[0], 1)), ["held back"]);
     assert_eq!(read_all(&globex, "invoices", &[0], 0), []);
@@ -195,9 +195,22 @@ fn a_partner_without_a_replica_commits_after_it_has_lost_the_right_to_write() {
     }
 }
 
-fn create_topics(acme: &str) {
-    create_topic(acme, TOPICS[0], 1, &[]).expect("a new topic");
-    create_topic_on(acme, TOPICS[1], &[OBSERVER], &[]).expect("a new topic");
+fn with_initech(mut nodes: Vec<(&'static str, &'static str)>) -> Organisations {
+    nodes.push(("initech", "initech"));
+    let organisations = Organisations::with_nodes(&nodes);
+    organisations.configure("initech", "super.users = 'User:ANONYMOUS'");
+    organisations
+}
+
+fn create_topics(organisations: &Organisations) {
+    let (acme, initech) = (organisations.kafka("acme"), organisations.kafka("initech"));
+    create_topic(&acme, TOPICS[0], 1, &[]).expect("a new topic");
+    create_topic(&initech, TOPICS[1], 1, &[("waybill.ordering", "owner")]).expect("a new topic");
+    wire::set_write_acl(&initech, "Org:acme", TOPICS[1], true);
+    // Until then a write would create a topic of acme's own.
+    for broker in organisations.brokers("acme").split(',') {
+        eventually("acme sees the topic", LIMIT, || topics(broker).contains_key(TOPICS[1]).then_some(()));
+    }
 }
 
 /// Kills the coordinator in this state, and starts it again after `meanwhile`, which is told acme's other nodes.

@@ -107,7 +107,8 @@ impl Patience {
 
     /// The shortest timeout for a leader of these replicas.
     pub(crate) fn distant_timeout_ms(&self, leader: NodeId, replicas: &Membership, now: u64) -> u64 {
-        if self.is_silent(leader, now) { 0 } else { self.base_ms + ROUND_TRIPS * self.quorum_round_trip_ms(replicas) }
+        let is_heard = !self.is_silent(leader, now);
+        if is_heard { self.base_ms + ROUND_TRIPS * self.quorum_round_trip_ms(replicas) } else { 0 }
     }
 
     /// Records how long we waited for a block of this leader to execute.

@@ -500,9 +500,15 @@ mod tests {
             let answer = ask(tip.height + 1, None);
             let mut range = Range::new(&tip);
             let by_other = &memberships[2 - membership.epoch as usize];
-            assert!(Range::new(&tip).take(answer.clone(), &tip, by_other).is_none(), "another epoch's replicas");
+            // The next epoch's certificate could be a successor's, which only its blocks show.
+            let is_taken = Range::new(&tip).take(answer.clone(), &tip, by_other).is_some();
+            assert_eq!(is_taken, by_other.epoch < membership.epoch);
             range.take(answer, &tip, membership).unwrap();
             let (blocks, certificate) = range.take_whole().unwrap();
+            assert!(
+                Scrutiny::default().verify_range(&tip, &blocks, &certificate, by_other).is_err(),
+                "another epoch's replicas"
+            );
             let verified = waybill_ledger::partition::verify_range(&tip, &blocks, &certificate, membership).unwrap();
             assert_eq!(verified.tip().height, end);
             assert_eq!(verified.next_membership(), memberships.get(membership.epoch as usize));

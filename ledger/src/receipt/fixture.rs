@@ -316,12 +316,12 @@ impl Chain {
         )
     }
 
-    /// The step to acme's node 5 after the last block, which the root of this name has signed.
+    /// The step to acme's node 11 after the last block, which the root of this name has signed.
     pub(crate) fn takeover(&self, root_name: &str, change: impl FnOnce(&mut Takeover)) -> Transaction {
         let mut takeover = Takeover {
             cluster: self.cluster,
             epoch: self.contract.terms().current().membership.epoch + 1,
-            successor: member(5, "acme"),
+            successor: member(11, "acme"),
             certified: self.certificates.last().unwrap().checkpoint.height,
             last: self.blocks.last().unwrap().header.clone(),
             without: vec![org("initech")],

@@ -1,4 +1,4 @@
-//! Acme's node 5 takes a partition over from its node 1: in commands, snapshots, cuts and receipts, and on a learner.
+//! Acme's node 11 takes a partition over from its node 1: in commands, snapshots, cuts and receipts, and on a learner.
 
 use super::*;
 use crate::partition::{VerifyError, verify_range};
@@ -27,9 +27,9 @@ fn lost(visibility: &str) -> (Chain, Chain) {
 /// A third record that node 1 has not certified, the takeover, and a fourth record.
 fn taken_over(orders: &mut Chain, root: &str, change: impl FnOnce(&mut Takeover)) -> Outcome {
     orders.execute(START_MS, vec![(1, vec![send(1, 1)])]);
-    let outcome = orders.execute(START_MS, vec![(5, vec![orders.takeover(root, change)])])[0];
+    let outcome = orders.execute(START_MS, vec![(11, vec![orders.takeover(root, change)])])[0];
     orders.certify(&[0]);
-    orders.execute(START_MS, vec![(5, vec![send(5, 1)])]);
+    orders.execute(START_MS, vec![(11, vec![send(11, 1)])]);
     orders.certify(&[0]);
     outcome
 }
@@ -56,7 +56,7 @@ fn receipts_from_both_sides_of_the_gap_verify_also_after_a_cut() {
     let (system, mut orders) = lost("network");
     assert_eq!(taken_over(&mut orders, "acme", |_| {}), Outcome::Appended { base_offset: 3 });
     let global = copy_of(&anchored(Archive::temporary(), &[&system, &orders]));
-    assert_eq!(global.membership_of(ORDERS_0).unwrap().members, [member(5, "acme")]);
+    assert_eq!(global.membership_of(ORDERS_0).unwrap().members, [member(11, "acme")]);
     let takeovers = |global: &GlobalLedger, offset| {
         let receipt = export(&rooted(), &global.view(LedgerId::SYSTEM), &global.view(ORDERS_0), "orders", offset);
         let story = verify(&receipt.unwrap().to_text(), &rooted()).unwrap();
@@ -68,7 +68,7 @@ fn receipts_from_both_sides_of_the_gap_verify_also_after_a_cut() {
     let all = stories(&fixture::bundle(&global, 0..=Offset::MAX)[..], &rooted()).unwrap().count();
     assert_eq!(all, 3);
 
-    assert_eq!(orders.execute(START_MS, vec![(5, vec![advance(NEXT)])]), [Outcome::Recorded]);
+    assert_eq!(orders.execute(START_MS, vec![(11, vec![advance(NEXT)])]), [Outcome::Recorded]);
     orders.certify(&[0]);
     assert_eq!(apply(&global, 9, ranges(&orders).last().unwrap()), Answer::Anchored(6));
     while global.cut(ORDERS_0, &org("globex"), CutLimits { time_ms: u64::MAX, offset: Offset::MAX }).unwrap() {}
@@ -134,13 +134,13 @@ fn a_takeover_needs_its_root_and_cannot_roll_back() {
 }
 
 fn taken_over_at_once(orders: &mut Chain) -> Outcome {
-    orders.execute(START_MS, vec![(5, vec![orders.takeover("acme", |_| {})])])[0]
+    orders.execute(START_MS, vec![(11, vec![orders.takeover("acme", |_| {})])])[0]
 }
 
 #[test]
 fn outsiders_follow_the_headers_also_past_an_epoch_without_blocks() {
     let (system, mut orders) = lost("parties");
-    orders.vote(START_MS, &[1], &[member(6, "acme")]);
+    orders.vote(START_MS, &[1], &[member(12, "acme")]);
     orders.certify(&[0]);
     assert_eq!(taken_over_at_once(&mut orders), Outcome::Appended { base_offset: 2 });
     orders.certify(&[0]);

@@ -215,7 +215,7 @@ fn a_takeover_counts_only_by_the_root_of_the_lost_replicas() {
     };
     signed_by(&mut good, "acme", |_| {});
     good.check("valid.taken-over", |draft| {
-        let said = "TAKEN OVER after block 1 by node 5";
+        let said = "TAKEN OVER after block 1 by node 11";
         assert!(
             draft.story().to_string().contains(said) && draft.story().explain().contains("initech was not waited for")
         );
