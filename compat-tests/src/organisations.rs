@@ -9,7 +9,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 use tokio::net::TcpSocket;
@@ -535,8 +535,13 @@ impl Process<'_> {
         let kafka = self.organisations.kafka(self.organisation);
         let http = self.organisations.http(self.organisation);
         let is_connector = self.organisations.command(self.organisations.place(self.organisation)) == "connector";
+        let started = Instant::now();
         eventually(&format!("{}'s node takes part", self.organisation), limit, || {
-            http::get(&http, "/readyz").filter(|(status, _)| *status == 200)?;
+            let (status, said) = http::get(&http, "/readyz")?;
+            if status != 200 && started.elapsed() + Duration::from_secs(1) > limit {
+                println!("{}: {said}", self.organisation);
+            }
+            (status == 200).then_some(())?;
             (is_connector || std::net::TcpStream::connect(&kafka).is_ok()).then_some(())
         });
     }

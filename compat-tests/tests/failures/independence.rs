@@ -49,6 +49,8 @@ fn an_organisation_works_alone_and_its_private_topics_leave_no_trace_elsewhere()
     OTHERS.iter().for_each(|name| take(&mut nodes, name).kill());
     works_alone(&organisations);
     wire::set_read_acl(&acme, "Org:globex", "invoices", false);
+    create_topic(&acme, "shared-later", 1, &[]).expect("a topic that `default.readers` cannot share yet");
+    produce_texts(&acme, "shared-later", &["while alone"]);
     organisations.waybill(&[
         "hold", "place", "globex", "--topic", "orders", "--pause", "writes", "--reason", "a check", "--node", &at_acme,
     ]);
@@ -76,6 +78,7 @@ fn an_organisation_works_alone_and_its_private_topics_leave_no_trace_elsewhere()
         (http::metric(&at_acme, "waybill_restrictions_pending") == Some(0.0)).then_some(())
     });
     expect_receipt(&organisations, "notary", "orders", 3);
+    assert_eq!(texts(&read_all(&globex, "acme.shared-later", &[0], 1)), ["while alone"]);
     let hidden = KafkaError::MetadataFetch(RDKafkaErrorCode::UnknownTopicOrPartition);
     assert_eq!(try_read_all(&globex, "acme.invoices", &[]), Err(hidden));
 

@@ -8,7 +8,7 @@ use std::process::Command;
 use rdkafka::error::RDKafkaErrorCode;
 use serde_json::Value;
 use waybill_compat_tests::librdkafka::try_read_all;
-use waybill_compat_tests::librdkafka::{Record, create_topic, produce, read_all};
+use waybill_compat_tests::librdkafka::{Record, create_partitions_on, create_topic, produce, read_all};
 use waybill_compat_tests::network::ORGANISATIONS;
 use waybill_compat_tests::organisations::{Organisations, Process, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
@@ -121,7 +121,9 @@ fn start<'organisations>(
 fn topic_led_by(organisations: &Organisations, name: &str) -> String {
     let mut topics = (0..100).map(|number| format!("orders-{number}"));
     let led = topics.find(|topic| {
-        create_topic(&organisations.kafka("acme"), topic, PARTITIONS, &[]).expect("a new topic");
+        // Without an assignment the owner would lead them all.
+        let nodes = [&[1, 2, 3, 4][..]; PARTITIONS as usize];
+        create_partitions_on(&organisations.kafka("acme"), topic, &nodes, &[]).expect("a new topic");
         leaders(organisations, topic).contains(&name)
     });
     led.unwrap_or_else(|| panic!("{name} leads no partition of a hundred topics"))

@@ -88,22 +88,22 @@ fn the_last_of_three_nodes_continues_shared_and_private_topics() {
 
 #[test]
 fn a_new_node_continues_from_partners_and_a_longer_history_raises_alerts() {
-    // The fourth has no replica of the system ledger, which therefore goes on without it and acme.
-    let names = ["acme", "globex", "notary", "initech", "observer"];
+    // The last by name has no replica of the system ledger, which therefore goes on without it and acme.
+    let names = ["acme", "globex", "notary", "observer", "umbrella"];
     let organisations = Organisations::with_successors(&names.map(|name| (name, name)), &[("acme-2", "acme", "acme")]);
     let (mut nodes, acme) = (organisations.start(), organisations.kafka("acme"));
     create_topic(&acme, "orders", 1, &[BY_OWNER]).expect("a new topic");
     produce_texts(&acme, "orders", &["for all"]);
-    for reader in ["globex", "initech"] {
+    for reader in ["globex", "umbrella"] {
         assert_eq!(offsets(&organisations, reader, "orders", 1), [0]);
     }
 
-    // Without a majority, the global ledger does not learn of the next batch. Only initech does.
+    // Without a majority, the global ledger does not learn of the next batch. Only umbrella does.
     let others = ["globex", "notary", "observer"];
     others.into_iter().for_each(|name| take(&mut nodes, name).terminate());
-    produce_texts(&acme, "orders", &["for initech"]);
-    assert_eq!(offsets(&organisations, "initech", "orders", 2), [0, 1]);
-    ["acme", "initech"].into_iter().for_each(|name| take(&mut nodes, name).kill());
+    produce_texts(&acme, "orders", &["for umbrella"]);
+    assert_eq!(offsets(&organisations, "umbrella", "orders", 2), [0, 1]);
+    ["acme", "umbrella"].into_iter().for_each(|name| take(&mut nodes, name).kill());
     fs::remove_dir_all(organisations.data("acme")).expect("the old disk");
     nodes.extend(others.map(|name| organisations.spawn(name)));
     nodes.iter().for_each(Process::wait_until_open);
@@ -112,20 +112,20 @@ fn a_new_node_continues_from_partners_and_a_longer_history_raises_alerts() {
     nodes.push(organisations.spawn("acme-2"));
     nodes[3].wait_until_open();
 
-    let refused = take_over_says(&organisations, "acme-2", "--root acme/root", "go on --without initech");
+    let refused = take_over_says(&organisations, "acme-2", "--root acme/root", "go on --without umbrella");
     assert!(!refused.status.success());
     take_over_says(
         &organisations,
         "acme-2",
-        "--root acme/root --without initech",
-        "is taken over by node 6, without initech",
+        "--root acme/root --without umbrella",
+        "is taken over by node 6, without umbrella",
     );
     produce_texts(&acme, "orders", &["after"]);
     let read = read_all(&organisations.kafka("globex"), "orders", &[0], 2);
     assert_eq!((texts(&read), read[1].offset), (vec!["for all".to_owned(), "after".to_owned()], GAP + 1));
 
-    nodes.push(organisations.spawn("initech"));
-    for node in ["initech", "acme-2"] {
+    nodes.push(organisations.spawn("umbrella"));
+    for node in ["umbrella", "acme-2"] {
         eventually(&format!("the alert at {node}"), LIMIT, || {
             let (_, alerts) = http::get(&organisations.http(node), "/v1/alerts?format=json")?;
             (alerts.contains("longer-history") && alerts.contains("1 to 1")).then_some(())
@@ -133,7 +133,7 @@ fn a_new_node_continues_from_partners_and_a_longer_history_raises_alerts() {
     }
     let export = format!(
         "receipt export --topic orders --partition 0 --offset 1 -o r.receipt --node {}",
-        organisations.http("initech")
+        organisations.http("umbrella")
     );
     waybill(&organisations, &export).expect_success("what was left out");
     waybill(&organisations, "receipt verify r.receipt --genesis genesis.json").expect_success("it stays evidence");

@@ -16,7 +16,8 @@ pub(super) struct Checks {
     findings: Findings,
     /// In the ledger's time.
     settled_at_ms: u64,
-    /// Until then, honest reports may be rejected: the new epoch may lack their request's signer, or have other rules.
+    /// Until then, honest reports may be rejected: the new epoch may lack their request's signer, or have other rules. So may the
+    /// vote of a former replica.
     epoch_settled_at_ms: u64,
 }
 
@@ -34,13 +35,13 @@ impl Checks {
         if applied.config_changed && self.ledger != LedgerId::SYSTEM {
             self.settled_at_ms = time_ms + SETTLING_MS;
         }
-        let is_settled = time_ms >= self.settled_at_ms;
+        let (is_settled, is_epoch_settled) = (time_ms >= self.settled_at_ms, time_ms >= self.epoch_settled_at_ms);
         for (envelope, _, outcome) in applied.answers() {
             let Outcome::Rejected(rejection) = outcome else { continue };
             let check = match rejection {
-                Rejection::NotAuthorised if is_settled => Check::DeniedTransaction,
+                Rejection::NotAuthorised if is_settled && is_epoch_settled => Check::DeniedTransaction,
                 Rejection::ContractChanged | Rejection::NotSealed if is_settled => Check::WrongContract,
-                Rejection::NotRequested if time_ms >= self.epoch_settled_at_ms => Check::UnrequestedDelivery,
+                Rejection::NotRequested if is_epoch_settled => Check::UnrequestedDelivery,
                 _ => continue,
             };
             self.findings.raise(self.failed(check, Subject::Node(envelope.origin)).with("block", height));
@@ -132,14 +133,16 @@ mod tests {
     }
 
     #[test]
-    fn a_report_that_was_under_way_when_an_epoch_ended_is_no_finding() {
+    fn a_report_or_vote_that_was_under_way_when_an_epoch_ended_is_no_finding() {
         let findings = Findings::default();
         let mut checks = Checks::new(LEDGER, NodeId(1), findings.clone());
         let next_membership = Some(Membership { epoch: 2, members: Vec::new() }.into());
         checks.on_block(&Applied { next_membership, ..block(0, false, Rejection::OutOfOrderSequence) });
         for (time_ms, count) in [(SETTLING_MS - 1, 0), (SETTLING_MS, 1)] {
-            checks.on_block(&block(time_ms, false, Rejection::NotRequested));
-            assert_eq!(findings.take().len(), count, "at {time_ms} ms");
+            for rejection in [Rejection::NotRequested, Rejection::NotAuthorised] {
+                checks.on_block(&block(time_ms, false, rejection));
+                assert_eq!(findings.take().len(), count, "{rejection:?} at {time_ms} ms");
+            }
         }
     }
 }

@@ -12,8 +12,8 @@ use waybill_consensus::replica::{Executed, ReplicaHandle, SubmitError};
 use waybill_ledger::contract::{SystemState, Topic};
 use waybill_ledger::organisation::{Answer, Command, Organisation};
 use waybill_ledger::partition::ReadError;
-use waybill_protocol::error::{Failure, Refusal};
-use waybill_types::transaction::{Config, SystemChange};
+use waybill_protocol::error::Refusal;
+use waybill_types::transaction::Config;
 use waybill_types::{Codec, LedgerId, NodeId, OrgId, Outcome, Transaction};
 
 /// How long to wait for the outcome of a transaction on a partition's ledger.
@@ -136,22 +136,6 @@ impl Ledgers {
         // gateways.
         let next = || gateways.get(turn(ledger) % gateways.len().max(1)).map(|(node, _)| *node);
         preferred.or_else(next).unwrap_or(self.node)
-    }
-
-    /// Orders a change on the system ledger, and returns the contract's outcome.
-    pub(crate) async fn order_on_system(&self, change: SystemChange, deadline: Instant) -> Result<Outcome, Failure> {
-        let unavailable =
-            || Failure::new(Refusal::QuorumUnavailable, "the system ledger's cluster cannot be reached now");
-        let replica = self.consensus.replica(LedgerId::SYSTEM).ok_or_else(unavailable)?;
-        let executed = replica.submit(Transaction::System(change)).map_err(|error| match error {
-            SubmitError::TooLarge(_) => Failure::new(Refusal::InvalidRequest, error),
-            _ => unavailable(),
-        })?;
-        match tokio::time::timeout_at(deadline, executed).await {
-            Ok(Ok(executed)) => Ok(executed.outcome),
-            Ok(Err(_)) => Err(unavailable()),
-            Err(_) => Err(Failure::new(Refusal::RequestTimedOut, "the system ledger's cluster did not answer in time")),
-        }
     }
 
     /// Orders a command on the organisation's own ledger. This node has applied it when this returns.

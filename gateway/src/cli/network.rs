@@ -33,7 +33,16 @@ pub(super) fn create(arguments: super::CreateArguments) -> Result<(), Reason> {
     if !rules.are_known() {
         return Err(format!("--rules {rules}: this program knows rules up to {}", Rules::NEWEST));
     }
+    let system = genesis.system_membership();
     save(&Agreement::new(Genesis { rules, ..genesis }), &output)?;
+    if let [only] = &system.members[..] {
+        println!(
+            "Node {} of {} alone orders the network's topics, permissions and members. While it is off nothing new can be shared, and if \
+             its disk is lost the network must be founded again. Two nodes at each organisation avoid that. With `default.ordering = \"auto\"` \
+             in node.toml, private topics do not need it.",
+            only.node, only.org
+        );
+    }
     if rules > Rules::FIRST {
         println!(
             "Releases before {rules} cannot read it. If an organisation has an earlier one, begin with its rules, such as --rules {}",

@@ -1,10 +1,10 @@
 //! Fuzzes the cut from which a node continues when it lacks blocks. A peer controls all of it.
 
-use super::global::anchor;
+use super::global::{anchor, apply, whole};
 use super::{DATABASE_MEMORY_BYTES, with_archive};
 use crate::evidence::SourceError;
-use crate::global::{CutLimits, GlobalLedger};
-use crate::partition::Partition;
+use crate::global::{Answer, Command, CutLimits, GlobalLedger, Skip};
+use crate::partition::{Cut, Partition};
 use crate::receipt::fixture::{Chain, START_MS, advance, four_upgraded, handed_over, org};
 use bytes::Bytes;
 use std::sync::{Arc, LazyLock};
@@ -27,6 +27,7 @@ static STORY: LazyLock<(Chain, Chain)> = LazyLock::new(|| {
 /// A cut that is taken skips no live batch, and the story's later blocks follow from it.
 fn run(input: &[u8]) -> bool {
     let Chain { genesis, ledger, cluster, membership, blocks, .. } = &STORY.1;
+    let is_shared = Cut::from_bytes(&Bytes::copy_from_slice(input)).is_ok_and(run_skip);
     with_archive(|archive| {
         let opened = Partition::open(archive, genesis.network_id(), *ledger, *cluster, membership.clone(), 1);
         let (mut partition, reader) = opened.unwrap_or_else(|error| unreachable!("{error}"));
@@ -36,7 +37,20 @@ fn run(input: &[u8]) -> bool {
             let applied = partition.apply(block.header.height, block.body.clone());
             assert!(applied.is_ok_and(|applied| applied.header == block.header));
         }
-        true
+        is_shared
+    })
+}
+
+/// The same cut as a command of the global ledger. Returns whether that takes it.
+fn run_skip(cut: Cut) -> bool {
+    let (system, orders) = &*STORY;
+    with_archive(|archive| {
+        let opened = GlobalLedger::open(archive, Arc::new(system.genesis.clone()));
+        let global = opened.unwrap_or_else(|error| unreachable!("{error}"));
+        apply(&global, 0, &whole(system));
+        let answer = apply(&global, 1, &Command::Skip(Box::new(Skip { ledger: orders.ledger, cut })).to_bytes());
+        assert!(global.cut_at(orders.ledger).next_offset <= LOG_START);
+        matches!(answer, Answer::Anchored(_))
     })
 }
 

@@ -77,7 +77,7 @@ fn open(archive: Archive) -> GlobalLedger {
     GlobalLedger::open(archive, Arc::new(STORY.0.genesis.clone())).unwrap_or_else(|error| unreachable!("{error}"))
 }
 
-fn apply(global: &GlobalLedger, index: u64, command: &Bytes) -> Answer {
+pub(super) fn apply(global: &GlobalLedger, index: u64, command: &Bytes) -> Answer {
     let answer = global.apply(&index.to_be_bytes(), command).unwrap_or_else(|error| unreachable!("{error}"));
     Answer::from_bytes(&answer).unwrap_or_else(|error| unreachable!("{error}"))
 }
@@ -88,7 +88,7 @@ pub(super) fn anchor(chain: &Chain, from: usize, certificate: usize) -> Bytes {
     Command::Anchor(Anchor { ledger: chain.ledger, blocks, certificate }).to_bytes()
 }
 
-fn whole(chain: &Chain) -> Bytes {
+pub(super) fn whole(chain: &Chain) -> Bytes {
     anchor(chain, 0, chain.certificates.len() - 1)
 }
 

@@ -16,7 +16,7 @@ pub enum ExportError {
     #[error("unknown topic {0}")]
     UnknownTopic(String),
     /// Only its owner knows the topic, so nothing proves it to anybody else.
-    #[error("topic {0} has never been shared or offered: it has receipts from then on, also for its earlier batches")]
+    #[error("topic {0} has never been shared or offered. Once it is, it has receipts, also for its earlier batches")]
     AtHome(String),
     /// The topic has no such partition, or the given ledger belongs to another one.
     #[error("topic {topic} has no partition {partition} here")]

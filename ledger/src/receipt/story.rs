@@ -196,7 +196,7 @@ impl Story {
     pub(super) fn trust_warnings(&self) -> impl Iterator<Item = String> {
         let before = self.handovers.iter().map(|handover| (handover.ledger_name(), &handover.witnesses));
         let now = [("partition", &self.witnesses), ("system ledger", &self.system_witnesses)];
-        now.into_iter().chain(before).filter_map(|(what, witnesses)| {
+        let all = now.into_iter().chain(before).filter_map(|(what, witnesses)| {
             let Witnesses { replicas, replica_organisations: orgs, .. } = *witnesses;
             if (replicas, orgs) == (3, 1) {
                 Some(format!("NOT FAULT TOLERANT: the {what} has 3 replicas of one organisation, which may lie."))
@@ -211,7 +211,9 @@ impl Story {
             } else {
                 None
             }
-        })
+        });
+        let mut said = BTreeSet::new();
+        all.filter(move |warning| said.insert(warning.clone()))
     }
 
     fn meaning(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

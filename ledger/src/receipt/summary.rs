@@ -15,7 +15,8 @@ pub struct Summary {
     partitions: BTreeMap<u32, (Offset, Offset, u64)>,
     /// How many offsets have this evidence.
     levels: BTreeMap<(Level, OrgId), u64>,
-    orderers: BTreeSet<String>,
+    /// How many offsets each sentence on who has ordered is about.
+    orderers: BTreeMap<String, u64>,
     /// How many offsets each organisation has countersigned, and when it did so last.
     countersigned: BTreeMap<OrgId, (u64, u64)>,
     /// How many offsets only their lone orderer has signed for.
@@ -33,7 +34,7 @@ impl Summary {
         for event in &story.events {
             *self.levels.entry((event.level, event.org.clone())).or_default() += count;
         }
-        self.orderers.insert(story.who_ordered());
+        *self.orderers.entry(story.who_ordered()).or_default() += count;
         for signed in &story.countersignatures {
             let (offsets, last_ms) = self.countersigned.entry(signed.org.clone()).or_default();
             (*offsets, *last_ms) = (*offsets + count, signed.time_ms().max(*last_ms));
@@ -66,7 +67,9 @@ impl fmt::Display for Summary {
             write!(f, "partition {partition}: offsets {first} to {last}")?;
             match last.abs_diff(*first) - (proved - 1) {
                 0 => writeln!(f, ", all of them")?,
-                missing => writeln!(f, ", WITHOUT {missing} of them (transaction markers, cut off, or left out)")?,
+                missing => {
+                    writeln!(f, ", WITHOUT {missing} of them (transaction markers, cut off, skipped, or left out)")?
+                }
             }
         }
         writeln!(f, "\n{:16}  {:>12}  ORGANISATION", "LEVEL", "OFFSETS")?;
@@ -74,7 +77,12 @@ impl fmt::Display for Summary {
             writeln!(f, "{level:16}  {count:12}  {org}")?;
         }
         writeln!(f)?;
-        self.orderers.iter().try_for_each(|orderers| writeln!(f, "{orderers}"))?;
+        for (orderers, offsets) in &self.orderers {
+            match self.orderers.len() {
+                1 => writeln!(f, "{orderers}")?,
+                _ => writeln!(f, "{}: {offsets} offsets.", orderers.trim_end_matches('.'))?,
+            }
+        }
         self.witnesses.iter().try_for_each(|witnesses| writeln!(f, "Witnessed by {witnesses}"))?;
         for (org, (offsets, last_ms)) in &self.countersigned {
             writeln!(f, "Countersigned by {org}: {offsets} offsets, the last at {}.", utc(*last_ms))?;

@@ -56,7 +56,10 @@ async fn apply(broker: &Broker, change: NetworkChange, is_forced: bool) -> Resul
     }
     let deadline = Instant::now() + TIMEOUT;
     let unavailable = || "the system ledger did not take it in time: try again".to_owned();
-    match registry::order(ledgers, SystemChange::ChangeNetwork(change), deadline).await.map_err(|_| unavailable())? {
+    match registry::order(ledgers, SystemChange::ChangeNetwork(change), deadline)
+        .await
+        .map_err(|failure| failure.into_parts().1)?
+    {
         Outcome::Recorded => {
             let in_force = || (ledgers.system().roster().revision() > before.revision()).then_some(());
             ledgers.wait_for(deadline, in_force).await.map_err(|_| unavailable())

@@ -227,8 +227,11 @@ fn consent(ledgers: &Ledgers, topic: PartnerTopic, given: bool) -> Result<Propos
         return Err(AccessError::NotShared { topic, org });
     };
     let PartnerTopic { owner, name } = &topic;
+    let others = system.without_consent(known, ledgers.now_ms()).into_iter().filter(|other| **other != org);
+    let others: Vec<_> = others.map(OrgId::as_str).collect();
     let done = match given {
-        true => format!("{owner} may order {name} alone, once all its readers and writers agree"),
+        true if others.is_empty() => format!("{owner} may now order {name} alone"),
+        true => format!("{owner} may order {name} alone, once these agree too: {}", others.join(", ")),
         false => format!("{owner} no longer has our consent to order {name} alone"),
     };
     let rejected = if given { AccessError::ConsentGiven(topic) } else { AccessError::NoConsent(topic) };

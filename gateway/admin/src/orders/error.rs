@@ -25,7 +25,7 @@ pub(crate) enum AccessError {
     OfferRejected,
     #[error("{0} is not offered")]
     NotOffered(TopicPattern),
-    #[error("this is a node of {0} itself: name one of the organisation that asks, with --node")]
+    #[error("this is a node of {0} itself: name one of its partner's, with --node")]
     AsksItself(OrgId),
     #[error("{0} offers no such topics: `waybill access` lists what is offered")]
     NoSuchOffer(OrgId),

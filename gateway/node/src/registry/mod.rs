@@ -3,6 +3,7 @@
 //! | module | does |
 //! |---|---|
 //! | this one | decides where a change goes |
+//! | `system` | submits a change to the system ledger, if that can be reached |
 //! | [`publishing`] | makes a private topic known to the network |
 //! | [`forwarding`] | queues changes of access, and takes them to the system ledger in their order |
 //!
@@ -10,6 +11,9 @@
 
 pub mod forwarding;
 pub mod publishing;
+mod system;
+
+pub use system::reaches_system;
 
 use crate::ledgers::Ledgers;
 use tokio::time::Instant;
@@ -19,7 +23,7 @@ use waybill_ledger::organisation::{Answer, Command};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_tasks::BoxFuture;
 use waybill_types::transaction::SystemChange;
-use waybill_types::{LedgerId, OrgId, Outcome, Rejection, TopicId};
+use waybill_types::{OrgId, Outcome, Rejection, TopicId};
 
 /// Orders a change of topics, access or the network on the ledger that registers it, and returns the contract's outcome.
 pub fn order(ledgers: &Ledgers, change: SystemChange, deadline: Instant) -> BoxFuture<'_, Result<Outcome, Failure>> {
@@ -29,7 +33,7 @@ pub fn order(ledgers: &Ledgers, change: SystemChange, deadline: Instant) -> BoxF
 async fn route(ledgers: &Ledgers, mut change: SystemChange, deadline: Instant) -> Result<Outcome, Failure> {
     let system = ledgers.system();
     if !system.rules().know_owner_ordering() {
-        return ledgers.order_on_system(change, deadline).await;
+        return system::order(ledgers, change, deadline).await;
     }
     if change.is_numbered() {
         return forwarding::order(ledgers, change, deadline).await;
@@ -60,7 +64,7 @@ async fn route(ledgers: &Ledgers, mut change: SystemChange, deadline: Instant) -
     if let Some(bound) = conditions(&settings, system.rules()).contract {
         publishing::publish_contract(ledgers, &bound.name, bound.module, deadline).await?;
     }
-    ledgers.order_on_system(change, deadline).await
+    system::order(ledgers, change, deadline).await
 }
 
 /// Makes a change on the organisation's ledger. [`Ledgers::system`] shows it when this returns.
@@ -88,15 +92,6 @@ async fn write(ledgers: &Ledgers, step: HomeStep) -> Result<HomeAnswer, Failure>
             Err(Failure::new(Refusal::RequestTimedOut, "a majority of the organisation's own nodes does not answer"))
         }
     }
-}
-
-/// Whether a quorum of the system ledger's replicas is connected.
-pub fn reaches_system(ledgers: &Ledgers) -> bool {
-    let node = &ledgers.consensus;
-    node.replica(LedgerId::SYSTEM).is_some_and(|system| {
-        let replicas = system.membership();
-        replicas.members.iter().filter(|member| node.responds(member.node)).count() >= replicas.quorum()
-    })
 }
 
 /// The existing topic that a change is about.

@@ -51,7 +51,7 @@ pub(crate) async fn publish(ledgers: &Ledgers, id: TopicId, deadline: Instant) -
             published => published?,
         }
     }
-    match ledgers.order_on_system(SystemChange::PublishTopic(publication), deadline).await? {
+    match super::system::order(ledgers, SystemChange::PublishTopic(publication), deadline).await? {
         Outcome::Recorded => tracing::info!(topic = %name, %id, "a private topic is now known to the network"),
         Outcome::Rejected(Rejection::AlreadyRecorded) => {}
         refused => {
@@ -85,7 +85,7 @@ pub(super) async fn publish_contract(
     let Some(install) = ledgers.organisation().home().installation(name, module).filter(|_| !is_public) else {
         return Ok(());
     };
-    match ledgers.order_on_system(SystemChange::InstallContract(install), deadline).await? {
+    match super::system::order(ledgers, SystemChange::InstallContract(install), deadline).await? {
         Outcome::Recorded | Outcome::Rejected(Rejection::AlreadyRecorded) => Ok(()),
         _ => {
             let reason = format!("the system ledger has no room for our contract {name}");

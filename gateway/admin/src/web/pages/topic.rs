@@ -5,6 +5,7 @@ use crate::web::lists::{paged, table};
 use crate::web::request::link;
 use crate::web::widgets::{Tone, badge, date, facts, section, text};
 use maud::{Markup, html};
+use std::collections::BTreeSet;
 use waybill_ledger::contract::{Ordering, Topic};
 use waybill_node::names::NamedTopic;
 use waybill_types::LedgerId;
@@ -45,12 +46,20 @@ fn ordering(visit: &Visit, topic: &Topic) -> String {
     let setting = Ordering::of(&topic.policy.settings).unwrap_or_default();
     match replicas.first().and_then(|replicas| replicas.members.first()) {
         None => setting.to_string(),
-        Some(_) if alone == 0 => format!("{setting}: several organisations order it"),
+        Some(_) if alone == 0 => {
+            let agreed = topic.parties().filter(|org| visit.system.has_consented(topic.id, org));
+            let agreed: BTreeSet<_> =
+                agreed.map(|org| format!("; {org} has agreed that its owner may do so alone")).collect();
+            format!("{setting}: several organisations order it{}", String::from_iter(agreed))
+        }
         Some(_) if alone < replicas.len() => {
             format!("{setting}: one organisation alone orders {alone} of its partitions")
         }
         Some(member) if topic.is_at_home() => {
             format!("{setting}: {} orders it, and nobody else knows of it", member.org)
+        }
+        Some(member) if setting != Ordering::Owner && visit.system.roster().organisations().nth(3).is_none() => {
+            format!("{setting}: {} orders it alone, since the network has fewer than four organisations", member.org)
         }
         Some(member) => format!("{setting}: {} orders it alone", member.org),
     }

@@ -1,0 +1,56 @@
+//! Submits changes to the system ledger.
+
+use crate::ledgers::Ledgers;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout_at};
+use waybill_consensus::replica::SubmitError;
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_types::transaction::SystemChange;
+use waybill_types::{LedgerId, Member, Outcome, Transaction};
+
+/// How long a change waits for a quorum to be connected. Clients then still wait for the reason.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// Whether a quorum of the system ledger's replicas is connected.
+pub fn reaches_system(ledgers: &Ledgers) -> bool {
+    awaited(ledgers).is_some_and(|awaited| awaited.is_empty())
+}
+
+/// The replicas that are away, if they leave no quorum. `None` without a replica of our own.
+fn awaited(ledgers: &Ledgers) -> Option<Vec<Member>> {
+    let (node, replicas) = (&ledgers.consensus, ledgers.consensus.replica(LedgerId::SYSTEM)?.membership());
+    let away: Vec<_> = replicas.members.iter().filter(|member| !node.responds(member.node)).cloned().collect();
+    Some(if replicas.size() - away.len() >= replicas.quorum() { Vec::new() } else { away })
+}
+
+/// Returns the contract's outcome. Nothing is submitted without a quorum, since it would be carried out whenever that is back.
+pub(super) async fn order(ledgers: &Ledgers, change: SystemChange, deadline: Instant) -> Result<Outcome, Failure> {
+    let give_up_at = deadline.min(Instant::now() + CONNECT_TIMEOUT);
+    while let Some(awaited) = awaited(ledgers).filter(|awaited| !awaited.is_empty()) {
+        if Instant::now() + LOOK_EVERY >= give_up_at {
+            let names: Vec<_> =
+                awaited.iter().map(|Member { node, org, .. }| format!("node {node} of {org}")).collect();
+            let reason = format!(
+                "nothing was changed, since the system ledger has no quorum: it waits for {}",
+                names.join(", ")
+            );
+            return Err(Failure::new(Refusal::RequestTimedOut, reason));
+        }
+        sleep(LOOK_EVERY).await;
+    }
+    let unavailable = || Failure::new(Refusal::QuorumUnavailable, "the system ledger's cluster cannot be reached now");
+    let replica = ledgers.consensus.replica(LedgerId::SYSTEM).ok_or_else(unavailable)?;
+    let executed = replica.submit(Transaction::System(change)).map_err(|error| match error {
+        SubmitError::TooLarge(_) => Failure::new(Refusal::InvalidRequest, error),
+        _ => unavailable(),
+    })?;
+    match timeout_at(deadline, executed).await {
+        Ok(Ok(executed)) => Ok(executed.outcome),
+        Ok(Err(_)) => Err(unavailable()),
+        Err(_) => {
+            let reason = "the system ledger's cluster did not answer in time. It may still carry the change out";
+            Err(Failure::new(Refusal::RequestTimedOut, reason))
+        }
+    }
+}
