@@ -535,10 +535,10 @@ impl Process<'_> {
         let kafka = self.organisations.kafka(self.organisation);
         let http = self.organisations.http(self.organisation);
         let is_connector = self.organisations.command(self.organisations.place(self.organisation)) == "connector";
-        let started = Instant::now();
+        let mut tell_at = Some(Instant::now() + limit.saturating_sub(Duration::from_secs(2)));
         eventually(&format!("{}'s node takes part", self.organisation), limit, || {
             let (status, said) = http::get(&http, "/readyz")?;
-            if status != 200 && started.elapsed() + Duration::from_secs(1) > limit {
+            if status != 200 && tell_at.take_if(|at| *at <= Instant::now()).is_some() {
                 println!("{}: {said}", self.organisation);
             }
             (status == 200).then_some(())?;

@@ -18,7 +18,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::network::Founding;
-use waybill_types::{Digest, Member, NetworkChange, NodeEntry, NodeId, OrgId, OrganisationNodes, PublicKey};
+use waybill_types::{
+    Digest, Member, Membership, NetworkChange, NodeEntry, NodeId, OrgId, OrganisationNodes, PublicKey,
+};
 
 /// How many organisations a network can have.
 pub const ORGANISATIONS_MAX: usize = 1024;
@@ -141,6 +143,16 @@ impl Roster {
     /// Every node with its key, in ascending order.
     pub fn members(&self) -> &[Member] {
         &self.members
+    }
+
+    /// How many of these replicas are still in the network.
+    pub fn count_among(&self, replicas: &Membership) -> usize {
+        replicas.members.iter().filter(|member| self.member(member.node).is_some()).count()
+    }
+
+    /// Whether one organisation ran these replicas, and too few of them are left for a quorum.
+    pub fn has_lost(&self, replicas: &Membership) -> bool {
+        replicas.is_of_one_organisation() && self.count_among(replicas) < replicas.quorum()
     }
 
     /// A node of the network.

@@ -14,24 +14,17 @@ use std::sync::Arc;
 use waybill_ledger::epochs::taken_over;
 use waybill_ledger::evidence::LedgerSource;
 use waybill_ledger::findings::{Check, Finding, Subject};
-use waybill_ledger::roster::Roster;
 use waybill_types::{Certificate, Codec, Header, Height, LedgerId, Membership, NodeId, Takeover};
 
 /// How many ledgers are asked about concurrently.
 pub(super) const LEDGERS_AT_A_TIME: usize = 32;
-
-/// Whether too few of these replicas are left in the network, and one organisation ran them all.
-pub(super) fn are_lost(replicas: &Membership, roster: &Roster) -> bool {
-    let left = replicas.members.iter().filter(|member| roster.member(member.node).is_some());
-    replicas.is_of_one_organisation() && left.count() < replicas.quorum()
-}
 
 /// Our replicas of orphans, each with its lost replicas.
 pub(super) fn all(context: &Context) -> Vec<(ReplicaHandle, Arc<Membership>)> {
     let (roster, mut orphans) = (context.network.roster(), Vec::new());
     context.replicas.for_each(|replica| {
         let lost = replica.reader.membership();
-        if replica.ledger != LedgerId::SYSTEM && are_lost(&lost, &roster) {
+        if replica.ledger != LedgerId::SYSTEM && roster.has_lost(&lost) {
             orphans.push((replica.clone(), lost));
         }
     });
@@ -67,7 +60,14 @@ async fn look_for_successor(context: &Context, replica: ReplicaHandle, lost: Arc
     let (roster, responding) = (context.network.roster(), context.responding());
     let nodes: Vec<NodeId> = roster.nodes_of(&lost.members.first()?.org).iter().map(|node| node.id).collect();
     for node in nodes.into_iter().filter(|node| responding.contains(node)) {
-        let Ok(Standing { takeover: Some(takeover), .. }) = ask(context, node, &replica, &lost).await else { continue };
+        let Ok(Standing { takeover, height }) = ask(context, node, &replica, &lost).await else { continue };
+        let Some(takeover) = takeover else {
+            // Our copy may only be so old that all its replicas have been replaced since. Of a private topic, no other ledger says so.
+            if context.network.system().is_at_home(replica.ledger.topic) && height > replica.reader.executed_height() {
+                replica.inbox.fetch_from(node);
+            }
+            continue;
+        };
         let is_known = context.network.global().scrutiny().keyring().knows_parties_of(&takeover);
         if is_known && takeover.follows(replica.cluster, &lost) {
             if reached(context, &replica)

@@ -169,7 +169,7 @@ impl Oversight {
 fn check(context: &Context, replica: &ReplicaHandle) -> Result<(Member, Arc<Membership>), Obstacle> {
     let (terms, roster) = (replica.reader.terms(), context.network.roster());
     let lost = terms.current();
-    if !orphans::are_lost(&lost.membership, &roster) {
+    if !roster.has_lost(&lost.membership) {
         return Err(Obstacle::NotLost);
     }
     let successor = check_successor(context, &lost.membership, &roster)?;

@@ -65,8 +65,8 @@ pub struct Unwritable {
 impl Quorums {
     pub(super) fn new(node: Node) -> Self {
         let bereft = Selection::new(&node, |node, replica| {
-            let roster = node.roster();
-            replica.membership().members.iter().any(|member| roster.member(member.node).is_none())
+            let replicas = replica.membership();
+            node.roster().count_among(&replicas) < replicas.size()
         });
         Quorums { node, probes: DashMap::new(), bereft: bereft.into() }
     }

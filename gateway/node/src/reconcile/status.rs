@@ -16,7 +16,7 @@ use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::files::{self, Readers};
 use waybill_ledger::journal::Journal;
 use waybill_types::access::PartnerOperation;
-use waybill_types::{LedgerId, Offset};
+use waybill_types::{LedgerId, Membership, Offset};
 
 /// In the data directory of a node that has never had all of its organisation's payloads.
 const NEW_FILE: &str = "new";
@@ -169,7 +169,9 @@ impl Reconciler {
                 others.filter(|other| system.is_at_home(ledger.topic) && *other != node.id() && node.responds(*other));
             let told = join_all(asked.map(|other| node.height_at(other, ledger, LEADER_TIMEOUT))).await;
             let height = told.into_iter().flatten().fold(global.height(ledger), Ord::max);
-            if height <= 1 {
+            // The blocks of lost replicas come with the takeover, which should not wait for itself.
+            let is_lost = |replicas: Arc<Membership>| system.roster().has_lost(&replicas);
+            if height <= 1 || !system.is_at_home(ledger.topic) && global.membership_of(ledger).is_some_and(is_lost) {
                 continue;
             }
             timeout(LEADER_TIMEOUT, node.replica(ledger)?.progress().wait_for(|it| it.executed >= height || it.halted))
@@ -243,8 +245,8 @@ async fn await_copies(all: &Reconciler) {
 /// partitions that the organisation orders alone.
 async fn await_vote(node: &Node) {
     let has_vacancy = |replica: &ReplicaHandle| {
-        let (replicas, roster) = (replica.membership(), node.roster());
-        let left = replicas.members.iter().filter(|member| roster.member(member.node).is_some()).count();
+        let replicas = replica.membership();
+        let left = node.roster().count_among(&replicas);
         replicas.members.iter().all(|member| member.org == *node.org())
             && (replicas.quorum()..replicas.size()).contains(&left)
     };
