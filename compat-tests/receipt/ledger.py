@@ -10,7 +10,18 @@ from typing import NamedTuple
 
 from crypto import sha256, tagged, verifies
 from keys import UNCERTIFIED, Change, Keyring, Signers, read_change
-from transactions import APPENDED, RECONFIGURED, RECORDED, CreateTopic, Entry, Outcome, Reconfigure, Report, TakeOver, Transaction
+from transactions import (
+    APPENDED,
+    RECONFIGURED,
+    RECORDED,
+    CreateTopic,
+    Entry,
+    Outcome,
+    Reconfigure,
+    Report,
+    TakeOver,
+    Transaction,
+)
 from wire import FIRST_RULES, Invalid, Json, Member, Reader, ascends, blob, listing, option, require, string, u32, u64
 
 SYSTEM = b"waybill-system\0\0"
