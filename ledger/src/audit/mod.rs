@@ -74,6 +74,9 @@ pub enum AuditError {
     /// No topic of this name was ever created, as far as this node knows.
     #[error("unknown topic {0}")]
     UnknownTopic(String),
+    /// The topic is private, so the system ledger has no permissions of it.
+    #[error("topic {0} has never been shared or offered, so only its owner could use it")]
+    AtHome(String),
     /// The topic has fewer partitions.
     #[error("topic {topic} has {partitions} partition(s), numbered from 0: there is no partition {asked}")]
     UnknownPartition {

@@ -4,7 +4,7 @@ use super::AuditError;
 use super::partner_holds::{HoldHistory, HoldStory};
 use crate::calendar::utc;
 use crate::contract::{SystemEvent, SystemState, Topic};
-use crate::global::GlobalLedger;
+use crate::global::{GlobalLedger, KnownTopic};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -51,6 +51,9 @@ pub fn permissions(global: &GlobalLedger, query: &PermissionQuery) -> Result<Vec
     let asked = match &query.topic {
         Some(name) => {
             let known = global.topic(name).ok_or_else(|| AuditError::UnknownTopic(name.clone()))?;
+            if known.leaf_index == KnownTopic::AT_HOME {
+                return Err(AuditError::AtHome(name.clone()));
+            }
             Some((known.topic.owner.clone(), known.topic.name.clone()))
         }
         None => None,

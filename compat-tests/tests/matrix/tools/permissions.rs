@@ -30,7 +30,13 @@ pub fn users_and_partners_are_let_in_and_out(tools: &Tools, network: &Network<'_
     });
     assert_eq!(complaints(&ann, &[]), [""; 0]);
     assert!(ben.stderr.contains(REFUSED), "{}", ben.stderr);
-    assert_eq!(who(&permissions(network, &[])), ["acme own"]);
+    if std::env::var("WAYBILL_COMPAT_ORDERING").is_ok_and(|ordering| ordering != "network") {
+        let mut audit = binary::command(&["audit", "--permissions", "--topic", TOPIC, "--node", network.http("acme")]);
+        let refusal = command::run(&mut audit, b"", LIMIT).stderr;
+        assert!(refusal.contains("only its owner could use it"), "{refusal}");
+    } else {
+        assert_eq!(who(&permissions(network, &[])), ["acme own"]);
+    }
 
     let read = || {
         let options = format!("--topic {TOPIC} --partition 0 --offset earliest --max-messages 1 --timeout-ms 10000");

@@ -3,6 +3,7 @@
 use super::cut::{ALL, cut, install, proved};
 use super::parties::{tell, tells_of_batches};
 use super::*;
+use crate::audit::{self, AuditError, PermissionQuery};
 use crate::contract::home::{Home, HomeCommand, HomeStep};
 use crate::receipt::ExportError;
 use crate::receipt::fixture::{advance, among_parties, create_orders, handed_over};
@@ -108,6 +109,8 @@ fn a_private_topic_reaches_nobody_until_it_is_published_even_if_it_was_cut_meanw
     assert_eq!((owner.next_command(ORDERS_0, 0).unwrap(), snapshot(&owner)), (None, snapshot(&other)));
     let exported = export(&genesis, &owner.view(LedgerId::SYSTEM), &owner.view(ORDERS_0), "orders", 7);
     assert!(matches!(exported, Err(ExportError::AtHome(_))), "{exported:?}");
+    let permissions = audit::permissions(&owner, &PermissionQuery { topic: Some("orders".into()), at_ms: None });
+    assert!(matches!(permissions, Err(AuditError::AtHome(_))), "{permissions:?}");
 
     feed(&owner, &published, 2);
     [LedgerId::SYSTEM, ORDERS_0].into_iter().for_each(|ledger| share(&[&owner, &other], ledger));
