@@ -5,11 +5,13 @@ use super::{DATABASE_MEMORY_BYTES, with_archive};
 use crate::evidence::SourceError;
 use crate::global::{Answer, Command, CutLimits, GlobalLedger, Skip};
 use crate::partition::{Cut, Partition};
-use crate::receipt::fixture::{Chain, START_MS, advance, four_upgraded, handed_over, org};
+use crate::receipt::fixture::{
+    Chain, ORDERS_0, START_MS, advance, create_orders, four_upgraded, handed_over, org, send,
+};
 use bytes::Bytes;
 use std::sync::{Arc, LazyLock};
 use waybill_types::fuzzing::Target;
-use waybill_types::{Codec, Offset};
+use waybill_types::{Codec, Offset, Rules};
 
 /// A cut of the story's partition, as it is.
 pub(super) const CUT: Target = Target { name: "ledger_cut", run, seeds, memory_bytes: DATABASE_MEMORY_BYTES };
@@ -24,6 +26,21 @@ static STORY: LazyLock<(Chain, Chain)> = LazyLock::new(|| {
     (system, orders)
 });
 
+/// The same for a partition that its owner orders. The global ledger takes a cut of no other.
+static OWNERS_STORY: LazyLock<(Chain, Chain)> = LazyLock::new(|| {
+    let mut genesis = four_upgraded();
+    genesis.rules = Rules::NEWEST;
+    let mut system = Chain::system(&genesis);
+    system.execute(START_MS, vec![(1, vec![create_orders(&[1])])]);
+    system.certify(&[0, 1, 2]);
+    let mut orders = Chain::partition(&genesis, &system, ORDERS_0);
+    for (second, transaction) in (1..).zip([send(1, 5), send(1, 5), advance(5)]) {
+        orders.execute(START_MS + 1_000 * second, vec![(1, vec![transaction])]);
+        orders.certify(&[0]);
+    }
+    (system, orders)
+});
+
 /// A cut that is taken skips no live batch, and the story's later blocks follow from it.
 fn run(input: &[u8]) -> bool {
     let Chain { genesis, ledger, cluster, membership, blocks, .. } = &STORY.1;
@@ -31,19 +48,19 @@ fn run(input: &[u8]) -> bool {
     with_archive(|archive| {
         let opened = Partition::open(archive, genesis.network_id(), *ledger, *cluster, membership.clone(), 1);
         let (mut partition, reader) = opened.unwrap_or_else(|error| unreachable!("{error}"));
-        let Ok(cut) = reader.verify_cut(&Bytes::copy_from_slice(input)) else { return false };
+        let Ok(cut) = reader.verify_cut(&Bytes::copy_from_slice(input)) else { return is_shared };
         assert!(matches!(partition.skip_to(cut), Ok(true)) && reader.high_watermark() <= LOG_START);
         for block in &blocks[partition.executed_height() as usize..] {
             let applied = partition.apply(block.header.height, block.body.clone());
             assert!(applied.is_ok_and(|applied| applied.header == block.header));
         }
-        is_shared
+        true
     })
 }
 
 /// The same cut as a command of the global ledger. Returns whether that takes it.
 fn run_skip(cut: Cut) -> bool {
-    let (system, orders) = &*STORY;
+    let (system, orders) = &*OWNERS_STORY;
     with_archive(|archive| {
         let opened = GlobalLedger::open(archive, Arc::new(system.genesis.clone()));
         let global = opened.unwrap_or_else(|error| unreachable!("{error}"));
@@ -55,7 +72,10 @@ fn run_skip(cut: Cut) -> bool {
 }
 
 fn seeds() -> Vec<Vec<u8>> {
-    let (system, orders) = &*STORY;
+    vec![cut_of(&STORY), cut_of(&OWNERS_STORY)]
+}
+
+fn cut_of((system, orders): &(Chain, Chain)) -> Vec<u8> {
     let cut = with_archive(|archive| -> Result<_, SourceError> {
         let global = GlobalLedger::open(archive, Arc::new(system.genesis.clone()))?;
         for chain in [system, orders] {
@@ -66,5 +86,5 @@ fn seeds() -> Vec<Vec<u8>> {
         while global.cut(orders.ledger, &org("acme"), CutLimits { time_ms: u64::MAX, offset: Offset::MAX })? {}
         Ok(global.cut_of(orders.ledger)?.ok_or("nothing is cut")?)
     });
-    vec![cut.unwrap_or_else(|error| unreachable!("{error}")).to_bytes().into()]
+    cut.unwrap_or_else(|error| unreachable!("{error}")).to_bytes().into()
 }
