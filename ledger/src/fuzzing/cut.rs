@@ -13,7 +13,7 @@ use std::sync::{Arc, LazyLock};
 use waybill_types::fuzzing::Target;
 use waybill_types::{Codec, Offset, Rules};
 
-/// A cut of the story's partition, as it is.
+/// An encoded cut of either story's partition.
 pub(super) const CUT: Target = Target { name: "ledger_cut", run, seeds, memory_bytes: DATABASE_MEMORY_BYTES };
 
 const LOG_START: Offset = 16;
@@ -26,7 +26,7 @@ static STORY: LazyLock<(Chain, Chain)> = LazyLock::new(|| {
     (system, orders)
 });
 
-/// The same for a partition that its owner orders. The global ledger takes a cut of no other.
+/// A story with the same log start, ordered by its owner: the global ledger accepts a `Skip` only for such a partition.
 static OWNERS_STORY: LazyLock<(Chain, Chain)> = LazyLock::new(|| {
     let mut genesis = four_upgraded();
     genesis.rules = Rules::NEWEST;
@@ -34,7 +34,7 @@ static OWNERS_STORY: LazyLock<(Chain, Chain)> = LazyLock::new(|| {
     system.execute(START_MS, vec![(1, vec![create_orders(&[1])])]);
     system.certify(&[0, 1, 2]);
     let mut orders = Chain::partition(&genesis, &system, ORDERS_0);
-    for (second, transaction) in (1..).zip([send(1, 5), send(1, 5), advance(5)]) {
+    for (second, transaction) in (1..).zip([send(1, LOG_START as u32), send(1, 5), advance(LOG_START)]) {
         orders.execute(START_MS + 1_000 * second, vec![(1, vec![transaction])]);
         orders.certify(&[0]);
     }
@@ -58,7 +58,7 @@ fn run(input: &[u8]) -> bool {
     })
 }
 
-/// The same cut as a command of the global ledger. Returns whether that takes it.
+/// Applies the cut as a `Skip`. Returns whether the global ledger accepts it.
 fn run_skip(cut: Cut) -> bool {
     let (system, orders) = &*OWNERS_STORY;
     with_archive(|archive| {
