@@ -3,7 +3,7 @@
 use serde_json::Value;
 use waybill_compat_tests::events::{Receiver, Stream, consume};
 use waybill_compat_tests::http;
-use waybill_compat_tests::librdkafka::{create_topic, delete_topic, keyed, produce};
+use waybill_compat_tests::librdkafka::{create_topic, create_topic_on, delete_topic, keyed, produce};
 use waybill_compat_tests::organisations::{Organisations, Process, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
@@ -62,9 +62,12 @@ fn events_wait_for_a_webhook_outlive_a_node_and_announce_gaps() {
     counts("acme-2", "waybill_events_log_full");
 
     // Nothing is collected now. One ledger is cut meanwhile, and another one's topic deleted.
-    for topic in ["brief", "awaited", "_private"] {
-        create_topic(&globex, topic, 1, &[("retention.ms", "1"), ("file.delete.delay.ms", "0")]).expect("a topic");
+    let short_lived = [("retention.ms", "1"), ("file.delete.delay.ms", "0")];
+    for topic in ["brief", "awaited"] {
+        create_topic(&globex, topic, 1, &short_lived).expect("a topic");
     }
+    // Not on acme-2: a witness cannot rule out that it was a party once, so its cuts would wait for the collector too.
+    create_topic_on(&globex, "_private", &[2, 1, 3, 4], &short_lived).expect("a topic");
     send("brief", 2);
     counts("acme-2", "waybill_ledger_cut_blocks_total");
     send("deleted", 1);

@@ -150,7 +150,11 @@ fn receivers_read_without_the_sender_and_give_back_what_it_has_lost(story: &mut 
     story.nodes.extend(ACME.map(|name| organisations.spawn(name)));
     story.nodes.iter().for_each(Process::wait_until_open);
     story.reads("acme", "orders", ORDERS);
-    assert!(ACME.iter().map(|node| story.metric(node, "waybill_connector_restored_keys_total")).sum::<f64>() >= 2.0);
+    // Only the node that stored a batch counts its key. If the other one has served the consumer, that waits for the scrub.
+    eventually("acme has its keys again", LIMIT, || {
+        let restored = ACME.map(|node| story.metric(node, "waybill_connector_restored_keys_total"));
+        (restored.iter().sum::<f64>() >= 2.0).then_some(())
+    });
 }
 
 fn a_lost_key_is_an_error_until_the_backup_is_restored(story: &mut Story) {
