@@ -3,11 +3,10 @@
 use super::global::{anchor, apply, whole};
 use super::{DATABASE_MEMORY_BYTES, with_archive};
 use crate::evidence::SourceError;
+use crate::genesis::Genesis;
 use crate::global::{Answer, Command, CutLimits, GlobalLedger, Skip};
 use crate::partition::{Cut, Partition};
-use crate::receipt::fixture::{
-    Chain, ORDERS_0, START_MS, advance, create_orders, four_upgraded, handed_over, org, send,
-};
+use crate::receipt::fixture::{Chain, START_MS, advance, four, four_upgraded, handed_over, ordered_by_acme, org, send};
 use bytes::Bytes;
 use std::sync::{Arc, LazyLock};
 use waybill_types::fuzzing::Target;
@@ -28,12 +27,7 @@ static STORY: LazyLock<(Chain, Chain)> = LazyLock::new(|| {
 
 /// A story with the same log start, ordered by its owner: the global ledger accepts a `Skip` only for such a partition.
 static OWNERS_STORY: LazyLock<(Chain, Chain)> = LazyLock::new(|| {
-    let mut genesis = four_upgraded();
-    genesis.rules = Rules::NEWEST;
-    let mut system = Chain::system(&genesis);
-    system.execute(START_MS, vec![(1, vec![create_orders(&[1])])]);
-    system.certify(&[0, 1, 2]);
-    let mut orders = Chain::partition(&genesis, &system, ORDERS_0);
+    let (system, mut orders) = ordered_by_acme(&Genesis { rules: Rules::NEWEST, ..four() });
     for (second, transaction) in (1..).zip([send(1, LOG_START as u32), send(1, 5), advance(LOG_START)]) {
         orders.execute(START_MS + 1_000 * second, vec![(1, vec![transaction])]);
         orders.certify(&[0]);

@@ -588,6 +588,15 @@ fn story_of(genesis: &Genesis, create: Transaction) -> (Chain, Chain) {
     (system, orders)
 }
 
+/// The system ledger, certified by a quorum, and the new partition of `orders` with node 1 as its only replica.
+pub(crate) fn ordered_by_acme(genesis: &Genesis) -> (Chain, Chain) {
+    let mut system = Chain::system(genesis);
+    system.execute(START_MS, vec![(1, vec![create_orders(&[1])])]);
+    system.certify(&[0, 1, 2][..genesis.system_membership().quorum()]);
+    let orders = Chain::partition(genesis, &system, ORDERS_0);
+    (system, orders)
+}
+
 /// The story goes on: umbrella's replica of `orders` gives way to a newcomer's at block 5, and the trade does not end.
 pub(crate) fn handed_over(genesis: &Genesis) -> (Chain, Chain) {
     hand_over(story(genesis))

@@ -10,10 +10,7 @@ use waybill_types::{Membership, Reconfiguration};
 
 /// The system ledger, and the partition with so many batches of one record, each in a certified block.
 fn by_acme(batches: u64) -> (Chain, Chain) {
-    let mut system = Chain::system(&rooted());
-    system.execute(fixture::START_MS, vec![(1, vec![fixture::create_orders(&[1])])]);
-    system.certify(&[0, 1, 2]);
-    let mut orders = Chain::partition(&rooted(), &system, ORDERS_0);
+    let (system, mut orders) = fixture::ordered_by_acme(&rooted());
     (0..batches).for_each(|_| sends(&mut orders, 1));
     (system, orders)
 }

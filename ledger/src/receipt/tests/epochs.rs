@@ -185,10 +185,7 @@ fn the_system_ledgers_steps_come_before_the_topics_creation() {
 #[test]
 fn one_dishonest_signer_of_an_earlier_epoch_is_warned_of() {
     let genesis = four();
-    let mut system = Chain::system(&genesis);
-    system.execute(START_MS, vec![(1, vec![fixture::create_orders(&[1])])]);
-    system.certify(&[0, 1, 2]);
-    let mut orders = Chain::partition(&genesis, &system, fixture::ORDERS_0);
+    let (system, mut orders) = fixture::ordered_by_acme(&genesis);
     orders.vote(START_MS + 1_000, &[1], &genesis.members());
     orders.certify(&[0]);
     orders.execute(START_MS + 2_000, vec![(1, vec![send(1, 1)])]);
