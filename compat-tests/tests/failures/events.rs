@@ -67,7 +67,8 @@ fn events_wait_for_a_webhook_outlive_a_node_and_announce_gaps() {
         create_topic(&globex, topic, 1, &short_lived).expect("a topic");
     }
     // Not on acme-2: a witness cannot rule out that it was a party once, so its cuts would wait for the collector too.
-    create_topic_on(&globex, "_private", &[2, 1, 3, 4], &short_lived).expect("a topic");
+    let replicas = ["globex", "acme", "notary", "observer"].map(|name| organisations.number(name) as i32);
+    create_topic_on(&globex, "_private", &replicas, &short_lived).expect("a topic");
     send("brief", 2);
     counts("acme-2", "waybill_ledger_cut_blocks_total");
     send("deleted", 1);

@@ -150,7 +150,7 @@ fn receivers_read_without_the_sender_and_give_back_what_it_has_lost(story: &mut 
     story.nodes.extend(ACME.map(|name| organisations.spawn(name)));
     story.nodes.iter().for_each(Process::wait_until_open);
     story.reads("acme", "orders", ORDERS);
-    // Only the node that stored a batch counts its key. If the other one has served the consumer, that waits for the scrub.
+    // Only a batch's holder counts its key as restored. If its sibling served the consumer, the holder's scrub restores it.
     eventually("acme has its keys again", LIMIT, || {
         let restored = ACME.map(|node| story.metric(node, "waybill_connector_restored_keys_total"));
         (restored.iter().sum::<f64>() >= 2.0).then_some(())

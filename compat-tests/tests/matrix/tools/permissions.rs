@@ -31,6 +31,7 @@ pub fn users_and_partners_are_let_in_and_out(tools: &Tools, network: &Network<'_
     assert_eq!(complaints(&ann, &[]), [""; 0]);
     assert!(ben.stderr.contains(REFUSED), "{}", ben.stderr);
     if std::env::var("WAYBILL_COMPAT_ORDERING").is_ok_and(|ordering| ordering != "network") {
+        // The topic is private, so only its owner's node knows it.
         let mut audit = binary::command(&["audit", "--permissions", "--topic", TOPIC, "--node", network.http("acme")]);
         let refusal = command::run(&mut audit, b"", LIMIT).stderr;
         assert!(refusal.contains("only its owner could use it"), "{refusal}");
