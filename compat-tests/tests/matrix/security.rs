@@ -6,6 +6,7 @@ use waybill_compat_tests::http::metric;
 use waybill_compat_tests::librdkafka::create_topic;
 use waybill_compat_tests::network::Network;
 use waybill_compat_tests::records::{self, Record};
+use waybill_compat_tests::wait::{LIMIT, eventually};
 
 use crate::matrix::door::{Door, LogIn};
 use crate::matrix::round_trip::{assert_same, consume, produce};
@@ -67,7 +68,9 @@ fn is_turned_away(client: &Client, network: &Network<'_>, door: &Door) {
     }));
     let finished = client.try_task(&task);
     assert!(!finished.status.success(), "{}: a wrong password was let in: {task}", client.name);
-    assert!(failures() > before, "{}: it did not come to the log-in:\n{}", client.name, finished.stderr);
+    // The gateway counts a failure when it closes the connection, which is after the client has its answer.
+    let counted = format!("the gateway counts the failed log-in of {}, which said:\n{}", client.name, finished.stderr);
+    eventually(&counted, LIMIT, || (failures() > before).then_some(()));
 }
 
 fn record(partition: i32) -> Record {
