@@ -307,10 +307,7 @@ fn too_few_organisations_are_refused() {
 #[test]
 fn a_single_replica_is_named_as_such() {
     let genesis = fixture::genesis(&["acme", "globex"]);
-    let mut system = Chain::system(&genesis);
-    system.execute(START_MS, vec![(1, vec![fixture::create_orders(&[1])])]);
-    system.certify(&[0, 1]);
-    let mut orders = Chain::partition(&genesis, &system, fixture::ORDERS_0);
+    let (system, mut orders) = fixture::ordered_by_acme(&genesis);
     orders.execute(START_MS, vec![(1, vec![send(1, 1)])]);
     orders.certify(&[0]);
     let receipt = export(&genesis, &system, &orders, "orders", 0).unwrap();

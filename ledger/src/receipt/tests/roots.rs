@@ -200,9 +200,7 @@ fn a_receipt_says_who_ordered_and_who_countersigned_when() {
 #[test]
 fn a_takeover_counts_only_by_the_root_of_the_lost_replicas() {
     let mut good = by_acme(rooted(), None);
-    let mut system = Chain::system(&rooted());
-    system.execute(START_MS, vec![(1, vec![fixture::create_orders(&[1])])]);
-    let mut orders = Chain::partition(&rooted(), &system, fixture::ORDERS_0);
+    let (_, mut orders) = fixture::ordered_by_acme(&rooted());
     orders.certify(&[0]);
     let signed_by = |draft: &mut Draft, root_name, change: fn(&mut Takeover)| {
         let takeover = orders.takeover(root_name, change);
