@@ -250,6 +250,8 @@ struct ChangeJson {
     revision: u64,
     organisation: OrgJson,
     nodes: Vec<NodeJson>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    role: Option<String>,
     signatures: Signatures,
 }
 

@@ -5,25 +5,32 @@
 //!
 //! | change | required signatures |
 //! |---|---|
-//! | an organisation joins | its own root, and more than [`Founding::approval_percent`] of the existing organisations |
+//! | an organisation joins | its own root, and more than [`Founding::approval_percent`] of the core |
 //! | it changes its nodes, keys or addresses | its own root, using the key that the network has so far |
-//! | it gains nodes | as for joining, because each node has a vote in the global ledger's Raft group |
-//! | it leaves | more than that same share of the organisations; its own signature counts like any other |
+//! | it gains nodes | the same for a member. In the core as for joining, because each node has a vote in the global ledger's Raft group |
+//! | it enters or leaves the core | as for joining |
+//! | a member becomes a voter, or the reverse | its own root |
+//! | it leaves | more than that same share of the core; its own signature counts like any other there |
 //!
 //! The same roster is maintained by the system ledger's contract, by every reader of that ledger, and in the file that
 //! a new node starts from ([`Agreement`](crate::genesis::Agreement)).
 
+mod roles;
+
 use crate::address::split_address;
+use roles::Roles;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use waybill_types::codec::{Codec, DecodeError, Reader};
-use waybill_types::network::Founding;
+use waybill_types::network::{Founding, Role};
 use waybill_types::{
-    Digest, Member, Membership, NetworkChange, NodeEntry, NodeId, OrgId, OrganisationNodes, PublicKey,
+    Digest, Member, Membership, NetworkChange, NodeEntry, NodeId, OrgId, OrganisationNodes, PublicKey, Rules,
 };
 
 /// How many organisations a network can have.
 pub const ORGANISATIONS_MAX: usize = 1024;
+/// How many organisations the core can be given. One that has grown by changes without a role may be larger.
+pub const CORE_MAX: usize = 7;
 /// How many nodes an organisation can have at a time.
 pub const NODES_PER_ORGANISATION_MAX: usize = 64;
 /// How many nodes an organisation can ever have had. Their ids are remembered, since they are never reassigned.
@@ -32,6 +39,9 @@ pub const NODES_EVER_PER_ORGANISATION_MAX: usize = 1024;
 pub const CERTIFICATE_BYTES_MAX: usize = 8192;
 /// The longest address, in bytes.
 const ADDRESS_BYTES_MAX: usize = 300;
+
+/// Flag in the encoded revision. Without roles, a roster is encoded as under rules 0.1.
+const ROLES_FOLLOW: u64 = 1 << 63;
 
 /// Why a change to the network is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -86,8 +96,9 @@ pub struct Roster {
     parts: BTreeMap<OrgId, Arc<OrganisationNodes>>,
     /// The organisation of every current or former node.
     owners: BTreeMap<NodeId, OrgId>,
-    /// The list of nodes after each change that added or removed some, starting with the founders.
+    /// The core's nodes after each change that added or removed some, starting with the founders.
     generations: Vec<Vec<NodeId>>,
+    roles: Roles,
     /// Derived: the current nodes, in ascending order.
     members: Vec<Member>,
 }
@@ -104,6 +115,7 @@ impl Roster {
             parts: founding.parts.iter().map(|part| (part.org.id.clone(), Arc::new(part.clone()))).collect(),
             owners: BTreeMap::new(),
             generations: Vec::new(),
+            roles: Roles::default(),
             members: Vec::new(),
         };
         roster.derive();
@@ -123,6 +135,21 @@ impl Roster {
     /// The organisations, in ascending order.
     pub fn organisations(&self) -> impl Iterator<Item = &OrgId> {
         self.parts().map(|part| &part.org.id)
+    }
+
+    /// The role of an organisation that is in the network.
+    pub fn role(&self, org: &OrgId) -> Option<Role> {
+        self.part(org).map(|_| self.roles.of(org))
+    }
+
+    /// Whether an organisation is in the core.
+    pub fn is_core(&self, org: &OrgId) -> bool {
+        self.role(org) == Some(Role::Core)
+    }
+
+    /// The organisations of the core, in ascending order.
+    pub fn core(&self) -> impl Iterator<Item = &OrgId> {
+        self.organisations().filter(|org| self.roles.of(org) == Role::Core)
     }
 
     /// All organisations, including those that have left, in ascending order.
@@ -171,14 +198,35 @@ impl Roster {
         self.owners.get(&node)
     }
 
-    /// The list of nodes after each change that added or removed some, starting with the founders.
+    /// The core's nodes after each change that added or removed some, starting with the founders.
     pub fn generations(&self) -> &[Vec<NodeId>] {
         &self.generations
     }
 
-    /// An unsigned change that sets an organisation and its nodes to `part`.
+    /// An organisation's nodes after each change that added or removed some, and left it any.
+    pub fn generations_of(&self, org: &OrgId) -> Vec<Vec<NodeId>> {
+        if let Some(generations) = self.roles.generations_of(org) {
+            return generations.to_vec();
+        }
+        let own = |nodes: &Vec<NodeId>| nodes.iter().copied().filter(|node| self.owner(*node) == Some(org)).collect();
+        let mut generations: Vec<Vec<NodeId>> = self.generations.iter().map(own).collect();
+        generations.retain(|nodes| !nodes.is_empty());
+        generations.dedup();
+        generations
+    }
+
+    /// An unsigned change that sets an organisation and its nodes to `part`. It keeps its role, and a newcomer joins the core.
     pub fn change_to(&self, part: OrganisationNodes) -> NetworkChange {
-        NetworkChange { revision: self.next_of(&part), part, consents: Vec::new() }
+        self.numbered(NetworkChange { revision: 0, part, role: None, consents: Vec::new() })
+    }
+
+    /// An unsigned change that also sets the organisation's role. It stays valid whatever other organisations change meanwhile.
+    pub fn change_with_role(&self, part: OrganisationNodes, role: Role) -> NetworkChange {
+        self.numbered(NetworkChange { revision: 0, part, role: Some(role), consents: Vec::new() })
+    }
+
+    fn numbered(&self, change: NetworkChange) -> NetworkChange {
+        NetworkChange { revision: self.next_of(&change), ..change }
     }
 
     /// An unsigned change that removes an organisation.
@@ -188,14 +236,26 @@ impl Roster {
     }
 
     /// Whether the organisation can make this change without approval.
-    fn is_own(&self, part: &OrganisationNodes) -> bool {
-        let before = self.part(&part.org.id).map_or(0, |before| before.nodes.len());
-        (1..=before).contains(&part.nodes.len())
+    fn is_own(&self, change: &NetworkChange) -> bool {
+        let (org, nodes) = (&change.part.org.id, change.part.nodes.len());
+        match (self.role(org), self.role_after(change)) {
+            (Some(Role::Core), Role::Core) => (1..=self.nodes_of(org).len()).contains(&nodes),
+            (Some(Role::Member | Role::Voter), Role::Member | Role::Voter) => nodes > 0,
+            _ => false,
+        }
     }
 
-    fn next_of(&self, part: &OrganisationNodes) -> u64 {
-        let before = if self.is_own(part) { self.own.get(&part.org.id).copied() } else { Some(self.approved) };
-        before.unwrap_or(0) + 1
+    fn role_after(&self, change: &NetworkChange) -> Role {
+        change.role.or(self.role(&change.part.org.id)).unwrap_or(Role::Core)
+    }
+
+    fn next_of(&self, change: &NetworkChange) -> u64 {
+        let org = &change.part.org.id;
+        1 + match change.role {
+            _ if self.is_own(change) => self.own.get(org).copied().unwrap_or(0),
+            Some(_) => self.roles.approved(org),
+            None => self.approved,
+        }
     }
 
     /// The digest that root keys sign.
@@ -205,7 +265,17 @@ impl Roster {
 
     /// Checks that a change is valid and fully signed in the current state.
     pub fn check(&self, change: &NetworkChange) -> Result<(), ChangeError> {
+        self.check_under(Rules::NEWEST, change)
+    }
+
+    /// Like [`check`](Self::check), in a network that follows these rules.
+    pub fn check_under(&self, rules: Rules, change: &NetworkChange) -> Result<(), ChangeError> {
         self.check_content(change)?;
+        if !rules.know_members() && (change.role.is_some() || !change.part.nodes.iter().all(NodeEntry::is_reachable)) {
+            return Err(ChangeError::Invalid(format!(
+                "roles, and nodes without an address, need rules 0.3, and {rules} are in force: see `waybill network rules`"
+            )));
+        }
         let invalid = |reason: &str| Err(ChangeError::Invalid(reason.into()));
         // Verifying signatures is expensive, so bound their number first.
         if !change.consents.is_sorted_by(|left, right| left.0 < right.0) || change.consents.len() > self.parts.len() + 1
@@ -234,11 +304,10 @@ impl Roster {
         let mut signers: BTreeSet<&OrgId> = change.consents.iter().map(|(org, _)| org).collect();
         // The signature of a member counts towards the majority, too, so it is not asked for twice.
         let own = !change.part.nodes.is_empty() && signers.insert(&change.part.org.id);
-        if self.is_own(&change.part) {
+        if self.is_own(change) {
             return MissingSignatures { own, others: 0, of: Vec::new() };
         }
-        let (approving, of): (Vec<OrgId>, Vec<OrgId>) =
-            self.organisations().cloned().partition(|org| signers.contains(org));
+        let (approving, of): (Vec<OrgId>, Vec<OrgId>) = self.core().cloned().partition(|org| signers.contains(org));
         let all = approving.len() + of.len();
         let needed = (all * usize::from(self.approval_percent) / 100 + 1).min(all);
         MissingSignatures { own, others: needed.saturating_sub(approving.len()), of }
@@ -247,10 +316,16 @@ impl Roster {
     /// Applies a change that has passed [`check`](Self::check).
     pub fn apply(&mut self, change: &NetworkChange) {
         self.revision += 1;
-        match self.is_own(&change.part) {
-            true => *self.own.entry(change.part.org.id.clone()).or_default() = change.revision,
-            false => self.approved = change.revision,
+        let (org, role, is_own) = (&change.part.org.id, self.role_after(change), self.is_own(change));
+        if change.role.is_some() {
+            self.roles.begin(org, self.generations_of(org));
         }
+        match change.role {
+            _ if is_own => *self.own.entry(org.clone()).or_default() = change.revision,
+            Some(_) => self.roles.note_approved(org, change.revision),
+            None => self.approved = change.revision,
+        }
+        self.roles.follow(&change.part, role);
         self.parts.insert(change.part.org.id.clone(), Arc::new(change.part.clone()));
         self.derive();
     }
@@ -264,13 +339,13 @@ impl Roster {
     }
 
     fn check_content(&self, change: &NetworkChange) -> Result<(), ChangeError> {
-        let next = self.next_of(&change.part);
+        let next = self.next_of(change);
         if change.revision != next {
             return Err(ChangeError::Stale { found: change.revision, next });
         }
         let (org, nodes) = (&change.part.org.id, &change.part.nodes);
         let invalid = |reason: String| Err(ChangeError::Invalid(reason));
-        if self.part(org) == Some(&change.part) {
+        if self.part(org) == Some(&change.part) && self.role(org) == Some(self.role_after(change)) {
             return invalid(format!("nothing of {org} would change"));
         }
         if nodes.is_empty() && self.part(org).is_none() {
@@ -290,7 +365,34 @@ impl Roster {
         if owned + new > NODES_EVER_PER_ORGANISATION_MAX {
             return invalid(format!("{org} has had too many nodes"));
         }
-        nodes.iter().try_for_each(|node| self.check_node(org, node))
+        nodes.iter().try_for_each(|node| self.check_node(org, node))?;
+        self.check_role(change).map_err(ChangeError::Invalid)
+    }
+
+    fn check_role(&self, change: &NetworkChange) -> Result<(), String> {
+        let (org, nodes, role) = (&change.part.org.id, &change.part.nodes, self.role_after(change));
+        if nodes.is_empty() && change.role.is_some() {
+            return Err(format!("{org} cannot both leave and get a role"));
+        }
+        if role != Role::Member
+            && let Some(node) = nodes.iter().find(|node| !node.is_reachable())
+        {
+            return Err(format!(
+                "node {} of {org} has no address, so {org} can only be a member: the core and voters must be reachable",
+                node.id
+            ));
+        }
+        let others = self.core().filter(|other| *other != org).count();
+        if change.role == Some(Role::Core) && !self.is_core(org) && others >= CORE_MAX {
+            return Err(format!(
+                "the core has {others} organisations, and takes no more than {CORE_MAX}: let {org} be a member"
+            ));
+        }
+        let leaves_core = self.is_core(org) && (nodes.is_empty() || role != Role::Core);
+        if leaves_core && others == 0 && (!nodes.is_empty() || self.organisations().count() > 1) {
+            return Err(format!("{org} is all of the core: add another organisation to the core first"));
+        }
+        Ok(())
     }
 
     fn check_node(&self, org: &OrgId, node: &NodeEntry) -> Result<(), ChangeError> {
@@ -304,8 +406,9 @@ impl Roster {
         if self.members.iter().any(|member| member.key == node.key && member.node != node.id) {
             return invalid(format!("node {} has the key of another node", node.id));
         }
+        let is_address = |text: &str| text.len() <= ADDRESS_BYTES_MAX && split_address(text).is_ok();
         for address in [Some(&node.peer_address), node.connector_address.as_ref()].into_iter().flatten() {
-            if address.len() > ADDRESS_BYTES_MAX || split_address(address).is_err() {
+            if !if node.is_reachable() { is_address(address) } else { address.is_empty() } {
                 return invalid(format!("an address of node {} is not host:port", node.id));
             }
         }
@@ -318,7 +421,8 @@ impl Roster {
         self.members = nodes.map(NodeEntry::member).collect();
         self.members.sort_by_key(|member| member.node);
         self.owners.extend(self.members.iter().map(|member| (member.node, member.org.clone())));
-        let nodes: Vec<NodeId> = self.members.iter().map(|member| member.node).collect();
+        let core = self.members.iter().filter(|member| self.roles.of(&member.org) == Role::Core);
+        let nodes: Vec<NodeId> = core.map(|member| member.node).collect();
         if self.generations.last() != Some(&nodes) {
             self.generations.push(nodes);
         }
@@ -328,7 +432,11 @@ impl Roster {
 /// The encoding holds only what has changed since the founding, which is known from elsewhere: see [`Roster::restore`].
 impl Roster {
     pub(crate) fn encode_changes(&self, out: &mut Vec<u8>) {
-        self.revision.encode(out);
+        let mark = if self.roles.is_empty() { 0 } else { ROLES_FOLLOW };
+        (self.revision | mark).encode(out);
+        if mark != 0 {
+            self.roles.encode(out);
+        }
         if self.revision > 0 {
             self.approved.encode(out);
             self.own.iter().map(|(org, count)| (org.clone(), *count)).collect::<Vec<_>>().encode(out);
@@ -341,7 +449,14 @@ impl Roster {
     /// Decodes a roster. `founding` must be the one that it was created from.
     pub(crate) fn restore(founding: &Founding, input: &mut Reader) -> Result<Self, DecodeError> {
         let mut roster = Roster::new(founding);
-        roster.revision = Codec::decode(input)?;
+        let revision = u64::decode(input)?;
+        roster.revision = revision & !ROLES_FOLLOW;
+        if revision & ROLES_FOLLOW != 0 {
+            roster.roles = Codec::decode(input)?;
+            if roster.roles.is_empty() || roster.revision == 0 {
+                return Err(DecodeError::Invalid("roles must be left out until a change has named one"));
+            }
+        }
         if roster.revision == 0 {
             return Ok(roster);
         }

@@ -234,11 +234,8 @@ fn of_groups(roster: &Roster, org: &OrgId) -> (GroupMembers, GroupMembers) {
 /// happens when all its nodes are replaced at once, so that none is left to add the new ones.
 fn own_group(roster: &Roster, org: &OrgId) -> (Vec<BTreeSet<u64>>, u16) {
     let (mut members, mut anew) = (Vec::<BTreeSet<u64>>::new(), 0_u16);
-    for nodes in roster.generations() {
-        let own = raft_ids(nodes.iter().filter(|node| roster.owner(**node) == Some(org)));
-        if own.is_empty() || members.last() == Some(&own) {
-            continue;
-        }
+    for nodes in roster.generations_of(org) {
+        let own = raft_ids(nodes.iter());
         if members.last().is_some_and(|before| before.is_disjoint(&own)) {
             members.clear();
             anew = anew.saturating_add(1);
@@ -303,7 +300,8 @@ mod tests {
         let mut roster = Roster::new(&Founding { parts: vec![part(&[1])], approval_percent: 50 });
         let mut groups = |nodes: &[u32]| {
             // As if its root had signed it.
-            let change = NetworkChange { revision: roster.revision() + 1, part: part(nodes), consents: Vec::new() };
+            let change =
+                NetworkChange { revision: roster.revision() + 1, part: part(nodes), role: None, consents: Vec::new() };
             roster.apply(&change);
             let (global, organisation) = of_groups(&roster, &id);
             (global.len(), organisation.iter().map(|nodes| nodes.iter().copied().collect()).collect::<Vec<Vec<u64>>>())

@@ -355,11 +355,13 @@ impl SystemState {
             SystemChange::DeleteTopic(id) => self.check_delete(org, *id),
             SystemChange::AddPartitions(add) => self.check_add(org, add, call.time_ms),
             SystemChange::MovePartitions(moves) => self.check_move(org, moves, call.time_ms),
-            SystemChange::ChangeNetwork(change) => self.roster.check(change).map_err(|error| match error {
-                ChangeError::Stale { .. } => Rejection::StaleVersion,
-                ChangeError::NotApproved { .. } => Rejection::NotAuthorised,
-                ChangeError::Invalid(_) => Rejection::Invalid,
-            }),
+            SystemChange::ChangeNetwork(change) => {
+                self.roster.check_under(self.rules, change).map_err(|error| match error {
+                    ChangeError::Stale { .. } => Rejection::StaleVersion,
+                    ChangeError::NotApproved { .. } => Rejection::NotAuthorised,
+                    ChangeError::Invalid(_) => Rejection::Invalid,
+                })
+            }
             // Under older rules, replicas accept none of the following.
             _ if !self.rules.policies_can_change() => Err(Rejection::Invalid),
             SystemChange::AlterAccess(change) => {

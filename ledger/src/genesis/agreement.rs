@@ -182,7 +182,7 @@ impl Agreement {
 
     /// Adds a change, signed or not. It takes effect once it has all required signatures.
     pub fn propose(&mut self, change: NetworkChange) -> Result<(), GenesisError> {
-        if let Some(proposed) = self.proposed.as_ref().filter(|proposed| proposed.part != change.part) {
+        if let Some(proposed) = self.proposed.as_ref().filter(|it| (&it.part, it.role) != (&change.part, change.role)) {
             let org = &proposed.part.org.id;
             return Err(GenesisError::Content(format!(
                 "a change of {org} waits to be signed: one comes after the other"
@@ -269,7 +269,7 @@ impl Agreement {
 
 /// Whether two changes are the same apart from their signatures, which can differ between copies of a file.
 pub fn is_same_change(left: &NetworkChange, right: &NetworkChange) -> bool {
-    (left.revision, &left.part) == (right.revision, &right.part)
+    (left.revision, &left.part, left.role) == (right.revision, &right.part, right.role)
 }
 
 /// Renders changes as JSON, as a node serves them.
@@ -290,6 +290,7 @@ impl From<&NetworkChange> for ChangeJson {
             revision: change.revision,
             organisation: OrgJson::from(&change.part.org),
             nodes: change.part.nodes.iter().map(NodeJson::from).collect(),
+            role: change.role.map(|role| role.to_string()),
             signatures: change.consents.iter().map(signature).collect(),
         }
     }
@@ -305,6 +306,7 @@ impl ChangeJson {
         Ok(NetworkChange {
             revision: self.revision,
             part: OrganisationNodes { org: self.organisation.into_org()?, nodes },
+            role: self.role.map(|role| role.parse()).transpose()?,
             consents: self.signatures.into_iter().map(consent).collect::<Result<_, _>>()?,
         })
     }

@@ -518,7 +518,7 @@ fn sample_change() -> NetworkChange {
     };
     let hooli = OrgEntry { id: org("hooli"), ca_certificate: Bytes::from_static(b"der"), root_key: PublicKey([6; 32]) };
     let part = OrganisationNodes { org: hooli, nodes: vec![node] };
-    NetworkChange { revision: 1, part, consents: vec![(org("acme"), Signature([7; 64]))] }
+    NetworkChange { revision: 1, part, role: None, consents: vec![(org("acme"), Signature([7; 64]))] }
 }
 
 fn sample_config() -> Config {

@@ -1,11 +1,11 @@
 //! The public description of a network's organisations and nodes, and changes to it.
 
-use crate::Codec;
-use crate::codec_struct;
+use crate::codec::{Codec, DecodeError, Reader, decode_items};
 use crate::digest::{Digest, Hasher};
 use crate::ids::{NodeId, OrgId};
 use crate::keys::{PublicKey, Signature};
 use crate::membership::Member;
+use crate::{codec_enum, codec_struct};
 use alloc::{string::String, vec::Vec};
 use bytes::Bytes;
 
@@ -30,9 +30,9 @@ pub struct NodeEntry {
     pub org: OrgId,
     /// The key that verifies its votes and envelopes.
     pub key: PublicKey,
-    /// Where other nodes reach it, `host:port`.
+    /// Where other nodes reach it, `host:port`. Empty if it only dials out.
     pub peer_address: String,
-    /// Where other organisations' connectors pull from it, `host:port`; none for a witness.
+    /// Where other organisations' connectors pull from it, `host:port`; none for a witness. Empty if it only dials out.
     pub connector_address: Option<String>,
 }
 codec_struct!(NodeEntry { id, org, key, peer_address, connector_address });
@@ -41,6 +41,37 @@ impl NodeEntry {
     /// The node as a signer.
     pub fn member(&self) -> Member {
         Member { node: self.id, org: self.org.clone(), key: self.key }
+    }
+
+    /// Whether other organisations can dial it.
+    pub fn is_reachable(&self) -> bool {
+        !self.peer_address.is_empty()
+    }
+}
+
+/// What an organisation does for the network.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display)]
+#[strum(serialize_all = "lowercase")]
+pub enum Role {
+    /// It orders the system ledger and others' topics, keeps the global ledger, witnesses, and approves joins.
+    Core,
+    /// It takes part only in its own trade.
+    Member,
+    /// A member that has asked to vote on the topics to which it is a party.
+    Voter,
+}
+codec_enum!(Role { 1 => Core, 2 => Member, 3 => Voter });
+
+impl core::str::FromStr for Role {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "core" => Ok(Role::Core),
+            "member" => Ok(Role::Member),
+            "voter" => Ok(Role::Voter),
+            _ => Err("a role is core, member or voter"),
+        }
     }
 }
 
@@ -77,22 +108,44 @@ impl Founding {
 pub struct NetworkChange {
     /// Prevents replay of a signed change. Counts from 1. Changes that need other organisations' approval share one
     /// counter. Each organisation has a separate counter for changes that it makes alone, so that it cannot invalidate
-    /// the others' pending changes.
+    /// the others' pending changes, and another for approved changes that name its role.
     pub revision: u64,
     /// The organisation after the change. An empty list of nodes means that it leaves.
     pub part: OrganisationNodes,
+    /// Its role after the change. Without one it keeps its role, and a newcomer joins the core.
+    pub role: Option<Role>,
     /// The approving organisations, by name, with their root keys' signatures over [`NetworkChange::signed`].
     pub consents: Vec<(OrgId, Signature)>,
 }
-codec_struct!(NetworkChange { revision, part, consents });
+
+impl Codec for NetworkChange {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.revision.encode(out);
+        self.part.encode(out);
+        let mark = if self.role.is_some() { Self::ROLE_FOLLOWS } else { 0 };
+        (self.consents.len() as u32 | mark).encode(out);
+        self.role.iter().for_each(|role| role.encode(out));
+        self.consents.iter().for_each(|consent| consent.encode(out));
+    }
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        let (revision, part, length) = (Codec::decode(input)?, Codec::decode(input)?, u32::decode(input)?);
+        let role = if length & Self::ROLE_FOLLOWS == 0 { None } else { Some(Role::decode(input)?) };
+        let consents = decode_items(input, length & !Self::ROLE_FOLLOWS, Codec::decode)?;
+        Ok(NetworkChange { revision, part, role, consents })
+    }
+}
 
 impl NetworkChange {
+    /// Flag in the number of consents. No list is that long, so releases before 0.3 fail to decode it.
+    const ROLE_FOLLOWS: u32 = 0x8000_0000;
+
     /// The digest that root keys sign. `founding` is the [`Founding::digest`], which binds the approval to one network.
     pub fn signed(&self, founding: &Digest) -> Digest {
         let mut hasher = Hasher::new(b"waybill-network-change-v1");
         hasher.update(&founding.0);
         hasher.update(&self.revision.to_bytes());
         hasher.update(&self.part.to_bytes());
+        self.role.iter().for_each(|role| hasher.update(&role.to_bytes()));
         hasher.finish()
     }
 }

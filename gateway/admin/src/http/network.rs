@@ -50,7 +50,7 @@ pub(super) async fn take(mut call: Call) -> Reply {
 async fn apply(broker: &Broker, change: NetworkChange, is_forced: bool) -> Result<(), String> {
     let ledgers = &broker.ledgers;
     let before = ledgers.system().roster().clone();
-    before.check(&change).map_err(|error| error.to_string())?;
+    before.check_under(ledgers.system().rules(), &change).map_err(|error| error.to_string())?;
     if !is_forced {
         check_nothing_is_lost(broker, &change).await?;
     }

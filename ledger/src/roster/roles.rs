@@ -1,0 +1,60 @@
+//! What the roster keeps about organisations whose role a change has named. All others are in the core.
+
+use std::collections::BTreeMap;
+use waybill_types::network::Role;
+use waybill_types::{NodeId, OrgId, OrganisationNodes, codec_struct};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Roles {
+    named: BTreeMap<OrgId, Named>,
+}
+codec_struct!(Roles { named });
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Named {
+    role: Role,
+    /// The number of approved changes that named its role.
+    approved: u64,
+    /// Its nodes after each change of them. The roster's own list has only the core's.
+    generations: Vec<Vec<NodeId>>,
+}
+codec_struct!(Named { role, approved, generations });
+
+impl Roles {
+    pub fn is_empty(&self) -> bool {
+        self.named.is_empty()
+    }
+
+    pub fn of(&self, org: &OrgId) -> Role {
+        self.named.get(org).map_or(Role::Core, |named| named.role)
+    }
+
+    pub fn approved(&self, org: &OrgId) -> u64 {
+        self.named.get(org).map_or(0, |named| named.approved)
+    }
+
+    pub fn generations_of(&self, org: &OrgId) -> Option<&[Vec<NodeId>]> {
+        self.named.get(org).map(|named| &named.generations[..])
+    }
+
+    /// Begins to keep an organisation, with its nodes so far, unless it is kept already.
+    pub fn begin(&mut self, org: &OrgId, generations: Vec<Vec<NodeId>>) {
+        self.named.entry(org.clone()).or_insert(Named { role: Role::Core, approved: 0, generations });
+    }
+
+    pub fn note_approved(&mut self, org: &OrgId, revision: u64) {
+        if let Some(named) = self.named.get_mut(org) {
+            named.approved = revision;
+        }
+    }
+
+    /// Takes note of an organisation's nodes and role after a change.
+    pub fn follow(&mut self, part: &OrganisationNodes, role: Role) {
+        let Some(named) = self.named.get_mut(&part.org.id) else { return };
+        let nodes: Vec<NodeId> = part.nodes.iter().map(|node| node.id).collect();
+        named.role = role;
+        if !nodes.is_empty() && named.generations.last() != Some(&nodes) {
+            named.generations.push(nodes);
+        }
+    }
+}
