@@ -21,9 +21,10 @@ use crate::options::Options;
 use crate::outbox::{Outbox, Stored};
 use crate::proposals::Proposals;
 use crate::pull::open::Awaited;
+use crate::pull::reach::AskToDialBack;
 use crate::request::SignedPullRequest;
 use crate::sealing::{Keyring, Slot};
-use crate::serve::Port;
+use crate::serve::{Entrances, Port};
 use crate::storage::{Holding, Storage};
 use crate::store::disk::OpenError;
 use crate::store::{Disposal, Progress, Removed, Store, StoreError};
@@ -33,9 +34,9 @@ use rewrites::Rewrites;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpListener;
 use tokio::time::Instant;
 use waybill_ledger::contract::Grant;
+use waybill_ledger::identity::Peer;
 use waybill_ledger::partition::Entry;
 use waybill_tasks::{BoxFuture, Tasks};
 use waybill_types::transaction::Rewrite;
@@ -122,10 +123,21 @@ impl Connector {
         &self.delivery.storage.inbox
     }
 
-    /// Serves `listener` until [`shutdown`](Self::shutdown): pulls that `permissions` allows, and requests from our
+    /// Serves connections until [`shutdown`](Self::shutdown): pulls that `permissions` allows, and requests from our
     /// organisation's gateways that have no connector in their own process.
-    pub fn serve(&self, listener: TcpListener, permissions: Arc<dyn Permissions>) {
-        self.port.serve(listener, permissions);
+    pub fn serve(&self, entrances: impl Into<Entrances>, permissions: Arc<dyn Permissions>) {
+        self.port.serve(entrances.into(), permissions);
+    }
+
+    /// Dials other connectors by the route of the node's peer port, and has those that it cannot dial connect to that port.
+    pub fn use_port(&self, port: &waybill_transport::Port, ask: AskToDialBack) {
+        self.delivery.puller.use_port(port, ask);
+    }
+
+    /// Starts to open a connection to a node that cannot dial us, and serves it like any other. False if the connector does not
+    /// serve, or is too busy.
+    pub fn dial_back(&self, peer: Peer) -> bool {
+        self.port.dial_back(peer)
     }
 
     /// Calls `observe` with the bytes of a ledger that are about to go to another organisation. It must not block. The first call counts.

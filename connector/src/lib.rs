@@ -33,7 +33,7 @@
 //! | [`pull`] | fetching payloads from other connectors, with retries, resumption and limits; open pulls |
 //! | `deliver` | from a grant to bytes, on demand or in advance |
 //! | `intake` | storing our clients' batches, here and on our other nodes |
-//! | `serve` | the HTTPS server |
+//! | `serve` | the HTTPS server: on its own port, on the node's, and on connections that it dials back |
 //! | `connector` | the assembled [`Connector`] that a gateway uses |
 //! | `separate` | [`SeparateConnector`], for a gateway whose connector is another process |
 //!
@@ -43,7 +43,7 @@
 //! | group | lasting tasks | jobs, whose panic affects nothing else | at shutdown |
 //! |---|---|---|---|
 //! | serving | the listener | connections, responses | drained for 5 s |
-//! | pulling | | pulls, open pulls (restart), handovers, key fetches, reading ahead | cancelled |
+//! | pulling | the taker of dialled-back connections | pulls, open pulls (restart), handovers, key fetches, reading ahead | cancelled |
 //! | evidence | the reporter | | reports what is queued |
 //! | stores | the mover of segments (restarts), copies to a bucket, commits to a database | connections, writes | accepted writes end |
 //!
@@ -90,5 +90,7 @@ pub use options::Options;
 pub use outbox::{Outbox, Stored};
 pub use proposals::{Proposal, Proposals};
 pub use pull::open::Awaited;
+pub use pull::reach::AskToDialBack;
 pub use separate::{OrderError, Ordering, SeparateConnector};
+pub use serve::Entrances;
 pub use storage::{Decided, Holding};

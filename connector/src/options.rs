@@ -42,7 +42,7 @@ impl Default for Options {
 /// Limits on serving other connectors.
 #[derive(Clone, Debug)]
 pub struct ServeOptions {
-    /// Concurrent TLS handshakes. This is the only resource that unauthenticated peers can use up.
+    /// Concurrent TLS handshakes on the connector's own port. This is the only resource that unauthenticated peers can use up.
     pub handshakes_limit: usize,
     /// Total open connections.
     pub connections_limit: usize,
@@ -108,7 +108,7 @@ pub struct PullOptions {
     pub request_bytes_limit: usize,
     /// Batches that one request asks for.
     pub batches_per_request_limit: usize,
-    /// For connecting and the handshake.
+    /// For connecting, and again for the handshake.
     pub connect_timeout: Duration,
     /// How long a connector may stall during a response.
     pub silence_timeout: Duration,

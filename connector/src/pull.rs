@@ -12,7 +12,7 @@ use http_body_util::BodyExt;
 use hyper::header::{CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, HOST, IF_RANGE, RANGE};
 use hyper::{Method, Request, Response, StatusCode};
 use metrics::counter;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use waybill_ledger::findings::{Check, Finding, Findings, Subject};
@@ -28,6 +28,7 @@ mod keys;
 pub(crate) mod open;
 mod pieces;
 mod pool;
+pub(crate) mod reach;
 pub(crate) mod unpack;
 
 pub use crate::model::PullError;
@@ -55,6 +56,7 @@ pub(crate) struct Puller {
     pub findings: Findings,
     options: PullOptions,
     pools: Pools,
+    reach: OnceLock<reach::Reach>,
     /// At most one for each node.
     open: dashmap::DashMap<NodeId, Arc<open::OpenPulls>>,
     runs: Runs,
@@ -96,6 +98,7 @@ impl Puller {
             findings,
             options,
             pools: Pools::default(),
+            reach: OnceLock::new(),
             open: Default::default(),
             runs: Runs::default(),
             in_flight,
@@ -310,7 +313,11 @@ impl Puller {
         request: Request<Pieces>,
         wait_limit: Duration,
     ) -> Result<(pool::Connection, Response<hyper::body::Incoming>), Setback> {
-        let silent = || Setback::Transient(broken_off(pool.node, "it stopped responding"));
+        let silent = || {
+            // Whatever has lost this connection without a word has probably lost the others too.
+            pool.close_idle();
+            Setback::Transient(broken_off(pool.node, "it stopped responding"))
+        };
         if let Some(mut connection) = pool.reuse(&self.context.directory) {
             // The peer may have just closed the idle connection. In that case try a new one without a delay.
             let sent = timeout(wait_limit, connection.send(request.clone())).await;
@@ -318,7 +325,7 @@ impl Puller {
                 return Ok((connection, response));
             }
         }
-        let connected = pool.connect(&self.context, &self.options).await;
+        let connected = pool.connect(self).await;
         let mut connection = connected.map_err(|error| match error {
             PullError::PeerUnavailable { .. } => Setback::Transient(error),
             lasting => Setback::All(lasting),

@@ -18,6 +18,7 @@ use crate::options::Options;
 use crate::outbox::{Outbox, Stored};
 use crate::pull::courier::Courier;
 use crate::pull::handover::NotOrdered;
+use crate::pull::reach::AskToDialBack;
 use crate::sealing::Keyring;
 use crate::storage::Storage;
 use crate::store::nowhere::Nowhere;
@@ -115,6 +116,11 @@ impl SeparateConnector {
             storage.inbox.keep(&storage.org, &payload, None).await?;
             Ok(stored)
         })
+    }
+
+    /// Lets a connector without an address connect to the node's peer port.
+    pub fn use_port(&self, port: &waybill_transport::Port, ask: AskToDialBack) {
+        self.delivery.puller.use_port(port, ask);
     }
 
     /// The connector's node.

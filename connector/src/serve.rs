@@ -15,23 +15,20 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use metrics::{counter, gauge};
+use parking_lot::Mutex;
 use std::fmt::Display;
-use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::{sleep, timeout};
-use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
-use waybill_ledger::identity::{Admitted, Directory, Identity, Refusal};
+use waybill_ledger::identity::{Directory, Identity, Peer, Refusal};
 use waybill_tasks::{Job, Tasks};
 use waybill_types::NetworkId;
 
 mod answer;
 mod body;
+mod entrances;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
 mod gate;
@@ -43,16 +40,19 @@ mod open;
 mod outgoing;
 mod range;
 
+pub use entrances::Entrances;
+
 use answer::Caller;
-use gate::{Gate, Gated};
+use entrances::Opening;
+use gate::Gate;
 use limits::{Limits, try_take};
 use observer::PullObserver;
 
 /// The pause after a failed accept, for example when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// How long a refused peer has to read the reason.
-const REFUSAL_READ_TIMEOUT: Duration = Duration::from_secs(1);
+/// Requests to dial back that the server has not looked at yet.
+const DIAL_BACKS_QUEUED: usize = 256;
 
 /// How long responses in flight may take at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -71,12 +71,14 @@ pub(crate) struct Port {
     intake: Arc<Intake>,
     options: ServeOptions,
     pub observer: PullObserver,
+    /// Set once it serves.
+    dial_backs: Mutex<Option<mpsc::Sender<Peer>>>,
 }
 
 impl Port {
     pub fn new(context: &NetworkContext, delivery: Arc<Delivery>, intake: Arc<Intake>, options: ServeOptions) -> Self {
         let context = NetworkContext { tasks: context.tasks.group(), ..context.clone() };
-        Port { context, delivery, intake, options, observer: PullObserver::default() }
+        Port { context, delivery, intake, options, observer: PullObserver::default(), dial_backs: Mutex::default() }
     }
 
     /// Listeners, connections and responses. When these are told to stop, they drain.
@@ -84,8 +86,14 @@ impl Port {
         &self.context.tasks
     }
 
-    pub fn serve(&self, listener: TcpListener, permissions: Arc<dyn Permissions>) {
-        self.tasks().graceful("connector-listener", self.server(permissions).drive(listener));
+    pub fn serve(&self, entrances: Entrances, permissions: Arc<dyn Permissions>) {
+        let (sender, dial_backs) = mpsc::channel(DIAL_BACKS_QUEUED);
+        *self.dial_backs.lock() = Some(sender);
+        self.tasks().graceful("connector-listener", self.server(permissions).drive(entrances, dial_backs));
+    }
+
+    pub fn dial_back(&self, peer: Peer) -> bool {
+        self.dial_backs.lock().as_ref().is_some_and(|server| server.try_send(peer).is_ok())
     }
 
     fn server(&self, permissions: Arc<dyn Permissions>) -> Arc<Server> {
@@ -123,12 +131,12 @@ struct Server {
 
 impl Server {
     /// Accepts connections until the stop, then drains the open ones.
-    async fn drive(self: Arc<Self>, listener: TcpListener) {
+    async fn drive(self: Arc<Self>, mut entrances: Entrances, mut dial_backs: mpsc::Receiver<Peer>) {
         let (mut connections, open) = (FuturesUnordered::new(), gauge!("waybill_connector_connections"));
         loop {
             tokio::select! {
-                accepted = listener.accept() => match accepted {
-                    Ok((socket, address)) => connections.extend(self.admit(socket, address).inspect(|_| open.increment(1))),
+                opening = entrances.next(&mut dial_backs) => match opening {
+                    Ok(opening) => connections.extend(self.admit(opening).inspect(|_| open.increment(1))),
                     Err(error) => {
                         tracing::warn!(%error, "the connector cannot accept a connection");
                         sleep(ACCEPT_PAUSE).await;
@@ -138,7 +146,7 @@ impl Server {
                 () = self.tasks.stopping() => break,
             }
         }
-        drop(listener);
+        drop((entrances, dial_backs));
         let draining = connections.len() as f64;
         if timeout(DRAIN_TIMEOUT, async { while connections.next().await.is_some() {} }).await.is_err() {
             tracing::warn!(open = connections.len(), "closing connections at shutdown: their responses took too long");
@@ -147,12 +155,19 @@ impl Server {
         open.decrement(draining);
     }
 
-    fn admit(self: &Arc<Self>, socket: TcpStream, address: SocketAddr) -> Option<Job<()>> {
-        let Some(place) = try_take(&self.limits.handshakes) else {
-            refused(address, &"too many concurrent handshakes");
-            return None;
+    fn admit(self: &Arc<Self>, opening: Opening) -> Option<Job<()>> {
+        let limit = match &opening {
+            Opening::Own(..) => Some(self.limits.handshakes.clone()),
+            // The port has a limit of its own.
+            Opening::Shared(_) => None,
+            Opening::DialBack(peer) => Some(self.limits.of(&peer.org).connections.clone()),
         };
-        Some(self.tasks.graceful_job("connector-connection", self.clone().drive_connection(socket, address, place)))
+        let place = limit.as_ref().and_then(try_take);
+        if limit.is_some() && place.is_none() {
+            refused(&opening.to_string(), &"too many concurrent handshakes");
+            return None;
+        }
+        Some(self.tasks.graceful_job("connector-connection", self.clone().drive_connection(opening, place)))
     }
 
     /// Feeds the body of a response. That outlives its connection, to note what was served, and a shutdown waits for it
@@ -171,10 +186,14 @@ impl Server {
         });
     }
 
-    async fn drive_connection(self: Arc<Self>, socket: TcpStream, address: SocketAddr, place: OwnedSemaphorePermit) {
-        let gate = Arc::<Gate>::default();
-        let (tls, admitted) = match self.handshake(socket, gate.clone()).await {
+    async fn drive_connection(self: Arc<Self>, opening: Opening, place: Option<OwnedSemaphorePermit>) {
+        let (gate, address) = (Arc::<Gate>::default(), &opening.to_string());
+        let dials_back = matches!(opening, Opening::DialBack(_));
+        let (tls, admitted) = match self.handshake(opening, gate.clone()).await {
             Ok(accepted) => accepted,
+            Err(reason) if dials_back => {
+                return tracing::warn!(%reason, "{address} cannot pull: dialling it back fails");
+            }
             Err(reason) => return refused(address, &reason),
         };
         drop(place);
@@ -218,44 +237,9 @@ impl Server {
             }
         }
     }
-
-    /// Builds a TLS configuration per connection, because the configuration records why the peer was refused. That is
-    /// cheap compared with the handshake.
-    async fn handshake(
-        &self,
-        socket: TcpStream,
-        gate: Arc<Gate>,
-    ) -> Result<(TlsStream<Gated<TcpStream>>, Admitted), String> {
-        socket.set_nodelay(true).map_err(|error| error.to_string())?;
-        let config = self.directory.server_config(&self.identity).map_err(|error| error.to_string())?;
-        let accepting = TlsAcceptor::from(config.config.clone()).accept(Gated::new(socket, gate)).into_fallible();
-        let accepted = timeout(self.options.handshake_timeout, accepting).await;
-        let tls = match accepted.map_err(|_| "the handshake took too long")? {
-            Ok(tls) => tls,
-            Err((error, socket)) => {
-                drain_and_close(socket).await;
-                return Err(config.explain(error).to_string());
-            }
-        };
-        let certificates = tls.get_ref().1.peer_certificates().unwrap_or_default();
-        let admitted = self.directory.admit(certificates).map_err(|error| error.to_string())?;
-        Ok((tls, admitted))
-    }
 }
 
-/// Drains the socket so that the peer can read why it was refused. It has already sent its request, and closing a
-/// socket with unread data resets the connection, which discards what we sent.
-async fn drain_and_close(mut socket: Gated<TcpStream>) {
-    let mut rest = [0; 4096];
-    let left = async {
-        // A failure here only affects the peer.
-        let _ = socket.shutdown().await;
-        while socket.read(&mut rest).await.is_ok_and(|read| read > 0) {}
-    };
-    let _ = timeout(REFUSAL_READ_TIMEOUT, left).await;
-}
-
-fn refused(address: SocketAddr, reason: &dyn Display) {
+fn refused(address: &str, reason: &dyn Display) {
     counter!("waybill_connector_connections_refused_total").increment(1);
     tracing::info!(%address, %reason, "refused a connection to the connector");
 }

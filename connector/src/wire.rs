@@ -26,6 +26,11 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use waybill_types::{Codec, Commitment, LedgerId, Offset, TopicId};
 
+/// The ALPN name by which a node's peer port knows a connection for its connector. Releases before 0.3 offer none.
+pub(crate) const PULL_ALPN: &[u8] = b"waybill-pull/1";
+/// The ALPN name of a connection that a connector opens so that the accepting node can pull from it.
+pub(crate) const DIAL_BACK_ALPN: &[u8] = b"waybill-dial-back/1";
+
 /// The header with the code of an error.
 pub(crate) const ERROR_HEADER: &str = "waybill-error";
 

@@ -39,7 +39,7 @@
 //! | [`node`] | one node: recovery, start of new partitions, routing, the anchor into the global ledger |
 //! | [`replica`] | the task of one partition, and its roles: voting, journal, execution, submissions, fetching |
 //! | [`raft`] | openraft on the journal, for the global and the organisation ledger |
-//! | [`peers`] | one mutual-TLS link per direction and pair of nodes, shared by all partitions |
+//! | [`peers`] | mutual-TLS links between pairs of nodes, shared by all partitions |
 //! | [`load`] | what the node measures of itself and of the others, so that work avoids slow nodes |
 //! | [`events`] | notices that topics or replicas have changed |
 //! | [`clock`] | the node's time |

@@ -85,6 +85,7 @@ use waybill_ledger::organisation::Organisation;
 use waybill_ledger::roster::Roster;
 use waybill_ledger::witness::Countersigned;
 use waybill_tasks::{BoxFuture, Tasks};
+use waybill_transport::Port;
 use waybill_types::{Codec, Height, LedgerId, NetworkId, NodeId, OrgId, Takeover};
 
 /// A running node, without its gateway and connector. Clones are the same node.
@@ -98,6 +99,7 @@ struct Parts {
     groups: Groups,
     organisation: Arc<Organisation>,
     peers: Peers,
+    port: Port,
     services: Arc<Services>,
     liveness: Arc<Liveness>,
     presence: Arc<Presence>,
@@ -361,6 +363,12 @@ impl Node {
         self.0.peers.connected()
     }
 
+    /// The last reason why the link to a peer is down, and what to do about it. `None` while it is up, and for a node to which
+    /// this one does not link.
+    pub fn why_unlinked(&self, peer: NodeId) -> Option<String> {
+        self.0.peers.why_down(peer)
+    }
+
     /// The peers whose link is up and that respond, in the order of their ids.
     pub fn contacts(&self) -> Vec<Contact> {
         self.connected().into_iter().filter_map(|node| self.0.liveness.contact(node)).collect()
@@ -384,6 +392,11 @@ impl Node {
     /// The links, for their traffic and queue statistics.
     pub fn links(&self) -> &Peers {
         &self.0.peers
+    }
+
+    /// The port for other nodes, where an upper layer registers services that have connections of their own.
+    pub fn port(&self) -> &Port {
+        &self.0.port
     }
 
     /// This node's organisation.

@@ -22,6 +22,7 @@ use waybill_broker::server::{self, BoundListener, NoCertificate};
 use waybill_broker::settings::Settings;
 use waybill_node::listener::{Address, Listener};
 use waybill_tasks::Tasks;
+use waybill_transport::Port;
 
 /// Why a node does not start.
 #[derive(Debug, thiserror::Error)]
@@ -97,14 +98,17 @@ impl Node {
         doors: Vec<BoundListener>,
         metrics: PrometheusHandle,
     ) -> Result<Self, NodeError> {
-        let Prepared { identity, genesis, roster, directory, tls, has_connector, warnings } = prepared;
+        let Prepared { identity, genesis, roster, directory, tls, ports, warnings, .. } = prepared;
         for warning in warnings {
             tracing::warn!("{warning}");
         }
         let identity = Arc::new(identity);
         let http_listener = bind("http.listener", &config.http_listener).await?;
-        let peer_listener = bind("peer.listener", &config.peer_listener).await?;
-        let connector_listener = match has_connector {
+        let peer_listener = match ports.peer {
+            true => Some(bind("peer.listener", &config.peer_listener).await?),
+            false => None,
+        };
+        let connector_listener = match ports.connector {
             true => Some(bind("connector.listener", &config.connector_listener).await?),
             false => None,
         };
@@ -114,7 +118,7 @@ impl Node {
             genesis: Arc::new(genesis),
             roster: Arc::new(roster),
             dir: config.data_dir.clone(),
-            peer_listener,
+            port: Port::new(peer_listener, ports.route),
             connector_listener,
             settings,
         })

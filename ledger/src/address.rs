@@ -1,4 +1,56 @@
 //! The network addresses of nodes.
+//!
+//! | address | who dials it |
+//! |---|---|
+//! | `host:port` | every node |
+//! | `internal:host:port` | the nodes of the same organisation |
+//! | empty | nobody |
+
+use waybill_types::NodeEntry;
+
+const ADDRESS_BYTES_MAX: usize = 300;
+
+/// Checks an address that an operator gives a node.
+pub fn check_node_address(text: &str) -> Result<(), String> {
+    split_address(NodeEntry::internal(text).unwrap_or(text)).map(drop)
+}
+
+/// Checks the addresses of one organisation's nodes.
+pub fn check_addresses(nodes: &[NodeEntry]) -> Result<(), String> {
+    for node in nodes {
+        for address in [Some(&node.peer_address), node.connector_address.as_ref()].into_iter().flatten() {
+            let is_valid = match node.is_reachable() {
+                true => split_address(address).is_ok(),
+                false => *address == node.peer_address && (address.is_empty() || check_node_address(address).is_ok()),
+            };
+            if !is_valid || address.len() > ADDRESS_BYTES_MAX {
+                return Err(format!("an address of node {} is not host:port", node.id));
+            }
+        }
+    }
+    let mut without = nodes.iter().filter(|node| node.peer_address.is_empty());
+    match (without.next(), without.next()) {
+        (Some(one), Some(other)) => Err(format!(
+            "nodes {} and {} of {} both have no address, so they cannot reach each other: give one of them an address \
+             that only its own organisation dials, with --address internal:HOST:PORT",
+            one.id, other.id, one.org
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// The `host:port` at which another node dials one with this address, if it can. Siblings are of the same organisation.
+pub fn to_dial(address: &str, is_sibling: bool) -> Option<&str> {
+    match NodeEntry::internal(address) {
+        Some(internal) => is_sibling.then_some(internal),
+        None => Some(address).filter(|address| !address.is_empty()),
+    }
+}
+
+/// Where a node is, for people: `at host:port`, or `without an address`.
+pub fn place_of(node: &NodeEntry) -> String {
+    if node.peer_address.is_empty() { "without an address".into() } else { format!("at {}", node.peer_address) }
+}
 
 /// Splits `host:port`, removing the brackets of an IPv6 address. Accepts only host names and IP addresses, because
 /// addresses stay in a genesis permanently and are shown to everyone who signs it.
@@ -30,5 +82,51 @@ mod tests {
         for bad in ["", "acme", "acme:", ":9094", "acme:65536", "::1:9094", "[acme]:1", "\u{1b}[2Kacme:1"] {
             assert!(split_address(bad).is_err(), "{bad:?}");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use waybill_types::{NodeId, OrgId, PublicKey};
+
+    fn check(addresses: &[(&str, Option<&str>)]) -> Result<(), String> {
+        let node = |(id, (peer, connector)): (u32, &(&str, Option<&str>))| NodeEntry {
+            id: NodeId(id),
+            org: OrgId::new("acme").unwrap(),
+            key: PublicKey([1; 32]),
+            peer_address: (*peer).into(),
+            connector_address: connector.map(Into::into),
+        };
+        check_addresses(&(1..).zip(addresses).map(node).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn a_node_has_two_addresses_or_one_and_one_node_of_an_organisation_may_have_none() {
+        let internal = "internal:10.0.0.2:9094";
+        let nodes =
+            [("a:1", Some("a:2")), ("b:1", Some("b:1")), (internal, Some(internal)), (internal, None), ("", Some(""))];
+        assert_eq!(check(&nodes), Ok(()));
+        for wrong in [
+            ("a:1", Some("")),
+            ("", Some("a:1")),
+            ("a:1", Some(internal)),
+            (internal, Some("a:1")),
+            ("internal:", None),
+        ] {
+            assert!(check(&[wrong]).is_err(), "{wrong:?}");
+        }
+        let refused = check(&[("", Some("")), ("a:1", None), ("", None)]).unwrap_err();
+        assert!(refused.starts_with("nodes 1 and 3 of acme both have no address"), "{refused}");
+    }
+
+    #[test]
+    fn only_siblings_dial_an_internal_address() {
+        let dialled = |address| [true, false].map(|is_sibling| to_dial(address, is_sibling));
+        assert_eq!(dialled("a:1"), [Some("a:1"); 2]);
+        assert_eq!(dialled("internal:[fd00::1]:1"), [Some("[fd00::1]:1"), None]);
+        assert_eq!(dialled(""), [None; 2]);
+        // Earlier releases took it for a host, and so it stays one.
+        assert_eq!(dialled("internal:9094"), [Some("internal:9094"); 2]);
     }
 }

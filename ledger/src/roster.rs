@@ -17,7 +17,7 @@
 
 mod roles;
 
-use crate::address::split_address;
+use crate::address::check_addresses;
 use roles::Roles;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -37,8 +37,6 @@ pub const NODES_PER_ORGANISATION_MAX: usize = 64;
 pub const NODES_EVER_PER_ORGANISATION_MAX: usize = 1024;
 /// The longest CA certificate, in bytes.
 pub const CERTIFICATE_BYTES_MAX: usize = 8192;
-/// The longest address, in bytes.
-const ADDRESS_BYTES_MAX: usize = 300;
 
 /// Flag in the encoded revision. Without roles, a roster is encoded as under rules 0.1.
 const ROLES_FOLLOW: u64 = 1 << 63;
@@ -366,7 +364,7 @@ impl Roster {
             return invalid(format!("{org} has had too many nodes"));
         }
         nodes.iter().try_for_each(|node| self.check_node(org, node))?;
-        self.check_role(change).map_err(ChangeError::Invalid)
+        check_addresses(nodes).and_then(|()| self.check_role(change)).map_err(ChangeError::Invalid)
     }
 
     fn check_role(&self, change: &NetworkChange) -> Result<(), String> {
@@ -405,12 +403,6 @@ impl Roster {
         }
         if self.members.iter().any(|member| member.key == node.key && member.node != node.id) {
             return invalid(format!("node {} has the key of another node", node.id));
-        }
-        let is_address = |text: &str| text.len() <= ADDRESS_BYTES_MAX && split_address(text).is_ok();
-        for address in [Some(&node.peer_address), node.connector_address.as_ref()].into_iter().flatten() {
-            if !if node.is_reachable() { is_address(address) } else { address.is_empty() } {
-                return invalid(format!("an address of node {} is not host:port", node.id));
-            }
         }
         Ok(())
     }

@@ -73,6 +73,12 @@ pub enum PullError {
         /// The sender's node.
         node: NodeId,
     },
+    /// Neither node can dial the other.
+    #[error("node {node} cannot be pulled from: neither it nor this node has an address that the other can dial")]
+    NoAddress {
+        /// The sender's node.
+        node: NodeId,
+    },
     /// The peer is unreachable or dropped the connection. A retry may help.
     #[error("the connector of node {node} is not available: {reason}")]
     PeerUnavailable {
@@ -135,6 +141,7 @@ impl PullError {
     pub(crate) fn kind(&self) -> &'static str {
         match self {
             PullError::NoConnector { .. } => "no-connector",
+            PullError::NoAddress { .. } => "no-address",
             PullError::PeerUnavailable { .. } => "unavailable",
             PullError::PeerBehind { .. } => "behind",
             PullError::PeerRefused { .. } => "refused",

@@ -137,7 +137,7 @@ impl Puller {
             let reused = idle.is_some();
             let mut connection = match idle.take() {
                 Some(connection) => connection,
-                None => pool.connect(&self.context, &self.options).await.map_err(NotOrdered::Unsent)?,
+                None => pool.connect(self).await.map_err(NotOrdered::Unsent)?,
             };
             let answered = timeout(ORDER_TIMEOUT, connection.send_once(request)).await;
             match answered.map_err(|_| NotOrdered::Unanswered(failed("it stopped responding")))? {

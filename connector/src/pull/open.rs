@@ -201,7 +201,7 @@ impl OpenPulls {
         }));
         let request = Request::post(Route::OpenPulls.path()).header(HOST, format!("node-{node}")).body(body);
         let request = request.map_err(|error| broken_off(node, error))?;
-        let mut connection = pool::dial(node, &puller.context, &puller.options).await?;
+        let mut connection = pool::dial(node, puller).await?;
         let response = timeout(puller.options.silence_timeout, connection.send_request(request)).await;
         let response = response.map_err(|error| broken_off(node, error))?.map_err(|error| broken_off(node, error))?;
         match response.status() {

@@ -1,9 +1,8 @@
 //! Connections to other connectors: mutual TLS, HTTP/1.1, reused while they are fresh.
 
-use super::PullError;
 use super::allowance::ByteBudget;
 use super::pieces::Pieces;
-use crate::model::NetworkContext;
+use super::{PullError, Puller, broken_off};
 use crate::options::PullOptions;
 use bytes::Bytes;
 use hyper::body::{Body, Incoming};
@@ -14,15 +13,16 @@ use parking_lot::Mutex;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpStream;
-use tokio::sync::Semaphore;
-use tokio::time::{Instant, timeout};
-use tokio_rustls::TlsConnector;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep};
 use waybill_ledger::identity::Directory;
+use waybill_tasks::Tasks;
 use waybill_types::NodeId;
 
 /// A connection idle for longer is not reused, because the peer closes it at about that time.
 const IDLE_MAX: Duration = Duration::from_secs(30);
+/// Across a firewall, all connections but one are closed after they have idled for this long, or up to twice that.
+const SURPLUS_IDLE_MAX: Duration = Duration::from_secs(2);
 
 /// One connector of another node: its limits and its idle connections.
 #[derive(Debug)]
@@ -32,26 +32,35 @@ pub(super) struct PeerPool {
     /// Separate from `requests`, so that keys do not wait behind large payloads.
     pub key_requests: Semaphore,
     pub bytes: ByteBudget,
-    idle: Mutex<Vec<(Connection, Instant)>>,
+    /// The newest is last.
+    idle: Arc<Mutex<Vec<(Connection, Instant)>>>,
+    /// Held by the job that closes surplus connections.
+    trimming: Arc<Semaphore>,
 }
 
-/// An idle connection, and the version of the directory against which the peer was authenticated.
+/// A connection between requests.
 #[derive(Debug)]
-pub(super) struct Connection(SendRequest<Pieces>, u64);
+pub(super) struct Connection {
+    sender: SendRequest<Pieces>,
+    /// The version of the directory against which the peer was authenticated.
+    version: u64,
+    /// Where to close surplus connections, if this one crosses a firewall.
+    trimmed_by: Option<Tasks>,
+}
 
 impl Connection {
     pub async fn send(&mut self, request: Request<Pieces>) -> Result<Response<Incoming>, hyper::Error> {
-        self.0.ready().await?;
-        self.0.send_request(request).await
+        self.sender.ready().await?;
+        self.sender.send_request(request).await
     }
 
     /// On failure, returns the request if none of it can have reached the peer. It is then safe to resend, even if it
     /// is not idempotent.
     pub async fn send_once(&mut self, request: Request<Pieces>) -> Result<Response<Incoming>, Option<Request<Pieces>>> {
-        if self.0.ready().await.is_err() {
+        if self.sender.ready().await.is_err() {
             return Err(Some(request));
         }
-        self.0.try_send_request(request).await.map_err(|mut error| error.take_message())
+        self.sender.try_send_request(request).await.map_err(|mut error| error.take_message())
     }
 }
 
@@ -62,7 +71,8 @@ impl PeerPool {
             requests: Semaphore::new(options.requests_per_peer_limit.clamp(1, Semaphore::MAX_PERMITS)),
             key_requests: Semaphore::new((options.requests_per_peer_limit / 2).clamp(1, Semaphore::MAX_PERMITS)),
             bytes: ByteBudget::new(options.in_flight_bytes_per_peer_limit),
-            idle: Mutex::default(),
+            idle: Arc::default(),
+            trimming: Arc::new(Semaphore::new(1)),
         }
     }
 
@@ -72,50 +82,61 @@ impl PeerPool {
         let mut idle = self.idle.lock();
         let (oldest, version) = (Instant::now().checked_sub(IDLE_MAX), directory.version());
         idle.retain(|(connection, since)| {
-            !connection.0.is_closed() && connection.1 == version && oldest.is_none_or(|oldest| *since > oldest)
+            !connection.sender.is_closed()
+                && connection.version == version
+                && oldest.is_none_or(|oldest| *since > oldest)
         });
         idle.pop().map(|(connection, _)| connection)
     }
 
     /// Returns a connection to the pool once its response is fully read. The request limit bounds the pool's size.
     pub fn give_back(&self, connection: Connection) {
-        if !connection.0.is_closed() {
-            self.idle.lock().push((connection, Instant::now()));
+        if connection.sender.is_closed() {
+            return;
         }
+        let (trimmed_by, mut idle) = (connection.trimmed_by.clone(), self.idle.lock());
+        idle.push((connection, Instant::now()));
+        if let Some(tasks) = trimmed_by.filter(|_| idle.len() > 1)
+            && let Ok(turn) = self.trimming.clone().try_acquire_owned()
+        {
+            tasks.job("pull-trimming", trim(self.idle.clone(), turn));
+        }
+    }
+
+    pub fn close_idle(&self) {
+        self.idle.lock().clear();
     }
 
     /// A new connection.
-    pub async fn connect(&self, context: &NetworkContext, options: &PullOptions) -> Result<Connection, PullError> {
-        let version = context.directory.version();
-        Ok(Connection(dial(self.node, context, options).await?, version))
+    pub async fn connect(&self, puller: &Puller) -> Result<Connection, PullError> {
+        let version = puller.context.directory.version();
+        let trimmed_by = puller.crosses_firewall(self.node).then(|| puller.context.tasks.clone());
+        Ok(Connection { sender: dial(self.node, puller).await?, version, trimmed_by })
     }
 }
 
-/// Dials a connector and makes sure that it is the one that the ledger names.
-pub async fn dial<B>(node: NodeId, context: &NetworkContext, options: &PullOptions) -> Result<SendRequest<B>, PullError>
+/// Closes idle connections until only the newest is left.
+async fn trim(idle: Arc<Mutex<Vec<(Connection, Instant)>>>, turn: OwnedSemaphorePermit) {
+    loop {
+        sleep(SURPLUS_IDLE_MAX).await;
+        let mut idle = idle.lock();
+        let surplus = idle.iter().rev().skip(1).filter(|(_, since)| since.elapsed() >= SURPLUS_IDLE_MAX).count();
+        idle.drain(..surplus);
+        if idle.len() <= 1 {
+            // Under the lock, so that the next surplus starts a new job.
+            return drop(turn);
+        }
+    }
+}
+
+/// Connects to a connector and makes sure that it is the one that the ledger names.
+pub async fn dial<B>(node: NodeId, puller: &Puller) -> Result<SendRequest<B>, PullError>
 where
     B: Body<Data = Bytes, Error = Infallible> + Send + 'static,
 {
-    let NetworkContext { identity, directory, tasks, .. } = context;
-    let unavailable = |reason: String| PullError::PeerUnavailable { node, reason };
-    let address = directory.connector_address(node).ok_or(PullError::NoConnector { node })?;
-    let name = directory.server_name(node).map_err(|error| unavailable(error.to_string()))?;
-    let tls = directory.client_config(identity, node).map_err(|error| unavailable(error.to_string()))?;
-    let dialled = timeout(options.connect_timeout, async {
-        let tcp = TcpStream::connect(&address).await?;
-        tcp.set_nodelay(true)?;
-        TlsConnector::from(tls.config.clone()).connect(name, tcp).await
-    });
-    let tls = match dialled.await {
-        Ok(Ok(stream)) => stream,
-        Ok(Err(error)) => return Err(unavailable(format!("{address}: {}", tls.explain(error)))),
-        Err(_) => {
-            return Err(unavailable(format!("{address}: no connection within {:?}", options.connect_timeout)));
-        }
-    };
-    let handshake = http1::Builder::new().handshake(TokioIo::new(tls)).await;
-    let (sender, driver) = handshake.map_err(|error| unavailable(error.to_string()))?;
-    tasks.job("pull-connection", async move {
+    let handshake = http1::Builder::new().handshake(TokioIo::new(puller.reach(node).await?)).await;
+    let (sender, driver) = handshake.map_err(|error| broken_off(node, error))?;
+    puller.context.tasks.job("pull-connection", async move {
         // The caller that awaits the response gets the same error, and handles it.
         if let Err(error) = driver.await {
             tracing::debug!(%node, %error, "a connection to a connector has ended");

@@ -2,6 +2,7 @@
 
 mod copies;
 mod corpus;
+mod dial_back;
 mod exchange;
 mod network;
 mod open;

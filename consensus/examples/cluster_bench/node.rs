@@ -79,7 +79,7 @@ async fn start(setup: &NodeSetup, addresses: &[String], listener: TcpListener) -
         genesis: Arc::new(genesis),
         directory,
         dir: network::node_dir(&setup.dir, setup.index),
-        listener,
+        listener: listener.into(),
         limits: peers::Limits::default(),
         timing: Default::default(),
         metadata_log_bytes: METADATA_LOG_BYTES,

@@ -25,7 +25,6 @@ use crate::raft::Group;
 use crate::replica::{self, Turns};
 use std::path::PathBuf;
 use std::sync::Arc;
-use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use waybill_ledger::findings::Findings;
 use waybill_ledger::genesis::Genesis;
@@ -35,6 +34,7 @@ use waybill_ledger::organisation::Organisation;
 use waybill_ledger::roster::Roster;
 use waybill_pbft as pbft;
 use waybill_tasks::Tasks;
+use waybill_transport::Port;
 use waybill_types::{OrgId, Rules};
 
 /// Everything needed to start a node's consensus.
@@ -49,8 +49,8 @@ pub struct NodeParts {
     pub directory: Arc<Directory>,
     /// The directory for the journal, derived state and snapshots.
     pub dir: PathBuf,
-    /// The listener for connections from other nodes.
-    pub listener: TcpListener,
+    /// The port for connections from other nodes. It is started with the links.
+    pub listener: Port,
     /// The limits of links.
     pub limits: Limits,
     /// PBFT's timeouts.
@@ -156,7 +156,7 @@ async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<
         liveness: liveness.clone(),
         upgrades: upgrades.clone(),
     };
-    let peers = Peers::start(identity.clone(), directory, listener, limits, Arc::new(router), &tasks)?;
+    let peers = Peers::start(identity.clone(), directory, listener.clone(), limits, Arc::new(router), &tasks)?;
     let logs = (storage.journal.clone(), recovery.global, recovery.organisation);
     let groups = Groups::start(&network, &organisation, &dir, logs, metadata_log_bytes, &peers, &tasks).await?;
     groups.register(&services);
@@ -222,6 +222,7 @@ async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<
         groups,
         organisation,
         peers,
+        port: listener,
         services,
         liveness,
         presence,

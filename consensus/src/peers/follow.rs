@@ -1,33 +1,28 @@
 //! Keeps one outgoing link to each node in the directory, and restarts it when the node's entry changes.
 
-use super::outbound::{Dialler, Outbound};
-use super::{Handler, Limits, LinkTasks, Peers, Shared};
+use super::LinkTasks;
+use super::dialler::{Course, Dialler};
+use super::inbound::Acceptor;
+use super::outbound::Outbound;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::{Mutex, watch};
-use waybill_ledger::identity::{Directory, Identity, LinkTarget};
+use waybill_ledger::address::to_dial;
+use waybill_ledger::identity::LinkTarget;
+use waybill_transport::Port;
 use waybill_types::NodeId;
 
 /// Opens and closes the outgoing links.
 pub(super) struct Follower {
-    shared: Arc<Shared>,
-    identity: Arc<Identity>,
-    directory: Arc<Directory>,
-    limits: Limits,
-    handler: Arc<dyn Handler>,
+    links: Arc<Acceptor>,
+    port: Port,
     /// Removing an entry closes its link.
-    link_targets: BTreeMap<NodeId, (LinkTasks, watch::Sender<LinkTarget>)>,
+    courses: BTreeMap<NodeId, (LinkTasks, watch::Sender<Course>)>,
 }
 
 impl Follower {
-    pub(super) fn new(
-        shared: Arc<Shared>,
-        identity: Arc<Identity>,
-        directory: Arc<Directory>,
-        limits: Limits,
-        handler: Arc<dyn Handler>,
-    ) -> Self {
-        Follower { shared, identity, directory, limits, handler, link_targets: BTreeMap::new() }
+    pub(super) fn new(links: Arc<Acceptor>, port: Port) -> Self {
+        Follower { links, port, courses: BTreeMap::new() }
     }
 
     /// The sender of `changed` lives as long as the directory.
@@ -39,41 +34,53 @@ impl Follower {
 
     /// Updates the links to match the directory.
     pub(super) fn follow(&mut self) {
-        let mut listed = self.directory.link_targets();
-        listed.remove(&self.identity.node);
-        self.link_targets.retain(|node, _| {
+        let Acceptor { shared, identity, directory, .. } = &*self.links.clone();
+        let mut listed = directory.link_targets();
+        listed.remove(&identity.node);
+        self.courses.retain(|node, _| {
             let stays = listed.contains_key(node);
             if !stays {
                 tracing::info!(peer = %node, "the node is no longer in the network: closing its links");
             }
             stays
         });
-        self.shared.outbound.write().retain(|node, _| listed.contains_key(node));
-        self.shared.dialled.retain(|node, _| listed.contains_key(node));
+        shared.outbound.write().retain(|node, _| listed.contains_key(node));
+        shared.dialled.retain(|node, _| listed.contains_key(node));
+        let own_address = directory.node(identity.node).map(|entry| entry.peer_address);
         for (node, target) in listed {
-            match self.link_targets.get(&node) {
+            let course = self.course(target, own_address.as_deref());
+            match self.courses.get(&node) {
                 Some((_, known)) => drop(known.send_if_modified(|known| {
-                    let changed = *known != target;
-                    *known = target;
+                    let changed = *known != course;
+                    *known = course;
                     changed
                 })),
-                None => self.open(node, target),
+                None => self.open(node, course),
             }
         }
     }
 
-    fn open(&mut self, node: NodeId, target: LinkTarget) {
-        let (link, queue) = Outbound::new(node, self.limits.queue_bytes);
-        let (sender, target) = watch::channel(target);
+    /// A node that was given an address while it ran does not listen before its next start.
+    fn course(&self, target: LinkTarget, own_address: Option<&str>) -> Course {
+        let is_sibling = target.org == self.links.identity.org;
+        Course {
+            address: to_dial(&target.address, is_sibling).map(str::to_owned),
+            route: self.port.route(is_sibling),
+            can_be_dialled: self.port.listens() && own_address.is_none_or(|own| to_dial(own, is_sibling).is_some()),
+            target,
+        }
+    }
+
+    fn open(&mut self, node: NodeId, course: Course) {
+        let (link, queue) = Outbound::new(node, self.links.limits.queue_bytes);
+        let (sender, course) = watch::channel(course);
         // Insert it before spawning the dialler, which looks it up.
-        self.shared.outbound.write().insert(node, Arc::new(link));
-        let (identity, directory, handler) = (self.identity.clone(), self.directory.clone(), self.handler.clone());
-        let peers = Peers { shared: self.shared.clone() };
-        let (dialler, queue) = (Dialler { node, identity, directory, handler, peers }, Arc::new(Mutex::new(queue)));
-        let tasks = self.shared.tasks.group();
-        tasks.restarting("link-dialler", (dialler, queue, target), |(dialler, queue, target)| async move {
-            dialler.drive(&mut *queue.lock().await, target).await
+        self.links.shared.outbound.write().insert(node, Arc::new(link));
+        let (dialler, queue) = (Dialler { node, links: self.links.clone() }, Arc::new(Mutex::new(queue)));
+        let tasks = self.links.shared.tasks.group();
+        tasks.restarting("link-dialler", (dialler, queue, course), |(dialler, queue, course)| async move {
+            dialler.drive(&mut *queue.lock().await, course).await
         });
-        self.link_targets.insert(node, (LinkTasks(tasks), sender));
+        self.courses.insert(node, (LinkTasks(tasks), sender));
     }
 }

@@ -28,6 +28,9 @@ const LENGTH_BYTES: usize = 4;
 const SHARED_BYTES_MIN: usize = 128 << 10;
 
 impl Frame {
+    /// A sign of life on a two-way link: the answer to a call that is never made, which readers ignore.
+    pub(super) const HEARTBEAT: Frame = Frame::Answer { id: u64::MAX, answer: Bytes::new() };
+
     /// How many bytes the frame takes on the wire.
     pub(super) fn wire_bytes(&self) -> usize {
         LENGTH_BYTES + self.content_bytes()

@@ -1,39 +1,29 @@
 //! Incoming links: authenticates the peer, then passes its frames to the handler.
 //!
-//! An unauthenticated connection costs one handshake, with a time limit. Their number is limited too, and the oldest is
-//! dropped first, so slow clients cannot lock others out. An authenticated peer costs one link, its newest, and its
-//! share of memory ([`PeerBudget`]).
+//! An authenticated peer costs one link, its newest, and its share of memory ([`PeerBudget`]).
 
 use super::frame::Frame;
-use super::protocol::Protocol;
+use super::protocol::{Protocol, TWO_WAY};
 use super::room::{PeerBudget, QueuePermit};
-use super::{About, Handler, Limits, LinkTasks, REFUSAL_INTERVAL, Service, Shared, WELCOME, linger};
+use super::{About, Handler, Limits, LinkTasks, REFUSAL_INTERVAL, Service, Shared, UNEXPECTED, WELCOME};
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use std::collections::VecDeque;
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Mutex, Semaphore, watch};
-use tokio::task::AbortHandle;
-use tokio::time::Instant;
-use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
+use tokio::time::{Instant, timeout};
 use waybill_ledger::identity::{Admitted, Directory, HandshakeError, Identity, Peer, Refusal};
-use waybill_tasks::{Failed, Job};
+use waybill_transport::{Arrival, Arrivals};
 use waybill_types::NodeId;
 
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const READ_BYTES: usize = 256 << 10;
 /// The read buffer is compacted or reallocated when it has less free space than this.
 const READ_BYTES_MIN: usize = 16 << 10;
-/// The maximum number of unfinished handshakes, which bounds the cost of unauthenticated connections.
-const HANDSHAKES_MAX: usize = 256;
 /// At most one log line about refused or broken links is written per interval.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -47,9 +37,6 @@ pub(super) struct Acceptor {
     pub(super) limits: Limits,
     pub(super) handler: Arc<dyn Handler>,
 }
-
-/// An authenticated peer, its stream and its address.
-type Authenticated = (Admitted, TlsStream<TcpStream>, SocketAddr);
 
 /// Statistics of one peer's incoming links since this node started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -91,65 +78,56 @@ impl Drop for Open<'_> {
     }
 }
 
-/// The address of a connection, and why it was refused or closed.
-type Ended = (SocketAddr, HandshakeError);
+/// The direction of a connection that this node reads.
+pub(super) type Reader = Box<dyn AsyncRead + Send + Unpin>;
+
+/// Sends the byte that ends the setting up of a link.
+pub(super) async fn greet(stream: &mut (impl AsyncWrite + Unpin), greeting: u8) -> io::Result<()> {
+    stream.write_all(&[greeting]).await?;
+    stream.flush().await
+}
 
 impl Acceptor {
-    /// Handshakes and links are jobs, so a panic in one closes only that connection.
-    pub(super) async fn drive(self, listener: TcpListener) {
-        let (tasks, this) = (self.shared.tasks.clone(), Arc::new(self));
-        let (mut handshakes, mut pending) =
-            (FuturesUnordered::<Job<Result<Authenticated, Ended>>>::new(), VecDeque::new());
-        let mut links = FuturesUnordered::<Job<Result<(), Ended>>>::new();
-        let mut reports = Reports::default();
+    /// Each connection is a job, so a panic in one closes only that one.
+    pub(super) async fn drive(self: Arc<Self>, mut arrivals: Arrivals) {
+        let (mut links, mut reports) = (FuturesUnordered::new(), Reports::default());
         loop {
             tokio::select! {
-                accepted = listener.accept() => match accepted {
-                    Ok((stream, address)) => {
-                        make_room(&mut pending);
-                        let this = this.clone();
-                        let greeted = async move { this.greet(stream, address).await.map_err(|error| (address, error)) };
-                        let handshake = tasks.job("link-handshake", greeted);
-                        pending.push_back(handshake.abort_handle());
-                        handshakes.push(handshake);
-                    }
-                    // Out of file descriptors, most likely: give others time to close.
-                    Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
-                },
-                Some(greeted) = handshakes.next() => match greeted {
-                    Ok(Ok(guest)) => links.push(tasks.job("link-reader", this.clone().serve(guest))),
-                    Ok(Err((address, error))) => reports.refused(Some(address), &error),
-                    // It was aborted to make room for a newer one.
-                    Err(Failed::Cancelled) => reports.refused(None, &io::Error::from(io::ErrorKind::ResourceBusy).into()),
-                    Err(Failed::Panicked) => {}
-                },
-                Some(ended) = links.next() => if let Ok(Err((address, error))) = ended {
-                    reports.refused(Some(address), &error);
+                arrival = arrivals.next() => {
+                    let (this, address) = (self.clone(), arrival.address);
+                    links.push(self.shared.tasks.job("link-reader", async move { (address, this.take(arrival).await) }));
+                }
+                Some(ended) = links.next() => if let Ok((address, Err(error))) = ended {
+                    reports.refused(address, &error);
                 },
             }
         }
     }
 
-    /// Performs the handshake, with a time limit, and identifies the peer.
-    async fn greet(&self, stream: TcpStream, address: SocketAddr) -> Result<Authenticated, HandshakeError> {
-        stream.set_nodelay(true)?;
+    /// Identifies the peer. Then reads its link, or passes a two-way link on to the task that writes to that peer.
+    async fn take(self: Arc<Self>, arrival: Arrival) -> Result<(), HandshakeError> {
         let tls = self.directory.server_config(&self.identity).map_err(io::Error::other)?;
-        let accepting = TlsAcceptor::from(Protocol::accept(&tls.config)).accept(stream).into_fallible();
-        let accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, accepting).await;
-        match accepted.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))? {
-            Ok(stream) => {
-                let admitted = self.directory.admit(stream.get_ref().1.peer_certificates().unwrap_or_default())?;
-                Ok((admitted, stream, address))
-            }
-            Err((error, stream)) => {
-                linger(stream).await;
-                Err(tls.explain(error))
-            }
+        let mut stream = arrival.accept(Protocol::accept(&tls.config)).await.map_err(|error| tls.explain(error))?;
+        let admitted = self.directory.admit(stream.get_ref().1.peer_certificates().unwrap_or_default())?;
+        if stream.get_ref().1.alpn_protocol() != Some(TWO_WAY) {
+            let welcomed = async { greet(&mut stream, WELCOME).await.map(|()| Box::new(stream) as Reader) };
+            return self.serve(&admitted, welcomed, None).await;
         }
+        match self.shared.link(admitted.peer.node) {
+            Some(link) => link.offer(admitted, stream),
+            None => greet(&mut stream, UNEXPECTED).await?,
+        }
+        Ok(())
     }
 
-    /// Reads a peer's link until it breaks, the peer dials a new one, or its certificate is no longer accepted.
-    async fn serve(self: Arc<Self>, (admitted, stream, address): Authenticated) -> Result<(), Ended> {
+    /// Reads a peer's link until it breaks or is silent for too long, the peer dials a new one, or its certificate is no
+    /// longer accepted. `stream` is awaited once the previous link has ended.
+    pub(super) async fn serve(
+        self: &Arc<Self>,
+        admitted: &Admitted,
+        stream: impl Future<Output = io::Result<Reader>>,
+        silence_max: Option<Duration>,
+    ) -> Result<(), HandshakeError> {
         let peer = &admitted.peer;
         let dialled =
             self.shared.dialled.entry(peer.node).or_insert_with(|| Arc::new(Dialled::new(&self.limits))).clone();
@@ -159,17 +137,16 @@ impl Acceptor {
             *links += 1;
             number = *links;
         });
-        let ended = tokio::select! {
+        tokio::select! {
             _ = links.wait_for(|newest| *newest > number) => Ok(()),
-            refusal = self.until_refused(&admitted) => Err(refusal.into()),
+            refusal = self.until_refused(admitted) => Err(refusal.into()),
             read = async {
                 // The previous link releases the lock once it sees that it has been replaced.
                 let _turn = dialled.turn.lock().await;
                 let _open = Open::new(&dialled.links_open);
-                self.read(peer, &dialled, stream).await
+                self.read(peer, &dialled, stream.await?, silence_max).await
             } => read.map_err(HandshakeError::from),
-        };
-        ended.map_err(|error| (address, error))
+        }
     }
 
     /// Returns once the peer's certificate is no longer accepted.
@@ -190,10 +167,9 @@ impl Acceptor {
         self: &Arc<Self>,
         peer: &Peer,
         dialled: &Dialled,
-        mut stream: TlsStream<TcpStream>,
+        mut stream: Reader,
+        silence_max: Option<Duration>,
     ) -> io::Result<()> {
-        stream.write_all(&[WELCOME]).await?;
-        stream.flush().await?;
         let mut buffer = BytesMut::with_capacity(READ_BYTES);
         let calls = LinkTasks(self.shared.tasks.group());
         loop {
@@ -218,7 +194,13 @@ impl Acceptor {
             if buffer.capacity() - buffer.len() < READ_BYTES_MIN {
                 buffer.reserve(READ_BYTES);
             }
-            if stream.read_buf(&mut buffer).await? == 0 {
+            let read = match silence_max {
+                None => stream.read_buf(&mut buffer).await?,
+                Some(limit) => timeout(limit, stream.read_buf(&mut buffer))
+                    .await
+                    .map_err(|_| io::Error::other(format!("nothing has come for {} s", limit.as_secs())))??,
+            };
+            if read == 0 {
                 return Ok(());
             }
         }
@@ -277,19 +259,6 @@ impl Dialled {
     }
 }
 
-/// Aborts the oldest handshake if there are too many. A correct peer's takes milliseconds, so it will not be the
-/// oldest.
-fn make_room(pending: &mut VecDeque<AbortHandle>) {
-    if pending.len() >= HANDSHAKES_MAX {
-        pending.retain(|handshake| !handshake.is_finished());
-    }
-    if pending.len() >= HANDSHAKES_MAX
-        && let Some(oldest) = pending.pop_front()
-    {
-        oldest.abort();
-    }
-}
-
 /// Logs refused and broken links at a limited rate, so that whoever causes them cannot flood the log.
 #[derive(Default)]
 struct Reports {
@@ -301,9 +270,8 @@ struct Reports {
 }
 
 impl Reports {
-    fn refused(&mut self, address: Option<SocketAddr>, error: &HandshakeError) {
+    fn refused(&mut self, address: SocketAddr, error: &HandshakeError) {
         metrics::counter!("waybill_links_refused_total").increment(1);
-        let address = address.map(tracing::field::display);
         let refusal = match error {
             HandshakeError::Refused(Refusal::UnknownIssuer) | HandshakeError::Broken(_) => None,
             HandshakeError::Refused(refusal) => Some(format!("a node's link is refused: {refusal}")),
@@ -314,14 +282,14 @@ impl Reports {
         if let Some(refusal) = refusal {
             self.refusals.retain(|_, at| at.elapsed() < REFUSAL_INTERVAL);
             if let Entry::Vacant(unsaid) = self.refusals.entry(refusal) {
-                tracing::warn!(address, "{}", unsaid.key());
+                tracing::warn!(%address, "{}", unsaid.key());
                 unsaid.insert(Instant::now());
             }
             return;
         }
         self.untold += 1;
         if self.last_at.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
-            tracing::info!(address, reason = %error, count = self.untold, "incoming links were refused or broke; the reason is that of the last one");
+            tracing::info!(%address, reason = %error, count = self.untold, "incoming links were refused or broke; the reason is that of the last one");
             (self.last_at, self.untold) = (Some(Instant::now()), 0);
         }
     }

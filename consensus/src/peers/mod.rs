@@ -5,6 +5,9 @@
 //! exceeds its limit, the connection is dropped rather than using more memory. After reconnecting, the replicas
 //! exchange their status to recover what was lost.
 //!
+//! A node that its peer cannot dial uses its own connection for both directions: a *two-way* link. A proxy or a NAT may
+//! lose such a connection without telling either end, so both send heartbeats on it, and close it after a silence.
+//!
 //! Links follow changes in the [`Directory`]: they open for nodes that join, move to new addresses, and close for nodes
 //! that leave or change their key. When a link is refused, both ends log the reason.
 //!
@@ -22,10 +25,10 @@
 //! | answers in progress | [`Limits::calls_per_peer`], each smaller than a frame |
 //! | delay of another peer's message during its flood | one of its messages (`replica::inbox`) |
 //!
-//! An unauthenticated connection costs one of 256 handshake slots, for up to five seconds. When all are taken, the
-//! oldest is dropped.
+//! The [`Port`] bounds what unauthenticated connections cost.
 
 mod about;
+mod dialler;
 mod follow;
 mod frame;
 #[cfg(feature = "fuzzing")]
@@ -54,11 +57,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{oneshot, watch};
 use waybill_ledger::identity::{Directory, Identity, IdentityError, Peer};
 use waybill_tasks::Tasks;
+use waybill_transport::{Asks, Port};
 use waybill_types::{ClusterId, NodeId};
 
 /// Receives messages and calls from other nodes.
@@ -126,12 +128,12 @@ pub(crate) struct Shared {
 }
 
 impl Peers {
-    /// Starts the links: keeps dialling every other node in the directory, and accepts connections on `listener`.
+    /// Starts the links: keeps dialling every other node in the directory, and starts `port`.
     /// Their tasks become a group of `tasks`.
     pub fn start(
         identity: Arc<Identity>,
         directory: Arc<Directory>,
-        listener: TcpListener,
+        port: impl Into<Port>,
         limits: Limits,
         handler: Arc<dyn Handler>,
         tasks: &Tasks,
@@ -141,11 +143,13 @@ impl Peers {
         let shared = Arc::new(Shared::new(identity.node, tasks.group()));
         let (changes, changed) = watch::channel(());
         directory.subscribe(Box::new(move || changes.send_replace(())));
-        let mut follower = Follower::new(shared.clone(), identity.clone(), directory.clone(), limits, handler.clone());
-        follower.follow();
-        shared.tasks.essential("link-directory", follower.drive(changed.clone()));
         let acceptor = inbound::Acceptor { shared: shared.clone(), identity, directory, changed, limits, handler };
-        shared.tasks.essential("link-acceptor", acceptor.drive(listener));
+        let (acceptor, port) = (Arc::new(acceptor), port.into());
+        let mut follower = Follower::new(acceptor.clone(), port.clone());
+        follower.follow();
+        shared.tasks.essential("link-directory", follower.drive(acceptor.changed.clone()));
+        shared.tasks.essential("link-acceptor", acceptor.drive(port.arrivals(&[Asks::Otherwise])));
+        port.start(&shared.tasks);
         Ok(Peers { shared })
     }
 
@@ -195,6 +199,12 @@ impl Peers {
     pub fn connected(&self) -> Vec<NodeId> {
         let links = self.shared.outbound.read();
         links.iter().filter(|(_, link)| link.is_connected()).map(|(node, _)| *node).collect()
+    }
+
+    /// The last reason why the link to a node is down, and what to do about it. `None` while it is up, and for a node to
+    /// which this one does not link.
+    pub fn why_down(&self, node: NodeId) -> Option<String> {
+        self.shared.link(node)?.why_down()
     }
 
     /// Whether a peer refused our certificate when we last dialled it.
@@ -268,22 +278,11 @@ impl Drop for LinkTasks {
     }
 }
 
-/// The only byte that the accepting side sends: it confirms that the link was accepted. In TLS 1.3 the dialler finishes
-/// its handshake before the peer has checked its certificate.
+/// The first byte that the accepting side sends, and on a one-way link the only one: it confirms that the link was
+/// accepted. In TLS 1.3 the dialler finishes its handshake before the peer has checked its certificate.
 const WELCOME: u8 = 1;
+/// Sent instead on a two-way link from a node to which the accepting side does not link.
+const UNEXPECTED: u8 = 2;
 
 /// A node whose certificate needs renewing keeps retrying, so log its refusal only once per interval.
 const REFUSAL_INTERVAL: Duration = Duration::from_secs(60);
-
-/// Gives the peer a limited time to read why a handshake failed. Closing a socket with unread data resets the
-/// connection, which discards the alert that we sent.
-async fn linger(mut stream: TcpStream) {
-    const LINGER_MAX: Duration = Duration::from_secs(1);
-    let mut rest = [0; 4096];
-    let left = async {
-        // A failure here only affects the peer.
-        let _ = stream.shutdown().await;
-        while stream.read(&mut rest).await.is_ok_and(|read| read > 0) {}
-    };
-    let _ = tokio::time::timeout(LINGER_MAX, left).await;
-}

@@ -1,37 +1,24 @@
 //! An outgoing link: a bounded queue, and a writer that sends everything queued in one write.
 
-use super::about::{self, About};
+use super::about::About;
 use super::frame::Frame;
 use super::protocol::Protocol;
-use super::{Handler, Peers, REFUSAL_INTERVAL, WELCOME, linger};
 use bytes::{Buf, BytesMut};
 use parking_lot::Mutex;
-use std::io;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, mpsc, watch};
-use tokio::time::Instant;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
-use waybill_ledger::identity::{Directory, HandshakeError, Identity, LinkTarget};
-use waybill_tasks::Backoff;
+use tokio_rustls::server::TlsStream;
+use waybill_ledger::identity::Admitted;
 use waybill_types::NodeId;
 
 /// The approximate size limit of one write.
 const WRITE_BYTES: usize = 1 << 20;
-const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
-const REDIAL_FIRST: Duration = Duration::from_millis(50);
-const REDIAL_MAX: Duration = Duration::from_secs(2);
 /// The link is closed if a write makes no progress for this long.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The link is closed if sent data stays unacknowledged for this long. TCP's own backoff would leave a machine that was
-/// cut off for a minute waiting for another minute. A peer that is too busy to read also triggers this, so it cannot be
-/// much shorter.
-const SILENCE_MAX_MS: u32 = 5_000;
 /// The memory overhead of a queued frame.
 const FRAME_BYTES: usize = 128;
 
@@ -67,6 +54,9 @@ pub(super) struct Queue {
     writing_bytes: usize,
 }
 
+/// A two-way link that a peer has dialled, and on which it waits for the welcome.
+pub(super) type Offer = (Admitted, TlsStream<TcpStream>);
+
 /// State shared by both sides. The channel is unbounded, so `queued_bytes` enforces the limit.
 #[derive(Default)]
 struct State {
@@ -82,6 +72,10 @@ struct State {
     overflow: Notify,
     /// Whether the peer refused our certificate when we last dialled.
     refuses_us: AtomicBool,
+    why_down: Mutex<String>,
+    /// The newest two-way link that the peer has dialled, until the writer takes it.
+    offer: Mutex<Option<Offer>>,
+    offered: Notify,
     connects: AtomicU64,
     frames: AtomicU64,
     writes: AtomicU64,
@@ -100,7 +94,7 @@ impl State {
 impl Outbound {
     pub(super) fn new(node: NodeId, queue_bytes_limit: usize) -> (Self, Queue) {
         let (sender, receiver) = mpsc::unbounded_channel();
-        let state = Arc::new(State { queue_bytes_limit, ..State::default() });
+        let state = Arc::new(State { queue_bytes_limit, why_down: Mutex::new("it is new".into()), ..State::default() });
         (Outbound { node, frames: sender, state: state.clone() }, Queue { frames: receiver, state, writing_bytes: 0 })
     }
 
@@ -124,6 +118,15 @@ impl Outbound {
         self.state.queued_bytes_max.fetch_max(queued_bytes, Ordering::Relaxed);
         // The writer lives as long as the link: a send can only fail while the node stops.
         let _ = self.frames.send(frame);
+    }
+
+    pub(super) fn offer(&self, admitted: Admitted, stream: TlsStream<TcpStream>) {
+        *self.state.offer.lock() = Some((admitted, stream));
+        self.state.offered.notify_one();
+    }
+
+    pub(super) fn why_down(&self) -> Option<String> {
+        (!self.is_connected()).then(|| self.state.why_down.lock().clone())
     }
 
     pub(super) fn refuses_us(&self) -> bool {
@@ -216,12 +219,35 @@ impl Queue {
     }
 
     /// Marks the link as up, so that frames are accepted.
-    pub(super) fn connect(&self, protocol: Protocol) {
+    pub(super) fn connect(&mut self, protocol: Protocol) {
+        self.clear();
+        self.state.connects.fetch_add(1, Ordering::Relaxed);
+        self.state.refuses_us.store(false, Ordering::Relaxed);
         self.state.protocol.send_replace(Some(protocol));
     }
 
+    /// Records why the link is down, and whether that is because the peer refuses our certificate.
+    pub(super) fn note_down(&self, reason: String, refuses_us: bool) {
+        *self.state.why_down.lock() = reason;
+        self.state.refuses_us.store(refuses_us, Ordering::Relaxed);
+    }
+
+    /// Resolves when there is an offer, and leaves it there.
+    pub(super) fn offered(&self) -> impl Future<Output = ()> + use<> {
+        let state = self.state.clone();
+        async move {
+            while state.offer.lock().is_none() {
+                state.offered.notified().await;
+            }
+        }
+    }
+
+    pub(super) fn take_offer(&self) -> Option<Offer> {
+        self.state.offer.lock().take()
+    }
+
     /// Marks the link as down, and frees the frames that were queued for it.
-    fn disconnect(&mut self) {
+    pub(super) fn disconnect(&mut self) {
         self.state.protocol.send_replace(None);
         self.clear();
     }
@@ -242,133 +268,23 @@ impl Drop for Queue {
     }
 }
 
-/// Keeps the link towards one peer up.
-#[derive(Clone)]
-pub(super) struct Dialler {
-    pub(super) node: NodeId,
-    pub(super) identity: Arc<Identity>,
-    pub(super) directory: Arc<Directory>,
-    pub(super) handler: Arc<dyn Handler>,
-    pub(super) peers: Peers,
-}
-
-impl Dialler {
-    /// Keeps the link up until the sender of `target` is dropped.
-    pub(super) async fn drive(self, queue: &mut Queue, mut target: watch::Receiver<LinkTarget>) {
-        loop {
-            // Also after a panic, which leaves the link marked as up.
-            queue.disconnect();
-            let now = target.borrow_and_update().clone();
-            tokio::select! {
-                changed = target.changed() => if changed.is_err() { return },
-                () = self.keep_up(&now, queue) => {}
-            }
-            tracing::info!(peer = %self.node, "the network lists a new key or address for the peer: resetting its link");
-        }
-    }
-
-    async fn keep_up(&self, target: &LinkTarget, queue: &mut Queue) {
-        let mut backoff = Backoff::new(REDIAL_FIRST, REDIAL_MAX);
-        let mut reports = Reports::default();
-        let address = &target.address;
-        loop {
-            let dialled = tokio::time::timeout(DIAL_TIMEOUT, self.dial(address)).await;
-            let is_refused = matches!(dialled, Ok(Err(HandshakeError::RefusedByPeer(_))));
-            queue.state.refuses_us.store(is_refused, Ordering::Relaxed);
-            match dialled.unwrap_or_else(|_| Err(io::Error::other("no connection in time").into())) {
-                Ok(stream) => {
-                    tracing::info!(peer = %self.node, %address, "link is up");
-                    reports = Reports::default();
-                    queue.clear();
-                    queue.state.connects.fetch_add(1, Ordering::Relaxed);
-                    let protocol = Protocol::agreed(stream.get_ref().1.alpn_protocol());
-                    queue.connect(protocol);
-                    self.handler.on_connected(self.node);
-                    let since = Instant::now();
-                    let ended = {
-                        let mut carrying = pin!(carry(queue, stream));
-                        tokio::select! {
-                            ended = &mut carrying => ended,
-                            () = about::learn(&self.peers, self.node, protocol) => carrying.await,
-                        }
-                    };
-                    queue.disconnect();
-                    tracing::info!(peer = %self.node, reason = %ended, "link is down");
-                    // Each new link costs every replica a status exchange, so keep backing off from a peer that hangs
-                    // up at once.
-                    if since.elapsed() > REDIAL_MAX {
-                        backoff.reset();
-                    }
-                }
-                Err(error) => reports.failed(self.node, target, &error),
-            }
-            tokio::time::sleep(backoff.whole_pause()).await;
-        }
-    }
-
-    /// Returns once the peer has accepted us.
-    async fn dial(&self, address: &str) -> Result<TlsStream<TcpStream>, HandshakeError> {
-        let stream = TcpStream::connect(address).await?;
-        stream.set_nodelay(true)?;
-        rustix::net::sockopt::set_tcp_user_timeout(&stream, SILENCE_MAX_MS).map_err(io::Error::from)?;
-        let name = self.directory.server_name(self.node).map_err(io::Error::other)?;
-        let tls = self.directory.client_config(&self.identity, self.node).map_err(io::Error::other)?;
-        match TlsConnector::from(Protocol::offer(&tls.config)).connect(name, stream).into_fallible().await {
-            Ok(mut stream) => match stream.read_u8().await? {
-                WELCOME => Ok(stream),
-                other => Err(io::Error::other(format!("the peer sent an unexpected greeting, {other}")).into()),
-            },
-            Err((error, stream)) => {
-                linger(stream).await;
-                Err(tls.explain(error))
-            }
-        }
-    }
-}
-
-/// Logs why the link is down: a new reason immediately, and one that an operator has to fix every minute.
-#[derive(Default)]
-struct Reports {
-    last: Option<(String, Instant)>,
-}
-
-impl Reports {
-    fn failed(&mut self, node: NodeId, target: &LinkTarget, error: &HandshakeError) {
-        let reason = error.to_string();
-        let is_transient = matches!(error, HandshakeError::Broken(_));
-        if let Some((last, at)) = &self.last
-            && *last == reason
-            && (is_transient || at.elapsed() < REFUSAL_INTERVAL)
-        {
-            return;
-        }
-        let LinkTarget { org, address, .. } = target;
-        match error {
-            HandshakeError::Broken(_) => {
-                tracing::info!(peer = %node, %address, %reason, "cannot reach the peer yet");
-            }
-            HandshakeError::RefusedByPeer(complaint) => {
-                tracing::warn!(%address, "node {node} of {org} refuses our certificate: {complaint}");
-            }
-            HandshakeError::Refused(refusal) => {
-                tracing::warn!(%address, "refusing the peer at the address of node {node} of {org}: {refusal}");
-            }
-        }
-        self.last = Some((reason, Instant::now()));
-    }
-}
-
-/// Writes until the link breaks, and returns the reason.
-async fn carry(queue: &mut Queue, stream: TlsStream<TcpStream>) -> String {
-    let (mut reader, mut writer) = tokio::io::split(stream);
+/// Writes until the link breaks, and returns the reason. After a pause of `heartbeat` it writes a sign of life.
+pub(super) async fn carry(
+    queue: &mut Queue,
+    mut writer: impl AsyncWrite + Unpin,
+    heartbeat: Option<Duration>,
+) -> String {
     let mut buffer = BytesMut::with_capacity(WRITE_BYTES);
-    let mut unexpected = [0; 1];
     let state = queue.state.clone();
     loop {
-        tokio::select! {
-            more = queue.fill(&mut buffer) => if !more { return "this node is stopping".into() },
-            // The peer never writes on this link, so a completed read means that it has closed.
-            _ = reader.read(&mut unexpected) => return "the peer closed it".into(),
+        let filled = match heartbeat {
+            Some(pause) => tokio::time::timeout(pause, queue.fill(&mut buffer)).await,
+            None => Ok(queue.fill(&mut buffer).await),
+        };
+        match filled {
+            Ok(true) => {}
+            Ok(false) => return "this node is stopping".into(),
+            Err(_) => Frame::HEARTBEAT.write(&mut buffer),
         }
         tokio::select! {
             written = write(&mut writer, &mut buffer, &state.writes) => match written {

@@ -16,19 +16,21 @@ pub(super) enum Protocol {
 /// The ALPN names that we offer and accept, most preferred first. Later releases must keep these when adding names: the
 /// handshake fails if both nodes use ALPN and have no name in common.
 const ALPN: [&[u8]; 1] = [b"waybill/2"];
+/// [`Protocol::Second`] on a connection that carries both directions. A node that the peer cannot dial offers only this.
+pub(super) const TWO_WAY: &[u8] = b"waybill-two-way/2";
 
 impl Protocol {
     /// Adds our ALPN names to a client configuration.
-    pub(super) fn offer(tls: &Arc<ClientConfig>) -> Arc<ClientConfig> {
+    pub(super) fn offer(tls: &Arc<ClientConfig>, is_two_way: bool) -> Arc<ClientConfig> {
         let mut config = ClientConfig::clone(tls);
-        config.alpn_protocols = ALPN.map(Vec::from).into();
+        config.alpn_protocols = if is_two_way { vec![TWO_WAY.into()] } else { ALPN.map(Vec::from).into() };
         Arc::new(config)
     }
 
     /// Adds our ALPN names to a server configuration. A client without ALPN is accepted too.
     pub(super) fn accept(tls: &Arc<ServerConfig>) -> Arc<ServerConfig> {
         let mut config = ServerConfig::clone(tls);
-        config.alpn_protocols = ALPN.map(Vec::from).into();
+        config.alpn_protocols = ALPN.into_iter().chain([TWO_WAY]).map(Vec::from).collect();
         Arc::new(config)
     }
 
@@ -86,6 +88,8 @@ pub enum Service {
     Reclaim = 29,
     /// How far the node's copy of a ledger goes whose replicas are lost, and who has taken it over.
     Standing = 30,
+    /// The caller wants to pull from a node that it cannot dial, and asks it for a connection.
+    DialBack = 31,
 }
 
 impl Service {
@@ -112,6 +116,7 @@ impl Service {
             | Service::Load
             | Service::HandOver
             | Service::Standing
+            | Service::DialBack
             | Service::Reclaim
             | Service::OnlyCopies => false,
         }
@@ -138,6 +143,7 @@ impl Service {
             | Service::Load
             | Service::HandOver
             | Service::Standing
+            | Service::DialBack
             | Service::Reclaim
             | Service::Proposals
             | Service::Holdings

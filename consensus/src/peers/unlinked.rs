@@ -28,7 +28,7 @@ impl Unlinked {
         const QUEUE_BYTES: usize = 64 << 20;
         let (shared, mut queues) = (Shared::new(me, Default::default()), Vec::new());
         for node in others {
-            let (link, queue) = Outbound::new(node, QUEUE_BYTES);
+            let (link, mut queue) = Outbound::new(node, QUEUE_BYTES);
             queue.connect(Protocol::Second);
             shared.outbound.write().insert(node, Arc::new(link));
             queues.push((node, queue));

@@ -85,7 +85,7 @@ impl World {
                 genesis: genesis.clone(),
                 directory: directory.clone(),
                 dir: dir.path().to_path_buf(),
-                listener,
+                listener: listener.into(),
                 limits: Limits::default(),
                 // Time enough for the liar to speak before the others give up waiting for it.
                 timing: Timing { view_timeout_ms: 3_000, ..Timing::default() },

@@ -11,6 +11,7 @@ use waybill_consensus::peers::{BoxFuture, CallError, Handler, Limits, Peers, Que
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::identity::{Directory, Identity, Peer};
 use waybill_tasks::Tasks;
+use waybill_transport::{Port, Route};
 use waybill_types::{ClusterId, Digest, NodeId, OrgId};
 
 const CLUSTER: ClusterId = ClusterId(Digest([7; 32]));
@@ -55,7 +56,7 @@ struct Running {
 }
 
 impl Running {
-    fn start(identity: &Arc<Identity>, directory: &Arc<Directory>, listener: TcpListener) -> Self {
+    fn start(identity: &Arc<Identity>, directory: &Arc<Directory>, listener: impl Into<Port>) -> Self {
         let (sender, seen) = mpsc::unbounded_channel();
         let handler = Arc::new(Recorder { seen: sender, callers: Mutex::default() });
         let peers = Peers::start(
@@ -196,4 +197,48 @@ fn a_certificate_counts_only_for_the_organisation_whose_authority_issued_it() {
     let betrayed = Directory::from_genesis(&genesis);
     let refused = betrayed.peer(&shown(&as_acme)).unwrap_err().to_string();
     assert!(refused.contains("issued by globex but does not name one of its nodes"), "{refused}");
+}
+
+async fn is_down_because(peers: &Peers, node: u32, reason: &str) {
+    let told = async {
+        while !peers.why_down(NodeId(node)).is_some_and(|told| told.contains(reason)) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    let waited = tokio::time::timeout(PATIENCE, told).await;
+    waited.unwrap_or_else(|_| panic!("{:?} does not say {reason:?}", peers.why_down(NodeId(node))));
+}
+
+#[tokio::test]
+async fn a_node_without_an_address_is_heard_and_reached_on_the_one_connection_that_it_dials() {
+    let (genesis, identities) = organisations(&["acme", "globex", "initech"]);
+    let directory = Directory::from_genesis(&genesis);
+    let [first, _] = listeners(&directory).await;
+    [2, 3].into_iter().for_each(|node| directory.set_addresses(NodeId(node), String::new(), None));
+    let mut acme = Running::start(&identities[0], &directory, first);
+    is_down_because(&acme.peers, 2, "it has no address, and has not connected").await;
+    let start_globex = || Running::start(&identities[1], &directory, Port::new(None, Route::Direct));
+
+    // The second comes while acme still has the link of the first, as after a NAT has forgotten that.
+    let mut first = start_globex();
+    assert_eq!((acme.next().await, first.next().await), (Seen::Connected(NodeId(2)), Seen::Connected(NodeId(1))));
+    let mut globex = start_globex();
+    is_down_because(&first.peers, 1, "closed").await;
+    first.peers.shutdown().await;
+    assert_eq!((acme.next().await, globex.next().await), (Seen::Connected(NodeId(2)), Seen::Connected(NodeId(1))));
+    assert_eq!(acme.peers.why_down(NodeId(2)), None);
+    is_down_because(&globex.peers, 3, "neither node has an address").await;
+
+    // More than the sockets hold, in both directions at once.
+    let message = Bytes::from(vec![7; 16 << 20]);
+    acme.peers.send(NodeId(2), CLUSTER, message.clone());
+    globex.peers.send(NodeId(1), CLUSTER, message.clone());
+    assert!(globex.next().await == Seen::Message(NodeId(1), message.clone()));
+    assert!(acme.next().await == Seen::Message(NodeId(2), message));
+    for (caller, to) in [(&acme, 2), (&globex, 1)] {
+        let answer = caller.peers.call(NodeId(to), Service::Blocks, Bytes::from_static(b"hello"), PATIENCE).await;
+        assert_eq!(answer.unwrap(), "answer to hello");
+    }
+    acme.peers.shutdown().await;
+    is_down_because(&globex.peers, 1, "the port is closed").await;
 }

@@ -180,7 +180,7 @@ async fn start_node(
         genesis: genesis.clone(),
         directory: directory.clone(),
         dir: dir.to_path_buf(),
-        listener,
+        listener: listener.into(),
         limits: LIMITS,
         timing: Timing::default(),
         metadata_log_bytes: METADATA_LOG_BYTES,

@@ -73,7 +73,7 @@ impl World {
             genesis: self.genesis.clone(),
             directory: self.directory.clone(),
             dir: self.dir(number).to_path_buf(),
-            listener,
+            listener: listener.into(),
             limits: Limits::default(),
             timing: Timing::default(),
             metadata_log_bytes: self.metadata_log_bytes,

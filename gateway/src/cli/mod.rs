@@ -30,7 +30,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use waybill_gateway::config::Example;
 use waybill_gateway::logging::LogFormat;
-use waybill_ledger::genesis::split_address;
+use waybill_ledger::address::check_node_address;
 use waybill_types::Rules;
 
 /// A Kafka-compatible broker for organisations that exchange data and do not trust each other.
@@ -117,11 +117,15 @@ struct InitArguments {
     /// The directory for the keys.
     #[arg(long, value_name = "DIR", default_value = "keys")]
     keys: PathBuf,
-    /// The address at which other nodes reach this one.
-    #[arg(long, value_name = "HOST:PORT", value_parser = address)]
-    peer_address: String,
-    /// The address from which other organisations pull this node's payloads. A node without one is a witness.
-    #[arg(long, value_name = "HOST:PORT", value_parser = address)]
+    /// The one address at which other nodes reach this one and pull its payloads. With internal:HOST:PORT, only those of its own
+    /// organisation do. A node without any address only dials out.
+    #[arg(long, value_name = "HOST:PORT", value_parser = node_address, conflicts_with_all = ["peer_address", "connector_address"])]
+    address: Option<String>,
+    /// Instead of --address: the address at which other nodes reach this one.
+    #[arg(long, value_name = "HOST:PORT", value_parser = node_address)]
+    peer_address: Option<String>,
+    /// With --peer-address: the address from which other organisations pull this node's payloads. A node without one is a witness.
+    #[arg(long, value_name = "HOST:PORT", value_parser = node_address, requires = "peer_address")]
     connector_address: Option<String>,
     /// Replace the TLS key of a node that already has keys. The node then needs the new certificate at once.
     #[arg(long)]
@@ -417,8 +421,8 @@ pub fn run() -> ExitCode {
     end(done.map_err(Failure::Failed))
 }
 
-fn address(text: &str) -> Result<String, Reason> {
-    split_address(text).map(|_| text.to_owned())
+fn node_address(text: &str) -> Result<String, Reason> {
+    check_node_address(text).map(|()| text.to_owned())
 }
 
 /// For commands that ask a node.

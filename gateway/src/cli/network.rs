@@ -8,7 +8,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 use waybill_gateway::credentials::Root;
+use waybill_ledger::address::place_of;
 use waybill_ledger::genesis::{Agreement, Genesis, GenesisError, load_part, parse_changes, render_changes};
+use waybill_types::NodeEntry;
+use waybill_types::network::Role;
 use waybill_types::{NetworkChange, OrgId, OrganisationNodes, Rules};
 
 /// The node's route for listing and submitting network changes.
@@ -55,7 +58,14 @@ pub(super) fn create(arguments: super::CreateArguments) -> Result<(), Reason> {
 /// Proposes that an organisation joins, or changes its nodes or keys, as its own file describes it.
 pub(super) fn join(genesis: &Path, part: &Path) -> Result<(), Reason> {
     let part = load_organisation(part)?;
-    propose(genesis, |agreement| Ok(agreement.roster().change_to(part)))
+    propose(genesis, |agreement| {
+        let roster = agreement.roster();
+        if roster.part(&part.org.id).is_some() || part.nodes.iter().all(NodeEntry::is_reachable) {
+            return Ok(roster.change_to(part));
+        }
+        println!("{} has a node that others cannot dial, so it joins as a member", part.org.id);
+        Ok(roster.change_with_role(part, Role::Member))
+    })
 }
 
 /// Proposes that an organisation leaves.
@@ -211,8 +221,7 @@ fn tell(agreement: &Agreement, path: &Path) {
     };
     println!("network {} ({}), begins with rules {}{changed}", genesis.name, genesis.network_id().0, genesis.rules);
     for part in roster.parts() {
-        let nodes: Vec<String> =
-            part.nodes.iter().map(|node| format!("node {} at {}", node.id, node.peer_address)).collect();
+        let nodes: Vec<String> = part.nodes.iter().map(|node| format!("node {} {}", node.id, place_of(node))).collect();
         let signed = if agreement.missing().contains(&part.org.id) { "has not signed" } else { "has signed" };
         println!("  {:12} {signed:15} {}", part.org.id.to_string(), nodes.join(", "));
         if nodes.len() == 2 {
@@ -232,7 +241,7 @@ fn tell(agreement: &Agreement, path: &Path) {
 fn tell_proposed(agreement: &Agreement, change: &NetworkChange, path: &Path) {
     let org = &change.part.org.id;
     let nodes = change.part.nodes.iter();
-    let nodes: Vec<String> = nodes.map(|node| format!("node {} at {}", node.id, node.peer_address)).collect();
+    let nodes: Vec<String> = nodes.map(|node| format!("node {} {}", node.id, place_of(node))).collect();
     match (agreement.roster().part(org).is_some(), nodes.is_empty()) {
         (true, true) => println!("Proposed: {org} leaves"),
         (true, false) => println!("Proposed: {org} has new keys, or other nodes: {}", nodes.join(", ")),

@@ -115,11 +115,24 @@ pub(super) fn check(kind: Kind, config: &Path) -> Result<(), Failure> {
 /// Creates a node's keys, and the request for its organisation's root.
 pub(super) fn init(arguments: &super::InitArguments) -> Result<(), Reason> {
     let who = (organisation(&arguments.org)?, NodeId(arguments.id));
+    let one = arguments.address.clone().unwrap_or_default();
+    let (peer, connector) = match arguments.peer_address.clone() {
+        Some(peer) => (peer, arguments.connector_address.clone()),
+        None => (one.clone(), Some(one)),
+    };
+    if connector.iter().any(|it| *it != peer && [it, &peer].iter().any(|it| NodeEntry::internal(it).is_some())) {
+        return Err("a node with an internal address has no second one: use --address internal:HOST:PORT".into());
+    }
     let mut keys = NodeKeys::make(&arguments.keys, who.0.clone(), who.1).map_err(|error| error.to_string())?;
     if arguments.new_tls_key {
         keys.renew_tls_key().map_err(|error| error.to_string())?;
     }
-    let request = Request::new(&keys, who, arguments.peer_address.clone(), arguments.connector_address.clone());
+    if peer.is_empty() {
+        println!(
+            "This node has no address: it only dials out, and its organisation can only be a member. --address gives it one."
+        );
+    }
+    let request = Request::new(&keys, who, peer, connector);
     request.save(&keys, &arguments.output).map_err(|error| error.to_string())?;
     let certificate = arguments.keys.join(NodeKeys::CERTIFICATE);
     println!(

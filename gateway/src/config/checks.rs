@@ -1,6 +1,7 @@
 //! What is found by comparing settings with each other and with the machine: mistakes, which keep a process from starting, and
 //! warnings, which do not.
 
+use super::ports::Ports;
 use super::process::{Prepared, ProcessConfig};
 use super::values::Mistakes;
 use crate::credentials::NodeKeys;
@@ -71,8 +72,15 @@ impl ProcessConfig {
     }
 
     /// The warnings about settings that nodes and connectors share.
-    pub(super) fn warnings(&self, has_connector: bool) -> Vec<String> {
+    pub(super) fn warnings(&self, has_connector: bool, ports: Ports) -> Vec<String> {
         let mut warnings = self.origins.ignored.clone();
+        if !ports.peer {
+            let reason = format!("{} gives this node no address, so it only dials out", self.genesis());
+            warnings.extend(self.without_effect(&["peer.listener", "connector.listener"], &reason));
+        } else if has_connector && !ports.connector {
+            let reason = format!("{} gives this node one address, which peer.listener serves", self.genesis());
+            warnings.extend(self.without_effect(&["connector.listener"], &reason));
+        }
         if !has_connector {
             let reason = format!("{} gives this node no connector address, so it keeps no payloads", self.genesis());
             warnings.extend(self.without_effect(&OF_CONNECTORS, &reason));

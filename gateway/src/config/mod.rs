@@ -14,6 +14,7 @@ mod events;
 mod example;
 mod groups;
 mod payload;
+mod ports;
 mod process;
 #[cfg(test)]
 mod reference;
@@ -23,6 +24,7 @@ mod web;
 
 pub use connector::ConnectorConfig;
 pub use example::{Described, Example};
+pub use ports::Ports;
 pub use process::{Prepared, ProcessConfig};
 pub use values::{Mistake, Mistakes};
 pub use web::WebConfig;
@@ -38,6 +40,7 @@ use waybill_groups::group;
 use waybill_ledger::contract::Ordering;
 use waybill_node::listener::{Address, Listener, SecurityProtocol};
 use waybill_node::names::PlainNames;
+use waybill_node::policy::reachability::is_hidden;
 use waybill_types::{NodeId, OrgId};
 
 const WEEK_MS: i64 = 7 * 24 * 60 * 60 * 1000;
@@ -202,6 +205,14 @@ impl NodeConfig {
         if !prepared.has_connector && self.connector.is_none() {
             let reason = "without a connector address or connector.node, this node is a witness and creates no topics";
             warnings.extend(process.without_effect(&["default.ordering", "default.readers", "num.partitions"], reason));
+        }
+        let (own, is_hidden) = (&prepared.identity.org, |org: &OrgId| is_hidden(&prepared.roster, org));
+        for org in self.default_readers.iter().filter(|org| *org != own && is_hidden(own) && is_hidden(org)) {
+            let what = format!(
+                "default.readers names {org}, but it and {own} both have a node without an address that partners can dial: new \
+                 topics are not shared with it"
+            );
+            warnings.push(process.wrong("default.readers", what).to_string());
         }
         let plain_names = if let PlainNames::Of(partners) = &self.plain_names { &partners[..] } else { &[] };
         let members: Vec<_> = prepared.roster.organisations().map(OrgId::as_str).collect();

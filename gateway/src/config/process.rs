@@ -1,6 +1,7 @@
 //! The settings that nodes and connectors share: identity, network and listeners.
 
 use super::checks::Listening;
+use super::ports::{self, Ports};
 use super::values::{Mistakes, Origins, Values, address, both, duration_or_never, number};
 use super::{WEEK_MS, payload};
 use crate::credentials::NodeKeys;
@@ -32,6 +33,8 @@ pub struct ProcessConfig {
     pub peer_listener: Address,
     /// Where other organisations' connectors pull.
     pub connector_listener: Address,
+    /// Whether other organisations are dialled through `HTTPS_PROXY`. `None` leaves it to the node's address.
+    pub(super) uses_proxy: Option<bool>,
     /// Health, metrics, receipts and audits.
     pub http_listener: Address,
     /// The host names under which browsers may ask, in lower case.
@@ -68,6 +71,8 @@ pub struct Prepared {
     pub tls: Option<Keystore>,
     /// Whether other organisations pull payloads here.
     pub has_connector: bool,
+    /// What it opens for other nodes.
+    pub ports: Ports,
     /// What the operator should know, such as settings that have no effect.
     pub warnings: Vec<String>,
 }
@@ -82,6 +87,7 @@ impl ProcessConfig {
         let data_dir = values.read("data.dir", "data", path);
         let peer_listener = values.read("peer.listener", "0.0.0.0:9094", address);
         let connector_listener = values.read("connector.listener", "0.0.0.0:9095", address);
+        let uses_proxy = ports::uses_proxy(values);
         let http_listener = values.read("http.listener", "127.0.0.1:9096", address);
         let web_hosts = super::web::hosts(values);
         let payload_store = payload::read(values);
@@ -97,6 +103,7 @@ impl ProcessConfig {
             data_dir: data_dir?,
             peer_listener: peer_listener?,
             connector_listener: connector_listener?,
+            uses_proxy: uses_proxy?,
             http_listener: http_listener?,
             web_hosts: web_hosts?,
             payload_store: payload_store?,
@@ -123,15 +130,17 @@ impl ProcessConfig {
     /// Finds what the settings name, and checks that the process can start with it and with the listeners for its `clients`.
     pub(super) fn prepare(&self, clients: &[Listening<'_>]) -> Result<Prepared, Mistakes> {
         let prepared = self.find_keys_and_network();
-        let has_connector = prepared.as_ref().is_ok_and(|prepared| prepared.has_connector);
-        let ports = self.check_ports(&[clients, &self.listeners(has_connector)].concat());
+        let listeners = self.listeners(prepared.as_ref().ok().map(|prepared| prepared.ports));
+        let ports = self.check_ports(&[clients, &listeners].concat());
         both(prepared, both(ports, self.check_data_dir())).map(|(prepared, _)| prepared)
     }
 
     /// Where the process listens, apart from Kafka's listeners.
-    fn listeners(&self, has_connector: bool) -> Vec<Listening<'_>> {
-        let mut listeners = vec![("peer.listener", &self.peer_listener), ("http.listener", &self.http_listener)];
-        listeners.extend(has_connector.then_some(("connector.listener", &self.connector_listener)));
+    fn listeners(&self, ports: Option<Ports>) -> Vec<Listening<'_>> {
+        let (peer, connector) = ports.map_or((true, false), |ports| (ports.peer, ports.connector));
+        let mut listeners = Vec::from_iter(peer.then_some(("peer.listener", &self.peer_listener)));
+        listeners.push(("http.listener", &self.http_listener));
+        listeners.extend(connector.then_some(("connector.listener", &self.connector_listener)));
         listeners
     }
 
@@ -164,8 +173,9 @@ impl ProcessConfig {
         })?;
         self.check_keys_can_be_bound()?;
         let has_connector = node.connector_address.is_some();
-        let warnings = self.warnings(has_connector);
-        Ok(Prepared { identity, tls: None, has_connector, directory, genesis, roster, warnings })
+        let ports = Ports::of(node, self.uses_proxy);
+        let warnings = self.warnings(has_connector, ports);
+        Ok(Prepared { identity, tls: None, has_connector, ports, directory, genesis, roster, warnings })
     }
 
     /// What all organisations have signed.

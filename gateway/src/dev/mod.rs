@@ -468,7 +468,7 @@ async fn start_node(
         genesis,
         directory,
         dir: org.dir,
-        peer_listener: peers,
+        port: peers.into(),
         connector_listener: connector,
         settings,
     };

@@ -38,6 +38,12 @@ pub struct NodeEntry {
 codec_struct!(NodeEntry { id, org, key, peer_address, connector_address });
 
 impl NodeEntry {
+    /// The `host:port` of `internal:host:port`, which only the nodes of the same organisation dial. `internal:9094` is a host
+    /// and a port.
+    pub fn internal(address: &str) -> Option<&str> {
+        address.strip_prefix("internal:").filter(|rest| rest.contains(':'))
+    }
+
     /// The node as a signer.
     pub fn member(&self) -> Member {
         Member { node: self.id, org: self.org.clone(), key: self.key }
@@ -45,7 +51,7 @@ impl NodeEntry {
 
     /// Whether other organisations can dial it.
     pub fn is_reachable(&self) -> bool {
-        !self.peer_address.is_empty()
+        !self.peer_address.is_empty() && Self::internal(&self.peer_address).is_none()
     }
 }
 

@@ -10,7 +10,9 @@ use waybill_ledger::receipt::parse_utc;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::names::{Naming, events_topic};
 use waybill_node::policy::INTERNAL;
+use waybill_node::policy::reachability::{NoPath, is_hidden};
 use waybill_node::registry;
+use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::access::{
     AccessRequest, AlterAccess, AskAccess, DeclineAccess, OfferTopics, PartnerOperation, PartnerRule, TopicPattern,
 };
@@ -162,6 +164,11 @@ fn withdraw(ledgers: &Ledgers, topics: TopicPattern) -> Proposal {
 fn ask(ledgers: &Ledgers, request: AccessRequest, purpose: String) -> Result<Proposal, AccessError> {
     if request.owner == ledgers.org {
         return Err(AccessError::AsksItself(request.owner));
+    }
+    if [&request.owner, &ledgers.org].into_iter().all(|org| is_hidden(ledgers.system().roster(), org)) {
+        let AccessRequest { owner: other, topics, .. } = request;
+        let reason = NoPath { partner: ledgers.org.clone(), other, topics, is_by_wildcard: false };
+        return Err(AccessError::InvalidRule(Failure::new(Refusal::InvalidRequest, reason)));
     }
     Ok(Proposal {
         done: format!("{} has been asked: `waybill access` shows what comes of it", request.owner),

@@ -10,6 +10,7 @@ use waybill_ledger::organisation::{
 use waybill_ledger::receipt::utc;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::names::events_topic;
+use waybill_node::policy::reachability;
 use waybill_node::registry;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::access::{AlterAccess, PartnerOperation, PartnerRule, TopicPattern};
@@ -191,7 +192,8 @@ impl Session {
         let (added_acls, added_rules) = divided(added);
         if !removed_rules.is_empty() || !added_rules.is_empty() {
             self.partner_rules()?;
-            added_rules.iter().filter(|rule| rule.allow).try_for_each(|rule| check_partner(ledgers, rule))?;
+            added_rules.iter().filter(|rule| rule.allow).try_for_each(|rule| check_names(ledgers, rule))?;
+            check_paths(ledgers, &removed_rules, &added_rules)?;
             let removed = removed_rules.into_iter().chain(replaced(ledgers, &added_rules)).collect();
             let change = AlterAccess { removed, added: added_rules };
             match registry::order(ledgers, SystemChange::AlterAccess(change.clone()), deadline).await? {
@@ -237,8 +239,18 @@ pub fn replaced(ledgers: &Ledgers, added: &[PartnerRule]) -> Vec<PartnerRule> {
         .collect()
 }
 
-/// Validates the partner in a rule, with a more helpful message than the ledger's contract gives.
+/// Validates a grant: its partner exists, and could exchange the topics.
 pub fn check_partner(ledgers: &Ledgers, rule: &PartnerRule) -> Result<(), Failure> {
+    check_names(ledgers, rule)?;
+    check_paths(ledgers, &[], std::slice::from_ref(rule))
+}
+
+fn check_paths(ledgers: &Ledgers, removed: &[PartnerRule], added: &[PartnerRule]) -> Result<(), Failure> {
+    reachability::check(ledgers, removed, added).map_err(|reason| Failure::new(Refusal::InvalidRequest, reason))
+}
+
+/// Validates the partner in a rule, with a more helpful message than the ledger's contract gives.
+fn check_names(ledgers: &Ledgers, rule: &PartnerRule) -> Result<(), Failure> {
     if matches!(&rule.topics, TopicPattern::Literal(name) if name == events_topic::NAME) {
         return Err(events_topic::read_only(Refusal::InvalidRequest));
     }

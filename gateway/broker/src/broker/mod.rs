@@ -21,13 +21,14 @@ use crate::txns::TxnCoordinator;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::net::TcpListener;
-use waybill_connector::{Connector, NetworkContext, SeparateConnector};
+use waybill_connector::{Connector, Entrances, NetworkContext, SeparateConnector};
 use waybill_consensus::node::{Node, NodeError, NodeParts};
 use waybill_consensus::peers::Limits as LinkLimits;
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::identity::{Directory, Identity};
 use waybill_ledger::roster::Roster;
 use waybill_node::contracts::payloads::Checker;
+use waybill_node::delivery::dial_back;
 use waybill_node::delivery::evidence::EvidenceLedgers;
 use waybill_node::delivery::permissions::OwnLedgers;
 use waybill_node::health::Monitor;
@@ -39,6 +40,7 @@ use waybill_node::siblings::CopyRule;
 use waybill_node::{data_dir, introduction};
 use waybill_protocol::wire::frame::Budget;
 use waybill_tasks::{BoxFuture, Tasks};
+use waybill_transport::Port;
 
 /// The minimum interval between certificates while blocks keep coming. Each costs signatures at every replica and a
 /// copy into the global ledger. A lone block is certified at once. Ledgers without learners wait longer, and those with a
@@ -58,8 +60,8 @@ pub struct BrokerParts {
     /// The node's own directory.
     pub dir: PathBuf,
     /// Accepts connections from other nodes.
-    pub peer_listener: TcpListener,
-    /// Accepts pulls from other organisations. `None` for a witness.
+    pub port: Port,
+    /// The connector's own listener, if the node has two addresses.
     pub connector_listener: Option<TcpListener>,
     /// The gateway's settings.
     pub settings: Settings,
@@ -140,10 +142,12 @@ impl Broker {
     }
 
     async fn assemble(parts: BrokerParts) -> Result<Arc<Self>, BrokerError> {
-        let BrokerParts { identity, genesis, roster, directory, dir, peer_listener, connector_listener, settings } =
-            parts;
+        let BrokerParts { identity, genesis, roster, directory, dir, port, connector_listener, settings } = parts;
         data_dir::check_unused(&dir)?;
-        if connector_listener.is_some() {
+        let has_connector = roster.node(identity.node).is_some_and(|entry| entry.connector_address.is_some());
+        // Before the port starts, or it would take early pulls for links.
+        let entrances = has_connector.then(|| Entrances::new(&port, connector_listener));
+        if has_connector {
             reconcile::mark_if_new(&dir)
                 .map_err(|source| BrokerError::File { path: dir.display().to_string(), source })?;
         }
@@ -153,7 +157,7 @@ impl Broker {
             roster,
             directory: directory.clone(),
             dir: dir.clone(),
-            listener: peer_listener,
+            listener: port.clone(),
             limits: LinkLimits::default(),
             timing: waybill_pbft::Timing { checkpoint_idle_ms: CHECKPOINT_IDLE_MS, ..waybill_pbft::Timing::default() },
             metadata_log_bytes: settings.metadata_log_bytes,
@@ -163,7 +167,7 @@ impl Broker {
             tracing::warn!(%error, dir = %dir.display(), "cannot record the network in the data directory");
         }
         let (tasks, settings) = (consensus.tasks().group(), Arc::new(settings));
-        let trades = connector_listener.is_some() || settings.connector.is_some();
+        let trades = has_connector || settings.connector.is_some();
         let ledgers = Ledgers { org: identity.org.clone(), node: identity.node, trades, consensus: consensus.clone() };
         let naming = Naming::new(ledgers.clone(), settings.plain_names.clone());
         let detection = Detection::new(&dir, settings.detector, naming.clone());
@@ -175,16 +179,19 @@ impl Broker {
         let (evidence, options) =
             (Arc::new(EvidenceLedgers(consensus.clone(), copy_rule.clone())), settings.payloads.clone());
         let mut embedded = None;
-        let payloads: Option<Arc<dyn Payloads>> = match (connector_listener, settings.connector) {
+        let payloads: Option<Arc<dyn Payloads>> = match (entrances, settings.connector) {
             (None, None) => None,
             (None, Some(node)) => {
                 let connector = SeparateConnector::new(&context, node, evidence, options);
+                connector.use_port(&port, dial_back::asking(&consensus));
                 Some(Arc::new(Separate { connector, tasks: tasks.clone() }))
             }
-            (Some(listener), _) => {
+            (Some(entrances), _) => {
                 let connector = Connector::open(&dir, context, evidence, options).await?;
                 detection.count_pulls(&connector);
-                connector.serve(listener, Arc::new(OwnLedgers(consensus.clone())));
+                connector.use_port(&port, dial_back::asking(&consensus));
+                connector.serve(entrances, Arc::new(OwnLedgers(consensus.clone())));
+                dial_back::answer(&consensus, &connector);
                 embedded = Some(connector.clone());
                 Some(Arc::new(Embedded(connector)))
             }

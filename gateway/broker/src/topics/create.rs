@@ -8,6 +8,7 @@ use waybill_ledger::contract::{DEFAULT_ORDERING, Ordering, Topic};
 use waybill_ledger::organisation::NameTarget;
 use waybill_node::names::events_topic;
 use waybill_node::policy::placement::{Placer, check_ordering, orderer_of};
+use waybill_node::policy::reachability;
 use waybill_node::policy::{INTERNAL, NewTopic, PARTITIONS_MAX, check_name, is_own_state, random_id, settings};
 use waybill_node::registry;
 use waybill_protocol::error::{Failure, Refusal};
@@ -43,7 +44,7 @@ impl Topics {
             _ => random_id()?,
         };
         let mut readers: Vec<OrgId> =
-            if is_own_state(&new.name, &new.settings) { Vec::new() } else { self.default_readers().collect() };
+            if is_own_state(&new.name, &new.settings) { Vec::new() } else { self.default_readers(&new.name).collect() };
         let system = self.ledgers.system();
         let mut settings = settings::stored(&[], new.settings.clone(), self.copy_rule.is_in_force());
         // An assignment to other organisations' nodes says more than our default does.
@@ -89,8 +90,8 @@ impl Topics {
         Ok(outcome)
     }
 
-    /// Those of `default.readers` that are in the network.
-    fn default_readers(&self) -> impl Iterator<Item = OrgId> {
+    /// Those of `default.readers` that are in the network, and could pull this topic's batches.
+    fn default_readers(&self, topic: &str) -> impl Iterator<Item = OrgId> {
         let (system, own) = (self.ledgers.system(), &self.ledgers.org);
         let partners = self.settings.default_readers.iter().filter(move |org| *org != own);
         let in_network = partners.filter(move |org| {
@@ -101,7 +102,14 @@ impl Topics {
             }
             is_there
         });
-        in_network.cloned()
+        let can_pull = in_network.filter(move |org| {
+            let (topics, partner) = (TopicPattern::Literal(topic.to_owned()), Some((*org).clone()));
+            let rule = PartnerRule { topics, partner, operation: PartnerOperation::Read, allow: true, until_ms: None };
+            let refused =
+                |reason: &_| tracing::warn!("a new topic is not shared with one of default.readers: {reason}");
+            reachability::check(&self.ledgers, &[], &[rule]).inspect_err(refused).is_ok()
+        });
+        can_pull.cloned()
     }
 
     /// Checks whether this organisation can have a topic of this name.

@@ -12,6 +12,7 @@
 pub mod awaiting;
 pub mod claims;
 mod denials;
+pub mod dial_back;
 pub mod evidence;
 pub mod permissions;
 mod retrieves;

@@ -1,9 +1,10 @@
 //! What a topic may be: its name, its [`settings`], its [`ordering`] and the [`placement`] of its replicas. [`configuring`] carries its policy from
-//! the system ledger to its partitions.
+//! the system ledger to its partitions, and [`reachability`] says who cannot share it.
 
 pub mod configuring;
 pub mod ordering;
 pub mod placement;
+pub mod reachability;
 pub mod settings;
 
 use ring::rand::{SecureRandom, SystemRandom};

@@ -73,11 +73,15 @@ fn nodes(visit: &Visit) -> Markup {
                 link,
                 text(peer.release.as_deref().unwrap_or("unknown")),
                 text(peer.clock_offset_ms.map_or("unknown".into(), |offset| format!("{offset:+} ms"))),
-                text(entry.map_or("", |entry| &entry.peer_address)),
-                text(entry.and_then(|entry| entry.connector_address.as_deref()).unwrap_or("none")),
+                text(entry.map_or("", |entry| shown(&entry.peer_address))),
+                text(entry.and_then(|entry| entry.connector_address.as_deref()).map_or("none", shown)),
             ];
             (peer.node.0.to_string(), cells)
         });
         table(["Node", "Organisation", "Link", "Release", "Clock", "Address", "Connector"], rows, "There are no nodes.")
     })
+}
+
+fn shown(address: &str) -> &str {
+    if address.is_empty() { "only dials out" } else { address }
 }

@@ -1,0 +1,164 @@
+//! Refuses grants under which no payload could flow. A reader pulls from each writer, the owner is both, and of any two nodes
+//! that exchange something one must be able to dial the other.
+//!
+//! An organisation counts as *hidden* if partners cannot dial one of its nodes, whether or not that has a connector: each node
+//! also needs a link to the replicas of a ledger that the owner orders.
+
+use crate::ledgers::Ledgers;
+use std::collections::BTreeSet;
+use waybill_ledger::roster::Roster;
+use waybill_types::access::{PartnerOperation, PartnerRule, TopicPattern};
+use waybill_types::{NodeEntry, OrgId};
+
+/// Two hidden organisations that a change would have exchange a topic's batches.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "{partner} and {other} cannot exchange {topics}: both have a node without an address that partners can dial, so neither could \
+     pull from the other. One of them needs an address for each of its nodes{}",
+    if *.is_by_wildcard { ". Org:* includes every organisation: name the partners instead, or deny this one first" } else { "" }
+)]
+pub struct NoPath {
+    /// Who would get access.
+    pub partner: OrgId,
+    /// The owner, or another partner: a writer if this one is to read, and a reader if it is to write.
+    pub other: OrgId,
+    /// The topics.
+    pub topics: TopicPattern,
+    /// Whether the rule is for every organisation.
+    pub is_by_wildcard: bool,
+}
+
+/// Whether partners cannot dial one of an organisation's nodes.
+pub fn is_hidden(roster: &Roster, org: &OrgId) -> bool {
+    !roster.nodes_of(org).iter().all(NodeEntry::is_reachable)
+}
+
+/// Checks a change of our organisation's rules for partners. One that only restricts always passes.
+pub fn check(ledgers: &Ledgers, removed: &[PartnerRule], added: &[PartnerRule]) -> Result<(), NoPath> {
+    let (system, now_ms) = (ledgers.system(), ledgers.now_ms());
+    let roster = system.roster();
+    let hidden: BTreeSet<&OrgId> = roster.organisations().filter(|org| is_hidden(roster, org)).collect();
+    let opened = added.iter().filter(|rule| rule.allow).chain(removed.iter().filter(|rule| !rule.allow));
+    let opened: Vec<_> = opened.filter(|rule| rule.partner.as_ref().is_none_or(|org| hidden.contains(org))).collect();
+    if hidden.len() < 2 || opened.is_empty() {
+        return Ok(());
+    }
+    let before = system.partner_rules(&ledgers.org);
+    let after = before.iter().filter(|rule| !removed.contains(rule)).chain(added);
+    let (allowing, denying) =
+        after.filter(|rule| rule.until_ms.is_none_or(|until| now_ms < until)).partition(|rule| rule.allow);
+    let access = Access { owner: &ledgers.org, hidden, allowing, denying };
+    opened.into_iter().find_map(|rule| access.no_path(rule)).map_or(Ok(()), Err)
+}
+
+/// An owner's rules after a change.
+struct Access<'a> {
+    owner: &'a OrgId,
+    hidden: BTreeSet<&'a OrgId>,
+    allowing: Vec<&'a PartnerRule>,
+    denying: Vec<&'a PartnerRule>,
+}
+
+impl Access<'_> {
+    /// Looks only at the partners, topics and operation of the rule that has changed.
+    fn no_path(&self, changed: &PartnerRule) -> Option<NoPath> {
+        let counterpart = match changed.operation {
+            PartnerOperation::Read => PartnerOperation::Write,
+            PartnerOperation::Write => PartnerOperation::Read,
+        };
+        let mut partners = self.granted(changed.operation, &changed.topics).filter(|(org, _)| concerns(changed, org));
+        partners.find_map(|(partner, topics)| {
+            let owner = self.hidden.get(self.owner).map(|owner| (*owner, topics));
+            let mut others = owner.into_iter().chain(self.granted(counterpart, topics));
+            let (other, topics) = others
+                .find(|(other, topics)| *other != partner && !self.is_denied(partner, changed.operation, topics))?;
+            let is_by_wildcard = changed.partner.is_none();
+            Some(NoPath { partner: partner.clone(), other: other.clone(), topics: topics.clone(), is_by_wildcard })
+        })
+    }
+
+    /// The hidden partners that may do this on some of these topics, each with those topics.
+    fn granted<'b>(
+        &'b self,
+        operation: PartnerOperation,
+        within: &'b TopicPattern,
+    ) -> impl Iterator<Item = (&'b OrgId, &'b TopicPattern)> {
+        let rules = self.allowing.iter().filter(move |rule| rule.operation == operation);
+        let overlapping = rules.filter_map(move |rule| Some((*rule, narrower(&rule.topics, within)?)));
+        overlapping.flat_map(move |(rule, topics)| {
+            let partners = self.hidden.iter().filter(move |org| **org != self.owner && concerns(rule, org));
+            partners.filter(move |org| !self.is_denied(org, operation, topics)).map(move |org| (*org, topics))
+        })
+    }
+
+    fn is_denied(&self, org: &OrgId, operation: PartnerOperation, topics: &TopicPattern) -> bool {
+        self.denying.iter().any(|rule| rule.operation == operation && concerns(rule, org) && rule.topics.covers(topics))
+    }
+}
+
+fn concerns(rule: &PartnerRule, org: &OrgId) -> bool {
+    rule.partner.as_ref().is_none_or(|partner| partner == org)
+}
+
+/// The topics that both patterns match. Two patterns are disjoint, or one covers the other.
+fn narrower<'a>(one: &'a TopicPattern, other: &'a TopicPattern) -> Option<&'a TopicPattern> {
+    if one.covers(other) { Some(other) } else { other.covers(one).then_some(one) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `allow globex read orders`, with `*` for every organisation.
+    fn rule(text: &str) -> PartnerRule {
+        let [allow, partner, operation, topics] = text.split(' ').collect::<Vec<_>>()[..] else { panic!("{text}") };
+        let operation = if operation == "read" { PartnerOperation::Read } else { PartnerOperation::Write };
+        let (partner, allow) = (OrgId::new(partner).ok(), allow == "allow");
+        PartnerRule { topics: topics.into(), partner, operation, allow, until_ms: None }
+    }
+
+    /// Who could not exchange what after `changed`, under these rules. Globex and initech are hidden, and acme is not.
+    fn refusal(owner: &str, rules: &[&str], changed: &str) -> Option<String> {
+        let [owner, globex, initech] = [owner, "globex", "initech"].map(|name| OrgId::new(name).unwrap());
+        let (mut rules, changed): (Vec<_>, _) = (rules.iter().copied().map(rule).collect(), rule(changed));
+        rules.extend(changed.allow.then(|| changed.clone()));
+        let (allowing, denying) = rules.iter().partition(|rule| rule.allow);
+        let access = Access { owner: &owner, hidden: BTreeSet::from([&globex, &initech]), allowing, denying };
+        access.no_path(&changed).map(|it| format!("{} {} {}", it.partner, it.other, it.topics))
+    }
+
+    #[test]
+    fn a_hidden_owner_shares_with_nobody_who_is_hidden_too() {
+        let cases: [(&[&str], &str, _); 7] = [
+            (&[], "allow acme read orders", None),
+            (&[], "allow initech read orders", Some("initech globex orders")),
+            (&[], "allow initech write lab-*", Some("initech globex lab-*")),
+            (&[], "allow * read orders", Some("initech globex orders")),
+            (&["deny initech read *"], "allow * read orders", None),
+            (&["deny initech read lab-1"], "allow * read lab-*", Some("initech globex lab-*")),
+            // A denial is removed.
+            (&["allow * read orders"], "deny initech read *", Some("initech globex orders")),
+        ];
+        for (rules, changed, expected) in cases {
+            assert_eq!(refusal("globex", rules, changed).as_deref(), expected, "{rules:?} {changed}");
+        }
+    }
+
+    #[test]
+    fn hidden_partners_of_a_hub_may_all_read_or_all_write_but_not_read_each_other() {
+        let cases: [(&[&str], &str, _); 9] = [
+            (&["allow acme write orders"], "allow * read orders", None),
+            (&[], "allow * write orders", None),
+            (&["allow globex write orders"], "allow globex read orders", None),
+            (&["allow globex write orders"], "allow initech read invoices", None),
+            (&["allow globex write orders"], "allow initech read o*", Some("initech globex orders")),
+            (&["allow globex read *"], "allow initech write lab-*", Some("initech globex lab-*")),
+            (&["allow * write orders"], "allow * read orders", Some("globex initech orders")),
+            (&["allow globex write lab-1", "deny initech read lab-1"], "allow initech read lab-*", None),
+            (&["allow globex write lab-*", "deny globex write lab-1"], "allow initech read lab-1", None),
+        ];
+        for (rules, changed, expected) in cases {
+            assert_eq!(refusal("acme", rules, changed).as_deref(), expected, "{rules:?} {changed}");
+        }
+    }
+}

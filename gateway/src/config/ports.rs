@@ -1,0 +1,35 @@
+//! Which ports a node opens for other nodes, and how it dials them. Both follow from its addresses in the network.
+
+use super::values::{Values, flag};
+use waybill_transport::Route;
+use waybill_types::NodeEntry;
+
+/// How a node meets other nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ports {
+    /// Whether it binds `peer.listener`: unless it has no address.
+    pub peer: bool,
+    /// Whether it binds `connector.listener`: if it has two addresses.
+    pub connector: bool,
+    /// How it dials other organisations.
+    pub route: Route,
+}
+
+impl Ports {
+    /// Unless told otherwise, a node that partners can dial ignores `HTTPS_PROXY`, which may be set for its bucket.
+    pub(super) fn of(node: &NodeEntry, uses_proxy: Option<bool>) -> Self {
+        Ports {
+            peer: !node.peer_address.is_empty(),
+            connector: node.connector_address.as_ref().is_some_and(|address| *address != node.peer_address),
+            route: if uses_proxy.unwrap_or(!node.is_reachable()) { Route::Environment } else { Route::Direct },
+        }
+    }
+}
+
+/// `peer.proxy.enable`, where `auto` is `None`.
+pub(super) fn uses_proxy(values: &mut Values) -> Option<Option<bool>> {
+    values.read("peer.proxy.enable", "auto", |text| match text {
+        "auto" => Ok(None),
+        text => flag(text).map(Some).map_err(|_| "none of auto, true and false".to_owned()),
+    })
+}

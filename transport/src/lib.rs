@@ -1,0 +1,31 @@
+//! Connections between nodes, up to the point where TLS begins.
+//!
+//! # Invariants
+//! - **A proxy's password goes to the proxy only.** No error or log line has it.
+//! - **Unauthenticated connections are few and short.** A [`Port`] holds at most 256 for all its services, each for a
+//!   limited time. When all places are taken the oldest is dropped, so slow clients cannot lock others out.
+//!
+//! # Layout
+//! | module | holds |
+//! |---|---|
+//! | `error` | why there is no connection, and what to do about it |
+//! | `proxy` | `HTTPS_PROXY` and `NO_PROXY`, and the tunnel through a proxy |
+//! | `dial` | a connection to `host:port` |
+//! | `arrival` | an accepted connection, until its handshake is over |
+//! | `port` | one listener for several services |
+//!
+//! # Deliberately absent
+//! Certificates: each service brings its own TLS configuration. TLS to the proxy itself, SOCKS, NTLM and Kerberos.
+#![deny(clippy::unwrap_used, clippy::panic)]
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
+
+mod arrival;
+mod dial;
+mod error;
+mod port;
+mod proxy;
+
+pub use arrival::{Arrival, linger};
+pub use dial::{Route, dial};
+pub use error::DialError;
+pub use port::{Arrivals, Asks, Port};
