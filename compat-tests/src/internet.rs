@@ -70,6 +70,11 @@ pub fn address(organisation: &str) -> String {
     format!("198.18.{}.2", number(organisation))
 }
 
+/// Where the test's own connections to an organisation's machine come from.
+pub fn router(organisation: &str) -> String {
+    format!("198.18.{}.1", number(organisation))
+}
+
 /// A command that runs this program on an organisation's machine.
 pub fn on_machine(organisation: &str, program: &Path) -> Command {
     let mut command = Command::new("nsenter");
@@ -89,7 +94,7 @@ impl Internet {
             fs::write(format!("/proc/sys/net/ipv4/{setting}"), value).expect("a setting of a network of ours");
         }
         for name in ORGANISATIONS {
-            let (router, machine) = (format!("198.18.{}.1", number(name)), address(name));
+            let (router, machine) = (router(name), address(name));
             let cable = [
                 format!("netns add {name}"),
                 format!("link add {name} type veth peer name eth0 netns {name}"),

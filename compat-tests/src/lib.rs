@@ -14,6 +14,7 @@
 //! - [`organisations`] sets up four organisations with operators' commands, and runs each node as its own process.
 //! - [`internet`] gives each of them its own network namespace, and cuts or slows the traffic between them
 //!   ([`detour`]).
+//! - [`firewall`] puts one of these machines behind nftables and squid.
 //! - [`disk`] mounts a small disk, which can be made full or read-only.
 //! - [`command`] runs any command to completion; [`wait`] waits for conditions; [`turn`] limits the busy stories.
 //! - [`kcat`] runs kcat; [`librdkafka`] has shared helpers for librdkafka's Rust client.
@@ -41,6 +42,7 @@ pub mod contracts;
 pub mod detour;
 pub mod disk;
 pub mod events;
+pub mod firewall;
 pub mod fixture;
 pub mod http;
 pub mod internet;

@@ -47,10 +47,24 @@ struct Place {
     is_connector: bool,
     /// A node without a connector uses this one's.
     uses: Option<&'static str>,
+    addresses: Addresses,
     /// For Kafka clients, other nodes, connectors and operators.
     ports: [u16; 4],
     /// Keep other tests off the ports while the node is down.
     _held: Vec<TcpSocket>,
+}
+
+/// Which addresses a node has in the network.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Addresses {
+    /// One for links and one for pulls.
+    Two,
+    /// One for both.
+    One,
+    /// One that only its own organisation dials.
+    Internal,
+    /// It only dials out.
+    None,
 }
 
 impl Default for Organisations {
@@ -135,12 +149,17 @@ impl Organisations {
 
     /// On machines of their own.
     pub fn on(_: &Internet) -> Self {
-        let place = |name| {
-            let host = internet::address(name);
-            let ports = [9092, 9094, 9095, 9096];
-            Place { name, organisation: name, host, is_connector: false, uses: None, ports, _held: Vec::new() }
+        Self::at(ORGANISATIONS.map(|name| on_its_machine(name, name)).into(), true)
+    }
+
+    /// Nodes, each with its organisation and its addresses. The first creates the network alone, and the others
+    /// [join](Self::join) later. With an internet they are on its machines of their names.
+    pub fn with_addresses(nodes: &[(&'static str, &'static str, Addresses)], internet: Option<&Internet>) -> Self {
+        let place = |&(name, organisation, addresses): &(&'static str, &'static str, Addresses)| match internet {
+            Some(_) => Place { addresses, ..on_its_machine(name, organisation) },
+            None => Place { addresses, ..free_ports(&[(name, organisation)], &[]).remove(0) },
         };
-        Self::at(ORGANISATIONS.map(place).into(), true)
+        Self::founded(nodes.iter().map(place).collect(), internet.is_some(), 1)
     }
 
     fn at(places: Vec<Place>, apart: bool) -> Self {
@@ -188,10 +207,14 @@ impl Organisations {
 
     /// A latecomer makes its keys, and comes into the running network. The roots of these organisations approve that.
     pub fn join(&self, name: &'static str, approving: &[&str]) {
-        let at = self.index_of(name);
-        let organisation = self.places[at].organisation;
+        self.join_together(&[name], approving);
+    }
+
+    /// The same for several nodes of one organisation, in one change.
+    pub fn join_together(&self, names: &[&'static str], approving: &[&str]) {
+        let organisation = self.place(names[0]).organisation;
         self.members.lock().expect("no panic under this lock").insert(organisation);
-        self.admit(&self.places[at], at + 1);
+        names.iter().for_each(|name| self.admit(self.place(name), self.number(name)));
         self.tell_network(organisation, approving);
     }
 
@@ -315,10 +338,17 @@ impl Organisations {
         let Place { name, organisation, is_connector, .. } = place;
         let (root, request) = (format!("{organisation}/root"), format!("{name}/request.json"));
         let (id, peers, connector) = (id.to_string(), place.address(1), place.address(2));
-        let mut init =
-            vec!["node", "init", "--org", organisation, "--id", &id, "--keys", keys, "--peer-address", &peers];
-        if place.trades() && (*is_connector || self.connector_of(place).is_none()) {
-            init.extend(["--connector-address", &connector]);
+        let internal = format!("internal:{peers}");
+        let mut init = vec!["node", "init", "--org", organisation, "--id", &id, "--keys", keys];
+        let has_connector = place.trades() && (*is_connector || self.connector_of(place).is_none());
+        match place.addresses {
+            Addresses::Two if has_connector => {
+                init.extend(["--peer-address", &peers, "--connector-address", &connector])
+            }
+            Addresses::Two => init.extend(["--peer-address", &peers]),
+            Addresses::One => init.extend(["--address", &peers]),
+            Addresses::Internal => init.extend(["--address", &internal]),
+            Addresses::None => {}
         }
         init.extend(["-o", &request]);
         self.waybill(&init);
@@ -484,6 +514,11 @@ pub fn three_at_acme() -> Vec<(&'static str, &'static str)> {
     [&ORGANISATIONS.map(|name| (name, name))[..], &ACME_NODES.map(|name| (name, "acme"))[1..]].concat()
 }
 
+fn on_its_machine(name: &'static str, organisation: &'static str) -> Place {
+    let (host, ports, addresses) = (internet::address(name), [9092, 9094, 9095, 9096], Addresses::Two);
+    Place { name, organisation, host, is_connector: false, uses: None, addresses, ports, _held: Vec::new() }
+}
+
 /// The ports go into the genesis, so the processes cannot choose their own.
 fn free_ports(nodes: &[(&'static str, &'static str)], connectors: &[&str]) -> Vec<Place> {
     let place = |&(name, organisation): &(&'static str, &'static str)| {
@@ -494,6 +529,7 @@ fn free_ports(nodes: &[(&'static str, &'static str)], connectors: &[&str]) -> Ve
             host: "127.0.0.1".into(),
             is_connector: connectors.contains(&name),
             uses: None,
+            addresses: Addresses::Two,
             ports: held.each_ref().map(|socket| socket.local_addr().expect("bound").port()),
             _held: held.into(),
         }

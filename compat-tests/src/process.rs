@@ -86,6 +86,24 @@ pub fn is_running(pid: u32) -> bool {
     fs::read_to_string(format!("/proc/{pid}/status")).is_ok_and(|status| !status.contains("State:\tZ"))
 }
 
+/// The TCP ports on which a process listens, in ascending order.
+pub fn listening_ports(pid: u32) -> Vec<u16> {
+    const LISTEN: &str = "0A";
+    let files = fs::read_dir(format!("/proc/{pid}/fd")).expect("a running process");
+    let open: Vec<_> = files.filter_map(|file| fs::read_link(file.ok()?.path()).ok()).collect();
+    let table = fs::read_to_string(format!("/proc/{pid}/net/tcp")).expect("a running process");
+    let port = |line: &str| {
+        let [_, local, _, state, _, _, _, _, _, inode, ..] = line.split_whitespace().collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        (state == LISTEN && open.contains(&format!("socket:[{inode}]").into())).then_some(())?;
+        u16::from_str_radix(local.rsplit_once(':')?.1, 16).ok()
+    };
+    let mut ports: Vec<u16> = table.lines().filter_map(port).collect();
+    ports.sort_unstable();
+    ports
+}
+
 /// Resident memory of a process, in bytes.
 pub fn resident_bytes(pid: u32) -> u64 {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("a running process");

@@ -215,7 +215,22 @@ pub fn allow_describing_the_cluster(broker: &str, principal: &str) {
 const ACL_TOPIC: u8 = 2;
 const ACL_CLUSTER: u8 = 4;
 
-fn set_acl(broker: &str, principal: &str, (kind, name): (u8, &str), operation: u8, allowed: bool) {
+/// Why a broker refuses to let a principal read a topic. The test fails if it does not.
+pub fn refusal_of_read_acl(broker: &str, principal: &str, topic: &str) -> String {
+    try_set_acl(broker, principal, (ACL_TOPIC, topic), 3, true).expect_err("a refusal").1
+}
+
+fn set_acl(broker: &str, principal: &str, resource: (u8, &str), operation: u8, allowed: bool) {
+    try_set_acl(broker, principal, resource, operation, allowed).expect("no error");
+}
+
+fn try_set_acl(
+    broker: &str,
+    principal: &str,
+    (kind, name): (u8, &str),
+    operation: u8,
+    allowed: bool,
+) -> Result<(), (i16, String)> {
     let mut body = 1_i32.to_be_bytes().to_vec();
     body.push(kind);
     put_string(&mut body, name);
@@ -226,7 +241,11 @@ fn set_acl(broker: &str, principal: &str, (kind, name): (u8, &str), operation: u
     let response = Wire::ask(broker, &request(if allowed { api::CREATE_ACLS } else { api::DELETE_ACLS }, 1, 1, &body));
     let mut fields = Fields(&response);
     fields.take(4 + 4); // correlation id, throttle time
-    assert_eq!((fields.i32(), fields.i16()), (1, 0), "one result, no error");
+    assert_eq!(fields.i32(), 1, "one result");
+    match fields.i16() {
+        0 => Ok(()),
+        code => Err((code, fields.string())),
+    }
 }
 
 /// Gives a user a SCRAM-SHA-256 password under a new salt, or with `None` deletes the user.

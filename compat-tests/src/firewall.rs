@@ -1,0 +1,111 @@
+//! A company's firewall in an [`Internet`]: nftables lets nothing in, and nothing out but to Debian's squid, which wants a password.
+
+use std::fs::{self, File};
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+use tempfile::TempDir;
+
+use crate::internet::{self, Internet};
+use crate::wait::{LIMIT, eventually};
+use crate::{command, process};
+
+/// The proxy's password, as it stands in a URL.
+pub const PASSWORD: &str = "p%40ss%2Fw0rd%2042";
+/// Its user, with `openssl passwd -apr1 -salt waybill 'p@ss/w0rd 42'`.
+const USERS: &str = "waybill:$apr1$waybill$6RVPvm30yK2MUqwxiX2YA1\n";
+const PROXY_PORT: u16 = 3128;
+const NFT: &str = "/usr/sbin/nft";
+const SQUID: &str = "/usr/sbin/squid";
+
+/// From now on `machine` accepts no connection from other machines, and reaches only the proxy on `proxy_machine`. The test
+/// itself stands for the company's own clients and operators, and still gets in.
+pub fn enclose(_: &Internet, machine: &str, proxy_machine: &str) {
+    command::require(&[NFT, "--version"], "nftables");
+    let (test, proxy) = (internet::router(machine), internet::address(proxy_machine));
+    let rules = format!(
+        "table inet firewall {{
+            chain inbound {{
+                type filter hook input priority 0; policy drop;
+                iif lo accept
+                ct state established accept
+                ip saddr {test} accept
+            }}
+            chain outbound {{
+                type filter hook output priority 0; policy drop;
+                oif lo accept
+                ct state established accept
+                ip daddr {proxy} tcp dport {PROXY_PORT} accept
+            }}
+        }}\n"
+    );
+    let mut nft = internet::on_machine(machine, Path::new(NFT));
+    command::run(nft.args(["-f", "-"]), rules.as_bytes(), LIMIT).expect_success("nft");
+}
+
+/// A running proxy. Killed when dropped; its log is shown if the test fails.
+#[derive(Debug)]
+pub struct Squid {
+    child: Child,
+    address: String,
+    directory: TempDir,
+}
+
+impl Squid {
+    /// Starts it on a machine. It allows CONNECT to these ports only; Debian's own configuration has 443 there.
+    pub fn start(_: &Internet, machine: &str, ports: &[u16]) -> Self {
+        command::require(&[SQUID, "-v"], "squid");
+        let directory = TempDir::new().expect("a temporary directory");
+        let (dir, address) = (directory.path().display(), format!("{}:{PROXY_PORT}", internet::address(machine)));
+        let ports: Vec<String> = ports.iter().map(u16::to_string).collect();
+        let config = format!(
+            "http_port {address}
+            auth_param basic program /usr/lib/squid/basic_ncsa_auth {dir}/users
+            acl users proxy_auth REQUIRED
+            acl SSL_ports port {}
+            http_access deny !users
+            http_access allow CONNECT SSL_ports
+            http_access deny all
+            visible_hostname proxy
+            cache deny all
+            pinger_enable off
+            pid_filename none
+            netdb_filename none
+            access_log none
+            cache_log /dev/null
+            max_filedescriptors 1024\n",
+            ports.join(" ")
+        );
+        for (name, content) in [("users", USERS), ("squid.conf", &config)] {
+            fs::write(directory.path().join(name), content).expect("a file of ours");
+        }
+        // A squid that is killed leaves its shared memory behind. This mount ends with the story.
+        command::run(Command::new("mount").args(["-t", "tmpfs", "tmpfs", "/dev/shm"]), b"", LIMIT)
+            .expect_success("mount");
+        // As root it would change to a user that the story's namespace does not have.
+        let mut squid = internet::on_machine(machine, Path::new("unshare"));
+        squid.args(["--map-user=1000", "--map-group=1000", SQUID, "-N", "-d", "1", "-f", &format!("{dir}/squid.conf")]);
+        let log = File::create(directory.path().join("log.txt")).expect("a log file");
+        let child = squid.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().expect("squid starts");
+        let squid = Squid { child, address, directory };
+        eventually("squid listens", LIMIT, || TcpStream::connect(&squid.address).ok());
+        squid
+    }
+
+    /// What `HTTPS_PROXY` is set to.
+    pub fn url(&self) -> String {
+        format!("http://waybill:{PASSWORD}@{}", self.address)
+    }
+
+    /// Suspends it: its connections stay open and acknowledge, but nothing passes.
+    pub fn hang(&self) {
+        process::hold(&self.child);
+    }
+}
+
+impl Drop for Squid {
+    fn drop(&mut self) {
+        process::clean_up(&mut self.child, &self.directory.path().join("log.txt"));
+    }
+}
