@@ -69,6 +69,7 @@ pub fn split_address(text: &str) -> Result<(&str, u16), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use waybill_types::{NodeId, OrgId, PublicKey};
 
     #[test]
     fn an_address_is_a_host_and_a_port_and_nothing_that_a_terminal_obeys() {
@@ -83,12 +84,6 @@ mod tests {
             assert!(split_address(bad).is_err(), "{bad:?}");
         }
     }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use waybill_types::{NodeId, OrgId, PublicKey};
 
     fn check(addresses: &[(&str, Option<&str>)]) -> Result<(), String> {
         let node = |(id, (peer, connector)): (u32, &(&str, Option<&str>))| NodeEntry {

@@ -174,6 +174,7 @@ mod tests {
     use std::io;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio_rustls::{TlsConnector, client};
+    use waybill_ledger::identity::tls_provider;
 
     const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -192,11 +193,18 @@ mod tests {
             port.start(&tasks);
             let made = rcgen::generate_simple_self_signed(["node".to_owned()]).unwrap();
             let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).unwrap();
-            let server =
-                ServerConfig::builder().with_no_client_auth().with_single_cert(vec![made.cert.der().clone()], key);
+            let server = ServerConfig::builder_with_provider(tls_provider())
+                .with_safe_default_protocol_versions()
+                .unwrap()
+                .with_no_client_auth()
+                .with_single_cert(vec![made.cert.der().clone()], key);
             let mut roots = RootCertStore::empty();
             roots.add(made.cert.der().clone()).unwrap();
-            let client = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+            let client = ClientConfig::builder_with_provider(tls_provider())
+                .with_safe_default_protocol_versions()
+                .unwrap()
+                .with_root_certificates(roots)
+                .with_no_client_auth();
             World { port, address, tasks, server: Arc::new(server.unwrap()), client }
         }
 
