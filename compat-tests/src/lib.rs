@@ -12,6 +12,7 @@
 //! - [`release`] builds earlier releases of it.
 //! - [`network`] runs `waybill dev` on a data directory: start, stop, kill, start again.
 //! - [`organisations`] sets up four organisations with operators' commands, and runs each node as its own process.
+//! - [`companies`] sets nodes up with `waybill init`, `invite` and `join`.
 //! - [`internet`] gives each of them its own network namespace, and cuts or slows the traffic between them
 //!   ([`detour`]).
 //! - [`firewall`] puts one of these machines behind nftables and squid.
@@ -38,6 +39,7 @@ pub mod browser;
 pub mod client;
 pub mod clock;
 pub mod command;
+pub mod companies;
 pub mod contracts;
 pub mod detour;
 pub mod disk;

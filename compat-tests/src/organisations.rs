@@ -538,7 +538,7 @@ fn free_ports(nodes: &[(&'static str, &'static str)], connectors: &[&str]) -> Ve
 }
 
 /// A socket that is bound and does not listen. Linux then gives its port only to those who ask for it by number.
-fn hold_port() -> TcpSocket {
+pub(crate) fn hold_port() -> TcpSocket {
     let socket = TcpSocket::new_v4().expect("a socket");
     socket.set_reuseaddr(true).expect("a socket");
     socket.bind((Ipv4Addr::LOCALHOST, 0).into()).expect("a free port");

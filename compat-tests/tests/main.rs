@@ -6,5 +6,6 @@ mod builds;
 mod checker;
 mod clients;
 mod failures;
+mod invitations;
 mod matrix;
 mod suites;

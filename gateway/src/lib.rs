@@ -3,6 +3,7 @@
 //! | module | holds |
 //! |---|---|
 //! | [`config`], [`node`] | `waybill node` and `waybill connector`: one process of an organisation from its configuration file |
+//! | [`setup`], [`joining`] | a node's directory, as `waybill init` and `waybill join` make it; both sides of an invitation |
 //! | [`dev`] | `waybill dev`: a network of four organisations in one process |
 //! | [`credentials`] | keys and certificates: an organisation's offline root, its nodes' keys, and reloading them |
 //! | [`logging`] | the log |
@@ -12,5 +13,7 @@
 pub mod config;
 pub mod credentials;
 pub mod dev;
+pub mod joining;
 pub mod logging;
 pub mod node;
+pub mod setup;

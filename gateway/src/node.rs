@@ -98,7 +98,7 @@ impl Node {
         doors: Vec<BoundListener>,
         metrics: PrometheusHandle,
     ) -> Result<Self, NodeError> {
-        let Prepared { identity, genesis, roster, directory, tls, ports, warnings, .. } = prepared;
+        let Prepared { identity, genesis, agreement, roster, directory, tls, ports, warnings, .. } = prepared;
         for warning in warnings {
             tracing::warn!("{warning}");
         }
@@ -124,11 +124,12 @@ impl Node {
         })
         .await?;
         let (file, consensus) = (config.genesis.clone(), broker.ledgers.consensus.clone());
-        let certificates = Arc::new(Certificates::new(file, consensus, identity, directory, tls));
+        let certificates = Arc::new(Certificates::new(file, consensus, identity.clone(), directory, tls));
         let serving = broker.tasks();
         // Serve health checks before the node has joined. `/readyz` reports that it has not.
         let hosts = config.web_hosts.iter().cloned().chain([config.http_listener.host.to_ascii_lowercase()]).collect();
         http::serve(broker.clone(), metrics, http_listener, hosts, &serving);
+        crate::joining::start(config, &agreement, (broker.clone(), identity), &serving);
         serving.restarting("certificates", certificates.clone(), Certificates::watch);
         Ok(Node { broker, doors, certificates, serving })
     }

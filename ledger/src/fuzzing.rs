@@ -6,12 +6,14 @@
 //! | [`global`] | commands and snapshots of the global ledger |
 //! | [`head`] | a snapshot of a partition's certified state |
 //! | [`cut`] | a ledger's cut |
+//! | [`joining`] | codes, the talk between guest and inviter, proposals |
 //! | [`text`] | receipts and genesis files |
 
 mod cut;
 mod execute;
 mod global;
 mod head;
+mod joining;
 mod text;
 
 use crate::archive::Archive;
@@ -21,8 +23,16 @@ use std::sync::LazyLock;
 use waybill_types::fuzzing::Target;
 
 /// All of them.
-pub const TARGETS: [Target; 7] =
-    [execute::EXECUTE, global::COMMANDS, global::SNAPSHOT, text::RECEIPT, text::GENESIS, head::HEAD, cut::CUT];
+pub const TARGETS: [Target; 8] = [
+    execute::EXECUTE,
+    global::COMMANDS,
+    global::SNAPSHOT,
+    text::RECEIPT,
+    text::GENESIS,
+    head::HEAD,
+    cut::CUT,
+    joining::JOINING,
+];
 
 /// Allows for the database's own caches: we only measure what an input makes it hold.
 const DATABASE_MEMORY_BYTES: (usize, usize) = (64 << 20, 4 << 10);

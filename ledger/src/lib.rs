@@ -32,6 +32,8 @@
 //! | [`journal`] | append-only CRC'd segments with group commit |
 //! | [`genesis`] | the network's initial members, and the digest that identifies it |
 //! | [`roster`] | the network's current members, and who must sign a change |
+//! | [`proposal`] | changes of the network that wait for signatures |
+//! | [`invitation`] | codes, words, and the talk between guest and inviter |
 //! | [`keyring`] | every key that an organisation's root has certified |
 //! | [`address`] | `host:port` |
 //! | [`calendar`] | ledger time as ISO 8601 |
@@ -85,12 +87,14 @@ pub mod fuzzing;
 pub mod genesis;
 pub mod global;
 pub mod identity;
+pub mod invitation;
 pub mod journal;
 pub mod keyring;
 pub mod keys;
 pub mod organisation;
 pub mod partition;
 pub mod placement;
+pub mod proposal;
 pub mod receipt;
 pub mod roster;
 pub mod scrutiny;

@@ -90,6 +90,8 @@ pub enum Service {
     Standing = 30,
     /// The caller wants to pull from a node that it cannot dial, and asks it for a connection.
     DialBack = 31,
+    /// A change of the network that waits for signatures.
+    NetworkChange = 35,
 }
 
 impl Service {
@@ -118,6 +120,7 @@ impl Service {
             | Service::Standing
             | Service::DialBack
             | Service::Reclaim
+            | Service::NetworkChange
             | Service::OnlyCopies => false,
         }
     }
@@ -146,6 +149,7 @@ impl Service {
             | Service::DialBack
             | Service::Reclaim
             | Service::Proposals
+            | Service::NetworkChange
             | Service::Holdings
             | Service::OnlyCopies => Protocol::Second,
         }

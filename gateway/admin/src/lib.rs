@@ -5,11 +5,13 @@
 //! | [`http`] | the HTTP port: health, metrics, receipts, audits, and orders from this machine |
 //! | [`web`] | the web page, read-only on the HTTP port and with a sign-in on `web.listener` |
 //! | [`orders`] | the operator's orders that both of these take |
+//! | [`status`] | who is connected, and what waits for whom |
 //! | [`telemetry`] | the metrics of the process |
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 
 pub mod http;
 pub mod orders;
+pub mod status;
 pub mod telemetry;
 pub mod web;

@@ -15,6 +15,7 @@
 //! | [`names`] | which topic a name means |
 //! | [`policy`] | topics' settings, ordering and placement |
 //! | [`registry`] | which ledger a change of topics or access goes to |
+//! | [`joining`] | invitations, and changes of the network that wait for signatures |
 //! | [`holds`] | holds on partners: an owner pauses their pulls or writes |
 //! | [`delivery`] | permission checks, evidence and claims |
 //! | [`contracts`] | topics' own contracts, and the batches that they hold |
@@ -39,6 +40,7 @@ pub mod delivery;
 pub mod health;
 pub mod holds;
 pub mod introduction;
+pub mod joining;
 pub mod ledgers;
 pub mod listener;
 pub mod log_limiter;

@@ -1,6 +1,6 @@
-//! `waybill access`: offers, requests and approvals between organisations.
+//! `waybill access`: grants, offers, requests and approvals between organisations.
 
-use super::client::{Preferred, get_text, post};
+use super::client::{Preferred, get_text, post_json};
 use super::{NodeArguments, Reason, runtime, say};
 use clap::Subcommand;
 use waybill_admin::http::AccessChange;
@@ -22,6 +22,32 @@ pub(super) struct AccessArguments {
 /// Topics are named like `acme.orders`. `acme.lab-*` means all of acme's topics with that prefix.
 #[derive(Debug, Subcommand)]
 enum AccessCommand {
+    /// Let a partner read topics, or write to them.
+    Grant {
+        /// The partner.
+        partner: String,
+        /// Topics of this organisation: `orders`, or `lab-*`. They need not exist yet.
+        topics: String,
+        /// Grant write access instead of read access.
+        #[arg(long)]
+        write: bool,
+        /// When access expires: 2027-01-31, or 2027-01-31T12:00Z.
+        #[arg(long, value_name = "TIME")]
+        until: Option<String>,
+    },
+    /// End a partner's access. It keeps what it has received.
+    Revoke {
+        /// The partner.
+        partner: String,
+        /// Topics of this organisation: `orders`, or `lab-*`.
+        topics: String,
+        /// End only read access.
+        #[arg(long, conflicts_with = "write")]
+        read: bool,
+        /// End only write access.
+        #[arg(long)]
+        write: bool,
+    },
     /// Offer topics to partners, who can then ask for access.
     Offer {
         /// Topics of this organisation: `orders`, or `lab-*`.
@@ -103,8 +129,7 @@ pub(super) fn run(arguments: AccessArguments) -> Result<(), Reason> {
         let answer = runtime.block_on(get_text(&address, &path))?.map_err(|(_, reason)| reason)?;
         return say(format_args!("{answer}"));
     };
-    let change = serde_json::to_string(&change(command)?).map_err(|error| error.to_string())?;
-    say(format_args!("{}", runtime.block_on(post(&address, PATH, change))?.trim_end()))
+    say(format_args!("{}", runtime.block_on(post_json(&address, PATH, &change(command)?))?.trim_end()))
 }
 
 fn change(command: AccessCommand) -> Result<AccessChange, Reason> {
@@ -113,6 +138,10 @@ fn change(command: AccessCommand) -> Result<AccessChange, Reason> {
         None => Err(format!("{topics}: name the owner too, as in acme.{topics}")),
     };
     Ok(match command {
+        AccessCommand::Grant { partner, topics, write, until } => AccessChange::Grant { partner, topics, write, until },
+        AccessCommand::Revoke { partner, topics, read, write } => {
+            AccessChange::Revoke { partner, topics, read: !write, write: !read }
+        }
         AccessCommand::Offer { topics, description } => AccessChange::Offer { topics, description },
         AccessCommand::Withdraw { topics } => AccessChange::Withdraw { topics },
         AccessCommand::Ask { topics, write, purpose } => {

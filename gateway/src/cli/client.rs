@@ -1,15 +1,24 @@
 //! The HTTP client with which commands talk to a node.
 
+use super::output::word;
 use super::{NodeArguments, Reason};
 use bytes::Bytes;
 use hyper::http::uri::PathAndQuery;
 use reqwest::header::HOST;
 use reqwest::{Client, Method, Response, StatusCode, redirect};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::error::Error;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::Path;
 use std::time::Duration;
+use waybill_gateway::config::NodeConfig;
 use waybill_gateway::dev::{Endpoint, Endpoints};
+use waybill_gateway::setup::NodeDir;
 
+pub(super) const DEV_DATA_DIR: &str = "./waybill-data";
+/// Where the Debian package has its node.
+const SYSTEM_DIR: &str = "/etc/waybill";
 /// Until the response's headers have come. Its body may take any time.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Stands for the node in URLs. `--node` is a socket address, which a URL would read differently: without a port, as port 80.
@@ -30,14 +39,67 @@ impl NodeArguments {
         if let Some(node) = &self.node {
             return Ok(node.clone());
         }
+        if self.found_dir()?.is_some() {
+            return Ok(self.configured()?.1);
+        }
         let endpoints = Endpoints::load(&self.data_dir).map_err(|error| {
-            format!("no running network found: start `waybill dev`, or name a node with --node ({error})")
+            format!("no running network found: name a node with --dir or --node, or start `waybill dev` ({error})")
         })?;
         let fits = |endpoint: &&Endpoint| endpoint.trades == (preferred == Preferred::Trader);
         let all = endpoints.organisations;
         let chosen = all.iter().find(fits).or(all.first());
         chosen.map(|endpoint| endpoint.http.to_string()).ok_or_else(|| "no organisation is running".into())
     }
+
+    /// The configuration of the node, and the address to ask, for commands that need its files.
+    pub(super) fn configured(&self) -> Result<(NodeConfig, String), Reason> {
+        let config = find_dir(self.dir.as_deref())?.ok_or("name the node's directory with --dir")?.load();
+        let config = config.map_err(|error| error.to_string())?;
+        let mut address = config.process.http_listener.clone();
+        if address.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()) {
+            address.host = Ipv4Addr::LOCALHOST.to_string();
+        }
+        Ok((config, self.node.clone().unwrap_or_else(|| address.to_string())))
+    }
+
+    /// The directory of the node that is asked. `None` for one that is named by its address, or is of `waybill dev`.
+    pub(super) fn found_dir(&self) -> Result<Option<NodeDir>, Reason> {
+        let means_dev = || self.data_dir != Path::new(DEV_DATA_DIR) || Endpoints::load(&self.data_dir).is_ok();
+        if self.dir.is_none() && (self.node.is_some() || means_dev()) {
+            Ok(None)
+        } else {
+            find_dir(self.dir.as_deref())
+        }
+    }
+}
+
+/// The directory that is named, or else the current one, the only one that this user has set up, or the system's.
+pub(super) fn find_dir(named: Option<&Path>) -> Result<Option<NodeDir>, Reason> {
+    if let Some(dir) = named.map(NodeDir::new).or_else(|| Some(NodeDir::new(".")).filter(NodeDir::is_finished)) {
+        return Ok(Some(dir));
+    }
+    match &NodeDir::known()[..] {
+        [] => Ok(Some(NodeDir::new(SYSTEM_DIR)).filter(NodeDir::is_finished)),
+        [only] => Ok(Some(only.clone())),
+        several => {
+            let flags: Vec<_> = several.iter().map(|dir| format!("\n  --dir {}", word(dir.path()))).collect();
+            Err(format!("this machine has several nodes: name one with{}", flags.concat()))
+        }
+    }
+}
+
+/// Sends a GET, and reads the answer as JSON.
+pub(super) async fn get_json<T: DeserializeOwned>(address: &str, path: &str) -> Result<T, Reason> {
+    let answer = get_text(address, path).await?.map_err(|(status, reason)| match status {
+        StatusCode::NOT_FOUND => format!("{address} is no Waybill node of release 0.3 or later"),
+        _ => reason,
+    })?;
+    serde_json::from_str(&answer).map_err(|error| format!("the answer of {address} cannot be read: {error}"))
+}
+
+/// Sends an order as JSON, and returns the response body.
+pub(super) async fn post_json(address: &str, path: &str, order: &impl Serialize) -> Result<String, Reason> {
+    post(address, path, serde_json::to_string(order).map_err(|error| error.to_string())?).await
 }
 
 /// Sends a GET and passes each piece of the body to `take`. For an error status, returns the whole body instead.

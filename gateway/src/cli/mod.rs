@@ -9,6 +9,7 @@ macro_rules! println {
 
 mod access;
 mod alerts;
+mod approve;
 mod client;
 mod contract;
 mod delivery;
@@ -16,11 +17,14 @@ mod dev;
 mod evidence;
 mod fork;
 mod hold;
+mod init;
+mod invite;
 mod network;
 mod node;
 mod output;
 mod payload;
 mod receipt;
+mod status;
 mod take_over;
 
 use clap::{Parser, Subcommand};
@@ -45,6 +49,22 @@ struct Cli {
 enum Command {
     /// Run a network of four organisations in one process, to try Waybill.
     Dev(DevArguments),
+    /// Found a network: make your organisation's root, and its first node.
+    Init(init::InitArguments),
+    /// Print a code with which another organisation, or a further node of yours, joins.
+    Invite(invite::Arguments),
+    /// Join a network with the code of an invitation.
+    Join(init::JoinArguments),
+    /// Show who is connected, what waits for whom, and what to do about it.
+    Status(status::Arguments),
+    /// Agree to a change of the network that waits for your organisation, or decline it.
+    Approve(approve::ApproveArguments),
+    /// Make an organisation part of the core, a member, or a voting member.
+    Role(approve::RoleArguments),
+    /// Remove an organisation from the network, or one of your nodes.
+    Remove(approve::RemoveArguments),
+    /// Give this node another address, or its first.
+    Address(approve::AddressArguments),
     /// Run an organisation's node, or create its keys.
     #[command(args_conflicts_with_subcommands = true)]
     Node {
@@ -58,10 +78,10 @@ enum Command {
     /// Manage an organisation's offline root key, which admits its nodes and signs for it in networks.
     #[command(subcommand)]
     Org(OrgCommand),
-    /// Create, join or leave a network of organisations.
+    /// Create, join or leave a network by passing files round, for roots that stay offline.
     #[command(subcommand)]
     Network(NetworkCommand),
-    /// List, offer, request, approve and decline access to topics.
+    /// Grant and revoke access to topics; list, offer, request, approve and decline it.
     Access(access::AccessArguments),
     /// List failed checks and unusual behaviour; mark an alert as expected.
     Alerts(alerts::AlertsArguments),
@@ -323,11 +343,14 @@ struct DevArguments {
 /// Which running node to ask.
 #[derive(Debug, clap::Args)]
 struct NodeArguments {
-    /// A node's HTTP address, host:port. The default is a node of the `waybill dev` network in the data directory.
+    /// The node's directory, with its node.toml. Not needed in that directory, or if you have set up only one on this machine.
+    #[arg(long, value_name = "DIR", global = true)]
+    dir: Option<PathBuf>,
+    /// A node's HTTP address, host:port. The default is that of the node's directory, or of a running `waybill dev`.
     #[arg(long, value_name = "HOST:PORT", global = true)]
     node: Option<String>,
     /// The data directory of `waybill dev`.
-    #[arg(long, default_value = "./waybill-data", global = true)]
+    #[arg(long, default_value = client::DEV_DATA_DIR, global = true)]
     data_dir: PathBuf,
 }
 
@@ -407,6 +430,14 @@ pub fn run() -> ExitCode {
         Command::Network(NetworkCommand::Sync { genesis, force, node }) => network::sync(&genesis, force, &node),
         Command::Network(NetworkCommand::Rules(arguments)) => network::rules(&arguments),
         Command::Network(NetworkCommand::TakeOver(arguments)) => take_over::run(&arguments),
+        Command::Init(arguments) => init::init(arguments),
+        Command::Invite(arguments) => invite::run(arguments),
+        Command::Join(arguments) => init::join(arguments),
+        Command::Status(arguments) => status::run(&arguments),
+        Command::Approve(arguments) => approve::approve(arguments),
+        Command::Role(arguments) => approve::role(arguments),
+        Command::Remove(arguments) => approve::remove(arguments),
+        Command::Address(arguments) => approve::address(arguments),
         Command::Access(arguments) => access::run(arguments),
         Command::Alerts(arguments) => alerts::run(arguments),
         Command::Hold(arguments) => hold::run(arguments),

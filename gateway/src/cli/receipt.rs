@@ -1,6 +1,6 @@
 //! `waybill receipt`.
 
-use super::client::{Preferred, get};
+use super::client::{Preferred, find_dir, get};
 use super::output::Stdout;
 use super::{NodeArguments, Reason, runtime, say, unwritten};
 use hyper::StatusCode;
@@ -64,9 +64,12 @@ pub(super) struct ExportArguments {
 pub(super) struct VerifyArguments {
     /// The receipt.
     file: PathBuf,
-    /// The network's genesis file. It is the only thing trusted, so use your own copy.
+    /// The network's genesis file. It is the only thing trusted, so use your own copy. By default, that of your node.
     #[arg(long, value_name = "FILE")]
-    genesis: PathBuf,
+    genesis: Option<PathBuf>,
+    /// Your node's directory, if this machine has several.
+    #[arg(long, value_name = "DIR", conflicts_with = "genesis")]
+    dir: Option<PathBuf>,
     /// Print one JSON object, for programs.
     #[arg(long)]
     json: bool,
@@ -82,7 +85,7 @@ pub(super) fn run(command: &ReceiptCommand) -> Result<(), Reason> {
     let unreadable = |error| format!("{name}: {error}");
     let mut file = BufReader::new(File::open(&arguments.file).map_err(unreadable)?);
     let remedy = if is_converted(file.fill_buf().map_err(unreadable)?) { CONVERTED } else { "" };
-    let (genesis, changes) = Genesis::load_with_changes(&arguments.genesis).map_err(|error| error.to_string())?;
+    let (genesis, changes) = Genesis::load_with_changes(&arguments.genesis()?).map_err(|error| error.to_string())?;
     let mut out = BufWriter::new(Stdout);
     let print = match (arguments.json, explains) {
         (true, _) => print_json,
@@ -95,6 +98,16 @@ pub(super) fn run(command: &ReceiptCommand) -> Result<(), Reason> {
     };
     let verdict = out.flush().and(verdict).map_err(unwritten)?;
     verdict.map_err(|error| format!("{name} proves nothing: {error}{remedy}"))
+}
+
+impl VerifyArguments {
+    fn genesis(&self) -> Result<PathBuf, Reason> {
+        let Some(named) = &self.genesis else {
+            let dir = find_dir(self.dir.as_deref())?.ok_or("name the network's genesis file with --genesis")?;
+            return Ok(dir.load().map_err(|error| error.to_string())?.process.genesis);
+        };
+        Ok(named.clone())
+    }
 }
 
 /// Whether a file begins like a receipt with other line ends or in another encoding. The format allows neither.

@@ -2,7 +2,7 @@
 
 use super::checks::Listening;
 use super::ports::{self, Ports};
-use super::values::{Mistakes, Origins, Values, address, both, duration_or_never, number};
+use super::values::{Mistakes, Origins, Values, address, both, duration_or_never, flag, number};
 use super::{WEEK_MS, payload};
 use crate::credentials::NodeKeys;
 use std::io::ErrorKind;
@@ -25,8 +25,12 @@ const ADD_NODE: &str =
 pub struct ProcessConfig {
     /// The genesis file.
     pub genesis: PathBuf,
+    /// Whether the node adds the network's changes to that file.
+    pub follows_genesis: bool,
     /// The directory of the node's keys.
-    pub(super) keys: PathBuf,
+    pub keys: PathBuf,
+    /// Where the organisation's root is while it is not offline.
+    pub root: Option<PathBuf>,
     /// The data directory.
     pub data_dir: PathBuf,
     /// Where other nodes dial in.
@@ -63,6 +67,8 @@ pub struct Prepared {
     pub identity: Identity,
     /// The network's genesis, signed by all its organisations.
     pub genesis: Genesis,
+    /// The same with its signatures.
+    pub agreement: Agreement,
     /// Its organisations and nodes, as far as the file says.
     pub roster: Roster,
     /// The identities and addresses of other nodes.
@@ -83,6 +89,8 @@ impl ProcessConfig {
         let dir = file.parent().unwrap_or(Path::new("")).to_owned();
         let path = |text: &str| Ok::<_, String>(dir.join(text));
         let genesis = values.read("genesis", "genesis.json", path);
+        let follows_genesis = values.read("follow.genesis", "false", flag);
+        let root = values.read("root.dir", "", |text| Ok((!text.is_empty()).then(|| dir.join(text))));
         let keys = values.read("keys", "keys", path);
         let data_dir = values.read("data.dir", "data", path);
         let peer_listener = values.read("peer.listener", "0.0.0.0:9094", address);
@@ -99,7 +107,9 @@ impl ProcessConfig {
         let load_policy = values.read("load.policy", "cost", str::parse);
         Some(ProcessConfig {
             genesis: genesis?,
+            follows_genesis: follows_genesis?,
             keys: keys?,
+            root: root?,
             data_dir: data_dir?,
             peer_listener: peer_listener?,
             connector_listener: connector_listener?,
@@ -175,7 +185,7 @@ impl ProcessConfig {
         let has_connector = node.connector_address.is_some();
         let ports = Ports::of(node, self.uses_proxy);
         let warnings = self.warnings(has_connector, ports);
-        Ok(Prepared { identity, tls: None, has_connector, ports, directory, genesis, roster, warnings })
+        Ok(Prepared { identity, tls: None, has_connector, ports, directory, genesis, agreement, roster, warnings })
     }
 
     /// What all organisations have signed.

@@ -65,6 +65,9 @@ pub enum CredentialsError {
         /// The reason.
         reason: String,
     },
+    /// A change that a root does not sign in passing.
+    #[error("{0}")]
+    Unsigned(&'static str),
     /// The organisation's public file is invalid.
     #[error(transparent)]
     Part(#[from] GenesisError),
@@ -204,11 +207,8 @@ impl NodeKeys {
     pub fn make(dir: &Path, org: OrgId, node: NodeId) -> Result<Self, CredentialsError> {
         let (path, tls_path) = (dir.join("signing.pk8"), dir.join(Self::TLS_KEY));
         if path.exists() {
-            if Self::owner(dir)? != (org, node) {
-                return Err(CredentialsError::Exists(dir.to_owned()));
-            }
-            let (signing, tls) = (SigningKey::load(&path)?, load_key_pair(&tls_path)?);
-            return Ok(NodeKeys { dir: dir.to_owned(), signing, tls: TlsKey(tls.der_bytes().to_vec()) });
+            let is_same = Self::owner(dir)? == (org, node);
+            return Self::find(dir)?.filter(|_| is_same).ok_or_else(|| CredentialsError::Exists(dir.to_owned()));
         }
         fs::create_dir_all(dir).map_err(file_error(dir))?;
         let (signing, tls) = (SigningKey::make()?, make_tls_key(&tls_path)?);
@@ -219,6 +219,21 @@ impl NodeKeys {
         Ok(NodeKeys { dir: dir.to_owned(), signing, tls })
     }
 
+    /// Loads the keys in a directory, if it has any.
+    pub fn find(dir: &Path) -> Result<Option<Self>, CredentialsError> {
+        let path = dir.join("signing.pk8");
+        if !path.exists() {
+            return Ok(None);
+        }
+        let (signing, tls) = (SigningKey::load(&path)?, load_key_pair(&dir.join(Self::TLS_KEY))?);
+        Ok(Some(NodeKeys { dir: dir.to_owned(), signing, tls: TlsKey(tls.der_bytes().to_vec()) }))
+    }
+
+    /// Signs with the key for votes. Every preimage starts with its own domain tag.
+    pub fn sign(&self, preimage: &[u8]) -> Signature {
+        self.signing.sign(preimage)
+    }
+
     /// Generates a new TLS key. The existing certificate becomes useless.
     pub fn renew_tls_key(&mut self) -> Result<(), CredentialsError> {
         self.tls = make_tls_key(&self.dir.join(Self::TLS_KEY))?;
@@ -227,7 +242,12 @@ impl NodeKeys {
 
     /// Whether a directory has certified keys that no start has bound to a journal yet.
     pub fn are_unused(dir: &Path) -> bool {
-        dir.join(Self::CERTIFICATE).exists() && !dir.join("journal").exists()
+        dir.join(Self::CERTIFICATE).exists() && !Self::have_run(dir)
+    }
+
+    /// Whether a start has bound the keys in a directory to a journal.
+    pub fn have_run(dir: &Path) -> bool {
+        dir.join("journal").exists()
     }
 
     /// The organisation and node whose keys are in a directory.

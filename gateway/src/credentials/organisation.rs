@@ -7,9 +7,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use waybill_ledger::files::{self, Readers};
 use waybill_ledger::genesis::{load_part, save_part};
+use waybill_ledger::proposal::Admission;
+use waybill_ledger::roster::Roster;
 use waybill_ledger::text_file;
+use waybill_node::joining::Approval;
 use waybill_types::digest::Hasher;
-use waybill_types::network::{NodeEntry, OrgEntry, OrganisationNodes};
+use waybill_types::network::{NetworkChange, NodeEntry, OrgEntry, OrganisationNodes};
 use waybill_types::{Codec, NodeId, OrgId, PublicKey, Signature, hex};
 
 /// A node's request to be admitted by its organisation's root, signed with the node's own key.
@@ -41,8 +44,22 @@ impl Request {
         peer_address: String,
         connector_address: Option<String>,
     ) -> Self {
-        let node = NodeEntry { id, org, key: keys.public_key(), peer_address, connector_address };
+        Self::of(keys, NodeEntry { id, org, key: keys.public_key(), peer_address, connector_address })
+    }
+
+    /// A request for the node with these keys and this entry.
+    pub fn of(keys: &NodeKeys, node: NodeEntry) -> Self {
         Request { node, tls_key: keys.tls.0.clone().into() }
+    }
+
+    /// The node.
+    pub fn node(&self) -> &NodeEntry {
+        &self.node
+    }
+
+    /// The key to certify.
+    pub fn tls_key(&self) -> &Bytes {
+        &self.tls_key
     }
 
     /// Writes it for the root.
@@ -166,6 +183,64 @@ impl Root {
         self.part.nodes.sort_by_key(|node| node.id);
         self.save()?;
         Ok(certificate)
+    }
+
+    /// Issues a node's certificate, and leaves the public description as it is.
+    pub fn certify(&self, Request { node, tls_key }: &Request) -> Result<Vec<u8>, CredentialsError> {
+        self.authority.certify((&self.part.org.id, node.id), &node.key, &TlsKey(tls_key.to_vec()))
+    }
+
+    /// Makes the public description name these nodes, as the network does.
+    pub fn adopt(&mut self, part: OrganisationNodes) -> Result<(), CredentialsError> {
+        self.part.nodes = part.nodes;
+        self.save()
+    }
+
+    /// Adds the root's signature to a change.
+    pub fn consent(&self, roster: &Roster, change: &mut NetworkChange) {
+        let (org, signature) = (&self.part.org.id, self.sign(&roster.to_sign(change).0));
+        change.consents.retain(|(signer, _)| signer != org);
+        change.consents.push((org.clone(), signature));
+        change.consents.sort_by(|left, right| left.0.cmp(&right.0));
+    }
+
+    /// Signs a proposed change, and certifies the node of ours that it admits.
+    pub fn approve(
+        &mut self,
+        roster: &Roster,
+        change: &NetworkChange,
+        admission: Option<&Admission>,
+    ) -> Result<Approval, CredentialsError> {
+        let (ours, is_about_us) = (&self.part.org, change.part.org.id == self.part.org.id);
+        if roster.part(&ours.id).is_none_or(|known| known.org != *ours) {
+            return Err(CredentialsError::Unsigned("the network knows another root for this organisation"));
+        }
+        if is_about_us && change.part.org != *ours {
+            return Err(CredentialsError::Unsigned(
+                "the change replaces this root: that takes `waybill network sign --hand-over`",
+            ));
+        }
+        let certificate = admission.filter(|_| is_about_us).map(|admission| {
+            let is_new = |node: &&NodeEntry| node.id == admission.node && roster.owner(node.id).is_none();
+            let node = change.part.nodes.iter().find(is_new).cloned();
+            let node = node.ok_or(CredentialsError::Unsigned("the node to certify is not new in the change"))?;
+            let certificate = Bytes::from(self.certify(&Request { node, tls_key: admission.tls_key.clone() })?);
+            let signature = self.sign(&admission.signed(&certificate).0);
+            Ok::<_, CredentialsError>((certificate, signature))
+        });
+        let approval =
+            Approval { consent: self.sign(&roster.to_sign(change).0), certificate: certificate.transpose()? };
+        self.follow(roster, change).map(|()| approval)
+    }
+
+    /// Keeps the public description in step with a change of our nodes, so that `waybill network join` does not undo it later.
+    pub fn follow(
+        &mut self,
+        roster: &Roster,
+        NetworkChange { part, .. }: &NetworkChange,
+    ) -> Result<(), CredentialsError> {
+        let has_other_nodes = !part.nodes.is_empty() && part.nodes != roster.nodes_of(&part.org.id);
+        if part.org == self.part.org && has_other_nodes { self.adopt(part.clone()) } else { Ok(()) }
     }
 
     /// Removes a node from the public description.

@@ -7,7 +7,9 @@
 //! ...                          -'
 //! ```
 
-use super::{ChangeJson, Genesis, GenesisError, GenesisJson, NodeJson, OrgJson, load, org_id, read, render, write};
+use super::{
+    ChangeJson, Genesis, GenesisError, GenesisJson, NodeJson, OrgJson, load, org_id, parse, read, render, write,
+};
 use crate::placement::{BFT_FACTOR_MIN, REPLICATION_FACTORS, shared_factor_max, spread};
 use crate::roster::{ChangeError, Roster};
 use rustls::pki_types::CertificateDer;
@@ -142,7 +144,16 @@ impl Agreement {
 
     /// Reads a genesis file with its signatures and changes. A signature of the genesis that does not verify counts as missing.
     pub fn load(path: &Path) -> Result<Self, GenesisError> {
-        let (genesis, signatures, changes) = load(path)?;
+        Self::parse_named(&read(path)?, &path.display().to_string())
+    }
+
+    /// Like [`load`](Self::load), from the file's text.
+    pub fn parse(text: &str) -> Result<Self, GenesisError> {
+        Self::parse_named(text, "the text")
+    }
+
+    fn parse_named(text: &str, path: &str) -> Result<Self, GenesisError> {
+        let (genesis, signatures, changes) = parse(text, path)?;
         let consented = genesis.consented();
         let valid = |org: &OrgEntry| {
             let signature = signature(signatures.get(org.id.as_str())?)?;
@@ -151,7 +162,7 @@ impl Agreement {
         let consents = genesis.organisations.iter().filter_map(valid).collect();
         let mut agreement = Agreement { consents, ..Agreement::new(genesis) };
         for change in changes {
-            let shape = |reason: String| GenesisError::Shape { path: path.display().to_string(), reason };
+            let shape = |reason: String| GenesisError::Shape { path: path.into(), reason };
             agreement.propose(change.into_change().map_err(shape)?)?;
         }
         Ok(agreement)
@@ -159,10 +170,24 @@ impl Agreement {
 
     /// Writes the genesis with its signatures and changes.
     pub fn save(&self, path: &Path) -> Result<(), GenesisError> {
+        write(path, &self.json())
+    }
+
+    /// The text that [`save`](Self::save) writes.
+    pub fn to_json(&self) -> String {
+        render(&self.json())
+    }
+
+    /// The genesis with its signatures, and without changes.
+    pub fn unchanged(&self) -> Self {
+        Agreement { consents: self.consents.clone(), ..Agreement::new(self.genesis.clone()) }
+    }
+
+    fn json(&self) -> GenesisJson {
         let signatures =
             self.consents.iter().map(|(org, signature)| (org.to_string(), hex::encode(&signature.0))).collect();
         let changes = self.changes.iter().chain(&self.proposed).map(ChangeJson::from).collect();
-        write(path, &GenesisJson { signatures, changes, ..GenesisJson::from(&self.genesis) })
+        GenesisJson { signatures, changes, ..GenesisJson::from(&self.genesis) }
     }
 
     /// The network's organisations and nodes after the approved changes.

@@ -107,6 +107,12 @@ pub(crate) fn root(name: &str) -> PublicKey {
     PublicKey(root_pair(name).public_key().as_ref().try_into().unwrap())
 }
 
+/// Signs with the root key that goes by this name.
+#[cfg(test)]
+pub(crate) fn sign_as_root(name: &str, preimage: &[u8]) -> Signature {
+    Signature(root_pair(name).sign(preimage).as_ref().try_into().unwrap())
+}
+
 fn root_pair(name: &str) -> Ed25519KeyPair {
     let mut seed = [0; 32];
     seed[..name.len()].copy_from_slice(name.as_bytes());

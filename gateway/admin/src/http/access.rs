@@ -4,7 +4,7 @@
 use super::call::Call;
 use super::query::{is_json, pairs, time};
 use super::reply::{JSON, Refused, Reply, TEXT, json, text, typed};
-use crate::orders::{AccessChange, AccessError, change_access, verb};
+use crate::orders::{AccessChange, AccessError, change_access, describe, verb};
 use serde::Serialize;
 use std::fmt::Write;
 use std::sync::Arc;
@@ -41,6 +41,8 @@ struct Request {
 #[derive(Serialize)]
 struct Listed {
     organisation: String,
+    /// This organisation's rules for partners, in words.
+    rules: Vec<String>,
     offers: Vec<Offer>,
     /// Unapproved requests from and to this organisation.
     requests: Vec<Request>,
@@ -113,6 +115,7 @@ fn listed(ledgers: &Ledgers) -> Listed {
     });
     Listed {
         organisation: ledgers.org.to_string(),
+        rules: Vec::new(),
         offers: offers.collect(),
         requests: requests.collect(),
         names: names.collect(),
@@ -124,6 +127,7 @@ fn listed(ledgers: &Ledgers) -> Listed {
 pub(super) async fn tell(call: Call) -> Reply {
     let mut listed = listed(call.ledgers());
     if call.is_local() {
+        listed.rules = call.ledgers().system().partner_rules(&call.ledgers().org).iter().map(describe).collect();
         listed.pending = pending(call.ledgers()).await;
     } else {
         // Local names are private to the organisation.
@@ -133,7 +137,7 @@ pub(super) async fn tell(call: Call) -> Reply {
 }
 
 fn table(listed: &Listed) -> String {
-    let Listed { organisation, offers, requests, names, pending } = listed;
+    let Listed { organisation, rules, offers, requests, names, pending } = listed;
     let mut out = String::new();
     if offers.is_empty() {
         out += "nobody offers topics\n";
@@ -158,6 +162,9 @@ fn table(listed: &Listed) -> String {
             Some(reason) => writeln!(out, " (declined: {})", plain(reason)),
             None => writeln!(out),
         };
+    }
+    if !rules.is_empty() {
+        let _ = writeln!(out, "\nRULES FOR PARTNERS\n{}", rules.join("\n"));
     }
     if !names.is_empty() {
         let _ = writeln!(out, "\n{:<32} STANDS FOR", "NAME");

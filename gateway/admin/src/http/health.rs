@@ -1,7 +1,8 @@
-//! `/livez` and `/readyz`.
+//! `/livez`, `/readyz` and `/v1/status`.
 
 use super::call::Call;
-use super::reply::{Refused, Reply, text};
+use super::reply::{Refused, Reply, json, text};
+use crate::status::Status;
 use axum::http::StatusCode;
 
 pub(super) async fn live(_: Call) -> Reply {
@@ -12,4 +13,10 @@ pub(super) async fn ready(call: Call) -> Reply {
     let health = call.port.broker.health.check();
     let report = health.to_string();
     if health.is_ready() { text(report) } else { Err(Refused(StatusCode::SERVICE_UNAVAILABLE, report)) }
+}
+
+pub(super) async fn status(call: Call) -> Reply {
+    let status = Status::of(&call.port.broker);
+    // Whom the organisation has invited, and what it is about to share, is private to it.
+    json(&if call.is_local() { status } else { Status { invitations: Vec::new(), grants: Vec::new(), ..status } })
 }

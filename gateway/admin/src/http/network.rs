@@ -3,19 +3,15 @@
 
 use super::call::Call;
 use super::reply::{JSON, Refused, Reply, text, typed};
-use std::time::Duration;
-use tokio::time::Instant;
 use waybill_broker::broker::Broker;
 use waybill_ledger::genesis::{is_same_change, parse_changes, render_changes};
+use waybill_node::joining;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::reconcile::only_copies::{self, Dismissal};
-use waybill_node::registry;
 use waybill_tasks::spawn_blocking;
-use waybill_types::transaction::SystemChange;
-use waybill_types::{NetworkChange, NodeId, Outcome, Rejection};
+use waybill_types::{NetworkChange, NodeId};
 
 const BODY_BYTES_MAX: usize = 16 << 20;
-const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Every change so far, with its signatures.
 pub(super) async fn tell(call: Call) -> Reply {
@@ -49,29 +45,14 @@ pub(super) async fn take(mut call: Call) -> Reply {
 
 async fn apply(broker: &Broker, change: NetworkChange, is_forced: bool) -> Result<(), String> {
     let ledgers = &broker.ledgers;
-    let before = ledgers.system().roster().clone();
-    before.check_under(ledgers.system().rules(), &change).map_err(|error| error.to_string())?;
+    ledgers.system().roster().check_under(ledgers.system().rules(), &change).map_err(|error| error.to_string())?;
     if !is_forced {
         check_nothing_is_lost(broker, &change).await?;
     }
-    let deadline = Instant::now() + TIMEOUT;
-    let unavailable = || "the system ledger did not take it in time: try again".to_owned();
-    match registry::order(ledgers, SystemChange::ChangeNetwork(change), deadline)
-        .await
-        .map_err(|failure| failure.into_parts().1)?
-    {
-        Outcome::Recorded => {
-            let in_force = || (ledgers.system().roster().revision() > before.revision()).then_some(());
-            ledgers.wait_for(deadline, in_force).await.map_err(|_| unavailable())
-        }
-        Outcome::Rejected(Rejection::StaleVersion) => {
-            Err("the network has changed at the same time: sync again".into())
-        }
-        _ => Err("too few replicas of the system ledger would be left: let others join first".into()),
-    }
+    joining::order(ledgers, change).await.map_err(|error| error.to_string())
 }
 
-async fn check_nothing_is_lost(broker: &Broker, change: &NetworkChange) -> Result<(), String> {
+pub(super) async fn check_nothing_is_lost(broker: &Broker, change: &NetworkChange) -> Result<(), String> {
     let Dismissal { leaving, silent, count } =
         only_copies::count(&broker.ledgers.consensus, broker.reconciler.as_deref(), &change.part).await;
     if count.batches == 0 {

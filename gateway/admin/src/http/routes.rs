@@ -6,6 +6,8 @@ use super::{
     Deciding, Expecting, GivingUp, HoldOrder, Installing, Planned, access, alerts, audit, contracts, delivery,
     detector, erasures, events, health, losses, metrics, network, partner_holds, receipts, rules, takeovers,
 };
+use super::{InvitationOrder, ProposalOrder, invitations, proposals};
+use crate::status::Status;
 use axum::http::Method;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
@@ -16,7 +18,7 @@ use waybill_tasks::BoxFuture;
 const ORDER_BYTES_MAX: usize = 512 << 10;
 
 /// The body of a 404.
-pub(super) const HINT: &str = "try /livez, /readyz, /metrics, /events, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/forks/TOPIC/PARTITION, /v1/permissions, /v1/access, /v1/alerts, /v1/delivery/TOPIC, /v1/detector, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/losses, /v1/partner-holds, /v1/network, /v1/rules, /v1/takeovers";
+pub(super) const HINT: &str = "try /livez, /readyz, /metrics, /events, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/forks/TOPIC/PARTITION, /v1/permissions, /v1/access, /v1/alerts, /v1/delivery/TOPIC, /v1/detector, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/losses, /v1/partner-holds, /v1/network, /v1/proposals, /v1/rules, /v1/status, /v1/takeovers";
 
 /// One method at one path.
 pub struct Route {
@@ -63,6 +65,11 @@ pub fn routes() -> Vec<Route> {
         get("/v1/detector", detector::tell),
         get("/v1/rules", rules::tell),
         post("/v1/rules", rules::leave_out),
+        get(Status::PATH, health::status),
+        get(InvitationOrder::PATH, invitations::tell),
+        order(InvitationOrder::PATH, invitations::order),
+        get(ProposalOrder::PATH, proposals::tell),
+        order(ProposalOrder::PATH, proposals::order),
         get("/v1/network", network::tell),
         // The organisations' roots have signed these changes, so anyone may submit them.
         Route { trusts_loopback: false, ..post("/v1/network", network::take) },

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use waybill_broker::access::rules::{check_partner, replaced};
 use waybill_ledger::organisation::{Answer, BindName, Command, NameChange, NameTarget, PartnerTopic};
-use waybill_ledger::receipt::parse_utc;
+use waybill_ledger::receipt::{parse_utc, utc};
 use waybill_node::ledgers::Ledgers;
 use waybill_node::names::{Naming, events_topic};
 use waybill_node::policy::INTERNAL;
@@ -26,6 +26,28 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum AccessChange {
+    /// Allow a partner to use topics, whether or not it has asked.
+    Grant {
+        /// The partner.
+        partner: String,
+        /// Our topics. They need not exist yet.
+        topics: String,
+        /// Whether write access is meant, instead of read access.
+        write: bool,
+        /// When access expires, if ever: 2027-01-31, optionally with a time.
+        until: Option<String>,
+    },
+    /// Remove what a grant or an approval has allowed.
+    Revoke {
+        /// The partner.
+        partner: String,
+        /// As they were granted.
+        topics: String,
+        /// Whether read access ends.
+        read: bool,
+        /// Whether write access ends.
+        write: bool,
+    },
     /// Offer topics to partners.
     Offer {
         /// Our topics to offer.
@@ -107,6 +129,14 @@ struct Proposal {
 pub(crate) async fn change_access(names: &Naming, change: AccessChange) -> Result<String, AccessError> {
     let ledgers = &names.ledgers;
     let proposal = match change {
+        AccessChange::Grant { partner, topics, write, until } => {
+            grant(ledgers, organisation(partner)?, own(ledgers, &topics), operation(write), until)?
+        }
+        AccessChange::Revoke { partner, topics, read, write } => {
+            let operations = [read.then_some(PartnerOperation::Read), write.then_some(PartnerOperation::Write)];
+            let operations: Vec<_> = operations.into_iter().flatten().collect();
+            revoke(ledgers, &organisation(partner)?, &own(ledgers, &topics), &operations)?
+        }
         AccessChange::Offer { topics, description } => offer(ledgers, topics, description)?,
         AccessChange::Withdraw { topics } => withdraw(ledgers, own(ledgers, &topics)),
         AccessChange::Ask { owner, topics, write, purpose } => {
@@ -191,6 +221,20 @@ fn approve(
     if !is_asked {
         return Err(AccessError::NothingToApprove { partner, verb: verb(operation), topics });
     }
+    grant(ledgers, partner, topics, operation, until)
+}
+
+fn grant(
+    ledgers: &Ledgers,
+    partner: OrgId,
+    topics: TopicPattern,
+    operation: PartnerOperation,
+    until: Option<String>,
+) -> Result<Proposal, AccessError> {
+    if !ledgers.trades {
+        return Err(AccessError::OnlyWitness(ledgers.org.clone()));
+    }
+    let system = ledgers.system();
     let until_ms = until.map(|text| parse_utc(&text).ok_or(AccessError::InvalidTime(text))).transpose()?;
     if until_ms.is_some_and(|until| until <= ledgers.now_ms()) {
         return Err(AccessError::TimePassed);
@@ -203,13 +247,55 @@ fn approve(
             && (other.partner.is_none() || other.partner == rule.partner)
             && (other.topics.covers(&rule.topics) || rule.topics.covers(&other.topics))
     });
-    let done = match denied {
-        true => format!("{partner} is allowed it, but another rule still denies it: see `kafka-acls --list`"),
-        false => format!("{partner} has access; `kafka-acls --list` shows it, and `--remove` ends it"),
+    let may = format!("{partner} may {} {}.{}", verb(operation), ledgers.org, rule.topics);
+    let exists = system.topics().any(|topic| topic.owner == ledgers.org && rule.topics.matches(&topic.name));
+    let done = match (denied, exists) {
+        (true, _) => format!("{partner} is allowed it, but another rule still denies it: see `waybill access`"),
+        (false, true) => may,
+        (false, false) => format!("{may}, once there is such a topic"),
     };
     let added = vec![rule];
     let change = SystemChange::AlterAccess(AlterAccess { removed: replaced(ledgers, &added), added });
     Ok(Proposal { change, done, rejected: AccessError::RuleRejected })
+}
+
+fn revoke(
+    ledgers: &Ledgers,
+    partner: &OrgId,
+    topics: &TopicPattern,
+    operations: &[PartnerOperation],
+) -> Result<Proposal, AccessError> {
+    let allows = |rule: &PartnerRule| {
+        let is_for_it = rule.partner.as_ref().is_none_or(|named| named == partner);
+        let overlaps = rule.topics.covers(topics) || topics.covers(&rule.topics);
+        let has_ended = rule.until_ms.is_some_and(|until_ms| until_ms <= ledgers.now_ms());
+        rule.allow && is_for_it && overlaps && operations.contains(&rule.operation) && !has_ended
+    };
+    let rules = ledgers.system().partner_rules(&ledgers.org).into_iter().filter(allows);
+    // `revoke globex 'lab-*'` ends the grant of lab-results too.
+    let (removed, wider): (Vec<_>, Vec<_>) =
+        rules.partition(|rule| rule.partner.is_some() && topics.covers(&rule.topics));
+    if let Some(rule) = wider.first() {
+        // Removing the narrow rule would look like a revocation, and be none.
+        return Err(AccessError::WiderRule { partner: partner.clone(), rule: describe(rule) });
+    }
+    if removed.is_empty() {
+        return Err(AccessError::NothingToRevoke { partner: partner.clone(), topics: topics.clone() });
+    }
+    let verbs = operations.iter().filter(|it| removed.iter().any(|rule| rule.operation == **it)).map(|it| verb(*it));
+    let verbs = verbs.collect::<Vec<_>>().join(" or ");
+    Ok(Proposal {
+        done: format!("{partner} may no longer {verbs} {}.{topics}; it keeps what it has received", ledgers.org),
+        rejected: AccessError::RuleRejected,
+        change: SystemChange::AlterAccess(AlterAccess { removed, added: Vec::new() }),
+    })
+}
+
+/// A rule in words, such as `globex may read lab-*`.
+pub(crate) fn describe(rule: &PartnerRule) -> String {
+    let partner = rule.partner.as_ref().map_or("every partner", OrgId::as_str);
+    let until = rule.until_ms.map(|until_ms| format!(" until {}", utc(until_ms))).unwrap_or_default();
+    format!("{partner} {} {} {}{until}", if rule.allow { "may" } else { "must not" }, verb(rule.operation), rule.topics)
 }
 
 fn decline(partner: OrgId, topics: TopicPattern, operation: PartnerOperation, reason: String) -> Proposal {

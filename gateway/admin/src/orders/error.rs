@@ -12,7 +12,7 @@ pub(crate) enum AccessError {
     InvalidOrganisation(String, DecodeError),
     #[error("{0} is not a time: write it like 2027-01-31")]
     InvalidTime(String),
-    #[error("that time has passed: the request stays open")]
+    #[error("that time has passed: nothing was changed")]
     TimePassed,
     #[error("the network does not yet follow the rules that this needs: see `waybill network rules`")]
     RulesTooOld,
@@ -29,16 +29,21 @@ pub(crate) enum AccessError {
     AsksItself(OrgId),
     #[error("{0} offers no such topics: `waybill access` lists what is offered")]
     NoSuchOffer(OrgId),
-    #[error("{partner} has not asked to {verb} {topics}: use `kafka-acls` to grant access without a request")]
+    #[error("{partner} has not asked to {verb} {topics}: `waybill access grant` needs no request")]
     NothingToApprove { partner: OrgId, verb: &'static str, topics: TopicPattern },
     #[error("{partner} has not asked to {verb} {topics}")]
     NothingToDecline { partner: OrgId, verb: &'static str, topics: TopicPattern },
+    #[error("{partner} has no such access to {topics}: `waybill access` lists what is granted")]
+    NothingToRevoke { partner: OrgId, topics: TopicPattern },
+    #[error(
+        "nothing was changed, since {partner} would still have access by a wider rule: {rule}. Revoke that one, or pause {partner} \
+         with `waybill hold`"
+    )]
+    WiderRule { partner: OrgId, rule: String },
     /// `kafka-acls` would be refused this rule too.
     #[error("{}", .0.reason.as_deref().unwrap_or_default())]
     InvalidRule(Failure),
-    #[error(
-        "the system ledger refused it, probably because there are too many rules for partners: remove some with `kafka-acls`"
-    )]
+    #[error("the system ledger refused it, because that is no topic name, or there are too many rules for partners")]
     RuleRejected,
     #[error("{} has our consent to order {} alone already", .0.owner, .0.name)]
     ConsentGiven(PartnerTopic),

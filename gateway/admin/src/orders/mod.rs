@@ -6,5 +6,5 @@ mod access;
 mod error;
 
 pub use access::AccessChange;
-pub(crate) use access::{change_access, verb};
+pub(crate) use access::{change_access, describe, verb};
 pub(crate) use error::AccessError;

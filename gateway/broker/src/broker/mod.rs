@@ -32,6 +32,7 @@ use waybill_node::delivery::dial_back;
 use waybill_node::delivery::evidence::EvidenceLedgers;
 use waybill_node::delivery::permissions::OwnLedgers;
 use waybill_node::health::Monitor;
+use waybill_node::joining::{Invitations, Proposals};
 use waybill_node::ledgers::Ledgers;
 use waybill_node::names::Naming;
 use waybill_node::payloads::{Embedded, Payloads, Separate};
@@ -117,6 +118,10 @@ pub struct Broker {
     pub quotas: Quotas,
     /// Ids for idempotent producers.
     pub producer_ids: ProducerIds,
+    /// The codes that this node has issued.
+    pub invitations: Invitations,
+    /// Changes of the network that wait for signatures.
+    pub proposals: Arc<Proposals>,
     /// Failed checks and unusual behaviour.
     pub alerts: Alerts,
     /// The event log.
@@ -169,6 +174,7 @@ impl Broker {
         let (tasks, settings) = (consensus.tasks().group(), Arc::new(settings));
         let trades = has_connector || settings.connector.is_some();
         let ledgers = Ledgers { org: identity.org.clone(), node: identity.node, trades, consensus: consensus.clone() };
+        let proposals = Proposals::open(ledgers.clone(), identity.clone(), &dir);
         let naming = Naming::new(ledgers.clone(), settings.plain_names.clone());
         let detection = Detection::new(&dir, settings.detector, naming.clone());
         let checker = Checker::new(consensus.clone());
@@ -222,6 +228,8 @@ impl Broker {
             quotas: Quotas::new(ledgers.clone()),
             producer_ids: ProducerIds::new(ledgers.clone()),
             alerts: Alerts::new(ledgers.clone()),
+            invitations: Invitations::open(&dir),
+            proposals,
             health,
             reconciler,
             lag: Lag::default(),

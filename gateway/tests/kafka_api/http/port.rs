@@ -144,7 +144,7 @@ fn access_is_offered_asked_and_approved(acme: SocketAddr, globex: SocketAddr, no
 
     order(notary, offer.clone(), 409, "notary has no connector: it only witnesses, and owns no topics");
     order(acme, offer, 200, "acme.lab-* is offered");
-    let unasked = "globex has not asked to write lab-*: use `kafka-acls` to grant access without a request";
+    let unasked = "globex has not asked to write lab-*: `waybill access grant` needs no request";
     order(acme, approve("2200-01-01"), 409, unasked);
     shows(globex, "blood counts");
     order(globex, request("other"), 409, "acme offers no such topics: `waybill access` lists what is offered");
@@ -152,13 +152,33 @@ fn access_is_offered_asked_and_approved(acme: SocketAddr, globex: SocketAddr, no
     shows(acme, "study 17");
     order(acme, decline, 409, "globex has not asked to read lab-*");
     order(acme, approve("soon"), 409, "soon is not a time: write it like 2027-01-31");
-    order(acme, approve("2001-01-01"), 409, "that time has passed: the request stays open");
-    order(acme, approve("2200-01-01"), 200, "globex has access; `kafka-acls --list` shows it, and `--remove` ends it");
+    order(acme, approve("2001-01-01"), 409, "that time has passed: nothing was changed");
+    order(acme, approve("2200-01-01"), 200, "globex may write acme.lab-*, once there is such a topic");
+    access_is_granted_and_revoked(acme);
     order(acme, withdraw.clone(), 200, "acme.lab-* is offered no longer; who has access keeps it");
     order(acme, withdraw, 409, "lab-* is not offered");
     order(acme, name("acme", "ours"), 409, "none is a topic of acme's own, and has a name");
     order(acme, name("globex", "ours"), 409, "globex shares no topic none with acme");
     order(acme, json!({ "free": { "name": "ours" } }), 409, "ours is not bound to a partner's topic");
+}
+
+/// Globex may write `lab-*` before, and nothing afterwards.
+fn access_is_granted_and_revoked(acme: SocketAddr) {
+    let order = |change: Value, status, part: &str| {
+        let response = ask(acme, "POST /v1/access", &change.to_string());
+        assert!(response.status == status && response.body.contains(part), "{change}: {response:?}");
+    };
+    let grant = |partner, topics| json!({ "grant": { "partner": partner, "topics": topics, "write": false } });
+    let revoke =
+        |topics, write| json!({ "revoke": { "partner": "globex", "topics": topics, "read": true, "write": write } });
+    order(grant("initech", "lab-1"), 409, "there is no organisation initech in the network");
+    order(grant("globex", "no name"), 409, "that is no topic name");
+    order(grant("globex", "lab-1"), 200, "globex may read acme.lab-1, once there is such a topic");
+    assert!(ask(acme, "GET /v1/access", "").body.contains("globex may read lab-1\nglobex may write lab-* until 2200"));
+    order(revoke("lab-1", true), 409, "would still have access by a wider rule: globex may write lab-*");
+    order(revoke("lab-2", false), 409, "globex has no such access to lab-2");
+    order(revoke("lab-*", true), 200, "globex may no longer read or write acme.lab-*");
+    assert!(!ask(acme, "GET /v1/access", "").body.contains("globex may"));
 }
 
 fn a_port_takes_64_connections(port: SocketAddr) {

@@ -6,6 +6,7 @@ mod backlogs;
 mod batches;
 mod deliveries;
 mod holds;
+mod joining;
 mod network;
 mod overview;
 mod receipt;

@@ -1,6 +1,6 @@
 //! Organisations and their nodes.
 
-use super::{Page, Unavailable, Visit};
+use super::{Page, Unavailable, Visit, joining};
 use crate::web::lists::{paged, table};
 use crate::web::request::link;
 use crate::web::widgets::{Tone, badge, count, date, facts, section, text};
@@ -18,6 +18,8 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Unavailable> {
             ("Founded", date(genesis.created_ms)),
             ("Rules in force", text(visit.system.rules())),
         ]))
+        (joining::pending(visit, false))
+        (joining::invited(visit))
         (section("Organisations", organisations(visit, &visit.viewer.topics())))
         (section("Nodes", nodes(visit)))
     };

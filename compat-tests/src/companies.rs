@@ -1,0 +1,208 @@
+//! Nodes that are set up the easy way, with `waybill init`, `invite` and `join`. Each has a directory that stands for its machine.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use serde_json::Value;
+use tempfile::TempDir;
+use tokio::net::TcpSocket;
+
+use crate::command::{self, Finished};
+use crate::organisations::hold_port;
+use crate::wait::{LIMIT, eventually};
+use crate::{binary, http, process};
+
+/// A machine with at most one node, in its directory `node`. Commands find that node without flags.
+#[derive(Debug)]
+pub struct Machine {
+    node: Option<Running>,
+    home: TempDir,
+    /// For other nodes, Kafka clients and operators.
+    ports: [TcpSocket; 3],
+}
+
+/// A command that goes on in the background. Killed when dropped; its output is shown if the test fails.
+#[derive(Debug)]
+pub struct Running {
+    child: Child,
+    log: PathBuf,
+}
+
+impl Default for Machine {
+    fn default() -> Self {
+        Machine { node: None, home: TempDir::new().expect("a directory"), ports: [(); 3].map(|()| hold_port()) }
+    }
+}
+
+impl Machine {
+    /// One whose node has founded a network, and runs.
+    pub fn founder(name: &str) -> Self {
+        let mut machine = Machine::default();
+        machine.says(&format!("init {name} {}", machine.flags(true)));
+        machine.start();
+        machine
+    }
+
+    /// One whose node has joined with a code that needs no approval, and runs.
+    pub fn guest(code: &str, has_address: bool) -> Self {
+        let mut machine = Machine::default();
+        machine.says(&format!("join {code} {}", machine.flags(has_address)));
+        machine.start();
+        machine
+    }
+
+    /// What `init` and `join` need to make the node here.
+    pub fn flags(&self, has_address: bool) -> String {
+        let address = if has_address { format!(" --address {}", self.address()) } else { String::new() };
+        format!("--dir node --kafka-port {} --http-port {}{address}", self.port(1), self.port(2))
+    }
+
+    /// A file on the machine.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.home.path().join(name)
+    }
+
+    /// Where other nodes connect.
+    pub fn address(&self) -> String {
+        format!("127.0.0.1:{}", self.port(0))
+    }
+
+    /// Where Kafka clients connect.
+    pub fn kafka(&self) -> String {
+        format!("127.0.0.1:{}", self.port(1))
+    }
+
+    /// The HTTP port.
+    pub fn http(&self) -> String {
+        format!("127.0.0.1:{}", self.port(2))
+    }
+
+    fn port(&self, index: usize) -> u16 {
+        self.ports[index].local_addr().expect("bound").port()
+    }
+
+    /// `waybill` with these words, which are split at white space.
+    pub fn command(&self, words: &str) -> Command {
+        let mut command = binary::command(&words.split_whitespace().collect::<Vec<_>>());
+        at_home(&mut command, self.home.path());
+        command
+    }
+
+    /// Runs a command to its end.
+    pub fn run(&self, words: &str) -> Finished {
+        command::run(&mut self.command(words), b"", LIMIT)
+    }
+
+    /// What a command prints on both streams. It must succeed.
+    #[track_caller]
+    pub fn says(&self, words: &str) -> String {
+        let finished = self.run(words).expect_success(words);
+        finished.text() + &finished.stderr
+    }
+
+    /// Runs a command that must fail with this reason.
+    #[track_caller]
+    pub fn refuses(&self, words: &str, reason: &str) {
+        let finished = self.run(words);
+        assert!(!finished.status.success() && finished.stderr.contains(reason), "{words}: {reason}? {finished:?}");
+    }
+
+    /// The code that `waybill invite` prints.
+    #[track_caller]
+    pub fn invite(&self, words: &str) -> String {
+        self.run(&format!("invite {words}")).expect_success("invite").text().trim().to_owned()
+    }
+
+    /// Waits until `waybill status` has this text, and returns all of it.
+    pub fn shows(&self, text: &str) -> String {
+        let mut last = String::new();
+        eventually(&format!("the status has {text:?}"), LIMIT, || {
+            let status = self.run("status").text();
+            if std::mem::replace(&mut last, status.clone()) != status && !status.contains(text) {
+                println!("not yet {text:?}:\n{status}");
+            }
+            status.contains(text).then_some(status)
+        })
+    }
+
+    /// `waybill status --json`.
+    pub fn status(&self) -> Value {
+        serde_json::from_slice(&self.run("status --json").stdout).expect("JSON")
+    }
+
+    /// Starts a command in the background.
+    pub fn spawn(&self, words: &str) -> Running {
+        let name = words.split(' ').next().unwrap_or_default();
+        Running::start(&mut self.command(words), self.path(&format!("{name}.log")))
+    }
+
+    /// Starts the node, and waits until it is ready.
+    pub fn start(&mut self) {
+        self.launch();
+        self.wait_until_ready();
+    }
+
+    /// Starts the node.
+    pub fn launch(&mut self) {
+        self.node = Some(self.spawn("node --config node/node.toml"));
+    }
+
+    /// Waits for `/readyz`.
+    pub fn wait_until_ready(&self) {
+        eventually("the node is ready", LIMIT, || {
+            http::get(&self.http(), "/readyz").filter(|(status, _)| *status == 200)
+        });
+    }
+
+    /// SIGKILL for the node.
+    pub fn kill(&mut self) {
+        self.node = None;
+    }
+}
+
+/// Makes a command run in a user's home directory, and without the proxy of whoever runs the tests.
+pub fn at_home(command: &mut Command, home: &Path) {
+    command.current_dir(home).env("HOME", home);
+    for name in ["WAYBILL_BIN", "XDG_STATE_HOME", "HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy"] {
+        command.env_remove(name);
+    }
+}
+
+impl Running {
+    /// Both output streams go to `log`.
+    pub fn start(command: &mut Command, log: PathBuf) -> Self {
+        let file = File::create(&log).expect("a log file");
+        command.stdin(Stdio::null()).stdout(file.try_clone().expect("a log file")).stderr(file);
+        Running { child: command.spawn().expect("the command starts"), log }
+    }
+
+    /// Waits until it has printed this text, and returns all that it has printed.
+    pub fn prints(&self, text: &str) -> String {
+        let printed = || fs::read_to_string(&self.log).ok().filter(|printed| printed.contains(text));
+        eventually(&format!("{} has {text:?}", self.log.display()), LIMIT, printed)
+    }
+
+    /// Waits for its end, which must come with this text and this success.
+    #[track_caller]
+    pub fn ends(mut self, succeeds: bool, text: &str) {
+        let status = process::wait_for_end(&mut self.child, LIMIT).expect("the command ends");
+        let printed = fs::read_to_string(&self.log).expect("a log file");
+        assert!(status.success() == succeeds && printed.contains(text), "{text}? {status}: {printed}");
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        process::clean_up(&mut self.child, &self.log);
+    }
+}
+
+/// The six words in the line after the one with `before`.
+#[track_caller]
+pub fn words_after(printed: &str, before: &str) -> String {
+    let line = printed.lines().skip_while(|line| !line.contains(before)).nth(1);
+    let words = line.unwrap_or_else(|| panic!("no {before:?} in {printed}")).trim();
+    assert_eq!(words.split(' ').count(), 6, "{printed}");
+    words.to_owned()
+}

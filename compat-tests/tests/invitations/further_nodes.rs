@@ -1,0 +1,55 @@
+//! An organisation's second and third node join by invitation too, and its root stays where it is.
+
+use waybill_compat_tests::companies::Machine;
+use waybill_compat_tests::librdkafka::{produce_texts, read_all, texts};
+use waybill_compat_tests::turn;
+
+use super::trade;
+
+#[test]
+fn an_organisation_grows_to_three_nodes_and_removes_one() {
+    let _turn = turn::take();
+    let first = Machine::founder("acme");
+    let globex = Machine::guest(&first.invite("globex"), false);
+    trade(&first, ("globex", &globex), "orders");
+    first.refuses("invite acme --core", "a further node has the role of acme");
+    let second = Machine::guest(&first.invite("acme"), true);
+
+    // The second invites, and the first has the root.
+    let mut third = Machine::default();
+    let joining = third.spawn(&format!("join {} {}", second.invite("acme"), third.flags(true)));
+    first.shows("acme adds node");
+    second.refuses("approve acme", "needs the root of acme, which is not here");
+    assert!(first.says("approve acme").contains("It is in force."));
+    joining.ends(true, "acme is in the core");
+    third.start();
+    assert!(!second.path("node/root").exists() && !third.path("node/root").exists());
+    produce_texts(&third.kafka(), "orders", &["two books"]);
+    assert_eq!(texts(&read_all(&globex.kafka(), "orders", &[0], 2)), ["one book", "two books"]);
+
+    // What the offline way starts from has all three.
+    let named =
+        || std::fs::read_to_string(first.path("node/root/organisation.json")).unwrap().matches("peer_address").count();
+    assert_eq!(named(), 3);
+    let number = second.status()["node"].clone();
+    globex.refuses(&format!("remove acme {number}"), "only acme itself removes");
+    assert!(first.says(&format!("remove acme {number}")).contains("It is in force."));
+    assert_eq!(named(), 2);
+}
+
+#[test]
+fn a_member_behind_a_firewall_gets_a_second_node() {
+    let _turn = turn::take();
+    let acme = Machine::founder("acme");
+    let mut globex = Machine::guest(&acme.invite("globex"), false);
+    globex.refuses("invite globex", "waybill address internal:HOST:PORT");
+    let said = globex.says(&format!("address internal:{}", globex.address()));
+    assert!(said.contains("It is in force.") && said.contains("restart the node"), "{said}");
+    let config = std::fs::read_to_string(globex.path("node/node.toml")).unwrap();
+    std::fs::write(globex.path("node/node.toml"), format!("{config}peer.listener = \"{}\"\n", globex.address()))
+        .unwrap();
+    globex.kill();
+    globex.start();
+    let second = Machine::guest(&globex.invite("globex"), false);
+    trade(&second, ("acme", &acme), "invoices");
+}

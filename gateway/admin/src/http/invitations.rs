@@ -1,0 +1,118 @@
+//! `/v1/invitations`, for `waybill invite`. The command makes the code, and the node gets only its public key.
+
+use super::call::Call;
+use super::reply::{Refused, Reply, json};
+use super::wire::Hex;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use waybill_broker::broker::Broker;
+use waybill_ledger::invitation::{Invitation, Pin};
+use waybill_ledger::roster::{CORE_MAX, Roster};
+use waybill_node::joining::{Issued, Usage};
+use waybill_types::network::Role;
+use waybill_types::{Digest, NodeEntry, OrgId, Signature};
+
+/// What a code needs to know of the node.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Inviter {
+    /// Its network's id.
+    pub network: Hex<Digest>,
+    /// Its entry there.
+    pub node: Hex<NodeEntry>,
+}
+
+/// An operator's order about invitations.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub enum InvitationOrder {
+    /// Let a code count.
+    Issue {
+        /// What it is for.
+        invitation: Hex<Invitation>,
+        /// By the node's own key, over [`Invitation::signed`].
+        signature: Hex<Signature>,
+    },
+    /// Take back the codes for an organisation, and its application if that still waits for approval.
+    Withdraw {
+        /// Who was invited.
+        organisation: String,
+    },
+}
+
+impl InvitationOrder {
+    /// Its route.
+    pub const PATH: &str = "/v1/invitations";
+}
+
+pub(super) async fn tell(call: Call) -> Reply {
+    let node = &call.ledgers().consensus;
+    let entry = node.roster().node(node.id()).cloned().ok_or_else(|| Refused::conflict(LEFT))?;
+    json(&Inviter { network: Hex(node.network().0), node: Hex(entry) })
+}
+
+const LEFT: &str = "this node is not in the network any more";
+
+pub(super) async fn order(broker: Arc<Broker>, order: InvitationOrder) -> Result<String, String> {
+    match order {
+        InvitationOrder::Issue { invitation, signature } => issue(&broker, invitation.0, &signature.0),
+        InvitationOrder::Withdraw { organisation } => {
+            withdraw(&broker, &OrgId::new(&organisation).map_err(|error| format!("{organisation}: {error}"))?)
+        }
+    }
+}
+
+/// Returns what the operator should know besides the code.
+fn issue(broker: &Broker, invitation: Invitation, signature: &Signature) -> Result<String, String> {
+    let (ledgers, roster, org) = (&broker.ledgers, broker.ledgers.consensus.roster(), invitation.org.clone());
+    let key = roster.member(ledgers.node).ok_or(LEFT)?.key;
+    if !key.verifies(&invitation.signed().0, signature) {
+        return Err(format!("these are not the keys of node {} of {}: check --dir", ledgers.node, ledgers.org));
+    }
+    if !ledgers.system().rules().know_members() {
+        return Err("invitations need rules 0.3: `waybill network rules` shows who must upgrade first".into());
+    }
+    let is_newcomer = org != ledgers.org;
+    if is_newcomer {
+        check_newcomer(broker, &roster, &invitation)?;
+    }
+    let pin = Pin::new(ledgers.consensus.network(), &key);
+    let (_, has_replaced) = broker.invitations.issue(invitation, &pin, is_newcomer, ledgers.now_ms())?;
+    Ok(if has_replaced { format!("The earlier code for {org} is withdrawn.") } else { String::new() })
+}
+
+fn check_newcomer(broker: &Broker, roster: &Roster, Invitation { org, role, .. }: &Invitation) -> Result<(), String> {
+    if roster.part(org).is_some() {
+        return Err(format!("{org} is in the network already. It invites its further nodes itself"));
+    }
+    if broker.proposals.pending().iter().any(|pending| pending.filed.proposal.subject() == org) {
+        return Err(format!("{org} has asked to join already, and waits for approval: see `waybill status`"));
+    }
+    if *role == Role::Core && roster.core().count() >= CORE_MAX {
+        return Err(format!("the core takes no more than {CORE_MAX} organisations: invite {org} without --core"));
+    }
+    Ok(())
+}
+
+fn withdraw(broker: &Broker, org: &OrgId) -> Result<String, String> {
+    let Broker { ledgers, invitations, proposals, .. } = broker;
+    let (roster, now_ms) = (ledgers.consensus.roster(), ledgers.now_ms());
+    let is_unfinished = |issued: &Issued| match issued.usage {
+        Usage::Used { node, .. } => roster.owner(node).is_none(),
+        _ => issued.is_open(now_ms),
+    };
+    let withdrawn = invitations.withdraw(org, is_unfinished)?;
+    let is_its = |digest: Digest| {
+        withdrawn.iter().any(|issued| matches!(issued.usage, Usage::Used { change, .. } if change == digest))
+    };
+    let mut applied = proposals.pending();
+    applied.retain(|pending| is_its(roster.to_sign(&pending.filed.proposal.change)));
+    applied.iter().try_for_each(|pending| proposals.decline(&pending.filed.id))?;
+    match (withdrawn.is_empty(), applied.is_empty()) {
+        (true, _) if roster.part(org).is_some() && *org != ledgers.org => {
+            Err(format!("{org} has joined already: `waybill remove {org}` takes it out again"))
+        }
+        (true, _) => Err(format!("this node has no open invitation for {org}")),
+        (false, true) => Ok(format!("The invitation of {org} is withdrawn.")),
+        (false, false) => Ok(format!("The invitation of {org} is withdrawn, and so is its request to join.")),
+    }
+}

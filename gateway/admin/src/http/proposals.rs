@@ -1,0 +1,116 @@
+//! `/v1/proposals`, for `waybill approve`, `role` and `remove`: changes of the network that wait for signatures.
+
+use super::call::Call;
+use super::network::check_nothing_is_lost;
+use super::reply::{Reply, json};
+use super::wire::Hex;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+use waybill_broker::broker::Broker;
+use waybill_ledger::proposal::{Admission, Standing};
+use waybill_node::joining::{Approval, Pending};
+use waybill_types::{Digest, NetworkChange, Signature};
+
+/// How long an answer waits for a signed change to come into force.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// A pending change, as a root needs it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Proposed {
+    /// Names it in an order.
+    pub id: Hex<Digest>,
+    /// The change, with its signatures so far.
+    pub change: Hex<NetworkChange>,
+    /// A node in it that needs a certificate.
+    pub admission: Option<Hex<Admission>>,
+    /// Whether this organisation's signature would bring it further.
+    pub needs_us: bool,
+    /// What it waits for.
+    pub waits_for: String,
+}
+
+/// An operator's order about a change of the network.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub enum ProposalOrder {
+    /// Ask those who must sign it. It takes effect when they have.
+    Propose {
+        /// The change, with any signatures.
+        change: Hex<NetworkChange>,
+        /// Dismiss nodes whatever is lost with them.
+        force: bool,
+    },
+    /// Add this organisation's signature.
+    Approve {
+        /// Which one.
+        id: Hex<Digest>,
+        /// The root's signature.
+        consent: Hex<Signature>,
+        /// The certificate of the node that it admits, with the root's signature.
+        certificate: Option<Hex<(Bytes, Signature)>>,
+    },
+    /// Refuse it, or withdraw it if this organisation has proposed it.
+    Decline {
+        /// Which one.
+        id: Hex<Digest>,
+    },
+}
+
+impl ProposalOrder {
+    /// Its route.
+    pub const PATH: &str = "/v1/proposals";
+}
+
+pub(super) async fn tell(call: Call) -> Reply {
+    let proposed = |Pending { filed, needs_us, waits_for, .. }| Proposed {
+        id: Hex(filed.id),
+        change: Hex(filed.proposal.change),
+        admission: filed.proposal.admission.map(Hex),
+        needs_us,
+        waits_for,
+    };
+    json(&call.port.broker.proposals.pending().into_iter().map(proposed).collect::<Vec<_>>())
+}
+
+/// Answers with what has become of the change.
+pub(super) async fn order(broker: Arc<Broker>, order: ProposalOrder) -> Result<String, String> {
+    let (proposals, revision) = (&broker.proposals, broker.ledgers.consensus.roster().revision());
+    let find = |id| proposals.all().into_iter().find(|filed| filed.id == id);
+    let (id, change) = match order {
+        ProposalOrder::Propose { change: Hex(change), force } => {
+            if !force {
+                check_nothing_is_lost(&broker, &change).await?;
+            }
+            (proposals.propose(change.clone(), None)?, Some(change))
+        }
+        ProposalOrder::Approve { id: Hex(id), consent: Hex(consent), certificate } => {
+            let change = find(id).map(|filed| filed.proposal.change);
+            proposals.approve(&id, Approval { consent, certificate: certificate.map(|it| it.0) })?;
+            (id, change)
+        }
+        ProposalOrder::Decline { id: Hex(id) } => {
+            proposals.decline(&id)?;
+            return Ok(match find(id).filter(|filed| matches!(filed.standing, Standing::Open(_) | Standing::Signed)) {
+                Some(filed) => {
+                    format!("The others can still pass it: it waits for {}.", proposals.explain(filed).waits_for)
+                }
+                None => "It will not take effect.".into(),
+            });
+        }
+    };
+    if let Some(pending) = proposals.settled(&id, Instant::now() + SETTLE_TIMEOUT).await {
+        return Ok(format!("It waits for {}, and then takes effect by itself.", pending.waits_for));
+    }
+    let roster = broker.ledgers.consensus.roster();
+    let is_in_force = |NetworkChange { part, role, .. }: NetworkChange| match roster.part(&part.org.id) {
+        Some(now) => *now == part && role.is_none_or(|role| roster.role(&part.org.id) == Some(role)),
+        None => part.nodes.is_empty(),
+    };
+    match roster.revision() > revision && change.is_some_and(is_in_force) {
+        true => Ok("It is in force.".into()),
+        false => Err("it was declined, or another change came first: see `waybill status`".into()),
+    }
+}

@@ -1,0 +1,235 @@
+//! Who is connected, and what waits for whom: what `waybill status` and the web page show.
+
+use serde::{Deserialize, Serialize};
+use waybill_broker::broker::Broker;
+use waybill_ledger::calendar::utc;
+use waybill_ledger::roster::Roster;
+use waybill_node::health::{self, Kind, Peer};
+use waybill_node::joining::{Issued, Pending, Usage};
+use waybill_node::registry::forwarding;
+use waybill_protocol::text::plain;
+use waybill_types::access::PartnerOperation;
+use waybill_types::network::Role;
+
+/// How long a used or expired invitation is still shown.
+const SHOWN_FOR_MS: u64 = 24 * 60 * 60 * 1000;
+
+/// A running node's view.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Status {
+    /// Its organisation.
+    pub organisation: String,
+    /// Its number.
+    pub node: u32,
+    /// `core`, `member` or `voter`. `None` if the organisation has left.
+    pub role: Option<String>,
+    /// The network's name.
+    pub network: String,
+    /// How many organisations that has.
+    pub organisations: usize,
+    /// Whether `/readyz` answers 200.
+    pub ready: bool,
+    /// Where Kafka clients connect.
+    pub listeners: Vec<String>,
+    /// The nodes to which it should be linked.
+    pub links: Vec<Link>,
+    /// Changes of the network that wait for signatures.
+    pub approvals: Vec<Approval>,
+    /// The codes that this node has issued.
+    pub invitations: Vec<Invited>,
+    /// Requests for access that are not answered, from and to this organisation.
+    pub requests: Vec<Request>,
+    /// This organisation's changes of access that are not in force everywhere.
+    pub grants: Vec<Grant>,
+    /// Newer rules that this node knows, and that are not in force.
+    pub upgrade: Option<Upgrade>,
+    /// What `/readyz` reports, apart from links.
+    pub problems: Vec<Problem>,
+}
+
+/// Another node.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Link {
+    /// Its organisation.
+    pub organisation: String,
+    /// Its number.
+    pub node: u32,
+    /// Its organisation's role.
+    pub role: String,
+    /// Whether the link is up, and the node responds.
+    pub connected: bool,
+    /// Whether the network needs it: it is of the core, a voter, or our own. Members may be off.
+    pub needed: bool,
+    /// Why it is not connected.
+    pub reason: Option<String>,
+}
+
+/// A change of the network that is not in force yet.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Approval {
+    /// The organisation that it is about.
+    pub organisation: String,
+    /// What it does.
+    pub change: String,
+    /// To compare with that organisation.
+    pub words: String,
+    /// The organisation that has proposed it.
+    pub proposed_by: String,
+    /// When it did.
+    pub proposed: String,
+    /// What it waits for.
+    pub waits_for: String,
+    /// Whether this organisation is asked.
+    pub needs_us: bool,
+}
+
+/// A code.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Invited {
+    /// Who is invited.
+    pub organisation: String,
+    /// `open`, `used` or `expired`.
+    pub state: String,
+    /// When it expires, was used or has expired.
+    pub time: String,
+    /// To compare with the guest.
+    pub words: String,
+}
+
+/// A request for access.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Request {
+    /// Who asks.
+    pub partner: String,
+    /// Whose topics they are.
+    pub owner: String,
+    /// The topics.
+    pub topics: String,
+    /// Whether it asks to write.
+    pub write: bool,
+    /// What for.
+    pub purpose: String,
+}
+
+/// A grant, revocation or hold on its way.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Grant {
+    /// What it does.
+    pub change: String,
+    /// What it waits for.
+    pub waits_for: String,
+}
+
+/// Rules that are not in force yet.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Upgrade {
+    /// The newer rules.
+    pub rules: String,
+    /// The organisations with a node that is not known to support them.
+    pub waits_for: Vec<String>,
+}
+
+/// Something that is wrong.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Problem {
+    /// Its name in metrics and the log.
+    pub kind: String,
+    /// Whether it makes this node unready.
+    pub fault: bool,
+    /// What is wrong.
+    pub text: String,
+}
+
+impl Status {
+    /// Its route on the HTTP port.
+    pub const PATH: &str = "/v1/status";
+
+    /// Reads only memory.
+    pub(crate) fn of(broker: &Broker) -> Self {
+        let (ledgers, health) = (&broker.ledgers, broker.health.check());
+        let (node, system, roster) = (&ledgers.consensus, ledgers.system(), ledgers.consensus.roster());
+        let link = |peer: Peer| Link {
+            role: roster.role(&peer.org).map(|role| role.to_string()).unwrap_or_default(),
+            reason: node.why_unlinked(peer.node).filter(|_| !peer.connected).map(|reason| plain(&reason)),
+            needed: peer.org == ledgers.org || roster.role(&peer.org) != Some(Role::Member),
+            organisation: peer.org.to_string(),
+            node: peer.node.0,
+            connected: peer.connected,
+        };
+        let open = system.access_requests().filter(|(.., made)| made.declined.is_none());
+        let ours = open.filter(|(partner, request, _)| [*partner, &request.owner].contains(&&ledgers.org));
+        let requests = ours.map(|(partner, request, made)| Request {
+            partner: partner.to_string(),
+            owner: request.owner.to_string(),
+            topics: request.topics.to_string(),
+            write: request.operation == PartnerOperation::Write,
+            purpose: plain(&made.purpose),
+        });
+        let grant = |pending: forwarding::Pending| Grant {
+            change: pending.change,
+            waits_for: if pending.is_forwarded { "the topics' other writers" } else { "the system ledger" }.into(),
+        };
+        let problem = |problem: &health::Problem| Problem {
+            kind: problem.kind.to_string(),
+            fault: health.faults.contains(problem),
+            text: problem.to_string(),
+        };
+        Status {
+            organisation: ledgers.org.to_string(),
+            node: ledgers.node.0,
+            role: roster.role(&ledgers.org).map(|role| role.to_string()),
+            network: node.global().genesis().name.clone(),
+            organisations: roster.organisations().count(),
+            ready: health.is_ready(),
+            listeners: broker.settings.listeners.iter().map(|listener| listener.address.to_string()).collect(),
+            links: health::peers(node).into_iter().filter(|peer| !peer.is_self).map(link).collect(),
+            approvals: approvals(broker),
+            invitations: invitations(broker),
+            requests: requests.collect(),
+            grants: forwarding::pending(&system).into_iter().map(grant).collect(),
+            upgrade: upgrade(broker, &roster),
+            problems: health.problems().filter(|problem| problem.kind != Kind::PeersAway).map(problem).collect(),
+        }
+    }
+}
+
+pub(crate) fn approvals(broker: &Broker) -> Vec<Approval> {
+    let approval = |Pending { filed, what, sponsor, waits_for, needs_us }| Approval {
+        organisation: filed.proposal.subject().to_string(),
+        change: what,
+        words: filed.words.to_string(),
+        proposed_by: sponsor.to_string(),
+        proposed: utc(filed.proposal.made_ms),
+        waits_for,
+        needs_us,
+    };
+    broker.proposals.pending().into_iter().map(approval).collect()
+}
+
+pub(crate) fn invitations(broker: &Broker) -> Vec<Invited> {
+    let now_ms = broker.ledgers.now_ms();
+    let invited = |issued: Issued| {
+        let (state, time_ms) = match issued.usage {
+            Usage::Withdrawn => return None,
+            Usage::Used { at_ms, .. } => ("used", at_ms),
+            Usage::Unused => (if issued.is_open(now_ms) { "open" } else { "expired" }, issued.invitation.expires_ms),
+        };
+        let (organisation, state) = (issued.invitation.org.to_string(), state.to_owned());
+        (now_ms < time_ms + SHOWN_FOR_MS).then(|| Invited {
+            organisation,
+            state,
+            time: utc(time_ms),
+            words: issued.words,
+        })
+    };
+    broker.invitations.all().into_iter().filter_map(invited).collect()
+}
+
+fn upgrade(broker: &Broker, roster: &Roster) -> Option<Upgrade> {
+    let rules = broker.ledgers.consensus.rules();
+    let outdated = rules.outdated().filter(|node| !node.is_left_out);
+    let mut waits_for: Vec<_> = outdated.filter_map(|node| roster.owner(node.node)).map(ToString::to_string).collect();
+    waits_for.sort();
+    waits_for.dedup();
+    (rules.in_force < rules.newest).then(|| Upgrade { rules: rules.newest.to_string(), waits_for })
+}

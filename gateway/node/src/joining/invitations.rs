@@ -1,0 +1,131 @@
+//! The codes that this node has issued. It has their public keys only.
+
+use super::file::ListFile;
+use parking_lot::Mutex;
+use std::path::Path;
+use waybill_ledger::invitation::{Invitation, Pin, VALID_MS_MAX, Words};
+use waybill_ledger::proposal::LIFETIME_MS;
+use waybill_types::{Digest, NodeId, OrgId, PublicKey, codec_enum, codec_struct};
+
+/// Including those that are used or withdrawn. They are remembered for as long as a proposal lasts after they expire.
+const ISSUED_MAX: usize = 4096;
+/// The command's clock is read at another moment than the node's.
+const CLOCK_SLACK_MS: u64 = 60 * 60 * 1000;
+
+/// A code, and what has become of it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Issued {
+    /// What it is for.
+    pub invitation: Invitation,
+    /// Its [words](Invitation::words).
+    pub words: String,
+    /// Who has used it.
+    pub usage: Usage,
+}
+codec_struct!(Issued { invitation, words, usage });
+
+/// Whether a code is used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Usage {
+    /// Not yet. It may have expired.
+    Unused,
+    /// The operator has taken it back.
+    Withdrawn,
+    /// From now on it serves only this node.
+    Used {
+        /// The guest's node.
+        node: NodeId,
+        /// That node's key.
+        key: PublicKey,
+        /// When it first applied, in milliseconds since 1970.
+        at_ms: u64,
+        /// The digest that roots sign for its last application.
+        change: Digest,
+    },
+}
+codec_enum!(Usage { 1 => Unused, 2 => Withdrawn, 3 => Used { node, key, at_ms, change } });
+
+/// Every change is on the disk before it counts.
+pub struct Invitations {
+    file: ListFile,
+    issued: Mutex<Vec<Issued>>,
+}
+
+impl Invitations {
+    /// Loads those in a node's data directory.
+    pub fn open(dir: &Path) -> Self {
+        let file = ListFile(dir.join("invitations"));
+        Invitations { issued: Mutex::new(file.load()), file }
+    }
+
+    /// All of them, oldest first.
+    pub fn all(&self) -> Vec<Issued> {
+        self.issued.lock().clone()
+    }
+
+    /// The one with this key.
+    pub fn find(&self, key: &PublicKey) -> Option<Issued> {
+        self.issued.lock().iter().find(|issued| issued.invitation.key == *key).cloned()
+    }
+
+    /// Adds a code. With `replaces`, unused ones for the same organisation are withdrawn; returns whether there were any.
+    pub fn issue(
+        &self,
+        invitation: Invitation,
+        pin: &Pin,
+        replaces: bool,
+        now_ms: u64,
+    ) -> Result<(Words, bool), String> {
+        if !(now_ms + 1..=now_ms + VALID_MS_MAX + CLOCK_SLACK_MS).contains(&invitation.expires_ms) {
+            return Err("an invitation must expire within a week from now, by the node's clock".into());
+        }
+        let words = invitation.words(pin);
+        self.change(|all| {
+            all.retain(|issued| now_ms < issued.invitation.expires_ms + LIFETIME_MS);
+            if all.iter().any(|issued| issued.invitation.key == invitation.key) {
+                return Err("this code has been issued before".into());
+            }
+            if all.len() >= ISSUED_MAX {
+                return Err(format!("this node has issued {ISSUED_MAX} codes in five weeks: ask another one"));
+            }
+            let earlier =
+                all.iter_mut().filter(|it| replaces && it.invitation.org == invitation.org && it.is_open(now_ms));
+            let replaced = earlier.map(|issued| issued.usage = Usage::Withdrawn).count();
+            all.push(Issued { invitation, words: words.to_string(), usage: Usage::Unused });
+            Ok((words, replaced > 0))
+        })
+    }
+
+    /// Withdraws the codes for an organisation that `is_unfinished` selects, and returns them as they were.
+    pub fn withdraw(&self, org: &OrgId, is_unfinished: impl Fn(&Issued) -> bool) -> Result<Vec<Issued>, String> {
+        self.change(|all| {
+            let chosen = all.iter_mut().filter(|issued| issued.invitation.org == *org && is_unfinished(issued));
+            let withdraw = |it: &mut Issued| std::mem::replace(it, Issued { usage: Usage::Withdrawn, ..it.clone() });
+            Ok(chosen.map(withdraw).collect())
+        })
+    }
+
+    /// Marks a code as used, unless it has changed since it was read as `before`.
+    pub fn take(&self, before: &Issued, usage: Usage) -> Result<(), String> {
+        self.change(|all| {
+            let issued = all.iter_mut().find(|issued| *issued == before);
+            issued.map(|issued| issued.usage = usage).ok_or_else(|| "the code was used or withdrawn just now".into())
+        })
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut Vec<Issued>) -> Result<T, String>) -> Result<T, String> {
+        let mut issued = self.issued.lock();
+        let mut next = issued.clone();
+        let result = change(&mut next)?;
+        self.file.save(next.clone())?;
+        *issued = next;
+        Ok(result)
+    }
+}
+
+impl Issued {
+    /// Whether anybody who has the code can use it.
+    pub fn is_open(&self, now_ms: u64) -> bool {
+        self.usage == Usage::Unused && now_ms < self.invitation.expires_ms
+    }
+}

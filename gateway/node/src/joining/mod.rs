@@ -1,0 +1,17 @@
+//! What a node keeps while organisations and nodes join or leave.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `invitations` | the codes that this node has issued, and who has used them |
+//! | `proposals` | the changes of the network that wait for signatures |
+//! | `spreading` | passes those on to other nodes, and takes signed ones to the system ledger |
+//! | `file` | how both lists are stored |
+
+mod file;
+mod invitations;
+mod proposals;
+mod spreading;
+
+pub use invitations::{Invitations, Issued, Usage};
+pub use proposals::{Approval, Pending, Proposals};
+pub use spreading::{OrderError, follow, order};

@@ -1,0 +1,205 @@
+//! The changes of the network that wait for signatures, as this node knows them.
+
+use super::file::ListFile;
+use crate::ledgers::Ledgers;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use tokio::sync::watch;
+use waybill_consensus::peers::Service;
+use waybill_ledger::genesis::is_same_change;
+use waybill_ledger::identity::Identity;
+use waybill_ledger::proposal::{Admission, Docket, Filed, Proposal, Standing, describe};
+use waybill_ledger::roster::{ChangeError, MissingSignatures, Roster};
+use waybill_types::{Codec, Digest, NetworkChange, OrgId, Signature};
+
+/// Each is on the disk before another node is told that it has arrived.
+pub struct Proposals {
+    pub(super) ledgers: Ledgers,
+    identity: Arc<Identity>,
+    file: ListFile,
+    docket: Mutex<Reviewed>,
+    /// Why the system ledger has not taken a signed one.
+    pub(super) obstacles: Mutex<BTreeMap<Digest, String>>,
+    /// Has the one that was last changed at this node, as opposed to learned from another.
+    pub(super) changed: watch::Sender<Option<Digest>>,
+}
+
+/// A docket, and the roster's revision and the hour for which it was reviewed.
+struct Reviewed(Docket, Option<(u64, u64)>);
+
+/// What our organisation's root adds to a proposal.
+#[derive(Clone, Debug)]
+pub struct Approval {
+    /// Its signature of the change.
+    pub consent: Signature,
+    /// See [`Proposal::certificate`].
+    pub certificate: Option<(Bytes, Signature)>,
+}
+
+/// A proposal, for people.
+#[derive(Clone, Debug)]
+pub struct Pending {
+    /// The proposal and its standing.
+    pub filed: Filed,
+    /// What it does.
+    pub what: String,
+    /// The organisation that has proposed it.
+    pub sponsor: OrgId,
+    /// What it waits for.
+    pub waits_for: String,
+    /// Whether our organisation's signature would bring it further.
+    pub needs_us: bool,
+}
+
+impl Proposals {
+    /// Loads those in a node's data directory, and takes others' from now on.
+    pub fn open(ledgers: Ledgers, identity: Arc<Identity>, dir: &Path) -> Arc<Self> {
+        let (file, node) = (ListFile(dir.join("proposals")), ledgers.consensus.clone());
+        let docket = Mutex::new(Reviewed(Docket::new(node.network(), &node.roster(), file.load()), None));
+        let (obstacles, changed) = Default::default();
+        let proposals = Arc::new(Proposals { ledgers, identity, file, docket, obstacles, changed });
+        let taking = proposals.clone();
+        node.services().register_blocking(Service::NetworkChange, move |from, request| {
+            let merged = taking.merge(Proposal::from_bytes(&request).ok()?, false);
+            merged.inspect_err(|reason| tracing::debug!(%from, reason, "a proposal is not taken")).ok()?;
+            Some(true.to_bytes())
+        });
+        proposals
+    }
+
+    /// Proposes a change with the signatures that it has. If the same is pending already, they are added there.
+    pub fn propose(&self, change: NetworkChange, admission: Option<Admission>) -> Result<Digest, String> {
+        let (ledgers, roster) = (&self.ledgers, self.roster());
+        match roster.check_under(ledgers.system().rules(), &change) {
+            Ok(()) | Err(ChangeError::NotApproved { .. }) => {}
+            Err(error) => return Err(error.to_string()),
+        }
+        let is_same = |filed: &Filed| {
+            is_alive(filed) && is_same_change(&filed.proposal.change, &change) && filed.proposal.admission == admission
+        };
+        let proposal = match self.all().into_iter().find(is_same) {
+            Some(Filed { mut proposal, .. }) => {
+                proposal.change = change;
+                proposal
+            }
+            None => {
+                let made = (ledgers.node, ledgers.now_ms());
+                Proposal::new(&roster, made, change, admission, |bytes| self.identity.sign(bytes))
+            }
+        };
+        self.merge(proposal, true)
+    }
+
+    /// Adds our organisation's signature.
+    pub fn approve(&self, id: &Digest, Approval { consent, certificate }: Approval) -> Result<(), String> {
+        let (mut proposal, org) = (self.alive(id)?.proposal, &self.ledgers.org);
+        let roster = self.roster();
+        let signed = roster.to_sign(&proposal.change).0;
+        if !roster.part(org).is_some_and(|part| part.org.root_key.verifies(&signed, &consent)) {
+            return Err(format!("this is not the root that the network knows for {org}"));
+        }
+        (proposal.change.consents, proposal.certificate) = (vec![(org.clone(), consent)], certificate);
+        self.merge(proposal, true).map(drop)
+    }
+
+    /// Refuses a proposal for our organisation, or withdraws it if it is ours.
+    pub fn decline(&self, id: &Digest) -> Result<(), String> {
+        let (mut proposal, ledgers) = (self.alive(id)?.proposal, &self.ledgers);
+        proposal.decline(&self.roster(), (ledgers.org.clone(), ledgers.node), |bytes| self.identity.sign(bytes));
+        self.merge(proposal, true).map(drop)
+    }
+
+    /// All of them, including declined ones.
+    pub fn all(&self) -> Vec<Filed> {
+        self.with_docket(|docket, _| docket.all().cloned().collect())
+    }
+
+    /// Those that can still pass, oldest first, and each change once.
+    pub fn pending(&self) -> Vec<Pending> {
+        let mut alive: Vec<_> = self.all().into_iter().filter(is_alive).collect();
+        alive.sort_by_key(|filed| filed.proposal.made_ms);
+        let mut pending = Vec::<Pending>::new();
+        for filed in alive {
+            if !pending.iter().any(|it| is_same_change(&it.filed.proposal.change, &filed.proposal.change)) {
+                pending.push(self.explain(filed));
+            }
+        }
+        pending
+    }
+
+    /// Puts a proposal into words.
+    pub fn explain(&self, filed: Filed) -> Pending {
+        let (roster, org, subject) = (self.roster(), &self.ledgers.org, filed.proposal.subject());
+        let names = |orgs: &[OrgId]| orgs.iter().map(OrgId::as_str).collect::<Vec<_>>().join(", ");
+        let (waits_for, needs_us) = match &filed.standing {
+            Standing::Open(MissingSignatures { own, others, of }) => {
+                let core = match *others {
+                    0 => None,
+                    all if all == of.len() => Some(names(of)),
+                    some => Some(format!("{some} of {}", names(of))),
+                };
+                let signers: Vec<_> = own.then(|| subject.to_string()).into_iter().chain(core).collect();
+                let needs_us = *own && subject == org || *others > 0 && of.contains(org);
+                (format!("the approval of {}", signers.join(", and of ")), needs_us)
+            }
+            Standing::Signed => match self.obstacles.lock().get(&filed.id) {
+                Some(obstacle) => (format!("the system ledger ({obstacle})"), false),
+                None => ("the system ledger".into(), false),
+            },
+            Standing::Declined(by) => (format!("nothing: it is declined by {}", names(by)), false),
+            Standing::Past => ("nothing".into(), false),
+        };
+        let sponsor = roster.owner(filed.proposal.sponsor).unwrap_or(subject).clone();
+        Pending { what: describe(&roster, &filed.proposal.change), sponsor, waits_for, needs_us, filed }
+    }
+
+    /// Waits while a proposal has all its signatures and is not in force. Returns it if it is still pending at the deadline.
+    pub async fn settled(&self, id: &Digest, deadline: tokio::time::Instant) -> Option<Pending> {
+        let has_settled = || self.alive(id).map_or(true, |filed| filed.standing != Standing::Signed).then_some(());
+        // After a time-out the answer says what it waits for.
+        let _ = self.ledgers.wait_for(deadline, has_settled).await;
+        self.alive(id).ok().map(|filed| self.explain(filed))
+    }
+
+    fn roster(&self) -> Arc<Roster> {
+        self.ledgers.consensus.roster()
+    }
+
+    fn alive(&self, id: &Digest) -> Result<Filed, String> {
+        let filed = self.with_docket(|docket, _| docket.find(id).cloned()).filter(is_alive);
+        filed.ok_or_else(|| "this change is no longer pending: see `waybill status`".into())
+    }
+
+    fn merge(&self, proposal: Proposal, is_ours: bool) -> Result<Digest, String> {
+        self.with_docket(|docket, roster| {
+            let (id, mut next) = (proposal.id(roster), docket.clone());
+            if next.merge(roster, self.ledgers.now_ms(), proposal).map_err(|error| error.to_string())? {
+                self.file.save(next.all().map(|filed| filed.proposal.clone()).collect())?;
+                if let Some(filed) = next.find(&id).filter(|filed| docket.find(&id).is_none() && is_alive(filed)) {
+                    let change = describe(roster, &filed.proposal.change);
+                    tracing::info!(change, words = %filed.words, "a change of the network is proposed");
+                }
+                *docket = next;
+                self.changed.send_modify(|ours| *ours = is_ours.then_some(id).or(*ours));
+            }
+            Ok(id)
+        })
+    }
+
+    fn with_docket<T>(&self, look: impl FnOnce(&mut Docket, &Roster) -> T) -> T {
+        let Reviewed(docket, reviewed) = &mut *self.docket.lock();
+        let (roster, now_ms) = (self.roster(), self.ledgers.now_ms());
+        let now = (roster.revision(), now_ms / 3_600_000);
+        if reviewed.replace(now) != Some(now) {
+            docket.review(&roster, now_ms);
+        }
+        look(docket, &roster)
+    }
+}
+
+pub(super) fn is_alive(filed: &Filed) -> bool {
+    matches!(filed.standing, Standing::Open(_) | Standing::Signed)
+}

@@ -1,0 +1,217 @@
+//! `waybill approve`, `role`, `remove` and `address`: changes of the network, each with one command.
+//!
+//! What a root signs, and the words, are computed here from the change and the genesis. So a node that has been broken into cannot
+//! have an offline root sign something else than the operator has named.
+
+use super::client::{get_json, get_text, post_json};
+use super::node::organisation;
+use super::{NodeArguments, Reason, runtime};
+use std::path::{Path, PathBuf};
+use tokio::runtime::Runtime;
+use waybill_admin::http::{Hex, ProposalOrder, Proposed};
+use waybill_gateway::config::NodeConfig;
+use waybill_gateway::credentials::{CredentialsError, NodeKeys, Root};
+use waybill_gateway::setup::{Listening, node_address};
+use waybill_ledger::genesis::{Agreement, parse_changes};
+use waybill_ledger::proposal::{describe, words};
+use waybill_ledger::roster::{ChangeError, Roster};
+use waybill_node::joining::Approval;
+use waybill_types::network::Role;
+use waybill_types::{NetworkChange, NodeId, OrgId, OrganisationNodes};
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Signing {
+    /// The organisation's root, if it has been taken offline.
+    #[arg(long, value_name = "DIR")]
+    root: Option<PathBuf>,
+    #[command(flatten)]
+    node: NodeArguments,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct ApproveArguments {
+    /// The organisation that the change is about.
+    org: String,
+    /// The change's words, as that organisation has read them to you. Only a change with these words is signed.
+    words: Vec<String>,
+    /// Refuse the change instead, or withdraw it if you have proposed it.
+    #[arg(long, conflicts_with = "root")]
+    decline: bool,
+    #[command(flatten)]
+    signing: Signing,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct RoleArguments {
+    /// The organisation.
+    org: String,
+    /// core, member, or voter: a member that also votes on the topics to which it is a party.
+    role: Role,
+    #[command(flatten)]
+    signing: Signing,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct RemoveArguments {
+    /// The organisation.
+    org: String,
+    /// Remove only this node of your own organisation.
+    #[arg(value_name = "NODE")]
+    number: Option<u32>,
+    /// Remove the node even if it has the only copy of some batches.
+    #[arg(long, requires = "number")]
+    force: bool,
+    #[command(flatten)]
+    signing: Signing,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct AddressArguments {
+    /// Where others reach this node from now on. With internal:HOST:PORT, only your own nodes do.
+    #[arg(value_name = "HOST:PORT", value_parser = node_address)]
+    address: String,
+    #[command(flatten)]
+    signing: Signing,
+}
+
+/// Signs or declines a pending change.
+pub(super) fn approve(
+    ApproveArguments { org, words: typed, decline, signing }: ApproveArguments,
+) -> Result<(), Reason> {
+    let (org, desk) = (organisation(&org)?, Desk::open(&signing)?);
+    let (roster, network, typed) = (desk.roster(), desk.agreement.genesis.network_id(), typed.join(" "));
+    let mut all: Vec<Proposed> = desk.runtime.block_on(get_json(&desk.address, ProposalOrder::PATH))?;
+    all.retain(|proposed| proposed.change.0.part.org.id == org);
+    let listed = |it: &Proposed| format!("\n  {}: {}", describe(roster, &it.change.0), words(network, &it.change.0));
+    let chosen: Vec<_> = all.iter().filter(|it| typed.is_empty() || words(network, &it.change.0).are(&typed)).collect();
+    let all: String = all.iter().map(listed).collect();
+    let Proposed { id, change: Hex(change), admission, needs_us, waits_for } = match chosen[..] {
+        [one] => one.clone(),
+        [] if all.is_empty() => return Err(format!("no change of {org} waits for approval: see `waybill status`")),
+        [] => return Err(format!("the words differ, so nothing was signed. Ask {org} again. This is pending:{all}")),
+        _ => return Err(format!("several changes of {org} are pending: add the words of one to the command:{all}")),
+    };
+    let what = describe(roster, &change);
+    if decline {
+        return desk.order(&format!("Declined: {what}."), &ProposalOrder::Decline { id });
+    }
+    if !needs_us {
+        println!("{what}: this needs no further signature of {}. It waits for {waits_for}.", desk.org);
+        return Ok(());
+    }
+    let approval = desk.root(&signing)?.approve(roster, &change, admission.as_ref().map(|it| &it.0));
+    let Approval { consent, certificate } = approval.map_err(|error| error.to_string())?;
+    let order = ProposalOrder::Approve { id, consent: Hex(consent), certificate: certificate.map(Hex) };
+    desk.order(&format!("Approved: {what}.\nIts words: {}", words(network, &change)), &order)
+}
+
+/// Proposes another role for an organisation.
+pub(super) fn role(RoleArguments { org, role, signing }: RoleArguments) -> Result<(), Reason> {
+    let (org, desk) = (organisation(&org)?, Desk::open(&signing)?);
+    if desk.roster().role(&org) == Some(role) {
+        return Err(format!("the role of {org} is {role} already"));
+    }
+    desk.propose(&signing, desk.roster().change_with_role(desk.part(&org)?, role), false)
+}
+
+/// Proposes that an organisation leaves, or one of our nodes.
+pub(super) fn remove(RemoveArguments { org, number, force, signing }: RemoveArguments) -> Result<(), Reason> {
+    let (org, desk) = (organisation(&org)?, Desk::open(&signing)?);
+    let mut part = desk.part(&org)?;
+    match number.map(NodeId) {
+        None => part.nodes.clear(),
+        Some(_) if org != desk.org => return Err(format!("only {org} itself removes one of its nodes")),
+        Some(id) if part.nodes.iter().all(|node| node.id != id) => return Err(format!("{org} has no node {id}")),
+        Some(id) if part.nodes.len() == 1 => {
+            return Err(format!("node {id} is the last of {org}: to leave, name no node"));
+        }
+        Some(id) => part.nodes.retain(|node| node.id != id),
+    }
+    if part.nodes.is_empty() && desk.roster().organisations().count() == 1 {
+        return Err(format!("{org} is all of the network: stop its nodes instead"));
+    }
+    desk.propose(&signing, desk.roster().change_to(part), force)
+}
+
+/// Gives this node another address, or its first.
+pub(super) fn address(AddressArguments { address, signing }: AddressArguments) -> Result<(), Reason> {
+    let desk = Desk::open(&signing)?;
+    let mut part = desk.part(&desk.org)?;
+    for node in part.nodes.iter_mut().filter(|node| node.id == desk.node) {
+        node.peer_address.clone_from(&address);
+        node.connector_address = node.connector_address.as_ref().map(|_| address.clone());
+    }
+    desk.propose(&signing, desk.roster().change_to(part), false)?;
+    let listener = Listening { address: Some(address), ..Listening::default() }.peer_listener().unwrap_or_default();
+    println!(
+        "Set peer.listener = \"{listener}\" in node.toml, or whatever that address leads to, and restart the node."
+    );
+    Ok(())
+}
+
+/// A node's directory, and its network as it is now.
+struct Desk {
+    config: NodeConfig,
+    address: String,
+    org: OrgId,
+    node: NodeId,
+    agreement: Agreement,
+    runtime: Runtime,
+}
+
+impl Desk {
+    fn open(signing: &Signing) -> Result<Self, Reason> {
+        let ((config, address), runtime) = (signing.node.configured()?, runtime()?);
+        let (org, node) = NodeKeys::owner(&config.process.keys).map_err(|error| error.to_string())?;
+        let mut agreement = Agreement::load(&config.process.genesis).map_err(|error| error.to_string())?.unchanged();
+        let changes = runtime.block_on(get_text(&address, "/v1/network"))?.map_err(|(_, reason)| reason)?;
+        let changes = parse_changes(&changes).map_err(|error| format!("{address}: {error}"))?;
+        agreement.catch_up(&changes).map_err(|error| format!("{address} runs another network: {error}"))?;
+        Ok(Desk { config, address, org, node, agreement, runtime })
+    }
+
+    fn roster(&self) -> &Roster {
+        self.agreement.roster()
+    }
+
+    fn part(&self, org: &OrgId) -> Result<OrganisationNodes, Reason> {
+        self.roster().part(org).cloned().ok_or_else(|| format!("there is no organisation {org} in the network"))
+    }
+
+    fn root(&self, signing: &Signing) -> Result<Root, Reason> {
+        let offline =
+            || format!("this needs the root of {}, which is not here: name its directory with --root", self.org);
+        let dir: &Path = signing.root.as_ref().or(self.config.process.root.as_ref()).ok_or_else(offline)?;
+        match Root::load(dir) {
+            Err(CredentialsError::NoRoot(_)) if signing.root.is_none() => Err(offline()),
+            Ok(root) if root.part().org.id != self.org => Err(format!(
+                "{} has the root of {}, and this node is of {}",
+                dir.display(),
+                root.part().org.id,
+                self.org
+            )),
+            loaded => loaded.map_err(|error| error.to_string()),
+        }
+    }
+
+    /// Signs a change if our signature counts, and has the node ask the others.
+    fn propose(&self, signing: &Signing, mut change: NetworkChange, force: bool) -> Result<(), Reason> {
+        let (roster, is_ours) = (self.roster(), change.part.org.id == self.org);
+        if let Err(error @ ChangeError::Invalid(_)) = roster.check(&change) {
+            return Err(error.to_string());
+        }
+        let missing = roster.missing_signatures(&change);
+        let counts = missing.own && is_ours || missing.others > 0 && missing.of.contains(&self.org);
+        let mut root = counts.then(|| self.root(signing)).transpose()?;
+        root.iter().for_each(|root| root.consent(roster, &mut change));
+        let done = format!("Proposed: {}.", describe(roster, &change));
+        self.order(&done, &ProposalOrder::Propose { change: Hex(change.clone()), force })?;
+        root.as_mut().map_or(Ok(()), |root| root.follow(roster, &change)).map_err(|error| error.to_string())
+    }
+
+    fn order(&self, done: &str, order: &ProposalOrder) -> Result<(), Reason> {
+        let outcome = self.runtime.block_on(post_json(&self.address, ProposalOrder::PATH, order))?;
+        println!("{done}\n{outcome}");
+        Ok(())
+    }
+}

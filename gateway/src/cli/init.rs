@@ -1,0 +1,126 @@
+//! `waybill init` and `waybill join`: from an empty directory to a node that can start.
+
+use super::node::organisation;
+use super::output::word;
+use super::{Reason, runtime};
+use std::io::Read;
+use std::path::PathBuf;
+use std::time::{SystemTime, UNIX_EPOCH};
+use waybill_gateway::joining::{Guest, Joined, Progress};
+use waybill_gateway::setup::{Listening, NodeDir, Ports};
+use waybill_ledger::address::split_address;
+use waybill_ledger::invitation::Code;
+use waybill_types::network::Role;
+
+#[derive(Debug, clap::Args)]
+#[command(mut_arg("address", |address| address.required(true)))]
+pub(super) struct InitArguments {
+    /// Your organisation: 1 to 63 of a-z, 0-9 and '-'.
+    org: String,
+    /// The directory for the root, the node's keys, its configuration and its data.
+    #[arg(long, value_name = "DIR")]
+    dir: PathBuf,
+    /// The network's name. By default, the organisation's.
+    #[arg(long, value_name = "NAME")]
+    network: Option<String>,
+    #[command(flatten)]
+    listening: Listening,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct JoinArguments {
+    /// What `waybill invite` has printed. `-` reads it from standard input, where other users of the machine do not see it.
+    #[arg(required = true)]
+    code: Vec<String>,
+    /// The directory for the root, the node's keys, its configuration and its data.
+    #[arg(long, value_name = "DIR")]
+    dir: PathBuf,
+    #[command(flatten)]
+    listening: Listening,
+    /// Do not have the inviter try --address first, because the port is opened later.
+    #[arg(long, requires = "address")]
+    no_address_check: bool,
+}
+
+/// Founds a network of one.
+pub(super) fn init(InitArguments { org, dir, network, listening }: InitArguments) -> Result<(), Reason> {
+    let (org, dir) = (organisation(&org)?, NodeDir::new(dir));
+    let network = network.map_or(Ok(org.clone()), |name| organisation(&name))?.to_string();
+    split_address(listening.address.as_deref().unwrap_or_default())
+        .map_err(|_| "a network's first node needs an --address at which other organisations reach it")?;
+    let founded = dir.check_unfinished().and_then(|()| {
+        let ports = listening.choose()?;
+        dir.finish(&dir.found(&org, network.clone(), &listening, now_ms())?, &ports)?;
+        Ok(ports)
+    });
+    let ports = founded.map_err(|error| error.to_string())?;
+    println!("{org} has founded the network {network}, with node 1.");
+    tell_next(&dir, listening.address.as_deref().unwrap_or_default(), &ports);
+    println!("Then invite a partner:\n  waybill invite NAME --dir {}", word(dir.path()));
+    Ok(())
+}
+
+/// Joins with a code.
+pub(super) fn join(JoinArguments { code, dir, listening, no_address_check }: JoinArguments) -> Result<(), Reason> {
+    let mut text = code.concat();
+    if text == "-" {
+        let read = std::io::stdin().take(64 << 10).read_to_string(&mut text);
+        read.map_err(|error| format!("the code cannot be read: {error}"))?;
+    }
+    let code = text.parse::<Code>().map_err(|error| error.to_string())?;
+    let guest = Guest { code, dir: NodeDir::new(dir), listening, checks_address: !no_address_check };
+    let mut told = Vec::new();
+    let mut tell = |progress: Progress| {
+        if !told.contains(&progress) {
+            tell_progress(&progress);
+            // The same reason for waiting is told again if another came in between.
+            told.retain(|earlier| !matches!((earlier, &progress), (Progress::Waiting(_), Progress::Waiting(_))));
+            told.push(progress);
+        }
+    };
+    let joined = runtime()?.block_on(guest.join(&mut tell));
+    let Joined { agreement, node, ports } = joined.map_err(|error| error.to_string())?;
+    let (org, roster) = (&node.org, agreement.roster());
+    let place = if roster.role(org) == Some(Role::Core) { "in the core" } else { "a member" };
+    let core: Vec<_> = roster.core().map(ToString::to_string).collect();
+    println!("Joined: {org} is {place} of the network {}, with node {}.", agreement.genesis.name, node.id);
+    println!("The core, which approves who joins, is {}.", core.join(", "));
+    if roster.nodes_of(org).len() == 2 {
+        println!("{org} has two nodes now, and needs both. With a third, any one may fail.");
+    }
+    tell_next(&guest.dir, &node.peer_address, &ports);
+    Ok(())
+}
+
+fn tell_progress(progress: &Progress) {
+    match progress {
+        Progress::Invited(invitation, words) => {
+            println!("This invitation is for {}. The inviter has the same words:\n  {words}", invitation.org);
+        }
+        Progress::Proposed(words) => println!(
+            "Those who must approve see these words for your keys, and may ask you for them:\n  {words}\n\
+             You can interrupt this command, and repeat it later with the same --dir."
+        ),
+        Progress::Waiting(reason) => println!("{reason}"),
+    }
+}
+
+fn tell_next(dir: &NodeDir, address: &str, Ports { peer, kafka, http, .. }: &Ports) {
+    match peer {
+        Some(peer) => println!("\n  other nodes    {address}, listening on {peer}"),
+        None => println!("\n  other nodes    no open port: this node dials out, through HTTPS_PROXY if that is set"),
+    }
+    println!("  Kafka clients  127.0.0.1:{kafka}\n  web page       http://127.0.0.1:{http}/\n");
+    if dir.root().exists() {
+        println!(
+            "The root key is in {}. It speaks for your organisation, and cannot be replaced if it is lost: keep a copy.\n\
+             To take it offline, move that directory to another medium, and name it with --root when a command asks for it.\n",
+            dir.root().display()
+        );
+    }
+    println!("Start the node:\n  waybill node --config {}", word(&dir.config()));
+}
+
+pub(super) fn now_ms() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
+}

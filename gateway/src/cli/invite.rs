@@ -1,0 +1,92 @@
+//! `waybill invite`. Only the code goes to standard output, so that a script can take it.
+
+use super::client::{Preferred, get_json, post_json};
+use super::init::now_ms;
+use super::node::organisation;
+use super::output::remark;
+use super::{NodeArguments, Reason, runtime, say};
+use waybill_admin::http::{Hex, InvitationOrder, Inviter};
+use waybill_gateway::credentials::NodeKeys;
+use waybill_ledger::address::to_dial;
+use waybill_ledger::calendar::{parse_utc, utc};
+use waybill_ledger::identity::Identity;
+use waybill_ledger::invitation::{Code, Invitation, Pin, VALID_MS_MAX};
+use waybill_types::network::Role;
+use waybill_types::{NetworkId, NodeEntry, OrgId};
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Arguments {
+    /// The organisation to invite. Your own name invites a further node of yours.
+    org: String,
+    /// Invite it into the core, which orders the network's ledgers and approves who joins. It then needs an address.
+    #[arg(long)]
+    core: bool,
+    /// Let the code expire sooner than in a week: 2027-01-31, or 2027-01-31T12:00Z.
+    #[arg(long, value_name = "TIME")]
+    until: Option<String>,
+    /// Take the invitation back, unless the organisation has joined.
+    #[arg(long, conflicts_with_all = ["core", "until"])]
+    withdraw: bool,
+    #[command(flatten)]
+    node: NodeArguments,
+}
+
+pub(super) fn run(Arguments { org, core, until, withdraw, node }: Arguments) -> Result<(), Reason> {
+    let (org, runtime) = (organisation(&org)?, runtime()?);
+    if withdraw {
+        let order = InvitationOrder::Withdraw { organisation: org.to_string() };
+        let answer = runtime.block_on(post_json(&node.address(Preferred::Trader)?, InvitationOrder::PATH, &order))?;
+        return say(format_args!("{answer}"));
+    }
+    let (expires_ms, (config, address)) = (expiry(until)?, node.configured()?);
+    let keys = &config.process.keys;
+    let (own, id) = NodeKeys::owner(keys).map_err(|error| error.to_string())?;
+    let identity = Identity::load(keys, own, id).map_err(|error| format!("inviting takes the node's keys: {error}"))?;
+    let Inviter { network: Hex(network), node: Hex(entry) } =
+        runtime.block_on(get_json(&address, InvitationOrder::PATH))?;
+    if core && org == entry.org {
+        return Err(format!("a further node has the role of {org}: leave out --core, or see `waybill role`"));
+    }
+    let pin = Pin::new(NetworkId(network), &entry.key);
+    let code = Code::generate(pin, dialled(&entry, &org)?).ok_or("the system's random number generator failed")?;
+    let invitation =
+        Invitation { key: code.key(), org, role: if core { Role::Core } else { Role::Member }, expires_ms };
+    let signature = Hex(identity.sign_as(&entry.key, &invitation.signed().0));
+    let order = InvitationOrder::Issue { invitation: Hex(invitation.clone()), signature };
+    let note = runtime.block_on(post_json(&address, InvitationOrder::PATH, &order))?;
+    say(format_args!("{code}"))?;
+    let (guest, flags) = match (invitation.org == entry.org, core) {
+        (true, _) => ("the new node's machine".into(), " --address HOST:PORT"),
+        (false, true) => (invitation.org.to_string(), " --address HOST:PORT"),
+        (false, false) => (invitation.org.to_string(), ""),
+    };
+    remark(&format!(
+        "\nWhoever has this code can join as {}, once, until {}. Send it to {guest}, to run:\n  \
+         waybill join CODE --dir DIR{flags}\nThat prints the same words as here, unless the code was replaced on its way:\n  {}\n{note}",
+        invitation.org,
+        utc(expires_ms),
+        invitation.words(&pin)
+    ));
+    Ok(())
+}
+
+fn expiry(until: Option<String>) -> Result<u64, Reason> {
+    let (now_ms, Some(text)) = (now_ms(), until) else { return Ok(now_ms() + VALID_MS_MAX) };
+    let until_ms = parse_utc(&text).ok_or_else(|| format!("{text} is not a time: write it like 2027-01-31"))?;
+    let fits = (now_ms..=now_ms + VALID_MS_MAX).contains(&until_ms);
+    if fits { Ok(until_ms) } else { Err(format!("--until {text} is not within a week from now")) }
+}
+
+/// Where a guest dials the node.
+fn dialled(node: &NodeEntry, guest: &OrgId) -> Result<String, Reason> {
+    match (to_dial(&node.peer_address, *guest == node.org), *guest == node.org) {
+        (Some(address), false) => Ok(address.to_owned()),
+        (Some(address), true) => Ok(format!("internal:{address}")),
+        (None, true) => Err("this node has no address, so a new one cannot reach it: give it one that only your own \
+                             nodes dial, with `waybill address internal:HOST:PORT`"
+            .into()),
+        (None, false) => Err(format!(
+            "this node has no address, so {guest} cannot reach it: ask an organisation of the core to invite it"
+        )),
+    }
+}

@@ -1,0 +1,235 @@
+//! `waybill status`: who is connected, what waits for whom, and what to do about it.
+
+use super::client::{Preferred, get_json};
+use super::output::word;
+use super::{NodeArguments, Reason, runtime, say};
+use serde_json::json;
+use waybill_admin::status::{Approval, Grant, Invited, Link, Request, Status};
+use waybill_gateway::credentials::NodeKeys;
+use waybill_gateway::setup::NodeDir;
+use waybill_node::data_dir;
+
+/// A longer list is cut. `--json` has all of it.
+const LINES_MAX: usize = 8;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Arguments {
+    /// Print one JSON object with everything, for programs.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    node: NodeArguments,
+}
+
+/// Fails if the node does not answer.
+pub(super) fn run(Arguments { json, node }: &Arguments) -> Result<(), Reason> {
+    let (address, dir) = (node.address(Preferred::Trader)?, node.found_dir()?);
+    let asked = runtime()?.block_on(get_json::<Status>(&address, Status::PATH));
+    let status = match &dir {
+        Some(dir) => of_dir(dir, &address, asked),
+        None => asked,
+    };
+    match (status, json) {
+        (Ok(status), true) => {
+            let mut all = json!(status);
+            all["running"] = true.into();
+            say(format_args!("{all:#}"))
+        }
+        (Ok(status), false) => say(format_args!("{}", Report::of(&status, &address, &flags(node)).0.trim_end())),
+        (Err(reason), true) => {
+            say(format_args!("{:#}", json!({ "running": false, "reason": reason }))).and(Err(reason))
+        }
+        (Err(reason), false) => Err(reason),
+    }
+}
+
+/// Makes sure that the directory's own node has answered, or says why it has not.
+fn of_dir(dir: &NodeDir, address: &str, asked: Result<Status, Reason>) -> Result<Status, Reason> {
+    let config = dir.load().map_err(|error| error.to_string())?;
+    let Ok((org, id)) = NodeKeys::owner(&config.process.keys) else { return asked };
+    let start = format!("Start it with: waybill node --config {}", word(&dir.config()));
+    match asked {
+        Ok(status) if status.node == id.0 && status.organisation == org.as_str() => Ok(status),
+        Ok(Status { node, organisation, .. }) => Err(format!(
+            "node {id} of {org} is not running, and node {node} of {organisation} has its port, {address}: change http.listener. {start}"
+        )),
+        Err(reason) if data_dir::check_unused(&config.process.data_dir).is_err() => {
+            Err(format!("node {id} of {org} is running, and may still be reading its journal: {reason}"))
+        }
+        Err(_) => Err(match config.prepare() {
+            Ok(_) => format!("node {id} of {org} is not running: nothing answers at {address}. {start}"),
+            Err(mistakes) => format!("node {id} of {org} is not running, and may not start: {mistakes}"),
+        }),
+    }
+}
+
+/// What the commands that are suggested need to find the same node.
+fn flags(node: &NodeArguments) -> String {
+    match (&node.dir, &node.node) {
+        (Some(dir), _) => format!(" --dir {}", word(dir)),
+        (None, Some(address)) => format!(" --node {}", word(address)),
+        (None, None) => String::new(),
+    }
+}
+
+struct Report(String);
+
+impl Report {
+    fn of(status: &Status, address: &str, flags: &str) -> Self {
+        let Status { organisation: we, node, network, organisations, .. } = status;
+        let place = match status.role.as_deref() {
+            Some("core") => "in the core",
+            Some("voter") => "a voting member",
+            Some(_) => "a member",
+            None => "no longer part",
+        };
+        let (ready, clients) = (if status.ready { "ready" } else { "NOT READY" }, status.listeners.join(", "));
+        let mut report = Report(format!(
+            "{we}, node {node}: {ready}. It is {place} of the network {network}, which has {organisations} organisation(s).\n\
+             Kafka clients: {}. Web page: http://{address}/\n",
+            if clients.is_empty() { "none" } else { &clients }
+        ));
+        report.section("Links", links(&status.links, flags));
+        report.section("Problems", status.problems.iter().map(|problem| problem.text.clone()).collect());
+        let (ours, others): (Vec<_>, Vec<_>) = status.approvals.iter().partition(|approval| approval.needs_us);
+        let (to_us, from_us): (Vec<_>, Vec<_>) = status.requests.iter().partition(|request| request.owner == *we);
+        let mut for_us: Vec<_> = ours.into_iter().map(|it| approval(it, flags)).collect();
+        for_us.extend(to_us.into_iter().map(|it| request(it, flags)));
+        let mut for_others: Vec<_> = others.into_iter().map(|it| approval(it, flags)).collect();
+        for_others.extend(from_us.iter().map(|it| format!("our request for {}.{} waits for {0}", it.owner, it.topics)));
+        for_others
+            .extend(status.grants.iter().map(|Grant { change, waits_for }| format!("{change}: waits for {waits_for}")));
+        for_others.extend(status.upgrade.iter().map(|upgrade| {
+            let who = if upgrade.waits_for.is_empty() { "a vote".into() } else { some_of(&upgrade.waits_for) };
+            format!("rules {} wait for {who}\n  more: waybill network rules{flags}", upgrade.rules)
+        }));
+        let is_idle = for_us.is_empty() && for_others.is_empty();
+        report.section("Waiting for you", for_us);
+        report.section("Waiting for others", for_others);
+        let mut invitations: Vec<_> = status.invitations.iter().rev().collect();
+        invitations.sort_by_key(|invited| invited.state != "open");
+        report.section("Invitations", invitations.into_iter().map(invited).collect());
+        if is_idle {
+            report.0 += "\nNothing waits for approval.\n";
+        }
+        report
+    }
+
+    fn section(&mut self, title: &str, mut entries: Vec<String>) {
+        // The links have a limit of their own.
+        if title != "Links" && entries.len() > LINES_MAX {
+            let more = entries.drain(LINES_MAX - 1..).count();
+            entries.push(format!("and {more} more: --json and the web page list them"));
+        }
+        if !entries.is_empty() {
+            self.0 += &format!("\n{title}\n");
+        }
+        entries.iter().flat_map(|entry| entry.lines()).for_each(|line| self.0 += &format!("  {line}\n"));
+    }
+}
+
+/// Many members are only counted.
+fn links(all: &[Link], flags: &str) -> Vec<String> {
+    if all.is_empty() {
+        return vec![format!("none yet\n  to add a partner: waybill invite NAME{flags}")];
+    }
+    let (mut listed, members): (Vec<_>, Vec<_>) = all.iter().partition(|link| link.needed);
+    let is_counted = members.len() > LINES_MAX;
+    listed.sort_by_key(|link| &link.organisation);
+    listed.extend(members.iter().filter(|_| !is_counted));
+    let width = listed.iter().map(|link| link.organisation.len()).max().unwrap_or(0);
+    let line = |Link { organisation, node, role, connected, needed, reason }: &Link| {
+        let state = match (connected, needed) {
+            (true, _) => "connected",
+            (false, true) => "NOT CONNECTED",
+            (false, false) => "away",
+        };
+        let reason = reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+        format!("{organisation:width$}  node {node:<6}  {role:6}  {state}{reason}")
+    };
+    let mut lines: Vec<_> = listed.into_iter().map(line).collect();
+    if is_counted {
+        let away: Vec<_> =
+            members.iter().filter(|link| !link.connected).map(|link| link.organisation.clone()).collect();
+        let named = if away.is_empty() { String::new() } else { format!("; away: {}", some_of(&away)) };
+        lines.push(format!(
+            "{} of {} nodes of members are connected{named}",
+            members.len() - away.len(),
+            members.len()
+        ));
+    }
+    lines
+}
+
+fn some_of(names: &[String]) -> String {
+    match names.split_at_checked(LINES_MAX) {
+        Some((first, rest)) if !rest.is_empty() => format!("{}, and {} more", first.join(", "), rest.len()),
+        _ => names.join(", "),
+    }
+}
+
+fn approval(approval: &Approval, flags: &str) -> String {
+    let Approval { organisation, change, words, proposed_by, waits_for, needs_us, .. } = approval;
+    let said = format!("{change}\n  proposed by {proposed_by}; waits for {waits_for}\n  words: {words}");
+    // Approving takes the node's directory.
+    let flags = if flags.starts_with(" --node") { " --dir DIR" } else { flags };
+    if *needs_us { format!("{said}\n  to agree: waybill approve {organisation} {words}{flags}") } else { said }
+}
+
+fn request(Request { partner, topics, write, purpose, .. }: &Request, flags: &str) -> String {
+    let (verb, write) = if *write { ("write", " --write") } else { ("read", "") };
+    let command = format!("waybill access approve{write}{flags} {partner} {}", word(topics));
+    format!("{partner} asks to {verb} {topics}: {purpose}\n  to agree: {command}")
+}
+
+fn invited(Invited { organisation, state, time, words }: &Invited) -> String {
+    format!("{organisation}: {state} {} {time}; words: {words}", if state == "open" { "until" } else { "at" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn link(organisation: String, node: u32, needed: bool, connected: bool) -> Link {
+        let role = if needed { "core" } else { "member" }.into();
+        Link { organisation, node, role, connected, needed, reason: (!connected).then(|| "the port is closed".into()) }
+    }
+
+    #[test]
+    fn at_a_hub_it_stays_short_and_absent_members_are_no_problem() {
+        let members = (0..100).map(|number| link(format!("supplier-{number}"), 1000 + number, false, number >= 80));
+        let invited = |number| Invited {
+            organisation: format!("supplier-{number}"),
+            state: if number == 3 { "open" } else { "used" }.into(),
+            time: "2027-01-31T00:00:00.000Z".into(),
+            words: "a b c d e f".into(),
+        };
+        let status = Status {
+            ready: true,
+            links: members.chain([link("notary".into(), 3, true, false)]).collect(),
+            invitations: (0..100).map(invited).collect(),
+            ..Status::default()
+        };
+        let Report(text) = Report::of(&status, "127.0.0.1:9096", "");
+        assert!(text.lines().count() < 22 && !text.contains("Problems"), "{text}");
+        for expected in [
+            "notary  node 3       core    NOT CONNECTED: the port is closed",
+            "20 of 100 nodes of members are connected; away: supplier-0, ",
+            "supplier-7, and 72 more",
+            "Invitations\n  supplier-3: open until",
+            "and 93 more",
+        ] {
+            assert!(text.contains(expected), "{expected}:\n{text}");
+        }
+    }
+
+    #[test]
+    fn a_suggested_command_is_safe_to_paste() {
+        let (partner, owner) = ("globex".into(), "acme".into());
+        let asked = Request { partner, owner, topics: "lab-*".into(), write: true, purpose: "study 17".into() };
+        let flags = format!(" --dir {}", word("Bob's node"));
+        assert!(
+            request(&asked, &flags).ends_with(r"waybill access approve --write --dir 'Bob'\''s node' globex 'lab-*'")
+        );
+    }
+}

@@ -1,0 +1,83 @@
+//! The genesis with all changes that this node's system ledger has.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Mutex;
+use waybill_consensus::node::Node;
+use waybill_ledger::genesis::{Agreement, is_same_change};
+use waybill_tasks::blocking;
+
+/// After a failure to write the file.
+const RETRY_AFTER: Duration = Duration::from_secs(60);
+
+pub(super) struct Current {
+    node: Node,
+    agreement: Mutex<Arc<Agreement>>,
+}
+
+impl Current {
+    /// The file's own changes are left out: the network may not have taken them.
+    pub fn new(file: &Agreement, node: Node) -> Self {
+        Current { node, agreement: Mutex::new(Arc::new(file.unchanged())) }
+    }
+
+    /// Reads the system ledger if the network has changed since the last call.
+    pub async fn agreement(&self) -> Result<Arc<Agreement>, String> {
+        let (mut known, global) = (self.agreement.lock().await, self.node.global().clone());
+        if known.roster().revision() < global.system().roster().revision() {
+            let mut next = Agreement::clone(&known);
+            let read = blocking(move || {
+                let changes = global.network_changes().map_err(|error| error.to_string())?;
+                let mut new = changes.into_iter().skip(next.changes().len());
+                new.try_for_each(|change| next.propose(change)).map_err(|error| error.to_string())?;
+                Ok::<_, String>(next)
+            });
+            *known = Arc::new(read.await?);
+        }
+        Ok(known.clone())
+    }
+
+    /// Adds each change to a genesis file, until the node stops.
+    pub async fn follow(self: Arc<Self>, file: PathBuf) {
+        let (mut changes, mut written) = (self.node.system_changed(), 0);
+        loop {
+            changes.borrow_and_update();
+            let followed = match self.agreement().await {
+                Ok(current) if current.roster().revision() == written => Ok(written),
+                Ok(current) => {
+                    let file = file.clone();
+                    blocking(move || update(&file, &current).map(|()| current.roster().revision())).await
+                }
+                Err(error) => Err(error),
+            };
+            match followed {
+                Ok(revision) => written = revision,
+                Err(error) => {
+                    tracing::warn!(file = %file.display(), error, "the genesis file does not follow the network");
+                    tokio::time::sleep(RETRY_AFTER).await;
+                    continue;
+                }
+            }
+            if changes.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+/// Keeps a change that an operator is collecting signatures for in the file, as `waybill network sync` does.
+fn update(file: &Path, current: &Agreement) -> Result<(), String> {
+    let mut found = Agreement::load(file).map_err(|error| error.to_string())?;
+    let same = found.changes().iter().zip(current.changes()).take_while(|(left, right)| is_same_change(left, right));
+    if same.count() == current.changes().len() {
+        return Ok(());
+    }
+    for change in found.catch_up(current.changes()).map_err(|error| error.to_string())? {
+        if !current.changes().iter().any(|known| is_same_change(known, &change)) {
+            let org = change.part.org.id;
+            tracing::warn!(file = %file.display(), %org, "another change came before the one in the file: propose it again");
+        }
+    }
+    found.save(file).map_err(|error| error.to_string())
+}

@@ -1,0 +1,304 @@
+//! The guest's side: makes a node's directory from a code.
+//!
+//! All that it must remember is its keys, so it may be interrupted anywhere and started again.
+
+use super::wire::{self, INVITER_BYTES_MAX};
+use crate::credentials::{CredentialsError, NodeKeys, Request, Root};
+use crate::setup::{Listening, NodeDir, Ports, SetupError};
+use std::convert::Infallible;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{env, io};
+use tokio::io::AsyncWriteExt;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{sleep, timeout};
+use tokio_rustls::client::TlsStream;
+use waybill_ledger::address::{split_address, to_dial};
+use waybill_ledger::genesis::Agreement;
+use waybill_ledger::invitation::{
+    ALPN, Answer, Application, Code, Greeting, Hello, Invitation, Session, Welcome, Words,
+};
+use waybill_ledger::proposal;
+use waybill_protocol::text::plain;
+use waybill_transport::{DialError, Route, dial};
+use waybill_types::network::Role;
+use waybill_types::{Digest, NetworkId, NodeEntry, OrganisationNodes};
+
+const DIAL_TIMEOUT: Duration = Duration::from_secs(15);
+const TALK_TIMEOUT: Duration = Duration::from_secs(60);
+/// The pause between two talks grows from the first to the second.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(15));
+/// A node whose clock is further off is not ready.
+const CLOCK_OFFSET_MS_MAX: u64 = 30_000;
+
+/// Why a guest has not joined.
+#[derive(Debug, thiserror::Error)]
+pub enum JoinError {
+    /// There is no connection to the inviter.
+    #[error("the inviter's node cannot be reached: {0}")]
+    Dial(#[from] DialError),
+    /// The connection has failed, or does not lead to a node.
+    #[error(
+        "the talk with {0} has failed ({1}). The node is still starting, or that is no Waybill node, or a firewall or proxy \
+         in between interferes with TLS. Repeating the command does no harm"
+    )]
+    Talk(String, io::Error),
+    /// The other end is not the node that the code pins.
+    #[error(
+        "whoever answers at {0} is not the node that made this code. A proxy that inspects TLS does that: have it pass this \
+         address through. It has learned nothing, and the code is still good"
+    )]
+    Intercepted(String),
+    /// The node does not know the code.
+    #[error("the node at {0} does not know this code: it expired weeks ago, or is of another node. Ask for a new one")]
+    Unknown(String),
+    /// The clocks differ.
+    #[error(
+        "this machine's clock is {seconds} s {relation} the inviter's: set the one that is wrong, and repeat the command"
+    )]
+    Clock {
+        /// By how much.
+        seconds: u64,
+        /// `behind` or `ahead of`.
+        relation: &'static str,
+    },
+    /// The inviter cannot reach the guest's address.
+    #[error(
+        "the inviter cannot reach this node: {0}. Repeat the command with an --address that leads here, or without one to only \
+         dial out. If the port is opened later, add --no-address-check"
+    )]
+    Unreachable(String),
+    /// The inviter, or the network, says no.
+    #[error("{0}")]
+    Refused(String),
+    /// The directory cannot be set up.
+    #[error(transparent)]
+    Setup(#[from] SetupError),
+    /// Keys cannot be made or used.
+    #[error(transparent)]
+    Credentials(#[from] CredentialsError),
+}
+
+/// What the operator is told meanwhile.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Progress {
+    /// The inviter has proved itself.
+    Invited(Invitation, Words),
+    /// Others must approve, and see these words.
+    Proposed(Words),
+    /// What it waits for.
+    Waiting(String),
+}
+
+/// A node that has joined.
+pub struct Joined {
+    /// Its network.
+    pub agreement: Agreement,
+    /// Its entry there.
+    pub node: NodeEntry,
+    /// Where it listens.
+    pub ports: Ports,
+}
+
+/// One attempt to join.
+pub struct Guest {
+    /// The invitation.
+    pub code: Code,
+    /// Where the node is made.
+    pub dir: NodeDir,
+    /// Its address and ports.
+    pub listening: Listening,
+    /// Whether the inviter is to try that address first.
+    pub checks_address: bool,
+}
+
+impl Guest {
+    /// Waits for as long as the approvals take. `tell` gets each step, perhaps more than once.
+    pub async fn join(&self, tell: &mut dyn FnMut(Progress)) -> Result<Joined, JoinError> {
+        self.dir.check_unfinished()?;
+        self.listening.choose()?;
+        let (mut pause, mut is_waiting) = (PAUSES.0, false);
+        loop {
+            let talked = timeout(TALK_TIMEOUT, self.talk(tell)).await;
+            match talked.unwrap_or_else(|_| Err(self.failed(io::ErrorKind::TimedOut.into()))) {
+                Ok(None) => continue,
+                Ok(Some((network, Answer::Admitted { agreement, certificate }))) => {
+                    return self.finish(self.read(network, &agreement)?, certificate.as_deref());
+                }
+                Ok(Some((network, Answer::Waiting { change, waits_for }))) => {
+                    self.own_among(&change.part.nodes, Some(&change.part))?;
+                    tell(Progress::Proposed(proposal::words(network, &change)));
+                    tell(Progress::Waiting(format!("waiting for {}", plain(&waits_for))));
+                    is_waiting = true;
+                }
+                Ok(Some((_, Answer::Open { .. }))) => {}
+                Ok(Some((_, Answer::Later(reason)))) => tell(Progress::Waiting(format!("waiting: {}", plain(&reason)))),
+                Ok(Some((_, Answer::Unreachable(reason)))) => return Err(JoinError::Unreachable(plain(&reason))),
+                Ok(Some((_, Answer::Refused(reason)))) => return Err(JoinError::Refused(plain(&reason))),
+                // Approvals may take days, and the inviter's node may restart meanwhile.
+                Err(error @ (JoinError::Dial(_) | JoinError::Talk(..))) if is_waiting => {
+                    tell(Progress::Waiting(format!("still trying: {error}")));
+                }
+                Err(error) => return Err(error),
+            }
+            sleep(pause).await;
+            pause = PAUSES.1.min(pause + pause / 8);
+        }
+    }
+
+    /// One connection. `None` if it has made the keys, which the next one proves.
+    async fn talk(&self, tell: &mut dyn FnMut(Progress)) -> Result<Option<(NetworkId, Answer)>, JoinError> {
+        let keys = NodeKeys::find(&self.dir.keys())?;
+        let (mut stream, session, welcome) = self.greet(keys.as_ref()).await?;
+        let Welcome { network, now_ms, invitation, answer, .. } = welcome;
+        check_clock(now_ms)?;
+        if !matches!(answer, Answer::Refused(_)) {
+            tell(Progress::Invited(invitation.clone(), invitation.words(&self.code.pin)));
+        }
+        let Answer::Open { agreement } = answer else { return Ok(Some((network, answer))) };
+        let agreement = self.read(network, &agreement)?;
+        let application = self.application(&agreement, &invitation)?;
+        let (Application::Organisation { listens, .. } | Application::Node { listens, .. }) = application;
+        if keys.is_none() {
+            return Ok(None);
+        }
+        let listener = match self.listening.peer_listener().filter(|_| listens) {
+            Some(address) => Some(TcpListener::bind(&address).await.map_err(|error| {
+                SetupError::Ports(format!(
+                    "cannot listen on {address}: {error}. Choose another port in --address, or --listen"
+                ))
+            })?),
+            None => None,
+        };
+        wire::send(&mut stream, &application).await.map_err(|error| self.failed(error))?;
+        tokio::select! {
+            answer = wire::receive(&mut stream, INVITER_BYTES_MAX) => {
+                Ok(Some((network, answer.map_err(|error| self.failed(error))?)))
+            }
+            never = show_token(listener, session.token()) => match never {},
+        }
+    }
+
+    /// Connects, and makes sure that the other end is the pinned node.
+    async fn greet(&self, keys: Option<&NodeKeys>) -> Result<(TlsStream<TcpStream>, Session, Welcome), JoinError> {
+        let (address, is_internal) = (self.inviter(), NodeEntry::internal(&self.code.address).is_some());
+        let socket = dial(address, if is_internal { Route::Direct } else { Route::Environment }, DIAL_TIMEOUT).await?;
+        let greeted = async {
+            let mut stream = wire::connect(ALPN, split_address(address).map_err(io::Error::other)?.0, socket).await?;
+            let session = Session::of(stream.get_ref().1).map_err(io::Error::other)?;
+            wire::send(&mut stream, &Hello::new(&self.code, &session, |bytes| Some(keys?.sign(bytes)))).await?;
+            Ok((wire::receive(&mut stream, INVITER_BYTES_MAX).await?, stream, session))
+        };
+        match greeted.await.map_err(|error| self.failed(error))? {
+            (Greeting::Known(welcome), stream, session) if welcome.is_pinned_by(&self.code, &session) => {
+                Ok((stream, session, *welcome))
+            }
+            (Greeting::Unknown, ..) => Err(JoinError::Unknown(address.into())),
+            (Greeting::Known(_) | Greeting::Intercepted, ..) => Err(JoinError::Intercepted(address.into())),
+        }
+    }
+
+    /// Makes the keys that are missing.
+    fn application(&self, agreement: &Agreement, invitation: &Invitation) -> Result<Application, JoinError> {
+        let (roster, Invitation { org, role, .. }) = (agreement.roster(), invitation);
+        let is_further_node = roster.part(org).is_some();
+        let role = roster.role(org).unwrap_or(*role);
+        if role != Role::Member && !self.has_public_address() {
+            let reason = format!("{org}'s role is {role}, so others must reach this node: add --address HOST:PORT");
+            return Err(JoinError::Refused(reason));
+        }
+        if !is_further_node && roster.organisations_ever().any(|known| known == org) && !self.dir.root().exists() {
+            return Err(JoinError::Refused(format!(
+                "{org} has been in this network before, and only its root can bring it back: copy that to {}, or ask for an \
+                 invitation under another name",
+                self.dir.root().display()
+            )));
+        }
+        let listens =
+            self.checks_address && (self.has_public_address() || is_further_node && self.listening.address.is_some());
+        let root = if is_further_node { None } else { Some(self.dir.make_root(org)?) };
+        let (_, request) = self.dir.make_node(org, Some(roster), &self.listening)?;
+        let node = request.node().clone();
+        let Some(root) = root else {
+            return Ok(Application::Node { node, tls_key: request.tls_key().clone(), listens });
+        };
+        let mut change =
+            roster.change_with_role(OrganisationNodes { org: root.part().org.clone(), nodes: vec![node] }, role);
+        root.consent(roster, &mut change);
+        Ok(Application::Organisation { change, listens })
+    }
+
+    fn finish(&self, agreement: Agreement, certificate: Option<&[u8]>) -> Result<Joined, JoinError> {
+        let (org, _) = NodeKeys::owner(&self.dir.keys())?;
+        let part = agreement.roster().part(&org);
+        let (keys, node) = self.own_among(agreement.roster().nodes_of(&org), part)?;
+        match (certificate, part) {
+            (None, Some(part)) => {
+                let mut root = Root::load(&self.dir.root())?;
+                keys.certify(&root.certify(&Request::of(&keys, node.clone()))?)?;
+                root.adopt(part.clone())?;
+            }
+            (certificate, _) => keys.certify(certificate.unwrap_or_default())?,
+        }
+        // The address that was approved counts, whatever this run of the command was given.
+        let address = Some(node.peer_address.clone()).filter(|address| !address.is_empty());
+        let has_proxy = ["HTTPS_PROXY", "https_proxy"].into_iter().filter_map(env::var_os).any(|url| !url.is_empty());
+        let ports = Listening { address, ..self.listening.clone() }.choose()?;
+        let ports = Ports { uses_proxy: has_proxy && node.is_reachable(), ..ports };
+        self.dir.finish(&agreement, &ports)?;
+        Ok(Joined { agreement, node, ports })
+    }
+
+    /// Our node among those that the inviter names for our organisation. They must have our keys.
+    fn own_among(
+        &self,
+        nodes: &[NodeEntry],
+        part: Option<&OrganisationNodes>,
+    ) -> Result<(NodeKeys, NodeEntry), JoinError> {
+        let root = Root::load(&self.dir.root()).ok();
+        let has_our_root = root.is_none_or(|root| part.is_some_and(|part| part.org == root.part().org));
+        let found = NodeKeys::find(&self.dir.keys())?.filter(|_| has_our_root).and_then(|keys| {
+            let node = nodes.iter().find(|node| node.key == keys.public_key())?.clone();
+            Some((keys, node))
+        });
+        found.ok_or_else(|| {
+            JoinError::Refused(format!("the inviter has proposed other keys than those in {}", self.dir))
+        })
+    }
+
+    fn read(&self, network: NetworkId, text: &str) -> Result<Agreement, JoinError> {
+        let refused =
+            |reason: &str| JoinError::Refused(format!("the inviter's genesis cannot be used: {}", plain(reason)));
+        let agreement = Agreement::parse(text).map_err(|error| refused(&error.to_string()))?;
+        let is_pinned = agreement.genesis.network_id() == network && agreement.missing().is_empty();
+        if is_pinned { Ok(agreement) } else { Err(refused("it is not the signed genesis of the network in the code")) }
+    }
+
+    fn inviter(&self) -> &str {
+        to_dial(&self.code.address, true).unwrap_or_default()
+    }
+
+    fn has_public_address(&self) -> bool {
+        self.listening.address.as_deref().is_some_and(|address| split_address(address).is_ok())
+    }
+
+    fn failed(&self, error: io::Error) -> JoinError {
+        JoinError::Talk(self.inviter().into(), error)
+    }
+}
+
+fn check_clock(inviter_ms: u64) -> Result<(), JoinError> {
+    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+    let (offset_ms, relation) = (now_ms.abs_diff(inviter_ms), if now_ms < inviter_ms { "behind" } else { "ahead of" });
+    let seconds = offset_ms.saturating_add(500) / 1000;
+    if offset_ms > CLOCK_OFFSET_MS_MAX { Err(JoinError::Clock { seconds, relation }) } else { Ok(()) }
+}
+
+/// Answers every connection with the token, which means nothing to anybody but the inviter.
+async fn show_token(listener: Option<TcpListener>, token: Digest) -> Infallible {
+    while let Some(listener) = &listener
+        && let Ok((mut socket, _)) = listener.accept().await
+    {
+        let _ = socket.write_all(&token.0).await;
+    }
+    std::future::pending().await
+}

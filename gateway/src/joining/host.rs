@@ -1,0 +1,254 @@
+//! The inviter's side: answers a guest, and proposes the change that brings it in.
+
+use super::genesis::Current;
+use super::wire::{self, GUEST_BYTES_MAX};
+use crate::credentials::{CredentialsError, Root};
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::AsyncReadExt;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout};
+use tokio_rustls::server::TlsStream;
+use waybill_broker::broker::Broker;
+use waybill_ledger::address::to_dial;
+use waybill_ledger::calendar::utc;
+use waybill_ledger::identity::Identity;
+use waybill_ledger::invitation::{ALPN, Answer, Application, Greeting, Hello, Invitation, Session, Welcome};
+use waybill_ledger::proposal::{Admission, Filed, Standing};
+use waybill_ledger::roster::{ChangeError, Roster};
+use waybill_node::joining::{Issued, Usage};
+use waybill_tasks::{Tasks, blocking};
+use waybill_transport::{Route, dial};
+use waybill_types::{Digest, NetworkChange, NodeEntry, NodeId, PublicKey};
+
+/// For a whole talk.
+const TALK_TIMEOUT: Duration = Duration::from_secs(45);
+const ADDRESS_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long an answer waits for a signed change to come into force.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) struct Host {
+    pub broker: Arc<Broker>,
+    pub identity: Arc<Identity>,
+    pub current: Arc<Current>,
+    /// Where the organisation's root is, unless it is offline.
+    pub root: Option<PathBuf>,
+}
+
+/// An application that fits its invitation.
+struct Fitting {
+    node: NodeEntry,
+    change: NetworkChange,
+    admission: Option<Admission>,
+}
+
+impl Host {
+    pub fn serve(self, tasks: &Tasks) {
+        let tls =
+            wire::server_config().inspect_err(|error| tracing::error!(%error, "this node answers no guests")).ok();
+        let host = Arc::new(self);
+        let port = host.broker.ledgers.consensus.port().clone();
+        port.serve_strangers(
+            ALPN,
+            tasks,
+            TALK_TIMEOUT,
+            move || tls.clone(),
+            move |stream, from| {
+                let host = host.clone();
+                async move {
+                    if let Err(error) = host.talk(stream).await {
+                        tracing::debug!(%from, %error, "a talk with a guest has ended early");
+                    }
+                }
+            },
+        );
+    }
+
+    async fn talk(&self, mut stream: TlsStream<TcpStream>) -> io::Result<()> {
+        let (ledgers, session) = (&self.broker.ledgers, Session::of(stream.get_ref().1).map_err(io::Error::other)?);
+        let hello: Hello = wire::receive(&mut stream, GUEST_BYTES_MAX).await?;
+        if !hello.has_code(&session) {
+            return wire::send(&mut stream, &Greeting::Intercepted).await;
+        }
+        let Some(issued) = self.broker.invitations.find(&hello.invitation) else {
+            return wire::send(&mut stream, &Greeting::Unknown).await;
+        };
+        let has_key = |key: &PublicKey| hello.is_from(key, &session);
+        let answer = self.standing(&issued, has_key).await;
+        let may_apply = matches!(answer, Answer::Open { .. });
+        let proof = (&*self.identity, ledgers.consensus.network(), &session);
+        let welcome = Welcome::new(proof, ledgers.now_ms(), issued.invitation.clone(), answer);
+        wire::send(&mut stream, &Greeting::Known(Box::new(welcome))).await?;
+        if !may_apply {
+            return Ok(());
+        }
+        let application = wire::receive(&mut stream, GUEST_BYTES_MAX).await?;
+        let (Ok(answer) | Err(answer)) = self.take(&issued, application, has_key, session.token()).await;
+        wire::send(&mut stream, &answer).await
+    }
+
+    /// How things stand for a guest that has the code.
+    async fn standing(&self, issued: &Issued, has_key: impl Fn(&PublicKey) -> bool) -> Answer {
+        let (inviter, expires_ms) = (&self.broker.ledgers.org, issued.invitation.expires_ms);
+        let refusal = match issued.usage {
+            Usage::Withdrawn => format!("{inviter} has withdrawn this code, or replaced it with a newer one"),
+            Usage::Unused if !issued.is_open(self.broker.ledgers.now_ms()) => {
+                format!("this code expired at {}: ask {inviter} for a new one", utc(expires_ms))
+            }
+            Usage::Used { key, at_ms, .. } if !has_key(&key) => format!(
+                "this code was used at {}. If that was you, repeat the command with the same --dir. If not, tell {inviter} at once",
+                utc(at_ms)
+            ),
+            Usage::Used { node, key, change, .. } => return self.outcome(node, key, change).await,
+            Usage::Unused => return self.with_agreement(|agreement| Answer::Open { agreement }).await,
+        };
+        Answer::Refused(refusal)
+    }
+
+    /// What has become of a guest's application. If another change has overtaken it, the guest may apply again.
+    async fn outcome(&self, node: NodeId, key: PublicKey, change: Digest) -> Answer {
+        let (proposals, ledgers) = (&self.broker.proposals, &self.broker.ledgers);
+        // In this order, or a change that comes into force in between would seem to have vanished.
+        let (all, roster) = (proposals.all(), ledgers.system().roster().clone());
+        let its = all.into_iter().filter(|filed| roster.to_sign(&filed.proposal.change) == change);
+        let filed =
+            its.filter(|filed| filed.proposal.sponsor == ledgers.node).max_by_key(|filed| filed.proposal.made_ms);
+        if roster.member(node).is_some_and(|member| member.key == key) {
+            let certificate = filed.as_ref().and_then(|filed| filed.proposal.certificate.clone()).map(|it| it.0);
+            if certificate.is_none() && filed.is_some_and(|filed| filed.proposal.admission.is_some()) {
+                return Answer::Later("the certificate has not arrived from the node at which the root signed".into());
+            }
+            return self.with_agreement(|agreement| Answer::Admitted { agreement, certificate }).await;
+        }
+        match filed {
+            _ if roster.owner(node).is_some() => Answer::Refused(format!(
+                "node {node} has left the network, or its number was taken meanwhile: ask for a new code, and use an empty --dir"
+            )),
+            Some(Filed { standing: Standing::Declined(by), .. }) => {
+                let by: Vec<_> = by.iter().map(ToString::to_string).collect();
+                Answer::Refused(format!("{} declined", by.join(" and ")))
+            }
+            Some(filed) => {
+                let pending = proposals.explain(filed);
+                Answer::Waiting { change: pending.filed.proposal.change, waits_for: pending.waits_for }
+            }
+            None => self.with_agreement(|agreement| Answer::Open { agreement }).await,
+        }
+    }
+
+    async fn with_agreement(&self, answer: impl FnOnce(String) -> Answer) -> Answer {
+        if !self.broker.health.has_joined() {
+            return Answer::Later("the inviter's node is still starting, or cannot reach the core".into());
+        }
+        match self.current.agreement().await {
+            Ok(agreement) => answer(agreement.to_json()),
+            Err(reason) => Answer::Later(format!("the inviter's node cannot read its ledger: {reason}")),
+        }
+    }
+
+    /// Uses the code up, and proposes the guest. Until then nothing is changed.
+    async fn take(
+        &self,
+        issued: &Issued,
+        application: Application,
+        has_key: impl Fn(&PublicKey) -> bool,
+        token: Digest,
+    ) -> Result<Answer, Answer> {
+        let Broker { ledgers, invitations, proposals, .. } = &*self.broker;
+        let (Application::Organisation { listens, .. } | Application::Node { listens, .. }) = application;
+        let roster = ledgers.system().roster().clone();
+        let Fitting { node, change, admission } = self.fit(&roster, &issued.invitation, application)?;
+        let at_ms = match issued.usage {
+            _ if !has_key(&node.key) => return Err(Answer::Refused("the node's key is not yours".into())),
+            Usage::Used { key, .. } if key != node.key => return Err(Answer::Refused("this code is used".into())),
+            Usage::Used { at_ms, .. } => at_ms,
+            Usage::Unused | Usage::Withdrawn => ledgers.now_ms(),
+        };
+        if let Some(address) = to_dial(&node.peer_address, admission.is_some()).filter(|_| listens) {
+            let route = ledgers.consensus.port().route(admission.is_some());
+            check_address(address, route, token).await.map_err(Answer::Unreachable)?;
+        }
+        let signed = roster.to_sign(&change);
+        let usage = Usage::Used { node: node.id, key: node.key, at_ms, change: signed };
+        invitations.take(issued, usage).map_err(Answer::Later)?;
+        let id = proposals.propose(change, admission).map_err(Answer::Later)?;
+        if invitations.find(&issued.invitation.key).is_none_or(|now| now.usage != usage) {
+            // It was withdrawn a moment before there was a proposal to withdraw with it.
+            proposals.decline(&id).map_err(Answer::Later)?;
+        }
+        self.sign(&id, roster).await;
+        proposals.settled(&id, Instant::now() + SETTLE_TIMEOUT).await;
+        Ok(self.outcome(node.id, node.key, signed).await)
+    }
+
+    /// Checks that a guest asks for exactly what it is invited to, since the root may sign it unseen.
+    fn fit(&self, roster: &Roster, invitation: &Invitation, application: Application) -> Result<Fitting, Answer> {
+        let (ledgers, org) = (&self.broker.ledgers, &invitation.org);
+        let misfit = || Answer::Refused("the application does not fit the invitation".into());
+        let fitting = match application {
+            Application::Organisation { .. } if roster.part(org).is_some() => {
+                return Err(Answer::Refused(format!("the network has an organisation {org} already")));
+            }
+            Application::Organisation { change, .. } => {
+                let ([node], [(signer, _)]) = (&change.part.nodes[..], &change.consents[..]) else {
+                    return Err(misfit());
+                };
+                if (&change.part.org.id, signer, change.role) != (org, org, Some(invitation.role)) {
+                    return Err(misfit());
+                }
+                Fitting { node: node.clone(), change, admission: None }
+            }
+            Application::Node { node, tls_key, .. } => {
+                let ours =
+                    roster.part(org).zip(roster.role(org)).filter(|_| *org == ledgers.org && tls_key.len() == 65);
+                let (mut part, role) = ours.map(|(part, role)| (part.clone(), role)).ok_or_else(misfit)?;
+                // An organisation's changes are numbered, so the second of two would have to be signed again.
+                if let Some(other) =
+                    self.broker.proposals.pending().iter().find(|it| it.filed.proposal.subject() == org)
+                {
+                    return Err(Answer::Later(format!("another change comes first ({})", other.what)));
+                }
+                part.nodes.push(node.clone());
+                part.nodes.sort_by_key(|node| node.id);
+                let admission = Some(Admission { node: node.id, tls_key });
+                Fitting { node, change: roster.change_with_role(part, role), admission }
+            }
+        };
+        match roster.check_under(ledgers.system().rules(), &fitting.change) {
+            Ok(()) | Err(ChangeError::NotApproved { .. }) => Ok(fitting),
+            Err(error @ ChangeError::Stale { .. }) => Err(Answer::Later(error.to_string())),
+            Err(error) => Err(Answer::Refused(error.to_string())),
+        }
+    }
+
+    /// Approves for our organisation, if its root is here. It is read each time, so taking it away has effect at once.
+    async fn sign(&self, id: &Digest, roster: Arc<Roster>) {
+        let proposals = &self.broker.proposals;
+        let pending = proposals.pending().into_iter().find(|pending| pending.filed.id == *id && pending.needs_us);
+        let Some((dir, pending)) = self.root.clone().zip(pending) else { return };
+        let proposal = pending.filed.proposal;
+        let approval =
+            blocking(move || Root::load(&dir)?.approve(&roster, &proposal.change, proposal.admission.as_ref()));
+        let approved = match approval.await {
+            Err(CredentialsError::NoRoot(_)) => return,
+            approval => {
+                approval.map_err(|error| error.to_string()).and_then(|approval| proposals.approve(id, approval))
+            }
+        };
+        if let Err(error) = approved {
+            tracing::warn!(error, change = pending.what, "the root in root.dir has not signed: use `waybill approve`");
+        }
+    }
+}
+
+/// Whether the guest answers at its address. Nothing is sent there.
+async fn check_address(address: &str, route: Route, token: Digest) -> Result<(), String> {
+    let mut socket = dial(address, route, ADDRESS_TIMEOUT).await.map_err(|error| error.to_string())?;
+    let mut found = [0; 32];
+    match timeout(ADDRESS_TIMEOUT, socket.read_exact(&mut found)).await {
+        Ok(Ok(_)) if found == token.0 => Ok(()),
+        _ => Err(format!("something else answers at {address}")),
+    }
+}

@@ -1,0 +1,38 @@
+//! Both sides of an [invitation](waybill_ledger::invitation), and the genesis file that follows the network.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `host` | the inviter's node: answers guests, and signs for them while the root is at hand |
+//! | `guest` | `waybill join` |
+//! | `wire` | TLS and frames between them |
+//! | `genesis` | the genesis with all changes that are in force |
+
+mod genesis;
+mod guest;
+mod host;
+pub(crate) mod wire;
+
+pub use guest::{Guest, JoinError, Joined, Progress};
+
+use crate::config::ProcessConfig;
+use genesis::Current;
+use std::sync::Arc;
+use waybill_broker::broker::Broker;
+use waybill_ledger::genesis::Agreement;
+use waybill_ledger::identity::Identity;
+use waybill_tasks::Tasks;
+
+/// Lets a node answer guests, and keep its genesis file current if it is configured to.
+pub(crate) fn start(
+    config: &ProcessConfig,
+    agreement: &Agreement,
+    (broker, identity): (Arc<Broker>, Arc<Identity>),
+    tasks: &Tasks,
+) {
+    let current = Arc::new(Current::new(agreement, broker.ledgers.consensus.clone()));
+    if config.follows_genesis {
+        let file = config.genesis.clone();
+        tasks.restarting("genesis", current.clone(), move |current| current.follow(file.clone()));
+    }
+    host::Host { broker, identity, current, root: config.root.clone() }.serve(tasks);
+}

@@ -1,0 +1,255 @@
+//! The one directory in which `waybill init`, `join` and `restore` put all of a node.
+//!
+//! ```text
+//! node.toml      written last: without it the directory is unfinished, and the command may be repeated
+//! genesis.json   follows the network's changes
+//! keys/          the node's keys and certificate
+//! root/          the organisation's root, until it is taken offline. Further nodes have none
+//! data/          ledgers and payloads
+//! ```
+
+mod known;
+mod ports;
+
+pub use ports::{Listening, Ports, node_address};
+
+use crate::config::{Mistakes, NodeConfig};
+use crate::credentials::{CredentialsError, NodeKeys, Request, Root};
+use ring::rand::{SystemRandom, generate};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use waybill_ledger::files::{self, Readers};
+use waybill_ledger::genesis::{Agreement, Genesis, GenesisError};
+use waybill_ledger::roster::Roster;
+use waybill_types::{NodeId, OrgId, OrganisationNodes};
+
+/// Numbers are drawn at random, so that nodes which join through different inviters need not agree. Lower ones are left to those
+/// who choose by hand.
+const NUMBERS: Range<u32> = 100_000..1_000_000;
+
+/// Why a directory cannot be set up or used.
+#[derive(Debug, thiserror::Error)]
+pub enum SetupError {
+    /// It has a node, or parts of another one.
+    #[error("{} {what}: nothing was changed, take an empty directory", dir.display())]
+    Occupied {
+        /// The directory.
+        dir: PathBuf,
+        /// What it has.
+        what: String,
+    },
+    /// It has no node.
+    #[error("{} has no node.toml: name the directory that `waybill init` or `waybill join` has made", .0.display())]
+    NoNode(PathBuf),
+    /// The ports do not fit.
+    #[error("{0}")]
+    Ports(String),
+    /// Keys or files cannot be made.
+    #[error(transparent)]
+    Credentials(#[from] CredentialsError),
+    /// The genesis cannot be made or written.
+    #[error(transparent)]
+    Genesis(#[from] GenesisError),
+    /// Its configuration is wrong.
+    #[error(transparent)]
+    Config(#[from] Mistakes),
+}
+
+/// A node's directory. It need not exist yet.
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{}", _0.display())]
+pub struct NodeDir(PathBuf);
+
+impl NodeDir {
+    /// The one at this path.
+    pub fn new(path: impl Into<PathBuf>) -> Self {
+        NodeDir(path.into())
+    }
+
+    /// Those that this user has set up on this machine, and that still exist.
+    pub fn known() -> Vec<NodeDir> {
+        known::all().into_iter().map(NodeDir).filter(NodeDir::is_finished).collect()
+    }
+
+    /// The directory itself.
+    pub fn path(&self) -> &Path {
+        &self.0
+    }
+
+    /// The node's configuration.
+    pub fn config(&self) -> PathBuf {
+        self.0.join("node.toml")
+    }
+
+    /// The network's genesis, unless the configuration says otherwise.
+    pub fn genesis(&self) -> PathBuf {
+        self.0.join("genesis.json")
+    }
+
+    /// The node's keys, likewise.
+    pub fn keys(&self) -> PathBuf {
+        self.0.join("keys")
+    }
+
+    /// The organisation's root, likewise.
+    pub fn root(&self) -> PathBuf {
+        self.0.join("root")
+    }
+
+    /// The data directory, likewise.
+    pub fn data(&self) -> PathBuf {
+        self.0.join("data")
+    }
+
+    /// Whether it has a node.
+    pub fn is_finished(&self) -> bool {
+        self.config().exists()
+    }
+
+    /// Reads its configuration.
+    pub fn load(&self) -> Result<NodeConfig, SetupError> {
+        match self.config().try_exists() {
+            Ok(false) => Err(SetupError::NoNode(self.0.clone())),
+            _ => Ok(NodeConfig::load(&self.config())?),
+        }
+    }
+
+    /// Fails if it has a node, or had one that has run.
+    pub fn check_unfinished(&self) -> Result<(), SetupError> {
+        if self.is_finished() {
+            return Err(self.occupied("has a node already"));
+        }
+        if NodeKeys::have_run(&self.keys()) {
+            Err(self.occupied("has the keys of a node that has run"))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Makes an organisation's root, or loads the one that is here.
+    pub fn make_root(&self, org: &OrgId) -> Result<Root, SetupError> {
+        match Root::load(&self.root()) {
+            Err(CredentialsError::NoRoot(_)) => Ok(Root::make(&self.root(), org.clone())?),
+            Ok(root) if root.part().org.id != *org => {
+                Err(self.occupied(&format!("has the root of {}, not of {org}", root.part().org.id)))
+            }
+            loaded => Ok(loaded?),
+        }
+    }
+
+    /// Makes a node's keys with a number that the network has never had, or 1 for a new network. Keys of an earlier attempt are kept.
+    pub fn make_node(
+        &self,
+        org: &OrgId,
+        roster: Option<&Roster>,
+        listening: &Listening,
+    ) -> Result<(NodeKeys, Request), SetupError> {
+        let id = match NodeKeys::owner(&self.keys()) {
+            Ok((owner, id)) if owner == *org => id,
+            Ok((owner, _)) => return Err(self.occupied(&format!("has the keys of a node of {owner}, not of {org}"))),
+            Err(CredentialsError::NoKeys(_)) => roster.map_or(Ok(NodeId(1)), free_number)?,
+            Err(error) => return Err(error.into()),
+        };
+        let keys = NodeKeys::make(&self.keys(), org.clone(), id)?;
+        let address = listening.address.clone().unwrap_or_default();
+        let request = Request::new(&keys, (org.clone(), id), address.clone(), Some(address));
+        Ok((keys, request))
+    }
+
+    /// Makes an organisation with one node, and a network of which it is the core. Returns that network's genesis.
+    pub fn found(
+        &self,
+        org: &OrgId,
+        name: String,
+        listening: &Listening,
+        now_ms: u64,
+    ) -> Result<Agreement, SetupError> {
+        let mut root = self.make_root(org)?;
+        let (keys, request) = self.make_node(org, None, listening)?;
+        let part = OrganisationNodes { org: root.part().org.clone(), nodes: vec![request.node().clone()] };
+        let mut genesis = Genesis::of_parts(name, now_ms, vec![part.clone()], true, 50)?;
+        // An attempt that ended between its last two files.
+        if let Ok(earlier) = Genesis::load(&self.genesis()) {
+            genesis.created_ms = earlier.created_ms;
+        }
+        let mut agreement = Agreement::new(genesis);
+        agreement.sign(&part, false, |bytes| root.sign(bytes))?;
+        self.check_genesis(&agreement)?;
+        keys.certify(&root.certify(&request)?)?;
+        root.adopt(part)?;
+        Ok(agreement)
+    }
+
+    /// Writes the genesis and the configuration, and remembers the directory for commands that are not given one.
+    pub fn finish(&self, agreement: &Agreement, ports: &Ports) -> Result<(), SetupError> {
+        self.check_genesis(agreement)?;
+        agreement.save(&self.genesis())?;
+        let path = self.config();
+        files::replace(&path, configuration(ports).as_bytes(), Readers::All)
+            .map_err(|source| CredentialsError::File { path, source })?;
+        // Without the note, commands need `--dir`, and say so.
+        let _ = known::remember(&self.0);
+        Ok(())
+    }
+
+    fn check_genesis(&self, ours: &Agreement) -> Result<(), SetupError> {
+        let is_ours = || Genesis::load(&self.genesis()).is_ok_and(|found| found == ours.genesis);
+        if !self.genesis().exists() || is_ours() {
+            Ok(())
+        } else {
+            Err(self.occupied("has another network's genesis.json"))
+        }
+    }
+
+    fn occupied(&self, what: &str) -> SetupError {
+        SetupError::Occupied { dir: self.0.clone(), what: what.into() }
+    }
+}
+
+/// A number that no node of the network has or had.
+pub fn free_number(roster: &Roster) -> Result<NodeId, CredentialsError> {
+    loop {
+        let random = generate(&SystemRandom::new());
+        let random =
+            random.map_err(|_| CredentialsError::Make("the system's random number generator failed".into()))?;
+        let id = NodeId(NUMBERS.start + u32::from_be_bytes(random.expose()) % (NUMBERS.end - NUMBERS.start));
+        if roster.owner(id).is_none() {
+            return Ok(id);
+        }
+    }
+}
+
+fn configuration(Ports { peer, kafka, http, uses_proxy }: &Ports) -> String {
+    let peer = match peer {
+        Some(peer) => {
+            format!("# Where other nodes connect. The node's address must lead here.\npeer.listener = \"{peer}\"")
+        }
+        None => {
+            "# This node has no address. It only dials out, through the proxy in HTTPS_PROXY if that is set.".into()
+        }
+    };
+    let proxy = if *uses_proxy {
+        "\n# It dials others through the proxy in HTTPS_PROXY.\npeer.proxy.enable = true"
+    } else {
+        ""
+    };
+    format!(
+        r#"# `waybill config example` explains every setting, and `waybill config check` reports mistakes.
+
+{peer}{proxy}
+# Where Kafka clients connect.
+listeners = "PLAINTEXT://127.0.0.1:{kafka}"
+# The web page, metrics, and the commands of `waybill`.
+http.listener = "127.0.0.1:{http}"
+
+# A topic is private until it is shared.
+default.ordering = "auto"
+# Who may share topics with Kafka's tools. This is every client without a login: name real users before you let other machines in.
+super.users = "User:ANONYMOUS"
+
+# While the organisation's root is here, the node signs for those whom you invite.
+root.dir = "root"
+follow.genesis = true
+"#
+    )
+}

@@ -1,0 +1,165 @@
+//! Changes of the network that wait for signatures.
+//!
+//! They are on no ledger. A node, the *sponsor*, signs a proposal, and nodes pass it on and add to it: roots' signatures, and nodes'
+//! refusals. Each addition proves itself, so it does not matter who passes it on, and copies [merge](Docket::merge) in any order.
+//! Only the complete change goes to the system ledger.
+
+mod docket;
+#[cfg(test)]
+mod tests;
+
+pub use docket::{Docket, Filed, MergeError};
+
+use crate::address::place_of;
+use crate::invitation::Words;
+use crate::roster::{MissingSignatures, Roster};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use waybill_types::digest::Hasher;
+use waybill_types::network::Role;
+use waybill_types::{Codec, Digest, NetworkChange, NetworkId, NodeEntry, NodeId, OrgId, Signature, codec_struct};
+
+/// A proposal lapses after this time.
+pub const LIFETIME_MS: u64 = 30 * 24 * 60 * 60 * 1000;
+
+/// A change with the signatures that it has so far.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Proposal {
+    /// The change.
+    pub change: NetworkChange,
+    /// The node that has proposed it.
+    pub sponsor: NodeId,
+    /// When it did, in milliseconds since 1970.
+    pub made_ms: u64,
+    /// A node in the change that needs a certificate from its organisation's root.
+    pub admission: Option<Admission>,
+    /// That certificate, DER, with the root's signature over [`Admission::signed`].
+    pub certificate: Option<(Bytes, Signature)>,
+    /// The sponsor's, over [`Proposal::id`].
+    signature: Signature,
+    /// The organisations that refuse, each with the node that says so.
+    declines: BTreeMap<OrgId, (NodeId, Signature)>,
+}
+codec_struct!(Proposal { change, sponsor, made_ms, admission, certificate, signature, declines });
+
+/// A further node that joins by invitation, away from the root.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Admission {
+    /// Its number.
+    pub node: NodeId,
+    /// The key to certify.
+    pub tls_key: Bytes,
+}
+codec_struct!(Admission { node, tls_key });
+
+impl Admission {
+    /// What the root signs to vouch for a certificate on its way to the node.
+    pub fn signed(&self, certificate: &Bytes) -> Digest {
+        Hasher::digest(b"waybill-admission-v1", &(self.clone(), certificate.clone()).to_bytes())
+    }
+}
+
+/// What has become of a proposal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Standing {
+    /// It needs more signatures. Those who have declined are not listed.
+    Open(MissingSignatures),
+    /// It has all that it needs.
+    Signed,
+    /// It cannot pass, because these have declined or withdrawn it.
+    Declined(Vec<OrgId>),
+    /// It is in force, or another change has come first.
+    Past,
+}
+
+impl Proposal {
+    /// `sign` signs with the sponsor's key.
+    pub fn new(
+        roster: &Roster,
+        (sponsor, made_ms): (NodeId, u64),
+        change: NetworkChange,
+        admission: Option<Admission>,
+        sign: impl FnOnce(&[u8]) -> Signature,
+    ) -> Self {
+        let (signature, declines) = (Signature([0; 64]), BTreeMap::new());
+        let unsigned = Proposal { change, sponsor, made_ms, admission, certificate: None, signature, declines };
+        Proposal { signature: sign(&unsigned.id(roster).0), ..unsigned }
+    }
+
+    /// Names it, whatever is added later.
+    pub fn id(&self, roster: &Roster) -> Digest {
+        let made = ((self.sponsor, self.made_ms), self.admission.clone());
+        Hasher::digest(b"waybill-proposal-v1", &(roster.to_sign(&self.change), made).to_bytes())
+    }
+
+    /// The organisation that it is about.
+    pub fn subject(&self) -> &OrgId {
+        &self.change.part.org.id
+    }
+
+    /// Whether an organisation's root has signed it.
+    pub fn is_signed_by(&self, org: &OrgId) -> bool {
+        self.change.consents.iter().any(|(signer, _)| signer == org)
+    }
+
+    /// Adds a node's refusal for its organisation. The sponsor's organisation withdraws the proposal in this way.
+    pub fn decline(&mut self, roster: &Roster, (org, node): (OrgId, NodeId), sign: impl FnOnce(&[u8]) -> Signature) {
+        self.declines.insert(org, (node, sign(&declined(&self.id(roster)).0)));
+    }
+
+    /// Assumes that the change fits the roster, and that its signatures are valid.
+    fn standing(&self, roster: &Roster) -> Standing {
+        let mut missing = roster.missing_signatures(&self.change);
+        missing.of.retain(|org| !self.declines.contains_key(org));
+        let is_needed = |org: &OrgId| {
+            roster.owner(self.sponsor) == Some(org) || org == self.subject() && !self.change.part.nodes.is_empty()
+        };
+        if missing.of.len() < missing.others || self.declines.keys().any(is_needed) {
+            Standing::Declined(self.declines.keys().cloned().collect())
+        } else if missing.own || missing.others > 0 {
+            Standing::Open(missing)
+        } else {
+            Standing::Signed
+        }
+    }
+}
+
+fn declined(id: &Digest) -> Digest {
+    Hasher::digest(b"waybill-decline-v1", &id.0)
+}
+
+/// The words by which an approver sees that a change has the keys and addresses of those who ask for it.
+pub fn words(network: NetworkId, change: &NetworkChange) -> Words {
+    Words::of(b"change", &(network.0, (change.part.clone(), change.role)).to_bytes())
+}
+
+/// Says what a change does, such as `globex joins as a member, with node 7 at globex.example:9094`.
+pub fn describe(roster: &Roster, change: &NetworkChange) -> String {
+    let (org, after) = (&change.part.org.id, &change.part.nodes);
+    let listed = |nodes: Vec<&NodeEntry>| {
+        nodes.iter().map(|node| format!("node {} {}", node.id, place_of(node))).collect::<Vec<_>>().join(" and ")
+    };
+    let role = |role| match role {
+        Role::Core => "part of the core",
+        Role::Member => "a member",
+        Role::Voter => "a voting member",
+    };
+    let Some(before) = roster.part(org) else {
+        let role = role(change.role.unwrap_or(Role::Core));
+        return format!("{org} joins as {role}, with {}", listed(after.iter().collect()));
+    };
+    if after.is_empty() {
+        return format!("{org} leaves the network");
+    }
+    let is_among = |node: &NodeEntry, nodes: &[NodeEntry]| nodes.iter().any(|other| other.id == node.id);
+    let (kept, added): (Vec<_>, Vec<_>) = after.iter().partition(|node| is_among(node, &before.nodes));
+    let altered = kept.into_iter().filter(|node| !before.nodes.contains(node)).collect();
+    let removed = before.nodes.iter().filter(|node| !is_among(node, after)).collect();
+    let of_nodes = [("adds", added), ("removes", removed), ("changes the key or address of", altered)];
+    let of_nodes = of_nodes.into_iter().filter(|(_, nodes)| !nodes.is_empty());
+    let mut deeds: Vec<_> = of_nodes.map(|(verb, nodes)| format!("{verb} {}", listed(nodes))).collect();
+    deeds.extend((before.org != change.part.org).then(|| "replaces its root".to_owned()));
+    let new_role = change.role.filter(|role| roster.role(org) != Some(*role));
+    deeds.extend(new_role.map(|new| format!("becomes {}", role(new))));
+    format!("{org} {}", deeds.join(", and "))
+}
