@@ -9,6 +9,7 @@ mod stores;
 pub use rewrites::Replacement;
 pub use stores::Stores;
 
+use crate::backup::{self, Exported};
 use crate::deliver::{Delivery, Lack};
 use crate::evidence::{BATCHES_PER_RECEIVE_MAX, Evidence, Reporter};
 use crate::inbox::{self, Inbox};
@@ -63,8 +64,8 @@ impl Connector {
         options: Options,
     ) -> BoxFuture<'_, Result<Arc<Self>, OpenError>> {
         Box::pin(async move {
-            let options = Options { store: options.store.of_network(&context.network), ..options };
-            let stores = Stores::open(dir, context.identity.node, &options, &context.tasks).await?;
+            let (node, network) = (context.identity.node, &context.network);
+            let stores = Stores::of_network(dir, node, network, &options, &context.tasks).await?;
             Ok(Self::new(stores, context, ledgers, options))
         })
     }
@@ -252,6 +253,12 @@ impl Connector {
     /// already are read and verified, and a partner's are signed for. They must fit into memory together.
     pub fn obtain(&self, grants: &[Grant]) -> BoxFuture<'_, Vec<Result<(), Lack>>> {
         Box::pin(self.delivery.obtain(grants.iter().map(|grant| self.delivery.consignment(grant)).collect()))
+    }
+
+    /// The current payloads of batches of ours, verified and with their keys, for a backup. `None` for one that is not whole here.
+    /// They must fit into memory together.
+    pub fn export<'a>(&'a self, batches: &'a [Arc<Entry>]) -> BoxFuture<'a, Result<Vec<Option<Exported>>, StoreError>> {
+        Box::pin(backup::export(&self.delivery, batches))
     }
 
     /// Batches of ours that could not be read or restored since the last call, by their first and last offsets, in ascending order.

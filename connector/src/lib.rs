@@ -32,6 +32,7 @@
 //! | `storage` | outbox, inbox and keys as one |
 //! | [`pull`] | fetching payloads from other connectors, with retries, resumption and limits; open pulls |
 //! | `deliver` | from a grant to bytes, on demand or in advance |
+//! | [`backup`] | payloads and keys for a backup, encryption to the root, and where a backup is kept |
 //! | `intake` | storing our clients' batches, here and on our other nodes |
 //! | `serve` | the HTTPS server: on its own port, on the node's, and on connections that it dials back |
 //! | `connector` | the assembled [`Connector`] that a gateway uses |
@@ -54,6 +55,7 @@
 
 extern crate alloc;
 
+pub mod backup;
 mod cache;
 mod connector;
 mod deliver;

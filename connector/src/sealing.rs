@@ -13,3 +13,4 @@ pub(crate) mod messages;
 mod secret;
 
 pub(crate) use keyring::{Keyring, Slot};
+pub(crate) use secret::Secret;

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `start` | puts the parts together, and starts their tasks |
 //! | `storage`, `recovery` | opens and closes journal and archive; tracks what is still needed of the journal |
+//! | `copies` | copies certified ledgers for a backup, and into the archive of a successor |
 //! | `network`, `gateways` | follows the roster; derives from it which nodes serve and follow a ledger |
 //! | `replicas` | knows the running replicas |
 //! | `placement`, `starter` | decides which replicas run here; starts one |
@@ -23,6 +24,7 @@
 mod activity;
 mod anchor;
 mod contacts;
+mod copies;
 mod feed;
 mod gateways;
 mod groups;
@@ -50,6 +52,7 @@ mod succession;
 pub use crate::events::{Changed, TopicEvents};
 pub use activity::Activity;
 pub use contacts::Contact;
+pub use copies::{Seeded, Seeding, Stretch};
 pub use oversight::{Obstacle, Plan};
 pub use presence::Siblings;
 pub use rules::{LeaveOutError, NodeStatus, RulesStatus};
@@ -86,7 +89,7 @@ use waybill_ledger::roster::Roster;
 use waybill_ledger::witness::Countersigned;
 use waybill_tasks::{BoxFuture, Tasks};
 use waybill_transport::Port;
-use waybill_types::{Codec, Height, LedgerId, NetworkId, NodeId, OrgId, Takeover};
+use waybill_types::{Codec, Height, LedgerId, NetworkChange, NetworkId, NodeId, OrgId, Takeover};
 
 /// A running node, without its gateway and connector. Clones are the same node.
 #[derive(Clone)]
@@ -223,7 +226,18 @@ impl Node {
 
     /// Carries out such a step once it is signed. The partition then takes writes again.
     pub fn take_over(&self, takeover: Takeover) -> BoxFuture<'_, Result<(), Obstacle>> {
-        Box::pin(self.0.oversight.take_over(takeover))
+        Box::pin(self.0.oversight.take_over(takeover, Vec::new()))
+    }
+
+    /// Like [`plan_takeovers`](Self::plan_takeovers) for the system ledger, whose quorum must not respond. Other roots may have to
+    /// sign the step too.
+    pub fn plan_founding(&self, without: BTreeSet<OrgId>) -> BoxFuture<'_, Result<Takeover, Obstacle>> {
+        Box::pin(async move { self.0.oversight.plan_founding(&without).await })
+    }
+
+    /// Like [`take_over`](Self::take_over), for a node that only these changes bring into the network.
+    pub fn found_anew(&self, takeover: Takeover, changes: Vec<NetworkChange>) -> BoxFuture<'_, Result<(), Obstacle>> {
+        Box::pin(self.0.oversight.take_over(takeover, changes))
     }
 
     /// The proof that a ledger has forked, if this node has one. Reads a file.

@@ -4,12 +4,16 @@
 //! |---|---|
 //! | [`config`], [`node`] | `waybill node` and `waybill connector`: one process of an organisation from its configuration file |
 //! | [`setup`], [`joining`] | a node's directory, as `waybill init` and `waybill join` make it; both sides of an invitation |
+//! | [`backup`] | `waybill backup` and `waybill restore`, and how the network lets a successor in |
 //! | [`dev`] | `waybill dev`: a network of four organisations in one process |
 //! | [`credentials`] | keys and certificates: an organisation's offline root, its nodes' keys, and reloading them |
 //! | [`logging`] | the log |
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 
+extern crate alloc;
+
+pub mod backup;
 pub mod config;
 pub mod credentials;
 pub mod dev;

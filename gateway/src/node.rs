@@ -9,7 +9,7 @@
 //! A new node waits for the others without a time limit, so nodes may start in any order. One that has its ledgers
 //! serves reads alone.
 
-use crate::config::{ConnectorConfig, Mistakes, NodeConfig, Prepared, ProcessConfig};
+use crate::config::{ConnectorConfig, Mistakes, NodeConfig, Ports, Prepared, ProcessConfig};
 use crate::credentials::certificates::Certificates;
 use metrics_exporter_prometheus::PrometheusHandle;
 use std::io;
@@ -104,10 +104,7 @@ impl Node {
         }
         let identity = Arc::new(identity);
         let http_listener = bind("http.listener", &config.http_listener).await?;
-        let peer_listener = match ports.peer {
-            true => Some(bind("peer.listener", &config.peer_listener).await?),
-            false => None,
-        };
+        let port = bind_port(config, &ports).await?;
         let connector_listener = match ports.connector {
             true => Some(bind("connector.listener", &config.connector_listener).await?),
             false => None,
@@ -118,7 +115,7 @@ impl Node {
             genesis: Arc::new(genesis),
             roster: Arc::new(roster),
             dir: config.data_dir.clone(),
-            port: Port::new(peer_listener, ports.route),
+            port: port.clone(),
             connector_listener,
             settings,
         })
@@ -129,6 +126,7 @@ impl Node {
         // Serve health checks before the node has joined. `/readyz` reports that it has not.
         let hosts = config.web_hosts.iter().cloned().chain([config.http_listener.host.to_ascii_lowercase()]).collect();
         http::serve(broker.clone(), metrics, http_listener, hosts, &serving);
+        crate::backup::start(broker.ledgers.clone(), identity.clone(), &port, &serving);
         crate::joining::start(config, &agreement, (broker.clone(), identity), &serving);
         serving.restarting("certificates", certificates.clone(), Certificates::watch);
         Ok(Node { broker, doors, certificates, serving })
@@ -188,6 +186,12 @@ fn listen_remedy(error: &io::Error) -> &'static str {
         io::ErrorKind::PermissionDenied => "Choose a port from 1024 on",
         _ => "Choose an address of this machine, or 0.0.0.0 for all of them",
     }
+}
+
+/// The port for other nodes.
+pub(crate) async fn bind_port(config: &ProcessConfig, ports: &Ports) -> Result<Port, NodeError> {
+    let listener = if ports.peer { Some(bind("peer.listener", &config.peer_listener).await?) } else { None };
+    Ok(Port::new(listener, ports.route))
 }
 
 async fn bind(setting: &'static str, address: &Address) -> Result<TcpListener, NodeError> {

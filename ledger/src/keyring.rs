@@ -9,7 +9,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use waybill_types::digest::Hasher;
 use waybill_types::network::Founding;
-use waybill_types::{Codec, Digest, Member, NetworkChange, NodeId, OrgId, OrganisationNodes, PublicKey, Takeover};
+use waybill_types::{
+    Codec, Digest, LedgerId, Member, NetworkChange, NodeId, OrgId, OrganisationNodes, PublicKey, Takeover,
+};
 
 /// Every node key that a root has certified.
 #[derive(Clone, Debug, Default)]
@@ -60,9 +62,11 @@ impl Keyring {
         self.keys_of(member.node).any(|known| known == member)
     }
 
-    /// Whether a takeover names a certified successor, and a root that its organisation has or has had.
+    /// Whether a takeover names a certified successor, and roots that their organisations have or have had.
     pub fn knows_parties_of(&self, takeover: &Takeover) -> bool {
-        self.certifies(&takeover.successor) && self.all_roots.contains(&(takeover.successor.org.clone(), takeover.root))
+        // The change that certifies the system ledger's successor may follow the takeover. Until then its root's signature does.
+        (takeover.last.ledger == LedgerId::SYSTEM || self.certifies(&takeover.successor))
+            && takeover.roots().all(|(org, root)| self.all_roots.contains(&(org.clone(), root)))
     }
 
     /// The certified keys of a node, newest first.

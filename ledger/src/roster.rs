@@ -150,6 +150,13 @@ impl Roster {
         self.organisations().filter(|org| self.roles.of(org) == Role::Core)
     }
 
+    /// The organisations that may have a newer copy of the system ledger than `org`, and must say so before it founds that anew:
+    /// the rest of the core or, if there is none, all others.
+    pub fn must_be_heard<'a>(&'a self, org: &'a OrgId) -> impl Iterator<Item = &'a OrgId> {
+        let is_alone = self.core().all(|other| other == org);
+        self.organisations().filter(move |other| *other != org && (is_alone || self.is_core(other)))
+    }
+
     /// All organisations, including those that have left, in ascending order.
     pub fn organisations_ever(&self) -> impl Iterator<Item = &OrgId> {
         self.parts.keys()

@@ -82,6 +82,11 @@ impl Scrutiny {
         Scrutiny { as_of: Some((height, rules)), ..self.clone() }
     }
 
+    /// For the system ledger, whose own blocks certify the keys: only the roots of a takeover are checked.
+    pub fn of_roots(&self) -> Self {
+        self.as_of(Height::MAX, Rules::FIRST)
+    }
+
     /// Every certified key that this node knows.
     pub fn keyring(&self) -> RwLockReadGuard<'_, Keyring> {
         self.shared.keyring.read_recursive()

@@ -3,6 +3,7 @@
 mod amnesia;
 mod attacks;
 mod away;
+mod backups;
 mod certificates;
 mod copies;
 mod corruption;

@@ -1,14 +1,16 @@
 //! Opens the stores of a connector.
 
+use crate::backup::Importer;
 use crate::options::Options;
 use crate::store::choice::Choice;
 use crate::store::disk::{DiskOptions, OpenError};
 use crate::store::{Progress, Store};
 use std::path::Path;
 use std::sync::Arc;
+use waybill_ledger::identity::Identity;
 use waybill_ledger::table::Resources;
 use waybill_tasks::{BoxFuture, Tasks, spawn_blocking};
-use waybill_types::NodeId;
+use waybill_types::{NetworkId, NodeId};
 
 /// Cache size for the stores' indexes. It can be small, because the newest positions are in memory anyway.
 const INDEX_CACHE_BYTES: u64 = 8 << 20;
@@ -29,6 +31,29 @@ pub struct Stores {
 }
 
 impl Stores {
+    /// Like [`open`](Self::open), in this network's part of a bucket or database.
+    pub async fn of_network(
+        dir: &Path,
+        node: NodeId,
+        network: &NetworkId,
+        options: &Options,
+        tasks: &Tasks,
+    ) -> Result<Self, OpenError> {
+        Self::open(dir, node, &Options { store: options.store.of_network(network), ..options.clone() }, tasks).await
+    }
+
+    /// Fills them from a backup. The error is a message about the node's sealing secret.
+    pub fn importer(&self, identity: &Identity) -> Result<Importer, String> {
+        Importer::new(identity, self.outbox.clone(), self.keys.clone())
+    }
+
+    /// For stores that no connector has taken: resolves when all that they have accepted is durable.
+    pub async fn close(&self) {
+        for store in [&self.outbox, &self.inbox, &self.keys, &self.requests] {
+            store.close().await;
+        }
+    }
+
     /// Opens the stores of a node's connector, with their local files below `dir`. Needs a tokio runtime.
     pub fn open<'a>(
         dir: &'a Path,

@@ -205,7 +205,7 @@ impl Delivery {
     }
 
     /// Reads payloads from the outbox or the inbox. Releases up to 0.2 kept copies of our other nodes' batches in the inbox.
-    pub(super) async fn read_here(
+    pub(crate) async fn read_here(
         &self,
         wanted: Vec<(&Consignment, Commitment)>,
     ) -> Vec<Result<Verified, OutboxError>> {

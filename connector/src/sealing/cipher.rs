@@ -18,7 +18,7 @@ const HASH_BYTES: usize = 32;
 #[derive(Clone, Copy, PartialEq, Eq, derive_more::Debug)]
 #[debug("DataKey(..)")]
 pub(crate) struct DataKey {
-    pub(super) bytes: [u8; 32],
+    pub(crate) bytes: [u8; 32],
 }
 codec_struct!(DataKey { bytes });
 
@@ -28,7 +28,7 @@ impl DataKey {
     }
 
     /// Encrypts `buffer[from..]` and appends the tag.
-    pub(super) fn encrypt(&self, mut buffer: Vec<u8>, from: usize) -> Option<Bytes> {
+    pub(crate) fn encrypt(&self, mut buffer: Vec<u8>, from: usize) -> Option<Bytes> {
         let (cipher, nonce) = self.cipher()?;
         let tag = cipher.seal_in_place_separate_tag(nonce, Aad::empty(), buffer.get_mut(from..)?).ok()?;
         buffer.extend_from_slice(tag.as_ref());
@@ -36,7 +36,7 @@ impl DataKey {
     }
 
     /// The plaintext of `buffer[from..]`, if it is authentic.
-    pub(super) fn decrypt(&self, mut buffer: Vec<u8>, from: usize) -> Option<Bytes> {
+    pub(crate) fn decrypt(&self, mut buffer: Vec<u8>, from: usize) -> Option<Bytes> {
         let (cipher, nonce) = self.cipher()?;
         let length = cipher.open_in_place(nonce, Aad::empty(), buffer.get_mut(from..)?).ok()?.len();
         Some(Bytes::from(buffer).slice(from..from + length))
@@ -76,7 +76,7 @@ pub(crate) fn key_hash(parts: &[Bytes]) -> Option<Digest> {
     head.try_into().ok().map(Digest)
 }
 
-pub(super) fn random() -> Option<[u8; 32]> {
+pub(crate) fn random() -> Option<[u8; 32]> {
     let mut bytes = [0; 32];
     SystemRandom::new().fill(&mut bytes).ok().map(|()| bytes)
 }

@@ -19,7 +19,7 @@ const FILE: &str = "sealing.key";
 const NO_RANDOMNESS: &str = "the system's random number generator failed";
 
 #[derive(Debug)]
-pub(super) struct Secret {
+pub(crate) struct Secret {
     current: hmac::Key,
     /// From files named `sealing-*.key`. They only decrypt.
     earlier: Vec<hmac::Key>,

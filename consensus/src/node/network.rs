@@ -149,6 +149,8 @@ impl Network {
             *told = Arc::new(roster);
         }
         self.follow_roster();
+        // New nodes may learn the ledgers.
+        self.note_change();
     }
 
     /// Applies the current roster to links and groups. Returns true while replaced keys are still accepted.

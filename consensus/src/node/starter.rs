@@ -14,7 +14,6 @@ use tokio::sync::mpsc;
 use waybill_ledger::findings::Findings;
 use waybill_ledger::identity::Identity;
 use waybill_ledger::journal::StreamId;
-use waybill_ledger::scrutiny::Scrutiny;
 use waybill_pbft as pbft;
 use waybill_tasks::{Tasks, contain_now};
 use waybill_types::{Body, ClusterId, Codec, LedgerId, Membership, NodeId, Rules};
@@ -88,7 +87,7 @@ impl Starter {
             findings: self.findings.clone(),
             scrutiny: match ledger {
                 // Its own blocks certify the keys, and only the global ledger takes those in.
-                LedgerId::SYSTEM => Scrutiny::default(),
+                LedgerId::SYSTEM => self.network.global().scrutiny().of_roots(),
                 _ => self.network.global().scrutiny().clone(),
             },
             // The system ledger does not queue behind partitions.

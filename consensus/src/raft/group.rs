@@ -272,12 +272,13 @@ impl Group {
         let changes = Changes {
             raft: raft.clone(),
             log: log.clone(),
-            members,
+            members: members.clone(),
             generations: generations.clone(),
             options: options.clone(),
         };
         let outliving = Outliving {
             id,
+            members,
             raft: raft.clone(),
             log: log.clone(),
             generations: generations.clone(),

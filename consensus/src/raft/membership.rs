@@ -14,7 +14,7 @@
 //! The next voters are the members that stay, plus the new nodes that have caught up. A new node that is down therefore
 //! does not weaken the quorum. It is added later, by another begin and end.
 //!
-//! If a generation leaves only one of several voters, that one may also go on alone in a single step: see
+//! If a generation leaves no majority of the voters, those that it leaves may also go on in a single step: see
 //! [`outliving`](super::outliving).
 //!
 //! The leader may belong to another organisation and may lie, so each member checks each step against the generations
@@ -82,14 +82,15 @@ pub(super) fn has_arrived(known: &[Nodes], now: &Membership) -> bool {
     is_voters && generation_of(now) == last_generation(known) && now.nodes().map(|(id, _)| id).eq(goal)
 }
 
-/// The node that must go on alone, because the generation `goal` has dismissed all other voters. If it has dismissed them all, and
-/// is a single node, that one can only have this log from a backup.
-pub(super) fn survivor(now: &Membership, goal: &Nodes) -> Option<u64> {
-    let (staying, dismissed): (Vec<u64>, Vec<u64>) = now.voter_ids().partition(|voter| goal.contains(voter));
-    match staying[..] {
-        [survivor] if !dismissed.is_empty() => Some(survivor),
-        [] if goal.len() == 1 => goal.first().copied(),
-        _ => None,
+/// The nodes that must go on by themselves, because the generation `goal` has dismissed so many voters that they are no majority.
+/// If it has dismissed them all, and is a single node, that one can only have this log from a backup.
+pub(super) fn survivors(now: &Membership, goal: &Nodes) -> Option<Nodes> {
+    let (staying, dismissed): (Nodes, Nodes) = now.voter_ids().partition(|voter| goal.contains(voter));
+    let lacks_majority = |voters: &Nodes| 2 * voters.intersection(&staying).count() <= voters.len();
+    match staying.len() {
+        0 => (goal.len() == 1).then(|| goal.clone()),
+        1 => (!dismissed.is_empty()).then_some(staying),
+        _ => now.get_joint_config().iter().any(lacks_majority).then_some(staying),
     }
 }
 
@@ -97,9 +98,9 @@ pub(super) fn survivor(now: &Membership, goal: &Nodes) -> Option<u64> {
 pub(super) fn judge_step(known: &[Nodes], before: &Membership, after: &Membership) -> Verdict {
     let goes_on = generation_of(before) == generation_of(after);
     let goal = known.get(generation_of(after).0 as usize);
-    let is_outlived = |is: &Nodes| goal.is_none_or(|goal| is.iter().copied().eq(survivor(before, goal)));
+    let is_outlived = |is: &Nodes| goal.is_none_or(|goal| survivors(before, goal).as_ref() == Some(is));
     let is_step = match (&before.get_joint_config()[..], &after.get_joint_config()[..]) {
-        (_, [is]) if is.len() == 1 && is_outlived(is) => true,
+        (_, [is]) if is_outlived(is) => true,
         ([was], [is]) => was == is,
         ([was], [still, _next]) => was == still && goes_on,
         ([_was, next], [is]) => next == is && goes_on,

@@ -1,8 +1,11 @@
-//! Lets the last member of a group go on after the others were dismissed.
+//! Lets the last members of a group go on after the others were dismissed.
 //!
 //! A change of members needs a majority of the old ones, and a dismissed node cannot be reached. So if the latest generation leaves
-//! a single voter, that one writes the step itself. What only the others had committed is lost. The same holds for a new node that
+//! no majority, a survivor writes the step itself. What only the others had committed is lost. The same holds for a new node that
 //! starts from the backup of a group's only member.
+//!
+//! Of several survivors, only one may do that whose log is as long as that of each other, since any may have applied entries that
+//! the rest lack. The step then makes its log the longest, and an ordinary election among the survivors commits it.
 
 use std::sync::Arc;
 
@@ -10,9 +13,11 @@ use openraft::raft::AppendEntriesRequest;
 use openraft::{CommittedLeaderId, EntryPayload};
 use tokio::time::sleep;
 
-use super::election::{Contact, has_leader};
+use super::election::{Contact, has_leader, leader_of};
 use super::log::LogStore;
-use super::membership::{Generations, last_generation, survivor, with_generation};
+use super::membership::{Generations, Nodes, last_generation, survivors, with_generation};
+use super::message::{Request, Response};
+use super::network::Members;
 use super::options::Options;
 use super::types::{Entry, LogId, Membership, Raft, Vote};
 
@@ -24,6 +29,7 @@ pub(super) struct Outliving {
     pub id: u64,
     pub raft: Raft,
     pub log: LogStore,
+    pub members: Members,
     pub generations: Generations,
     pub contact: Arc<Contact>,
     pub options: Options,
@@ -36,11 +42,19 @@ impl Outliving {
         loop {
             self.generations.mark_unchanged();
             sleep(patience).await;
-            if let Some(step) = self.step() {
-                if has_leader(&self.raft.metrics().borrow(), &self.contact, patience) {
+            if let Some((survivors, mut step)) = self.step() {
+                let metrics = self.raft.metrics().borrow().clone();
+                if has_leader(&metrics, &self.contact, patience) {
                     continue;
                 }
-                tracing::warn!(group = %self.options.name, node = self.id, "the group's other members were dismissed: going on without them");
+                if self.is_furthest(&survivors, step.prev_log_id).await {
+                    tracing::warn!(group = %self.options.name, node = self.id, "the group's majority was dismissed: going on without it");
+                } else if leader_of(&metrics) == Some(self.id) {
+                    // The others vote for nobody while they hear from us. The term alone makes us a follower.
+                    step.entries.clear();
+                } else {
+                    continue;
+                }
                 if let Err(error) = self.raft.append_entries(step).await {
                     tracing::debug!(group = %self.options.name, %error, "the group has stopped");
                     return;
@@ -51,21 +65,33 @@ impl Outliving {
         }
     }
 
-    /// The append that makes us the only voter, if we are the survivor. openraft takes entries only from a leader, so this one
+    /// Whether all other survivors would vote for a log that ends here, and ours still does.
+    async fn is_furthest(&self, survivors: &Nodes, last: Option<LogId>) -> bool {
+        for other in survivors.iter().filter(|survivor| **survivor != self.id) {
+            let answer = self.members.ask(*other, &Request::Poll(last), self.options.election_min).await;
+            if !matches!(answer, Ok(Response::Poll(true))) {
+                return false;
+            }
+        }
+        self.log.last_log_id() == last
+    }
+
+    /// The survivors, if we are one, and the append that makes them the only voters. openraft takes entries only from a leader, so this one
     /// comes in the name of a dismissed member, which never gets to use that term.
-    fn step(&self) -> Option<AppendEntriesRequest<super::types::TypeConfig>> {
+    fn step(&self) -> Option<(Nodes, AppendEntriesRequest<super::types::TypeConfig>)> {
         let (metrics, known) = (self.raft.metrics().borrow().clone(), self.generations.borrow().clone());
         let (now, goal) = (metrics.membership_config.membership(), known.last()?);
-        survivor(now, goal).filter(|survivor| *survivor == self.id)?;
+        let survivors = survivors(now, goal).filter(|survivors| survivors.contains(&self.id))?;
         let (term, dismissed) = (metrics.current_term + 1, now.voter_ids().find(|voter| !goal.contains(voter))?);
         let last = self.log.last_log_id()?;
         let log_id = LogId::new(CommittedLeaderId::new(term, dismissed), last.index + 1);
-        let alone = Membership::new(vec![[self.id].into()], with_generation(goal.clone(), last_generation(&known)));
-        Some(AppendEntriesRequest {
+        let next = Membership::new(vec![survivors.clone()], with_generation(goal.clone(), last_generation(&known)));
+        let step = AppendEntriesRequest {
             vote: Vote::new_committed(term, dismissed),
             prev_log_id: Some(last),
-            entries: vec![Entry { log_id, payload: EntryPayload::Membership(alone) }],
-            leader_commit: Some(log_id),
-        })
+            entries: vec![Entry { log_id, payload: EntryPayload::Membership(next) }],
+            leader_commit: (survivors.len() == 1).then_some(log_id),
+        };
+        Some((survivors, step))
     }
 }

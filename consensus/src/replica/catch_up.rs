@@ -356,7 +356,8 @@ fn may_end_range(certificate: &Certificate, tip: &Tip, membership: &Membership) 
     let checkpoint = &certificate.checkpoint;
     (checkpoint.network, checkpoint.ledger, checkpoint.cluster) == (tip.network, tip.ledger, tip.cluster)
         && (certificate.verify(membership).is_ok()
-            || membership.is_of_one_organisation() && membership.epoch.checked_add(1) == Some(checkpoint.epoch))
+            || (membership.is_of_one_organisation() || tip.ledger == LedgerId::SYSTEM)
+                && membership.epoch.checked_add(1) == Some(checkpoint.epoch))
 }
 
 /// Resolves when the records are durable in the ledger's stream.

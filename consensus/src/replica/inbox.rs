@@ -13,7 +13,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use tokio::sync::Notify;
 use waybill_pbft::View;
-use waybill_types::{Epoch, Height, NodeId, Takeover};
+use waybill_types::{Epoch, Height, NetworkChange, NodeId, Takeover};
 
 /// The capacity that an empty queue keeps. Small, because there are thousands of mostly idle replicas.
 const KEPT_MAX: usize = 32;
@@ -41,8 +41,8 @@ pub(super) enum Arrived {
     Reclaimed(NodeId, Epoch, View),
     /// The replicas are lost, and this node has blocks that we lack.
     FetchFrom(NodeId),
-    /// The replicas are lost, and we are to continue the ledger.
-    TakeOver(Box<Takeover>),
+    /// The replicas are lost, and we are to continue the ledger, with these changes of the network in the same block.
+    TakeOver(Box<Takeover>, Vec<NetworkChange>),
     /// The ledger has, or would get, two histories. The replica must halt, for this reason.
     Forked(String),
 }
@@ -139,8 +139,8 @@ impl Inbox {
     }
 
     /// Has the replica continue the ledger alone. It does nothing if the takeover does not fit, or while it is fetching.
-    pub(crate) fn take_over(&self, takeover: Takeover) {
-        self.change(|queues| queues.about_lost_replicas = Some(Arrived::TakeOver(Box::new(takeover))));
+    pub(crate) fn take_over(&self, takeover: Takeover, changes: Vec<NetworkChange>) {
+        self.change(|queues| queues.about_lost_replicas = Some(Arrived::TakeOver(Box::new(takeover), changes)));
     }
 
     fn change(&self, change: impl FnOnce(&mut Queues)) {

@@ -10,7 +10,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use waybill_ledger::identity::Identity;
 use waybill_ledger::partition::Applied;
-use waybill_types::{Envelope, PublicKey, Rules, Takeover, Transaction};
+use waybill_types::transaction::SystemChange;
+use waybill_types::{Envelope, NetworkChange, PublicKey, Rules, Takeover, Transaction};
 
 /// The longest turn on an idle machine. A turn normally ends when our envelopes are executed, while the next envelope
 /// fills up. The limit lets envelopes overlap when rounds are slow, as between continents, and keeps a partition
@@ -135,11 +136,13 @@ impl Submitting {
     }
 
     /// Gives up what the lost replicas have not ordered, and returns the envelope of the takeover.
-    pub(super) fn begin_anew(&mut self, takeover: Box<Takeover>) -> Envelope {
+    pub(super) fn begin_anew(&mut self, takeover: Box<Takeover>, changes: Vec<NetworkChange>) -> Envelope {
         self.waiters.give_up();
         self.known_as = takeover.successor.key;
-        let submission = Submission { transaction: Transaction::TakeOver(takeover), outcome: oneshot::channel().0 };
-        self.waiters.envelope(vec![submission], |preimage| self.identity.sign_as(&self.known_as, preimage))
+        let changes = changes.into_iter().map(|change| Transaction::System(SystemChange::ChangeNetwork(change)));
+        let transactions = std::iter::once(Transaction::TakeOver(takeover)).chain(changes);
+        let submissions = transactions.map(|transaction| Submission { transaction, outcome: oneshot::channel().0 });
+        self.waiters.envelope(submissions.collect(), |preimage| self.identity.sign_as(&self.known_as, preimage))
     }
 
     /// Tells submitters the outcomes of their transactions in a block.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use waybill_consensus::node::METADATA_LOG_BYTES;
 use waybill_groups::group;
 use waybill_ledger::contract::Ordering;
+use waybill_node::backup::OwnFile;
 use waybill_node::listener::Listener;
 use waybill_node::names::PlainNames;
 use waybill_types::{NodeId, OrgId};
@@ -64,6 +65,8 @@ pub struct Settings {
     pub payloads: waybill_connector::Options,
     /// The organisation's reason for keeping its copies of erased records, if it does.
     pub keeps_erased: Option<String>,
+    /// The configuration and the files that it names, for backups. Empty for a node that has no such file.
+    pub own_files: Vec<OwnFile>,
 }
 
 impl Settings {
@@ -94,6 +97,7 @@ impl Settings {
             connector: None,
             payloads: waybill_connector::Options::default(),
             keeps_erased: None,
+            own_files: Vec::new(),
         }
     }
 }

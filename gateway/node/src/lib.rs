@@ -21,6 +21,7 @@
 //! | [`contracts`] | topics' own contracts, and the batches that they hold |
 //! | [`deletion`] | retention, compaction, erasure and cutting ledgers |
 //! | [`reconcile`] | making the stores hold what the ledgers say, and nothing else |
+//! | [`backup`] | taking backups, and what a restored node must catch up on |
 //! | [`siblings`] | which of the organisation's other nodes take copies |
 //! | [`health`] | whether the node is ready, its peers and their clocks, which replicas are in sync |
 //! | [`listener`], [`introduction`] | the addresses at which clients reach the organisation's gateways |
@@ -32,6 +33,7 @@
 
 extern crate alloc;
 
+pub mod backup;
 pub mod contracts;
 pub mod coordination;
 pub mod data_dir;

@@ -108,7 +108,7 @@ pub(super) async fn get(
     path: &str,
     mut take: impl FnMut(&Bytes) -> Result<(), Reason>,
 ) -> Result<Result<(), (StatusCode, String)>, Reason> {
-    let mut response = ask(address, Method::GET, path, String::new()).await?;
+    let mut response = ask(address, Method::GET, path, Bytes::new()).await?;
     let (status, mut refusal) = (response.status(), Vec::new());
     while let Some(bytes) = response.chunk().await.map_err(|error| interrupted(address, &error))? {
         if status.is_success() {
@@ -132,14 +132,37 @@ pub(super) async fn get_text(address: &str, path: &str) -> Result<Result<String,
 
 /// Sends a POST and returns the response body. An error status is an error.
 pub(super) async fn post(address: &str, path: &str, text: String) -> Result<String, Reason> {
-    let response = ask(address, Method::POST, path, text).await?;
+    let response = ask(address, Method::POST, path, text.into()).await?;
     let status = response.status();
     let body = response.bytes().await.map_err(|error| interrupted(address, &error))?;
     let answer = String::from_utf8_lossy(&body).into_owned();
     if status.is_success() { Ok(answer) } else { Err(answer) }
 }
 
-async fn ask(address: &str, method: Method, path: &str, body: String) -> Result<Response, Reason> {
+/// A response that does not end by itself.
+pub(super) struct Stream {
+    address: String,
+    response: Response,
+}
+
+impl Stream {
+    /// Its next bytes.
+    pub(super) async fn next(&mut self) -> Result<Bytes, Reason> {
+        let chunk = self.response.chunk().await.map_err(|error| interrupted(&self.address, &error))?;
+        chunk.ok_or_else(|| format!("the response from {} has ended too early", self.address))
+    }
+}
+
+/// Like `post`, for bytes, and with the body still to come.
+pub(super) async fn post_for_stream(address: &str, path: &str, body: Bytes) -> Result<Stream, Reason> {
+    let response = ask(address, Method::POST, path, body).await?;
+    match response.status().is_success() {
+        true => Ok(Stream { address: address.to_owned(), response }),
+        false => Err(response.text().await.map_err(|error| interrupted(address, &error))?),
+    }
+}
+
+async fn ask(address: &str, method: Method, path: &str, body: Bytes) -> Result<Response, Reason> {
     let path = PathAndQuery::try_from(path).map_err(|error| format!("{path}: {error}"))?;
     let asked = async {
         let sockets: Vec<_> = tokio::net::lookup_host(address).await.map_err(|error| error.to_string())?.collect();

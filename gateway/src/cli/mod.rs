@@ -10,12 +10,14 @@ macro_rules! println {
 mod access;
 mod alerts;
 mod approve;
+mod backup;
 mod client;
 mod contract;
 mod delivery;
 mod dev;
 mod evidence;
 mod fork;
+mod found_anew;
 mod hold;
 mod init;
 mod invite;
@@ -96,6 +98,10 @@ enum Command {
     /// Erase records everywhere, or show the status of erasures.
     #[command(subcommand)]
     Payload(payload::PayloadCommand),
+    /// Copy a running node into a folder or a bucket, or bring that copy up to date. Only the organisation's root can read it.
+    Backup(backup::BackupArguments),
+    /// Make the successor of a lost node from its backup, in the directory --dir.
+    Restore(backup::RestoreArguments),
     /// Configuration files.
     #[command(subcommand)]
     Config(ConfigCommand),
@@ -234,6 +240,8 @@ enum NetworkCommand {
     Rules(RulesArguments),
     /// Continue the partitions that lost nodes of this organisation ordered. Dismiss those nodes first.
     TakeOver(take_over::Arguments),
+    /// Continue the system ledger on one node of the core, after its quorum is lost for good.
+    FoundAnew(found_anew::Arguments),
 }
 
 #[derive(Debug, clap::Args)]
@@ -439,6 +447,9 @@ pub fn run() -> ExitCode {
         Command::Remove(arguments) => approve::remove(arguments),
         Command::Address(arguments) => approve::address(arguments),
         Command::Access(arguments) => access::run(arguments),
+        Command::Network(NetworkCommand::FoundAnew(arguments)) => found_anew::run(&arguments),
+        Command::Backup(arguments) => backup::back_up(&arguments),
+        Command::Restore(arguments) => backup::restore(arguments),
         Command::Alerts(arguments) => alerts::run(arguments),
         Command::Hold(arguments) => hold::run(arguments),
         Command::Contract(command) => contract::run(command),

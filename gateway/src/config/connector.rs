@@ -72,6 +72,7 @@ impl ConnectorConfig {
         let mut settings = Settings::new(Vec::new());
         settings.payloads.store = self.process.payload_store.clone();
         settings.keeps_erased = self.process.keeps_erased.clone();
+        settings.own_files = self.process.own_files("connector.toml");
         settings.cleaner_backoff = self.process.cleaner_backoff;
         settings.ledger_retention = self.process.ledger_retention;
         settings.events = self.process.events.clone();

@@ -13,6 +13,7 @@ mod detector;
 mod events;
 mod example;
 mod groups;
+mod moving;
 mod payload;
 mod ports;
 mod process;
@@ -24,6 +25,7 @@ mod web;
 
 pub use connector::ConnectorConfig;
 pub use example::{Described, Example};
+pub use moving::with_settings;
 pub use ports::Ports;
 pub use process::{Prepared, ProcessConfig};
 pub use values::{Mistake, Mistakes};
@@ -252,6 +254,7 @@ impl NodeConfig {
         Settings {
             payloads,
             keeps_erased: self.process.keeps_erased.clone(),
+            own_files: self.process.own_files("node.toml"),
             cleaner_backoff: self.process.cleaner_backoff,
             ledger_retention: self.process.ledger_retention,
             events: self.process.events.clone(),

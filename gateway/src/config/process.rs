@@ -14,6 +14,7 @@ use waybill_connector::store::choice::Choice;
 use waybill_ledger::genesis::{Agreement, Genesis, GenesisError};
 use waybill_ledger::identity::{Directory, Identity, IdentityError};
 use waybill_ledger::roster::Roster;
+use waybill_node::backup::OwnFile;
 use waybill_node::listener::Address;
 
 /// The remedy for a genesis that does not know a node's key.
@@ -23,6 +24,8 @@ const ADD_NODE: &str =
 /// The settings that `node.toml` and `connector.toml` have in common.
 #[derive(Clone, Debug)]
 pub struct ProcessConfig {
+    /// The file that they are from.
+    pub(super) file: PathBuf,
     /// The genesis file.
     pub genesis: PathBuf,
     /// Whether the node adds the network's changes to that file.
@@ -106,6 +109,7 @@ impl ProcessConfig {
         let detector = super::detector::read(values);
         let load_policy = values.read("load.policy", "cost", str::parse);
         Some(ProcessConfig {
+            file: file.to_owned(),
             genesis: genesis?,
             follows_genesis: follows_genesis?,
             keys: keys?,
@@ -125,6 +129,11 @@ impl ProcessConfig {
             load_policy: load_policy?,
             origins: Origins::default(),
         })
+    }
+
+    /// The files that a backup copies: the configuration under this name, and what it names.
+    pub(super) fn own_files(&self, name: &str) -> Vec<OwnFile> {
+        super::moving::own_files(&self.file, name, &self.genesis)
     }
 
     /// Reports a problem with the file or directory that a setting names.

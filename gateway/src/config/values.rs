@@ -255,7 +255,7 @@ fn without_secrets(text: &str) -> String {
     format!("{scheme}://{user}{rest}{query}")
 }
 
-fn flatten(prefix: &str, table: &dyn TableLike, take: &mut dyn FnMut(String, &Item)) {
+pub(super) fn flatten(prefix: &str, table: &dyn TableLike, take: &mut dyn FnMut(String, &Item)) {
     for (key, item) in table.iter() {
         let name = if prefix.is_empty() { key.to_owned() } else { format!("{prefix}.{key}") };
         match item.as_table_like() {

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::path::{Path, PathBuf};
+use waybill_connector::backup::RootOpener;
 use waybill_ledger::files::{self, Readers};
 use waybill_ledger::genesis::{load_part, save_part};
 use waybill_ledger::proposal::Admission;
@@ -167,6 +168,11 @@ impl Root {
     /// Signs for the organisation.
     pub fn sign(&self, bytes: &[u8]) -> Signature {
         self.key.sign(bytes)
+    }
+
+    /// Opens backups. `None` if the key's file has another form than ours, in which the seed follows 16 bytes (RFC 8410, section 7).
+    pub fn opener(&self) -> Option<RootOpener> {
+        RootOpener::new(self.key.pkcs8.get(16..)?.first_chunk()?)
     }
 
     /// Adds a node to the public description, and issues its certificate. A node with the same number is replaced: it

@@ -187,9 +187,13 @@ impl NodeDir {
         let path = self.config();
         files::replace(&path, configuration(ports).as_bytes(), Readers::All)
             .map_err(|source| CredentialsError::File { path, source })?;
-        // Without the note, commands need `--dir`, and say so.
-        let _ = known::remember(&self.0);
+        self.remember();
         Ok(())
+    }
+
+    /// Notes the directory for commands that are not given one. If that fails they need `--dir`, and say so.
+    pub fn remember(&self) {
+        let _ = known::remember(&self.0);
     }
 
     fn check_genesis(&self, ours: &Agreement) -> Result<(), SetupError> {

@@ -227,7 +227,16 @@ impl Contract {
                 (outcome, Effects { config_changed, system: None })
             }
             State::System(system) => {
-                if !leaves_a_quorum(system, &self.epochs.terms().current().membership, transaction) {
+                let replicas = &self.epochs.terms().current().membership;
+                if let ([successor], Transaction::System(change @ SystemChange::ChangeNetwork(_))) =
+                    (&replicas.members[..], transaction)
+                    && successor.node == call.origin
+                    && system.roster().owner(successor.node).is_none()
+                {
+                    let (outcome, system) = system.admit_successor(&successor.org, call, change);
+                    return (outcome, Effects { config_changed: false, system });
+                }
+                if !leaves_a_quorum(system, replicas, transaction) {
                     return (Outcome::Rejected(Rejection::Invalid), Effects::default());
                 }
                 let (outcome, system) = system.execute(call, transaction);
@@ -357,7 +366,10 @@ impl Contract {
         let is_valid = self.rules().know_takeovers()
             && takeover.follows(self.cluster.id, &self.terms().current().membership)
             && (call.origin, call.height - 1, call.next_offset) == (successor.node, last.height, last.next_offset)
-            && self.org_of(successor.node).is_none_or(|org| *org == successor.org);
+            && self.org_of(successor.node).is_none_or(|org| *org == successor.org)
+            && self.system().map(SystemState::roster).is_none_or(|roster| {
+                takeover.roots().all(|(org, root)| roster.part(org).is_some_and(|part| part.org.root_key == root))
+            });
         if !is_valid {
             return Err(Rejection::Invalid);
         }

@@ -430,6 +430,19 @@ impl SystemState {
         (Outcome::Recorded, event)
     }
 
+    /// Executes a change of the network for the node that has founded this ledger anew, and is not in the network until then.
+    pub(super) fn admit_successor(
+        &mut self,
+        org: &OrgId,
+        call: &Call,
+        change: &SystemChange,
+    ) -> (Outcome, Option<SystemEvent>) {
+        match self.check_change(org, call, change) {
+            Ok(()) => (Outcome::Recorded, self.change(call, change)),
+            Err(rejection) => (Outcome::Rejected(rejection), None),
+        }
+    }
+
     /// The digest of the whole state: configuration, topics and deleted ids. Only changed parts are rehashed.
     pub(super) fn root(&mut self) -> Digest {
         if let Some(root) = self.root {
@@ -637,7 +650,12 @@ impl SystemState {
     }
 
     fn change(&mut self, call: &Call, change: &SystemChange) -> Option<SystemEvent> {
-        self.change_by(self.org_of(call.origin)?.clone(), call, change)
+        let owner = match change {
+            // Its origin may be a successor that it admits.
+            SystemChange::ChangeNetwork(change) => &change.part.org.id,
+            _ => self.org_of(call.origin)?,
+        };
+        self.change_by(owner.clone(), call, change)
     }
 
     pub(super) fn change_by(&mut self, owner: OrgId, call: &Call, change: &SystemChange) -> Option<SystemEvent> {

@@ -7,6 +7,7 @@ use super::gateways::Registration;
 use super::leaders::LeaderChange;
 use super::names::NameChange;
 use super::quotas::QuotaChange;
+use super::restoring::RestorePart;
 use super::txns::{ProducerEpoch, TxnCommand, TxnError};
 use super::users::{UserChange, UserOutcome};
 use crate::contract::home::{HomeAnswer, HomeCommand};
@@ -59,6 +60,8 @@ pub enum Command {
     Leaders(Vec<LeaderChange>),
     /// Private topics change, or partners' access does.
     Home(HomeCommand),
+    /// A part of the state from a backup. Needs rules 0.3.
+    Restore(RestorePart),
 }
 codec_enum!(Command {
     1 => CommitOffsets(it),
@@ -82,6 +85,7 @@ codec_enum!(Command {
     19 => Alerts(it),
     24 => Leaders(it),
     25 => Home(it),
+    30 => Restore(it),
 });
 
 /// A coordinator's command.
@@ -215,6 +219,8 @@ pub enum Answer {
     Leaders(Vec<bool>),
     /// What became of a change at home.
     Home(HomeAnswer),
+    /// Whether the state is now that of the backup. Otherwise more parts must follow.
+    Restored(bool),
 }
 codec_enum!(Answer {
     1 => OffsetsCommitted(it),
@@ -237,6 +243,7 @@ codec_enum!(Answer {
     19 => Alerts(it),
     24 => Leaders(it),
     25 => Home(it),
+    30 => Restored(it),
 });
 
 /// A contiguous range of producer ids.

@@ -75,6 +75,11 @@ impl Gateways {
         self.coordinator
     }
 
+    /// Keeps the coordinator's epoch, which must go on increasing.
+    pub(super) fn forget_nodes(&mut self) {
+        self.registered.clear();
+    }
+
     pub(super) fn appoint(&mut self, node: NodeId) -> Answer {
         let epoch = self.coordinator.map_or(0, |before| before.epoch) + 1;
         self.coordinator = Some(Coordination { node, epoch });

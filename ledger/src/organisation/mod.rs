@@ -14,6 +14,7 @@ mod gateways;
 mod leaders;
 mod names;
 mod quotas;
+mod restoring;
 mod state;
 mod txns;
 mod users;
@@ -29,6 +30,7 @@ pub use gateways::{AdvertisedListener, Coordination, Registration, SECRET_BYTES}
 pub use leaders::{Assignment, LeaderChange};
 pub use names::{AwaitName, AwaitedTopic, BindName, NAMES_MAX, NameChange, NameTarget, PartnerTopic};
 pub use quotas::{QUOTA_NAME_BYTES_MAX, QUOTAS_MAX, Quota, QuotaChange, QuotaEntity, QuotaKey};
+pub use restoring::{Inheritance, RestorePart};
 pub use state::Limits;
 pub use txns::{
     AddToTxn, EndTxn, InitTxn, ProducerEpoch, TRANSACTIONAL_ID_BYTES_MAX, TRANSACTIONAL_ID_EXPIRATION_MS, Txn,
@@ -98,7 +100,7 @@ impl Organisation {
             Ok(command) => self.state.write().apply(command),
             Err(_) => Answer::Refused(Refusal::Malformed),
         };
-        if matches!(answer, Answer::Leaders(_)) {
+        if matches!(answer, Answer::Leaders(_) | Answer::Restored(true)) {
             self.assignments_revision.fetch_add(1, Ordering::Release);
         }
         answer.to_bytes()

@@ -11,7 +11,7 @@ use super::gateways::{Gateways, StoredGateways};
 use super::leaders::Leaders;
 use super::names::Names;
 use super::quotas::Quotas;
-use super::txns::{AddToTxn, ProducerEpoch, TxnCommand, TxnError, TxnStep, Txns};
+use super::txns::{AddToTxn, ProducerEpoch, TxnCommand, TxnError, TxnOffsets, TxnStep, Txns};
 use super::users::Users;
 use super::{
     GROUP_METADATA_BYTES_MAX, GROUP_NAME_BYTES_MAX, OFFSET_METADATA_BYTES_MAX, PRODUCER_IDS_MAX,
@@ -38,6 +38,7 @@ const WITH_EVENTS: u8 = 7;
 const WITH_ALERTS: u8 = 8;
 const WITH_LEADERS: u8 = 9;
 const WITH_HOME: u8 = 10;
+const WITH_ARRIVING: u8 = 11;
 
 /// Limits on an organisation's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +76,7 @@ impl Group {
 pub(super) struct State {
     prefix: u16,
     limits: Limits,
-    producer_ids_used: u64,
+    pub(super) producer_ids_used: u64,
     /// The number of offsets in all groups, kept so that the limit is cheap to check.
     offset_count: usize,
     pub(super) groups: BTreeMap<String, Group>,
@@ -91,6 +92,8 @@ pub(super) struct State {
     /// Replaced by each change, so that readers can tell that there was one.
     pub(super) home: Arc<Home>,
     pub(super) settings: BTreeMap<Configured, Vec<(String, String)>>,
+    /// The first parts of a snapshot from a backup.
+    pub(super) arriving: Vec<u8>,
 }
 
 impl State {
@@ -112,11 +115,14 @@ impl State {
             alerts: AlertList::default(),
             home: Arc::default(),
             settings: BTreeMap::new(),
+            arriving: Vec::new(),
         }
     }
 
     fn snapshot_version(&self) -> u8 {
-        if self.home.owner().is_some() {
+        if !self.arriving.is_empty() {
+            WITH_ARRIVING
+        } else if self.home.owner().is_some() {
             WITH_HOME
         } else if self.leaders != Leaders::default() {
             WITH_LEADERS
@@ -137,6 +143,10 @@ impl State {
 
     pub(super) fn skip_producer_ids(&mut self, count: u64) {
         self.producer_ids_used = count;
+    }
+
+    pub(super) fn next_producer_id(&self) -> i64 {
+        (i64::from(self.prefix) << 48).saturating_add_unsigned(self.producer_ids_used)
     }
 
     pub(super) fn apply(&mut self, command: Command) -> Answer {
@@ -169,6 +179,7 @@ impl State {
                 self.home = Arc::new(home);
                 Ok(Answer::Home(answer))
             }
+            Command::Restore(part) => self.restore(part),
             Command::AlterQuotas(changes) => self.quotas.alter(changes),
             Command::AlterNames(changes) => self.names.alter(changes),
             Command::AlterAcls(change) => self.acls.alter(change),
@@ -293,13 +304,18 @@ impl State {
                 .map_err(|_| TxnError::Full)
         };
         let (producer, committed) = self.txns.apply(command, &mut new_id)?;
+        self.store_offsets(committed);
+        Ok(producer)
+    }
+
+    /// Stores the offsets of a committed transaction.
+    pub(super) fn store_offsets(&mut self, committed: TxnOffsets) {
         for (group, offsets) in committed {
             let stored = &mut self.groups.entry(group).or_default().offsets;
             for (ledger, offset) in offsets {
                 self.offset_count += usize::from(stored.insert((ledger.topic, ledger.partition), offset).is_none());
             }
         }
-        Ok(producer)
     }
 
     fn has_room_for(&self, commit: &CommitOffsets) -> bool {
@@ -363,12 +379,15 @@ impl Codec for State {
         if version >= WITH_HOME {
             self.home.encode(out);
         }
+        if version >= WITH_ARRIVING {
+            Bytes::copy_from_slice(&self.arriving).encode(out);
+        }
     }
 
     /// Snapshots do not include the limits. The node that installs one keeps its own.
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let (magic, version) = <([u8; 7], u8)>::decode(input)?;
-        if magic != MAGIC || !(1..=WITH_HOME).contains(&version) {
+        if magic != MAGIC || !(1..=WITH_ARRIVING).contains(&version) {
             return Err(DecodeError::Invalid("not a snapshot of an organisation ledger, or an unsupported version"));
         }
         let mut state = State::new(u16::decode(input)?, Limits::default());
@@ -409,6 +428,9 @@ impl Codec for State {
         }
         if version >= WITH_HOME {
             state.home = Codec::decode(input)?;
+        }
+        if version >= WITH_ARRIVING {
+            state.arriving = Bytes::decode(input)?.to_vec();
         }
         Ok(state)
     }

@@ -333,6 +333,7 @@ impl Chain {
             without: vec![org("initech")],
             root: root(root_name),
             signature: Signature([0; 64]),
+            consents: Vec::new(),
         };
         change(&mut takeover);
         takeover.signature = Signature(root_pair(root_name).sign(&takeover.signed().0).as_ref().try_into().unwrap());

@@ -305,6 +305,16 @@ impl fmt::Display for Handover {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(takeover @ Takeover { successor: Member { node, org, .. }, without, .. }) = &self.takeover {
             let (height, time, gap) = (self.height, utc(self.time_ms), takeover.gap());
+            if self.ledger == LedgerId::SYSTEM {
+                let roots: Vec<_> = takeover.roots().map(|(org, _)| org.as_str()).collect();
+                writeln!(
+                    f,
+                    "The system ledger was FOUNDED ANEW after block {height} by node {node} of {org} at {time}."
+                )?;
+                write!(f, "    The root(s) of {} signed that its replicas were lost", roots.join(", "))?;
+                without.iter().try_for_each(|org| write!(f, "; {org} was not waited for"))?;
+                return write!(f, ".");
+            }
             writeln!(
                 f,
                 "TAKEN OVER after block {height} by node {node} at {time}: the root of {org} signed that its replicas were lost."

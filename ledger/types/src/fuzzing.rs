@@ -314,6 +314,7 @@ pub fn sample_takeover() -> crate::Takeover {
         },
         without: vec![org("globex")],
         signature: Signature([2; 64]),
+        consents: Vec::new(),
     }
 }
 

@@ -190,6 +190,11 @@ impl Rules {
         self >= Rules::THIRD
     }
 
+    /// A node can be backed up, and its successor gives the organisation ledger the state from the backup.
+    pub fn know_backups(self) -> bool {
+        self >= Rules::THIRD
+    }
+
     /// A successor can [take over](crate::takeover) a ledger from lost replicas of its organisation.
     pub fn know_takeovers(self) -> bool {
         self >= Rules::THIRD

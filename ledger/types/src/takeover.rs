@@ -8,14 +8,18 @@
 //! height   ... certified | ... last | last + 1: the takeover, and a gap of offsets | ...
 //! epoch        lost      | the successor's
 //! ```
+//!
+//! The system ledger is *founded anew* in the same way, whoever ordered it. The roots then stand in for their lost replicas: it takes
+//! as many as could have voted for another epoch. The block may go on with the changes of the network that admit the successor.
 
-use crate::codec::Codec;
+use crate::codec::{Codec, DecodeError, Reader};
 use crate::codec_struct;
 use crate::digest::{Digest, Hasher};
 use crate::header::Header;
 use crate::ids::{ClusterId, Epoch, Height, LedgerId, Offset, OrgId};
 use crate::keys::{PublicKey, Signature};
-use crate::membership::{Member, Membership};
+use crate::membership::{Member, Membership, quorum};
+use alloc::collections::BTreeSet;
 use alloc::{vec, vec::Vec};
 use core::ops::RangeInclusive;
 
@@ -42,14 +46,64 @@ pub struct Takeover {
     pub root: PublicKey,
     /// The root's signature over [`Takeover::signed`].
     pub signature: Signature,
+    /// Those of other roots. Only a takeover of the system ledger has and encodes any.
+    pub consents: Vec<Consent>,
 }
-codec_struct!(Takeover { cluster, epoch, successor, certified, last, without, root, signature });
+
+/// The signature of another organisation's root over [`Takeover::signed`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Consent {
+    /// The organisation.
+    pub org: OrgId,
+    /// Its root.
+    pub root: PublicKey,
+    /// The signature.
+    pub signature: Signature,
+}
+codec_struct!(Consent { org, root, signature });
+
+impl Codec for Takeover {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.encode_step(out);
+        self.signature.encode(out);
+        if self.last.ledger == LedgerId::SYSTEM {
+            self.consents.encode(out);
+        }
+    }
+
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        let ((cluster, epoch), (successor, certified)) = Codec::decode(input)?;
+        let ((last, without), (root, signature)): ((Header, _), _) = Codec::decode(input)?;
+        let consents = if last.ledger == LedgerId::SYSTEM { Codec::decode(input)? } else { Vec::new() };
+        Ok(Takeover { cluster, epoch, successor, certified, last, without, root, signature, consents })
+    }
+}
 
 impl Takeover {
     /// The digest that the root signs: that of all fields before the signature.
     pub fn signed(&self) -> Digest {
-        let encoded = self.to_bytes();
-        Hasher::digest(b"waybill-takeover-v1", &encoded[..encoded.len() - self.signature.0.len()])
+        let mut step = Vec::new();
+        self.encode_step(&mut step);
+        Hasher::digest(b"waybill-takeover-v1", &step)
+    }
+
+    fn encode_step(&self, out: &mut Vec<u8>) {
+        ((self.cluster, self.epoch), (self.successor.clone(), self.certified)).encode(out);
+        ((self.last.clone(), self.without.clone()), self.root).encode(out);
+    }
+
+    /// The organisations that have signed, with their roots.
+    pub fn roots(&self) -> impl Iterator<Item = (&OrgId, PublicKey)> {
+        self.consents.iter().map(|consent| (&consent.org, consent.root)).chain([(&self.successor.org, self.root)])
+    }
+
+    /// The organisations of these replicas that have not signed, unless the others stand for a quorum.
+    pub fn lacking_consent<'a>(&self, lost: &'a Membership) -> BTreeSet<&'a OrgId> {
+        let has_signed = |member: &&Member| self.roots().any(|(org, _)| *org == member.org);
+        let (signed, others): (Vec<_>, Vec<_>) = lost.members.iter().partition(has_signed);
+        let signers = signed.iter().map(|member| &member.org).collect::<BTreeSet<_>>().len();
+        let is_enough = signed.len() >= lost.quorum() && signers >= quorum(lost.organisations());
+        others.into_iter().filter(|_| !is_enough).map(|member| &member.org).collect()
     }
 
     /// The offsets that are skipped.
@@ -62,13 +116,18 @@ impl Takeover {
         Membership { epoch: self.epoch, members: vec![self.successor.clone()] }
     }
 
-    /// Whether it can end the epoch of these replicas of this cluster, and [`root`](Self::root) has signed it.
+    /// Whether it can end the epoch of these replicas of this cluster, and its [roots](Self::roots) have signed it.
     pub fn follows(&self, cluster: ClusterId, lost: &Membership) -> bool {
+        let is_entitled = match self.last.ledger {
+            LedgerId::SYSTEM => self.lacking_consent(lost).is_empty() && self.consents.len() <= lost.size(),
+            _ => lost.members.iter().all(|member| member.org == self.successor.org),
+        };
+        let signed = self.signed();
         self.cluster == cluster
-            && self.last.ledger != LedgerId::SYSTEM
+            && is_entitled
             && lost.epoch.checked_add(1) == Some(self.epoch)
-            && lost.members.iter().all(|member| member.org == self.successor.org)
             && (1..=self.last.height).contains(&self.certified)
-            && self.root.verifies(&self.signed().0, &self.signature)
+            && self.root.verifies(&signed.0, &self.signature)
+            && self.consents.iter().all(|consent| consent.root.verifies(&signed.0, &consent.signature))
     }
 }

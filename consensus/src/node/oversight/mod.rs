@@ -112,6 +112,12 @@ impl Context {
         self.peers.connected().into_iter().filter(|node| self.liveness.contact(*node).is_some()).collect()
     }
 
+    /// Whether a quorum of these replicas responds, this node included.
+    fn reaches_quorum(&self, replicas: &Membership) -> bool {
+        let (me, responding) = (self.network.me(), self.responding());
+        replicas.members.iter().filter(|it| it.node == me || responding.contains(&it.node)).count() >= replicas.quorum()
+    }
+
     /// An answer that does not decode counts as a refusal.
     async fn call<T: Codec>(&self, to: NodeId, service: Service, request: &impl Codec) -> Result<T, CallError> {
         let answer = self.peers.call(to, service, request.to_bytes(), CALL_TIMEOUT).await?;

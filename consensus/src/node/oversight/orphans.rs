@@ -2,6 +2,8 @@
 //!
 //! Their replicas can announce nothing any more, so whoever keeps such a ledger asks the organisation's nodes until one has
 //! [taken it over](super::takeover). Each side then learns whether the takeover has left certified blocks out.
+//!
+//! The same goes for the system ledger while its quorum does not respond. Any node of the core may have founded it anew.
 
 use super::wire::{Enquiry, Standing};
 use super::{Context, ROUND};
@@ -43,6 +45,7 @@ pub(super) async fn drive(context: Context) {
     let mut stranded = BTreeSet::new();
     loop {
         tokio::time::sleep(ROUND).await;
+        look_for_founder(&context).await;
         if context.network.roster().revision() == 0 {
             continue;
         }
@@ -52,6 +55,21 @@ pub(super) async fn drive(context: Context) {
         }
         let found: Vec<_> = stream::iter(looks).buffer_unordered(LEDGERS_AT_A_TIME).collect().await;
         stranded.extend(found.into_iter().flatten());
+    }
+}
+
+async fn look_for_founder(context: &Context) {
+    let Some(replica) = context.replicas.get(LedgerId::SYSTEM) else { return };
+    let (lost, roster) = (replica.reader.membership(), context.network.roster());
+    if context.reaches_quorum(&lost) || !context.network.system().rules().know_takeovers() {
+        return;
+    }
+    let is_core = |node: &NodeId| roster.member(*node).is_some_and(|member| roster.is_core(&member.org));
+    for node in context.responding().into_iter().filter(is_core) {
+        let ours = replica.reader.latest_certificate().map_or(0, |newest| newest.checkpoint.height);
+        if ask(context, node, &replica, &lost).await.is_ok_and(|standing| standing.height > ours) {
+            replica.inbox.fetch_from(node);
+        }
     }
 }
 

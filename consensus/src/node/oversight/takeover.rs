@@ -3,7 +3,8 @@
 //! ```text
 //! plan: ask parties and witnesses how far the ledger got -> fetch up to there -> the step -> the root signs it -> carry it out
 //! ```
-//! Each orphan has one possible successor, so that two operators cannot begin two histories.
+//! Each orphan has one possible successor, so that two operators cannot begin two histories. The system ledger has none by itself: it
+//! counts as lost while its quorum does not respond, and the roots choose the node of the core that founds it anew.
 
 use super::orphans::{self, LEDGERS_AT_A_TIME};
 use super::{Context, Oversight, registered};
@@ -16,7 +17,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use waybill_ledger::contract::Visibility;
 use waybill_ledger::roster::Roster;
-use waybill_types::{Height, LedgerId, Member, Membership, NodeId, OrgId, Signature, Takeover};
+use waybill_types::{Height, LedgerId, Member, Membership, NetworkChange, NodeId, OrgId, Signature, Takeover};
 
 /// How long planning or carrying out may take in all. What was fetched meanwhile helps the next attempt.
 const LIMIT: Duration = Duration::from_secs(15);
@@ -33,6 +34,12 @@ pub enum Obstacle {
     /// It is no orphan.
     #[error("it has enough replicas: only one whose lost nodes are dismissed can be taken over")]
     NotLost,
+    /// The system ledger is not lost.
+    #[error("a quorum of the system ledger's replicas responds, so it needs no new founding")]
+    HasQuorum,
+    /// Members do not order the system ledger.
+    #[error("only a node of the core can found the system ledger anew")]
+    NotCore,
     /// This node is not its successor.
     #[error("node {0} is its successor: run the command against that node")]
     OtherSuccessor(NodeId),
@@ -79,13 +86,22 @@ impl Oversight {
         stream::iter(plans).buffer_unordered(LEDGERS_AT_A_TIME).collect().await
     }
 
-    /// See [`Node::take_over`](crate::node::Node::take_over).
-    pub async fn take_over(&self, takeover: Takeover) -> Result<(), Obstacle> {
+    /// See [`Node::plan_founding`](crate::node::Node::plan_founding).
+    pub async fn plan_founding(&self, without: &BTreeSet<OrgId>) -> Result<Takeover, Obstacle> {
+        let replica = self.context.replicas.get(LedgerId::SYSTEM).ok_or(Obstacle::NoCopy)?;
+        let (_, lost) = check(&self.context, &replica)?;
+        self.plan(&replica, &lost, without, Instant::now() + LIMIT).await
+    }
+
+    /// See [`Node::take_over`](crate::node::Node::take_over) and [`Node::found_anew`](crate::node::Node::found_anew).
+    pub async fn take_over(&self, takeover: Takeover, changes: Vec<NetworkChange>) -> Result<(), Obstacle> {
         let context = &self.context;
         let replica = context.replicas.get(takeover.last.ledger).ok_or(Obstacle::NotLost)?;
         let (successor, lost) = check(context, &replica)?;
-        let root = context.network.roster().part(&successor.org).map(|part| part.org.root_key);
-        if takeover.successor != successor || Some(takeover.root) != root || !takeover.follows(replica.cluster, &lost) {
+        let roster = context.network.roster();
+        let are_roots =
+            takeover.roots().all(|(org, root)| roster.part(org).is_some_and(|part| part.org.root_key == root));
+        if takeover.successor != successor || !are_roots || !takeover.follows(replica.cluster, &lost) {
             return Err(Obstacle::NotSigned);
         }
         let deadline = Instant::now() + LIMIT;
@@ -93,7 +109,7 @@ impl Oversight {
             if Instant::now() >= deadline {
                 return Err(Obstacle::NotCarriedOut);
             }
-            replica.inbox.take_over(takeover.clone());
+            replica.inbox.take_over(takeover.clone(), changes.clone());
             tokio::time::sleep(LOOK_EVERY).await;
         }
         Ok(())
@@ -108,7 +124,7 @@ impl Oversight {
     ) -> Result<Takeover, Obstacle> {
         let (context, roster) = (&self.context, self.context.network.roster());
         let (global, own) = (context.network.global(), context.network.org());
-        check_successor(context, lost, &roster)?;
+        check_successor(context, replica.ledger, lost, &roster)?;
         let copies = copies(context, replica, lost).await;
         let mut sources: Vec<(Height, NodeId)> =
             copies.iter().filter_map(|(node, height)| Some(((*height)?, *node))).collect();
@@ -127,6 +143,7 @@ impl Oversight {
             let Some(Member { org, .. }) = roster.member(node) else { continue };
             match height {
                 Some(height) if height <= certified => {}
+                None if replica.ledger == LedgerId::SYSTEM && roster.must_be_heard(own).all(|other| other != org) => {}
                 _ if without.contains(org) && org != own => drop(left_out.insert(org.clone())),
                 Some(height) => return Err(Obstacle::Behind(org.clone(), height, certified)),
                 None if org == own => return Err(Obstacle::SiblingAway(node)),
@@ -147,6 +164,7 @@ impl Oversight {
             last: orphans::header_at(context, replica, replica.reader.executed_height()).ok_or(Obstacle::NoCopy)?,
             without: left_out.into_iter().collect(),
             signature: Signature([0; 64]),
+            consents: Vec::new(),
         })
     }
 
@@ -169,10 +187,13 @@ impl Oversight {
 fn check(context: &Context, replica: &ReplicaHandle) -> Result<(Member, Arc<Membership>), Obstacle> {
     let (terms, roster) = (replica.reader.terms(), context.network.roster());
     let lost = terms.current();
-    if !roster.has_lost(&lost.membership) {
-        return Err(Obstacle::NotLost);
+    match replica.ledger {
+        LedgerId::SYSTEM if context.reaches_quorum(&lost.membership) => return Err(Obstacle::HasQuorum),
+        LedgerId::SYSTEM => {}
+        _ if !roster.has_lost(&lost.membership) => return Err(Obstacle::NotLost),
+        _ => {}
     }
-    let successor = check_successor(context, &lost.membership, &roster)?;
+    let successor = check_successor(context, replica.ledger, &lost.membership, &roster)?;
     if certified(replica) < lost.base.max(1) {
         return Err(Obstacle::NoCopy);
     }
@@ -184,7 +205,19 @@ fn check(context: &Context, replica: &ReplicaHandle) -> Result<(Member, Arc<Memb
 
 /// The successor is a replica that is left, since it may have blocks that nobody has certified. Otherwise it is the organisation's
 /// node with the lowest number.
-fn check_successor(context: &Context, lost: &Membership, roster: &Roster) -> Result<Member, Obstacle> {
+fn check_successor(
+    context: &Context,
+    ledger: LedgerId,
+    lost: &Membership,
+    roster: &Roster,
+) -> Result<Member, Obstacle> {
+    if ledger == LedgerId::SYSTEM {
+        return roster
+            .member(context.network.me())
+            .filter(|me| roster.is_core(&me.org))
+            .cloned()
+            .ok_or(Obstacle::NotCore);
+    }
     let nodes = lost.members.first().into_iter().flat_map(|member| roster.nodes_of(&member.org));
     match nodes.min_by_key(|node| (lost.index_of(node.id).is_none(), node.id)) {
         Some(node) if node.id == context.network.me() => Ok(node.member()),

@@ -234,3 +234,22 @@ async fn the_last_of_three_goes_on_once_the_others_are_dismissed_and_newcomers_j
     let commands = cluster.converges(length).await;
     assert!(length >= 4 && commands.last().unwrap() == "after", "{commands:?}");
 }
+
+#[tokio::test]
+async fn two_of_four_go_on_with_all_that_either_has_once_the_others_are_dismissed() {
+    let mut cluster = Cluster::start(4).await;
+    cluster.write_many(3, "before", 3).await;
+    cluster.stop_member(3).await;
+    cluster.write(4, "only at 4").await;
+    cluster.stop_member(1).await;
+    cluster.stop_member(2).await;
+    for member in [3, 5] {
+        cluster.start_member(member).await;
+    }
+    cluster.running.values().for_each(|member| member.machine.hear([3, 4, 5]));
+    cluster.reaches_members(&[3, 4, 5], &[3, 4, 5]).await;
+    cluster.write(3, "after").await;
+    let length = cluster.running[&3].machine.commands().len();
+    let commands = cluster.converges(length).await;
+    assert!(commands.iter().any(|it| it == "only at 4") && commands.last().unwrap() == "after", "{commands:?}");
+}

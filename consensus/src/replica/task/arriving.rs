@@ -33,7 +33,7 @@ impl Task {
                     return self.halt(&reason);
                 }
                 Some(Arrived::FetchFrom(node)) => self.fetch_from(node),
-                Some(Arrived::TakeOver(takeover)) => self.succeed_lost_replicas(takeover),
+                Some(Arrived::TakeOver(takeover, changes)) => self.succeed_lost_replicas(takeover, changes),
                 None => break,
             }
         }

@@ -11,7 +11,7 @@
 use super::Task;
 use crate::replica::term::Term;
 use waybill_pbft::{Input, Restored};
-use waybill_types::{Body, Codec, Takeover};
+use waybill_types::{Body, Codec, NetworkChange, Takeover};
 
 impl Task {
     /// The core's epoch is over, and the next one begins.
@@ -27,7 +27,7 @@ impl Task {
     }
 
     /// Ends the epoch without its replicas, unless the ledger has moved on since the root signed.
-    pub(super) fn succeed_lost_replicas(&mut self, takeover: Box<Takeover>) {
+    pub(super) fn succeed_lost_replicas(&mut self, takeover: Box<Takeover>, changes: Vec<NetworkChange>) {
         let ledger = self.execution.ledger();
         let is_current = (ledger.tip().head, ledger.stable_height()) == (takeover.last.hash(), takeover.certified);
         if !is_current || self.ahead.is_some() || !self.fetching.begin() {
@@ -36,7 +36,7 @@ impl Task {
         let (height, epoch) = (takeover.last.height + 1, takeover.epoch);
         self.voting.end();
         drop((self.voting.take_submissions(), self.relaying.take_underway()));
-        let envelopes = vec![self.submitting.begin_anew(takeover)];
+        let envelopes = vec![self.submitting.begin_anew(takeover, changes)];
         let body = Body { proposed_time_ms: self.clock.now_ms(), checkpoint: true, config: None, envelopes }.to_bytes();
         if self.or_halt(self.recorder.note_body(height, body.clone())).and_then(|()| self.apply(height, body)).is_none()
         {

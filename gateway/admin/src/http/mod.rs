@@ -9,6 +9,7 @@
 mod access;
 mod alerts;
 mod audit;
+mod backups;
 mod browsers;
 mod call;
 mod contracts;
@@ -33,6 +34,7 @@ mod wire;
 
 pub use crate::orders::AccessChange;
 pub use alerts::Expecting;
+pub use backups::{BACKUP_PATH, Confirming};
 pub use contracts::{Deciding, Installing};
 pub use delivery::DeliveryOrder;
 pub use erasures::Erasing;
@@ -41,7 +43,7 @@ pub use losses::GivingUp;
 pub use partner_holds::HoldOrder;
 pub use proposals::{ProposalOrder, Proposed};
 pub use routes::{Route, routes};
-pub use takeovers::Planned;
+pub use takeovers::{Founding, Planned};
 pub use wire::Hex;
 
 use crate::web::{self, Connection, Server, Site};

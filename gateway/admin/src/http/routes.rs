@@ -3,8 +3,9 @@
 use super::call::Call;
 use super::reply::{Refused, Reply, text};
 use super::{
-    Deciding, Expecting, GivingUp, HoldOrder, Installing, Planned, access, alerts, audit, contracts, delivery,
-    detector, erasures, events, health, losses, metrics, network, partner_holds, receipts, rules, takeovers,
+    BACKUP_PATH, Confirming, Deciding, Expecting, Founding, GivingUp, HoldOrder, Installing, Planned, access, alerts,
+    audit, backups, contracts, delivery, detector, erasures, events, health, losses, metrics, network, partner_holds,
+    receipts, rules, takeovers,
 };
 use super::{InvitationOrder, ProposalOrder, invitations, proposals};
 use crate::status::Status;
@@ -62,6 +63,8 @@ pub fn routes() -> Vec<Route> {
         order("/v1/erasures", erasures::order),
         get(GivingUp::PATH, losses::tell),
         order(GivingUp::PATH, losses::order),
+        post(BACKUP_PATH, backups::send),
+        order(Confirming::PATH, backups::confirm),
         get("/v1/detector", detector::tell),
         get("/v1/rules", rules::tell),
         post("/v1/rules", rules::leave_out),
@@ -73,6 +76,7 @@ pub fn routes() -> Vec<Route> {
         get("/v1/network", network::tell),
         // The organisations' roots have signed these changes, so anyone may submit them.
         Route { trusts_loopback: false, ..post("/v1/network", network::take) },
+        get(Founding::PATH, takeovers::plan_founding),
         get(Planned::PATH, takeovers::plan),
         // So has the root these.
         Route { trusts_loopback: false, ..post(Planned::PATH, takeovers::carry_out) },

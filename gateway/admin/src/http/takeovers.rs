@@ -1,11 +1,13 @@
-//! The two halves of `waybill network take-over`: the steps for the root to sign, and the signed steps.
+//! The two halves of `waybill network take-over`: the steps for the root to sign, and the signed steps. Those of
+//! `waybill network found-anew` take the same way back.
 
 use super::call::Call;
 use super::reply::{Refused, Reply, json};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use waybill_node::ledgers::Ledgers;
-use waybill_types::{Codec, LedgerId, OrgId, Takeover, hex};
+use waybill_types::{Codec, LedgerId, Membership, OrgId, Takeover, hex};
 
 /// Enough for the steps of 20,000 partitions.
 const BODY_BYTES_MAX: usize = 16 << 20;
@@ -39,7 +41,38 @@ impl Planned {
     }
 }
 
-pub(super) async fn plan(call: Call) -> Reply {
+/// The step that founds the system ledger anew. It is also the file that goes from root to root.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Founding {
+    /// The encoded [`Takeover`] in hexadecimal.
+    pub step: String,
+    /// The replicas that it replaces, likewise. They say whose roots must sign.
+    pub replicas: String,
+}
+
+impl Founding {
+    /// The route, with the query of [`Planned::PATH`].
+    pub const PATH: &str = "/v1/founding";
+
+    /// Decodes both.
+    pub fn decode(&self) -> Result<(Takeover, Membership), String> {
+        let replicas = hex::decode(&self.replicas).and_then(|bytes| Membership::from_bytes(&bytes.into()).ok());
+        Ok((Planned::decode(&self.step)?, replicas.ok_or("its list of replicas is damaged")?))
+    }
+}
+
+pub(super) async fn plan_founding(call: Call) -> Reply {
+    let node = &call.ledgers().consensus;
+    let step = node.plan_founding(without(&call)?).await.map_err(Refused::conflict)?;
+    let system = node.replica(LedgerId::SYSTEM).ok_or_else(|| Refused::conflict("the node is stopping"))?;
+    json(&Founding {
+        step: hex::encode(&step.to_bytes()),
+        replicas: hex::encode(&system.reader.membership().to_bytes()),
+    })
+}
+
+/// The organisations in the query.
+fn without(call: &Call) -> Result<BTreeSet<OrgId>, Refused> {
     let (ledgers, query) = (call.ledgers(), call.query());
     let names = query.strip_prefix("without=").or(query.is_empty().then_some(""));
     let names = names.ok_or_else(|| Refused::bad_request("the only parameter is without=ORG,ORG"))?;
@@ -48,8 +81,12 @@ pub(super) async fn plan(call: Call) -> Reply {
         let found = roster.organisations().find(|org| org.as_str() == name && **org != ledgers.org);
         found.cloned().ok_or_else(|| Refused::bad_request(format!("{name} is not another organisation of the network")))
     };
-    let without = names.split(',').filter(|name| !name.is_empty()).map(partner).collect::<Result<_, _>>()?;
-    let plans = ledgers.consensus.plan_takeovers(without).await;
+    names.split(',').filter(|name| !name.is_empty()).map(partner).collect()
+}
+
+pub(super) async fn plan(call: Call) -> Reply {
+    let ledgers = call.ledgers();
+    let plans = ledgers.consensus.plan_takeovers(without(&call)?).await;
     let mut planned: Vec<_> = plans.into_iter().map(|(ledger, step)| Planned::new(ledgers, ledger, step)).collect();
     planned.sort_by(|left, right| (&left.topic, left.partition).cmp(&(&right.topic, right.partition)));
     json(&planned)

@@ -47,6 +47,7 @@ pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, che
         leaders::follow(it.ledgers.clone(), policy, it.groups.state())
     });
     tasks.restarting("events", broker.clone(), |it| events::follow(it.events.clone(), it.groups.state()));
+    tasks.restarting_job("arrears", (broker.arrears.clone(), node()), |(arrears, node)| arrears.follow(node));
     tasks.restarting("holds", ledgers.clone(), holds::follow);
     tasks.restarting("lag", (broker.lag.clone(), broker.naming.clone()), |(lag, naming)| lag.follow(naming));
     tasks.restarting("health", broker.health.clone(), |health| health.follow());

@@ -27,6 +27,7 @@ use waybill_consensus::peers::Limits as LinkLimits;
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::identity::{Directory, Identity};
 use waybill_ledger::roster::Roster;
+use waybill_node::backup::{Arrears, Backups};
 use waybill_node::contracts::payloads::Checker;
 use waybill_node::delivery::dial_back;
 use waybill_node::delivery::evidence::EvidenceLedgers;
@@ -134,6 +135,10 @@ pub struct Broker {
     pub health: Monitor,
     /// Makes the stores agree with the ledgers. `None` without a connector in this process.
     pub reconciler: Option<Arc<Reconciler>>,
+    /// Takes backups.
+    pub backups: Backups,
+    /// What it must catch up on, if it was restored from a backup.
+    pub arrears: Arrears,
     /// The memory for requests with many elements, while they are answered.
     pub(crate) decoding: Arc<Budget>,
     group_key: GroupKey,
@@ -149,6 +154,8 @@ impl Broker {
     async fn assemble(parts: BrokerParts) -> Result<Arc<Self>, BrokerError> {
         let BrokerParts { identity, genesis, roster, directory, dir, port, connector_listener, settings } = parts;
         data_dir::check_unused(&dir)?;
+        let arrears =
+            Arrears::load(&dir).map_err(|source| BrokerError::File { path: dir.display().to_string(), source })?;
         let has_connector = roster.node(identity.node).is_some_and(|entry| entry.connector_address.is_some());
         // Before the port starts, or it would take early pulls for links.
         let entrances = has_connector.then(|| Entrances::new(&port, connector_listener));
@@ -178,8 +185,12 @@ impl Broker {
         let naming = Naming::new(ledgers.clone(), settings.plain_names.clone());
         let detection = Detection::new(&dir, settings.detector, naming.clone());
         let checker = Checker::new(consensus.clone());
-        let context =
-            NetworkContext { identity, directory, network: genesis.network_id(), tasks: consensus.tasks().clone() };
+        let context = NetworkContext {
+            identity: identity.clone(),
+            directory,
+            network: genesis.network_id(),
+            tasks: consensus.tasks().clone(),
+        };
         let copy_rule = CopyRule::new(consensus.clone(), &dir);
         tasks.restarting("copy-rule", copy_rule.clone(), CopyRule::follow);
         let (evidence, options) =
@@ -196,7 +207,7 @@ impl Broker {
                 let connector = Connector::open(&dir, context, evidence, options).await?;
                 detection.count_pulls(&connector);
                 connector.use_port(&port, dial_back::asking(&consensus));
-                connector.serve(entrances, Arc::new(OwnLedgers(consensus.clone())));
+                connector.serve(entrances, Arc::new(OwnLedgers(consensus.clone(), arrears.clone())));
                 dial_back::answer(&consensus, &connector);
                 embedded = Some(connector.clone());
                 Some(Arc::new(Embedded(connector)))
@@ -215,7 +226,8 @@ impl Broker {
             consensus.balance_load();
         }
         let batch_bytes = settings.batches_in_flight_bytes;
-        let health = Monitor::new(ledgers.clone(), reconciler.clone());
+        let health = Monitor::new(ledgers.clone(), reconciler.clone(), arrears.clone());
+        let files = settings.own_files.clone();
         let quorums = health.quorums.clone();
         let broker = Broker {
             exchange: Exchange::new(ledgers.clone(), payloads, checker.clone(), batch_bytes, quorums, tasks.clone()),
@@ -230,6 +242,8 @@ impl Broker {
             alerts: Alerts::new(ledgers.clone()),
             invitations: Invitations::open(&dir),
             proposals,
+            backups: Backups::new(consensus.clone(), identity, embedded.clone(), arrears.clone(), files),
+            arrears,
             health,
             reconciler,
             lag: Lag::default(),

@@ -1,6 +1,7 @@
 //! The sender's check of every pull, against its own ledgers.
 
 use super::Deleted;
+use crate::backup::Arrears;
 use crate::holds;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,13 +20,16 @@ use waybill_types::{Height, LedgerId, Offset, OrgId, Rules, Transaction};
 const ORDER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Answers the connector's permission checks from the node's own copies of the ledgers.
-pub struct OwnLedgers(pub Node);
+pub struct OwnLedgers(pub Node, pub Arrears);
 
 impl OwnLedgers {
     /// The replica of a ledger whose batch at this offset `org` may have.
     fn readable(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> Result<(ReplicaHandle, Arc<Config>), Refusal> {
         let replica = self.0.replica(ledger).ok_or(Refusal::UnknownLedger)?;
         let config = replica.reader.config().ok_or(Refusal::NotReached)?;
+        if self.1.withhold(ledger) && org != self.0.org() {
+            return Err(Refusal::NotReached);
+        }
         // The owner's revocation applies at once, even before the partition has ordered it.
         let (system, now_ms) = (self.0.global().system(), self.0.clock().now_ms());
         let topic = system.topic(ledger.topic);

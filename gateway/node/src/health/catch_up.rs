@@ -92,7 +92,7 @@ fn online(node: &Node) -> Vec<NodeId> {
 }
 
 /// Waits until the global ledger is as far as its leader's is now, and then each replica as far as the global ledger.
-async fn catch_up(node: &Node, leader_timeout: Duration) {
+pub(super) async fn catch_up(node: &Node, leader_timeout: Duration) {
     // The organisation's ledger has the private topics, and restrictions that no other ledger may have yet.
     let (committed, _) = tokio::join!(node.global_committed(leader_timeout), node.organisation_barrier(leader_timeout));
     if let Some(committed) = committed {

@@ -24,6 +24,7 @@ pub use peers::{Peer, clock_offset_ms, peers};
 pub use problem::{Health, Kind, Problem};
 pub use quorums::{Awaited, Quorums, Stall, Unwritable};
 
+use crate::backup::Arrears;
 use crate::ledgers::Ledgers;
 use crate::reconcile::{Reconciler, Status};
 use catch_up::Stage;
@@ -51,6 +52,7 @@ pub struct Monitor {
     pub quorums: Arc<Quorums>,
     ledgers: Ledgers,
     reconciler: Option<Arc<Reconciler>>,
+    arrears: Arrears,
     stage: watch::Sender<Stage>,
     lagging: in_sync::Lagging,
     halted: Arc<parking_lot::Mutex<Selection>>,
@@ -58,11 +60,11 @@ pub struct Monitor {
 
 impl Monitor {
     /// The node counts as starting until [`follow`](Self::follow) runs.
-    pub fn new(ledgers: Ledgers, reconciler: Option<Arc<Reconciler>>) -> Self {
+    pub fn new(ledgers: Ledgers, reconciler: Option<Arc<Reconciler>>, arrears: Arrears) -> Self {
         let halted = Selection::new(&ledgers.consensus, |_, replica| replica.progress().borrow().halted);
         let (stage, lagging) = Default::default();
         let quorums = Arc::new(Quorums::new(ledgers.consensus.clone()));
-        Monitor { quorums, ledgers, reconciler, stage, lagging, halted: Arc::new(halted.into()) }
+        Monitor { quorums, ledgers, reconciler, arrears, stage, lagging, halted: Arc::new(halted.into()) }
     }
 
     /// Everything that is wrong now. Reads only memory.
@@ -91,6 +93,7 @@ impl Monitor {
             copying.filter(|_| stage == Stage::Current).map(Problem::copying),
         ];
         let (failed, unwritable) = (node.tasks().failed(), self.quorums.unwritable());
+        let withheld = self.arrears.withheld(node);
         let warnings = [
             (!away.is_empty()).then(|| Problem::peers_away(&away)),
             self.lacks_quorum(&peers).then(Problem::no_quorum),
@@ -103,6 +106,7 @@ impl Monitor {
             (!failing.is_empty()).then(|| Problem::stores_failing(&failing)),
             (shortfall.awaited + shortfall.at_partners > 0).then(|| Problem::payloads_missing(shortfall)),
             (shortfall.lost > 0).then(|| Problem::payloads_lost(shortfall.lost)),
+            (!withheld.is_empty()).then(|| Problem::restored(&withheld)),
         ];
         Health { faults: faults.into_iter().flatten().collect(), warnings: warnings.into_iter().flatten().collect() }
     }
@@ -151,6 +155,11 @@ impl Monitor {
             }
         };
         let _ = tokio::time::timeout(catch_up::CONTACT_TIME, ready).await;
+    }
+
+    /// Waits until the node has all that it can get of what the others have now.
+    pub async fn catch_up(&self) {
+        catch_up::catch_up(&self.ledgers.consensus, catch_up::CONTACT_TIME).await;
     }
 
     /// Keeps the state current, and logs problems, until the node stops.

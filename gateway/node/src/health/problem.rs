@@ -66,6 +66,8 @@ pub enum Kind {
     PayloadsMissing,
     /// Batches of its organisation are lost.
     PayloadsLost,
+    /// It was restored from a backup, and serves partners nothing of some partitions yet.
+    Restored,
 }
 
 impl Health {
@@ -177,6 +179,17 @@ impl Problem {
              them, and lets consumers go on"
         );
         Self::new(Kind::PayloadsLost, text)
+    }
+
+    pub(super) fn restored(withheld: &[String]) -> Self {
+        let more = if withheld.len() > TOPICS_NAMED_MAX { "; and more" } else { "" };
+        let text = format!(
+            "this node was restored from a backup, and serves partners nothing of {} partition(s) until it has caught up on erasures \
+             and revocations ({}{more}): bring back their replicas, or serve them as they are with `waybill restore --confirm`",
+            withheld.len(),
+            withheld[..withheld.len().min(TOPICS_NAMED_MAX)].join("; ")
+        );
+        Self::new(Kind::Restored, text)
     }
 
     pub(super) fn peers_away(away: &[&Peer]) -> Self {

@@ -4,7 +4,7 @@ use super::*;
 use crate::partition::{VerifyError, verify_range};
 use crate::receipt::fixture::{advance, anchored, member, rooted};
 use crate::receipt::{stories, verify};
-use waybill_types::takeover::GAP;
+use waybill_types::takeover::{Consent, GAP};
 use waybill_types::{Offset, Rejection, Takeover};
 
 /// The first offset after the gap in [`taken_over`].
@@ -162,4 +162,39 @@ fn outsiders_follow_the_headers_also_past_an_epoch_without_blocks() {
     }
     ranges(&orders).iter().for_each(|range| assert!(late_party.feed(range).unwrap().is_ok()));
     assert_eq!(late_party.head(ORDERS_0), successor.head(ORDERS_0));
+}
+
+/// Acme's new node 21 founds the system ledger of four anew, with these further signers: each an organisation and the name of a root.
+fn founded_anew(signers: &[(&str, &str)], is_admitted: bool) -> (Chain, Outcome) {
+    let (mut system, successor) = (lost("network").0, member(21, "acme"));
+    let step = system.takeover("acme", |step| {
+        step.successor = successor.clone();
+        let sign = |root| fixture::sign_as_root(root, &step.signed().0);
+        let consent =
+            |(name, root): &(&str, _)| Consent { org: org(name), root: fixture::root(*root), signature: sign(*root) };
+        step.consents = signers.iter().map(consent).collect();
+    });
+    let change = fixture::change(&rooted(), &[successor], fixture::root("acme"), &[("acme", "acme")]);
+    let admission = is_admitted.then_some(Transaction::System(SystemChange::ChangeNetwork(change)));
+    let outcome = system.execute(START_MS, vec![(21, [step].into_iter().chain(admission).collect())])[0];
+    system.certify(&[0]);
+    (system, outcome)
+}
+
+#[test]
+fn the_roots_of_a_quorum_found_the_system_ledger_anew_with_a_node_that_the_same_block_admits() {
+    let enough = [("globex", "globex"), ("umbrella", "umbrella")];
+    let (system, outcome) = founded_anew(&enough, true);
+    assert_eq!(outcome, Outcome::Appended { base_offset: 0 });
+    let global = copy_of(&anchored(Archive::temporary(), &[&system]));
+    assert_eq!(global.membership_of(LedgerId::SYSTEM).unwrap().members, [member(21, "acme")]);
+    assert_eq!(global.system().roster().nodes_of(&org("acme")).len(), 1);
+
+    for too_few in
+        [&enough[..1], &[enough[0]; 2], &[enough[0], ("umbrella", "globex")], &[enough[0], ("nobody", "nobody")]]
+    {
+        assert_eq!(founded_anew(too_few, true).1, Outcome::Rejected(Rejection::Invalid), "{too_few:?}");
+    }
+    let (global, unadmitted) = (anchored(Archive::temporary(), &[&lost("network").0]), founded_anew(&enough, false).0);
+    assert_eq!(reason(apply(&global, 3, ranges(&unadmitted).last().unwrap())), (2, Reason::UnknownLedger));
 }

@@ -1,0 +1,91 @@
+//! Payloads with their keys, on their way out of a node and into its successor.
+
+use crate::deliver::Delivery;
+use crate::model::{Consignment, Label, Origin, OutboxError, StoreError};
+use crate::sealing::cipher::DataKey;
+use crate::sealing::{Secret, Slot};
+use crate::store::{Presence, Record, Store};
+use bytes::Bytes;
+use std::sync::Arc;
+use waybill_ledger::identity::Identity;
+use waybill_ledger::partition::Entry;
+use waybill_types::{Commitment, LedgerId, Offset, OrgId, Salt, codec_struct};
+
+/// One of our batches, with all that is needed to serve it. Its key is not encrypted, so it goes only into a
+/// [`RootLock`](super::RootLock).
+#[derive(Clone, derive_more::Debug)]
+#[debug("Exported({first}..={last})")]
+pub struct Exported {
+    /// The offset of its first record.
+    pub first: Offset,
+    /// That of its last.
+    pub last: Offset,
+    /// Which of its payloads this is.
+    pub commitment: Commitment,
+    salt: Salt,
+    payload: Bytes,
+    key: Option<DataKey>,
+}
+codec_struct!(Exported { first, last, commitment, salt, payload, key });
+
+impl Exported {
+    /// The payload's size.
+    pub fn size_bytes(&self) -> usize {
+        self.payload.len()
+    }
+}
+
+/// See [`Connector::export`](crate::Connector::export).
+pub(crate) async fn export(delivery: &Delivery, batches: &[Arc<Entry>]) -> Result<Vec<Option<Exported>>, StoreError> {
+    let batches: Vec<_> = batches.iter().map(|entry| Consignment::from(&**entry)).collect();
+    let payloads = delivery.read_here(batches.iter().map(|batch| (batch, batch.commitment)).collect()).await;
+    let sealed = batches.iter().filter(|batch| batch.sealing.is_some());
+    let slots = sealed.map(|batch| Slot::new(&batch.sender, batch.commitment)).collect();
+    let mut keys = delivery.storage.keyring.read(slots).await.into_iter();
+    let mut exported = Vec::with_capacity(batches.len());
+    for (Consignment { first, last, commitment, sealing, .. }, payload) in batches.into_iter().zip(payloads) {
+        let key = sealing.and_then(|_| keys.next()).transpose()?.flatten();
+        exported.push(match payload {
+            Err(OutboxError::StoreUnavailable(error)) => return Err(error),
+            Ok(payload) if key.is_some() == sealing.is_some() => {
+                Some(Exported { first, last, commitment, salt: payload.salt(), payload: payload.to_bytes(), key })
+            }
+            _ => None,
+        });
+    }
+    Ok(exported)
+}
+
+/// Fills the stores of a node whose connector has not started yet.
+#[derive(Debug)]
+pub struct Importer {
+    org: OrgId,
+    outbox: Arc<dyn Store>,
+    keys: Arc<dyn Store>,
+    secret: Secret,
+}
+
+impl Importer {
+    pub(crate) fn new(identity: &Identity, outbox: Arc<dyn Store>, keys: Arc<dyn Store>) -> Result<Self, String> {
+        let secret = Secret::load(identity.dir().ok_or("the node's keys are in no directory")?)?;
+        Ok(Importer { org: identity.org.clone(), outbox, keys, secret })
+    }
+
+    /// Resolves when the batch is durable, with its key under this node's own secret.
+    pub async fn keep(&self, ledger: LedgerId, batch: Exported) -> Result<(), StoreError> {
+        let Exported { first, last, commitment, salt, payload, key } = batch;
+        let label = Some(Label { ledger, origin: Origin::Ordered { first, last } });
+        // The key first, so that a payload that is here needs nothing more when an interrupted restore goes on.
+        if let Some(key) = key {
+            let record = self.secret.protect(Slot::new(&self.org, commitment), key);
+            let failed = || StoreError::Unavailable("the system's random number generator failed".into());
+            self.keys.keep(Record { label, ..record.ok_or_else(failed)? }).await?;
+        }
+        self.outbox.keep(Record { commitment, parts: vec![payload], salt, label }).await
+    }
+
+    /// Whether the outbox has each of these payloads.
+    pub async fn has(&self, payloads: Vec<Commitment>) -> Result<Vec<bool>, StoreError> {
+        Ok(self.outbox.find(payloads).await?.into_iter().map(|found| found != Presence::Absent).collect())
+    }
+}

@@ -1,0 +1,107 @@
+//! Copies of certified ledgers for a backup, and putting them into the archive of a node that has not started yet.
+//!
+//! That node has promised nothing about them. It starts as a learner that has fetched these blocks.
+
+use super::feed::next_range;
+use super::starter::CHECKPOINT_INTERVAL;
+use bytes::Bytes;
+use std::error::Error;
+use std::path::Path;
+use waybill_ledger::archive::Archive;
+use waybill_ledger::global::{Anchor, GlobalLedger};
+use waybill_ledger::partition::{Cut, Partition, Reader};
+use waybill_types::{ClusterId, Codec, Height, LedgerId, Membership, NetworkId, codec_enum};
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+/// What brings a copy of a ledger forward.
+#[derive(Clone, Debug)]
+pub enum Stretch {
+    /// An encoded [`Cut`], in place of the blocks up to it.
+    Cut(Bytes),
+    /// Blocks of one epoch, with the certificate of the last.
+    Blocks(Box<Anchor>),
+}
+codec_enum!(Stretch { 1 => Cut(it), 2 => Blocks(it) });
+
+impl Stretch {
+    /// The cut after which this node has all blocks of a ledger, with its height. `None` if it has them from the first.
+    pub fn cut(global: &GlobalLedger, reader: &Reader) -> Result<Option<(Height, Self)>, Failure> {
+        let cuts = [global.cut_of(reader.ledger())?, reader.cut()?];
+        Ok(cuts.into_iter().flatten().max_by_key(Cut::height).map(|cut| (cut.height(), Stretch::Cut(cut.to_bytes()))))
+    }
+
+    /// About a mebibyte of the blocks after a height, with the height of the last. `certified` must have a certificate.
+    pub fn blocks(reader: &Reader, after: Height, certified: Height) -> Result<(Height, Self), Failure> {
+        let range = next_range(reader, after, certified)?;
+        Ok((range.certificate.checkpoint.height, Stretch::Blocks(Box::new(range))))
+    }
+
+    /// Its approximate size.
+    pub fn size_bytes(&self) -> usize {
+        match self {
+            Stretch::Cut(cut) => cut.len(),
+            Stretch::Blocks(range) => range.blocks.iter().map(|block| block.body.len() + size_of_val(block)).sum(),
+        }
+    }
+}
+
+/// The archive in a node's directory, while the node does not run.
+pub struct Seeding {
+    archive: Archive,
+    network: NetworkId,
+}
+
+/// One ledger in it.
+pub struct Seeded {
+    partition: Partition,
+    reader: Reader,
+}
+
+impl Seeding {
+    /// `dir` is [`NodeParts::dir`](super::NodeParts::dir).
+    pub fn open(dir: &Path, network: NetworkId) -> Result<Self, Failure> {
+        Ok(Seeding { archive: Archive::open(&dir.join("archive"))?, network })
+    }
+
+    /// Opens a ledger as far as the archive has it. `first` are the replicas of its first epoch.
+    pub fn ledger(&self, ledger: LedgerId, cluster: ClusterId, first: Membership) -> Result<Seeded, Failure> {
+        let (partition, reader) =
+            Partition::open(self.archive.clone(), self.network, ledger, cluster, first, CHECKPOINT_INTERVAL)?;
+        Ok(Seeded { partition, reader })
+    }
+
+    /// Makes all ledgers durable.
+    pub fn finish(self) -> Result<(), Failure> {
+        Ok(self.archive.flush()?)
+    }
+}
+
+impl Seeded {
+    /// The ledger as far as it has come.
+    pub fn reader(&self) -> &Reader {
+        &self.reader
+    }
+
+    /// Executes what the ledger lacks of these stretches, and writes it to the archive. The result must be what was certified.
+    pub fn extend(&mut self, stretches: Vec<Stretch>) -> Result<(), Failure> {
+        let Seeded { partition, reader } = self;
+        for stretch in stretches {
+            match stretch {
+                Stretch::Cut(cut) => drop(partition.skip_to(reader.verify_cut(&cut)?)?),
+                Stretch::Blocks(range) => {
+                    for block in range.blocks {
+                        if block.header.height > partition.executed_height() {
+                            partition.apply(block.header.height, block.body)?;
+                        }
+                    }
+                    partition.certified(&range.certificate)?;
+                }
+            }
+        }
+        if let Some(flush) = partition.take_flush() {
+            partition.flushed(flush.write()?);
+        }
+        Ok(())
+    }
+}

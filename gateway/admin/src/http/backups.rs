@@ -1,0 +1,56 @@
+//! The routes behind `waybill backup` and `waybill restore --confirm`.
+
+use super::call::Call;
+use super::reply::{Refused, Reply, typed};
+use axum::body::Body;
+use futures_util::{StreamExt, stream};
+use serde::{Deserialize, Serialize};
+use std::convert::Infallible;
+use std::sync::Arc;
+use tokio::sync::mpsc;
+use waybill_broker::broker::Broker;
+use waybill_node::backup::{ORDER_BYTES_MAX, Order};
+use waybill_types::Codec;
+
+/// Takes an encoded [`Order`], and answers with [`Frame`](waybill_node::backup::Frame)s. Only the organisation's root can read their pieces.
+pub const BACKUP_PATH: &str = "/v1/backup";
+
+/// The operator's word that a restored node may serve partners although it has not caught up.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Confirming {}
+
+impl Confirming {
+    /// The route.
+    pub const PATH: &str = "/v1/restored";
+}
+
+pub(super) async fn send(mut call: Call) -> Reply {
+    let order = Order::from_bytes(&call.read(ORDER_BYTES_MAX, "the destination's index is too long").await?);
+    let order = order.map_err(|error| Refused::bad_request(format!("not an order of `waybill backup`: {error}")))?;
+    let (frames, mut body) = mpsc::channel(1);
+    let run = call.port.broker.backups.begin(order, frames).await.map_err(Refused::conflict)?;
+    let connection = call.connection;
+    call.port.tasks.job("backup", async move {
+        run.send().await;
+        // Ending the body is not enough while the socket is blocked.
+        connection.close();
+    });
+    let body = stream::poll_fn(move |context| body.poll_recv(context)).map(Ok::<_, Infallible>);
+    typed("application/octet-stream", Body::from_stream(body))
+}
+
+pub(super) async fn confirm(broker: Arc<Broker>, _: Confirming) -> Result<String, String> {
+    if broker.arrears.predecessor().is_none() {
+        return Err("this node was not restored from a backup: there is nothing to confirm".into());
+    }
+    let count = broker.arrears.withheld(&broker.ledgers.consensus).len();
+    if count == 0 {
+        return Ok("this node has caught up, and serves partners already".into());
+    }
+    broker.arrears.confirm().await.map_err(|error| format!("the confirmation cannot be stored: {error}"))?;
+    tracing::warn!(
+        partitions = count,
+        "an operator has confirmed that partners are served before this node has caught up"
+    );
+    Ok(format!("partners are served from {count} more partition(s)"))
+}

@@ -1,0 +1,331 @@
+//! The index of a backup, and what the command and the node say to each other.
+//!
+//! The index is not encrypted. It shows ids, offsets, heights and sizes, and no name of a topic, group or user.
+
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use waybill_ledger::identity::Identity;
+use waybill_types::digest::Hasher;
+use waybill_types::{
+    ClusterId, Codec, Digest, Height, LedgerId, Member, Membership, NetworkChange, NetworkId, NodeId, Offset, OrgId,
+    PublicKey, Signature, codec_enum, codec_struct,
+};
+
+/// The largest [`Order`]: two indexes of a million pieces each.
+pub const ORDER_BYTES_MAX: usize = 256 << 20;
+
+const MAGIC: &[u8] = b"waybill-backup\n";
+const VERSION: u8 = 1;
+
+/// An encrypted file of a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Piece {
+    /// The hash of its bytes, which is also its name.
+    pub digest: Digest,
+    /// Its size.
+    pub size_bytes: u64,
+}
+codec_struct!(Piece { digest, size_bytes });
+
+impl Piece {
+    /// Describes these bytes.
+    pub fn of(bytes: &[u8]) -> Self {
+        Piece { digest: Hasher::digest(b"waybill-backup-piece-v1", bytes), size_bytes: bytes.len() as u64 }
+    }
+}
+
+/// What a backup consists of.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Index {
+    /// The network.
+    pub network: NetworkId,
+    /// The organisation.
+    pub org: OrgId,
+    /// The node.
+    pub node: NodeId,
+    /// The root to which the pieces are encrypted.
+    pub root: PublicKey,
+    /// The moment that it shows, in milliseconds since 1970.
+    pub time_ms: u64,
+    /// Holds the [`State`]. `None` while the run is unfinished.
+    pub state: Option<Piece>,
+    /// The ledgers of which it has anything.
+    pub ledgers: BTreeMap<LedgerId, Kept>,
+}
+codec_struct!(Index { network, org, node, root, time_ms, state, ledgers });
+
+/// What a backup has of one ledger.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Kept {
+    /// In the order of their offsets. Between them are no batches of ours.
+    pub batches: Vec<Batches>,
+    /// The offset up to which they are all.
+    pub end: Offset,
+    /// They show the erasures up to this height,
+    pub erased_through: Height,
+    /// and the rewrites below this leaf.
+    pub rewritten_below: u64,
+    /// The ledger itself, if it is the system ledger, or our organisation orders it alone.
+    pub chain: Option<Chain>,
+}
+codec_struct!(Kept { batches, end, erased_through, rewritten_below, chain });
+
+/// A piece that holds a list of [`Exported`](waybill_connector::backup::Exported) batches: ours within some offsets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Batches {
+    /// The piece.
+    pub piece: Piece,
+    /// The first of the offsets.
+    pub first: Offset,
+    /// The offset after the last.
+    pub end: Offset,
+    /// The hash of the commitments of those that it holds. It is out of date once the ledger gives another.
+    pub fingerprint: Digest,
+    /// How many it should hold besides.
+    pub lacking: u64,
+}
+codec_struct!(Batches { piece, first, end, fingerprint, lacking });
+
+impl Batches {
+    pub(super) fn offsets(&self) -> Range<Offset> {
+        self.first..self.end
+    }
+}
+
+/// A certified ledger.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Chain {
+    /// Its cluster.
+    pub cluster: ClusterId,
+    /// The replicas of its first epoch.
+    pub first: Membership,
+    /// What replaces its oldest blocks, if they are cut off.
+    pub cut: Option<Blocks>,
+    /// The blocks from there on.
+    pub blocks: Vec<Blocks>,
+}
+codec_struct!(Chain { cluster, first, cut, blocks });
+
+impl Chain {
+    /// Its pieces, in the order in which they are executed.
+    pub fn pieces(&self) -> impl Iterator<Item = &Blocks> {
+        self.cut.iter().chain(&self.blocks)
+    }
+
+    /// Its last block.
+    pub fn height(&self) -> Height {
+        self.pieces().map(|blocks| blocks.last).max().unwrap_or(0)
+    }
+}
+
+/// A piece that holds a list of [`Stretch`](waybill_consensus::node::Stretch)es.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Blocks {
+    /// The piece.
+    pub piece: Piece,
+    /// The height that it leads to.
+    pub last: Height,
+}
+codec_struct!(Blocks { piece, last });
+
+/// What each run copies whole.
+#[derive(Clone, Debug)]
+pub struct State {
+    /// A snapshot of the organisation ledger.
+    pub organisation: Bytes,
+    /// Every change of the network.
+    pub changes: Vec<NetworkChange>,
+    /// The content of each [`OwnFile`](super::OwnFile), by its name.
+    pub files: BTreeMap<String, Bytes>,
+}
+codec_struct!(State { organisation, changes, files });
+
+impl Index {
+    /// Every piece that it names.
+    pub fn pieces(&self) -> impl Iterator<Item = Piece> {
+        let of_ledgers = self.ledgers.values().flat_map(|kept| {
+            let blocks = kept.chain.iter().flat_map(Chain::pieces).map(|blocks| blocks.piece);
+            kept.batches.iter().map(|batches| batches.piece).chain(blocks)
+        });
+        self.state.into_iter().chain(of_ledgers)
+    }
+
+    /// Its file: `magic | version | key | index | signature`.
+    pub(super) fn sign(&self, identity: &Identity) -> Bytes {
+        let key = identity.public_key();
+        self.file(key, |digest| identity.sign_as(&key, digest))
+    }
+
+    fn file(&self, key: PublicKey, sign: impl FnOnce(&[u8]) -> Signature) -> Bytes {
+        let mut file = [MAGIC, &[VERSION]].concat();
+        key.encode(&mut file);
+        self.encode(&mut file);
+        sign(&preimage(&file)).encode(&mut file);
+        file.into()
+    }
+}
+
+fn preimage(content: &[u8]) -> Vec<u8> {
+    [&b"waybill-backup-index-v1\0"[..], &Hasher::digest(b"waybill-backup-index-v1", content).0].concat()
+}
+
+/// An index, and the key that has signed it. The reader must check that the root has certified that key for this node.
+#[derive(Clone, Debug)]
+pub struct Signed {
+    /// The index.
+    pub index: Index,
+    /// The node, with that key.
+    pub signer: Member,
+}
+
+/// Why a file is no index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum IndexError {
+    /// It has changed since it was signed.
+    #[error("is damaged")]
+    Damaged,
+    /// It is intact, and has another version.
+    #[error("was written by a later release of Waybill")]
+    Later,
+}
+
+impl Signed {
+    /// Decodes the file of an index, and verifies its signature.
+    pub fn open(file: &Bytes) -> Result<Self, IndexError> {
+        let (content, signature) = file.split_last_chunk().ok_or(IndexError::Damaged)?;
+        let head = content.strip_prefix(MAGIC).and_then(<[u8]>::split_first);
+        let (version, rest) = head.ok_or(IndexError::Damaged)?;
+        let (key, index) = rest.split_first_chunk().ok_or(IndexError::Damaged)?;
+        let key = PublicKey(*key);
+        if !key.verifies(&preimage(content), &Signature(*signature)) {
+            return Err(IndexError::Damaged);
+        }
+        if *version != VERSION {
+            return Err(IndexError::Later);
+        }
+        let index = Index::from_bytes(&file.slice_ref(index)).map_err(|_| IndexError::Damaged)?;
+        Ok(Signed { signer: Member { node: index.node, org: index.org.clone(), key }, index })
+    }
+}
+
+/// What the command asks of the node.
+#[derive(Clone, Debug, Default)]
+pub struct Order {
+    /// The files of the indexes that the destination has: the last whole backup's, and then an unfinished one's.
+    pub indexes: Vec<Bytes>,
+    /// Their pieces that are missing or damaged.
+    pub unusable: BTreeSet<Digest>,
+}
+codec_struct!(Order { indexes, unusable });
+
+/// A part of the node's answer. Each goes after its length in four bytes.
+#[derive(Clone, Debug)]
+pub enum Frame {
+    /// A new piece.
+    Piece(Bytes),
+    /// An unfinished index of the pieces so far, from which a later run can go on.
+    Progress(Bytes),
+    /// The backup is complete. No other run begins until the command hangs up.
+    Done {
+        /// The file of its index.
+        index: Bytes,
+        /// What it should have, and has not.
+        lacking: Vec<Lacking>,
+    },
+    /// The run has failed for this reason.
+    Failed(String),
+}
+codec_enum!(Frame { 1 => Piece(it), 2 => Progress(it), 3 => Done { index, lacking }, 4 => Failed(it) });
+
+/// A partition of which a backup lacks something.
+#[derive(Clone, Debug, derive_more::Display)]
+#[display("{partition}: {what}")]
+pub struct Lacking {
+    /// Its topic and number, in words.
+    pub partition: String,
+    /// What, and why.
+    pub what: String,
+}
+codec_struct!(Lacking { partition, what });
+
+impl Frame {
+    /// Its length and its encoding.
+    pub fn to_wire(&self) -> Bytes {
+        let mut wire = vec![0; 4];
+        self.encode(&mut wire);
+        let length = (wire.len() - 4) as u32;
+        wire[..4].copy_from_slice(&length.to_be_bytes());
+        wire.into()
+    }
+
+    /// Takes the first frame off what has been received, if that is whole.
+    pub fn take(received: &mut bytes::BytesMut) -> Result<Option<Self>, waybill_types::DecodeError> {
+        let Some(length) = received.first_chunk().map(|length| u32::from_be_bytes(*length) as usize) else {
+            return Ok(None);
+        };
+        let is_whole = received.len() - 4 >= length;
+        is_whole.then(|| Frame::from_bytes(&received.split_to(4 + length).freeze().slice(4..))).transpose()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+    use ring::signature::{Ed25519KeyPair, KeyPair};
+
+    fn signed() -> (Index, Bytes) {
+        let piece = Piece::of(b"piece");
+        let batches = vec![Batches { piece, first: 3, end: 9, fingerprint: Digest::ZERO, lacking: 0 }];
+        let index = Index {
+            network: NetworkId(Digest([1; 32])),
+            org: OrgId::new("acme").unwrap(),
+            node: NodeId(1),
+            root: PublicKey([2; 32]),
+            time_ms: 1_700_000_000_000,
+            state: Some(piece),
+            ledgers: [(LedgerId::SYSTEM, Kept { batches, end: 9, ..Kept::default() })].into(),
+        };
+        let pair = Ed25519KeyPair::from_seed_unchecked(&[3; 32]).unwrap();
+        let key = PublicKey(pair.public_key().as_ref().try_into().unwrap());
+        let file = index.file(key, |preimage| Signature(pair.sign(preimage).as_ref().try_into().unwrap()));
+        (index, file)
+    }
+
+    #[test]
+    fn an_index_keeps_its_encoding_and_no_byte_of_it_can_change() {
+        let (index, file) = signed();
+        assert_eq!(Signed::open(&file).unwrap().index, index);
+        assert_eq!(
+            Piece::of(&file).digest.to_string(),
+            "393d2b7fa7ab14d6a959b4dd1f333f73a6c2cb5524fc5dfe90b5d29a9de8fe88"
+        );
+        for at in 0..file.len() {
+            let mut changed = file.to_vec();
+            changed[at] ^= 0x10;
+            assert_eq!(Signed::open(&changed.into()).err(), Some(IndexError::Damaged), "byte {at}");
+            assert_eq!(Signed::open(&file.slice(..at)).err(), Some(IndexError::Damaged), "{at} bytes");
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(29), ..ProptestConfig::default() })]
+
+        #[test]
+        fn frames_come_out_whole_however_they_are_cut(
+            pieces in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..40), 0..6),
+            step in 1_usize..30,
+        ) {
+            let wire: Vec<u8> = pieces.iter().flat_map(|piece| Frame::Piece(piece.clone().into()).to_wire()).collect();
+            let (mut received, mut taken) = (bytes::BytesMut::new(), Vec::new());
+            for chunk in wire.chunks(step) {
+                received.extend_from_slice(chunk);
+                while let Some(Frame::Piece(piece)) = Frame::take(&mut received).unwrap() {
+                    taken.push(piece.to_vec());
+                }
+            }
+            prop_assert_eq!((taken, received.len()), (pieces, 0));
+        }
+    }
+}

@@ -1,0 +1,34 @@
+//! Backups, as far as a node has to do with them. The commands `waybill backup` and `waybill restore` do the rest.
+//!
+//! A backup is an *index*, which the node has signed, and the *pieces* that it names by their hashes. Each piece is encrypted to the
+//! organisation's root, and never changes. So whoever carries or stores a backup can check it, but can neither read nor alter it.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `format` | the index, and what the command and the node say to each other |
+//! | `run` | one run: whose backup it continues, and the moment that it shows |
+//! | `partition` | which of a ledger's pieces stay, and the new ones |
+//! | `arrears` | what a successor must catch up on before it serves partners |
+
+mod arrears;
+mod format;
+mod partition;
+mod run;
+
+pub use arrears::{Arrears, Debts, may_have_sent, takeovers_since};
+pub use format::{
+    Batches, Blocks, Chain, Frame, Index, IndexError, Kept, Lacking, ORDER_BYTES_MAX, Order, Piece, Signed, State,
+};
+pub use run::{Backups, OwnFile, Run};
+
+use waybill_ledger::contract::SystemState;
+use waybill_types::LedgerId;
+
+/// A ledger in words.
+pub fn describe(system: &SystemState, ledger: LedgerId) -> String {
+    match system.topic(ledger.topic) {
+        Some(topic) => format!("{}, partition {}", topic.name, ledger.partition),
+        None if ledger == LedgerId::SYSTEM => "the system ledger".to_owned(),
+        None => ledger.to_string(),
+    }
+}

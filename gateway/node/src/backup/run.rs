@@ -1,0 +1,251 @@
+//! One run of a backup: whose backup it continues, and the moment that it shows.
+//!
+//! The organisation ledger is copied first, and then the end of every partition is noted, before anything else is read. So no group's
+//! offset and no decided transaction is ahead of the records, however long the copying takes.
+
+use super::arrears::Arrears;
+use super::format::{Frame, Index, Lacking, Order, Piece, Signed, State};
+use super::partition::{Copier, Point};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Mutex, OwnedMutexGuard, mpsc};
+use tokio::time::{Instant, sleep, timeout};
+use waybill_connector::Connector;
+use waybill_connector::backup::RootLock;
+use waybill_consensus::node::Node;
+use waybill_consensus::replica::ReplicaHandle;
+use waybill_ledger::identity::Identity;
+use waybill_tasks::spawn_blocking;
+use waybill_types::{Codec, Digest, LedgerId};
+
+/// How long a run waits for the one before it, whose command may be about to hang up.
+const TURN_WITHIN: Duration = Duration::from_secs(5);
+/// How long the command may take for one frame, or to clean up after the last.
+const STALLED_AFTER: Duration = Duration::from_secs(600);
+/// An interrupted run loses at most this much work.
+const PROGRESS_EVERY: Duration = Duration::from_secs(30);
+/// How long a run waits in all for batches that are about to be rewritten, or to arrive from our other nodes.
+const SETTLING_MAX: Duration = Duration::from_secs(20);
+const SETTLING_PAUSE: Duration = Duration::from_millis(250);
+const ORGANISATION_WITHIN: Duration = Duration::from_secs(5);
+
+pub(super) type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+/// A file that a successor needs: the configuration, or one that it names.
+#[derive(Clone, Debug)]
+pub struct OwnFile {
+    /// `node.toml`, `connector.toml`, or the setting that names it.
+    pub name: String,
+    /// Where it is.
+    pub path: PathBuf,
+}
+
+/// Takes backups of one node, one at a time.
+#[derive(Clone)]
+pub struct Backups {
+    node: Node,
+    identity: Arc<Identity>,
+    connector: Option<Arc<Connector>>,
+    arrears: Arrears,
+    files: Vec<OwnFile>,
+    turn: Arc<Mutex<()>>,
+}
+
+/// A run that has its turn.
+pub struct Run {
+    of: Backups,
+    out: Output,
+    /// Pieces that must be written again.
+    unusable: BTreeSet<Digest>,
+    _turn: OwnedMutexGuard<()>,
+}
+
+/// The way to the command.
+pub(super) struct Output {
+    /// Begins as the previous backup's. At any time it names only pieces that the destination has.
+    pub index: Index,
+    identity: Arc<Identity>,
+    lock: RootLock,
+    frames: mpsc::Sender<Bytes>,
+    progress_at: Instant,
+}
+
+impl Backups {
+    /// `connector` is the one in this process.
+    pub fn new(
+        node: Node,
+        identity: Arc<Identity>,
+        connector: Option<Arc<Connector>>,
+        arrears: Arrears,
+        files: Vec<OwnFile>,
+    ) -> Self {
+        Backups { node, identity, connector, arrears, files, turn: Arc::default() }
+    }
+
+    /// Checks an order, and waits for its turn. The run will send its [`Frame`]s to `frames`. The error is a message.
+    pub async fn begin(&self, Order { indexes, unusable }: Order, frames: mpsc::Sender<Bytes>) -> Result<Run, String> {
+        let (node, system) = (&self.node, self.node.global().system());
+        let part = system.roster().part(node.org()).filter(|_| system.roster().member(node.id()).is_some());
+        let part = part.filter(|_| node.global().height(LedgerId::SYSTEM) > 0);
+        let part = part.ok_or("this node has not joined its network yet, or has left it: see /readyz")?;
+        if self.files.is_empty() {
+            return Err("a node of `waybill dev` cannot be backed up: stop it, and copy its directory".into());
+        }
+        if !system.rules().know_backups() {
+            return Err("backups need rules 0.3: `waybill network rules` shows who has yet to upgrade".into());
+        }
+        let storing = part.nodes.iter().find(|it| it.connector_address.is_some());
+        if let Some(storing) = storing.filter(|_| self.connector.is_none()) {
+            return Err(format!("this node stores no payloads: back up node {} instead", storing.id));
+        }
+        let (network, org, root) = (node.network(), node.org().clone(), part.org.root_key);
+        let mut index =
+            Index { network, org, node: node.id(), root, time_ms: 0, state: None, ledgers: BTreeMap::new() };
+        for file in &indexes {
+            let earlier = self.check(file)?;
+            if (earlier.node, earlier.root) == (index.node, index.root) {
+                index.ledgers = earlier.ledgers;
+            }
+        }
+        let lock = RootLock::new(&root).ok_or("nothing can be encrypted to the key of this organisation's root")?;
+        let turn = timeout(TURN_WITHIN, self.turn.clone().lock_owned()).await;
+        let _turn = turn.map_err(|_| "another backup of this node is under way: try again when it has ended")?;
+        let out = Output { index, identity: self.identity.clone(), lock, frames, progress_at: Instant::now() };
+        Ok(Run { of: self.clone(), out, unusable, _turn })
+    }
+
+    /// The index in this file, if a backup of this node may replace it. A successor may replace the one that it was made from.
+    fn check(&self, file: &Bytes) -> Result<Index, String> {
+        let Signed { index, signer } =
+            Signed::open(file).map_err(|error| format!("the destination's index {error}"))?;
+        let (node, other) = (&self.node, "choose another folder or prefix");
+        if index.network != node.network() {
+            return Err(format!("the destination has a backup of another network: {other}"));
+        }
+        if index.node != node.id() && Some(index.node) != self.arrears.predecessor() {
+            let (theirs, org, ours) = (index.node, &index.org, node.id());
+            return Err(format!(
+                "the destination has a backup of node {theirs} of {org}, and this is node {ours}: {other}"
+            ));
+        }
+        if !node.global().scrutiny().keyring().certifies(&signer) {
+            return Err(format!("the destination's index is not signed by node {}: {other}", index.node));
+        }
+        Ok(index)
+    }
+}
+
+impl Run {
+    /// Sends the backup, and keeps its turn until the command has hung up.
+    pub async fn send(mut self) {
+        let frames = self.out.frames.clone();
+        let last = tokio::select! {
+            copied = self.copy() => copied,
+            () = frames.closed() => return,
+        };
+        let last = last.unwrap_or_else(|reason| {
+            tracing::warn!(%reason, "a backup has failed");
+            Frame::Failed(reason.to_string())
+        });
+        if self.out.send(last).await.is_ok() {
+            let _ = timeout(STALLED_AFTER, frames.closed()).await;
+        }
+    }
+
+    async fn copy(&mut self) -> Result<Frame, Failure> {
+        let (node, mut lacking) = (self.of.node.clone(), Vec::new());
+        // The first of them claims the destination for this node.
+        self.out.note_progress().await?;
+        // Without a majority of our nodes, this copy is as good as any.
+        let _ = node.organisation_barrier(ORGANISATION_WITHIN).await;
+        self.out.index.time_ms = node.clock().now_ms();
+        let (organisation, system) = (node.organisation().snapshot(), node.global().system());
+        let mut replicas = node.replicas();
+        replicas.retain(|replica| replica.ledger == LedgerId::SYSTEM || system.topic(replica.ledger.topic).is_some());
+        let points = join_all(replicas.iter().map(|replica| Point::now(&node, replica))).await;
+        let state = self.state(organisation).await?;
+
+        // As everywhere, only evidence removes anything: a replica may be absent because it has not started yet.
+        self.out.index.ledgers.retain(|ledger, _| !system.is_deleted(ledger.topic));
+        let mut pauses_left = SETTLING_MAX.div_duration_f32(SETTLING_PAUSE) as u32;
+        for (replica, point) in replicas.iter().zip(points) {
+            let what = self.copy_ledger(replica, point, &mut pauses_left).await?;
+            lacking.extend(what.map(|what| Lacking { partition: super::describe(&system, replica.ledger), what }));
+        }
+        self.out.index.ledgers.retain(|_, kept| !kept.batches.is_empty() || kept.chain.is_some() || kept.end > 0);
+        if self.out.index.pieces().any(|piece| self.unusable.contains(&piece.digest)) {
+            return Err("the destination has lost pieces that this node cannot write again yet: see /readyz".into());
+        }
+        self.out.index.state = Some(self.out.piece(state).await?);
+        Ok(Frame::Done { index: self.out.index.sign(&self.out.identity), lacking })
+    }
+
+    /// Returns what the backup lacks of it.
+    async fn copy_ledger(
+        &mut self,
+        replica: &ReplicaHandle,
+        mut point: Point,
+        pauses_left: &mut u32,
+    ) -> Result<Option<String>, Failure> {
+        let Run { of: Backups { node, connector, .. }, out, unusable, .. } = self;
+        let mut copier = Copier { node, connector: connector.as_deref(), replica, unusable, out };
+        let mut attempts = 0;
+        loop {
+            let shortfall = copier.copy(&point).await?;
+            attempts += 1;
+            // Each ledger gets a second attempt, also after others have used up the time.
+            if !shortfall.may_pass || *pauses_left == 0 && attempts > 1 {
+                return Ok(shortfall.what);
+            }
+            if attempts > 1 {
+                *pauses_left -= 1;
+                sleep(SETTLING_PAUSE).await;
+            }
+            if point.has_chain {
+                point = Point::now(node, replica).await;
+            }
+        }
+    }
+
+    async fn state(&self, organisation: Bytes) -> Result<State, Failure> {
+        let (global, own) = (self.of.node.global().clone(), self.of.files.clone());
+        let reading = spawn_blocking("backup", move || {
+            let mut files = BTreeMap::new();
+            for OwnFile { name, path } in own {
+                let content = std::fs::read(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+                files.insert(name, content.into());
+            }
+            Ok(State { organisation, changes: global.network_changes()?, files })
+        });
+        reading.await?
+    }
+}
+
+impl Output {
+    /// Encrypts and sends a piece.
+    pub async fn piece(&self, content: impl Codec + Send + 'static) -> Result<Piece, Failure> {
+        let lock = self.lock.clone();
+        let closing = spawn_blocking("backup", move || lock.close(&content).map(|bytes| (Piece::of(&bytes), bytes)));
+        let (piece, bytes) = closing.await?.ok_or("a piece cannot be encrypted to the organisation's root")?;
+        self.send(Frame::Piece(bytes)).await?;
+        Ok(piece)
+    }
+
+    /// Sends the index as it is, if that is due.
+    pub async fn note_progress(&mut self) -> Result<(), Failure> {
+        if self.progress_at <= Instant::now() {
+            self.send(Frame::Progress(self.index.sign(&self.identity))).await?;
+            self.progress_at = Instant::now() + PROGRESS_EVERY;
+        }
+        Ok(())
+    }
+
+    async fn send(&self, frame: Frame) -> Result<(), Failure> {
+        let sent = self.frames.send_timeout(frame.to_wire(), STALLED_AFTER).await;
+        sent.map_err(|_| "the command has stopped reading".into())
+    }
+}

@@ -1,0 +1,191 @@
+//! The successor's directory: its configuration, its keys, and the ledgers in its archive.
+
+use super::Failure;
+use super::restore::Restore;
+use super::source::Source;
+use crate::config::{ConnectorConfig, NodeConfig, Prepared, ProcessConfig, with_settings};
+use crate::credentials::{CredentialsError, NodeKeys, Request, Root};
+use crate::setup::free_number;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+use waybill_broker::settings::Settings;
+use waybill_consensus::node::Seeding;
+use waybill_ledger::files::{self, Readers};
+use waybill_ledger::genesis::{Agreement, Genesis};
+use waybill_ledger::text_file;
+use waybill_node::backup::Debts;
+use waybill_node::data_dir;
+use waybill_types::{LedgerId, Membership, NodeEntry};
+
+/// Where the files go that the configuration names.
+const NAMED_FILES: &str = "files";
+
+pub(super) struct Directory {
+    /// `node.toml` or `connector.toml`.
+    pub file: PathBuf,
+    config: Config,
+}
+
+enum Config {
+    Node(Box<NodeConfig>),
+    Connector(Box<ConnectorConfig>),
+}
+
+impl Directory {
+    /// Gives it the backup's configuration, unless it has one.
+    pub fn configure(restore: &Restore, source: &Source) -> Result<Self, Failure> {
+        let (dir, mut files) = (restore.dir.path(), source.state.files.clone());
+        files.remove("genesis");
+        let found = ["node.toml", "connector.toml"].into_iter().find_map(|name| files.remove_entry(name));
+        let (name, text) = found.ok_or("the backup has no configuration")?;
+        let file = dir.join(&name);
+        if !file.try_exists().map_err(failed(&file))? {
+            let has_root = fs::canonicalize(restore.dir.root()).ok() == fs::canonicalize(&restore.root).ok();
+            let places = [("genesis", "genesis.json"), ("keys", "keys"), ("data.dir", "data")];
+            let places = places.into_iter().chain([("root.dir", if has_root { "root" } else { "" })]);
+            let mut wanted: BTreeMap<_, _> = places.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+            fs::create_dir_all(dir).map_err(failed(dir))?;
+            for (setting, content) in files {
+                let place = format!("{NAMED_FILES}/{}", setting.replace('/', "-"));
+                fs::create_dir_all(dir.join(NAMED_FILES)).map_err(failed(dir))?;
+                files::replace(&dir.join(&place), &content, Readers::Owner).map_err(failed(&dir.join(&place)))?;
+                wanted.insert(setting, place);
+            }
+            let listening = &restore.listening;
+            let ports = [
+                ("peer.listener", listening.peer_listener()),
+                ("listeners", listening.kafka_port.map(|port| format!("PLAINTEXT://127.0.0.1:{port}"))),
+                ("http.listener", listening.http_port.map(|port| format!("127.0.0.1:{port}"))),
+            ];
+            wanted.extend(ports.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))));
+            let text = with_settings(&text_file::decode(&text)?, &wanted, |name| name.contains("listener"));
+            files::replace(&file, text.as_bytes(), Readers::All).map_err(failed(&file))?;
+        }
+        let config = match name == "node.toml" {
+            true => NodeConfig::load(&file).map(|config| Config::Node(config.into())),
+            false => ConnectorConfig::load(&file).map(|config| Config::Connector(config.into())),
+        };
+        let config = config.map_err(|mistakes| format!("{mistakes}\nCorrect that, and run this again"))?;
+        Ok(Directory { file, config })
+    }
+
+    pub fn process(&self) -> &ProcessConfig {
+        match &self.config {
+            Config::Node(config) => &config.process,
+            Config::Connector(config) => &config.process,
+        }
+    }
+
+    pub fn settings(&self) -> Settings {
+        match &self.config {
+            Config::Node(config) => config.settings(Vec::new()),
+            Config::Connector(config) => config.settings(),
+        }
+    }
+
+    /// The command that runs it.
+    pub fn command(&self) -> String {
+        let kind = if matches!(self.config, Config::Node(_)) { "node" } else { "connector" };
+        format!("waybill {kind} --config {}", self.file.display())
+    }
+
+    /// Marks it as being restored from this backup, or finds that it is. Any other keys or data are refused.
+    pub fn claim(&self, source: &Source) -> Result<Debts, Failure> {
+        let ProcessConfig { data_dir: data, keys, genesis, .. } = self.process();
+        let refused = |path: &Path, what: &str| Err(format!("{} {what}", path.display()).into());
+        let (predecessor, backup_ms) = (source.index.node, source.index.time_ms);
+        data_dir::check_unused(data)?;
+        match Debts::load(data).map_err(failed(data))? {
+            Some(debts) if debts.is_finished => {
+                return refused(data, "is restored already. `waybill network take-over` takes over what was left");
+            }
+            Some(debts) if (debts.predecessor, debts.backup_ms) == (predecessor, backup_ms) => return Ok(debts),
+            Some(_) => {
+                return refused(
+                    data,
+                    "is being restored from another backup: go on with that, or take an empty directory",
+                );
+            }
+            None => {}
+        }
+        if data_dir::journal(data).exists() {
+            return refused(data, "has the data of a node: nothing was changed, take an empty directory");
+        }
+        if !matches!(NodeKeys::owner(keys), Err(CredentialsError::NoKeys(_))) {
+            return refused(keys, "has the keys of a node, and a successor needs new ones: move them away");
+        }
+        if genesis.exists() && !Genesis::load(genesis).is_ok_and(|found| found == source.agreement.genesis) {
+            return refused(genesis, "is not the genesis of the backup's network: move it away");
+        }
+        let (behind, committed) = (BTreeSet::new(), BTreeSet::new());
+        let debts = Debts {
+            predecessor,
+            backup_ms,
+            is_finished: false,
+            is_confirmed: false,
+            behind,
+            first_producer_id: 0,
+            committed,
+        };
+        fs::create_dir_all(data).and_then(|()| debts.save(data)).map_err(failed(data))?;
+        Ok(debts)
+    }
+
+    /// Makes the successor's keys, unless an earlier attempt has, and certifies them.
+    pub fn make_node(&self, restore: &Restore, source: &Source, root: &Root) -> Result<NodeEntry, Failure> {
+        let (dir, lost, roster) = (&self.process().keys, &source.lost, source.agreement.roster());
+        let id = match (NodeKeys::owner(dir), restore.id) {
+            (Ok((_, id)), _) => id,
+            (Err(_), Some(id)) if roster.owner(id).is_some() => {
+                return Err(format!("the network has or had a node {id}: choose another --id, or none").into());
+            }
+            (Err(_), id) => id.map_or_else(|| free_number(roster), Ok)?,
+        };
+        let (peer_address, connector_address) = match &restore.listening.address {
+            Some(address) => (address.clone(), lost.connector_address.as_ref().map(|_| address.clone())),
+            None => (lost.peer_address.clone(), lost.connector_address.clone()),
+        };
+        let keys = NodeKeys::make(dir, lost.org.clone(), id)?;
+        let request = Request::new(&keys, (lost.org.clone(), id), peer_address, connector_address);
+        keys.certify(&root.certify(&request)?)?;
+        Ok(request.node().clone())
+    }
+
+    /// Writes the genesis, and loads all that the configuration names.
+    pub fn prepare(&self, agreement: &Agreement) -> Result<Prepared, Failure> {
+        agreement.save(&self.process().genesis)?;
+        Ok(match &self.config {
+            Config::Node(config) => config.prepare()?,
+            Config::Connector(config) => config.prepare()?,
+        })
+    }
+
+    /// Executes the backup's ledgers into the archive. Returns the system ledger's replicas, and the ledgers that end at a damaged piece.
+    pub async fn seed(&self, source: &Source) -> Result<(Membership, Vec<LedgerId>), Failure> {
+        let seeding = Seeding::open(&self.process().data_dir, source.index.network)?;
+        let (mut system, mut shortened) = (source.agreement.genesis.system_membership(), Vec::new());
+        for (ledger, chain) in source.index.ledgers.iter().filter_map(|(id, kept)| Some((*id, kept.chain.as_ref()?))) {
+            let mut seeded = seeding.ledger(ledger, chain.cluster, chain.first.clone())?;
+            // Once the node has run, the ledger may have been taken over, and must stay as it is.
+            let has_run = data_dir::journal(&self.process().data_dir).exists();
+            for blocks in chain.pieces().filter(|_| !has_run) {
+                let Some(stretches) = source.read(blocks.piece).await? else { break };
+                seeded
+                    .extend(stretches)
+                    .map_err(|error| format!("the backup's ledger {ledger} does not execute: {error}"))?;
+            }
+            shortened.extend((seeded.reader().executed_height() < chain.height()).then_some(ledger));
+            if ledger == LedgerId::SYSTEM {
+                system = seeded.reader().membership().as_ref().clone();
+            }
+        }
+        seeding.finish()?;
+        Ok((system, shortened))
+    }
+}
+
+fn failed(path: &Path) -> impl FnOnce(std::io::Error) -> String + use<> {
+    let path = path.display().to_string();
+    move |error| format!("{path}: {error}")
+}

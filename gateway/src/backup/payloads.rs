@@ -1,0 +1,89 @@
+//! Gives the successor the backup's payloads, and finds out which it still lacks.
+
+use super::Failure;
+use super::source::Source;
+use futures_util::future::try_join_all;
+use std::ops::RangeInclusive;
+use waybill_connector::backup::{Exported, Importer};
+use waybill_consensus::node::Node;
+use waybill_ledger::partition::{Entry, ReadError, Reader};
+use waybill_types::{Commitment, Offset};
+
+const AT_ONCE: usize = 1024;
+
+/// How many of the backup's batches were stored, and how many the ledgers no longer want.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Imported {
+    pub stored: u64,
+    pub gone: u64,
+}
+
+/// Our batches on one partition that the backup did not have.
+#[derive(Default)]
+pub(super) struct Missing {
+    /// How many a partner has signed for. The node fetches those back.
+    pub at_partners: u64,
+    /// How many nobody has, and the offsets within which they are.
+    pub lost: u64,
+    pub offsets: Option<RangeInclusive<Offset>>,
+}
+
+/// What the ledgers have erased or deleted since the backup never reaches the new disk.
+pub(super) async fn import(source: &Source, node: &Node, importer: &Importer) -> Result<Imported, Failure> {
+    let mut imported = Imported::default();
+    for (ledger, kept) in source.index.ledgers.iter().filter(|(id, _)| !node.global().system().is_deleted(id.topic)) {
+        let replica = node.replica(*ledger);
+        for piece in kept.batches.iter().map(|batches| batches.piece) {
+            let batches: Vec<Exported> = source.read(piece).await?.unwrap_or_default();
+            for batches in batches.chunks(AT_ONCE) {
+                let (here, mut keeping) =
+                    (importer.has(batches.iter().map(|it| it.commitment).collect()).await?, Vec::new());
+                for (batch, is_here) in batches.iter().zip(here) {
+                    if replica.as_ref().map_or(Ok(false), |replica| is_gone(&replica.reader, batch))? {
+                        imported.gone += 1;
+                        continue;
+                    }
+                    imported.stored += 1;
+                    keeping.extend((!is_here).then(|| importer.keep(*ledger, batch.clone())));
+                }
+                try_join_all(keeping).await?;
+            }
+        }
+    }
+    Ok(imported)
+}
+
+/// A ledger that has not reached the batch says nothing about it. One that has replaced its payload still wants it: the node
+/// rewrites it again if no partner has the new one.
+fn is_gone(reader: &Reader, batch: &Exported) -> Result<bool, ReadError> {
+    let is_another = |entry: &Entry| !payloads(entry).any(|payload| payload == batch.commitment);
+    Ok(batch.last < reader.log_start_offset()
+        || reader.entry_at(batch.first)?.is_some_and(|entry| !reader.is_live(&entry) || is_another(&entry)))
+}
+
+fn payloads(entry: &Entry) -> impl Iterator<Item = Commitment> {
+    entry.former().iter().map(|version| version.commitment).chain([entry.send.commitment])
+}
+
+pub(super) async fn missing(node: &Node, reader: &Reader, importer: &Importer) -> Result<Missing, Failure> {
+    let (mut missing, mut next) = (Missing::default(), reader.log_start_offset());
+    loop {
+        let mut entries = reader.entries(next, AT_ONCE)?;
+        let Some(last) = entries.last() else { return Ok(missing) };
+        next = last.last_offset() + 1;
+        entries.retain(|entry| entry.sender == *node.org() && reader.is_live(entry));
+        let mut here = importer.has(entries.iter().flat_map(|entry| payloads(entry)).collect()).await?.into_iter();
+        for entry in entries {
+            if here.by_ref().take(payloads(&entry).count()).filter(|is_here| *is_here).count() > 0 {
+                continue;
+            }
+            if reader.receives(entry.base_offset)?.keys().any(|org| org != node.org()) {
+                missing.at_partners += 1;
+            } else {
+                missing.lost += 1;
+                missing.offsets =
+                    Some(missing.offsets.map_or(entry.base_offset, |it| *it.start())..=entry.last_offset());
+            }
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! How the network's changes reach a node that links cannot tell, because it does not know the other side yet.
+//!
+//! ```text
+//! caller: its proof  ->  answerer: its proof, and what it knows  ->  caller: what it knows  ->  answerer: what came of that
+//! ```
+//! A successor calls the core's nodes. A node that misses the system ledger's replicas calls their addresses, where a successor may
+//! be by now: one without an address cannot be called.
+//!
+//! Changes prove themselves, so they may come from anybody. They go only to whoever has signed this TLS session with the key of a
+//! root or a node of the network.
+
+use crate::joining::wire::{self, receive, send};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
+use tokio_rustls::server::TlsStream;
+use waybill_ledger::address::split_address;
+use waybill_ledger::roster::Roster;
+use waybill_tasks::{BoxFuture, Tasks};
+use waybill_transport::{Port, Route, dial};
+use waybill_types::{Membership, NetworkChange, NodeId, OrgId, PublicKey, Signature, codec_struct};
+
+const ALPN: &[u8] = b"waybill-successor/1";
+const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
+const TALK_TIMEOUT: Duration = Duration::from_secs(30);
+const PROOF_BYTES: u32 = 96;
+const TOLD_BYTES_MAX: u32 = 64 << 20;
+/// How many lists of changes an answerer receives at a time.
+const HEARD_AT_ONCE: usize = 4;
+
+/// What one side knows.
+#[derive(Clone, Debug)]
+pub(super) struct Told {
+    pub changes: Vec<NetworkChange>,
+    /// The replicas of the system ledger.
+    pub system: Membership,
+    /// The nodes of the other side's organisation that respond.
+    pub responding: Vec<NodeId>,
+}
+codec_struct!(Told { changes, system, responding });
+
+struct Proof {
+    key: PublicKey,
+    signature: Signature,
+}
+codec_struct!(Proof { key, signature });
+
+/// One side of a talk.
+pub(super) trait Side: Send + Sync + 'static {
+    /// Whether it listens to those whom it does not know. They may have joined since.
+    const HEARS_STRANGERS: bool;
+
+    /// Its key, and its signature.
+    fn sign(&self, preimage: &[u8]) -> (PublicKey, Signature);
+
+    /// `None` if it does not know this key.
+    fn tell(&self, to: PublicKey) -> BoxFuture<'_, Option<Told>>;
+
+    /// The error says why it has not acted on the changes.
+    fn hear(&self, from: PublicKey, told: Told) -> BoxFuture<'_, Result<(), String>>;
+}
+
+/// Whose key this is: a root's, or a node's.
+pub(super) fn holder(roster: &Roster, key: PublicKey) -> Option<(&OrgId, Option<NodeId>)> {
+    let node = || roster.members().iter().find(|member| member.key == key).map(|it| (&it.org, Some(it.node)));
+    roster.parts().find(|part| part.org.root_key == key).map(|part| (&part.org.id, None)).or_else(node)
+}
+
+/// Answers calls until `tasks` stop.
+pub(super) fn serve<S: Side>(side: Arc<S>, port: &Port, tasks: &Tasks) {
+    let tls =
+        wire::server_config().inspect_err(|error| tracing::error!(%error, "this node answers no successors")).ok();
+    let turns = Arc::new(Semaphore::new(HEARD_AT_ONCE));
+    port.serve_strangers(
+        ALPN,
+        tasks,
+        TALK_TIMEOUT,
+        move || tls.clone(),
+        move |stream, from| {
+            let (side, turns) = (side.clone(), turns.clone());
+            async move {
+                if let Err(error) = answer(&*side, stream, &turns).await {
+                    tracing::debug!(%from, %error, "a talk about a successor has ended early");
+                }
+            }
+        },
+    );
+}
+
+async fn answer<S: Side>(side: &S, mut stream: TlsStream<TcpStream>, turns: &Semaphore) -> io::Result<()> {
+    let [callers, ours] = preimages(stream.get_ref().1)?;
+    let caller = receive::<Proof>(&mut stream, PROOF_BYTES).await?.key_of(&callers)?;
+    let (told, (key, signature)) = (side.tell(caller).await, side.sign(&ours));
+    let listens = told.is_some() || S::HEARS_STRANGERS;
+    send(&mut stream, &(Proof { key, signature }, told)).await?;
+    if listens {
+        let _turn = turns.acquire().await;
+        let heard = side.hear(caller, receive(&mut stream, TOLD_BYTES_MAX).await?).await;
+        send(&mut stream, &heard.err()).await?;
+    }
+    Ok(())
+}
+
+/// The error says why there was no talk, or why the other side has not acted on it.
+pub(super) async fn call(side: &impl Side, address: &str, route: Route) -> Result<(), String> {
+    let socket = dial(address, route, DIAL_TIMEOUT).await.map_err(|error| error.to_string())?;
+    let talk = async {
+        let mut stream =
+            wire::connect(ALPN, &split_address(address).map_err(io::Error::other)?.0.to_string(), socket).await?;
+        let [ours, answerers] = preimages(stream.get_ref().1)?;
+        let (key, signature) = side.sign(&ours);
+        send(&mut stream, &Proof { key, signature }).await?;
+        let (proof, told): (Proof, Option<Told>) = receive(&mut stream, TOLD_BYTES_MAX).await?;
+        let (answerer, knows_us) = (proof.key_of(&answerers)?, told.is_some());
+        if let Some(told) = told {
+            side.hear(answerer, told).await.map_err(io::Error::other)?;
+        }
+        let told = side.tell(answerer).await.ok_or_else(|| io::Error::other("it is no node of this network"))?;
+        let answered = async {
+            send(&mut stream, &told).await?;
+            receive::<Option<String>>(&mut stream, TOLD_BYTES_MAX).await
+        };
+        match answered.await {
+            Err(_) if !knows_us => Err(io::Error::other("it does not know this root: has it been replaced?")),
+            answered => answered,
+        }
+    };
+    match tokio::time::timeout(TALK_TIMEOUT, talk).await {
+        Ok(Ok(refusal)) => refusal.map_or(Ok(()), |reason| Err(reason.replace(char::is_control, " "))),
+        Ok(Err(error)) => Err(format!("{address}: {error}")),
+        Err(_) => Err(format!("{address} has not answered in time")),
+    }
+}
+
+impl Proof {
+    fn key_of(self, preimage: &[u8]) -> io::Result<PublicKey> {
+        let forged = || io::Error::other("something between the two nodes opens their TLS connections");
+        self.key.verifies(preimage, &self.signature).then_some(self.key).ok_or_else(forged)
+    }
+}
+
+/// What the caller and the answerer sign. It is the same at both ends only if nobody is between them (RFC 8446, section 7.5).
+fn preimages<Data>(session: &rustls::ConnectionCommon<Data>) -> io::Result<[Vec<u8>; 2]> {
+    let secret = session.export_keying_material([0; 32], b"EXPORTER-waybill-successor-v1", None);
+    let secret = secret.map_err(io::Error::other)?;
+    Ok([b"waybill-successor-caller-v1\0".as_slice(), b"waybill-successor-answerer-v1\0"]
+        .map(|tag| [tag, &secret].concat()))
+}

@@ -1,0 +1,129 @@
+//! `waybill backup` and `waybill restore`.
+
+use super::client::{Preferred, post, post_for_stream};
+use super::node::organisation;
+use super::output::complain;
+use super::{NodeArguments, Reason};
+use bytes::BytesMut;
+use std::path::PathBuf;
+use std::time::Duration;
+use waybill_admin::http::{BACKUP_PATH, Confirming};
+use waybill_gateway::backup::{Restore, Shelf, Updated};
+use waybill_gateway::logging;
+use waybill_gateway::setup::{Listening, NodeDir};
+use waybill_ledger::calendar::utc;
+use waybill_node::backup::Frame;
+use waybill_types::{Codec, NodeId};
+
+#[derive(Debug, clap::Args)]
+pub(super) struct BackupArguments {
+    /// A folder, or a bucket such as s3://bucket/prefix, for this node alone. Credentials come from the environment.
+    #[arg(value_name = "DEST")]
+    destination: String,
+    /// Read back all that DEST has, and write again what is damaged. Otherwise each run reads a sample.
+    #[arg(long)]
+    verify: bool,
+    /// Replace a backup whose index is damaged.
+    #[arg(long)]
+    anew: bool,
+    #[command(flatten)]
+    node: NodeArguments,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct RestoreArguments {
+    /// The folder or bucket that `waybill backup` was given.
+    #[arg(value_name = "SOURCE", required_unless_present = "confirm", requires_all = ["root", "dir"])]
+    source: Option<String>,
+    /// The directory of the organisation's root.
+    #[arg(long, value_name = "DIR")]
+    root: Option<PathBuf>,
+    /// The successor's number. By default a free one is drawn.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=2_147_483_647))]
+    id: Option<u32>,
+    /// The organisation's other nodes are lost too: dismiss them all.
+    #[arg(long)]
+    dismiss_all: bool,
+    /// Do not wait for these organisations. If they have later blocks of what the lost node ordered alone, those are given up.
+    #[arg(long, value_name = "ORG,ORG", value_delimiter = ',')]
+    without: Vec<String>,
+    /// Give up what damaged files of the backup held.
+    #[arg(long)]
+    skip_damaged: bool,
+    /// How long each step waits for other organisations' nodes.
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=604_800))]
+    wait: u64,
+    /// Instead, let a running successor serve partners although it has not caught up on erasures and revocations.
+    #[arg(long, conflicts_with_all = ["source", "root"])]
+    confirm: bool,
+    #[command(flatten)]
+    listening: Listening,
+    #[command(flatten)]
+    node: NodeArguments,
+}
+
+pub(super) fn back_up(arguments: &BackupArguments) -> Result<(), Reason> {
+    let (shelf, address) = (Shelf::new(&arguments.destination)?, arguments.node.address(Preferred::Trader)?);
+    super::runtime()?.block_on(async {
+        let checked = shelf.check(arguments.verify, arguments.anew).await?;
+        // The node lets no other run begin for as long as this lives.
+        let mut answer = post_for_stream(&address, BACKUP_PATH, checked.order.to_bytes()).await?;
+        shelf.check_unchanged(&checked).await?;
+        let damaged = checked.order.unusable.len();
+        if damaged > 0 {
+            complain(&format!("warning: {damaged} file(s) in {shelf} are missing or damaged, and are written again"));
+        }
+        let (mut received, mut written_bytes) = (BytesMut::new(), 0);
+        let (index, lacking) = loop {
+            match Frame::take(&mut received).map_err(|error| format!("{address} sends no backup: {error}"))? {
+                None => received.extend_from_slice(&answer.next().await?),
+                Some(Frame::Piece(piece)) => {
+                    written_bytes += piece.len() as u64;
+                    shelf.add(piece).await?;
+                }
+                Some(Frame::Progress(index)) => shelf.note_progress(index).await?,
+                Some(Frame::Done { index, lacking }) => break (index, lacking),
+                Some(Frame::Failed(reason)) => {
+                    return Err(format!("{reason}. An earlier backup in {shelf} is still whole"));
+                }
+            }
+        };
+        let Updated { time_ms, size_bytes, removed_bytes } = shelf.complete(index).await?;
+        println!(
+            "{shelf} shows the node at {}: {size_bytes} bytes; {written_bytes} written, {removed_bytes} removed",
+            utc(time_ms)
+        );
+        lacking.iter().for_each(|lacking| complain(&lacking.to_string()));
+        match lacking.len() {
+            0 => Ok(()),
+            count => Err(format!("the backup can be restored, but is incomplete for {count} partition(s)")),
+        }
+    })
+}
+
+pub(super) fn restore(arguments: RestoreArguments) -> Result<(), Reason> {
+    let (Some(source), Some(root), Some(dir)) = (&arguments.source, arguments.root, arguments.node.dir.clone()) else {
+        let address = arguments.node.address(Preferred::Trader)?;
+        println!("{}", super::runtime()?.block_on(post(&address, Confirming::PATH, "{}".into()))?);
+        return Ok(());
+    };
+    let restore = Restore {
+        shelf: Shelf::new(source)?,
+        root,
+        dir: NodeDir::new(dir),
+        listening: arguments.listening,
+        id: arguments.id.map(NodeId),
+        dismisses_all: arguments.dismiss_all,
+        without: arguments.without.iter().map(|name| organisation(name)).collect::<Result<_, _>>()?,
+        skips_damaged: arguments.skip_damaged,
+        patience: Duration::from_secs(arguments.wait),
+    };
+    if std::env::var_os("RUST_LOG").is_some() {
+        logging::log(logging::LogFormat::Human);
+    }
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| format!("the runtime does not start: {error}"))?;
+    let restored = runtime.block_on(restore.run(&|line| println!("{line}")));
+    runtime.shutdown_timeout(Duration::from_secs(1));
+    restored
+}

@@ -1,0 +1,85 @@
+//! `waybill network found-anew`: roots sign that a surviving node continues the system ledger of lost ones.
+
+use super::client::{Preferred, get_text, post};
+use super::node::organisation;
+use super::{NodeArguments, Reason};
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use waybill_admin::http::{Founding, Planned};
+use waybill_gateway::credentials::Root;
+use waybill_ledger::calendar::utc;
+use waybill_ledger::files::{self, Readers};
+use waybill_ledger::text_file;
+use waybill_types::takeover::Consent;
+use waybill_types::{Codec, LedgerId, OrgId, Takeover, hex};
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Arguments {
+    /// The step, which goes from root to root until enough have signed. If it does not exist, the node is asked for one.
+    file: PathBuf,
+    /// The directory of the root that signs. Without it, the command only shows the step.
+    #[arg(long, value_name = "DIR")]
+    root: Option<PathBuf>,
+    /// Do not wait for these organisations. If they know of later changes, they must replace their nodes.
+    #[arg(long, value_name = "ORG,ORG", value_delimiter = ',')]
+    without: Vec<String>,
+    #[command(flatten)]
+    node: NodeArguments,
+}
+
+pub(super) fn run(Arguments { file, root, without, node }: &Arguments) -> Result<(), Reason> {
+    let root = root.as_deref().map(Root::load).transpose().map_err(|error| error.to_string())?;
+    without.iter().try_for_each(|name| organisation(name).map(drop))?;
+    let (runtime, failed) = (super::runtime()?, |reason: String| format!("{}: {reason}", file.display()));
+    let text = match text_file::read(file) {
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            let path = format!("{}?without={}", Founding::PATH, without.join(","));
+            runtime.block_on(get_text(&node.address(Preferred::Trader)?, &path))?.map_err(|(_, reason)| reason)?
+        }
+        read => read.map_err(|error| failed(error.to_string()))?,
+    };
+    let mut founding: Founding = serde_json::from_str(&text).map_err(|error| failed(format!("not a step: {error}")))?;
+    let (mut step, lost) = founding.decode().map_err(failed)?;
+    if step.last.ledger != LedgerId::SYSTEM {
+        return Err(failed("the step is not about the system ledger".into()));
+    }
+    let Takeover { successor, last, without, .. } = step.clone();
+    let without: String = without.iter().map(|org| format!(", without {org}")).collect();
+    let (id, org, height, time) = (successor.node, &successor.org, last.height, utc(last.time_ms));
+    println!("Node {id} of {org} continues the system ledger alone, from its block {height} of {time}{without}.");
+    let Some(root) = root else { return Ok(()) };
+    let (ours, signature) = (&root.part().org, root.sign(&step.signed().0));
+    let is_successor = (org, step.root) == (&ours.id, ours.root_key);
+    if is_successor {
+        step.signature = signature;
+    } else if ours.id != *org && lost.members.iter().any(|member| member.org == ours.id) {
+        step.consents.retain(|consent| consent.org != ours.id);
+        step.consents.push(Consent { org: ours.id.clone(), root: ours.root_key, signature });
+    } else {
+        return Err(format!("this root of {} has no say in it: check --root", ours.id));
+    }
+    founding.step = hex::encode(&step.to_bytes());
+    let text = serde_json::to_string_pretty(&founding).unwrap_or_default() + "\n";
+    files::replace(file, text.as_bytes(), Readers::All).map_err(|error| failed(error.to_string()))?;
+
+    let lacking = step.lacking_consent(&lost);
+    if !lacking.is_empty() {
+        let names: Vec<_> = lacking.into_iter().map(OrgId::as_str).collect();
+        println!(
+            "More roots must sign {}, of: {}. Each runs this command with its own --root.",
+            file.display(),
+            names.join(", ")
+        );
+    } else if !is_successor {
+        println!("Enough roots have signed. Give {} back to {org}, who runs this command again.", file.display());
+    } else {
+        let steps = serde_json::json!([founding.step]).to_string();
+        let answer = runtime.block_on(post(&node.address(Preferred::Trader)?, Planned::PATH, steps))?;
+        let done: Vec<Planned> = serde_json::from_str(&answer).map_err(|error| error.to_string())?;
+        done.into_iter().try_for_each(|done| done.step.map(drop))?;
+        println!(
+            "The system ledger takes changes again. Now dismiss or restore the lost nodes: they must never start again."
+        );
+    }
+    Ok(())
+}
