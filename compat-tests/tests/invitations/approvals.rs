@@ -34,6 +34,7 @@ fn a_core_of_two_approves_across_restarts_and_absences() {
     let [(mut initech, interrupted, words), (_hooli, hooli_joins, _), (_umbrella, umbrella_joins, _)] =
         codes.each_ref().map(|code| apply(code, true));
     drop(interrupted);
+    initech.refuses("status --dir node", "repeat that command");
     acme.refuses("invite initech", "has asked to join already");
     acme.kill();
     acme.launch();
@@ -92,7 +93,7 @@ fn roles_change_and_one_leaves(acme: &Machine, globex: &Machine, initech: &Machi
     assert!(acme.says("role initech core").contains("It waits for the approval of initech, and of globex"));
     initech.shows("initech becomes part of the core");
     initech.says("approve initech");
-    globex.shows("approve initech");
+    globex.shows("waits for the approval of globex");
     assert!(globex.says("approve initech --root stick").contains("It is in force."));
     initech.shows("It is in the core");
 

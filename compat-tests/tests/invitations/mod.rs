@@ -2,6 +2,7 @@
 
 mod approvals;
 mod further_nodes;
+mod inspected;
 mod readme;
 mod two_companies;
 

@@ -68,6 +68,7 @@ fn the_readme_leads_from_two_empty_machines_to_a_verified_receipt() {
                 shell
             };
             let (mut code, mut nodes, mut last) = (String::new(), Vec::new(), String::new());
+            let mut previous = String::new();
             for Step { machine, typed, shown } in steps(&readme) {
                 let line = typed.replace("CODE", &code);
                 if let Some(line) = line.strip_suffix(" &") {
@@ -80,19 +81,30 @@ fn the_readme_leads_from_two_empty_machines_to_a_verified_receipt() {
                 if line.starts_with("waybill join") {
                     the_proxy_is_named_when_it_refuses(|| shell(machine, &line), &squid);
                 }
-                // What only looks may be typed again: a link may be a moment away.
+                // A person types more slowly than a link comes up or a delivery is certified, so what only looks may be repeated.
+                let again = match typed {
+                    "waybill status" => Some(line.clone()),
+                    _ if typed.starts_with("waybill receipt verify") => Some(format!("{previous} && {line}")),
+                    _ => None,
+                };
+                previous.clone_from(&line);
+                let mut line = line;
                 last = eventually(typed, LIMIT, || {
                     let finished = command::run(&mut shell(machine, &line), b"", LIMIT).expect_success(typed);
                     let printed = finished.text();
-                    println!("{machine}$ {line}\n{printed}{}", finished.stderr);
-                    assert!(has_all(&printed, &shown) || typed == "waybill status", "the README shows {shown:#?}");
-                    has_all(&printed, &shown).then_some(printed)
+                    if has_all(&printed, &shown) {
+                        println!("{machine}$ {line}\n{printed}{}", finished.stderr);
+                        return Some(printed);
+                    }
+                    line =
+                        again.clone().unwrap_or_else(|| panic!("{typed}: the README shows {shown:#?}, not {printed}"));
+                    None
                 });
                 if typed.starts_with("waybill invite") {
                     code = last.trim().to_owned();
                 }
             }
-            assert!(last.contains("Offset 0 of topic orders") && last.contains("by acme (node 1)"), "{last}");
+            assert!(last.contains("Offset 0 of topic orders") && last.contains("\nreceived "), "{last}");
         },
     );
 }

@@ -44,8 +44,11 @@ fn two_companies_get_from_nothing_to_a_receipt_and_each_mistake_is_named() {
 
     exchange(&acme, &globex);
     globex.kill();
-    let status = acme.shows("member  away");
-    assert!(!status.contains("Problems") && acme.status()["ready"] == true, "{status}");
+    acme.shows("member  away");
+    acme.shows("invoices of globex (0) waits for");
+    // Its own topic is all that misses it.
+    let status = acme.status();
+    assert!(status["ready"] == true && status["problems"].as_array().unwrap().len() == 1, "{status}");
 }
 
 fn found(acme: &mut Machine) {

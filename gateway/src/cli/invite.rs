@@ -5,6 +5,7 @@ use super::init::now_ms;
 use super::node::organisation;
 use super::output::remark;
 use super::{NodeArguments, Reason, runtime, say};
+use std::time::{Duration, Instant};
 use waybill_admin::http::{Hex, InvitationOrder, Inviter};
 use waybill_gateway::credentials::NodeKeys;
 use waybill_ledger::address::to_dial;
@@ -13,6 +14,9 @@ use waybill_ledger::identity::Identity;
 use waybill_ledger::invitation::{Code, Invitation, Pin, VALID_MS_MAX};
 use waybill_types::network::Role;
 use waybill_types::{NetworkId, NodeEntry, OrgId};
+
+/// A script may have started the node a moment ago.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
@@ -42,8 +46,13 @@ pub(super) fn run(Arguments { org, core, until, withdraw, node }: Arguments) -> 
     let keys = &config.process.keys;
     let (own, id) = NodeKeys::owner(keys).map_err(|error| error.to_string())?;
     let identity = Identity::load(keys, own, id).map_err(|error| format!("inviting takes the node's keys: {error}"))?;
-    let Inviter { network: Hex(network), node: Hex(entry) } =
-        runtime.block_on(get_json(&address, InvitationOrder::PATH))?;
+    let deadline = Instant::now() + START_TIMEOUT;
+    let Inviter { network: Hex(network), node: Hex(entry) } = loop {
+        match runtime.block_on(get_json(&address, InvitationOrder::PATH)) {
+            Err(_) if Instant::now() < deadline => std::thread::sleep(START_TIMEOUT / 50),
+            answer => break answer?,
+        }
+    };
     if core && org == entry.org {
         return Err(format!("a further node has the role of {org}: leave out --core, or see `waybill role`"));
     }

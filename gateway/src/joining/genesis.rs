@@ -40,19 +40,18 @@ impl Current {
 
     /// Adds each change to a genesis file, until the node stops.
     pub async fn follow(self: Arc<Self>, file: PathBuf) {
-        let (mut changes, mut written) = (self.node.system_changed(), 0);
+        let (mut changes, mut written) = (self.node.system_changed(), None::<Arc<Agreement>>);
         loop {
             changes.borrow_and_update();
             let followed = match self.agreement().await {
-                Ok(current) if current.roster().revision() == written => Ok(written),
-                Ok(current) => {
-                    let file = file.clone();
-                    blocking(move || update(&file, &current).map(|()| current.roster().revision())).await
+                Ok(current) if written.as_ref().is_none_or(|written| !Arc::ptr_eq(written, &current)) => {
+                    let (file, written) = (file.clone(), written.clone());
+                    blocking(move || update(&file, written.as_deref(), &current).map(|()| current)).await
                 }
-                Err(error) => Err(error),
+                unchanged_or_failed => unchanged_or_failed,
             };
             match followed {
-                Ok(revision) => written = revision,
+                Ok(current) => written = Some(current),
                 Err(error) => {
                     tracing::warn!(file = %file.display(), error, "the genesis file does not follow the network");
                     tokio::time::sleep(RETRY_AFTER).await;
@@ -67,7 +66,11 @@ impl Current {
 }
 
 /// Keeps a change that an operator is collecting signatures for in the file, as `waybill network sync` does.
-fn update(file: &Path, current: &Agreement) -> Result<(), String> {
+fn update(file: &Path, written: Option<&Agreement>, current: &Agreement) -> Result<(), String> {
+    // Usually nobody has touched the file, and its signatures need not all be verified again.
+    if written.is_some_and(|written| std::fs::read_to_string(file).is_ok_and(|text| text == written.to_json())) {
+        return current.save(file).map_err(|error| error.to_string());
+    }
     let mut found = Agreement::load(file).map_err(|error| error.to_string())?;
     let same = found.changes().iter().zip(current.changes()).take_while(|(left, right)| is_same_change(left, right));
     if same.count() == current.changes().len() {

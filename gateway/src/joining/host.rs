@@ -205,8 +205,12 @@ impl Host {
                     roster.part(org).zip(roster.role(org)).filter(|_| *org == ledgers.org && tls_key.len() == 65);
                 let (mut part, role) = ours.map(|(part, role)| (part.clone(), role)).ok_or_else(misfit)?;
                 // An organisation's changes are numbered, so the second of two would have to be signed again.
-                if let Some(other) =
-                    self.broker.proposals.pending().iter().find(|it| it.filed.proposal.subject() == org)
+                if let Some(other) = self
+                    .broker
+                    .proposals
+                    .pending()
+                    .iter()
+                    .find(|it| it.filed.proposal.subject() == org && it.sponsor == *org)
                 {
                     return Err(Answer::Later(format!("another change comes first ({})", other.what)));
                 }

@@ -41,6 +41,9 @@ pub enum SetupError {
     /// It has no node.
     #[error("{} has no node.toml: name the directory that `waybill init` or `waybill join` has made", .0.display())]
     NoNode(PathBuf),
+    /// A command that makes its node has not ended.
+    #[error("{} has no node.toml yet: `waybill join` waits for approval, or was interrupted. If it is not running, repeat that command", .0.display())]
+    Unfinished(PathBuf),
     /// The ports do not fit.
     #[error("{0}")]
     Ports(String),
@@ -109,6 +112,7 @@ impl NodeDir {
     /// Reads its configuration.
     pub fn load(&self) -> Result<NodeConfig, SetupError> {
         match self.config().try_exists() {
+            Ok(false) if NodeKeys::owner(&self.keys()).is_ok() => Err(SetupError::Unfinished(self.0.clone())),
             Ok(false) => Err(SetupError::NoNode(self.0.clone())),
             _ => Ok(NodeConfig::load(&self.config())?),
         }

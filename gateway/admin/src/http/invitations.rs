@@ -68,7 +68,8 @@ fn issue(broker: &Broker, invitation: Invitation, signature: &Signature) -> Resu
     if !key.verifies(&invitation.signed().0, signature) {
         return Err(format!("these are not the keys of node {} of {}: check --dir", ledgers.node, ledgers.org));
     }
-    if !ledgers.system().rules().know_members() {
+    // A node that has just started may not have executed its genesis yet.
+    if !ledgers.system().rules().max(ledgers.consensus.global().genesis().rules).know_members() {
         return Err("invitations need rules 0.3: `waybill network rules` shows who must upgrade first".into());
     }
     let is_newcomer = org != ledgers.org;
