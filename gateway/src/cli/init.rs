@@ -49,6 +49,7 @@ pub(super) fn init(InitArguments { org, dir, network, listening }: InitArguments
     split_address(listening.address.as_deref().unwrap_or_default())
         .map_err(|_| "a network's first node needs an --address at which other organisations reach it")?;
     let founded = dir.check_unfinished().and_then(|()| {
+        let _lock = NodeDir::lock_known();
         let ports = listening.choose()?;
         dir.finish(&dir.found(&org, network.clone(), &listening, now_ms())?, &ports)?;
         Ok(ports)

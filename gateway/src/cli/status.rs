@@ -133,9 +133,10 @@ fn links(all: &[Link], flags: &str) -> Vec<String> {
     if all.is_empty() {
         return vec![format!("none yet\n  to add a partner: waybill invite NAME{flags}")];
     }
-    let (mut listed, members): (Vec<_>, Vec<_>) = all.iter().partition(|link| link.needed);
+    let mut all: Vec<_> = all.iter().collect();
+    all.sort_by_key(|link| &link.organisation);
+    let (mut listed, members): (Vec<_>, Vec<_>) = all.into_iter().partition(|link| link.needed);
     let is_counted = members.len() > LINES_MAX;
-    listed.sort_by_key(|link| &link.organisation);
     listed.extend(members.iter().filter(|_| !is_counted));
     let width = listed.iter().map(|link| link.organisation.len()).max().unwrap_or(0);
     let line = |Link { organisation, node, role, connected, needed, reason }: &Link| {
@@ -215,7 +216,7 @@ mod tests {
         for expected in [
             "notary  node 3       core    NOT CONNECTED: the port is closed",
             "20 of 100 nodes of members are connected; away: supplier-0, ",
-            "supplier-7, and 72 more",
+            "supplier-15, and 72 more",
             "Invitations\n  supplier-3: open until",
             "and 93 more",
         ] {

@@ -242,6 +242,7 @@ impl Guest {
         // The address that was approved counts, whatever this run of the command was given.
         let address = Some(node.peer_address.clone()).filter(|address| !address.is_empty());
         let has_proxy = ["HTTPS_PROXY", "https_proxy"].into_iter().filter_map(env::var_os).any(|url| !url.is_empty());
+        let _lock = NodeDir::lock_known();
         let ports = Listening { address, ..self.listening.clone() }.choose()?;
         let ports = Ports { uses_proxy: has_proxy && node.is_reachable(), ..ports };
         self.dir.finish(&agreement, &ports)?;

@@ -20,6 +20,13 @@ pub(super) fn remember(dir: &Path) -> io::Result<()> {
     std::os::unix::fs::symlink(dir, folder.join(&name[..16]))
 }
 
+/// Waits for other commands that hold the lock. It ends with the file.
+pub(super) fn lock() -> Option<fs::File> {
+    let folder = folder()?;
+    let file = fs::create_dir_all(&folder).and_then(|()| fs::File::open(&folder)).ok()?;
+    file.lock().ok().map(|()| file)
+}
+
 fn links() -> Vec<PathBuf> {
     let entries = folder().and_then(|folder| fs::read_dir(folder).ok()).into_iter().flatten();
     entries.filter_map(|entry| Some(entry.ok()?.path())).collect()

@@ -74,6 +74,11 @@ impl NodeDir {
         known::all().into_iter().map(NodeDir).filter(NodeDir::is_finished).collect()
     }
 
+    /// Held from choosing ports until the directory is finished, it keeps two commands that end at once from choosing the same.
+    pub fn lock_known() -> Option<std::fs::File> {
+        known::lock()
+    }
+
     /// The directory itself.
     pub fn path(&self) -> &Path {
         &self.0
