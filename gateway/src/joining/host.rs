@@ -132,7 +132,7 @@ impl Host {
             }
             Some(filed) => {
                 let pending = proposals.explain(filed);
-                Answer::Waiting { change: pending.filed.proposal.change, waits_for: pending.waits_for }
+                Answer::Waiting { change: Box::new(pending.filed.proposal.change), waits_for: pending.waits_for }
             }
             None => self.with_agreement(|agreement| Answer::Open { agreement }).await,
         }

@@ -123,7 +123,7 @@ pub enum Answer {
     /// It has applied, and is not in the network yet.
     Waiting {
         /// The change that would bring it in.
-        change: NetworkChange,
+        change: Box<NetworkChange>,
         /// What that waits for, in words.
         waits_for: String,
     },
@@ -179,7 +179,7 @@ pub(crate) fn samples(code: &Code, change: &NetworkChange) -> (Hello, Vec<Greeti
     let invitation = Invitation { key, org: change.part.org.id.clone(), role, expires_ms: 1 };
     let answers = [
         Answer::Open { agreement: "{}".into() },
-        Answer::Waiting { change: change.clone(), waits_for: "acme".into() },
+        Answer::Waiting { change: Box::new(change.clone()), waits_for: "acme".into() },
         Answer::Admitted { agreement: "{}".into(), certificate: Some(Bytes::from_static(b"certificate")) },
         Answer::Unreachable("closed".into()),
         Answer::Later("busy".into()),
