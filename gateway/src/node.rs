@@ -9,7 +9,7 @@
 //! A new node waits for the others without a time limit, so nodes may start in any order. One that has its ledgers
 //! serves reads alone.
 
-use crate::config::{ConnectorConfig, Mistakes, NodeConfig, Ports, Prepared, ProcessConfig};
+use crate::config::{ConnectorConfig, Mistakes, NodeConfig, Prepared, ProcessConfig};
 use crate::credentials::certificates::Certificates;
 use metrics_exporter_prometheus::PrometheusHandle;
 use std::io;
@@ -104,7 +104,11 @@ impl Node {
         }
         let identity = Arc::new(identity);
         let http_listener = bind("http.listener", &config.http_listener).await?;
-        let port = bind_port(config, &ports).await?;
+        let peer_listener = match ports.peer {
+            true => Some(bind("peer.listener", &config.peer_listener).await?),
+            false => None,
+        };
+        let port = Port::new(peer_listener, ports.route);
         let connector_listener = match ports.connector {
             true => Some(bind("connector.listener", &config.connector_listener).await?),
             false => None,
@@ -186,12 +190,6 @@ fn listen_remedy(error: &io::Error) -> &'static str {
         io::ErrorKind::PermissionDenied => "Choose a port from 1024 on",
         _ => "Choose an address of this machine, or 0.0.0.0 for all of them",
     }
-}
-
-/// The port for other nodes.
-pub(crate) async fn bind_port(config: &ProcessConfig, ports: &Ports) -> Result<Port, NodeError> {
-    let listener = if ports.peer { Some(bind("peer.listener", &config.peer_listener).await?) } else { None };
-    Ok(Port::new(listener, ports.route))
 }
 
 async fn bind(setting: &'static str, address: &Address) -> Result<TcpListener, NodeError> {

@@ -9,6 +9,7 @@ use crate::setup::free_number;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
+use tokio::net::TcpListener;
 use waybill_broker::settings::Settings;
 use waybill_consensus::node::Seeding;
 use waybill_ledger::files::{self, Readers};
@@ -159,6 +160,14 @@ impl Directory {
             Config::Node(config) => config.prepare()?,
             Config::Connector(config) => config.prepare()?,
         })
+    }
+
+    /// Binds the port for other nodes.
+    pub async fn listen(&self) -> Result<TcpListener, Failure> {
+        let (address, file) = (&self.process().peer_listener, self.file.display());
+        let bound = TcpListener::bind((address.host.as_str(), address.port)).await;
+        let remedy = format!("Stop the lost node if it still runs here, or change peer.listener in {file}");
+        bound.map_err(|error| format!("cannot listen on {address}: {error}. {remedy}").into())
     }
 
     /// Executes the backup's ledgers into the archive. Returns the system ledger's replicas, and the ledgers that end at a damaged piece.

@@ -102,7 +102,7 @@ impl Restore {
         let successor = directory.make_node(self, &source, &root)?;
         // Whatever can be wrong on this machine shows before anybody else is told anything.
         let ports = directory.prepare(&with_successor(&source.agreement, &successor, &root)?)?.ports;
-        let port = crate::node::bind_port(directory.process(), &ports).await?;
+        let port = Port::new(if ports.peer { Some(directory.listen().await?) } else { None }, ports.route);
         let (system, shortened) = directory.seed(&source).await?;
 
         let comeback = Arc::new(Comeback::new(root, source.agreement.clone(), system));

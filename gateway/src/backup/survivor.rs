@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 use waybill_ledger::identity::Identity;
-use waybill_ledger::roster::Roster;
+use waybill_ledger::roster::{ChangeError, Roster};
 use waybill_node::ledgers::Ledgers;
 use waybill_node::registry;
 use waybill_tasks::{BoxFuture, Tasks, blocking};
@@ -21,6 +21,8 @@ use waybill_types::{LedgerId, NetworkChange, Outcome, PublicKey, Rejection, Sign
 /// How often a node calls the addresses of the system ledger's replicas while they have no quorum.
 pub(super) const SEEK_EVERY: Duration = Duration::from_secs(2);
 const ORDER_TIMEOUT: Duration = Duration::from_secs(20);
+/// After this many invalid changes the rest of a list is ignored, since each may cost a signature check. Old ones cost none.
+const INVALID_MAX: usize = 16;
 
 struct Survivor {
     ledgers: Ledgers,
@@ -55,7 +57,12 @@ impl Survivor {
     /// Those of the changes that follow the system ledger's, and the roster after them.
     fn beyond_ledger(&self, mut changes: Vec<NetworkChange>) -> (Vec<NetworkChange>, Roster) {
         let mut roster = Roster::clone(self.ledgers.system().roster());
-        changes.retain(|change| roster.check(change).map(|()| roster.apply(change)).is_ok());
+        let mut invalid = 0;
+        changes.retain(|change| {
+            let checked = (invalid < INVALID_MAX).then(|| roster.check(change).map(|()| roster.apply(change)));
+            invalid += usize::from(!matches!(checked, Some(Ok(()) | Err(ChangeError::Stale { .. }))));
+            checked == Some(Ok(()))
+        });
         (changes, roster)
     }
 

@@ -107,8 +107,7 @@ async fn answer<S: Side>(side: &S, mut stream: TlsStream<TcpStream>, turns: &Sem
 pub(super) async fn call(side: &impl Side, address: &str, route: Route) -> Result<(), String> {
     let socket = dial(address, route, DIAL_TIMEOUT).await.map_err(|error| error.to_string())?;
     let talk = async {
-        let mut stream =
-            wire::connect(ALPN, &split_address(address).map_err(io::Error::other)?.0.to_string(), socket).await?;
+        let mut stream = wire::connect(ALPN, split_address(address).map_err(io::Error::other)?.0, socket).await?;
         let [ours, answerers] = preimages(stream.get_ref().1)?;
         let (key, signature) = side.sign(&ours);
         send(&mut stream, &Proof { key, signature }).await?;

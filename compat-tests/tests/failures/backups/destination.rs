@@ -4,9 +4,10 @@ use std::fs;
 use std::process::Stdio;
 
 use waybill_compat_tests::librdkafka::{Record, delete_topic, produce, read_all, try_delete_records};
-use waybill_compat_tests::organisations::{Organisations, Process};
+use waybill_compat_tests::organisations::{Organisations, Process, free_port};
 use waybill_compat_tests::turn;
 use waybill_compat_tests::wait::{LIMIT, eventually};
+use waybill_test_servers::s3::{BUCKET, S3};
 
 use super::{BY_OWNER, Story, configure, pieces};
 
@@ -88,6 +89,37 @@ fn a_folder_follows_its_node_and_survives_interruptions_and_damage() {
     assert!(read[..19].iter().all(|read| read.record.value == Some(vec![read.offset as u8; 900_000])));
     story.back_up("acme");
     assert_eq!((megabytes(), backup.join("waybill-backup.unfinished").exists()), (17, false));
+    story.nodes.into_iter().for_each(Process::terminate);
+}
+
+#[test]
+fn two_nodes_with_a_bucket_come_back_as_one_at_another_address_without_a_damaged_piece() {
+    let _turn = turn::take();
+    let organisations = Organisations::with_nodes(&[("acme", "acme"), ("globex", "globex"), ("acme-2", "acme")]);
+    let (s3, mut story) = (S3::start(), Story { organisations: &organisations, nodes: Vec::new() });
+    let variables = s3.variables();
+    let environment = variables.each_ref().map(|(name, value)| (*name, value.as_str()));
+    configure(&organisations, "acme");
+    organisations.configure("acme", &format!("payload.store = 's3://{BUCKET}/all'"));
+    story.nodes.extend(["acme", "globex", "acme-2"].map(|name| organisations.spawn_with(name, &environment)));
+    story.nodes.iter().for_each(Process::wait_until_open);
+    story.share("acme", "scans", &[BY_OWNER], &[]);
+    story.share("acme", "orders", &[BY_OWNER], &[]);
+    send_large(&story, "scans", 2);
+    story.send("acme", "orders", "a=1");
+    story.back_up("acme");
+    ["acme", "acme-2"].into_iter().for_each(|name| story.lose(name));
+    fs::remove_file(pieces(&organisations.path().join("acme.backup")).pop().expect("a piece").1).expect("a piece");
+
+    story.is_refused(story.restore("acme", ""), "acme also has node 3");
+    let options = format!("--dismiss-all --skip-damaged --address 127.0.0.1:{}", free_port());
+    let restored = story.run_with(&format!("restore acme.backup --root acme.root --dir acme {options}"), &variables);
+    let said = restored.expect_success("the restore").text();
+    assert!(said.contains("scans, partition 0: 2 batch(es) within offsets 0 to 1 are LOST"), "{said}");
+    story.nodes.push(organisations.spawn_with("acme", &environment));
+    story.nodes.iter().for_each(Process::wait_until_open);
+    story.at("acme", "access grant globex orders").expect_success("the grant");
+    story.reads("globex", "orders", "0:a=1");
     story.nodes.into_iter().for_each(Process::terminate);
 }
 

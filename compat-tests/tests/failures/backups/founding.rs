@@ -113,8 +113,9 @@ fn three_roots_of_four_found_the_system_ledger_anew_and_two_lost_nodes_come_back
 
     // The Raft group has no leader until both are dismissed.
     story.restore("globex", "--wait 5").expect_success("the first restore");
+    story.resume("globex");
     story.restore("observer", "").expect_success("the second restore");
-    lost.into_iter().for_each(|name| story.resume(name));
+    story.resume("observer");
     story.share("acme", "orders", &[], &[]);
     story.send("acme", "orders", "a=1");
     story.reads("globex", "orders", "0:a=1");

@@ -68,7 +68,7 @@ fn one_comes_back(lost: &'static str, partner: &'static str, check: impl Fn(&str
     story.share(partner, "later", &[BY_OWNER], &[lost]);
     story.receipt_says(lost, "orders", 2, &format!("received {partner}"));
     story.receipt_says(partner, "orders", 2, &format!("received {partner}"));
-    let (last_id, _) = (0..150).map(|_| wire::new_producer(&kafka)).last().expect("some");
+    let (last_id, _) = (0..150).map(|_| wire::new_producer(&kafka)).max().expect("some");
     let early = format!("restore {lost}.backup --root {lost}/root --dir early --address 127.0.0.1:{}", free_port());
     story.is_refused(story.run(&early), "still runs, and nothing was changed");
 

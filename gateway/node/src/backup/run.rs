@@ -178,7 +178,7 @@ impl Run {
         }
         self.out.index.ledgers.retain(|_, kept| !kept.batches.is_empty() || kept.chain.is_some() || kept.end > 0);
         if self.out.index.pieces().any(|piece| self.unusable.contains(&piece.digest)) {
-            return Err("the destination has lost pieces that this node cannot write again yet: see /readyz".into());
+            return Err("this node has not the ledgers to write the damaged files again: see /readyz, or choose another destination".into());
         }
         self.out.index.state = Some(self.out.piece(state).await?);
         Ok(Frame::Done { index: self.out.index.sign(&self.out.identity), lacking })
