@@ -192,6 +192,12 @@ impl Genesis {
             if !self.organisations.iter().any(|org| org.id == node.org) {
                 return Err(format!("node {} is of the unknown organisation {}", node.id, node.org));
             }
+            if !node.is_reachable() {
+                return Err(format!(
+                    "node {} has no address that others can dial, and founders need one: give it one, or let {} join later",
+                    node.id, node.org
+                ));
+            }
             for address in [Some(&node.peer_address), node.connector_address.as_ref()].into_iter().flatten() {
                 split_address(address).map_err(|reason| format!("node {}: {reason}", node.id))?;
             }
